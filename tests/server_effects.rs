@@ -11,7 +11,8 @@ use std::fmt;
 
 use arguments::{find, Command, Generator, Samples};
 use cluster::{
-    full_run, parse_info, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value,
+    full_run, is_native, parse_info, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup,
+    Value,
 };
 
 const DESCRIBE: &str = include_str!("effects/describe.lua");
@@ -362,8 +363,7 @@ fn a_leader_answers_like_a_plain_server() {
     let leader = pair.cluster.leader();
     let mut clients: Vec<[Connection; 2]> =
         (0..3).map(|_| [pair.cluster.connect(leader), plain.connect()]).collect();
-    let is_native =
-        !parse_info(&clients[0][0].run("INFO server").text())["redis_version"].starts_with("7.0.");
+    let is_native = is_native(&mut clients[0][0]);
     let mut commands = data_commands(&mut clients[0][1], true);
     commands.retain(|command| {
         let name = command.name.as_str();
@@ -400,11 +400,7 @@ fn a_leader_answers_like_a_plain_server() {
             let line: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
             if ours != theirs {
                 let call = format!("seed {seed}, step {step}, client {client}, {form:?}: {}", line.join(" "));
-                differences.push(format!(
-                    "{call}
-  leader: {ours}
-  plain:  {theirs}"
-                ));
+                differences.push(format!("{call}\n  leader: {ours}\n  plain:  {theirs}"));
             }
             compared.insert(command.name.clone());
         }

@@ -5,13 +5,8 @@ mod cluster;
 
 use std::thread::sleep;
 
-use cluster::{encode, millis, parse_info, seconds, serial, slow_script, wait_for};
+use cluster::{encode, is_native, millis, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Fault, Options, Value};
-
-/// Redis 7.0 does not tell a filter who sends a command: there the module executes it.
-fn is_native(connection: &mut Connection) -> bool {
-    !parse_info(&connection.run("INFO server").text())["redis_version"].starts_with("7.0.")
-}
 
 const SLOW_SCRIPT: &str =
     "local n = 0 for i = 1, 30000000 do n = n + 1 end return redis.call('INCR', 'slow')";

@@ -32,7 +32,7 @@ use super::main_thread::{self, MainThread};
 use super::proxy;
 use super::{sender, symbols, topology};
 use crate::node::outage::name_of;
-use crate::server::commands::{Class, Known};
+use crate::server::commands::{self, Class, Known};
 use crate::server::gate::Access;
 use crate::server::scripts;
 use redis_module::raw;
@@ -363,11 +363,6 @@ fn note(state: &MainThread, command: Filtered, name: &[u8], count: c_int) {
             }
         }
         4 if is(b"exec") => execute_transaction(state, command),
-        6 if is(b"hsetex") || is(b"hgetex") => state.has_field_expiry.set(true),
-        7 if is(b"hexpire") || is(b"restore") => state.has_field_expiry.set(true),
-        8 if is(b"hpexpire") => state.has_field_expiry.set(true),
-        9 if is(b"hexpireat") => state.has_field_expiry.set(true),
-        10 if is(b"hpexpireat") => state.has_field_expiry.set(true),
         5 if is(b"reset") && count == 1 => {
             note_tracking(state, command, false);
             end_transaction(state, command);
@@ -379,6 +374,7 @@ fn note(state: &MainThread, command: Filtered, name: &[u8], count: c_int) {
             note_tracking(state, command, begins_tracking(command, count));
         }
         7 if is(b"discard") && count == 1 => end_transaction(state, command),
+        _ if commands::lets_fields_expire(name) => state.has_field_expiry.set(true),
         _ => {}
     }
 }

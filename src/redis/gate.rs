@@ -11,54 +11,57 @@ use crate::server::gate::{self, Access, Closed, Failed, Mark};
 use std::cell::{Cell, RefCell};
 use std::ffi::CString;
 
-/// With whether each client is to be protected at once.
 #[derive(Default)]
-pub struct Gate(RefCell<gate::Gate>, Cell<bool>);
+pub struct Gate {
+    gate: RefCell<gate::Gate>,
+    /// Each client is protected at once.
+    has_other_modules: Cell<bool>,
+}
 
 impl Gate {
     /// Commands may be executed.
     pub fn is_open(&self) -> bool {
-        self.0.borrow().is_open()
+        self.gate.borrow().is_open()
     }
 
     /// Open or sealed.
     pub fn leads(&self) -> bool {
-        self.0.borrow().leads()
+        self.gate.borrow().leads()
     }
 
     /// The leadership whose effects are in the stream; 0 = none, or nothing may be put there any more.
     pub fn epoch(&self) -> Epoch {
-        self.0.borrow().epoch()
+        self.gate.borrow().epoch()
     }
 
     /// Seals the gate, unless something was executed since the last batch was closed: then again after the next turn.
     pub fn try_seal(&self) -> bool {
-        self.0.borrow_mut().try_seal()
+        self.gate.borrow_mut().try_seal()
     }
 
     /// True: it was sealed.
     pub fn unseal(&self) -> bool {
-        self.0.borrow_mut().unseal()
+        self.gate.borrow_mut().unseal()
     }
 
     pub fn open(&self, epoch: Epoch) {
-        self.0.borrow_mut().open(epoch);
+        self.gate.borrow_mut().open(epoch);
     }
 
     /// The open batch has, or may have, changed the dataset.
     pub fn wrote(&self) {
-        self.0.borrow_mut().wrote();
+        self.gate.borrow_mut().wrote();
     }
 
     /// Holds the client's replies until the open batch is released.
     pub fn hold(&self, client: u64, access: Access) {
-        let hold = self.0.borrow_mut().hold(client, access);
+        let hold = self.gate.borrow_mut().hold(client, access);
         if hold.needs_turn {
             ffi::next_turn(nothing);
         }
         if hold.protect {
             symbols::protect(client);
-        } else if hold.begins && (self.1.get() || symbols::has_replies(client)) {
+        } else if hold.begins && (self.has_other_modules.get() || symbols::has_replies(client)) {
             // What it has not taken yet is written as soon as it can take more, and all that is behind it.
             self.protect_all();
         }
@@ -66,57 +69,57 @@ impl Gate {
 
     /// A command of this client runs that does not touch data.
     pub fn goes_on(&self, client: u64) {
-        if self.0.borrow_mut().goes_on(client) {
+        if self.gate.borrow_mut().goes_on(client) {
             symbols::protect(client);
         }
     }
 
     /// To be called before a command that may let the server serve others, and write to them.
     pub fn protect_all(&self) {
-        protect(self.0.borrow_mut().protect_all());
+        protect(self.gate.borrow_mut().protect_all());
     }
 
     /// Other modules are loaded. They may let the server serve clients at any time (`RedisModule_Yield`).
     pub fn beware_of_others(&self, are_there: bool) {
-        self.1.set(are_there);
+        self.has_other_modules.set(are_there);
     }
 
     pub fn holds(&self, client: u64) -> bool {
-        self.0.borrow().holds(client)
+        self.gate.borrow().holds(client)
     }
 
     /// A client that is held has read `keys`, by their names; `None`: it may have read anything. Not asked for if it is no matter.
     pub fn has_read(&self, client: u64, keys: impl FnOnce() -> Option<Vec<u64>>) {
-        if self.0.borrow().asks_what_was_read(client) {
+        if self.gate.borrow().asks_what_was_read(client) {
             let keys = keys();
-            self.0.borrow_mut().has_read(client, keys);
+            self.gate.borrow_mut().has_read(client, keys);
         }
     }
 
     /// Writes are refused before they are executed: they would be held for nobody knows how long.
     pub fn refuses_writes(&self) -> bool {
-        self.0.borrow().refuses_writes()
+        self.gate.borrow().refuses_writes()
     }
 
     pub fn set_outage(&self, epoch: Epoch, stage: Stage) {
-        self.0.borrow_mut().set_outage(epoch, stage);
+        self.gate.borrow_mut().set_outage(epoch, stage);
     }
 
     /// During an outage: tells the raft thread of the clients that have only read. `position`: where the stream stands now.
     pub fn tell_reads(&self, bridge: &Bridge, position: impl FnOnce() -> Result<u64, String>) {
-        if !self.0.borrow().has_reads_to_tell() {
+        if !self.gate.borrow().has_reads_to_tell() {
             return;
         }
         self.protect_all();
         match position() {
-            Ok(offset) => bridge.tell_raft(self.0.borrow_mut().tell_reads(offset)),
+            Ok(offset) => bridge.tell_raft(self.gate.borrow_mut().tell_reads(offset)),
             Err(error) => log::error!("reads wait for all that was written: {error}"),
         }
     }
 
     /// Answers clients whose reads have seen nothing that is not committed.
     pub fn release_reads(&self, epoch: Epoch, reads: &[(u64, u64)]) {
-        set_free(self.0.borrow_mut().release_reads(epoch, reads));
+        set_free(self.gate.borrow_mut().release_reads(epoch, reads));
     }
 
     /// Runs `work` for a client that is not held: while a slow script runs, the server must not read from it.
@@ -131,16 +134,16 @@ impl Gate {
 
     /// What this turn has executed was closed as a batch; what comes now belongs to the next one.
     pub fn has_slept(&self) -> bool {
-        self.0.borrow().has_slept()
+        self.gate.borrow().has_slept()
     }
 
     pub fn after_sleep(&self) {
-        self.0.borrow_mut().begin_turn();
+        self.gate.borrow_mut().begin_turn();
     }
 
     /// Closes the batch of this turn. Called before the server writes to its clients. `forked`: see [`Mark`].
     pub fn before_sleep(&self, ctx: ffi::Context, bridge: &Bridge, forked: Option<u64>) {
-        let closed = self.0.borrow_mut().end_turn(clock::now_us(), forked, || may_answer_at_once(bridge));
+        let closed = self.gate.borrow_mut().end_turn(clock::now_us(), forked, || may_answer_at_once(bridge));
         let Closed { barrier, mark, silence, protect: late, free } = closed;
         silence.into_iter().for_each(symbols::silence);
         protect(late);
@@ -154,20 +157,20 @@ impl Gate {
     /// Lets the clients of all batches up to the released one go.
     pub fn release(&self, bridge: &Bridge) {
         if self.leads() {
-            let released = bridge.released(self.0.borrow().leadership());
-            set_free(self.0.borrow_mut().release(released, clock::now_us()));
+            let released = bridge.released(self.gate.borrow().leadership());
+            set_free(self.gate.borrow_mut().release(released, clock::now_us()));
         }
     }
 
     /// Closes the gate, and the connections of all whom it holds.
     pub fn fail(&self, ctx: ffi::Context) {
-        let Failed { clients, mark } = self.0.borrow_mut().fail();
+        let Failed { clients, mark } = self.gate.borrow_mut().fail();
         clients.into_iter().for_each(|client| cut_off(ctx, client));
         mark.into_iter().for_each(|mark| write(ctx, mark));
     }
 
     pub fn stats(&self) -> GateStats {
-        self.0.borrow().stats()
+        self.gate.borrow().stats()
     }
 }
 
@@ -209,9 +212,8 @@ fn close(ctx: ffi::Context, client: u64) {
 }
 
 fn write(ctx: ffi::Context, mark: Mark) {
-    let number = |value: u64| CString::new(value.to_string()).expect("digits");
     let words: Vec<CString> =
-        [Some(mark.epoch), Some(mark.sequence), mark.forked].into_iter().flatten().map(number).collect();
+        mark.words().into_iter().map(|word| CString::new(word).expect("digits")).collect();
     ffi::replicate(ctx, c"RAFT.MARK", &words.iter().map(CString::as_c_str).collect::<Vec<_>>());
 }
 

@@ -44,8 +44,7 @@ pub fn are_shown() -> bool {
 /// The connected client that has sent a command itself. `None`: a script or a module calls. These have clients of their own, which on
 /// Valkey may have the id of a connected one.
 pub fn client(command: *mut raw::RedisModuleCommandFilterCtx) -> Option<u64> {
-    // SAFETY: set while the module is loaded, and never after; the context is alive.
-    let id = unsafe { raw::RedisModule_CommandFilterGetClientId.filter(|_| are_shown())?(command) };
+    let id = are_shown().then(|| of(command))??;
     let (last, mut connected) = LAST.get();
     if last != id {
         connected = symbols::client(id);
@@ -62,9 +61,11 @@ pub fn look_again() {
 /// To be called for a command that a connected client has sent.
 pub fn check(command: *mut raw::RedisModuleCommandFilterCtx) {
     SHOWS_CLIENT.get_or_init(|| {
-        let is_shown =
-            ffi::is_since_7_2() && of(command).is_some_and(|client| symbols::client(client) == shown(command));
-        if ffi::is_since_7_2() && !is_shown {
+        if !ffi::is_since_7_2() {
+            return false;
+        }
+        let is_shown = of(command).is_some_and(|client| symbols::client(client) == shown(command));
+        if !is_shown {
             log::warn!("this server does not show who sends a command: data commands run inside the module, which costs more");
         }
         is_shown

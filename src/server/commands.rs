@@ -5,6 +5,7 @@
 //! [`exception`], with the reason. Classifying is done for every command of every client: it takes one hash lookup
 //! (two for commands with subcommands) and no allocation.
 
+use super::scripts;
 use rustc_hash::FxHashMap;
 
 /// A reply of the server, in neutral form.
@@ -94,28 +95,21 @@ impl Known {
     }
 }
 
-/// Scripts and what brings them, what lets fields expire, and what single servers replicate wrongly.
-const NOTED: [&str; 19] = [
-    "eval",
-    "evalsha",
-    "eval_ro",
-    "evalsha_ro",
-    "fcall",
-    "fcall_ro",
-    "function",
-    "hexpire",
-    "hpexpire",
-    "hexpireat",
-    "hpexpireat",
-    "hsetex",
-    "hgetex",
-    "restore",
-    "hmget",
-    "hincrbyfloat",
-    "move",
-    "copy",
-    "vadd",
-];
+/// Whether a command may give the fields of a hash a time to live, or bring a hash that has such fields.
+pub fn lets_fields_expire(name: &[u8]) -> bool {
+    [&b"hexpire"[..], b"hpexpire", b"hexpireat", b"hpexpireat", b"hsetex", b"hgetex", b"restore"]
+        .iter()
+        .any(|known| name.eq_ignore_ascii_case(known))
+}
+
+/// Whether the filter looks for a command by its name: scripts and what brings them, what lets fields expire, and what single
+/// servers replicate wrongly.
+fn is_looked_for(name: &str) -> bool {
+    let bytes = name.as_bytes();
+    let is_replicated_wrongly = matches!(name, "hmget" | "hincrbyfloat" | "move" | "copy" | "vadd");
+    let is_script = scripts::is_writing(bytes) || scripts::is_read_only(bytes) || name == "function";
+    is_script || is_replicated_wrongly || lets_fields_expire(bytes)
+}
 
 struct Entry {
     /// As in `COMMAND`: exact when positive, the least when negative; the name counts.
@@ -350,7 +344,7 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
     let keys = if has_flag("movablekeys") { None } else { parts.get(3..6).and_then(key_positions) };
     let container = name.split('|').next().unwrap_or(&name);
     let is_plain =
-        matches!(class, Class::Read | Class::Write) && !has_flag("module") && !NOTED.contains(&container);
+        matches!(class, Class::Read | Class::Write) && !has_flag("module") && !is_looked_for(container);
     let known =
         Known { class, denies_oom: has_flag("denyoom"), is_foreign: has_flag("module"), is_plain, keys };
     Some((name, Entry { arity: *arity, known, subcommands }))

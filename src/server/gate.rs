@@ -101,6 +101,14 @@ pub struct Mark {
     pub forked: Option<u64>,
 }
 
+impl Mark {
+    /// The words behind `RAFT.MARK`.
+    pub fn words(self) -> Vec<String> {
+        let numbers = [Some(self.epoch), Some(self.sequence), self.forked];
+        numbers.into_iter().flatten().map(|number| number.to_string()).collect()
+    }
+}
+
 /// What the end of a turn asks for, in this order.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[must_use]

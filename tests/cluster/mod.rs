@@ -80,6 +80,11 @@ pub fn slow_script(seconds: u32, then: &str) -> String {
     )
 }
 
+/// Whether the leader runs commands itself. Redis 7.0 does not tell a filter who sends a command: there the module executes it.
+pub fn is_native(connection: &mut Connection) -> bool {
+    !parse_info(&connection.run("INFO server").text())["redis_version"].starts_with("7.0.")
+}
+
 /// Whether `FULL=1` asks for the long form of the fault loops.
 pub fn full_run() -> bool {
     std::env::var("FULL").is_ok_and(|value| value == "1")

@@ -6,7 +6,7 @@ use crate::redis::dataset::Dataset;
 use crate::redis::Applied;
 use crate::store::Store;
 use redisraft::consensus::{Index, Role, Term};
-use redisraft::log::{Entry, Kind, LogError};
+use redisraft::log::{Entry, Kind, LogError, RecordInfo};
 use redisraft::node::members::Members;
 use redisraft::node::Node;
 use redisraft::resp;
@@ -212,23 +212,29 @@ impl Judge {
     }
 
     /// Log matching: where two logs have an entry of one term, they are the same up to there: terms, kinds and lengths are
-    /// compared, and the bytes once they are committed. The length of a damaged entry may be known up to its padding only.
+    /// compared, and the bytes once they are committed. Only the length of a damaged entry may differ, by its padding.
     pub fn match_logs(&self, stores: &[(u64, &Store)]) {
         for (at, (one_id, one)) in stores.iter().enumerate() {
             for (other_id, other) in &stores[at + 1..] {
                 let term = |store: &Store, index| store.info(index).map(|info| info.term);
-                let info = |store: &Store, index| {
+                let padded = |store: &Store, index| {
                     let info = store.info(index)?;
-                    Some((info.term, info.kind, info.payload_bytes.next_multiple_of(8)))
+                    Some(RecordInfo { payload_bytes: info.payload_bytes.next_multiple_of(8), ..info })
+                };
+                let is_damaged = |index| {
+                    [one, other].iter().any(|store| store.holes().iter().any(|hole| hole.index == index))
                 };
                 let shared = one.last_index().min(other.last_index());
                 let first = one.first_index().max(other.first_index());
                 let agreed = (first..=shared).rev().find(|i| term(one, *i) == term(other, *i));
                 for index in (first..=agreed.unwrap_or(0)).rev().take(200) {
-                    assert_eq!(
-                        info(one, index),
-                        info(other, index),
-                        "logs of {one_id} and {other_id} agree later, not at {index}"
+                    let same = one.info(index) == other.info(index)
+                        || padded(one, index) == padded(other, index) && is_damaged(index);
+                    assert!(
+                        same,
+                        "logs of {one_id} and {other_id} agree later, not at {index}: {:?}, {:?}",
+                        one.info(index),
+                        other.info(index)
                     );
                 }
             }

@@ -83,8 +83,7 @@ impl Stream {
 
     /// `RAFT.MARK`, as the module writes it.
     pub fn mark(&mut self, mark: Mark) {
-        let numbers = [Some(mark.epoch), Some(mark.sequence), mark.forked].into_iter().flatten();
-        let numbers: Vec<String> = numbers.map(|number| number.to_string()).collect();
+        let numbers = mark.words();
         let words = ["RAFT.MARK"].into_iter().chain(numbers.iter().map(String::as_str));
         self.propagate(0, &words.map(str::as_bytes).collect::<Vec<_>>());
     }
