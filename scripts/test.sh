@@ -37,7 +37,7 @@ export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 
 check "format" cargo fmt --all --check
 check "format of the fuzz targets" cargo fmt --manifest-path fuzz/Cargo.toml --check
-check "mutants fit the code" tests/sim/mutants/run.sh --check
+check "mutants fit the code" tests/mutants/run.sh --check
 check "lints without Redis" cargo clippy --workspace --all-targets --no-default-features -- -D warnings
 check "lints" cargo clippy --workspace --all-targets -- -D warnings
 check "lints of the fuzz targets" scripts/fuzz.sh --lint
