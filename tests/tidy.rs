@@ -363,7 +363,7 @@ fn every_info_field_is_in_the_reference() {
 #[test]
 fn every_server_setting_that_the_module_owns_is_in_the_reference() {
     let source =
-        fs::read_to_string(root().join("src/redis/settings.rs")).expect("the settings of the server");
+        fs::read_to_string(root().join("src/redis/server_settings.rs")).expect("the settings of the server");
     let lists = source.split("const OWNED").skip(1).filter_map(|rest| rest.split("];").next());
     let names: Vec<String> = lists.flat_map(|list| literals(list, "(")).collect();
     let rows = rows(&reference());
@@ -380,7 +380,8 @@ fn every_command_is_in_the_reference() {
     for (path, source) in files("src/redis", &[".rs"]) {
         for name in literals(&source, "c").into_iter().filter(|name| name.starts_with("RAFT")) {
             let has_row = rows.iter().any(|row| row[0].starts_with(&format!("`{name}")));
-            let is_internal = path != "src/redis/privileged.rs" && reference.contains(&format!("`{name}`"));
+            let is_internal =
+                path != "src/redis/acl/privileged.rs" && reference.contains(&format!("`{name}`"));
             assert!(has_row || is_internal, "docs/reference.md has no {name}");
             found += 1;
         }

@@ -235,7 +235,7 @@ fn init_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
             return ffi::reply_error(ctx, &format!("ERR {reason}"));
         }
     }
-    let timeout_ms = super::configs::current().election_timeout_ms * 4 + GRACE_MS;
+    let timeout_ms = super::module_settings::current().election_timeout_ms * 4 + GRACE_MS;
     let timeout_ms = if with_data { LONG_MS } else { timeout_ms };
     let request = |ticket| ToRaft::Init { ticket, cluster_id: id, with_data };
     state.tickets.issue(ctx, Form::Status, timeout_ms, request)
@@ -263,7 +263,7 @@ fn join_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
             &format!("ERR {reason}, which joining replaces; add FORCE if that is meant"),
         );
     }
-    let timeout_ms = super::configs::current().join_timeout_ms + GRACE_MS;
+    let timeout_ms = super::module_settings::current().join_timeout_ms + GRACE_MS;
     let ask = |words: &[&str]| ffi::call(ctx, words).ok()?.reply();
     let abilities = (!force).then(|| Abilities::of(ask));
     let request = |ticket| ToRaft::Join { ticket, addresses, abilities };
@@ -320,7 +320,7 @@ pub unsafe extern "C" fn node_command(ctx: Context, argv: *mut Text, argc: c_int
             "ERR a node that keeps its log in memory cannot choose its id: it must be 0",
         ),
         Ok((id, address, peer_address)) => {
-            let timeout_ms = super::configs::current().join_timeout_ms;
+            let timeout_ms = super::module_settings::current().join_timeout_ms;
             let invites = matches!(form, Form::Invitation);
             let request = |ticket| {
                 let listens_at = peer_address.clone();
@@ -343,7 +343,7 @@ fn remove_node(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
     match parse_id(&ffi::lossy(*id)) {
         Err(reason) => ffi::reply_error(ctx, &format!("ERR {reason}")),
         Ok(id) => {
-            let timeout_ms = super::configs::current().join_timeout_ms;
+            let timeout_ms = super::module_settings::current().join_timeout_ms;
             state.tickets.issue(ctx, Form::Done, timeout_ms, |ticket| ToRaft::RemoveNode { ticket, id })
         }
     }
@@ -378,4 +378,23 @@ pub fn default_peer_address(address: &HostPort) -> Result<String, String> {
         .checked_add(10_000)
         .ok_or_else(|| format!("port {} + 10000 is beyond 65535: set raft.peer-addr", address.port))?;
     Ok(HostPort { host: address.host, port }.to_string())
+}
+
+/// `RAFT.TRANSFER_LEADER [id]`: answers `+OK` when the target leads.
+pub unsafe extern "C" fn transfer_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
+    let target = match ffi::arguments(argv, argc) {
+        [_] => None,
+        [_, id] => match parse_id(&ffi::lossy(*id)) {
+            Ok(id) => Some(id),
+            Err(reason) => return ffi::reply_error(ctx, &format!("ERR {reason}")),
+        },
+        _ => return ffi::wrong_arity(ctx),
+    };
+    // As with NODE ADD, 0 leaves the choice to the cluster.
+    let target = target.filter(|id| *id != 0);
+    let settings = super::module_settings::current();
+    let timeout_ms = settings.transfer_timeout_ms + settings.election_timeout_ms + GRACE_MS;
+    main_thread::get()
+        .tickets
+        .issue(ctx, Form::Done, timeout_ms, |ticket| ToRaft::Transfer { ticket, target })
 }

@@ -1,8 +1,8 @@
 //! `RAFT.FORWARD`: connections on which other nodes forward what their clients say. See `link/admission.rs`.
 
+use super::acl::users::become_user;
 use super::ffi::{self, Context, Text};
 use super::main_thread;
-use super::users::become_user;
 use crate::link::{challenge, is_proven, Guise};
 use crate::server::commands::Class;
 use std::cell::RefCell;
@@ -64,7 +64,7 @@ impl Admitted {
 
 pub unsafe extern "C" fn forward_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     match ffi::arguments(argv, argc) {
-        _ if !super::configs::current().follower_proxy => {
+        _ if !super::module_settings::current().follower_proxy => {
             ffi::reply_error(ctx, "ERR this node takes no forwarded commands: its raft.follower-proxy is no")
         }
         [_] => ask_for_proof(ctx),

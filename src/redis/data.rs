@@ -3,7 +3,7 @@
 //! On the leader the command is executed at once, and its reply is held by the gate. Elsewhere it is redirected;
 //! where no leader is known it waits. An error is sent only for a command that was not executed.
 
-use super::access;
+use super::acl;
 use super::blocking;
 use super::ffi::{self, Context, Text};
 use super::foreign;
@@ -183,7 +183,7 @@ fn call_or_promise(ctx: Context, command: &[Text]) -> Result<ffi::CallReply, Str
     let reply = call_as(ctx, command, CALL_FORMAT)?;
     // Redis 7.0 words a missing right differently inside a module.
     match reply.is_error() && !reply.text().starts_with("NOPERM") {
-        true => access::refusal_of_known(ctx, command).map_or(Ok(reply), Err),
+        true => acl::refusal_of_known(ctx, command).map_or(Ok(reply), Err),
         false => Ok(reply),
     }
 }
@@ -228,7 +228,7 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
         state.proxy.was_busy(ctx, state, since.elapsed());
     }
     let reply =
-        reply.map_err(|error| access::refusal_of_known(ctx, command).unwrap_or_else(|| error.to_string()))?;
+        reply.map_err(|error| acl::refusal_of_known(ctx, command).unwrap_or_else(|| error.to_string()))?;
     let reply = reply.ok_or_else(|| format!("ERR {}", std::io::Error::last_os_error()))?;
     if state.quirks.complete(ctx, command, &reply) {
         state.gate.wrote();

@@ -18,7 +18,7 @@ pub fn reserve(ctx: Context) {
         return;
     }
     reserve_now(ctx);
-    if super::configs::current().follower_proxy {
+    if super::module_settings::current().follower_proxy {
         widen(ctx);
     }
     IS_RESERVING.store(false, Ordering::Relaxed);
@@ -48,7 +48,7 @@ fn reserve_now(ctx: Context) {
     let Ok((limit, most)) = getrlimit(Resource::RLIMIT_NOFILE) else { return };
     let Some(clients) = max_clients(ctx) else { return };
     // A client whose commands are forwarded has a connection to the leader as well.
-    let each = if super::configs::current().follower_proxy { 2 } else { 1 };
+    let each = if super::module_settings::current().follower_proxy { 2 } else { 1 };
     let needed = clients.saturating_mul(each).saturating_add(SERVERS_OWN + MODULES_OWN);
     if limit >= needed || setrlimit(Resource::RLIMIT_NOFILE, needed, most.max(needed)).is_ok() {
         return;

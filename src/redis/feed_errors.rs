@@ -6,7 +6,7 @@
 
 use super::ffi::{self, Context};
 use super::main_thread::MainThread;
-use super::settings;
+use super::server_settings;
 use crate::consensus::Index;
 use crate::node::bridge::ToRaft;
 use std::cell::Cell;
@@ -25,10 +25,10 @@ impl FeedErrors {
     pub fn begin(&self, ctx: Context, state: &MainThread) {
         // The first entries that a learner gets are of a time before it was a member.
         let has_vote = state.bridge.status().is_voting();
-        self.are_counted.set(!has_vote && !settings::skips_errors(ctx));
+        self.are_counted.set(!has_vote && !server_settings::skips_errors(ctx));
         self.before.set(count(ctx));
         self.are_met.set(false);
-        settings::own_errors(ctx);
+        server_settings::own_errors(ctx);
     }
 
     pub fn are_counted(&self) -> bool {
@@ -47,7 +47,7 @@ impl FeedErrors {
                 state.bridge.tell_raft(ToRaft::NotExecuted { through });
             } else if state.bridge.status().is_voting() {
                 self.are_counted.set(false);
-                settings::own_errors(ctx);
+                server_settings::own_errors(ctx);
             }
         }
         !self.are_met.get()

@@ -25,7 +25,7 @@
 //! A transaction is all or nothing: what could only fail at `EXEC`, between commands that are executed, is refused when it is
 //! queued, and by the server, which then discards the transaction. See [`is_refused_when_queued`].
 
-use super::access;
+use super::acl;
 use super::data;
 use super::ffi::{self, api, OwnedText, Text};
 use super::main_thread::{self, MainThread};
@@ -304,7 +304,7 @@ fn is_refused_when_queued(state: &MainThread, command: Filtered, client: u64, cl
             true
         }
         // It looks for the right to `RAFT` otherwise, which everybody has.
-        _ => access::is_denied_to(client, state.queued.database(client), &words),
+        _ => acl::is_denied_to(client, state.queued.database(client), &words),
     }
 }
 

@@ -7,11 +7,11 @@
 //!
 //! Invariant: while one of these clients is blocked this node follows. (`REPLICAOF` ends every blocked client with an error.)
 
-use super::access::{self, User};
+use super::acl::users;
+use super::acl::{self, User};
 use super::data;
 use super::ffi::{self, api, Context, OwnedText, Text};
 use super::main_thread::{self, MainThread};
-use super::users;
 use super::wait::{self, Reason};
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
@@ -74,11 +74,11 @@ impl FollowerReads {
 
     /// Blocks the client until its command has its turn in the feed. `None`: it cannot be blocked.
     pub fn ask(&self, ctx: Context, command: &[Text]) -> Option<c_int> {
-        if let Some(refusal) = access::refusal(ctx, command) {
+        if let Some(refusal) = acl::refusal(ctx, command) {
             return Some(ffi::reply_error(ctx, &refusal));
         }
         let blocked = wait::block(ctx)?;
-        let wait_ms = super::configs::current().leader_wait_ms.max(MIN_WAIT_MS);
+        let wait_ms = super::module_settings::current().leader_wait_ms.max(MIN_WAIT_MS);
         let number = self.last.get() + 1;
         self.last.set(number);
         self.pending.borrow_mut().push_back(Pending {

@@ -9,7 +9,7 @@
 //! in place of a reply. So a script calls [`guarded_command`] there, and that calls the command: what the script itself would
 //! return has lost what Lua cannot hold, such as large integers.
 
-use super::access::{self, User};
+use super::acl::{self, User};
 use super::ffi::{self, api, CallReply, Context, Text};
 use super::gate;
 use super::main_thread::{self, MainThread};
@@ -58,7 +58,7 @@ pub fn call(ctx: Context, name: &CStr, writes: bool, arguments: &[Text]) -> Opti
     }
     let own_name = ffi::OwnedText::new(name.to_bytes());
     let command = [&[own_name.0], arguments].concat();
-    let user = access::user_name(ctx).and_then(|name| User::named(&name));
+    let user = acl::user_name(ctx).and_then(|name| User::named(&name));
     if user.as_ref().is_some_and(|user| user.refusal(ctx, &command).is_some()) {
         return ffi::call_vector(ctx, name, plain, arguments); // is refused before it runs
     }

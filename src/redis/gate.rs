@@ -180,7 +180,7 @@ impl Gate {
 /// newest state at that moment, which lies between the commands and their replies.
 fn may_answer_at_once(bridge: &Bridge) -> bool {
     let until_us = bridge.lease_until_us();
-    !super::configs::current().quorum_reads || (until_us > 0 && clock::now_us() < until_us)
+    !super::module_settings::current().quorum_reads || (until_us > 0 && clock::now_us() < until_us)
 }
 
 fn protect(clients: Vec<u64>) {

@@ -2,7 +2,7 @@
 
 use super::ffi::{self, Context};
 use super::main_thread::MainThread;
-use super::{configs, gate, settings, signals};
+use super::{gate, module_settings, server_settings, signals};
 use crate::node::bridge::{Epoch, ToRaft};
 use crate::node::clock;
 use crate::server::roles;
@@ -86,9 +86,9 @@ impl roles::Host for Host<'_> {
 
     fn follow(&mut self, port: u16, joins: bool) -> Result<(), String> {
         if joins {
-            settings::take_over(self.ctx);
+            server_settings::take_over(self.ctx);
         }
-        settings::size_backlog(self.ctx, false);
+        server_settings::size_backlog(self.ctx, false);
         ffi::call(self.ctx, &["REPLICAOF", "127.0.0.1", &port.to_string()])?;
         self.state.follower_reads.follows();
         Ok(())
@@ -98,7 +98,7 @@ impl roles::Host for Host<'_> {
         let Host { ctx, state } = *self;
         ffi::call(ctx, &["REPLICAOF", "NO", "ONE"])?;
         let position = replication_position(ctx)?;
-        settings::size_backlog(ctx, true);
+        server_settings::size_backlog(ctx, true);
         state.follower_reads.stops_following(state);
         // Commands that come from here on are in the stream behind `position`.
         state.proxy.begin_here(state);
@@ -142,7 +142,7 @@ impl roles::Host for Host<'_> {
     }
 
     fn election_timeout_ms(&self) -> u64 {
-        configs::current().election_timeout_ms
+        module_settings::current().election_timeout_ms
     }
 
     fn leads(&self) -> bool {

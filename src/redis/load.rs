@@ -1,6 +1,6 @@
 //! Loading the module: everything is checked before anything is started, and a load that fails says why in one line.
 
-use super::access::{self, Access};
+use super::acl::{self, Access};
 use super::addresses::Binds;
 use super::ffi::{self, Context, OwnedText, Text};
 use super::gate::Gate;
@@ -8,9 +8,9 @@ use super::info::Build;
 use super::main_thread::{self, MainThread, Words};
 use super::quirks::Quirks;
 use super::{
-    addresses, admin, admitted, child, config_file, configs, crash, data, descriptors, digest, event_loop,
-    existing_data, filter, follower_reads, foreign, logger, privileged, sender, settings, shutdown, signals,
-    snapshot, symbols, tls, topology,
+    acl::privileged, addresses, admin, admitted, child, config_file, crash, data, descriptors, digest,
+    event_loop, existing_data, filter, follower_reads, foreign, logger, module_settings, sender,
+    server_settings, shutdown, signals, snapshot, symbols, tls, topology,
 };
 use crate::link::{LinkConfig, Links};
 use crate::log::disk::{Disk, SystemDisk};
@@ -104,11 +104,11 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
     }
     config_file::check_names(ctx)?;
     symbols::find()?;
-    settings::check(ctx)?;
+    server_settings::check(ctx)?;
     existing_data::note(ctx)?;
     // SAFETY (both): `ctx` is that of the running OnLoad.
-    unsafe { configs::register(ctx, &arguments)? };
-    let settings = unsafe { configs::load(ctx)? };
+    unsafe { module_settings::register(ctx, &arguments)? };
+    let settings = unsafe { module_settings::load(ctx)? };
     logger::configure(&settings);
     let binds = Binds::of(ctx)?;
     let setup = setup(ctx, &settings, &binds)?;
@@ -237,7 +237,7 @@ fn register_commands(ctx: Context) -> Result<(), String> {
     ffi::create_command(ctx, c"RAFT.MARK", event_loop::mark_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.SNAPSHOT", snapshot::snapshot_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.DIGEST", digest::digest_command, anytime)?;
-    ffi::create_command(ctx, c"RAFT.ACL", access::acl_command, anytime)?;
+    ffi::create_command(ctx, c"RAFT.ACL", acl::acl_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.SHUTDOWN", shutdown::shutdown_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.EFFECT", data::effect_command, c"write")?;
     ffi::create_command(ctx, c"RAFT.GUARDED", foreign::guarded_command, c"allow-stale allow-loading")?;
@@ -352,8 +352,8 @@ fn start(
     signals::install(wake_fd);
     child::install();
     crash::install();
-    configs::set_on_change(on_settings);
-    settings::watch(ctx);
+    module_settings::set_on_change(on_settings);
+    server_settings::watch(ctx);
     let (address, told) = (setup.address.clone(), bridge.clone());
     let runtime = Runtime::new(setup, links, bridge, found);
     let thread = std::thread::Builder::new()
@@ -467,7 +467,7 @@ fn subscribe(ctx: Context, wake_fd: c_int) -> Result<(), String> {
 
 /// Another module was loaded or unloaded: it brings or takes commands.
 unsafe extern "C" fn on_module_change(ctx: Context, _: raw::RedisModuleEvent, _: u64, _: *mut c_void) {
-    match command_table(ctx, &configs::current()) {
+    match command_table(ctx, &module_settings::current()) {
         Ok(table) => *main_thread::get().table.borrow_mut() = table,
         Err(error) => log::error!("cannot read the server's commands again: {error}"),
     }

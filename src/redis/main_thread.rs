@@ -1,6 +1,7 @@
 //! What the module keeps on the server's main thread.
 
-use super::access::Access;
+use super::acl::users::Users;
+use super::acl::Access;
 use super::admin::Tickets;
 use super::admitted::Admitted;
 use super::blocking::Blocked;
@@ -19,7 +20,6 @@ use super::snapshot::Saver;
 use super::symbols;
 use super::timers::Timers;
 use super::transactions::Transactions;
-use super::users::Users;
 use super::wait::Waiters;
 use crate::node::bridge::Bridge;
 use crate::node::clock;

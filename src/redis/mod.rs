@@ -3,14 +3,13 @@
 //! All callbacks run on the server's main thread. None of them waits: for the disk, for a peer, or for the raft
 //! thread. What the main thread decides alone is small: whether the gate is open, and whose replies it holds.
 
-mod access;
+mod acl;
 mod addresses;
 mod admin;
 mod admitted;
 mod blocking;
 mod child;
 mod config_file;
-pub mod configs;
 mod crash;
 mod data;
 mod descriptors;
@@ -28,14 +27,14 @@ pub mod info;
 mod load;
 mod logger;
 mod main_thread;
+pub mod module_settings;
 mod open_files;
-mod privileged;
 mod proxy;
 mod quirks;
 mod relay;
 mod saved_files;
 mod sender;
-mod settings;
+mod server_settings;
 mod shutdown;
 mod signals;
 mod snapshot;
@@ -44,6 +43,4 @@ mod timers;
 mod tls;
 mod topology;
 mod transactions;
-mod transfer;
-mod users;
 mod wait;

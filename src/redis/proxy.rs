@@ -7,7 +7,7 @@
 //! A transaction lives on the leader, from `MULTI` or `WATCH` on. Whatever ends it there without the client's doing closes the
 //! client's connection: it must not go on as if it were in none.
 
-use super::access;
+use super::acl;
 use super::ffi::{self, api, Context, Text};
 use super::gate;
 use super::main_thread::{self, MainThread};
@@ -62,7 +62,7 @@ pub struct Proxy {
 
 /// Whether commands of clients are forwarded by this node, if it does not lead.
 pub fn is_on(state: &MainThread) -> bool {
-    state.roles.is_member() && super::configs::current().follower_proxy
+    state.roles.is_member() && super::module_settings::current().follower_proxy
 }
 
 /// Whether this client's are: what comes from another node is not forwarded again, and a module that calls cannot wait.
@@ -146,7 +146,7 @@ impl Proxy {
         guise: Guise,
     ) -> Option<c_int> {
         // The leader says what it thinks of a command that there is not.
-        let refusal = (class != Class::Unknown).then(|| access::refusal(ctx, command)).flatten();
+        let refusal = (class != Class::Unknown).then(|| acl::refusal(ctx, command)).flatten();
         if let Some(refusal) = refusal {
             self.transactions.spoil(ffi::client_id(ctx));
             return Some(ffi::reply_error(ctx, &refusal));
@@ -179,7 +179,7 @@ impl Proxy {
         let (address, command) = (String::new(), command.into());
         let command = Forward { client, number, node: 0, address, guise, command, continues };
         let now = Instant::now();
-        let deadline = now + Duration::from_millis(super::configs::current().leader_wait_ms);
+        let deadline = now + Duration::from_millis(super::module_settings::current().leader_wait_ms);
         let is_once = words[0].eq_ignore_ascii_case(b"xread") && words.contains(&&b"$"[..]);
         let waiting = Waiting {
             blocked,
@@ -421,7 +421,7 @@ fn cut(ctx: Context, client: u64) -> c_int {
 /// `None`: nobody's; a module calls for itself.
 fn guise_of(ctx: Context) -> Option<Guise> {
     Some(Guise {
-        user: ffi::bytes(access::user_name(ctx)?.0).to_vec(),
+        user: ffi::bytes(acl::user_name(ctx)?.0).to_vec(),
         database: ffi::selected_database(ctx),
         resp3: ffi::context_flags(ctx) & raw::REDISMODULE_CTX_FLAGS_RESP3 != 0,
     })

@@ -5,7 +5,7 @@
 //! them anew.
 
 use super::ffi::{self, Context, Text};
-use super::{access, config_file, settings};
+use super::{acl, config_file, server_settings};
 use crate::server::commands::Tree;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -30,7 +30,7 @@ pub fn save(ctx: Context, command: &[Text]) -> std::ffi::c_int {
                 "{} has users with {}, which a server without this module does not know: take that out before such a server \
                  reads it ({error})",
                 path.display(),
-                access::GRANTED.join(" ")
+                acl::GRANTED.join(" ")
             );
         }
         if is_config {
@@ -110,8 +110,7 @@ fn without_rights(line: &[u8]) -> Vec<u8> {
         return line.to_vec();
     }
     // The server writes the names of commands as they were registered.
-    let is_granted =
-        |word: &[u8]| access::GRANTED.iter().any(|rule| rule.as_bytes().eq_ignore_ascii_case(word));
+    let is_granted = |word: &[u8]| acl::GRANTED.iter().any(|rule| rule.as_bytes().eq_ignore_ascii_case(word));
     let words = line.split(|byte| *byte == b' ').filter(|word| !is_granted(word));
     words.collect::<Vec<_>>().join(&b' ')
 }
@@ -151,7 +150,8 @@ fn tell_what_is_owned(ctx: Context) {
     let lines = config_file::lines(&path);
     let is_owned = |line: &config_file::Line| {
         let value = line.value.trim_matches('"');
-        line.name == "replicaof" || settings::owned().any(|(name, own, _)| name == line.name && own == value)
+        line.name == "replicaof"
+            || server_settings::owned().any(|(name, own, _)| name == line.name && own == value)
     };
     let mut names: Vec<String> = lines
         .into_iter()

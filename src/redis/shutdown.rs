@@ -16,7 +16,7 @@
 
 use super::ffi::{self, Context, Text};
 use super::main_thread::{self, MainThread};
-use super::{access, gate, signals, symbols};
+use super::{acl, gate, signals, symbols};
 use crate::node::bridge::{Answer, Ticket, ToRaft, LEADS_ON};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
@@ -76,7 +76,7 @@ impl Shutdown {
         log::info!("shutting down: handing leadership over first");
         let ticket = state.tickets.number();
         *self.asked.borrow_mut() = Some(Asked { ticket, ..asked });
-        let timeout = Duration::from_millis(super::configs::current().transfer_timeout_ms);
+        let timeout = Duration::from_millis(super::module_settings::current().transfer_timeout_ms);
         state.timers.after(ctx, timeout, move |ctx| finish_late(ctx, ticket));
         state.bridge.tell_raft(ToRaft::Transfer { ticket, target: None });
     }
@@ -163,7 +163,7 @@ pub unsafe extern "C" fn shutdown_command(ctx: Context, argv: *mut Text, argc: c
     if words.len() < 2 || !is(ffi::bytes(words[1]), "shutdown") {
         return ffi::reply_error(ctx, "ERR RAFT.SHUTDOWN is the module's own: send SHUTDOWN");
     }
-    if let Some(refusal) = access::refusal(ctx, &words[1..]) {
+    if let Some(refusal) = acl::refusal(ctx, &words[1..]) {
         return ffi::reply_error(ctx, &refusal);
     }
     if !super::wait::is_possible(ctx) {

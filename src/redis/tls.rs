@@ -1,7 +1,7 @@
 //! The server's own `tls-*` settings, for the links between nodes.
 
 use super::ffi::{self, Context};
-use super::{configs, main_thread};
+use super::{main_thread, module_settings};
 use crate::link::{AskCallers, Encryption, Tls, TlsFiles};
 use crate::node::bridge::{Bridge, ToRaft};
 use crate::node::settings::Settings;
@@ -119,7 +119,7 @@ pub fn renew(bridge: &Bridge) {
 /// A `tls-*` setting was changed, or set again as one does when the files are new: links that are made from now on have what
 /// it says.
 pub fn reload(ctx: Context) {
-    match encryption(ctx, &configs::current()) {
+    match encryption(ctx, &module_settings::current()) {
         Ok(encryption) => main_thread::get().bridge.tell_raft(ToRaft::Encrypt(encryption)),
         Err(reason) => log::error!("links between nodes keep the certificates that they had: {reason}"),
     }

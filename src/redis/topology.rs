@@ -1,6 +1,6 @@
 //! `RAFT.TOPOLOGY CLUSTER ..`: what a cluster client asks, and `RAFT.DENIED`: what nobody may do.
 
-use super::access;
+use super::acl;
 use super::ffi::{self, Context, Text};
 use super::main_thread;
 use super::wait::{self, Patience};
@@ -19,7 +19,7 @@ pub unsafe extern "C" fn topology_command(ctx: Context, argv: *mut Text, argc: c
 /// `words`: `RAFT.TOPOLOGY` and the command that the filter found.
 pub fn run(ctx: Context, words: &[Text], patience: Patience) -> c_int {
     let Some(command) = words.get(1) else { return ffi::wrong_arity(ctx) };
-    if let Some(refusal) = access::refusal(ctx, &words[1..]) {
+    if let Some(refusal) = acl::refusal(ctx, &words[1..]) {
         return ffi::reply_error(ctx, &refusal);
     }
     let state = main_thread::get();

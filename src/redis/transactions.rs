@@ -7,7 +7,7 @@
 
 use super::ffi::{self, Context, Text};
 use super::host::newest_client;
-use super::{access, gate, main_thread, symbols, wait};
+use super::{acl, gate, main_thread, symbols, wait};
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::ffi::c_int;
@@ -37,7 +37,7 @@ impl Transactions {
             gate::cut_off(ctx, client);
             return ffi::OK;
         }
-        if let Some(refusal) = access::refusal(ctx, command) {
+        if let Some(refusal) = acl::refusal(ctx, command) {
             self.refused(client);
             return ffi::reply_error(ctx, &refusal);
         }

@@ -51,7 +51,7 @@ pub fn begin(ctx: Context, state: &MainThread) -> Result<(), &'static str> {
     if is_loading(ctx, state) {
         return Err(data::LOADING);
     }
-    let timeout_ms = super::configs::current().leader_wait_ms;
+    let timeout_ms = super::module_settings::current().leader_wait_ms;
     if timeout_ms == 0 {
         return Err(data::NO_LEADER);
     }

@@ -1,8 +1,8 @@
 //! Clients whose user matters beyond one command: it is told here when that changes, which `RESET` does too. The server tells
 //! nothing of `RESET` itself.
 
-use super::ffi::{self, api, Context, OwnedText};
-use super::main_thread;
+use crate::redis::ffi::{self, api, Context, OwnedText};
+use crate::redis::main_thread;
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::ffi::c_void;
@@ -30,7 +30,7 @@ impl Users {
     }
 }
 
-/// Name of the calling client's user. Whoever is let through to a command has one; for others see `access::user_name`.
+/// Name of the calling client's user. Whoever is let through to a command has one; for others see `acl::user_name`.
 pub fn name(ctx: Context) -> OwnedText {
     // SAFETY: there is a user; the string is ours to free.
     OwnedText(unsafe { api!(RedisModule_GetCurrentUserName)(ctx) })

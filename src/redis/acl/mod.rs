@@ -4,9 +4,12 @@
 //! with each `ACL SETUSER`, to which the filter adds it, and within `ACL LOAD`. No command can come between. It gives nothing by
 //! itself, because the wrapped command is checked against the same user before it runs.
 
+pub mod privileged;
+pub mod users;
+
 use super::ffi::{self, api, Context, OwnedText, Text};
 use super::main_thread;
-use super::{addresses, config_file, saved_files, users};
+use super::{addresses, config_file, saved_files};
 use crate::server::commands::Tree;
 use redis_module::raw;
 use std::cell::Cell;

@@ -3,15 +3,15 @@
 //! Since Redis 7.2 a module can put its commands into these categories, and the server checks them. On 7.0 they are in none,
 //! so that `+@all -@admin -@dangerous` lets everybody run them: there they are checked here.
 
-use super::ffi::{self, Context, OwnedText, Text};
-use super::{access, admin, data, sender, topology, transfer};
+use crate::redis::ffi::{self, Context, OwnedText, Text};
+use crate::redis::{acl, admin, data, sender, topology};
 use crate::server::commands::Tree;
 use std::ffi::{c_int, CStr};
 
 const COMMANDS: [(&CStr, ffi::CommandFunction); 5] = [
     (c"RAFT.CLUSTER", admin::cluster_command),
     (c"RAFT.NODE", admin::node_command),
-    (c"RAFT.TRANSFER_LEADER", transfer::transfer_command),
+    (c"RAFT.TRANSFER_LEADER", admin::transfer_command),
     (c"RAFT.INFO", topology::info_command),
     (c"RAFT.DEBUG", data::debug_command),
 ];
@@ -44,11 +44,11 @@ fn refusal(ctx: Context, command: &[Text]) -> Option<String> {
         return None;
     }
     let administers = [&b"REPLICAOF"[..], b"NO", b"ONE"].map(OwnedText::new);
-    let refusal = access::refusal(ctx, &administers.each_ref().map(|word| word.0))?;
+    let refusal = acl::refusal(ctx, &administers.each_ref().map(|word| word.0))?;
     let [name, subcommand] =
         [0, 1].map(|at| command.get(at).map_or(String::new(), |word| ffi::lossy(*word).to_ascii_lowercase()));
     let rules =
-        access::user_name(ctx).and_then(|user| ffi::call(ctx, &["ACL", "GETUSER", &ffi::lossy(user.0)]).ok());
+        acl::user_name(ctx).and_then(|user| ffi::call(ctx, &["ACL", "GETUSER", &ffi::lossy(user.0)]).ok());
     let named = [format!("+{name}"), format!("+{name}|{subcommand}")];
     match rules.is_some_and(|rules| is_named(&rules.tree(), &named)) {
         true => None,
