@@ -4,7 +4,7 @@ use super::accept::Acceptor;
 use super::capture::Capture;
 use super::dial::Dialler;
 use super::feed::Feed;
-use super::forward::{Forward, Forwarder};
+use super::forwarding::{Forward, Forwarder};
 use super::handshake::FIRST_VERSION;
 use super::listener::Listener;
 use super::port_holder::has_listener;

@@ -1,5 +1,5 @@
 //! All sockets of the raft thread, on one `mio::Poll`: peers, the two local links to Redis, and those to the leader's server for
-//! clients whose commands are forwarded (`forward`).
+//! clients whose commands are forwarded (`forwarding`).
 //!
 //! ```text
 //!   node A  ── dialled by A: frames A -> B ──>  node B        (two connections per pair: each node sends
@@ -22,7 +22,6 @@
 //! short-lived ones that resolve host names.
 
 mod accept;
-mod admission;
 mod capture;
 mod capture_buffer;
 mod dial;
@@ -30,8 +29,7 @@ mod dialogue;
 mod error;
 mod event;
 mod feed;
-mod forward;
-mod forward_talk;
+mod forwarding;
 mod frame;
 #[cfg(fuzzing)]
 pub mod fuzz;
@@ -49,13 +47,12 @@ mod session;
 mod socket;
 mod tls;
 
-pub use admission::{challenge, is_proven, Guise};
 pub use capture::CaptureRequest;
 pub use capture_buffer::CaptureBuffer;
 pub use dial::PeerStats;
 pub use error::{LinkError, Rejection, Rejections};
 pub use event::Event;
-pub use forward::{Forward, Forwarded, Outcome};
+pub use forwarding::{challenge, is_proven, Forward, Forwarded, Guise, Outcome};
 pub use frame::{Frame, FrameParser, OutFrame};
 pub use handshake::{is_cluster_id, PeerIdentity, FIRST_VERSION, PROTOCOL_VERSION};
 pub use links::{LinkConfig, Links};

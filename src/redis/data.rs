@@ -7,9 +7,8 @@ use super::acl;
 use super::blocking;
 use super::ffi::{self, Context, Text};
 use super::foreign;
-use super::gate;
+use super::forwarding;
 use super::main_thread::{self, MainThread};
-use super::proxy;
 use super::symbols;
 use super::wait;
 use crate::node::bridge::ToRaft;
@@ -68,23 +67,16 @@ pub fn run(ctx: Context, words: &[Text], patience: wait::Patience) -> c_int {
     let command = &words[1..];
     let second = command.get(1).map(|word| ffi::bytes(*word));
     let class = state.table.borrow().classify(ffi::bytes(command[0]), second, command.len());
-    let is_fresh = patience == wait::Patience::Fresh && !state.gate.is_open();
-    if let Some(result) = is_fresh.then(|| state.proxy.go_on(ctx, state, command, class)).flatten() {
+    if let Some(result) = forwarding::run(ctx, state, command, class, patience) {
         return result;
     }
     match class {
         Class::Unknown => refuse_unknown(ctx, command),
-        // It came while this node led; elsewhere it is sent without this.
-        Class::Publish if !state.gate.is_open() && !proxy::is_on(state) => ffi::reply_error(ctx, NO_LEADER),
-        Class::Local if !proxy::takes_local(ffi::bytes(command[0]), second, class) => {
-            proxy::without_transaction(ctx, ffi::bytes(command[0])).unwrap_or_else(|| refuse_local(ctx))
-        }
         Class::Read
         | Class::Write
         | Class::Publish
         | Class::Blocking { .. }
         | Class::Wait
-        | Class::Local
         | Class::Transaction => match state.gate.is_open() {
             true => execute(ctx, state, command, class, patience),
             false => elsewhere(ctx, state, command, class, patience),
@@ -97,7 +89,7 @@ fn refuse_local(ctx: Context) -> c_int {
     ffi::reply_error(ctx, "ERR RAFT runs commands that read or write data; send others as they are")
 }
 
-fn execute(
+pub fn execute(
     ctx: Context,
     state: &MainThread,
     command: &[Text],
@@ -225,7 +217,7 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
     state.executing.set(outer);
     state.in_script.set(outer_script);
     if let Some(since) = elsewhere_since {
-        state.proxy.was_busy(ctx, state, since.elapsed());
+        state.forwarding.follower.was_busy(ctx, state, since.elapsed());
     }
     let reply =
         reply.map_err(|error| acl::refusal_of_known(ctx, command).unwrap_or_else(|| error.to_string()))?;
@@ -258,7 +250,7 @@ fn elsewhere(
     let status = state.bridge.status();
     let is_fresh = patience == wait::Patience::Fresh;
     let can_wait = is_fresh && wait::is_possible(ctx);
-    let reads_here = is_fresh && only_reads(command, class) && state.follower_reads.serve(ctx);
+    let reads_here = is_fresh && is_read_here(ctx, state, command, class);
     let mut way = routing::elsewhere(&status, can_wait, reads_here);
     if way == Elsewhere::ReadHere {
         if let Some(result) = state.follower_reads.ask(ctx, command) {
@@ -274,20 +266,8 @@ fn elsewhere(
         Elsewhere::Removed => return removed(ctx, state, &status, command),
         _ => {}
     }
-    if proxy::is_wanted(ctx, state) {
-        match is_fresh.then(|| state.proxy.ask(ctx, state, command, class)).flatten() {
-            Some(result) => return result,
-            // What comes behind it would run, and be in none.
-            None if class == Class::Transaction => {
-                gate::cut_off(ctx, ffi::client_id(ctx));
-                return ffi::OK;
-            }
-            None => {}
-        }
-    }
     match way {
         Elsewhere::Redirect(_) => redirect(ctx, state, command, &status),
-        _ if state.admitted.is_one(ffi::client_id(ctx)) => redirect(ctx, state, command, &status),
         Elsewhere::Wait => match wait::begin(ctx, state) {
             Ok(()) => {
                 if is_first_refusal {
@@ -314,6 +294,11 @@ fn removed(ctx: Context, state: &MainThread, status: &Status, command: &[Text]) 
 fn is_foreign(command: &[Text]) -> bool {
     let second = command.get(1).map(|word| ffi::bytes(*word));
     main_thread::get().table.borrow().is_foreign(ffi::bytes(command[0]), second)
+}
+
+/// Whether this follower answers the command from its own dataset, because its client has said `READONLY`.
+pub fn is_read_here(ctx: Context, state: &MainThread, command: &[Text], class: Class) -> bool {
+    only_reads(command, class) && state.follower_reads.serve(ctx)
 }
 
 /// Whether the command changes nothing and never waits.
@@ -351,13 +336,13 @@ pub fn send_here(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
     redirect(ctx, state, command, &state.bridge.status())
 }
 
-/// Another node, which forwards for a client, is only told that this is not the place, in words that no script can say.
 fn redirect(ctx: Context, state: &MainThread, command: &[Text], status: &Status) -> c_int {
-    let address = status.leader_addr.as_deref();
-    match (state.admitted.challenge_of(ffi::client_id(ctx)), address) {
-        (Some(nonce), _) => ffi::reply_error(ctx, &format!("MOVED 0 {} {nonce}", address.unwrap_or("?"))),
-        (None, Some(address)) => ffi::reply_error(ctx, &moved(slot_of(ctx, command), address)),
-        (None, None) => ffi::reply_error(ctx, NO_LEADER),
+    if let Some(result) = forwarding::redirect(ctx, state) {
+        return result;
+    }
+    match &status.leader_addr {
+        Some(address) => ffi::reply_error(ctx, &moved(slot_of(ctx, command), address)),
+        None => ffi::reply_error(ctx, NO_LEADER),
     }
 }
 

@@ -57,9 +57,9 @@ fn handle(ctx: Context, state: &MainThread, message: ToMain) {
             if crate::server::routing::leader_elsewhere(&status).is_some() {
                 state.waiters.wake_all();
             }
-            state.proxy.leader_changed(ctx, state);
+            state.forwarding.follower.leader_changed(ctx, state);
         }
-        ToMain::Forwarded(forwarded) => state.proxy.answered(ctx, state, forwarded),
+        ToMain::Forwarded(forwarded) => state.forwarding.follower.answered(ctx, state, forwarded),
         ToMain::Answer { ticket, answer } => {
             if !state.shutdown.answer(ctx, ticket, &answer) {
                 state.tickets.answer(ticket, Some(answer));
@@ -127,8 +127,7 @@ pub unsafe extern "C" fn on_client(_: Context, _: raw::RedisModuleEvent, subeven
         state.follower_reads.end(client.id);
         state.users.forget(client.id);
         state.trackers.borrow_mut().remove(&client.id);
-        state.admitted.forget(client.id);
-        state.proxy.forget(state, client.id);
+        state.forwarding.forget(state, client.id);
     }
 }
 

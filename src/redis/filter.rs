@@ -28,8 +28,8 @@
 use super::acl;
 use super::data;
 use super::ffi::{self, api, OwnedText, Text};
+use super::forwarding;
 use super::main_thread::{self, MainThread};
-use super::proxy;
 use super::{sender, symbols, topology};
 use crate::node::outage::name_of;
 use crate::server::commands::{self, Class, Known};
@@ -88,7 +88,8 @@ pub unsafe extern "C" fn run(command: Filtered) {
     }
     let second = || (count > 1).then(|| ffi::bytes(argument(command, 1)));
     let known = state.table.borrow().look_up(name, second, count as usize);
-    if known.is_plain && runs_plainly(state, command, known) {
+    let forwarding_word = forwarding::claim(state, || sender::of(command), name, second, known.class);
+    if forwarding_word.is_none() && known.is_plain && runs_plainly(state, command, known) {
         return state.passed.set(command as usize);
     }
     state.hold_script_caller();
@@ -99,11 +100,8 @@ pub unsafe extern "C" fn run(command: Filtered) {
     if known.is_foreign {
         state.gate.protect_all();
     }
-    if !state.gate.is_open() && state.proxy.takes(|| sender::of(command), name, class) {
-        return insert(command, &state.words.raft);
-    }
-    if state.admitted.refuses(|| sender::of(command), name, class) {
-        return insert(command, &state.words.denied);
+    if let Some(word) = forwarding_word {
+        return insert(command, word);
     }
     let queues = state.queued.client(|| sender::of(command));
     if is_refused(command, count, class) {
@@ -127,11 +125,6 @@ pub unsafe extern "C" fn run(command: Filtered) {
             replace(command, 2, &state.words.nobody)
         }
         Class::Publish if state.gate.is_open() && state.bridge.is_behind() => {
-            insert(command, &state.words.raft)
-        }
-        Class::Publish | Class::Local
-            if proxy::takes_local(name, second, class) && !state.gate.is_open() && proxy::is_on(state) =>
-        {
             insert(command, &state.words.raft)
         }
         Class::Unknown

@@ -8,8 +8,8 @@ use super::info::Build;
 use super::main_thread::{self, MainThread, Words};
 use super::quirks::Quirks;
 use super::{
-    acl::privileged, addresses, admin, admitted, child, config_file, crash, data, descriptors, digest,
-    event_loop, existing_data, filter, follower_reads, foreign, logger, module_settings, sender,
+    acl::privileged, addresses, admin, child, config_file, crash, data, descriptors, digest, event_loop,
+    existing_data, filter, follower_reads, foreign, forwarding, logger, module_settings, sender,
     server_settings, shutdown, signals, snapshot, symbols, tls, topology,
 };
 use crate::link::{LinkConfig, Links};
@@ -244,7 +244,7 @@ fn register_commands(ctx: Context) -> Result<(), String> {
     privileged::register(ctx)?;
     let no_auth = c"admin no-auth no-monitor no-slowlog allow-stale allow-loading deny-script";
     let no_auth_busy = c"no-auth no-monitor no-slowlog allow-stale allow-loading allow-busy deny-script";
-    ffi::create_command(ctx, c"RAFT.FORWARD", admitted::forward_command, no_auth_busy)?;
+    ffi::create_command(ctx, c"RAFT.FORWARD", forwarding::forward_command, no_auth_busy)?;
     ffi::create_command(ctx, c"RAFT.CAPTURE", capture_command, no_auth)
 }
 
@@ -304,8 +304,7 @@ fn start(
         users: Default::default(),
         transactions: Default::default(),
         queued: Default::default(),
-        proxy: Default::default(),
-        admitted: Default::default(),
+        forwarding: Default::default(),
         blocked: Default::default(),
         foreign: Default::default(),
         tickets: Default::default(),

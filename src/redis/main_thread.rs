@@ -3,16 +3,15 @@
 use super::acl::users::Users;
 use super::acl::Access;
 use super::admin::Tickets;
-use super::admitted::Admitted;
 use super::blocking::Blocked;
 use super::digest::Digester;
 use super::feed_errors::FeedErrors;
 use super::ffi::{self, Context, OwnedText};
 use super::follower_reads::FollowerReads;
 use super::foreign::Foreign;
+use super::forwarding::Forwarding;
 use super::gate::Gate;
 use super::info::Build;
-use super::proxy::Proxy;
 use super::quirks::Quirks;
 use super::sender;
 use super::shutdown::Shutdown;
@@ -61,8 +60,7 @@ pub struct MainThread {
     pub users: Users,
     pub transactions: Transactions,
     pub queued: Queued,
-    pub proxy: Proxy,
-    pub admitted: Admitted,
+    pub forwarding: Forwarding,
     pub blocked: Blocked,
     pub foreign: Foreign,
     pub tickets: Tickets,

@@ -138,9 +138,9 @@ fn fields() -> Vec<info::Field> {
     let gate = GateStats {
         lease_left_us,
         follower_reads,
-        proxy_reqs: state.proxy.forwarded.get(),
-        proxy_failed_reqs: state.proxy.failed.get(),
-        proxy_outstanding_reqs: state.proxy.outstanding(),
+        proxy_reqs: state.forwarding.follower.forwarded.get(),
+        proxy_failed_reqs: state.forwarding.follower.failed.get(),
+        proxy_outstanding_reqs: state.forwarding.follower.outstanding(),
         ..state.gate.stats()
     };
     info::fields(&state.build, &status, &gate)

@@ -127,7 +127,7 @@ unsafe extern "C" fn disconnected(_: Context, blocked: *mut raw::RedisModuleBloc
     let number = clients.iter().find(|(_, other)| **other == blocked).map(|(number, _)| *number);
     if number.is_some_and(|number| clients.remove(&number).is_some())
         || state.follower_reads.forget(blocked)
-        || state.proxy.forget_blocked(blocked)
+        || state.forwarding.follower.forget_blocked(blocked)
         || state.foreign.forget(blocked)
     {
         // The server wants a client that left to be unblocked all the same.

@@ -3,10 +3,10 @@
 
 pub mod cluster_views;
 pub mod commands;
+pub mod forwarding;
 pub mod gate;
 pub mod options;
 pub mod queued;
-pub mod remote_transactions;
 pub mod roles;
 pub mod routing;
 pub mod scripts;

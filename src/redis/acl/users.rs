@@ -59,5 +59,5 @@ unsafe extern "C" fn changed(client: u64, _: *mut c_void) {
     let state = main_thread::get();
     state.users.forget(client);
     state.follower_reads.end(client);
-    state.proxy.user_changed(state, client);
+    state.forwarding.follower.user_changed(state, client);
 }

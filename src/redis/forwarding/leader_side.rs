@@ -1,9 +1,9 @@
-//! `RAFT.FORWARD`: connections on which other nodes forward what their clients say. See `link/admission.rs`.
+//! `RAFT.FORWARD`: connections on which other nodes forward what their clients say. See `link/forwarding/proof.rs`.
 
-use super::acl::users::become_user;
-use super::ffi::{self, Context, Text};
-use super::main_thread;
 use crate::link::{challenge, is_proven, Guise};
+use crate::redis::acl::users::become_user;
+use crate::redis::ffi::{self, Context, Text};
+use crate::redis::main_thread;
 use crate::server::commands::Class;
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -27,9 +27,9 @@ const SAID: [&[u8]; 11] = [
 
 /// What each of these connections was challenged with.
 #[derive(Default)]
-pub struct Admitted(RefCell<HashMap<u64, String>>);
+pub struct LeaderSide(RefCell<HashMap<u64, String>>);
 
-impl Admitted {
+impl LeaderSide {
     /// What comes from another node is not forwarded again.
     pub fn is_one(&self, client: u64) -> bool {
         self.0.borrow().contains_key(&client)
@@ -64,7 +64,7 @@ impl Admitted {
 
 pub unsafe extern "C" fn forward_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     match ffi::arguments(argv, argc) {
-        _ if !super::module_settings::current().follower_proxy => {
+        _ if !crate::redis::module_settings::current().follower_proxy => {
             ffi::reply_error(ctx, "ERR this node takes no forwarded commands: its raft.follower-proxy is no")
         }
         [_] => ask_for_proof(ctx),
@@ -83,7 +83,7 @@ fn ask_for_proof(ctx: Context) -> c_int {
     match challenge() {
         Ok(nonce) => {
             ffi::reply_bulk(ctx, nonce.as_bytes());
-            main_thread::get().admitted.0.borrow_mut().insert(ffi::client_id(ctx), nonce);
+            main_thread::get().forwarding.leader.0.borrow_mut().insert(ffi::client_id(ctx), nonce);
             ffi::OK
         }
         Err(error) => ffi::reply_error(ctx, &format!("ERR the system gives no random numbers: {error}")),
@@ -92,7 +92,7 @@ fn ask_for_proof(ctx: Context) -> c_int {
 
 fn admit(ctx: Context, user: &[u8], database: Option<c_int>, proof: &[u8]) -> Result<(), String> {
     let state = main_thread::get();
-    let nonce = state.admitted.0.borrow().get(&ffi::client_id(ctx)).cloned();
+    let nonce = state.forwarding.leader.0.borrow().get(&ffi::client_id(ctx)).cloned();
     let (Some(nonce), Some(identity), Some(database)) = (nonce, state.bridge.identity(), database) else {
         return Err("ERR RAFT.FORWARD is for the nodes of this cluster".into());
     };

@@ -1,18 +1,23 @@
 //! Commands of clients that another node's server is to execute: on its port for clients, one connection for each client.
 //!
-//! A connection is opened with a client's first command, proves for whom it speaks ([`super::admission`]), and then carries one
+//! A connection is opened with a client's first command, proves for whom it speaks ([`proof`]), and then carries one
 //! command at a time: the client is blocked until the reply is there. What the server keeps for a connection, a transaction
 //! that is queued or keys that are watched, it so keeps for that client.
 
-use super::forward_talk::{Failure, Step, Talk};
-use super::reactor::{Class, Reactor, Readiness};
-use super::resolve::{Lookup, Resolver};
-use super::socket::Socket;
-use super::{Event, Guise, PeerIdentity};
+mod proof;
+mod session;
+
+pub use proof::{challenge, is_proven, Guise};
+
 use crate::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING};
+use crate::link::reactor::{Class, Reactor, Readiness};
+use crate::link::resolve::{Lookup, Resolver};
+use crate::link::socket::Socket;
+use crate::link::{Event, PeerIdentity};
 use bytes::Bytes;
 use mio::net::TcpStream;
 use mio::Token;
+use session::{Failure, Session, Step};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
@@ -90,7 +95,7 @@ struct Connection {
     others: VecDeque<SocketAddr>,
     /// The answer of the resolver that is awaited.
     question: Option<u64>,
-    talk: Talk,
+    session: Session,
     deadline: Instant,
 }
 
@@ -123,13 +128,14 @@ impl Forwarder {
     pub fn send(&mut self, request: Forward, reactor: &mut Reactor, now: Instant) {
         let (client, number) = (request.client, request.number);
         let found = self.connections.get_mut(&client).filter(|found| found.address == request.address);
-        let is_usable = found.is_some_and(|found| found.talk.is_usable(reactor));
+        let is_usable = found.is_some_and(|found| found.session.is_usable(reactor));
         let deadline = now + self.connect_timeout;
         if is_usable {
             let connection = self.connections.get_mut(&client).expect("found above");
             connection.deadline = deadline;
-            connection.talk.request = Some(request);
-            return self.advance(client, reactor, |talk, identity, reactor| talk.begin(identity, reactor));
+            connection.session.request = Some(request);
+            return self
+                .advance(client, reactor, |session, identity, reactor| session.begin(identity, reactor));
         }
         self.close(client, reactor);
         let rests = |(address, until): &(String, Instant)| *address == request.address && *until > now;
@@ -141,7 +147,7 @@ impl Forwarder {
             address: request.address.clone(),
             others: VecDeque::new(),
             question: None,
-            talk: Talk::new(request),
+            session: Session::new(request),
             deadline,
         };
         self.connections.insert(client, connection);
@@ -154,7 +160,7 @@ impl Forwarder {
         let Some(leader) = address else { return };
         self.leader = Some(leader.to_string());
         for client in self.found(|connection| connection.address != leader) {
-            match self.connections[&client].talk.carrying() {
+            match self.connections[&client].session.carrying() {
                 Some(token) => self.orphans.push_back((now + LAST_WORD, token)),
                 None => self.give_up(client, Failure::Broken("another node leads".into()), reactor),
             }
@@ -163,7 +169,7 @@ impl Forwarder {
 
     /// Closes what carries no command now.
     pub fn end_idle(&mut self, reactor: &mut Reactor) {
-        for client in self.found(|connection| connection.talk.step == Step::Command) {
+        for client in self.found(|connection| connection.session.step == Step::Command) {
             self.give_up(client, Failure::Broken("it is idle".into()), reactor);
         }
     }
@@ -171,11 +177,11 @@ impl Forwarder {
     pub fn serve(&mut self, readiness: Readiness, reactor: &mut Reactor) {
         let Some(&client) = self.clients.get(&readiness.token) else { return };
         let connection = self.connections.get_mut(&client).expect("it has a token");
-        connection.talk.note(readiness);
+        connection.session.note(readiness);
         if reactor.forwarded_bytes >= MAX_FORWARDED_BYTES_PER_TURN {
             return reactor.remember(readiness.token);
         }
-        self.advance(client, reactor, |talk, identity, reactor| talk.serve(identity, reactor));
+        self.advance(client, reactor, |session, identity, reactor| session.serve(identity, reactor));
     }
 
     pub fn expire(&mut self, reactor: &mut Reactor, now: Instant) {
@@ -201,7 +207,7 @@ impl Forwarder {
             // It may have ended, and its client gone on with another one; or that node leads again.
             let Some(&client) = self.clients.get(&token) else { continue };
             let connection = &self.connections[&client];
-            if connection.talk.carrying().is_some() && self.leader.as_ref() != Some(&connection.address) {
+            if connection.session.carrying().is_some() && self.leader.as_ref() != Some(&connection.address) {
                 self.give_up(client, Failure::Broken("another node leads".into()), reactor);
             }
         }
@@ -254,7 +260,7 @@ impl Forwarder {
                 Ok(socket) => {
                     self.clients.insert(socket.token, client);
                     connection.others = addresses;
-                    return connection.talk.connect(socket);
+                    return connection.session.connect(socket);
                 }
                 Err(error) => failure = error,
             }
@@ -267,17 +273,17 @@ impl Forwarder {
         &mut self,
         client: u64,
         reactor: &mut Reactor,
-        step: impl FnOnce(&mut Talk, &PeerIdentity, &mut Reactor) -> Result<(), Failure>,
+        step: impl FnOnce(&mut Session, &PeerIdentity, &mut Reactor) -> Result<(), Failure>,
     ) {
         let connection = self.connections.get_mut(&client).expect("the caller has found it");
         let Some(identity) = &self.identity else {
             return self.give_up(client, Failure::Broken("this node is no member".into()), reactor);
         };
-        let done = step(&mut connection.talk, identity, reactor);
-        if let Some((number, outcome)) = connection.talk.outcome.take() {
+        let done = step(&mut connection.session, identity, reactor);
+        if let Some((number, outcome)) = connection.session.outcome.take() {
             reactor.events.push(told(client, number, outcome));
         }
-        match connection.talk.step {
+        match connection.session.step {
             Step::Reply | Step::Command => drop(self.opening.remove(&client)),
             _ => drop(self.opening.insert(client)),
         }
@@ -290,13 +296,13 @@ impl Forwarder {
     /// Tries the next address, if the command has not been sent and there is one.
     fn fail(&mut self, client: u64, failure: Failure, reactor: &mut Reactor, now: Instant) {
         let Some(connection) = self.connections.get_mut(&client) else { return };
-        if !matches!(connection.talk.step, Step::Reply | Step::Command) {
+        if !matches!(connection.session.step, Step::Reply | Step::Command) {
             let others = std::mem::take(&mut connection.others);
-            let continues = connection.talk.request.as_ref().is_some_and(|request| request.continues);
+            let continues = connection.session.request.as_ref().is_some_and(|request| request.continues);
             let is_broken = matches!(failure, Failure::Broken(_));
             if !others.is_empty() && is_broken && !continues {
                 connection.deadline = now + self.connect_timeout;
-                if let Some(socket) = connection.talk.disconnect() {
+                if let Some(socket) = connection.session.disconnect() {
                     self.clients.remove(&socket.token);
                     socket.close(reactor);
                 }
@@ -312,7 +318,7 @@ impl Forwarder {
     fn give_up(&mut self, client: u64, failure: Failure, reactor: &mut Reactor) {
         let Some(connection) = self.connections.get_mut(&client) else { return };
         // Between two commands nobody waits. Who had a transaction hears of it with the next.
-        if let Some((number, outcome)) = connection.talk.conclude(failure) {
+        if let Some((number, outcome)) = connection.session.conclude(failure) {
             reactor.events.push(told(client, number, outcome));
         }
         self.close(client, reactor);
@@ -324,7 +330,7 @@ impl Forwarder {
         if !self.opening.remove(&client) {
             self.queued.retain(|other| *other != client);
         }
-        if let Some(socket) = connection.talk.disconnect() {
+        if let Some(socket) = connection.session.disconnect() {
             self.clients.remove(&socket.token);
             socket.close(reactor);
         }

@@ -1,23 +1,23 @@
 //! `raft.follower-proxy yes`: what clients send to a node that does not lead is executed by the leader's server.
 //!
 //! The client is blocked, and its command sent on a connection of its own, as its user and in its database
-//! (`link/forward.rs`). What did not reach a leader is sent again until `leader-wait-ms` is over. Where it is not known
+//! (`link/forwarding/`). What did not reach a leader is sent again until `leader-wait-ms` is over. Where it is not known
 //! whether a command was executed, the client's connection is closed, as on the leader.
 //!
 //! A transaction lives on the leader, from `MULTI` or `WATCH` on. Whatever ends it there without the client's doing closes the
 //! client's connection: it must not go on as if it were in none.
 
-use super::acl;
-use super::ffi::{self, api, Context, Text};
-use super::gate;
-use super::main_thread::{self, MainThread};
-use super::relay::relay;
-use super::wait::{self, Reason};
+use super::replies::relay;
 use crate::link::{Forward, Forwarded, Guise, Outcome};
 use crate::node::bridge::ToRaft;
+use crate::redis::acl;
+use crate::redis::ffi::{self, api, Context, Text};
+use crate::redis::gate;
+use crate::redis::main_thread::{self, MainThread};
+use crate::redis::wait::{self, Reason};
 use crate::resp::encode_command;
 use crate::server::commands::Class;
-use crate::server::remote_transactions::{Place, RemoteTransactions, Verb};
+use crate::server::forwarding::{Place, RemoteTransactions, Verb};
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ struct Waiting {
 }
 
 #[derive(Default)]
-pub struct Proxy {
+pub struct FollowerSide {
     last: Cell<u64>,
     /// By number.
     waiting: RefCell<BTreeMap<u64, Waiting>>,
@@ -62,12 +62,12 @@ pub struct Proxy {
 
 /// Whether commands of clients are forwarded by this node, if it does not lead.
 pub fn is_on(state: &MainThread) -> bool {
-    state.roles.is_member() && super::module_settings::current().follower_proxy
+    state.roles.is_member() && crate::redis::module_settings::current().follower_proxy
 }
 
 /// Whether this client's are: what comes from another node is not forwarded again, and a module that calls cannot wait.
 pub fn is_wanted(ctx: Context, state: &MainThread) -> bool {
-    is_on(state) && wait::is_possible(ctx) && !state.admitted.is_one(ffi::client_id(ctx))
+    is_on(state) && wait::is_possible(ctx) && !state.forwarding.leader.is_one(ffi::client_id(ctx))
 }
 
 /// `EXEC` and the like of a client without a transaction, in the server's words.
@@ -89,7 +89,7 @@ pub fn takes_local(name: &[u8], second: Option<&[u8]>, class: Class) -> bool {
     class == Class::Publish || name.eq_ignore_ascii_case(b"script") && second.is_some_and(is_scripts)
 }
 
-impl Proxy {
+impl FollowerSide {
     pub fn outstanding(&self) -> u64 {
         self.waiting.borrow().len() as u64
     }
@@ -179,7 +179,7 @@ impl Proxy {
         let (address, command) = (String::new(), command.into());
         let command = Forward { client, number, node: 0, address, guise, command, continues };
         let now = Instant::now();
-        let deadline = now + Duration::from_millis(super::module_settings::current().leader_wait_ms);
+        let deadline = now + Duration::from_millis(crate::redis::module_settings::current().leader_wait_ms);
         let is_once = words[0].eq_ignore_ascii_case(b"xread") && words.contains(&&b"$"[..]);
         let waiting = Waiting {
             blocked,
@@ -232,8 +232,8 @@ impl Proxy {
         if !self.looking.replace(true) {
             main_thread::get().timers.after(ctx, LOOK_PAUSE, |ctx| {
                 let state = main_thread::get();
-                state.proxy.looking.set(false);
-                state.proxy.look(ctx, state);
+                state.forwarding.follower.looking.set(false);
+                state.forwarding.follower.look(ctx, state);
             });
         }
     }

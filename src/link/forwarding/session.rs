@@ -7,10 +7,10 @@
 //!   <command>                                   -> <reply>
 //! ```
 
-use super::admission::{proof, Guise};
-use super::reactor::{Reactor, Readiness};
-use super::socket::{Filled, Socket};
-use super::{Forward, Outcome, PeerIdentity};
+use super::proof::{proof, Guise};
+use crate::link::reactor::{Reactor, Readiness};
+use crate::link::socket::{Filled, Socket};
+use crate::link::{Forward, Outcome, PeerIdentity};
 use crate::resp::{encode_command, parse_reply, Reply, ReplyEnd, RespError};
 use bytes::{Buf, BytesMut};
 use mio::Token;
@@ -21,7 +21,7 @@ use std::time::Duration;
 /// leader is heard of sooner.
 const SILENCE: Duration = Duration::from_secs(60);
 
-pub(super) struct Talk {
+pub(super) struct Session {
     socket: Option<Socket>,
     pub step: Step,
     /// What proofs on this connection are made for.
@@ -65,9 +65,9 @@ impl From<RespError> for Failure {
     }
 }
 
-impl Talk {
-    pub fn new(request: Forward) -> Talk {
-        Talk {
+impl Session {
+    pub fn new(request: Forward) -> Session {
+        Session {
             socket: None,
             step: Step::Connection,
             nonce: Vec::new(),

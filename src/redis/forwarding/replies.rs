@@ -1,6 +1,6 @@
 //! A reply of another server, given to a client of this one piece by piece: the module API takes no reply as it came.
 
-use super::ffi::{self, api, Context};
+use crate::redis::ffi::{self, api, Context};
 use crate::resp::{parse_part, Part};
 use std::ffi::{c_char, c_int, CString};
 

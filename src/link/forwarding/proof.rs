@@ -8,8 +8,8 @@
 //! The proof is an HMAC with the cluster's secret over all of that and the id of the node that is asked. It is of no use on another
 //! connection, nor for another node: whoever has taken the place of a dead one cannot pass it on to the next leader.
 
-use super::handshake::{fresh_nonce, from_hex, to_hex};
-use super::PeerIdentity;
+use crate::link::handshake::{fresh_nonce, from_hex, to_hex};
+use crate::link::PeerIdentity;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use std::io;
