@@ -130,15 +130,7 @@ fn members(payload: &[u8]) -> Option<Wrong> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redisraft::resp::encode_command;
-
-    fn payload(commands: &[&str]) -> Vec<u8> {
-        let mut out = Vec::new();
-        for command in commands {
-            encode_command(&mut out, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-        }
-        out
-    }
+    use crate::effects::tests::payload;
 
     #[test]
     fn entries_are_whole_transactions_that_end_in_database_0() {

@@ -150,11 +150,12 @@ impl<'p> Effect<'p, '_> {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
     use redisraft::resp::encode_command;
 
-    fn payload(commands: &[&str]) -> Vec<u8> {
+    /// The payload of an entry that holds these commands, whose words are separated by spaces.
+    pub fn payload(commands: &[&str]) -> Vec<u8> {
         let mut out = Vec::new();
         for command in commands {
             encode_command(&mut out, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
