@@ -292,7 +292,7 @@ fn a_large_stream_arrives_whole_in_bounded_turns() {
     let node = &mut server.node;
     run(&mut [node], |nodes| {
         let buffer = nodes[0].links.capture_buffer();
-        assert!(buffer.as_slice().len() <= redisraft::limits::READ_BUDGET_BYTES, "one turn's budget");
+        assert!(buffer.as_slice().len() <= redisraft::link::limits::READ_BUDGET_BYTES, "one turn's budget");
         assert_eq!(buffer.start_offset() as usize, got.len() + 1);
         let length = buffer.as_slice().len();
         got.extend_from_slice(&buffer.take(length));

@@ -3,7 +3,8 @@
 
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS, SECRET_BYTES};
+use redisraft::resp::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
+use redisraft::limits::{SECRET_BYTES};
 use redisraft::link::is_cluster_id;
 use redisraft::link::join::redirect;
 use redisraft::node::runtime::invitation_of;

@@ -2,7 +2,10 @@
 //! unlucky frame from reaching the state machine.
 
 use super::message::{Body, EntryKind, EntryMeta, Index, Message, Position, Term};
-use crate::limits::{MAX_ENTRIES_PER_MESSAGE, MAX_ENTRY_BYTES, MAX_LEASE_US};
+use crate::limits::{MAX_ENTRIES_PER_MESSAGE, MAX_ENTRY_BYTES};
+
+/// Longest time for which a leader may ask voters to elect nobody else: the longest election timeout.
+const MAX_LEASE_US: u64 = 3_600_000_000;
 
 /// Beyond any term or index that a cluster can reach, and far from overflow.
 const BEYOND_REACH: u64 = 1 << 62;

@@ -2,11 +2,12 @@
 
 use super::dialogue::{Dialogue, Fate, Stage};
 use super::handshake::PeerIdentity;
+use super::limits::{ACCEPT_BUDGET, MAX_STRANGERS_PER_TURN, SIGN_OF_LIFE_BYTES};
 use super::listener::Listener;
 use super::reactor::{Class, Reactor, Readiness};
 use super::socket::{Filled, Socket};
 use super::{Event, Rejection};
-use crate::limits::{ACCEPT_BUDGET, MAX_STRANGERS_PER_TURN, MAX_UNAUTHENTICATED_LINKS, SIGN_OF_LIFE_BYTES};
+use crate::limits::MAX_UNAUTHENTICATED_LINKS;
 use mio::Token;
 use std::collections::HashMap;
 use std::io::ErrorKind;

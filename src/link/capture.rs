@@ -7,11 +7,11 @@
 //!   REPLCONF ACK <offset - 1>                               (from here on: the stream, from `offset`)
 //! ```
 
+use super::limits::{MAX_CAPTURE_BUFFER_BYTES, MAX_CAPTURE_QUEUE_BYTES};
 use super::reactor::{Class, Reactor, Readiness};
 use super::send_queue::SendQueue;
 use super::socket::{Filled, Socket};
 use super::{CaptureBuffer, Event};
-use crate::limits::{MAX_CAPTURE_BUFFER_BYTES, MAX_CAPTURE_QUEUE_BYTES};
 use crate::resp::{encode_command, parse_reply, Reply};
 use bytes::{Buf, BytesMut};
 use mio::net::TcpStream;
@@ -321,7 +321,7 @@ fn is_continue(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::READ_BUDGET_BYTES;
+    use crate::link::limits::READ_BUDGET_BYTES;
     use std::io::{Read, Write};
     use std::net::TcpListener;
 

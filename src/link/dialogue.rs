@@ -2,10 +2,10 @@
 
 use super::frame::FrameParser;
 use super::handshake::{self, PeerIdentity, Side, Transcript, FIRST_VERSION, PROTOCOL_VERSION};
+use super::limits::{MAX_DRAIN_BYTES, MAX_UNAUTHENTICATED_BYTES, MAX_UNAUTHENTICATED_QUEUE_BYTES};
 use super::send_queue::SendQueue;
 use super::tls::Binding;
 use super::{Event, Rejection};
-use crate::limits::{MAX_DRAIN_BYTES, MAX_UNAUTHENTICATED_BYTES, MAX_UNAUTHENTICATED_QUEUE_BYTES};
 use crate::resp::{encode_command, CommandParser, Limits};
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;

@@ -3,13 +3,14 @@
 //! Redis dials us after `REPLICAOF 127.0.0.1 <feed port>`. We answer its handshake as a master does; what it gets
 //! on `PSYNC` decides the caller. After that the link is a byte stream whose offsets the caller counts.
 
+use super::limits::{MAX_FEED_COMMAND_BYTES, MAX_FEED_QUEUE_BYTES};
 use super::listener::Listener;
 use super::own_process;
 use super::reactor::{Class, Reactor, Readiness};
 use super::send_queue::SendQueue;
 use super::socket::{Filled, Socket};
 use super::{Event, Rejection};
-use crate::limits::{MAX_FEED_COMMAND_BYTES, MAX_FEED_QUEUE_BYTES, MAX_PEER_FRAME_ARGS};
+use crate::limits::MAX_PEER_FRAME_ARGS;
 use crate::resp::{CommandParser, Limits};
 use bytes::{Bytes, BytesMut};
 use mio::net::TcpStream;

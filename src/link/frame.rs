@@ -1,7 +1,8 @@
 //! Frames between peers, on the wire: `["RAFT", kind as decimal, header, payload]`.
 
+use super::limits::READ_BUDGET_BYTES;
 use super::send_queue::SendQueue;
-use crate::limits::{LONG_COMMAND_BYTES, MAX_FRAME_BYTES, READ_BUDGET_BYTES};
+use crate::limits::{LONG_COMMAND_BYTES, MAX_FRAME_BYTES};
 use crate::resp::{write_array_header, write_bulk, write_bulk_header, CommandParser, Limits, CRLF};
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;

@@ -2,8 +2,8 @@
 //!
 //! Blocking, to be run on a short-lived thread of its own.
 
+use super::limits::MAX_REDIRECTS;
 use super::tls::Tls;
-use crate::limits::MAX_REDIRECTS;
 use crate::resp::{encode_command, parse_reply, Reply, RespError};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};

@@ -35,6 +35,7 @@ mod frame;
 pub mod fuzz;
 mod handshake;
 pub mod join;
+pub mod limits;
 mod links;
 mod listener;
 mod own_process;

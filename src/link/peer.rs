@@ -2,13 +2,14 @@
 
 use super::dialogue::{NO_CLUSTER, TLS_ONLY};
 use super::handshake::{self, Nonce, PeerIdentity, Side, Transcript, FIRST_VERSION};
+use super::limits::{MAX_QUICK_REDIALS, MAX_RECONNECT_INTERVAL_MS};
 use super::reactor::{Class, Reactor, Readiness};
 use super::resolve::{Lookup, Resolver};
 use super::send_queue::SendQueue;
 use super::socket::{Filled, Socket};
 use super::tls::Binding;
 use super::{Event, PeerStats};
-use crate::limits::{MAX_QUICK_REDIALS, MAX_RECONNECT_INTERVAL_MS, MAX_UNAUTHENTICATED_FRAME_BYTES};
+use crate::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
 use crate::resp::{encode_command, parse_reply, Reply};
 use bytes::{Buf, BytesMut};
 use mio::net::TcpStream;

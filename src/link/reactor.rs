@@ -1,8 +1,8 @@
 //! What all links share: the poll, tokens, the ready set, pending events.
 
+use super::limits::READ_BUDGET_BYTES;
 use super::tls::Encryption;
 use super::{Event, Rejections};
-use crate::limits::READ_BUDGET_BYTES;
 use mio::{Interest, Registry, Token};
 use std::io;
 

@@ -1,10 +1,10 @@
 //! One TCP connection with its buffers and what is known of its readiness.
 
+use super::limits::{READ_BUDGET_BYTES, WRITE_BUDGET_BYTES};
 use super::reactor::{Class, Reactor, Readiness};
 use super::send_queue::SendQueue;
 use super::session::{Session, FIRST_BYTE};
 use super::tls::{Binding, Tls};
-use crate::limits::{READ_BUDGET_BYTES, WRITE_BUDGET_BYTES};
 use bytes::BytesMut;
 use mio::net::TcpStream;
 use mio::Token;

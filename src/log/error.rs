@@ -5,8 +5,31 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::hole::Hole;
-use super::record::Kind;
+use super::entry::Kind;
+
+/// An entry that was durable once and cannot be read any more. Its identity is certain: the records around it, or
+/// the index file, say what stood there; so whatever is put in its place can be checked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hole {
+    pub index: u64,
+    pub term: u64,
+    pub kind: Kind,
+    /// Without an index file known only up to padding; then the longest that is possible.
+    pub payload_bytes: u32,
+    /// The segment, and the offset of the record in it.
+    pub file: PathBuf,
+    pub offset: u64,
+    pub expected: String,
+    pub found: String,
+}
+
+impl fmt::Display for Hole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Hole { index, term, file, offset, expected, found, .. } = self;
+        let file = file.display();
+        write!(f, "{file} at offset {offset} (entry {index} of term {term}): damaged: expected {expected}, found {found}")
+    }
+}
 
 /// An error of the log. Cloneable, because a failed write or sync is final and is told to everyone who asks.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -42,7 +65,7 @@ pub enum LogError {
         .file.display()
     )]
     MetaMissing { file: PathBuf },
-    #[error("{} at offset {offset}{}: damaged: expected {expected}, found {found}; {advice}", .file.display(), Entry(*.index))]
+    #[error("{} at offset {offset}{}: damaged: expected {expected}, found {found}; {advice}", .file.display(), OfEntry(*.index))]
     Corrupt {
         file: PathBuf,
         offset: u64,
@@ -145,8 +168,8 @@ impl fmt::Display for At {
 }
 
 /// " (entry 17)", or nothing.
-struct Entry(Option<u64>);
-impl fmt::Display for Entry {
+struct OfEntry(Option<u64>);
+impl fmt::Display for OfEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |index| write!(f, " (entry {index})"))
     }
@@ -157,15 +180,5 @@ struct Holder(Option<u32>);
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |pid| write!(f, " by process {pid}"))
-    }
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Kind::Normal => "normal",
-            Kind::NoOp => "no-op",
-            Kind::Membership => "membership",
-        })
     }
 }

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::active::SegmentView;
 use super::error::LogError;
-use super::files::{Found, ReadFiles};
-use super::table::Line;
+use super::locations::Location;
+use super::read_files::{ReadFiles, ReadOutcome};
+use super::writing::active::SegmentView;
 use super::SharedNotify;
 
 /// Payloads of this length and more are long: less takes a millisecond or two.
@@ -20,7 +20,7 @@ struct Read {
     /// Where the entry stands: another one may have its index by now.
     place: (u32, u32),
     /// `None` while the thread reads.
-    found: Option<Result<Found, LogError>>,
+    found: Option<Result<ReadOutcome, LogError>>,
     asked_at: Duration,
 }
 
@@ -39,14 +39,14 @@ impl LongReads {
         LongReads { files, notify, reads: Arc::default() }
     }
 
-    /// What was found where `line` says. `None`: it is being read, or others are; `notify` is called when there is news.
+    /// What was found where `location` says. `None`: it is being read, or others are; `notify` is called when there is news.
     pub fn take(
         &self,
         view: &Arc<SegmentView>,
-        (index, line): (u64, &Line),
+        (index, location): (u64, &Location),
         now: Duration,
-    ) -> Result<Option<Found>, LogError> {
-        let place = (line.segment, line.offset);
+    ) -> Result<Option<ReadOutcome>, LogError> {
+        let place = (location.segment, location.offset);
         let mut reads = lock(&self.reads);
         if let Some(at) = reads.iter().position(|read| read.place == place) {
             reads[at].asked_at = now;
@@ -61,17 +61,17 @@ impl LongReads {
         if reads.len() < READS_AT_ONCE {
             reads.push(Read { place, found: None, asked_at: now });
             drop(reads);
-            self.start(view.clone(), index, *line)?;
+            self.start(view.clone(), index, *location)?;
         }
         Ok(None)
     }
 
-    fn start(&self, view: Arc<SegmentView>, index: u64, line: Line) -> Result<(), LogError> {
+    fn start(&self, view: Arc<SegmentView>, index: u64, location: Location) -> Result<(), LogError> {
         let (files, reads, notify) = (self.files.clone(), self.reads.clone(), self.notify.clone());
         let path = view.path.clone();
         let work = move || {
-            let found = files.read(&view, index, &line);
-            let place = (line.segment, line.offset);
+            let found = files.read(&view, index, &location);
+            let place = (location.segment, location.offset);
             if let Some(read) = lock(&reads).iter_mut().find(|read| read.place == place) {
                 read.found = Some(found);
             }

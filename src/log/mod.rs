@@ -12,70 +12,54 @@
 //!   filled with another node's copy. What is not certain is refused.
 //! * A failed write or sync is final. What it left on the disk is decided by the next start.
 //!
-//! Threads: [`Log`] lives in the raft thread and never waits for the disk but to read what is not in memory (and not for long
-//! entries, see [`Log::read_soon`]); the
-//! sync thread owns the files (`writer.rs`), a helper keeps segments ready and puts purged ones away (`helper.rs`), a
-//! scrubber reads what nobody reads (`scrub.rs`). `disk.rs` holds all system calls. [`Log::open_inline`] does without
-//! threads: [`InlineWriter`] does what they would, when it is told to.
+//! Threads: [`Log`] lives in the raft thread. It waits for the disk only to read an entry that is not cached, and
+//! [`Log::read_soon`] avoids even that for long entries. The sync thread owns the files, the helper thread prepares and
+//! recycles segments, and the scrubber checks old data. [`Log::open_inline`] starts no threads: [`InlineWriter`] does
+//! their work step by step.
 //!
-//! Who reads what: `window.rs` reads files; `scan.rs` finds records, in order or without their neighbours; `walk.rs`
-//! and `reader.rs` decide between clean, torn and damage, for `recovery.rs` as for `raftlog-tool`; `heal.rs` says what
-//! stood in a damaged place; `mend.rs` keeps the holes of an open log.
+//! Imports go one way, which `tests/tidy.rs` checks: `writing -> reading -> format -> disk`. `entry`, `error`, `limits`
+//! and `stats` lie below these four folders. The other files lie above them and make up [`Log`]: start at `store.rs`.
 
-mod active;
-mod buffer;
-mod checksum;
+mod background_free;
 pub mod disk;
+mod entry;
 mod error;
-mod files;
-mod heal;
-mod heavy;
-mod helper;
-mod hole;
-pub mod index_file;
-mod lease;
-mod lines;
+mod fill_holes;
+mod format;
+mod inline_writer;
+mod limits;
+mod locations;
 mod long_reads;
-mod map;
-pub mod medium;
-pub mod memory;
-mod mend;
-pub mod meta;
-mod patience;
-mod pool;
-mod prepare;
-mod reader;
-pub mod record;
+mod read_files;
+mod reading;
 mod recovery;
 mod replace;
-pub mod scan;
 mod scrub;
-pub mod segment;
-mod sequence;
-mod settle;
 mod stats;
 mod store;
-mod sync;
+mod sync_on_open;
 mod table;
-mod walk;
-pub mod window;
-mod writer;
+mod writing;
 
-use crate::limits::LOG_CACHE_BYTES;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
-pub use error::LogError;
-pub use heal::Rewrite;
-pub use hole::{Hole, Lost};
-pub use lease::is_used_here_only;
-pub use reader::{ReadRecord, Reader, ScanEnd, SegmentEnd, Torn, Visitor};
-pub use record::{Entry, Kind};
+use limits::LOG_CACHE_BYTES;
+
+pub use disk::file_in_use::is_used_here_only;
+pub use disk::{bad_blocks as medium, memory};
+pub use entry::{Entry, Kind};
+pub use error::{Hole, LogError};
+pub use format::{index_file, meta, record, segment};
+pub use inline_writer::InlineWriter;
+pub use reading::identify::Rewrite;
+pub use reading::lost::Lost;
+pub use reading::reader::{ReadRecord, Reader, ScanEnd, SegmentEnd, Torn, Visitor};
+pub use reading::sequence::Sequence;
+pub use reading::{scan, window};
 pub use recovery::{Recovery, LOCK_NAME};
 pub use replace::replace;
-pub use sequence::Sequence;
 pub use stats::Stats;
 pub use store::Log;
-pub use sync::InlineWriter;
 
 /// How a log is kept.
 #[derive(Clone, Debug)]
@@ -89,7 +73,7 @@ pub struct Options {
     pub direct_io: bool,
     /// How much of the newest entries is kept in memory, at most; older ones are read from the disk.
     pub cache_bytes: u64,
-    /// Whether a full disk is waited out, see `patience.rs`. `false`: it is an error, for who makes a log and ends.
+    /// Whether a full disk is waited out, see `writing/full_disk.rs`. `false`: it is an error, for who makes a log and ends.
     pub wait_for_space: bool,
 }
 
@@ -178,3 +162,8 @@ pub struct RecordInfo {
 /// Called by the threads of the log after a batch became durable, or failed: ask [`Log::durable`] then.
 pub type Notify = Box<dyn Fn() + Send + Sync>;
 type SharedNotify = Arc<dyn Fn() + Send + Sync>;
+
+/// A thread that panicked while holding a lock has left the log in an unknown state.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no thread of the log panics")
+}

@@ -6,29 +6,30 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::active::{Active, SegmentView};
+use super::disk::bad_blocks;
 use super::disk::{parent_of, Disk, FileHandle, Guard, Mode};
-use super::error::LogError;
-use super::heal::Rewrite;
-use super::hole::{Hole, Lost};
-use super::index_file::{self, FrameBuilder, IndexEntry};
-use super::medium;
-use super::mend::Holes;
-use super::meta::{self, Meta, META_NAME};
-use super::prepare::{planned_bytes, Maker, Orders, Prepared};
-use super::reader::{ReadRecord, Reader, ScanEnd, SegmentEnd, Torn};
-use super::record::RecordType;
-use super::scan::{Scanner, Step};
-use super::segment::*;
-use super::settle::settle;
-use super::table::{Line, Table};
-use super::window::Window;
-use super::writer::Start;
-use crate::limits::{LOG_SEGMENTS_AHEAD, LOG_SEGMENT_MIN_BYTES};
+use super::error::{Hole, LogError};
+use super::format::index_file::{self, FrameBuilder, IndexEntry};
+use super::format::meta::{self, Meta, META_NAME};
+use super::format::record::RecordType;
+use super::format::segment::*;
+use super::limits::{LOG_SEGMENTS_AHEAD, LOG_SEGMENT_MIN_BYTES};
+use super::locations::Location;
+use super::reading::identify::Rewrite;
+use super::reading::lost::Lost;
+use super::reading::reader::{ReadRecord, Reader, ScanEnd, SegmentEnd, Torn};
+use super::reading::scan::{Scanner, Step};
+use super::reading::window::Window;
+use super::sync_on_open::sync_on_open;
+use super::table::Table;
+use super::writing::active::{Active, SegmentView};
+use super::writing::open_holes::Holes;
+use super::writing::prepare::{planned_bytes, Maker, Orders, Prepared};
+use super::writing::writer::WriterStart;
 
 pub const LOCK_NAME: &str = "LOCK";
 
-/// What was found when the log was opened. `Display`: one line for the operator.
+/// What was found when the log was opened. `Display`: one location for the operator.
 #[derive(Clone, Debug, Default)]
 pub struct Recovery {
     /// What was dropped: bytes that no durable write can have left.
@@ -41,7 +42,7 @@ pub struct Recovery {
     pub rebuilt_indexes: Vec<PathBuf>,
     /// Acknowledged entries that cannot be read; see `Log::fill`.
     pub holes: Vec<Hole>,
-    /// What was damaged and known nevertheless, one line each; it was written anew.
+    /// What was damaged and known nevertheless, one location each; it was written anew.
     pub rewritten: Vec<String>,
     /// Copies of META that were damaged and rewritten.
     pub damaged_meta_copies: usize,
@@ -83,12 +84,12 @@ impl fmt::Display for Recovery {
 }
 
 /// A log read back from its directory.
-pub struct Opened {
+pub struct OpenedLog {
     pub lock: Guard,
     pub meta: Meta,
     pub table: Table,
     pub views: Vec<Arc<SegmentView>>,
-    pub start: Start,
+    pub start: WriterStart,
     /// Segments that are ready to be written, in order.
     pub prepared: Vec<Prepared>,
     pub recovery: Recovery,
@@ -171,13 +172,13 @@ pub fn open(
     segment_bytes: u64,
     cache_bytes: u64,
     mode: Mode,
-) -> Result<Opened, LogError> {
+) -> Result<OpenedLog, LogError> {
     let started = Instant::now();
     if !disk.exists(&directory.join(META_NAME)) {
         return Err(LogError::NotALog { directory: directory.to_path_buf() });
     }
     let lock = lock(disk.as_ref(), directory)?;
-    settle(disk.as_ref(), directory)?;
+    sync_on_open(disk.as_ref(), directory)?;
     let reader = Reader::open_on(disk.clone(), directory)?.of_a_locked_log();
     let mut meta = reader.meta().clone();
     let mut table = Table::new(meta.base_index, meta.base_term, cache_bytes);
@@ -223,7 +224,7 @@ pub fn open(
         duration: started.elapsed(),
     };
     let durable_place = used.last().map_or((meta.first_sequence, 0), |last| (last.sequence, last.offset));
-    let start = Start {
+    let start = WriterStart {
         meta: meta.clone(),
         active,
         next_sequence,
@@ -232,7 +233,7 @@ pub fn open(
         used_bytes,
     };
     let holes = Holes::new(end.lost, durable_place, disk.now());
-    Ok(Opened { lock, meta, table, views, start, prepared, recovery, holes })
+    Ok(OpenedLog { lock, meta, table, views, start, prepared, recovery, holes })
 }
 
 fn load(table: &mut Table, read: ReadRecord) {
@@ -241,7 +242,7 @@ fn load(table: &mut Table, read: ReadRecord) {
         if header.index < table.first_index() {
             return;
         }
-        table.push_recovered(Line {
+        table.push_recovered(Location {
             term: header.term,
             offset: read.record.offset as u32,
             length: header.length,
@@ -303,7 +304,7 @@ impl Repair<'_> {
         let mut offset = torn.offset;
         while offset < end {
             let length = (zeros.len() as u64).min(end - offset);
-            medium::write_past(file.as_ref(), &zeros[..length as usize], offset)
+            bad_blocks::write_past(file.as_ref(), &zeros[..length as usize], offset)
                 .map_err(|source| LogError::io("write zeros to", &torn.file, offset, source))?;
             offset += length;
         }
@@ -315,7 +316,7 @@ impl Repair<'_> {
     fn rewrite(&self, rewrites: &[Rewrite]) -> Result<(), LogError> {
         for Rewrite { file: path, offset, bytes, .. } in rewrites {
             let file = self.open(path)?;
-            medium::write_past(file.as_ref(), bytes, *offset)
+            bad_blocks::write_past(file.as_ref(), bytes, *offset)
                 .map_err(|source| LogError::io("write", path, *offset, source))?;
             file.sync_data().map_err(|source| LogError::io("fdatasync", path, *offset, source))?;
         }
@@ -335,7 +336,7 @@ impl Repair<'_> {
         let file = self.open(&last.path)?;
         let mut bytes = [0; BLOCK_BYTES];
         let mut is_read = true;
-        let read = medium::read_past(file.as_ref(), &mut bytes, block, |_, read| is_read = read);
+        let read = bad_blocks::read_past(file.as_ref(), &mut bytes, block, |_, read| is_read = read);
         read.map_err(|source| LogError::io("read", &last.path, block, source))?;
         if !is_read {
             let written = file.write_at(&bytes, block).and_then(|()| file.sync_data());

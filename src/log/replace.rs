@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use super::disk::bad_blocks;
 use super::disk::{Disk, Mode};
 use super::error::LogError;
-use super::medium;
-use super::meta::{self, META_NAME};
-use super::prepare::{planned_bytes, Maker, Orders};
+use super::format::meta::{self, META_NAME};
+use super::format::segment::*;
+use super::limits::LOG_SEGMENT_MIN_BYTES;
 use super::recovery::lock;
-use super::segment::*;
+use super::writing::prepare::{planned_bytes, Maker, Orders};
 use super::HardState;
-use crate::limits::LOG_SEGMENT_MIN_BYTES;
 
 /// Makes the log of `directory` an empty one behind the entry `base` (index, term); identity stays, and term and vote do unless
 /// the base is of a later term: no vote was given in that, for its term would be here, and no log ends in a later term than it knows.
@@ -64,7 +64,7 @@ fn first_unused(disk: &dyn Disk, directory: &Path) -> Result<u32, LogError> {
         let mut header = [0; SEGMENT_HEADER_BYTES];
         let mut is_read = true;
         if length >= SEGMENT_HEADER_BYTES as u64 {
-            medium::read_past(file.as_ref(), &mut header, 0, |_, read| is_read = read)
+            bad_blocks::read_past(file.as_ref(), &mut header, 0, |_, read| is_read = read)
                 .map_err(|source| LogError::io("read", &path, 0, source))?;
         }
         // What the disk cannot read may have been a header.

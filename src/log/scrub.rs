@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use super::disk::{Disk, Mode};
 use super::error::LogError;
-use super::heal::{Chain, Evidence, Piece, Rewrite};
-use super::index_file;
-use super::mend::{Holes, Mend};
-use super::meta;
-use super::record::RecordType;
-use super::scan::Step;
-use super::segment::{index_path, segment_path, HeaderState, SegmentHeader, SEGMENT_HEADER_BYTES};
-use super::sync::Shared;
-use super::window::Window;
+use super::format::index_file;
+use super::format::meta;
+use super::format::record::RecordType;
+use super::format::segment::{index_path, segment_path, HeaderState, SegmentHeader, SEGMENT_HEADER_BYTES};
+use super::reading::identify::{Chain, Evidence, Piece, Rewrite};
+use super::reading::scan::Step;
+use super::reading::window::Window;
+use super::writing::open_holes::{Holes, Mend};
+use super::writing::queue::Shared;
 use super::SharedNotify;
 
 /// Bytes that are read before it is asked whether that was too fast.

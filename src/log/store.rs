@@ -5,26 +5,29 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use super::active::SegmentView;
+use super::background_free::freed_in_background;
 use super::disk::{Disk, Guard, SystemDisk};
 use super::error::LogError;
-use super::files::ReadFiles;
-use super::heavy::light;
-use super::helper::{Helper, Settings};
+use super::format::meta::{Meta, META_NAME};
+use super::format::record::Entry;
+use super::format::segment::{Owner, BLOCK_BYTES};
+use super::inline_writer::InlineWriter;
+use super::limits::{LOG_SEGMENT_MAX_BYTES, LOG_SEGMENT_MIN_BYTES};
+use super::locations::Location;
 use super::long_reads::{LongReads, LONG_PAYLOAD_BYTES};
-use super::mend::Holes;
-use super::meta::{Meta, META_NAME};
-use super::patience::Patience;
-use super::record::Entry;
-use super::recovery::{self, Opened, Recovery};
+use super::read_files::ReadFiles;
+use super::recovery::{self, OpenedLog, Recovery};
 use super::scrub::{Scrub, ScrubControl};
-use super::segment::{Owner, BLOCK_BYTES};
 use super::stats::{Stats, SyncStats};
-use super::sync::{InlineWriter, Shared, Syncer};
-use super::table::{Line, Table};
-use super::writer::{LogWriter, Purge, Work};
+use super::table::Table;
+use super::writing::active::SegmentView;
+use super::writing::full_disk::FullDisk;
+use super::writing::helper::{Helper, HelperSettings};
+use super::writing::open_holes::Holes;
+use super::writing::queue::{Purge, Shared, Work};
+use super::writing::sync_thread::Syncer;
+use super::writing::writer::LogWriter;
 use super::{HardState, Identity, Notify, Options, RecordInfo, SharedNotify, WriteRequest};
-use crate::limits::*;
 
 /// A Raft log, open for reading and writing.
 ///
@@ -164,7 +167,7 @@ impl Log {
     ) -> Result<(Log, Syncer, Recovery), LogError> {
         let segment_bytes = checked_segment_bytes(directory, &options)?;
         let mode = options.write_mode();
-        let Opened { lock, meta, table, views, start, prepared, recovery, holes } =
+        let OpenedLog { lock, meta, table, views, start, prepared, recovery, holes } =
             recovery::open(&disk, directory, segment_bytes, options.cache_bytes, mode)?;
         let files = Arc::new(ReadFiles::new(disk.clone()));
         let long_reads = threads.then(|| LongReads::new(files.clone(), notify.clone()));
@@ -178,12 +181,12 @@ impl Log {
             failing_notify();
         });
         let settings =
-            Settings { disk: disk.clone(), directory: directory.to_path_buf(), segment_bytes, mode };
+            HelperSettings { disk: disk.clone(), directory: directory.to_path_buf(), segment_bytes, mode };
         let helper = Helper::start(settings, prepared, stats.clone(), on_failure, threads)?;
         let both = (shared.clone(), holes.clone());
         let scrubber = Scrub::new(disk.clone(), directory, both, notify.clone(), scrub.clone());
-        let patience = Patience::new(disk.clone(), shared.clone(), options.wait_for_space);
-        let writer = LogWriter::new(disk.clone(), directory.to_path_buf(), helper, patience, stats, start)?;
+        let full_disk = FullDisk::new(disk.clone(), shared.clone(), options.wait_for_space);
+        let writer = LogWriter::new(disk.clone(), directory.to_path_buf(), helper, full_disk, stats, start)?;
         let log = Log {
             disk,
             directory: directory.to_path_buf(),
@@ -250,8 +253,8 @@ impl Log {
 
     /// What is known of an entry without reading it; from memory.
     pub fn info(&self, index: u64) -> Option<RecordInfo> {
-        let line = self.table.line(index)?;
-        Some(RecordInfo { index, term: line.term, kind: line.kind, payload_bytes: line.length })
+        let location = self.table.location(index)?;
+        Some(RecordInfo { index, term: location.term, kind: location.kind, payload_bytes: location.length })
     }
 
     /// Hands a request to the sync thread; never waits for the disk. Its entries can be read at once.
@@ -290,7 +293,9 @@ impl Log {
         }
         let term_left = self.table.term_at(self.table.last_index()).expect("the last entry has a term");
         let WriteRequest { id, hard_state, promise_us, truncate_from, mut entries, trusted } = request;
-        entries.iter_mut().for_each(|entry| entry.payload = light(std::mem::take(&mut entry.payload)));
+        entries
+            .iter_mut()
+            .for_each(|entry| entry.payload = freed_in_background(std::mem::take(&mut entry.payload)));
         let entries = Arc::new(entries);
         let payload_bytes = self.table.push(id, entries.clone());
         let work =
@@ -362,11 +367,11 @@ impl Log {
         if let Some(entry) = self.table.cached_entry(index) {
             return Ok(entry);
         }
-        let (view, line) = self.locate(index)?;
+        let (view, location) = self.locate(index)?;
         if let Some(known) = self.holes.known(index, self.disk.now()) {
             return known;
         }
-        match self.files.read(view, index, line)? {
+        match self.files.read(view, index, location)? {
             Ok(entry) => Ok(entry),
             Err(texts) => self.read_damaged(index, view, texts),
         }
@@ -380,15 +385,16 @@ impl Log {
         if let Some(entry) = self.table.cached_entry(index) {
             return Ok(Some(entry));
         }
-        let (view, line) = self.locate(index)?;
-        let Some(long_reads) = self.long_reads.as_ref().filter(|_| line.length >= LONG_PAYLOAD_BYTES) else {
+        let (view, location) = self.locate(index)?;
+        let Some(long_reads) = self.long_reads.as_ref().filter(|_| location.length >= LONG_PAYLOAD_BYTES)
+        else {
             return self.read(index).map(Some);
         };
         let now = self.disk.now();
         if let Some(known) = self.holes.known(index, now) {
             return known.map(Some);
         }
-        match long_reads.take(view, (index, line), now)? {
+        match long_reads.take(view, (index, location), now)? {
             None => Ok(None),
             Some(Ok(entry)) => Ok(Some(entry)),
             Some(Err(texts)) => self.read_damaged(index, view, texts).map(Some),
@@ -396,16 +402,16 @@ impl Log {
     }
 
     /// Where an entry stands that was written.
-    fn locate(&self, index: u64) -> Result<(&Arc<SegmentView>, &Line), LogError> {
-        let Some(line) = self.table.line(index) else {
+    fn locate(&self, index: u64) -> Result<(&Arc<SegmentView>, &Location), LogError> {
+        let Some(location) = self.table.location(index) else {
             let (first, last) = (self.first_index(), self.last_index());
             return Err(LogError::OutOfRange { directory: self.directory.clone(), index, first, last });
         };
-        assert!(line.offset > 0, "an entry that is not written is cached");
+        assert!(location.offset > 0, "an entry that is not written is cached");
         let first_segment = self.segments.first().expect("written entries have segments").sequence;
-        let view = &self.segments[(line.segment - first_segment) as usize];
-        assert!(view.sequence == line.segment, "segments are in order");
-        Ok((view, line))
+        let view = &self.segments[(location.segment - first_segment) as usize];
+        assert!(view.sequence == location.segment, "segments are in order");
+        Ok((view, location))
     }
 
     /// Numbers for INFO.

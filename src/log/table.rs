@@ -1,29 +1,15 @@
-//! What the raft thread knows of the log without asking the disk: a line per entry, and the recent entries whole.
+//! What the raft thread knows of the log without asking the disk: a location per entry, and the recent entries whole.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-pub use super::lines::Line;
-use super::lines::Lines;
-use super::record::Entry;
+use super::entry::Entry;
+use super::locations::{Location, Locations};
+use super::writing::queue::Placement;
 use crate::limits::MAX_ENTRY_BYTES;
 
-/// Where the sync thread put entries: consecutive ones, one right behind the other.
-#[derive(Clone, Copy, Debug)]
-pub struct Placement {
-    /// The request that brought them: an index may be written more than once.
-    pub request: u64,
-    pub first_index: u64,
-    pub count: u32,
-    pub segment: u32,
-    /// Of the first one.
-    pub offset: u32,
-    /// Offset behind the last one.
-    pub end: u32,
-}
-
 /// The entries of one request, kept whole.
-struct Run {
+struct CachedRequest {
     request: u64,
     /// Shared with the sync thread until they are written.
     entries: Arc<Vec<Entry>>,
@@ -36,7 +22,7 @@ struct Run {
     bytes: u64,
 }
 
-impl Run {
+impl CachedRequest {
     /// Index of the first entry that is in the log.
     fn first_index(&self) -> u64 {
         self.entries[self.skipped].index
@@ -51,15 +37,15 @@ impl Run {
     }
 }
 
-/// All entries' lines and the tail's payloads.
+/// All entries' locations and the tail's payloads.
 ///
-/// Invariants: lines are `first_index..=last_index`; the cache holds a suffix of them in runs that are not empty and
+/// Invariants: locations are `first_index..=last_index`; the cache holds a suffix of them in runs that are not empty and
 /// of increasing requests: every entry that is not written, and of the others not more than `cache_limit_bytes`.
 pub struct Table {
     first_index: u64,
     base_term: u64,
-    lines: Lines,
-    cache: VecDeque<Run>,
+    locations: Locations,
+    cache: VecDeque<CachedRequest>,
     cached_bytes: u64,
     cached_entries: u64,
     cache_limit_bytes: u64,
@@ -70,7 +56,7 @@ impl Table {
         Table {
             first_index: base_index + 1,
             base_term,
-            lines: Lines::default(),
+            locations: Locations::default(),
             cache: VecDeque::new(),
             cached_bytes: 0,
             cached_entries: 0,
@@ -83,11 +69,11 @@ impl Table {
     }
 
     pub fn last_index(&self) -> u64 {
-        self.first_index + self.lines.len() as u64 - 1
+        self.first_index + self.locations.len() as u64 - 1
     }
 
-    pub fn line(&self, index: u64) -> Option<&Line> {
-        self.lines.get(usize::try_from(index.checked_sub(self.first_index)?).ok()?)
+    pub fn location(&self, index: u64) -> Option<&Location> {
+        self.locations.get(usize::try_from(index.checked_sub(self.first_index)?).ok()?)
     }
 
     /// Term of an entry, or of the one before the first.
@@ -95,12 +81,12 @@ impl Table {
         if index + 1 == self.first_index {
             return Some(self.base_term);
         }
-        self.line(index).map(|line| line.term)
+        self.location(index).map(|location| location.term)
     }
 
     /// The request that brings an entry which is not known to be written; 0: it is written.
     pub fn brought_by(&self, index: u64) -> u64 {
-        if self.line(index).is_some_and(|line| line.offset > 0) {
+        if self.location(index).is_some_and(|location| location.offset > 0) {
             return 0;
         }
         let behind = self.cache.partition_point(|run| run.first_index() <= index);
@@ -110,7 +96,7 @@ impl Table {
     /// The length of an entry that was known only roughly.
     pub fn set_length(&mut self, index: u64, length: u32) {
         let position = index.checked_sub(self.first_index).expect("an entry of the log") as usize;
-        self.lines.get_mut(position).expect("an entry of the log").length = length;
+        self.locations.get_mut(position).expect("an entry of the log").length = length;
     }
 
     /// Bytes and number of cached entries.
@@ -119,9 +105,9 @@ impl Table {
     }
 
     /// Appends an entry that recovery found on the disk.
-    pub fn push_recovered(&mut self, line: Line) {
-        assert!(line.offset > 0, "a recovered entry has a place");
-        self.lines.push(line);
+    pub fn push_recovered(&mut self, location: Location) {
+        assert!(location.offset > 0, "a recovered entry has a place");
+        self.locations.push(location);
     }
 
     /// Appends the entries of `request`. Panics unless each is the next one and no term falls. Returns the bytes of
@@ -140,14 +126,14 @@ impl Table {
             assert!(term >= last_term, "entry {index} has a term below {last_term}");
             (last, last_term) = (index, term);
             payload_bytes += payload.len();
-            self.lines.push(Line { term, offset: 0, length: payload.len() as u32, segment: 0, kind });
+            self.locations.push(Location { term, offset: 0, length: payload.len() as u32, segment: 0, kind });
         }
-        let structures = size_of::<Run>() + entries.len() * size_of::<Entry>();
+        let structures = size_of::<CachedRequest>() + entries.len() * size_of::<Entry>();
         let bytes = (payload_bytes + structures) as u64;
         self.cached_bytes += bytes;
         self.cached_entries += entries.len() as u64;
         let end = entries.len();
-        self.cache.push_back(Run { request, entries, skipped: 0, end, written: 0, bytes });
+        self.cache.push_back(CachedRequest { request, entries, skipped: 0, end, written: 0, bytes });
         payload_bytes
     }
 
@@ -158,7 +144,7 @@ impl Table {
             from >= self.first_index && from <= last + 1,
             "truncation from {from}, the log ends at {last}"
         );
-        self.lines.truncate((from - self.first_index) as usize);
+        self.locations.truncate((from - self.first_index) as usize);
         while let Some(run) = self.cache.back_mut() {
             let kept = (from.saturating_sub(run.first_index()) as usize).min(run.len());
             self.cached_entries -= (run.len() - kept) as u64;
@@ -174,7 +160,7 @@ impl Table {
     pub fn purge(&mut self, base_index: u64) {
         let base_term = self.term_at(base_index).expect("the log holds its new base");
         self.base_term = base_term;
-        self.lines.drop_front((base_index + 1 - self.first_index) as usize);
+        self.locations.drop_front((base_index + 1 - self.first_index) as usize);
         self.first_index = base_index + 1;
         while let Some(run) = self.cache.front_mut() {
             let dropped = ((base_index + 1).saturating_sub(run.first_index()) as usize).min(run.len());
@@ -210,9 +196,10 @@ impl Table {
                 let entry = &run.entries[at];
                 if (run.skipped..run.end).contains(&at) {
                     let position = (entry.index - self.first_index) as usize;
-                    let line = self.lines.get_mut(position).expect("the cache holds a suffix of the lines");
-                    line.offset = offset as u32;
-                    line.segment = placement.segment;
+                    let location =
+                        self.locations.get_mut(position).expect("the cache holds a suffix of the locations");
+                    location.offset = offset as u32;
+                    location.segment = placement.segment;
                 }
                 offset += entry.segment_bytes();
             }
@@ -227,7 +214,9 @@ impl Table {
     }
 
     fn shrink_cache(&mut self) {
-        while self.cached_bytes > self.cache_limit_bytes && self.cache.front().is_some_and(Run::is_written) {
+        while self.cached_bytes > self.cache_limit_bytes
+            && self.cache.front().is_some_and(CachedRequest::is_written)
+        {
             self.let_go(false);
         }
     }
@@ -262,7 +251,7 @@ mod tests {
     }
 
     fn offset(table: &Table, index: u64) -> Option<u32> {
-        table.line(index).map(|line| line.offset)
+        table.location(index).map(|location| location.offset)
     }
 
     #[test]

@@ -11,11 +11,14 @@
 //! `new` stands for such a one.
 
 use crate::consensus::NodeId;
-use crate::limits::{MAX_MEMBERS_FILE_BYTES, MAX_MEMBERS_FILE_LINES};
 use crate::node::address::HostPort;
 use crate::node::settings::shortened;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+
+/// Longest file of members, in bytes, and most members in it.
+const MAX_MEMBERS_FILE_BYTES: usize = 64 << 10;
+const MAX_MEMBERS_FILE_LINES: usize = 63;
 
 /// A member, as the file names it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,12 +13,12 @@
 //! What is made: the same entries and the same snapshot; behind them, in a term above all that this node has seen, a
 //! membership with the new members; in META this term and no vote. The cluster id and the secret are always new:
 //!
-//! * R1 No node of the old cluster and none of the new one ever exchange a word. Whatever the lost nodes hold - votes,
+//! * C1 No node of the old cluster and none of the new one ever exchange a word. Whatever the lost nodes hold - votes,
 //!   acknowledgements, entries, a majority - counts in the old cluster only, should they come back.
-//! * R2 All members begin with the same log and have promised nothing in the new cluster: as after INIT.
-//! * R3 Every entry of the old log is kept, known to be committed or not: what was answered is among them, as far as
+//! * C2 All members begin with the same log and have promised nothing in the new cluster: as after INIT.
+//! * C3 Every entry of the old log is kept, known to be committed or not: what was answered is among them, as far as
 //!   this node has it.
-//! * R4 A node id that was ever given out is not given out again.
+//! * C4 A node id that was ever given out is not given out again.
 
 mod build;
 mod error;

@@ -1,5 +1,6 @@
 //! Commands: an array of bulk strings, or one line of words.
 
+use super::limits::{MAX_RESP_HEADER_DIGITS, MAX_STREAM_ARGS};
 use super::RespError;
 use crate::limits;
 use std::ops::Range;
@@ -21,7 +22,7 @@ impl Limits {
     /// For the command stream of the local Redis.
     pub const STREAM: Limits = Limits {
         max_frame_bytes: limits::MAX_FRAME_BYTES,
-        max_args: limits::MAX_STREAM_ARGS,
+        max_args: MAX_STREAM_ARGS,
         allow_inline: false,
         max_inline_bytes: 0,
     };
@@ -166,7 +167,7 @@ pub(super) fn number_line(buf: &[u8], at: usize, allow_nil: bool) -> Result<Opti
     let mut position = at;
     loop {
         match buf.get(position) {
-            Some(digit @ b'0'..=b'9') if position - at < limits::MAX_RESP_HEADER_DIGITS => {
+            Some(digit @ b'0'..=b'9') if position - at < MAX_RESP_HEADER_DIGITS => {
                 value = value * 10 + u64::from(digit - b'0');
                 position += 1;
             }

@@ -6,6 +6,7 @@
 
 mod command;
 mod encode;
+pub mod limits;
 mod part;
 mod reply;
 mod slot;

@@ -1,7 +1,7 @@
 //! Replies, for the few requests that this program makes itself.
 
+use super::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
 use super::RespError;
-use crate::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
 
 /// One RESP2 reply.
 #[derive(Clone, Debug, PartialEq, Eq)]

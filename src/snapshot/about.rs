@@ -1,10 +1,13 @@
 //! The sidecar: what a snapshot is. The same bytes go to a peer before the RDB does.
 
 use super::error::SnapshotError;
-use crate::limits::{CLUSTER_ID_BYTES, MAX_SNAPSHOT_MEMBERS_BYTES, MAX_USED_IDS};
+use crate::limits::{CLUSTER_ID_BYTES, MAX_USED_IDS};
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::Bytes;
 use std::path::Path;
+
+/// Longest list of members in a snapshot's sidecar, in bytes.
+const MAX_SNAPSHOT_MEMBERS_BYTES: usize = 1 << 20;
 
 const MAGIC: &[u8; 8] = b"RRAFTSNP";
 const VERSION: u32 = 1;

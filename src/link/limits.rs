@@ -1,0 +1,36 @@
+//! The bounds of the links. Those that other folders share are in `src/limits.rs`.
+
+use crate::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
+
+/// Most `-MOVED` answers that one request follows.
+pub const MAX_REDIRECTS: usize = 5;
+/// All that a connection may send before it has proven who it is: a few probes, and the handshake.
+pub const MAX_UNAUTHENTICATED_BYTES: usize = 4 * MAX_UNAUTHENTICATED_FRAME_BYTES;
+/// Most bytes queued to a connection that has not proven who it is: it asks without reading the answers.
+pub const MAX_UNAUTHENTICATED_QUEUE_BYTES: usize = 4096;
+/// Most bytes queued to the local Redis on the feed link: two of the largest frames.
+pub const MAX_FEED_QUEUE_BYTES: usize = 2 * MAX_FRAME_BYTES;
+/// Longest command accepted on the feed link: handshake and acknowledgements only.
+pub const MAX_FEED_COMMAND_BYTES: usize = 64 << 10;
+/// Received and unconsumed bytes of the capture link beyond which its socket is not read.
+pub const MAX_CAPTURE_BUFFER_BYTES: usize = MAX_FRAME_BYTES + (64 << 20);
+/// Acknowledgements queued on the capture link beyond which further ones are left out (a later one covers them).
+pub const MAX_CAPTURE_QUEUE_BYTES: usize = 4096;
+/// Bytes read from one socket in one turn, so that none starves the others.
+pub const READ_BUDGET_BYTES: usize = 1 << 20;
+/// Bytes written to one socket in one turn.
+pub const WRITE_BUDGET_BYTES: usize = 4 << 20;
+/// An unfinished frame shows its sender to be alive each time that it has grown by so many bytes. A leader whose link
+/// carries less in an election timeout is better succeeded, and nobody can trickle a frame for ever.
+pub const SIGN_OF_LIFE_BYTES: usize = 256 << 10;
+/// Connections accepted on one listener in one turn.
+pub const ACCEPT_BUDGET: usize = 64;
+/// Steps of those who have not proven who they are, in one turn: each may be a handshake of TLS, which takes milliseconds
+/// with a long RSA key.
+pub const MAX_STRANGERS_PER_TURN: usize = 8;
+/// Bytes of late input read from a refused connection, so that it sees the error and not a reset.
+pub const MAX_DRAIN_BYTES: usize = 256 << 10;
+/// Longest pause between two tries to reach a peer, in milliseconds.
+pub const MAX_RECONNECT_INTERVAL_MS: u64 = 1000;
+/// Tries without a pause when a fresh connection ends before its handshake did.
+pub const MAX_QUICK_REDIALS: u32 = 3;

@@ -1,0 +1,138 @@
+//! Damage in an open log: met by a read or by the scrubber, filled with a peer's copy, written again by the sync
+//! thread.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::disk::{Disk, Mode};
+use super::error::{Hole, LogError};
+use super::format::index_file;
+use super::format::meta;
+use super::format::record::{Entry, HEADER_BYTES};
+use super::format::segment::index_path;
+use super::lock;
+use super::reading::identify::{examine, Examined, Piece, Rewrite};
+use super::reading::window::Window;
+use super::store::Log;
+use super::writing::active::SegmentView;
+use super::writing::open_holes::Mend;
+
+impl Log {
+    /// The entries that were acknowledged and cannot be read, in order: those that the start found, and those met
+    /// since. The notice is given when the scrubber adds one, and when a filled one leaves.
+    pub fn holes(&self) -> Vec<Hole> {
+        self.take_found();
+        lock(&self.holes.open).values().map(|open| open.lost.hole.clone()).collect()
+    }
+
+    /// How many there are: a list of them may be long.
+    pub(super) fn hole_count(&self) -> usize {
+        self.take_found();
+        self.holes.count()
+    }
+
+    pub(super) fn last_hole_up_to(&self, index: u64) -> Option<u64> {
+        self.take_found();
+        self.holes.last_up_to(index)
+    }
+
+    /// What the scrubber met is a hole unless the entry was truncated or purged meanwhile.
+    fn take_found(&self) {
+        for lost in lock(&self.holes.found).drain(..) {
+            let Hole { index, offset, .. } = lost.hole;
+            let here =
+                self.table.location(index).map(|location| (location.segment, u64::from(location.offset)));
+            if here == Some((lost.sequence, offset)) {
+                self.holes.register(lost, self.disk.now());
+            }
+        }
+    }
+
+    /// Entries that were damaged and are whole again, since start.
+    pub fn repaired(&self) -> u64 {
+        self.holes.repaired.load(Ordering::Relaxed)
+    }
+
+    /// Entries that were found damaged and not known without a peer, since start.
+    pub fn damaged(&self) -> u64 {
+        self.take_found();
+        self.holes.damaged.load(Ordering::Relaxed)
+    }
+
+    /// Puts an entry where one was lost. True: it is the one; it can be read at once, and leaves `holes` when it is
+    /// durable in its place. False: there is no hole.
+    ///
+    /// Errors: it is another entry than the one that was lost.
+    pub fn fill(&mut self, entry: Entry) -> Result<bool, LogError> {
+        let mut open = lock(&self.holes.open);
+        let Some(hole) = open.get_mut(&entry.index) else { return Ok(false) };
+        let Hole { file, offset, index, .. } = hole.lost.hole.clone();
+        let bytes = hole.lost.rebuild(&entry).map_err(|(expected, found)| LogError::AnotherEntry {
+            file: file.clone(),
+            offset,
+            index,
+            expected,
+            found,
+        })?;
+        if hole.filled.is_none() {
+            let sequence = hole.lost.sequence;
+            self.table.set_length(index, entry.payload.len() as u32);
+            hole.filled = Some(entry);
+            drop(open);
+            let what = format!("entry {index}");
+            let rewrite = Rewrite { file, sequence, offset, bytes, what };
+            self.shared.mend(Mend { rewrite, index: Some(index) });
+        }
+        Ok(true)
+    }
+
+    /// An entry whose record is not what it should be: filled already, whole but for its header, or a hole.
+    pub(super) fn read_damaged(
+        &self,
+        index: u64,
+        view: &SegmentView,
+        (expected, found): (String, String),
+    ) -> Result<Entry, LogError> {
+        if let Some(open) = lock(&self.holes.open).get(&index) {
+            let hole = || LogError::Damaged(Box::new(open.lost.hole.clone()));
+            return open.filled.clone().ok_or_else(hole);
+        }
+        let location = self.table.location(index).expect("the caller has seen it");
+        let (term, kind, offset) = (location.term, location.kind, u64::from(location.offset));
+        let entry = |payload: Vec<u8>| Entry::new(index, term, kind, Bytes::from(payload));
+        match self.examine(view, offset, &expected, &found)? {
+            Examined::Whole(payload) => Ok(entry(payload)),
+            Examined::Damaged(Piece::Rebuilt { header, bytes, what, .. }) => {
+                let payload = bytes[HEADER_BYTES..][..header.length as usize].to_vec();
+                let (file, sequence) = (view.path.clone(), view.sequence);
+                let rewrite = Rewrite { file, sequence, offset, bytes, what };
+                self.shared.mend(Mend { rewrite, index: None });
+                Ok(entry(payload))
+            }
+            Examined::Damaged(Piece::Lost(lost)) => {
+                let hole = lost.hole.clone();
+                self.holes.register(lost, self.disk.now());
+                Err(LogError::Damaged(Box::new(hole)))
+            }
+            Examined::Unknown => Err(LogError::corrupt(&view.path, offset, Some(index), expected, found)),
+        }
+    }
+
+    fn examine(
+        &self,
+        view: &SegmentView,
+        offset: u64,
+        expected: &str,
+        found: &str,
+    ) -> Result<Examined, LogError> {
+        let disk: &dyn Disk = self.disk.as_ref();
+        let open = disk.open(&view.path, Mode::Read);
+        let file = open.map_err(|source| LogError::io("open", &view.path, None, source))?;
+        let mut window = Window::of(file, &view.path)?;
+        let index = index_file::read(disk, &index_path(&self.directory, view.sequence))?;
+        let meta_generation = meta::read(disk, &self.directory)?.meta.generation;
+        let segment = (view.sequence, view.salt);
+        examine(&mut window, segment, &index, offset, meta_generation, (expected, found))
+    }
+}

@@ -1,0 +1,15 @@
+//! Writing the log: the sync thread, and the helper thread that keeps segments ready for it.
+//!
+//! `sync_thread` takes batches from `queue` and gives them to `writer`, which appends to the `active` segment. `helper`
+//! makes the next segments (`prepare`), from purged ones if there are any (`pool`).
+
+pub mod active;
+mod buffer;
+pub mod full_disk;
+pub mod helper;
+pub mod open_holes;
+mod pool;
+pub mod prepare;
+pub mod queue;
+pub mod sync_thread;
+pub mod writer;

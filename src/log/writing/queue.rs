@@ -1,0 +1,295 @@
+//! The queue between the raft thread and the sync thread: requests go one way, their results come back.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, OnceLock};
+use std::time::Duration;
+
+use super::active::SegmentView;
+use super::open_holes::Mend;
+use crate::log::entry::Entry;
+use crate::log::error::LogError;
+use crate::log::limits::LOG_BATCH_BYTES;
+use crate::log::stats::{Stats, SyncStats};
+use crate::log::{lock, HardState};
+
+/// What need not be durable at once is synced this often: the index file, and segments without fsync.
+pub const SYNC_PERIOD: Duration = Duration::from_secs(1);
+/// Damaged places that are written again, and synced once, before the next batch has its turn; and their bytes.
+const MENDS_AT_ONCE: usize = 256;
+const MEND_BYTES: usize = 1 << 20;
+
+/// A request on its way to the disk.
+pub struct Work {
+    /// Of the request.
+    pub id: u64,
+    pub hard_state: Option<HardState>,
+    pub promise_us: Option<u64>,
+    pub trusted: Option<bool>,
+    pub truncate_from: Option<u64>,
+    /// Term of the last entry that `truncate_from` leaves.
+    pub term_left: u64,
+    /// Shared with the cache: the payloads are not touched until one of both lets go.
+    pub entries: Arc<Vec<Entry>>,
+    /// Of all entries.
+    pub payload_bytes: usize,
+}
+
+/// The beginning of the log is given up.
+pub struct Purge {
+    /// Only when this request is durable: it brought the entry `base_index`. Whatever comes later does not touch that.
+    pub after_request: u64,
+    /// The log starts behind this entry from now on, with segment `first_sequence`.
+    pub base_index: u64,
+    pub base_term: u64,
+    pub first_sequence: u32,
+    /// What is given up.
+    pub views: Vec<Arc<SegmentView>>,
+}
+
+/// Where the sync thread put entries: consecutive ones, one right behind the other.
+#[derive(Clone, Copy, Debug)]
+pub struct Placement {
+    /// The request that brought them: an index may be written more than once.
+    pub request: u64,
+    pub first_index: u64,
+    pub count: u32,
+    pub segment: u32,
+    /// Of the first one.
+    pub offset: u32,
+    /// Offset behind the last one.
+    pub end: u32,
+}
+
+/// What the raft thread asks for.
+#[derive(Default)]
+struct Queue {
+    work: VecDeque<Work>,
+    purge: Option<Purge>,
+    /// Damaged places.
+    mends: VecDeque<Mend>,
+    /// Whether it was their turn last.
+    mended: bool,
+    closing: bool,
+}
+
+/// What the sync thread does next.
+pub enum Task {
+    Write(Vec<Work>),
+    Purge(Purge),
+    Mend(Vec<Mend>),
+    /// Nothing was asked for some time.
+    Maintain,
+}
+
+impl Queue {
+    /// A purge as soon as it may be done; else a batch: all that waits, unless it is more than one sync should cover.
+    /// `durable`: the last request that is.
+    fn take(&mut self, durable: u64) -> Option<Task> {
+        if let Some(purge) = self.take_purge(durable) {
+            return Some(Task::Purge(purge));
+        }
+        // Batches and mending take turns.
+        if !self.mends.is_empty() && (self.work.is_empty() || !self.mended) {
+            self.mended = true;
+            let mut bytes = 0;
+            let count = self.mends.iter().take(MENDS_AT_ONCE).take_while(|mend| {
+                let room = bytes < MEND_BYTES;
+                bytes += mend.rewrite.bytes.len();
+                room
+            });
+            let count = count.count();
+            return Some(Task::Mend(self.mends.drain(..count).collect()));
+        }
+        self.mended = false;
+        let mut bytes = 0;
+        let count = self.work.iter().take_while(|work| {
+            let room = bytes < LOG_BATCH_BYTES;
+            bytes += work.payload_bytes;
+            room
+        });
+        let count = count.count();
+        (count > 0).then(|| Task::Write(self.work.drain(..count).collect()))
+    }
+
+    fn take_purge(&mut self, durable: u64) -> Option<Purge> {
+        self.purge.take_if(|purge| purge.after_request <= durable)
+    }
+}
+
+/// News for the raft thread.
+#[derive(Default)]
+pub struct Placed {
+    pub placements: Vec<Placement>,
+    pub segments: Vec<Arc<SegmentView>>,
+}
+
+/// What raft thread and sync thread share.
+pub struct Shared {
+    queue: Mutex<Queue>,
+    wake: Condvar,
+    /// Id of the last durable request.
+    durable: AtomicU64,
+    /// Rises while a long batch is being written.
+    progress: AtomicU64,
+    /// The first failure; once set nothing is acknowledged any more.
+    failure: OnceLock<LogError>,
+    fsync: AtomicBool,
+    /// For whoever waits for space: nobody waits for the log any more.
+    closing: AtomicBool,
+    placed: Mutex<Placed>,
+    stats: Arc<Mutex<SyncStats>>,
+}
+
+impl Shared {
+    pub fn new(fsync: bool, stats: Arc<Mutex<SyncStats>>) -> Shared {
+        Shared {
+            queue: Mutex::default(),
+            wake: Condvar::new(),
+            durable: AtomicU64::new(0),
+            progress: AtomicU64::new(0),
+            failure: OnceLock::new(),
+            fsync: AtomicBool::new(fsync),
+            closing: AtomicBool::new(false),
+            placed: Mutex::default(),
+            stats,
+        }
+    }
+
+    /// Hands a request over; after a failure it is dropped, as it can never be acknowledged. True: the thread may be
+    /// asleep. (It looks at the queue before it sleeps: it has to be woken only by the first.)
+    #[must_use]
+    pub fn submit(&self, work: Work) -> bool {
+        if self.failure.get().is_some() {
+            return false;
+        }
+        let mut queue = lock(&self.queue);
+        queue.work.push_back(work);
+        queue.work.len() == 1
+    }
+
+    /// Writes a damaged place again, some time soon.
+    pub fn mend(&self, mend: Mend) {
+        if self.failure.get().is_none() {
+            lock(&self.queue).mends.push_back(mend);
+            self.wake.notify_one();
+        }
+    }
+
+    /// Gives up the beginning of the log, some time soon.
+    pub fn purge(&self, mut purge: Purge) {
+        if self.failure.get().is_some() {
+            return;
+        }
+        let mut queue = lock(&self.queue);
+        if let Some(before) = queue.purge.take() {
+            // One META for both.
+            purge.views.splice(..0, before.views);
+        }
+        queue.purge = Some(purge);
+        drop(queue);
+        self.wake.notify_one();
+    }
+
+    /// Not while the lock is held: the thread needs it at once.
+    pub fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    pub fn durable(&self) -> Result<u64, LogError> {
+        match self.failure.get() {
+            Some(error) => Err(error.clone()),
+            None => Ok(self.durable.load(Ordering::Acquire)),
+        }
+    }
+
+    pub fn progress(&self) -> &AtomicU64 {
+        &self.progress
+    }
+
+    pub fn take_placed(&self) -> Placed {
+        std::mem::take(&mut lock(&self.placed))
+    }
+
+    pub fn prepare_last_error(&self) -> Option<String> {
+        lock(&self.stats).prepare_last_error()
+    }
+
+    /// Fills in what this side knows.
+    pub fn describe(&self, stats: &mut Stats) {
+        lock(&self.stats).describe(stats);
+        stats.queued_requests = lock(&self.queue).work.len() as u64;
+    }
+
+    pub fn failure(&self) -> Option<&LogError> {
+        self.failure.get()
+    }
+
+    pub fn fsync(&self) -> bool {
+        self.fsync.load(Ordering::Relaxed)
+    }
+
+    pub fn set_fsync(&self, fsync: bool) {
+        self.fsync.store(fsync, Ordering::Relaxed);
+    }
+
+    /// The log is being closed.
+    pub fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Relaxed)
+    }
+
+    /// A purge that may be done now, also in the middle of a batch.
+    pub fn take_purge(&self) -> Option<Purge> {
+        lock(&self.queue).take_purge(self.durable.load(Ordering::Relaxed))
+    }
+
+    pub fn close(&self) {
+        self.closing.store(true, Ordering::Relaxed);
+        lock(&self.queue).closing = true;
+        self.wake.notify_one();
+    }
+
+    /// Records the first failure; later ones follow from it.
+    pub fn fail(&self, error: LogError) {
+        let _ = self.failure.set(error);
+    }
+
+    /// Waits for something to do; `None` when the log is closed and all is done.
+    pub fn next_task(&self, maintenance: bool) -> Option<Task> {
+        // Written by this thread alone.
+        let durable = self.durable.load(Ordering::Relaxed);
+        let mut queue = lock(&self.queue);
+        loop {
+            if let Some(task) = queue.take(durable) {
+                return Some(task);
+            }
+            if queue.closing {
+                return None;
+            }
+            if maintenance {
+                let waited = self.wake.wait_timeout(queue, SYNC_PERIOD).expect("no thread of the log panics");
+                queue = waited.0;
+                if waited.1.timed_out() {
+                    return queue.take(durable).or(Some(Task::Maintain));
+                }
+            } else {
+                queue = self.wake.wait(queue).expect("no thread of the log panics");
+            }
+        }
+    }
+
+    /// Returns the next task without waiting, and whether the log is being closed.
+    pub fn poll_task(&self) -> (Option<Task>, bool) {
+        let mut queue = lock(&self.queue);
+        (queue.take(self.durable.load(Ordering::Relaxed)), queue.closing)
+    }
+
+    /// Tells the raft thread of a batch that is durable.
+    pub fn publish(&self, placements: &mut Vec<Placement>, segments: &mut Vec<Arc<SegmentView>>, id: u64) {
+        let mut placed = lock(&self.placed);
+        placed.placements.append(placements);
+        placed.segments.append(segments);
+        drop(placed);
+        self.durable.store(id, Ordering::Release);
+    }
+}

@@ -1,0 +1,12 @@
+//! The bounds of the RESP parsers. Those that other folders share are in `src/limits.rs`.
+
+/// Most decimal digits of a RESP length or count: enough for `MAX_FRAME_BYTES`.
+pub const MAX_RESP_HEADER_DIGITS: usize = 10;
+/// Most arguments of one command in the stream of the local Redis.
+pub const MAX_STREAM_ARGS: usize = 1 << 24;
+/// Longest reply to a request of this node's own (join, handshakes), in bytes.
+pub const MAX_REPLY_BYTES: usize = 1 << 20;
+/// Most elements of all arrays of one reply together.
+pub const MAX_REPLY_ELEMENTS: usize = 4096;
+/// Deepest nesting of arrays in a reply.
+pub const MAX_REPLY_DEPTH: usize = 8;
