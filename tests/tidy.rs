@@ -25,8 +25,13 @@ const ARROWS: [(&str, &[&str]); 9] = [
     ("redis", &["server", "node", "consensus", "log", "link", "resp", "snapshot"]),
 ];
 
+/// The lower layers of `src/log/`. Each may name only those before it; the other files of `src/log/` lie above them all.
+const LOG_LAYERS: [&str; 8] = ["limits", "entry", "error", "stats", "disk", "format", "reading", "writing"];
+/// Plain definitions of `src/log/mod.rs`, which every layer may name.
+const LOG_COMMON: [&str; 3] = ["HardState", "SharedNotify", "lock"];
+
 /// The only places with `unsafe`: the FFI, mapping a file, and asking for a lease of one.
-const UNSAFE_ALLOWED: [&str; 3] = ["src/redis/", "src/log/map.rs", "src/log/lease.rs"];
+const UNSAFE_ALLOWED: [&str; 3] = ["src/redis/", "src/log/disk/map.rs", "src/log/disk/file_in_use.rs"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -153,6 +158,24 @@ fn imports_point_one_way() {
                 || ["halt", "limits"].contains(&module.as_str())
                 || allowed.contains(&module.as_str());
             assert!(fine, "{path}: {room} may not name {module}");
+        }
+    }
+}
+
+#[test]
+fn imports_inside_the_log_point_one_way() {
+    for (level, layer) in LOG_LAYERS.iter().enumerate() {
+        let found = [format!("src/log/{layer}"), format!("src/log/{layer}.rs")]
+            .map(|path| files(&path, &[".rs"]))
+            .concat();
+        assert!(!found.is_empty(), "src/log/ has no {layer}");
+        for (path, text) in found {
+            // The file is read as if `src/log/` were the root of a crate.
+            let text = text.replace("crate::", "outer::").replace("outer::log::", "crate::");
+            for name in named_modules(&path.replace("src/log/", "src/"), &text) {
+                let fine = LOG_LAYERS[..=level].iter().chain(&LOG_COMMON).any(|allowed| *allowed == name);
+                assert!(fine, "{path}: {layer} may not name log::{name}");
+            }
         }
     }
 }
