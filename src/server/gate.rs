@@ -307,9 +307,10 @@ impl Gate {
     /// Silent clients, if one of them has been held for so long that it may have left: the server would look at its connection again
     /// and again.
     fn late(&mut self, now_us: u64) -> Vec<u64> {
-        let is_late = |batch: &&mut Batch| batch.may_be_silent && now_us >= batch.closed_us + MAX_SILENT_US;
+        let is_late = |batch: &&mut Batch| now_us >= batch.closed_us + MAX_SILENT_US;
+        let first = self.batches.partition_point(|batch| !batch.may_be_silent);
         let mut protect = Vec::new();
-        for batch in self.batches.iter_mut().take_while(is_late) {
+        for batch in self.batches.range_mut(first..).take_while(is_late) {
             batch.may_be_silent = false;
             for client in &batch.clients {
                 if let Some(held) = self.held.get_mut(client).filter(|held| held.shield == Shield::Silent) {
@@ -606,6 +607,18 @@ mod tests {
         assert!(!gate.has_reads_to_tell());
         assert_eq!(gate.release_reads(3, &[(2, reads[0].number), (3, reads[1].number + 1)]), [2]);
         assert!(gate.holds(1) && gate.holds(3));
+    }
+
+    #[test]
+    fn each_client_that_stays_silent_for_long_is_protected() {
+        let mut gate = open();
+        for client in 1..=3 {
+            gate.begin_turn();
+            assert!(write(&mut gate, client));
+            assert_eq!(gate.end_turn(client * MAX_SILENT_US, None, ASK).silence, [client]);
+            assert_eq!(gate.end_turn((client + 1) * MAX_SILENT_US - 1, None, ASK).protect, []);
+            assert_eq!(gate.end_turn((client + 1) * MAX_SILENT_US, None, ASK).protect, [client]);
+        }
     }
 
     #[test]
