@@ -3,9 +3,11 @@
 
 mod cluster;
 
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::thread::sleep;
 
-use cluster::{encode, is_native, millis, seconds, serial, slow_script, wait_for};
+use cluster::{encode, is_native, millis, parse_info, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Fault, Options, Value};
 
 const SLOW_SCRIPT: &str =
@@ -25,15 +27,33 @@ const FORMS: [(&[&[&str]], &str); 9] = [
     (&[&["MULTI"], &["EVAL", SLOW_SCRIPT, "0"], &["EXEC"]], "2"),
 ];
 
+/// A cluster whose leader stays while it does not hear the others.
+fn patient_cluster() -> Cluster {
+    let module_arguments = vec!["election-timeout=20000".to_owned()];
+    Cluster::start_with(&Options { proxied: true, module_arguments, ..Options::default() })
+}
+
+/// Keeps all acknowledgements from the leader, until the proxy heals.
+fn stall_commits(cluster: &Cluster, ids: &[u64], leader: usize) {
+    for other in ids.iter().filter(|id| **id != ids[leader]) {
+        cluster.proxy().set(*other, ids[leader], Fault::Stall);
+    }
+}
+
+/// Waits until so many clients are blocked, and the gate holds none of them.
+fn wait_until_blocked(cluster: &Cluster, node: usize, clients: usize) {
+    let mut connection = cluster.connect(node);
+    wait_for("the clients to be blocked", seconds(60), || {
+        parse_info(&connection.run("INFO clients").text())["blocked_clients"] == clients.to_string()
+    });
+    connection.run("DBSIZE").integer(); // batches are released in order
+}
+
 /// A client that waits for a key is served by the command of another one.
 #[test]
 fn nothing_is_answered_before_it_is_committed() {
     let _serial = serial(seconds(90));
-    let mut cluster = Cluster::start_with(&Options {
-        proxied: true,
-        module_arguments: vec!["election-timeout=20000".to_owned()],
-        ..Options::default()
-    });
+    let mut cluster = patient_cluster();
     let (ids, leader) = (cluster.ids(), cluster.leader());
     let mut administrator = cluster.connect(leader);
     let library = "#!lua name=counting\nredis.register_function('count', function(keys) return redis.call('INCR', keys[1]) end)";
@@ -43,10 +63,8 @@ fn nothing_is_answered_before_it_is_committed() {
 
     let mut waiting = cluster.connect(leader);
     waiting.send(&["BLPOP", "awaited", "0"]).expect("sent");
-    sleep(millis(100));
-    (0..3)
-        .filter(|node| *node != leader)
-        .for_each(|other| cluster.proxy().set(ids[other], ids[leader], Fault::Stall));
+    wait_until_blocked(&cluster, leader, 1);
+    stall_commits(&cluster, &ids, leader);
     let mut clients: Vec<Connection> = FORMS.iter().map(|_| cluster.connect(leader)).collect();
     for (client, (commands, expected)) in clients.iter_mut().zip(FORMS) {
         client
@@ -97,12 +115,17 @@ fn a_leader_shows_what_a_plain_server_shows() {
     ] {
         client.run(command);
     }
+    assert_eq!(client.run("BLPOP nothing 0.01"), Value::Nil);
     assert_eq!(client.run("OBJECT ENCODING number").text(), "int");
     assert!(client.run("LPUSH number x").is_error("WRONGTYPE "));
     let stats = client.run("INFO commandstats").text();
-    for line in
-        ["cmdstat_set:calls=1,", "cmdstat_get:calls=2,", "cmdstat_incr:calls=1,", "cmdstat_eval:calls=1,"]
-    {
+    for line in [
+        "cmdstat_set:calls=1,",
+        "cmdstat_blpop:calls=1,",
+        "cmdstat_get:calls=2,",
+        "cmdstat_incr:calls=1,",
+        "cmdstat_eval:calls=1,",
+    ] {
         assert!(stats.contains(line), "{line} is not in {stats}");
     }
     assert!(!stats.contains("cmdstat_raft:") && !stats.contains("cmdstat_raft.denyoom:"), "{stats}");
@@ -167,11 +190,7 @@ fn the_commands_of_a_script_are_its_own() {
 #[test]
 fn a_slow_script_lets_no_reply_out_early() {
     let _serial = serial(seconds(90));
-    let mut cluster = Cluster::start_with(&Options {
-        proxied: true,
-        module_arguments: vec!["election-timeout=20000".to_owned()],
-        ..Options::default()
-    });
+    let mut cluster = patient_cluster();
     let (ids, leader) = (cluster.ids(), cluster.leader());
     assert!(cluster.client().run("CONFIG SET busy-reply-threshold 10").is_ok());
     let script = slow_script(1, "return 7");
@@ -182,9 +201,7 @@ fn a_slow_script_lets_no_reply_out_early() {
             assert!(slow.run("MULTI").is_ok());
             assert_eq!(slow.call(&[name, &script, "0"]).expect("a reply").text(), "QUEUED");
         }
-        (0..3)
-            .filter(|node| *node != leader)
-            .for_each(|other| cluster.proxy().set(ids[other], ids[leader], Fault::Stall));
+        stall_commits(&cluster, &ids, leader);
         // The server finds both commands when it wakes, in this order, and runs them in one turn.
         sleep(millis(50));
         cluster.server(leader).pause();
@@ -204,5 +221,76 @@ fn a_slow_script_lets_no_reply_out_early() {
         cluster.proxy().heal_all();
         assert!(writer.receive().expect("a reply").is_ok());
         assert_eq!(slow.receive().expect("a reply").text(), "7");
+    }
+}
+
+/// The server serves a blocked client without asking a filter. Then the turn ends, or the client is blocked again by its next command,
+/// or a slow script lets the server write.
+#[test]
+fn a_woken_client_hears_nothing_before_the_commit() {
+    let _serial = serial(seconds(120));
+    let mut cluster = patient_cluster();
+    let (ids, leader) = (cluster.ids(), cluster.leader());
+    assert!(cluster.client().run("CONFIG SET busy-reply-threshold 10").is_ok());
+    let then_slow = [b"RPUSH c x\r\n".to_vec(), encode(&["EVAL", SLOW_SCRIPT, "0"])].concat();
+    for (waits, wakes, expected) in [
+        ("BLPOP a 0\r\n", &b"RPUSH a x\r\n"[..], "a x"),
+        ("XREAD BLOCK 0 STREAMS s $\r\n", b"XADD s 1-1 f v\r\n", "s 1-1 f v"),
+        ("BLPOP c 0\r\n", &then_slow, "c x"),
+        ("BLPOP b 0\r\nBLPOP never 0\r\n", b"RPUSH b x\r\n", "b x"),
+    ] {
+        let (mut waiter, mut waker) = (cluster.connect(leader), cluster.connect(leader));
+        waiter.send_raw(waits.as_bytes()).expect("sent");
+        wait_until_blocked(&cluster, leader, 1);
+        stall_commits(&cluster, &ids, leader);
+        waker.send_raw(wakes).expect("sent");
+        waiter.set_timeout(millis(300)).expect("a timeout");
+        let reply = waiter.receive();
+        assert!(reply.is_err(), "{waits:?} was answered before a majority had it: {reply:?}");
+        waiter.set_timeout(seconds(60)).expect("a timeout");
+        cluster.proxy().heal_all();
+        assert_eq!(waiter.receive().expect("a reply").text(), expected);
+    }
+}
+
+/// The module blocks the clients that are too many to be watched while the server blocks them.
+#[test]
+fn many_blocked_clients_are_served_in_order_or_sent_to_the_next_leader() {
+    const CLIENTS: usize = 560;
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(3);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut waiters: Vec<Connection> = (0..CLIENTS).map(|_| cluster.connect(leader)).collect();
+    for (number, waiter) in waiters.iter_mut().enumerate() {
+        waiter.send(&["BLPOP", if number % 20 == 0 { "jobs" } else { "never" }, "0"]).expect("sent");
+        if number % 20 == 19 {
+            wait_until_blocked(&cluster, leader, number + 1);
+        }
+    }
+    let jobs: Vec<String> = (0..CLIENTS).step_by(20).map(|number| number.to_string()).collect();
+    cluster.client().run(&format!("RPUSH jobs {}", jobs.join(" "))).integer();
+    assert!(cluster.client().run(&format!("RAFT.TRANSFER_LEADER {}", cluster.id(follower))).is_ok());
+    let moved = format!("MOVED {} 127.0.0.1:{}", redisraft::resp::key_slot(b"never"), cluster.port(follower));
+    for (number, waiter) in waiters.iter_mut().enumerate() {
+        let expected = if number % 20 == 0 { format!("jobs {number}") } else { moved.clone() };
+        assert_eq!(waiter.receive().expect("a reply").text(), expected);
+        assert_eq!(waiter.run("PING").text(), "PONG");
+    }
+}
+
+/// `echo INCR n | nc -N host port` does that.
+#[test]
+fn a_client_that_has_closed_its_sending_side_gets_its_replies() {
+    let _serial = serial(seconds(60));
+    let mut cluster = Cluster::start_calm(3);
+    let leader = cluster.leader();
+    assert!(cluster.client().run("SET n 0").is_ok());
+    for round in 1..=9 {
+        let mut stream = TcpStream::connect(("127.0.0.1", cluster.port(leader))).expect("connected");
+        stream.write_all(b"INCR n\r\nGET n\r\n").expect("sent");
+        stream.shutdown(Shutdown::Write).expect("closed");
+        let mut replies = String::new();
+        stream.read_to_string(&mut replies).expect("read to the end");
+        assert_eq!(replies, format!(":{round}\r\n$1\r\n{round}\r\n"));
     }
 }

@@ -346,6 +346,12 @@ fn redirect(ctx: Context, state: &MainThread, command: &[Text], status: &Status)
     }
 }
 
+/// The error for a command of this slot that cannot wait for a leader.
+pub fn not_leader(state: &MainThread, slot: u16) -> String {
+    let status = state.bridge.status();
+    routing::leader_elsewhere(&status).map_or_else(|| NO_LEADER.to_owned(), |address| moved(slot, address))
+}
+
 /// The transaction of the calling client was discarded at its `EXEC`, as nothing of it may be executed now.
 pub fn deny_transaction(ctx: Context) -> c_int {
     let state = main_thread::get();
@@ -358,7 +364,7 @@ pub fn deny_transaction(ctx: Context) -> c_int {
 }
 
 /// Slot of the command's first key; 0 for a command without keys.
-fn slot_of(ctx: Context, command: &[Text]) -> u16 {
+pub fn slot_of(ctx: Context, command: &[Text]) -> u16 {
     ffi::keys(ctx, command).first().map_or(0, |key| key_slot(ffi::bytes(*key)))
 }
 

@@ -17,6 +17,7 @@ pub unsafe extern "C" fn on_wake(fd: c_int, _: *mut c_void, _: c_int) {
     let _ = libc::read(fd, counter.as_mut_ptr().cast(), counter.len());
     let state = main_thread::get();
     state.woken.set(true);
+    state.natively_blocked.hold_served(&state.gate);
     state.gate.release(&state.bridge);
 }
 
@@ -81,7 +82,8 @@ pub unsafe extern "C" fn on_event_loop(
     match subevent {
         BEFORE_SLEEP => {
             sender::learn_from_silence();
-            // First: a leadership that ends now puts its last mark in place of this batch's. Two would be wrapped in
+            state.natively_blocked.hold_served(&state.gate);
+            // Before the batch is closed: a leadership that ends now puts its last mark in place of this batch's. Two would be wrapped in
             // a transaction.
             handle_messages(ctx, state);
             state.roles.end_turn(&mut Host { ctx, state });
@@ -124,6 +126,7 @@ pub unsafe extern "C" fn on_client(_: Context, _: raw::RedisModuleEvent, subeven
         sender::look_again();
         state.transactions.forget(client.id);
         state.queued.end(client.id);
+        state.natively_blocked.forget(client.id);
         state.follower_reads.end(client.id);
         state.users.forget(client.id);
         state.trackers.borrow_mut().remove(&client.id);

@@ -310,8 +310,21 @@ pub fn client_talks_tls(ctx: Context) -> bool {
 
 /// Whether the server queues what the client sends.
 pub fn is_in_transaction(client: u64) -> bool {
-    let flag = u64::from(raw::REDISMODULE_CLIENTINFO_FLAG_MULTI);
-    client_info(client).is_some_and(|info| info.flags & flag != 0)
+    has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_MULTI)
+}
+
+/// Whether a connected client waits in a command.
+pub fn is_blocked(client: u64) -> bool {
+    has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_BLOCKED)
+}
+
+/// Whether a connected client has subscribed or tracks keys, so that the server sends it more than replies.
+pub fn gets_pushes(client: u64) -> bool {
+    has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_PUBSUB | raw::REDISMODULE_CLIENTINFO_FLAG_TRACKING)
+}
+
+fn has_any_flag(client: u64, flags: u32) -> bool {
+    client_info(client).is_some_and(|info| info.flags & u64::from(flags) != 0)
 }
 
 /// The database that a connected client has selected.

@@ -30,7 +30,7 @@ use super::data;
 use super::ffi::{self, api, OwnedText, Text};
 use super::forwarding;
 use super::main_thread::{self, MainThread};
-use super::{sender, symbols, topology};
+use super::{native_blocking, sender, symbols, topology};
 use crate::node::outage::name_of;
 use crate::server::commands::{self, Class, Known};
 use crate::server::gate::Access;
@@ -93,12 +93,13 @@ pub unsafe extern "C" fn run(command: Filtered) {
         return state.passed.set(command as usize);
     }
     state.hold_script_caller();
+    state.natively_blocked.goes_on(&state.gate, || sender::client(command));
     if let Some(client) = sender::of(command) {
         state.gate.goes_on(client);
     }
     let (class, second) = (known.class, second());
     if known.is_foreign {
-        state.gate.protect_all();
+        state.prepare_for_yield();
     }
     if let Some(word) = forwarding_word {
         return insert(command, word);
@@ -193,9 +194,9 @@ fn keys_read(state: &MainThread, command: Filtered, known: Known) -> Option<Vec<
 
 /// Whether the server executes a command on the leader as it came. Its client is held then, before the server could write to it.
 ///
-/// Inside the module run those that may block their client, as the server would execute them later without asking any filter, those
-/// that are to be refused, and those that a server replicates wrongly. Also what comes while a slow script runs: the server refuses
-/// that at once, and nobody is to be held for it until the script ends.
+/// A command runs inside the module if it is to be refused, if another module brings it, if the server replicates it wrongly, or if
+/// it may block a client that `native_blocking.rs` does not accept. So does a command that arrives during a slow script: the server
+/// refuses it at once, and its client must not be held until the script ends.
 fn runs_as_it_is(state: &MainThread, command: Filtered, known: Known, queues: Option<u64>) -> bool {
     let count = count(command);
     let word = |at: usize| (at < count as usize).then(|| ffi::bytes(argument(command, at as c_int)));
@@ -218,15 +219,19 @@ fn runs_as_it_is(state: &MainThread, command: Filtered, known: Known, queues: Op
         return true;
     };
     let is_queued = queues.is_some() && ffi::is_in_transaction(client);
-    let may_block = || {
-        let words = || (0..count as usize).filter_map(word).collect::<Vec<&[u8]>>();
-        matches!(known.class, Class::Blocking { .. }) && !is_queued && state.table.borrow().blocks(&words())
+    let words = || (0..count as usize).filter_map(word).collect::<Vec<&[u8]>>();
+    let may_block =
+        matches!(known.class, Class::Blocking { .. }) && !is_queued && state.table.borrow().blocks(&words());
+    // A command that time alone can serve could run while the gate is sealed.
+    let blocks_natively = || {
+        state.natively_blocked.accepts(&state.gate, client)
+            && !state.table.borrow().is_served_by_time(&words())
     };
     if known.is_foreign
         || state.is_in_command()
         || writes && !is_queued && state.gate.refuses_writes()
         || state.quirks.replicates_wrongly(name)
-        || may_block()
+        || may_block && !blocks_natively()
     {
         return false;
     }
@@ -246,6 +251,12 @@ fn runs_as_it_is(state: &MainThread, command: Filtered, known: Known, queues: Op
         state.script_begins(client, script_writes);
     }
     hold(state, command, client, known, writes);
+    if may_block {
+        let words: Vec<Text> = (0..count).map(|at| argument(command, at)).collect();
+        let keys_read = if writes { None } else { data::keys_read(state.context, &words) };
+        let slot = data::slot_of(state.context, &words);
+        state.natively_blocked.add(client, native_blocking::Command { writes, keys_read, slot });
+    }
     true
 }
 
@@ -327,7 +338,7 @@ pub unsafe extern "C" fn see_all(command: Filtered) {
         let name = ffi::bytes(argument(command, 0));
         note(state, command, name, count);
         if scripts::is_writing(name) || scripts::is_read_only(name) {
-            state.gate.protect_all();
+            state.prepare_for_yield();
         }
         if state.in_script.get() && state.quirks.replicates_wrongly(name) && state.is_in_command() {
             return insert(command, &state.words.effect);
@@ -402,7 +413,7 @@ fn execute_transaction(state: &MainThread, command: Filtered) {
     state.gate.hold(client, if transaction.writes { Access::Anything } else { Access::Reads });
     if transaction.has_script {
         state.script_begins(client, transaction.has_writing_script);
-        state.gate.protect_all();
+        state.prepare_for_yield();
     }
     if !transaction.writes {
         state.gate.has_read(client, || transaction.keys_read());

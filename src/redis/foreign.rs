@@ -47,7 +47,7 @@ pub struct Foreign {
 
 /// As `ffi::call_vector`, for the user of the context. `writes`: its effects are replicated. The reply may be a promise.
 pub fn call(ctx: Context, name: &CStr, writes: bool, arguments: &[Text]) -> Option<CallReply> {
-    main_thread::get().gate.protect_all();
+    main_thread::get().prepare_for_yield();
     let plain = if writes { c"!E0CMv" } else { c"E0Cv" };
     if ffi::is_since_7_2() {
         let format = if writes { c"!E0CMKv" } else { c"E0CKv" };

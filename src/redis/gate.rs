@@ -84,6 +84,10 @@ impl Gate {
         self.has_other_modules.set(are_there);
     }
 
+    pub fn has_other_modules(&self) -> bool {
+        self.has_other_modules.get()
+    }
+
     pub fn holds(&self, client: u64) -> bool {
         self.gate.borrow().holds(client)
     }
@@ -190,9 +194,7 @@ fn protect(clients: Vec<u64>) {
 }
 
 fn set_free(clients: Vec<u64>) {
-    for client in clients {
-        symbols::unprotect(client);
-    }
+    clients.into_iter().for_each(symbols::release);
 }
 
 /// Closes a connection without a byte of what is in its output buffer; a client that is gone is no matter.

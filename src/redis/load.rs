@@ -306,6 +306,7 @@ fn start(
         queued: Default::default(),
         forwarding: Default::default(),
         blocked: Default::default(),
+        natively_blocked: Default::default(),
         foreign: Default::default(),
         tickets: Default::default(),
         timers: Default::default(),
@@ -473,8 +474,8 @@ unsafe extern "C" fn on_module_change(ctx: Context, _: raw::RedisModuleEvent, _:
     look_for_others(ctx);
 }
 
-/// Vector sets come with the server, and never let it serve others meanwhile.
-const HARMLESS_MODULES: [&str; 2] = ["raft", "vectorset"];
+/// These modules never call `RedisModule_Yield`. Redis 8 comes with `vectorset`, and Valkey 9.1 with `lua`.
+const HARMLESS_MODULES: [&str; 3] = ["raft", "vectorset", "lua"];
 
 fn look_for_others(ctx: Context) {
     let is_harmless = |module: &Tree| {

@@ -12,6 +12,7 @@ use super::foreign::Foreign;
 use super::forwarding::Forwarding;
 use super::gate::Gate;
 use super::info::Build;
+use super::native_blocking::NativelyBlocked;
 use super::quirks::Quirks;
 use super::sender;
 use super::shutdown::Shutdown;
@@ -62,6 +63,7 @@ pub struct MainThread {
     pub queued: Queued,
     pub forwarding: Forwarding,
     pub blocked: Blocked,
+    pub natively_blocked: NativelyBlocked,
     pub foreign: Foreign,
     pub tickets: Tickets,
     pub timers: Timers,
@@ -119,6 +121,13 @@ impl MainThread {
         self.script_began_us.set(0);
         self.script_caller.set(0);
         sender::look_again();
+        self.natively_blocked.defer_writes(&self.gate);
+    }
+
+    /// To be called before a command during which the server may write to other clients: a script, or a command of another module.
+    pub fn prepare_for_yield(&self) {
+        self.natively_blocked.hold_served(&self.gate);
+        self.gate.protect_all();
     }
 
     /// While a slow script runs the server protects its caller itself, and lets it go at the end. To be called before it could write to

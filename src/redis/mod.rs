@@ -28,6 +28,7 @@ mod load;
 mod logger;
 mod main_thread;
 pub mod module_settings;
+mod native_blocking;
 mod open_files;
 mod quirks;
 mod saved_files;

@@ -13,12 +13,15 @@
 //! must not be executed has to end the transaction all the same: `discardTransaction`.
 
 use super::ffi::Text;
-use std::ffi::{c_char, c_int, c_void, CStr};
+use std::ffi::{c_char, c_int, c_void, CStr, CString};
 use std::sync::OnceLock;
 
 type Lookup = unsafe extern "C" fn(u64) -> *mut c_void;
 type Act = unsafe extern "C" fn(*mut c_void);
 type Ask = unsafe extern "C" fn(*mut c_void) -> c_int;
+/// Redis takes a second argument, whether a write handler calls. Valkey has none, and ignores it by the C calling convention.
+type Write = unsafe extern "C" fn(*mut c_void, c_int) -> c_int;
+type Unblock = unsafe extern "C" fn(*mut c_void, *const c_char);
 type Watch = unsafe extern "C" fn(*mut c_void, Text);
 /// Requirements (0: everything), file name in the server's directory, replication position to note (none), flags (0).
 /// 7.0 knows three of the four; by the C calling convention the last one is then ignored.
@@ -28,7 +31,11 @@ struct Symbols {
     lookup: Lookup,
     protect: Act,
     unprotect: Act,
-    has_replies: Option<Ask>,
+    has_replies: Ask,
+    prepare_reply: Ask,
+    write: Write,
+    /// Since Redis 7.2.
+    unblock: Option<Unblock>,
     save: Save,
     multi: Act,
     discard: Act,
@@ -46,9 +53,12 @@ pub fn find() -> Result<(), String> {
             lookup: std::mem::transmute::<*mut c_void, Lookup>(symbol(c"lookupClientByID")?),
             protect: std::mem::transmute::<*mut c_void, Act>(symbol(c"protectClient")?),
             unprotect: std::mem::transmute::<*mut c_void, Act>(symbol(c"unprotectClient")?),
-            has_replies: symbol(c"clientHasPendingReplies")
+            has_replies: std::mem::transmute::<*mut c_void, Ask>(symbol(c"clientHasPendingReplies")?),
+            prepare_reply: std::mem::transmute::<*mut c_void, Ask>(symbol(c"prepareClientToWrite")?),
+            write: std::mem::transmute::<*mut c_void, Write>(symbol(c"writeToClient")?),
+            unblock: symbol(c"unblockClientOnError")
                 .ok()
-                .map(|found| std::mem::transmute::<*mut c_void, Ask>(found)),
+                .map(|found| std::mem::transmute::<*mut c_void, Unblock>(found)),
             save: std::mem::transmute::<*mut c_void, Save>(symbol(c"rdbSaveBackground")?),
             multi: std::mem::transmute::<*mut c_void, Act>(symbol(c"multiCommand")?),
             discard: std::mem::transmute::<*mut c_void, Act>(symbol(c"discardTransaction")?),
@@ -159,14 +169,59 @@ pub fn unprotect(id: u64) -> bool {
     with_client(id, |symbols| symbols.unprotect)
 }
 
-/// Whether it has replies that are not written yet, as far as the server tells. One that is gone has none.
-pub fn has_replies(id: u64) -> bool {
+/// Ends the hold of a client whose replies may leave.
+///
+/// The server goes on reading from a silent client. If that one has closed its sending side (`echo PING | nc -N`), the server has
+/// marked it to be freed and would drop its replies. A plain server answers before it reads the end, so they are written here.
+pub fn release(id: u64) {
     let symbols = SYMBOLS.get().expect("found at load");
-    let Some(ask) = symbols.has_replies else { return true };
-    // SAFETY: the server's main thread; the client is looked up by id, because it may be gone.
+    let Some(client) = Client::find(id) else { return };
+    // SAFETY: the server's main thread; the client was just found, and none of these functions frees it.
     unsafe {
-        let client = (symbols.lookup)(id);
-        !client.is_null() && ask(client) != 0
+        // With replies pending, `prepareClientToWrite` only tells whether the client may be sent more.
+        if client.has_replies() && (symbols.prepare_reply)(client.0) != 0 {
+            (symbols.write)(client.0, 0);
+        }
+        (symbols.unprotect)(client.0);
+    }
+}
+
+/// A client of the server, for callers that ask too often to look it up each time.
+pub struct Client(*mut c_void);
+
+impl Client {
+    pub fn find(id: u64) -> Option<Client> {
+        let found = client(id);
+        (!found.is_null()).then_some(Client(found.cast_mut()))
+    }
+
+    /// Whether the client has replies that are not written yet.
+    ///
+    /// # Safety
+    /// The server has not freed the client.
+    pub unsafe fn has_replies(&self) -> bool {
+        (SYMBOLS.get().expect("found at load").has_replies)(self.0) != 0
+    }
+}
+
+/// Whether the client has replies that are not written yet. A client that is gone has none.
+pub fn has_replies(id: u64) -> bool {
+    // SAFETY: the client was just found.
+    Client::find(id).is_some_and(|client| unsafe { client.has_replies() })
+}
+
+/// Whether this server can do [`unblock_with_error`].
+pub fn can_unblock() -> bool {
+    SYMBOLS.get().expect("found at load").unblock.is_some()
+}
+
+/// Ends the wait of a client that the server has blocked on keys. `error` begins with its code.
+pub fn unblock_with_error(id: u64, error: &str) {
+    let unblock = SYMBOLS.get().and_then(|symbols| symbols.unblock).expect("see `can_unblock`");
+    let error = CString::new(format!("-{error}").replace(char::is_control, " ")).expect("no zero is left");
+    if let Some(client) = Client::find(id) {
+        // SAFETY: the server's main thread; the client was just found, and the text is copied.
+        unsafe { unblock(client.0, error.as_ptr()) };
     }
 }
 

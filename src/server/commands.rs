@@ -102,13 +102,13 @@ pub fn lets_fields_expire(name: &[u8]) -> bool {
         .any(|known| name.eq_ignore_ascii_case(known))
 }
 
-/// Whether the filter looks for a command by its name: scripts and what brings them, what lets fields expire, and what single
-/// servers replicate wrongly.
+/// Whether the filter looks for a command by its name: scripts and what brings them, commands that let fields expire, those that
+/// single servers replicate wrongly, and the flushes, which block their client since Redis 7.4.
 fn is_looked_for(name: &str) -> bool {
     let bytes = name.as_bytes();
     let is_replicated_wrongly = matches!(name, "hmget" | "hincrbyfloat" | "move" | "copy" | "vadd");
     let is_script = scripts::is_writing(bytes) || scripts::is_read_only(bytes) || name == "function";
-    is_script || is_replicated_wrongly || lets_fields_expire(bytes)
+    matches!(name, "flushall" | "flushdb") || is_script || is_replicated_wrongly || lets_fields_expire(bytes)
 }
 
 struct Entry {
