@@ -8,8 +8,10 @@ use redisraft::consensus::{Body, Message, Position};
 use redisraft::link::fuzz::{received, sent};
 use redisraft::link::{Frame, OutFrame};
 use redisraft::log::{Entry, Kind};
+use redisraft::node::peers::facts;
+use redisraft::node::server::follower_reads;
 use redisraft::node::wire::{Encoded, WireError};
-use redisraft::node::{comparison_frames, facts, fetch, follower_reads, notices, transfer, wire};
+use redisraft::node::{comparison_frames, fetch, notices, transfer, wire};
 use redisraft::resp::{parse_command, Limits};
 use redisraft::snapshot::{About, Id};
 

@@ -30,7 +30,7 @@ use std::io;
 /// lower one of both sides.
 ///
 /// * 1: all up to the release that introduced `PING <version>`.
-/// * 2: nodes tell each other about themselves (`crate::node::facts`).
+/// * 2: nodes tell each other about themselves (`crate::node::peers::facts`).
 pub const PROTOCOL_VERSION: u32 = 2;
 /// The version that every node speaks, and the form of the hello.
 pub const FIRST_VERSION: u32 = 1;

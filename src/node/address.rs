@@ -2,6 +2,15 @@
 
 use std::fmt;
 
+/// The two addresses of a node, each `host:port`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Addresses {
+    /// Where clients connect.
+    pub clients: String,
+    /// Where the other nodes connect.
+    pub peers: String,
+}
+
 /// A parsed address. The host carries no brackets, also when it is an IPv6 address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostPort<'a> {

@@ -1,9 +1,10 @@
 //! Between the Redis main thread and the raft thread: two queues, a wake-up each way, and the few numbers
 //! that change with every batch, as atomics. Neither side ever waits for the other.
 
-use super::abilities::Abilities;
-use super::comparison_frames::Digest;
-use super::outage::{HeldRead, Stage};
+use super::address::Addresses;
+use super::server::capabilities::Capabilities;
+use super::server::outage::{HeldRead, Stage};
+use super::server::Digest;
 use super::settings::Settings;
 use super::status::Status;
 use crate::consensus::{Index, NodeId};
@@ -18,9 +19,35 @@ pub type Epoch = u64;
 /// An administrator's request that waits for its answer.
 pub type Ticket = u64;
 
-/// What the main thread tells the raft thread.
+/// A message from the main thread to the raft thread, by addressee. All share one queue, so their order is kept.
 #[derive(Debug)]
 pub enum ToRaft {
+    Node(ToNode),
+    Links(ToLinks),
+    Runtime(ToRuntime),
+}
+
+impl From<ToNode> for ToRaft {
+    fn from(message: ToNode) -> ToRaft {
+        ToRaft::Node(message)
+    }
+}
+
+impl From<ToLinks> for ToRaft {
+    fn from(message: ToLinks) -> ToRaft {
+        ToRaft::Links(message)
+    }
+}
+
+impl From<ToRuntime> for ToRaft {
+    fn from(message: ToRuntime) -> ToRaft {
+        ToRaft::Runtime(message)
+    }
+}
+
+/// A message for the [`super::Node`].
+#[derive(Debug)]
+pub enum ToNode {
     /// The batch `sequence` has only read.
     ReadBarrier {
         epoch: Epoch,
@@ -44,36 +71,17 @@ pub enum ToRaft {
         epoch: Epoch,
         reason: String,
     },
-    Init {
-        ticket: Ticket,
-        cluster_id: Option<String>,
-        /// The server holds data, which becomes the first snapshot.
-        with_data: bool,
-    },
-    Join {
-        ticket: Ticket,
-        addresses: Vec<String>,
-        /// Those of this server. `None`: it is to join whatever it lacks.
-        abilities: Option<Abilities>,
-    },
-    /// `request` adds a node that runs already: first it is tried whether this one reaches its port for peers.
-    Invite {
-        ticket: Ticket,
-        peer_address: String,
-        request: Box<ToRaft>,
-    },
+
     /// A node asks to become a learner. `id` 0: choose one.
     AddNode {
         ticket: Ticket,
         id: NodeId,
-        address: String,
-        peer_address: String,
+        addresses: Addresses,
     },
     /// The same of one whose log is in memory; it is given an id.
     AddInMemory {
         ticket: Ticket,
-        address: String,
-        peer_address: String,
+        addresses: Addresses,
     },
     /// A member is to go.
     RemoveNode {
@@ -125,20 +133,44 @@ pub enum ToRaft {
     Emptied {
         load: u64,
     },
+}
+
+/// A message for the runtime, which creates the node and owns the thread.
+#[derive(Debug)]
+pub enum ToRuntime {
+    /// `RAFT.CLUSTER INIT`.
+    Init {
+        ticket: Ticket,
+        cluster_id: Option<String>,
+        /// The server holds data, which becomes the first snapshot.
+        with_data: bool,
+    },
+    /// `RAFT.CLUSTER JOIN`.
+    Join {
+        ticket: Ticket,
+        addresses: Vec<String>,
+        /// The capabilities of this server, or `None` to join without checking them.
+        capabilities: Option<Capabilities>,
+    },
+    /// Check that `peer_address` can be reached, then pass `request`, which adds that peer, to the node.
+    Invite { ticket: Ticket, peer_address: String, request: ToNode },
+    /// The settings have changed.
     Configure(Arc<Settings>),
+    /// End the raft thread.
+    Shutdown,
+}
+
+/// A message for the connections of the raft thread.
+#[derive(Debug)]
+pub enum ToLinks {
     /// What links with peers are to be from now on.
     Encrypt(Encryption),
     /// A client's command, which another node's server is to execute. It is answered by `Forwarded`.
     Forward(Forward),
     /// The leader's server is there now; `None`: nobody leads.
-    ForwardTo {
-        address: Option<String>,
-    },
+    ForwardTo { address: Option<String> },
     /// The connection that was made for this client there is needed no more.
-    EndForward {
-        client: u64,
-    },
-    Shutdown,
+    EndForward { client: u64 },
 }
 
 /// What the raft thread tells the main thread; handled in order.
@@ -328,15 +360,15 @@ impl Bridge {
 
     // Main thread.
 
-    pub fn tell_raft(&self, message: ToRaft) {
-        self.to_raft.push(message);
+    pub fn tell_raft(&self, message: impl Into<ToRaft>) {
+        self.to_raft.push(message.into());
         self.wake_raft();
     }
 
     /// A batch has only read. While the raft thread waits for the answers to a round of reads it is not woken: the
     /// next round cannot begin before they come, and they wake it.
     pub fn read_barrier(&self, epoch: Epoch, sequence: u64) {
-        self.to_raft.push(ToRaft::ReadBarrier { epoch, sequence });
+        self.to_raft.push(ToNode::ReadBarrier { epoch, sequence }.into());
         if !self.round_under_way.load(Ordering::SeqCst) {
             self.wake_raft();
         }

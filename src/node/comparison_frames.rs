@@ -1,13 +1,10 @@
 //! The frames by which nodes compare their datasets, see `comparison`.
 
 use super::kinds::{COMPARE, DIFFERS, DIGEST, RENEW};
+use super::server::{Digest, DIGEST_BYTES};
 use super::wire::{Encoded, Fields, WireError};
 use crate::consensus::{Index, Position};
 use bytes::Bytes;
-
-pub const DIGEST_BYTES: usize = 20;
-/// Of a whole dataset, as the server computes it.
-pub type Digest = [u8; DIGEST_BYTES];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame {

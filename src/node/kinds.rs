@@ -53,7 +53,7 @@ pub const RENEW: u8 = 99;
 
 #[cfg(test)]
 mod tests {
-    use super::super::{comparison_frames, fetch, follower_reads, notices, transfer};
+    use super::super::{comparison_frames, fetch, notices, server::follower_reads, transfer};
 
     #[test]
     fn each_kind_has_one_room() {

@@ -22,52 +22,28 @@
 //! * N6 Reads on a node that does not lead are executed on a dataset that equals the log at one position, committed and at
 //!   or behind an index that a leader confirmed after they came.
 
-pub mod abilities;
-mod absence;
 pub mod address;
-pub mod batches;
 pub mod bridge;
-mod callers;
-pub mod capture;
-mod change;
 pub mod clock;
-mod comparison;
 pub mod comparison_frames;
-pub mod compatibility;
-mod dialects;
-pub mod facts;
-mod failure_detector;
-pub mod feed;
 pub mod fetch;
-mod follow;
-pub mod follower_reads;
-mod handover;
-mod heal;
-mod idle;
-mod install;
 pub mod kinds;
-mod lead;
-mod learners;
-mod load;
-pub mod local;
+mod leadership;
 pub mod members;
+mod membership;
 pub mod notices;
-pub mod outage;
-mod parting;
-mod removal;
+pub mod peers;
+mod repair;
 pub mod report;
 pub mod requests;
 pub mod runtime;
 pub mod server;
 pub mod settings;
-mod snapshot;
+mod snapshots;
 pub mod status;
 #[cfg(test)]
 mod tests;
 pub mod transfer;
-mod translator;
-mod watchdog;
-mod whereabouts;
 pub mod wire;
 
 use crate::consensus::{
@@ -78,37 +54,38 @@ use crate::limits::{MAX_MESSAGE_BYTES, MAX_UNWRITTEN_BYTES};
 use crate::link::PROTOCOL_VERSION;
 use crate::log::{Entry, HardState, Hole, Kind, LogError, WriteRequest};
 use crate::snapshot::{About, Job, SnapshotError};
-use absence::Absences;
 use bridge::Bridge;
 use bytes::Bytes;
-use callers::Callers;
-use change::Changes;
-use comparison::Comparisons;
-use compatibility::Succession;
-use dialects::Dialects;
-use facts::Acquaintance;
-use failure_detector::FailureDetector;
-use follower_reads::FollowerReads;
-use handover::Handover;
-pub use heal::Damage;
-use heal::Healing;
-use idle::Idle;
-use install::Transfers;
-use learners::Learners;
-use local::Local;
+use leadership::handover::Handover;
+use leadership::mixed_versions::Succession;
+use leadership::not_ready::Idle;
+use leadership::watchdog::Watchdog;
 use members::Members;
+use membership::address_book::Callers;
+use membership::announcements::Whereabouts;
+use membership::changes::Changes;
+use membership::learners::Learners;
+use membership::removal::Leaving;
+use membership::removed::Partings;
 use notices::Notice;
-use outage::Outage;
-use parting::Partings;
-use removal::Leaving;
+use peers::dialects::Dialects;
+use peers::facts::Acquaintance;
+use peers::failure_detector::FailureDetector;
+use peers::warnings::Absences;
+use repair::datasets::Comparisons;
+pub use repair::entries::Damage;
+use repair::entries::Healing;
 use report::Reports;
+use server::follower_reads;
+use server::follower_reads::FollowerReads;
+use server::outage::Outage;
+use server::role::Local;
 use settings::Settings;
-use snapshot::Snapshots;
+use snapshots::exchange::Transfers;
+use snapshots::Snapshots;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use watchdog::Watchdog;
-use whereabouts::Whereabouts;
 
 /// Everything outside the node that it acts upon.
 pub trait World {
@@ -190,7 +167,7 @@ pub enum Fatal {
     #[error("{0}")]
     Log(#[from] LogError),
     #[error("replication stream of the local server: {0}")]
-    Capture(#[from] capture::CaptureError),
+    Capture(#[from] server::capture::CaptureError),
     #[error("the local server refuses to become a master: {0}")]
     Promotion(String),
     #[error("{0}")]
@@ -526,7 +503,7 @@ impl Node {
         let watched_us = self.handover.deadline_us().min(self.watchdog.deadline_us());
         let snapshot_us = self.snapshots.deadline_us().min(self.transfers.deadline_us());
         let snapshot_us = snapshot_us.min(self.comparisons.deadline_us());
-        let parting_us = parting::deadline_us(&self.partings, self.leaving.as_ref());
+        let parting_us = membership::removed::deadline_us(&self.partings, self.leaving.as_ref());
         self.raft
             .next_deadline_us()
             .min(self.follower_reads.deadline_us())

@@ -2,8 +2,8 @@
 //! want to leave, that they have been taken out. All of it is only ever a hint or a request; the log alone decides who is a member.
 
 use super::address::HostPort;
-use super::facts::Facts;
 use super::kinds::{ABOUT, DENIED, FAREWELL, HERE, LEAVE, THERE};
+use super::peers::facts::Facts;
 use super::wire::{Encoded, WireError};
 use crate::consensus::NodeId;
 use bytes::Bytes;

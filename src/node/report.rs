@@ -1,6 +1,6 @@
 //! What the node tells of itself: counters, latencies of the stages, and the published [`Status`].
 
-use super::local::{Following, Local};
+use super::server::role::{Following, Local};
 use super::status::{
     Connection, HandoverStatus, Latency, LogStatus, MemberStatus, StageLatencies, State, Status,
 };

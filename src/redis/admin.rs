@@ -5,9 +5,9 @@ use super::existing_data;
 use super::ffi::{self, api, Context, Text};
 use super::main_thread::{self, MainThread};
 use crate::limits::CLUSTER_ID_BYTES;
-use crate::node::abilities::Abilities;
-use crate::node::address::HostPort;
-use crate::node::bridge::{Answer, Ticket, ToRaft};
+use crate::node::address::{Addresses, HostPort};
+use crate::node::bridge::{Answer, Ticket, ToNode, ToRaft, ToRuntime};
+use crate::node::server::capabilities::Capabilities;
 use crate::node::status::State;
 use crate::server::commands::Tree;
 use redis_module::raw;
@@ -55,12 +55,12 @@ pub struct Tickets {
 
 impl Tickets {
     /// Blocks the client and sends the request that `request` makes of its ticket.
-    pub(super) fn issue(
+    pub(super) fn issue<M: Into<ToRaft>>(
         &self,
         ctx: Context,
         form: Form,
         timeout_ms: u64,
-        request: impl FnOnce(Ticket) -> ToRaft,
+        request: impl FnOnce(Ticket) -> M,
     ) -> c_int {
         if !super::wait::is_possible(ctx) {
             return ffi::reply_error(ctx, "ERR not allowed inside a transaction or a script");
@@ -184,7 +184,7 @@ fn send(ctx: Context, answer: &Answer, form: Form) -> c_int {
 }
 
 /// Blocks the client until the raft thread answers with a status; a snapshot of a large dataset takes its time.
-pub fn ask(ctx: Context, state: &MainThread, request: impl FnOnce(Ticket) -> ToRaft) -> c_int {
+pub fn ask(ctx: Context, state: &MainThread, request: impl FnOnce(Ticket) -> ToNode) -> c_int {
     state.tickets.issue(ctx, Form::Status, LONG_MS, request)
 }
 
@@ -237,7 +237,7 @@ fn init_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
     }
     let timeout_ms = super::module_settings::current().election_timeout_ms * 4 + GRACE_MS;
     let timeout_ms = if with_data { LONG_MS } else { timeout_ms };
-    let request = |ticket| ToRaft::Init { ticket, cluster_id: id, with_data };
+    let request = |ticket| ToRuntime::Init { ticket, cluster_id: id, with_data };
     state.tickets.issue(ctx, Form::Status, timeout_ms, request)
 }
 
@@ -265,8 +265,8 @@ fn join_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
     }
     let timeout_ms = super::module_settings::current().join_timeout_ms + GRACE_MS;
     let ask = |words: &[&str]| ffi::call(ctx, words).ok()?.reply();
-    let abilities = (!force).then(|| Abilities::of(ask));
-    let request = |ticket| ToRaft::Join { ticket, addresses, abilities };
+    let capabilities = (!force).then(|| Capabilities::of(ask));
+    let request = |ticket| ToRuntime::Join { ticket, addresses, capabilities };
     state.tickets.issue(ctx, Form::Status, timeout_ms, request)
 }
 
@@ -319,18 +319,18 @@ pub unsafe extern "C" fn node_command(ctx: Context, argv: *mut Text, argc: c_int
             ctx,
             "ERR a node that keeps its log in memory cannot choose its id: it must be 0",
         ),
-        Ok((id, address, peer_address)) => {
+        Ok((id, addresses)) => {
             let timeout_ms = super::module_settings::current().join_timeout_ms;
             let invites = matches!(form, Form::Invitation);
             let request = |ticket| {
-                let listens_at = peer_address.clone();
+                let peer_address = addresses.peers.clone();
                 let request = match in_memory {
-                    true => ToRaft::AddInMemory { ticket, address, peer_address },
-                    false => ToRaft::AddNode { ticket, id, address, peer_address },
+                    true => ToNode::AddInMemory { ticket, addresses },
+                    false => ToNode::AddNode { ticket, id, addresses },
                 };
                 match invites {
-                    true => ToRaft::Invite { ticket, peer_address: listens_at, request: Box::new(request) },
-                    false => request,
+                    true => ToRaft::Runtime(ToRuntime::Invite { ticket, peer_address, request }),
+                    false => ToRaft::Node(request),
                 }
             };
             state.tickets.issue(ctx, form, timeout_ms, request)
@@ -344,7 +344,7 @@ fn remove_node(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
         Err(reason) => ffi::reply_error(ctx, &format!("ERR {reason}")),
         Ok(id) => {
             let timeout_ms = super::module_settings::current().join_timeout_ms;
-            state.tickets.issue(ctx, Form::Done, timeout_ms, |ticket| ToRaft::RemoveNode { ticket, id })
+            state.tickets.issue(ctx, Form::Done, timeout_ms, |ticket| ToNode::RemoveNode { ticket, id })
         }
     }
 }
@@ -356,7 +356,7 @@ pub(super) fn parse_id(id: &str) -> Result<u64, String> {
     })
 }
 
-fn parse_node(id: &str, address: &str, peer: Option<String>) -> Result<(u64, String, String), String> {
+fn parse_node(id: &str, address: &str, peer: Option<String>) -> Result<(u64, Addresses), String> {
     let id = parse_id(id)?;
     let parsed = HostPort::parse_announced(address)
         .map_err(|error| format!("'{address}' is not an address: {error}"))?;
@@ -368,7 +368,7 @@ fn parse_node(id: &str, address: &str, peer: Option<String>) -> Result<(u64, Str
             peer
         }
     };
-    Ok((id, address.to_string(), peer_address))
+    Ok((id, Addresses { clients: address.to_string(), peers: peer_address }))
 }
 
 /// Peers connect 10000 ports above the clients, unless told otherwise.
@@ -396,5 +396,5 @@ pub unsafe extern "C" fn transfer_command(ctx: Context, argv: *mut Text, argc: c
     let timeout_ms = settings.transfer_timeout_ms + settings.election_timeout_ms + GRACE_MS;
     main_thread::get()
         .tickets
-        .issue(ctx, Form::Done, timeout_ms, |ticket| ToRaft::Transfer { ticket, target })
+        .issue(ctx, Form::Done, timeout_ms, |ticket| ToNode::Transfer { ticket, target })
 }

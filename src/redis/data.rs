@@ -11,9 +11,9 @@ use super::forwarding;
 use super::main_thread::{self, MainThread};
 use super::symbols;
 use super::wait;
-use crate::node::bridge::ToRaft;
+use crate::node::bridge::ToNode;
 use crate::node::clock;
-use crate::node::outage::name_of;
+use crate::node::server::outage::name_of;
 use crate::node::status::Status;
 use crate::resp::key_slot;
 use crate::server::cluster_views::{moved, REMOVED};
@@ -399,7 +399,7 @@ pub unsafe extern "C" fn debug_command(ctx: Context, argv: *mut Text, argc: c_in
             return super::snapshot::compact(ctx, main_thread::get(), &words[2..]);
         }
         Some(word) if ffi::bytes(*word).eq_ignore_ascii_case(b"digest") && words.len() == 2 => {
-            return super::admin::ask(ctx, main_thread::get(), |ticket| ToRaft::Compare { ticket });
+            return super::admin::ask(ctx, main_thread::get(), |ticket| ToNode::Compare { ticket });
         }
         _ => {
             let text = "ERR RAFT.DEBUG takes EXEC <command ..>, COMPACT [ASYNC 0|1] or DIGEST";

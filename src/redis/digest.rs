@@ -6,8 +6,8 @@
 
 use super::ffi::{self, api, Context, Text};
 use super::main_thread;
-use crate::node::bridge::{Bridge, Epoch, ToRaft};
-use crate::node::comparison_frames::{Digest, DIGEST_BYTES};
+use crate::node::bridge::{Bridge, Epoch, ToNode};
+use crate::node::server::{Digest, DIGEST_BYTES};
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
@@ -65,7 +65,7 @@ impl Digester {
 fn tell_failure(bridge: &Bridge, attempt: u64, forked: Result<(), String>) -> bool {
     let is_forked = forked.is_ok();
     if let Err(reason) = forked {
-        bridge.tell_raft(ToRaft::Digested { attempt, digest: Err(reason) });
+        bridge.tell_raft(ToNode::Digested { attempt, digest: Err(reason) });
     }
     is_forked
 }
@@ -87,7 +87,7 @@ unsafe extern "C" fn on_child_done(_: c_int, _: c_int, _: *mut c_void) {
     // The child is gone, so this does not wait.
     let read = reader.read_to_string(&mut text).map_err(|error| error.to_string());
     let digest = read.and_then(|_| parse(&text).ok_or_else(|| "the server computed no digest".to_string()));
-    state.bridge.tell_raft(ToRaft::Digested { attempt, digest });
+    state.bridge.tell_raft(ToNode::Digested { attempt, digest });
 }
 
 /// Forty hexadecimal digits.

@@ -5,7 +5,7 @@ use super::host::{replication_position, Host};
 use super::main_thread::{self, MainThread};
 use super::{sender, signals};
 use crate::halt;
-use crate::node::bridge::{ToMain, ToRaft};
+use crate::node::bridge::{ToMain, ToRuntime};
 use redis_module::raw;
 use std::ffi::{c_int, c_void};
 
@@ -137,7 +137,7 @@ pub unsafe extern "C" fn on_client(_: Context, _: raw::RedisModuleEvent, subeven
 /// The server is ending: the raft thread writes what it has and stops.
 pub unsafe extern "C" fn on_shutdown(_: Context, _: raw::RedisModuleEvent, _: u64, _: *mut c_void) {
     let state = main_thread::get();
-    state.bridge.tell_raft(ToRaft::Shutdown);
+    state.bridge.tell_raft(ToRuntime::Shutdown);
     if let Some(thread) = state.raft_thread.borrow_mut().take() {
         if thread.join().is_err() {
             log::error!("the raft thread ended with a panic");

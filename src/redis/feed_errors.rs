@@ -8,7 +8,7 @@ use super::ffi::{self, Context};
 use super::main_thread::MainThread;
 use super::server_settings;
 use crate::consensus::Index;
-use crate::node::bridge::ToRaft;
+use crate::node::bridge::ToNode;
 use std::cell::Cell;
 
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl FeedErrors {
         if self.are_counted.get() && !self.are_met.get() {
             if count(ctx) > self.before.get() {
                 self.are_met.set(true);
-                state.bridge.tell_raft(ToRaft::NotExecuted { through });
+                state.bridge.tell_raft(ToNode::NotExecuted { through });
             } else if state.bridge.status().is_voting() {
                 self.are_counted.set(false);
                 server_settings::own_errors(ctx);

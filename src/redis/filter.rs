@@ -31,7 +31,7 @@ use super::ffi::{self, api, OwnedText, Text};
 use super::forwarding;
 use super::main_thread::{self, MainThread};
 use super::{native_blocking, sender, symbols, topology};
-use crate::node::outage::name_of;
+use crate::node::server::outage::name_of;
 use crate::server::commands::{self, Class, Known};
 use crate::server::gate::Access;
 use crate::server::scripts;

@@ -5,7 +5,7 @@
 use super::{ffi, symbols};
 use crate::node::bridge::{Bridge, Epoch};
 use crate::node::clock;
-use crate::node::outage::Stage;
+use crate::node::server::outage::Stage;
 use crate::node::status::GateStats;
 use crate::server::gate::{self, Access, Closed, Failed, Mark};
 use std::cell::{Cell, RefCell};

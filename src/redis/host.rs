@@ -3,7 +3,7 @@
 use super::ffi::{self, Context};
 use super::main_thread::MainThread;
 use super::{gate, module_settings, server_settings, signals};
-use crate::node::bridge::{Epoch, ToRaft};
+use crate::node::bridge::{Epoch, ToNode};
 use crate::node::clock;
 use crate::server::roles;
 use redis_module::raw;
@@ -19,7 +19,7 @@ impl roles::Host for Host<'_> {
         clock::now_us()
     }
 
-    fn tell_raft(&mut self, message: ToRaft) {
+    fn tell_raft(&mut self, message: ToNode) {
         self.state.bridge.tell_raft(message);
     }
 

@@ -15,8 +15,8 @@ use super::{
 use crate::link::{LinkConfig, Links};
 use crate::log::disk::{Disk, SystemDisk};
 use crate::log::memory::MemoryDisk;
-use crate::node::address::HostPort;
-use crate::node::bridge::{Bridge, ToMain, ToRaft};
+use crate::node::address::{Addresses, HostPort};
+use crate::node::bridge::{Bridge, ToLinks, ToMain, ToRuntime};
 use crate::node::runtime::{find_log, Found, Runtime, Setup};
 use crate::node::server::Server;
 use crate::node::settings::{foreign_is_ignored, Settings};
@@ -113,7 +113,7 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
     let binds = Binds::of(ctx)?;
     let setup = setup(ctx, &settings, &binds)?;
     let links = Links::new(LinkConfig {
-        peer_listen: addresses::for_peers(&binds, &settings, &setup.peer_address)?,
+        peer_listen: addresses::for_peers(&binds, &settings, &setup.addresses.peers)?,
         resolve: crate::link::by_the_system,
         encryption: tls::encryption(ctx, &settings)?,
         connect_timeout: Duration::from_millis(settings.connection_timeout_ms),
@@ -163,8 +163,7 @@ fn setup(ctx: Context, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup,
         settings: settings.clone(),
         log_directory: directory,
         disk,
-        address,
-        peer_address,
+        addresses: Addresses { clients: address, peers: peer_address },
         server: binds.server(port)?,
         server_release: server_release(ctx),
         server_in_tls: plain.is_none(),
@@ -354,7 +353,7 @@ fn start(
     crash::install();
     module_settings::set_on_change(on_settings);
     server_settings::watch(ctx);
-    let (address, told) = (setup.address.clone(), bridge.clone());
+    let (address, told) = (setup.addresses.clients.clone(), bridge.clone());
     let runtime = Runtime::new(setup, links, bridge, found);
     let thread = std::thread::Builder::new()
         .name("raft".into())
@@ -507,8 +506,8 @@ fn on_settings(settings: &Settings) -> Result<(), String> {
     }
     if let Some(encryption) = encryption {
         state.tls_enabled.set(settings.tls_enabled);
-        state.bridge.tell_raft(ToRaft::Encrypt(encryption));
+        state.bridge.tell_raft(ToLinks::Encrypt(encryption));
     }
-    state.bridge.tell_raft(ToRaft::Configure(Arc::new(settings.clone())));
+    state.bridge.tell_raft(ToRuntime::Configure(Arc::new(settings.clone())));
     Ok(())
 }

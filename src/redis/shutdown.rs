@@ -17,7 +17,7 @@
 use super::ffi::{self, Context, Text};
 use super::main_thread::{self, MainThread};
 use super::{acl, gate, signals, symbols};
-use crate::node::bridge::{Answer, Ticket, ToRaft, LEADS_ON};
+use crate::node::bridge::{Answer, Ticket, ToNode, LEADS_ON};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
 use std::time::Duration;
@@ -78,7 +78,7 @@ impl Shutdown {
         *self.asked.borrow_mut() = Some(Asked { ticket, ..asked });
         let timeout = Duration::from_millis(super::module_settings::current().transfer_timeout_ms);
         state.timers.after(ctx, timeout, move |ctx| finish_late(ctx, ticket));
-        state.bridge.tell_raft(ToRaft::Transfer { ticket, target: None });
+        state.bridge.tell_raft(ToNode::Transfer { ticket, target: None });
     }
 
     /// True: the answer was to a shutdown.

@@ -7,7 +7,7 @@
 use super::ffi::{self, Context, Text};
 use super::main_thread::{self, MainThread};
 use super::symbols;
-use crate::node::bridge::{Bridge, Epoch, ToRaft};
+use crate::node::bridge::{Bridge, Epoch, ToNode};
 use std::cell::RefCell;
 use std::ffi::{c_int, CString};
 use std::path::PathBuf;
@@ -50,7 +50,7 @@ impl Saver {
         match forked {
             Ok(()) => Some(attempt),
             Err(reason) => {
-                bridge.tell_raft(ToRaft::SnapshotFailed { attempt, reason });
+                bridge.tell_raft(ToNode::SnapshotFailed { attempt, reason });
                 None
             }
         }
@@ -76,7 +76,7 @@ impl Saver {
             );
         }
         *self.running.borrow_mut() = Some(Running { attempt, path });
-        bridge.tell_raft(ToRaft::SnapshotForked { attempt });
+        bridge.tell_raft(ToNode::SnapshotForked { attempt });
         look_again(ctx);
         Ok(())
     }
@@ -90,10 +90,10 @@ impl Saver {
             return look_again(ctx);
         }
         bridge.tell_raft(match path.exists() {
-            true => ToRaft::SnapshotSaved { attempt, file: path },
+            true => ToNode::SnapshotSaved { attempt, file: path },
             false => {
                 let reason = "the server's child could not write the dump; its log says why".to_string();
-                ToRaft::SnapshotFailed { attempt, reason }
+                ToNode::SnapshotFailed { attempt, reason }
             }
         });
     }
@@ -125,7 +125,7 @@ pub unsafe extern "C" fn snapshot_command(ctx: Context, argv: *mut Text, argc: c
                 false => state.saver.fork(ctx, &state.bridge, attempt, &ffi::lossy(*file)),
             };
             if let Err(reason) = forked {
-                state.bridge.tell_raft(ToRaft::SnapshotFailed { attempt, reason });
+                state.bridge.tell_raft(ToNode::SnapshotFailed { attempt, reason });
             }
             ffi::reply_status(ctx, "OK")
         }
@@ -142,5 +142,5 @@ pub fn compact(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
         ["1"] | ["async", "1"] => false,
         _ => return ffi::reply_error(ctx, "ERR RAFT.DEBUG COMPACT takes [ASYNC] 0 or 1"),
     };
-    super::admin::ask(ctx, state, |ticket| ToRaft::Compact { ticket, wait })
+    super::admin::ask(ctx, state, |ticket| ToNode::Compact { ticket, wait })
 }

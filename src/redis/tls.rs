@@ -3,7 +3,7 @@
 use super::ffi::{self, Context};
 use super::{main_thread, module_settings};
 use crate::link::{AskCallers, Encryption, Tls, TlsFiles};
-use crate::node::bridge::{Bridge, ToRaft};
+use crate::node::bridge::{Bridge, ToLinks};
 use crate::node::settings::Settings;
 use std::collections::BTreeSet;
 use std::ffi::{c_int, c_void};
@@ -101,7 +101,7 @@ pub fn renew(bridge: &Bridge) {
                 // Else a setting was changed meanwhile, and the files were read for that.
                 if in_use.as_ref() == Some(&used) {
                     log::info!("links between nodes use the new certificates from now on");
-                    bridge.tell_raft(ToRaft::Encrypt(now.encryption(tls)));
+                    bridge.tell_raft(ToLinks::Encrypt(now.encryption(tls)));
                     *in_use = Some(now);
                 }
             }
@@ -120,7 +120,7 @@ pub fn renew(bridge: &Bridge) {
 /// it says.
 pub fn reload(ctx: Context) {
     match encryption(ctx, &module_settings::current()) {
-        Ok(encryption) => main_thread::get().bridge.tell_raft(ToRaft::Encrypt(encryption)),
+        Ok(encryption) => main_thread::get().bridge.tell_raft(ToLinks::Encrypt(encryption)),
         Err(reason) => log::error!("links between nodes keep the certificates that they had: {reason}"),
     }
 }

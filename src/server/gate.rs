@@ -20,11 +20,11 @@
 //! for reads that may be stale (`raft.quorum-reads no`).
 //!
 //! During an *outage* no majority can write, and batches stay held. A client that has only read need not stay with them: the
-//! raft thread is told what it has read, and says when nothing that is not committed can have been seen. See `node/outage.rs`.
+//! raft thread is told what it has read, and says when nothing that is not committed can have been seen. See `node/server/outage.rs`.
 
-use crate::node::bridge::{Epoch, ToRaft, FINAL_SEQUENCE};
-use crate::node::outage::{HeldRead, Stage};
+use crate::node::bridge::{Epoch, ToNode, FINAL_SEQUENCE};
 use crate::node::report::latency_of;
+use crate::node::server::outage::{HeldRead, Stage};
 use crate::node::status::GateStats;
 use hdrhistogram::Histogram;
 use rustc_hash::FxHashMap;
@@ -359,7 +359,7 @@ impl Gate {
     /// During an outage: what the raft thread is to be told of the clients that have only read. Those of the open batch leave it, so
     /// that all must be protected before.
     /// `offset`: where the replication stream stands now.
-    pub fn tell_reads(&mut self, offset: u64) -> ToRaft {
+    pub fn tell_reads(&mut self, offset: u64) -> ToNode {
         let open = self.sequence + 1;
         let told_of = |held: &Held| self.untold || held.batch == open;
         let mut reads = Vec::new();
@@ -374,7 +374,7 @@ impl Gate {
         self.last = 0;
         let held = &self.held;
         self.current.retain(|client| held.get(client).is_none_or(|held| held.batch != 0));
-        ToRaft::HeldReads { epoch: self.epoch, offset, reads }
+        ToNode::HeldReads { epoch: self.epoch, offset, reads }
     }
 
     /// Of `reads`, clients with the numbers of their reads, those that are held no more: they have seen nothing that is not
@@ -597,7 +597,7 @@ mod tests {
         assert!(read(&mut gate, 3, 8));
         assert!(gate.has_reads_to_tell());
         assert_eq!(gate.protect_all(), [3]);
-        let ToRaft::HeldReads { epoch: 3, offset: 5, mut reads } = gate.tell_reads(5) else { panic!() };
+        let ToNode::HeldReads { epoch: 3, offset: 5, mut reads } = gate.tell_reads(5) else { panic!() };
         reads.sort_by_key(|read| read.client);
         assert_eq!(
             reads.iter().map(|read| (read.client, read.keys[0])).collect::<Vec<_>>(),

@@ -15,14 +15,14 @@
 //! R2 while clients are paused nothing is put into the replication stream, or the server ends itself; R3 nothing is executed
 //! between the hand-over of a leadership and the end of the pause.
 
-use crate::node::bridge::{Epoch, ToRaft};
+use crate::node::bridge::{Epoch, ToNode};
 use std::cell::Cell;
 
 /// What a change of role needs of the server. Each call does its work at once.
 pub trait Host {
     /// A clock that nobody sets.
     fn now_us(&self) -> u64;
-    fn tell_raft(&mut self, message: ToRaft);
+    fn tell_raft(&mut self, message: ToNode);
     /// The event loop is to turn again, although nothing happens.
     fn turn_again(&mut self);
 
@@ -222,10 +222,10 @@ impl Roles {
     pub fn lead(&self, host: &mut impl Host, epoch: Epoch) {
         match host.lead(epoch) {
             Ok((replid, offset)) => {
-                host.tell_raft(ToRaft::Promoted { epoch, replid, offset });
+                host.tell_raft(ToNode::Promoted { epoch, replid, offset });
                 host.wake_waiters();
             }
-            Err(reason) => host.tell_raft(ToRaft::PromotionFailed { epoch, reason }),
+            Err(reason) => host.tell_raft(ToNode::PromotionFailed { epoch, reason }),
         }
     }
 
@@ -253,7 +253,7 @@ impl Roles {
         }
         self.load.set(None);
         host.drop_dataset(is_long);
-        host.tell_raft(ToRaft::Emptied { load: number });
+        host.tell_raft(ToNode::Emptied { load: number });
     }
 
     /// Leadership is to be handed over: nothing is executed, expired or evicted from the next turn on, and the raft thread is told
@@ -282,7 +282,7 @@ impl Roles {
         self.seal.set(None);
         self.pause_clients(host, SEALED_PAUSE_MS + host.election_timeout_ms());
         match host.stream_end() {
-            Ok(offset) => host.tell_raft(ToRaft::Sealed { attempt, offset }),
+            Ok(offset) => host.tell_raft(ToNode::Sealed { attempt, offset }),
             // Without an answer the raft thread gives the hand-over up.
             Err(error) => log::error!("cannot tell where the replication stream ends: {error}"),
         }

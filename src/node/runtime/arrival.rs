@@ -7,7 +7,7 @@ use super::invitation::{used_up, withdraw, Speech, OPEN_IT, PORT_PATIENCE};
 use super::{start, Runtime};
 use crate::consensus::NodeId;
 use crate::link::join::try_port;
-use crate::node::bridge::{Answer, Bridge, Ticket, ToMain, ToRaft};
+use crate::node::bridge::{Answer, Bridge, Ticket, ToMain, ToNode};
 use crate::node::{Node, World};
 use std::sync::mpsc::{channel, Receiver};
 use std::sync::Arc;
@@ -116,10 +116,10 @@ fn why_unreached<W: World>(node: &Node, world: &mut W) -> String {
 
 /// Before a node becomes a member: a connection to its port for peers is tried, on a thread of its own. `request` is handed
 /// in again when that has succeeded.
-pub(super) fn try_before(bridge: &Arc<Bridge>, ticket: Ticket, peer_address: String, request: ToRaft) {
+pub(super) fn try_before(bridge: &Arc<Bridge>, ticket: Ticket, peer_address: String, request: ToNode) {
     let answer = {
         let bridge = bridge.clone();
-        move |result: Result<ToRaft, String>| match result {
+        move |result: Result<ToNode, String>| match result {
             Ok(request) => bridge.tell_raft(request),
             Err(reason) => bridge.answer(ticket, Answer::Refused(reason)),
         }

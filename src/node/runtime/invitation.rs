@@ -6,8 +6,8 @@ use crate::consensus::NodeId;
 use crate::limits::SECRET_BYTES;
 use crate::link::join::{request, try_port, JoinError};
 use crate::link::{is_cluster_id, Tls};
-use crate::node::abilities::Abilities;
 use crate::node::members::Members;
+use crate::node::server::capabilities::Capabilities;
 use crate::resp::Reply;
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ pub(super) struct Joiner {
     pub peer_address: String,
     pub in_memory: bool,
     /// Those of its server. `None`: it is to join whatever it lacks.
-    pub abilities: Option<Abilities>,
+    pub capabilities: Option<Capabilities>,
 }
 
 /// Pause before the addresses are asked once more.
@@ -112,7 +112,7 @@ pub(super) fn ask(addresses: &[String], speech: &Speech, joiner: &Joiner, whole:
 }
 
 fn ask_one(address: &str, speech: &Speech, joiner: &Joiner) -> Result<Invitation, Obstacle> {
-    if let Some(own) = &joiner.abilities {
+    if let Some(own) = &joiner.capabilities {
         compare(address, speech, own)?;
     }
     let id = joiner.id.to_string();
@@ -147,7 +147,7 @@ fn obstacle(error: &JoinError) -> Obstacle {
 }
 
 /// Whether this server can hold what the one at `address` does, as far as that one tells.
-fn compare(address: &str, speech: &Speech, own: &Abilities) -> Result<(), Obstacle> {
+fn compare(address: &str, speech: &Speech, own: &Capabilities) -> Result<(), Obstacle> {
     let mut failure = None;
     let mut ask = |words: &[&str]| {
         if failure.is_some() {
@@ -162,7 +162,7 @@ fn compare(address: &str, speech: &Speech, own: &Abilities) -> Result<(), Obstac
             }
         }
     };
-    let theirs = Abilities::of(&mut ask);
+    let theirs = Capabilities::of(&mut ask);
     let begins_late = ask(&["RAFT.INFO"]).is_some_and(|info| log_begins_late(&info));
     match (failure, own.shortcoming(&theirs, begins_late)) {
         (Some(failure), _) => Err(failure),
@@ -263,7 +263,13 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(60);
 
     fn joiner() -> Joiner {
-        Joiner { id: 0, address: "h:1".into(), peer_address: "h:2".into(), in_memory: false, abilities: None }
+        Joiner {
+            id: 0,
+            address: "h:1".into(),
+            peer_address: "h:2".into(),
+            in_memory: false,
+            capabilities: None,
+        }
     }
 
     fn speech() -> Speech {

@@ -1,8 +1,7 @@
 //! The thread that does the work of the snapshot store, so that the raft thread never waits for it; and what a start
 //! makes of the snapshots and the log that it finds.
 
-use super::start;
-use super::Setup;
+use super::{start, Setup};
 use crate::link::Links;
 use crate::log::disk::Disk;
 use crate::log::Log;

@@ -3,20 +3,21 @@
 use super::arrival::Arrival;
 use super::invitation::{ask, Invitation, Joiner, Speech};
 use super::leftovers::half_written_dumps;
-use super::snapshots::{self, OnDisk, Worker};
-use super::{Runtime, Setup};
+use super::snapshots::{OnDisk, Worker};
+use super::world::random_hex;
+use super::{snapshots, Runtime, Setup};
 use crate::consensus::{EntryMeta, NodeId, Position};
 use crate::limits::{MEMORY_SEGMENT_MAX_BYTES, SECRET_BYTES};
 use crate::link::{Links, PeerIdentity};
 use crate::log::disk::{parent_of, Disk};
 use crate::log::{Entry, HardState, Hole, Identity, Kind, Log, LogError, Options, WriteRequest};
-use crate::node::abilities::Abilities;
 use crate::node::bridge::{Answer, Ticket, ToMain};
 use crate::node::members::{Member, Members};
-use crate::node::runtime::world::random_hex;
-use crate::node::snapshot::dump_name;
+use crate::node::membership::changes;
+use crate::node::server::capabilities::Capabilities;
+use crate::node::snapshots::dump_name;
 use crate::node::status::State;
-use crate::node::{change, wire, Fatal, Node, Start, World};
+use crate::node::{wire, Fatal, Node, Start, World};
 use crate::snapshot::{About, Done, Draft, Job, Store};
 use bytes::Bytes;
 use mio::Waker;
@@ -187,8 +188,8 @@ impl Runtime {
             entries,
             snapshot,
             members,
-            address: self.setup.address.clone(),
-            peer_address: self.setup.peer_address.clone(),
+            address: self.setup.addresses.clients.clone(),
+            peer_address: self.setup.addresses.peers.clone(),
             feed_token: self.setup.feed_token.clone(),
         };
         self.world.log = Some(log);
@@ -228,8 +229,8 @@ impl Runtime {
         log::info!("a new cluster begins with {data}");
         let member = Member {
             voting: true,
-            address: self.setup.address.clone(),
-            peer_address: self.setup.peer_address.clone(),
+            address: self.setup.addresses.clients.clone(),
+            peer_address: self.setup.addresses.peers.clone(),
             in_memory: !self.setup.settings.persist,
         };
         let mut secret = [0; SECRET_BYTES];
@@ -307,7 +308,7 @@ impl Runtime {
 
     fn own_id(&mut self) -> NodeId {
         match self.setup.settings.id {
-            0 => change::random_id(&mut self.world),
+            0 => changes::random_id(&mut self.world),
             id => id,
         }
     }
@@ -333,7 +334,12 @@ impl Runtime {
     }
 
     /// Asks the cluster for an invitation, on a thread of its own.
-    pub(super) fn join(&mut self, ticket: Ticket, addresses: Vec<String>, abilities: Option<Abilities>) {
+    pub(super) fn join(
+        &mut self,
+        ticket: Ticket,
+        addresses: Vec<String>,
+        capabilities: Option<Capabilities>,
+    ) {
         if self.joining.is_some() {
             let text = "this node is joining already".to_string();
             return self.world.bridge.answer(ticket, Answer::Refused(text));
@@ -348,8 +354,9 @@ impl Runtime {
         let (sender, waker) = (self.joins.0.clone(), self.world.links.waker());
         // An id is used once: the one that was taken out does not come back.
         let id = if self.without_cluster == State::Removed { 0 } else { settings.id };
-        let (address, peer_address) = (self.setup.address.clone(), self.setup.peer_address.clone());
-        let own = Joiner { id, address, peer_address, in_memory: !settings.persist, abilities };
+        let (address, peer_address) =
+            (self.setup.addresses.clients.clone(), self.setup.addresses.peers.clone());
+        let own = Joiner { id, address, peer_address, in_memory: !settings.persist, capabilities };
         let whole = Duration::from_millis(settings.join_timeout_ms);
         let work = move || {
             let result = ask(&addresses, &speech, &own, whole);

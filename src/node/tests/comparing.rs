@@ -4,7 +4,8 @@ use super::snapshots::about;
 use super::*;
 use crate::consensus::Role;
 use crate::node::bridge::Answer;
-use crate::node::comparison_frames::{decode, encode, is_kind, Digest, Frame};
+use crate::node::comparison_frames::{decode, encode, is_kind, Frame};
+use crate::node::server::Digest;
 use crate::node::transfer;
 use crate::snapshot::{Done, Job};
 

@@ -4,8 +4,8 @@ use super::changing::notice;
 use super::Driven;
 use crate::consensus::NodeId;
 use crate::node::bridge::ToMain;
-use crate::node::facts::Facts;
 use crate::node::notices::Notice;
+use crate::node::peers::facts::Facts;
 
 const OLD: &str = "redis 7.0.15";
 const NEW: &str = "redis 8.8.0";

@@ -4,7 +4,7 @@ use super::{effects, fetch, members, membership_entry, Driven, Entry, PaperWorld
 use crate::consensus::{Body, NodeId, Position, Role};
 use crate::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::log::Kind;
-use crate::node::failure_detector::NO_ENTRY;
+use crate::node::peers::failure_detector::NO_ENTRY;
 use bytes::Bytes;
 use fetch::Frame;
 
@@ -372,7 +372,7 @@ fn a_leader_sends_what_lies_before_a_hole_and_the_rest_as_soon_as_it_is_back() {
 #[test]
 fn a_leader_sends_nothing_at_a_hole_and_does_not_turn_in_a_loop() {
     let mut leader = leader_with_a_lagging_peer(3);
-    assert_eq!(appended_to_the_returning_peer(&mut leader), []);
+    assert_eq!(appended_to_the_returning_peer(&mut leader), [0u64; 0]);
     for _ in 0..3 {
         leader.receive(3, 2, Body::Appended { matched: 2, round: 0 }, &[]);
     }

@@ -4,7 +4,8 @@ use super::snapshots::{about, forked_leader, read_parts, restarted};
 use super::*;
 use crate::consensus::Role;
 use crate::limits::MAX_SNAPSHOT_PARTS;
-use crate::node::transfer::{self, Frame};
+use crate::node::transfer;
+use crate::node::transfer::Frame;
 use crate::snapshot::{About, Done, Id, Job};
 
 /// Hands the node the parts it asks of `from`, until it asks for nothing; says how many it was given.

@@ -2,8 +2,8 @@
 
 use super::changing::{notice, notices};
 use super::{effects, members, membership_entry, Driven, PaperWorld, OWN};
-use crate::node::facts::Facts;
 use crate::node::notices::Notice;
+use crate::node::peers::facts::Facts;
 
 /// The facts that `peer` was told since the last call.
 fn told(driven: &mut Driven, peer: u64) -> Vec<Facts> {

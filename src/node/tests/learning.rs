@@ -2,8 +2,8 @@
 
 use super::changing::notice;
 use super::{Driven, Fed};
-use crate::node::facts::Facts;
 use crate::node::notices::Notice;
+use crate::node::peers::facts::Facts;
 
 const LEARNER: u64 = 9;
 

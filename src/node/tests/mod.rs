@@ -23,8 +23,9 @@ mod world;
 
 use super::bridge::{Epoch, ToMain, FINAL_SEQUENCE};
 use super::members::{Member, Members};
+use super::server::follower_reads;
 use super::settings::Settings;
-use super::{comparison_frames, fetch, follower_reads, notices, wire, Node, Start};
+use super::{comparison_frames, fetch, notices, wire, Node, Start};
 use crate::consensus::{Body, Message, NodeId, Position};
 use crate::log::{Entry, HardState, Kind};
 use crate::resp;

@@ -1,8 +1,8 @@
 //! Reads and writes while no majority puts anything on its disks.
 
 use super::*;
-use crate::node::bridge::ToRaft;
-use crate::node::outage::{name_of, HeldRead, Stage};
+use crate::node::bridge::ToNode;
+use crate::node::server::outage::{name_of, HeldRead, Stage};
 
 impl Driven {
     /// Half seconds pass; the followers answer, but nothing is written.
@@ -23,7 +23,7 @@ impl Driven {
             keys: vec![name_of(key.as_bytes())],
         };
         let reads = keys.iter().enumerate().map(read).collect();
-        self.node.on_request(&mut self.world, ToRaft::HeldReads { epoch: 1, offset, reads }).unwrap();
+        self.node.on_request(&mut self.world, ToNode::HeldReads { epoch: 1, offset, reads }).unwrap();
         self.turn();
     }
 

@@ -2,7 +2,7 @@
 
 use super::{effects, stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::{Body, NodeId};
-use crate::node::follower_reads::{decode, encode, is_kind, Frame, Request};
+use crate::node::server::follower_reads::{decode, encode, is_kind, Frame, Request};
 use bytes::Bytes;
 
 /// A follower of node 2 in term 1, whose local Redis holds the log up to entry 2.

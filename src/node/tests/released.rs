@@ -3,8 +3,9 @@
 
 use super::Driven;
 use crate::link::{Frame, FrameParser, OutFrame};
-use crate::node::kinds::{self, DENIED, FAREWELL, HERE, LEAVE, THERE};
-use crate::node::{fetch, follower_reads, notices, transfer, wire};
+use crate::node::kinds::{DENIED, FAREWELL, HERE, LEAVE, THERE};
+use crate::node::server::follower_reads;
+use crate::node::{fetch, kinds, notices, transfer, wire};
 use bytes::BytesMut;
 use std::collections::BTreeSet;
 
@@ -55,7 +56,7 @@ fn said_to_peer_of(here: &Frame, notice: &notices::Notice) -> Vec<Vec<u8>> {
 fn notice_in(frame: &Frame, receiver: u64) -> notices::Notice {
     let header = match frame.header.ends_with(b"\n") {
         true => frame.header.to_vec(),
-        false => crate::node::dialects::from_plain(receiver, frame.kind, &frame.header),
+        false => crate::node::peers::dialects::from_plain(receiver, frame.kind, &frame.header),
     };
     notices::decode(frame.kind, &header, &frame.payload).expect("a notice")
 }

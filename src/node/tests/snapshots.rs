@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::node::bridge::Answer;
-use crate::node::feed::EMPTY_RDB;
-use crate::node::transfer::{self, Frame};
+use crate::node::server::feed::EMPTY_RDB;
+use crate::node::transfer;
+use crate::node::transfer::Frame;
 use crate::snapshot::{About, Done, Draft, Id, Job, SnapshotError};
 use std::path::PathBuf;
 

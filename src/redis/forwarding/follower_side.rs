@@ -9,7 +9,7 @@
 
 use super::replies::relay;
 use crate::link::{Forward, Forwarded, Guise, Outcome};
-use crate::node::bridge::ToRaft;
+use crate::node::bridge::ToLinks;
 use crate::redis::acl;
 use crate::redis::ffi::{self, api, Context, Text};
 use crate::redis::gate;
@@ -216,7 +216,7 @@ impl FollowerSide {
                 Some((address, node)) => {
                     (waiting.command.address, waiting.command.node) = (address.to_string(), node);
                     waiting.sent_at = now;
-                    state.bridge.tell_raft(ToRaft::Forward(waiting.command.clone()));
+                    state.bridge.tell_raft(ToLinks::Forward(waiting.command.clone()));
                 }
                 None if waiting.deadline <= now => given_up.push((*number, Reason::Expired)),
                 None => is_unsent = true,
@@ -343,7 +343,7 @@ impl FollowerSide {
     pub fn leader_changed(&self, ctx: Context, state: &MainThread) {
         if self.forwarded.get() > 0 {
             let address = state.bridge.status().leader_addr.clone();
-            state.bridge.tell_raft(ToRaft::ForwardTo { address });
+            state.bridge.tell_raft(ToLinks::ForwardTo { address });
             self.look(ctx, state);
         }
     }
@@ -402,7 +402,7 @@ impl FollowerSide {
     pub fn forget(&self, state: &MainThread, client: u64) {
         self.transactions.forget(client);
         if self.forwarded.get() > 0 {
-            state.bridge.tell_raft(ToRaft::EndForward { client });
+            state.bridge.tell_raft(ToLinks::EndForward { client });
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::plan::Weights;
 use crate::redis::Kill;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::NodeId;
-use redisraft::node::bridge::ToRaft;
+use redisraft::node::bridge::{ToNode, ToRuntime};
 use redisraft::node::settings::Settings;
 use std::sync::Arc;
 
@@ -289,7 +289,7 @@ impl Simulation {
             ..(*machine.settings).clone()
         };
         machine.settings = Arc::new(settings);
-        process.world.bridge.tell_raft(ToRaft::Configure(machine.settings.clone()));
+        process.world.bridge.tell_raft(ToRuntime::Configure(machine.settings.clone()));
         self.plan_turns(host);
     }
 
@@ -307,7 +307,7 @@ impl Simulation {
         if let Some(process) = machine.process.as_mut().filter(|process| process.node.is_some()) {
             let ticket = process.server.new_ticket();
             machine.transfers.insert(ticket);
-            process.world.bridge.tell_raft(ToRaft::Transfer { ticket, target });
+            process.world.bridge.tell_raft(ToNode::Transfer { ticket, target });
             self.plan_turns(host);
         }
     }
@@ -321,7 +321,7 @@ impl Simulation {
         };
         coverage::mark("snapshot asked for");
         let ticket = process.server.new_ticket();
-        process.world.bridge.tell_raft(ToRaft::Compact { ticket, wait });
+        process.world.bridge.tell_raft(ToNode::Compact { ticket, wait });
         self.plan_turns(host);
     }
 

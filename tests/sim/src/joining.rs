@@ -6,7 +6,8 @@ use crate::machine::disk_error;
 use crate::network::Host;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::NodeId;
-use redisraft::node::bridge::{Answer, ToRaft};
+use redisraft::node::address::Addresses;
+use redisraft::node::bridge::{Answer, ToNode};
 use redisraft::node::members::Members;
 use redisraft::node::Fatal;
 
@@ -73,10 +74,10 @@ impl Simulation {
         let Some(process) = machine.process.as_mut().filter(|process| process.node.is_some()) else { return };
         let ticket = process.server.new_ticket();
         machine.tickets.insert(ticket, (joiner, life));
-        let (address, peer_address) = (names.address, names.peer_address);
+        let addresses = Addresses { clients: names.address, peers: names.peer_address };
         process.world.bridge.tell_raft(match in_memory {
-            true => ToRaft::AddInMemory { ticket, address, peer_address },
-            false => ToRaft::AddNode { ticket, id: 0, address, peer_address },
+            true => ToNode::AddInMemory { ticket, addresses },
+            false => ToNode::AddNode { ticket, id: 0, addresses },
         });
         self.plan_turns(to);
     }

@@ -19,9 +19,8 @@ use redisraft::log::{Entry, HardState, Identity, Kind, LogError, Options, Recove
 use redisraft::node;
 use redisraft::node::bridge::Ticket;
 use redisraft::node::members::{Member, Members};
-use redisraft::node::runtime;
 use redisraft::node::settings::Settings;
-use redisraft::node::Fatal;
+use redisraft::node::{runtime, Fatal};
 use redisraft::snapshot::{About, SnapshotError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -4,7 +4,7 @@ use crate::coverage;
 use crate::network::Host;
 use crate::simulation::Simulation;
 use redisraft::consensus::NodeId;
-use redisraft::node::bridge::{Answer, ToRaft};
+use redisraft::node::bridge::{Answer, ToNode};
 use std::path::Path;
 
 /// Pause before a node that was removed joins anew.
@@ -40,7 +40,7 @@ impl Simulation {
         };
         let ticket = process.server.new_ticket();
         machine.removals.insert(ticket, id);
-        process.world.bridge.tell_raft(ToRaft::RemoveNode { ticket, id });
+        process.world.bridge.tell_raft(ToNode::RemoveNode { ticket, id });
         self.plan_turns(host);
     }
 

@@ -1,4 +1,4 @@
-//! One process: a server with the module in it. Plays the runtime (`src/node/runtime.rs`), which gives what has
+//! One process: a server with the module in it. Plays the runtime (`src/node/runtime/mod.rs`), which gives what has
 //! happened to the node, turn by turn.
 
 use crate::coverage;
@@ -12,7 +12,7 @@ use crate::wire::Wire;
 use crate::world::SimWorld;
 use bytes::Bytes;
 use redisraft::consensus::{NodeId, Position};
-use redisraft::node::bridge::{ToMain, ToRaft};
+use redisraft::node::bridge::{ToMain, ToRaft, ToRuntime};
 use redisraft::node::requests::without_node;
 use redisraft::node::settings::Settings;
 use redisraft::node::status::{HandoverStatus, State, Status};
@@ -218,12 +218,14 @@ impl Process {
     }
 
     fn on_message(&mut self, message: ToRaft) -> Result<(), Fatal> {
-        if let ToRaft::Init { .. } | ToRaft::Join { .. } | ToRaft::Shutdown = message {
-            panic!("not part of the simulation: {message:?}");
-        }
-        match &mut self.node {
-            Some(node) => node.on_request(&mut self.world, message)?,
-            None => without_node(&self.world.bridge, &message),
+        match (&mut self.node, message) {
+            (Some(node), ToRaft::Node(request)) => node.on_request(&mut self.world, request)?,
+            (None, ToRaft::Node(request)) => without_node(&self.world.bridge, &request),
+            (Some(node), ToRaft::Runtime(ToRuntime::Configure(settings))) => {
+                node.on_settings(&mut self.world, settings)?
+            }
+            (None, ToRaft::Runtime(ToRuntime::Configure(_))) => {}
+            (_, message) => panic!("not part of the simulation: {message:?}"),
         }
         Ok(())
     }

@@ -19,8 +19,7 @@ use crate::worst::Worst;
 use redisraft::consensus::{NodeId, Role};
 use redisraft::link::OutFrame;
 use redisraft::node::bridge::Answer;
-use redisraft::node::kinds;
-use redisraft::node::Fatal;
+use redisraft::node::{kinds, Fatal};
 use std::collections::BTreeMap;
 
 /// What a write takes where it goes to memory.

@@ -256,7 +256,10 @@ mod tests {
         other.apply(0, &[b"SET", b"e", b"9", b"PXAT", b"5"]);
         let loaded = Dataset::of(&other.dump());
         assert_eq!((loaded.digest(), loaded.items), (other.digest(), other.items));
-        assert_eq!(Dataset::of(redisraft::node::feed::EMPTY_RDB).digest(), Dataset::default().digest());
+        assert_eq!(
+            Dataset::of(redisraft::node::server::feed::EMPTY_RDB).digest(),
+            Dataset::default().digest()
+        );
         one.clear();
         assert_eq!(one.digest(), Dataset::default().digest());
     }

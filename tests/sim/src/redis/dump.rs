@@ -3,8 +3,8 @@
 
 use super::dataset::Dataset;
 use crate::coverage;
-use redisraft::node::bridge::{Bridge, Epoch, ToRaft};
-use redisraft::node::comparison_frames::DIGEST_BYTES;
+use redisraft::node::bridge::{Bridge, Epoch, ToNode};
+use redisraft::node::server::DIGEST_BYTES;
 use std::path::{Path, PathBuf};
 
 /// Where the server keeps its dumps, on every machine.
@@ -51,7 +51,7 @@ impl Saver {
         let forked = wanted == epoch && self.fork(attempt, &file, dataset, bridge);
         if wanted != epoch {
             let reason = "leadership was lost".to_string();
-            bridge.tell_raft(ToRaft::SnapshotFailed { attempt, reason });
+            bridge.tell_raft(ToNode::SnapshotFailed { attempt, reason });
         }
         forked.then_some(attempt)
     }
@@ -61,13 +61,13 @@ impl Saver {
         if self.running.is_some() || std::mem::take(&mut self.refuse) {
             coverage::mark("fork refused");
             let reason = "the server cannot fork now".to_string();
-            bridge.tell_raft(ToRaft::SnapshotFailed { attempt, reason });
+            bridge.tell_raft(ToNode::SnapshotFailed { attempt, reason });
             return false;
         }
         let path = Path::new(DATA_DIRECTORY).join(file);
         self.running = Some((attempt, path.clone()));
         self.forked = Some(Child { attempt, path, bytes: dataset.dump() });
-        bridge.tell_raft(ToRaft::SnapshotForked { attempt });
+        bridge.tell_raft(ToNode::SnapshotForked { attempt });
         true
     }
 
@@ -80,7 +80,7 @@ impl Saver {
         let (wanted, attempt) = self.digest_due.take()?;
         if wanted != epoch {
             let digest = Err("leadership was lost".to_string());
-            bridge.tell_raft(ToRaft::Digested { attempt, digest });
+            bridge.tell_raft(ToNode::Digested { attempt, digest });
             return None;
         }
         self.digest(attempt, dataset, bridge).then_some(attempt)
@@ -92,7 +92,7 @@ impl Saver {
         let mut digest = [0; DIGEST_BYTES];
         digest[..8].copy_from_slice(&dataset.digest().to_le_bytes());
         let digest = if is_free { Ok(digest) } else { Err("the server cannot fork now".to_string()) };
-        bridge.tell_raft(ToRaft::Digested { attempt, digest });
+        bridge.tell_raft(ToNode::Digested { attempt, digest });
         is_free
     }
 
@@ -130,8 +130,8 @@ impl Saver {
         let Some(saved) = self.ended.take() else { return };
         let Some((attempt, file)) = self.running.take() else { return };
         bridge.tell_raft(match saved {
-            true => ToRaft::SnapshotSaved { attempt, file },
-            false => ToRaft::SnapshotFailed { attempt, reason: "the child could not write the dump".into() },
+            true => ToNode::SnapshotSaved { attempt, file },
+            false => ToNode::SnapshotFailed { attempt, reason: "the child could not write the dump".into() },
         });
     }
 }

@@ -9,7 +9,7 @@ use crate::links::{FeedItem, FeedLink};
 use crate::plan::Inability;
 use crate::random::Random;
 use bytes::{Buf, Bytes, BytesMut};
-use redisraft::node::bridge::{Bridge, ToRaft};
+use redisraft::node::bridge::{Bridge, ToNode};
 use redisraft::resp;
 
 /// Where the link to the master stands.
@@ -178,7 +178,7 @@ impl Replica {
         if on.inability.is_some() {
             if words[0] == b"RAFT.APPLIED" {
                 coverage::mark("server met an error in its feed");
-                on.bridge.tell_raft(ToRaft::NotExecuted { through: number(words[1]) });
+                on.bridge.tell_raft(ToNode::NotExecuted { through: number(words[1]) });
             }
             return;
         }

@@ -5,7 +5,7 @@ use super::server::{Delivery, Role, Server, Turn};
 use crate::coverage;
 use crate::links::CaptureStage;
 use crate::process::RaftEvent;
-use redisraft::node::bridge::{Epoch, ToMain, ToRaft};
+use redisraft::node::bridge::{Epoch, ToMain, ToNode};
 use redisraft::server::gate::Failed;
 use redisraft::server::roles;
 use redisraft::server::routing::leader_elsewhere;
@@ -67,8 +67,8 @@ impl roles::Host for Host<'_, '_> {
         self.turn.now_us
     }
 
-    fn tell_raft(&mut self, message: ToRaft) {
-        if matches!(message, ToRaft::Sealed { .. }) {
+    fn tell_raft(&mut self, message: ToNode) {
+        if matches!(message, ToNode::Sealed { .. }) {
             coverage::mark("gate sealed");
         }
         self.turn.bridge.tell_raft(message);

@@ -17,13 +17,13 @@
 //!
 //! Servers of different versions may compute different digests of one dataset: only those of the same release are compared.
 
-use super::bridge::{Answer, Ticket, ToMain};
-use super::comparison_frames::{encode, Digest, Frame};
-use super::local::{Following, Local};
-use super::server::Server;
-use super::status::ComparisonStatus;
-use super::{kinds, Fatal, Node, World};
 use crate::consensus::{Index, Input, NodeId, Position, Role};
+use crate::node::bridge::{Answer, Ticket, ToMain};
+use crate::node::comparison_frames::{encode, Frame};
+use crate::node::server::role::{Following, Local};
+use crate::node::server::{Digest, Server};
+use crate::node::status::ComparisonStatus;
+use crate::node::{kinds, Fatal, Node, World};
 use std::collections::BTreeMap;
 
 /// How long the other nodes may take after the leader has its own digest: so long, and a multiple of what that took.
@@ -62,7 +62,7 @@ struct Difference {
 }
 
 #[derive(Default)]
-pub(super) struct Comparisons {
+pub(crate) struct Comparisons {
     current: Option<Comparison>,
     own: Option<Own>,
     /// The dataset that was last compared: how often one had been loaded by then.
@@ -143,7 +143,7 @@ impl Node {
     }
 
     /// Begins a comparison when one is due, ends the one that is under way, and asks for another dataset if this one is wrong.
-    pub(super) fn pump_comparisons<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_comparisons<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
         self.ask_for_dataset(world, now_us);
         if self.raft.role() != Role::Leader {
@@ -191,7 +191,7 @@ impl Node {
 
     /// The mark of attempt `attempt` was read in the stream of this leader: its dataset was that of `at`. The digest of a small
     /// one may be there already.
-    pub(super) fn digest_marked<W: World>(&mut self, world: &mut W, attempt: u64, at: Position) {
+    pub(crate) fn digest_marked<W: World>(&mut self, world: &mut W, attempt: u64, at: Position) {
         let current = self.comparisons.current.as_mut();
         let Some(comparison) = current.filter(|comparison| comparison.attempt == attempt) else { return };
         comparison.at = Some(at);
@@ -230,7 +230,7 @@ impl Node {
         }
     }
 
-    pub(super) fn on_comparison_frame<W: World>(
+    pub(crate) fn on_comparison_frame<W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,
@@ -340,7 +340,7 @@ impl Node {
     }
 
     /// Leadership is lost: its marks are read no more.
-    pub(super) fn comparison_lost<W: World>(&mut self, world: &W) {
+    pub(crate) fn comparison_lost<W: World>(&mut self, world: &W) {
         self.comparisons.current = None;
         self.comparisons.next_us = None;
         self.comparisons.own.take_if(|own| own.asked_by == self.id);
@@ -376,7 +376,7 @@ impl Node {
     }
 
     /// The server is given the snapshot of entry `index` in place of its dataset.
-    pub(super) fn dataset_renewed<W: World>(&mut self, world: &mut W, index: Index) -> Result<(), Fatal> {
+    pub(crate) fn dataset_renewed<W: World>(&mut self, world: &mut W, index: Index) -> Result<(), Fatal> {
         match self.comparisons.difference.take_if(|difference| difference.index <= index) {
             Some(_) => {
                 log::info!("the dataset of this node is that of the others again, from entry {index} on");
@@ -387,11 +387,11 @@ impl Node {
     }
 
     /// A node that stands still, or whose dataset is wrong, does not stand for election.
-    pub(super) fn abstain<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn abstain<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.step(world, Input::Abstain { abstain: self.abstains() }, &[])
     }
 
-    pub(super) fn abstains(&self) -> bool {
+    pub(crate) fn abstains(&self) -> bool {
         self.watchdog.stalls.any() || self.comparisons.differs()
     }
 }

@@ -1,10 +1,10 @@
 //! Following: the local Redis is fed committed entries, and nothing else (N1).
 
 use super::feed::{Feed, CHUNK_BYTES, WINDOW_BYTES};
-use super::local::{Following, Local};
-use super::{Fatal, Node, World};
+use super::role::{Following, Local};
 use crate::consensus::{Index, Role};
 use crate::log::{Kind, LogError};
+use crate::node::{Fatal, Node, World};
 use bytes::Bytes;
 
 /// Bytes given to the socket and not yet taken by the kernel: beyond it, chunks wait in the log instead.
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// Sends what is committed and not sent yet, within the window.
-    pub(super) fn pump_feed<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_feed<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let commit = self.raft.commit();
         // Somebody waits for it: for its own gate to open, or for an answer.
         let at_once = self.raft.role() == Role::Leader || self.follower_reads.are_due();
@@ -142,7 +142,7 @@ impl Node {
     }
 
     /// The log lost entries that the local Redis may have executed: roll back (N4).
-    pub(super) fn executed_truncated<W: World>(&mut self, world: &mut W, from: u64) {
+    pub(crate) fn executed_truncated<W: World>(&mut self, world: &mut W, from: u64) {
         match &mut self.local {
             Local::Following(following) => {
                 if following.holds.as_ref().is_some_and(|holds| holds.index >= from) {
@@ -166,7 +166,7 @@ impl Node {
     }
 
     /// Up to here the log may be purged for the sake of the local Redis: it is fed what follows.
-    pub(super) fn needed_here(&self) -> Index {
+    pub(crate) fn needed_here(&self) -> Index {
         match &self.local {
             Local::Following(Following { feed: Some(feed), .. }) => feed.next() - 1,
             _ => Index::MAX,
@@ -174,7 +174,7 @@ impl Node {
     }
 
     /// Whether the local Redis has been given entry `index`, so that a dump made by it from now on holds it.
-    pub(super) fn dataset_holds(&self, index: Index) -> bool {
+    pub(crate) fn dataset_holds(&self, index: Index) -> bool {
         match &self.local {
             Local::Following(Following { feed: Some(feed), loading: None, .. }) => feed.next() > index,
             Local::Following(_) => false,
@@ -183,7 +183,7 @@ impl Node {
     }
 
     /// The local Redis is given the newest snapshot: the log does not lead from what it holds to what comes next.
-    pub(super) fn load_anew<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn load_anew<W: World>(&mut self, world: &mut W) {
         match &mut self.local {
             Local::Following(following) => {
                 following.holds = None;
@@ -203,7 +203,7 @@ impl Node {
     }
 
     /// First entry of the log.
-    pub(super) fn first_index(&self) -> u64 {
+    pub(crate) fn first_index(&self) -> u64 {
         self.raft.base().index + 1
     }
 }

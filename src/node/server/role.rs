@@ -9,11 +9,11 @@
 //! ```
 
 use super::batches::Batches;
-use super::bridge::Epoch;
 use super::capture::Capture;
 use super::feed::Feed;
-use super::load::{Attempts, Loading};
+use super::load_snapshot::{Attempts, Loading};
 use crate::consensus::Index;
+use crate::node::bridge::Epoch;
 
 /// What the local Redis' dataset is, when that is known exactly.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,13 +14,15 @@
 //! * N5 A dump is kept as that of an entry only when this entry is committed, of the very term, and durable here.
 //! * N6 The log is purged only of what a durable snapshot holds.
 
-use super::local::{Following, Local};
+pub(super) mod exchange;
+
+use super::bridge::{Answer, Ticket, ToMain};
 use super::members::Members;
+use super::server::role::{Following, Local};
 use super::status::SnapshotStatus;
 use super::{Fatal, Node, World};
 use crate::consensus::{Index, Input, NodeId, PeerProgress, Position, Role};
 use crate::limits::MAX_USED_IDS;
-use crate::node::bridge::{Answer, Ticket, ToMain};
 use crate::snapshot::{About, Done, Draft, Id, Job, SnapshotError};
 use bytes::Bytes;
 use std::collections::BTreeSet;

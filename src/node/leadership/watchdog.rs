@@ -11,8 +11,8 @@
 //!
 //! Time in which the raft thread itself did not run (SIGSTOP, a paused machine) proves nothing about the others.
 
-use super::settings::Settings;
 use crate::consensus::WriteId;
+use crate::node::settings::Settings;
 use std::collections::VecDeque;
 
 /// How often the main thread is asked. It wakes an idle server this often, which costs it nothing to speak of.
@@ -26,7 +26,7 @@ const FORGET_DOUBLINGS_US: u64 = 600_000_000;
 
 /// What stands still.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Stalls {
+pub(crate) struct Stalls {
     pub disk: bool,
     pub main: bool,
 }
@@ -40,7 +40,7 @@ impl Stalls {
 /// Each time that leadership was handed over because a limit was reached, that limit doubles: what no node can do within
 /// it - a long script that is tried on one leader after the other - is let finish in the end.
 #[derive(Debug, Default)]
-pub(super) struct Patience {
+pub(crate) struct Patience {
     doublings: u32,
     handed_over_us: u64,
 }
@@ -67,7 +67,7 @@ impl Patience {
 
 /// Invariant: `durable <= submitted` and `answered <= asked`.
 #[derive(Debug, Default)]
-pub(super) struct Watchdog {
+pub(crate) struct Watchdog {
     submitted: WriteId,
     durable: WriteId,
     /// Writes that are not durable, and their bytes; the sum of these.

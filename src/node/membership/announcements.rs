@@ -6,13 +6,13 @@
 //! whoever is not heard for an election timeout is told again, and who hears of a member that the log has elsewhere
 //! passes that on: to its leader, or to all while there is none. What was told wrongly is put right in the same way.
 
-use super::notices::Notice;
-use super::settings::Settings;
-use super::{Node, World};
 use crate::consensus::{NodeId, Role};
+use crate::node::notices::Notice;
+use crate::node::settings::Settings;
+use crate::node::{Node, World};
 
 /// When the silent ones are told again.
-pub(super) struct Whereabouts {
+pub(crate) struct Whereabouts {
     again_us: u64,
 }
 
@@ -28,7 +28,7 @@ impl Whereabouts {
 }
 
 impl Node {
-    pub(super) fn pump_whereabouts<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_whereabouts<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         if now_us < self.whereabouts.again_us {
             return;
@@ -53,13 +53,13 @@ impl Node {
         }
     }
 
-    pub(super) fn say_where<W: World>(&self, world: &mut W, peer: NodeId) {
+    pub(crate) fn say_where<W: World>(&self, world: &mut W, peer: NodeId) {
         let (address, peer_address) = (self.address.clone(), self.peer_address.clone());
         self.notify(world, peer, &Notice::Here { peer_address, address });
     }
 
     /// `id` says where it is, or another node says it of `id`.
-    pub(super) fn on_whereabouts<W: World>(
+    pub(crate) fn on_whereabouts<W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,
@@ -103,7 +103,7 @@ impl Node {
     }
 
     /// Node `from` has heard that the member `id` is elsewhere than the log says.
-    pub(super) fn on_hearsay<W: World>(
+    pub(crate) fn on_hearsay<W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,

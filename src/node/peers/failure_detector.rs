@@ -7,14 +7,14 @@
 //!
 //! The leader's silence matters earlier: while it lasts, clients are not sent there.
 
-use super::fetch::{self, Frame};
-use super::settings::Settings;
-use super::{bridge, Node, World};
 use crate::consensus::{NodeId, Position};
+use crate::node::fetch::Frame;
+use crate::node::settings::Settings;
+use crate::node::{bridge, fetch, Node, World};
 use std::collections::BTreeMap;
 
 /// The question: an entry that nobody has. Every node answers that it has not got it, those of former releases too.
-pub(super) const NO_ENTRY: Position = Position { index: u64::MAX, term: u64::MAX };
+pub(crate) const NO_ENTRY: Position = Position { index: u64::MAX, term: u64::MAX };
 /// A leader whose heartbeats are more frequent is not silent for less than this.
 const MIN_SILENCE_US: u64 = 100_000;
 /// Shortest time between two looks at all members.
@@ -30,7 +30,7 @@ struct Signs {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct FailureDetector {
+pub(crate) struct FailureDetector {
     members: BTreeMap<NodeId, Signs>,
     look_us: u64,
     leader_is_silent: bool,
@@ -93,7 +93,7 @@ fn leader_patience_us(settings: &Settings) -> u64 {
 }
 
 impl Node {
-    pub(super) fn pump_failure_detector<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_failure_detector<W: World>(&mut self, world: &mut W) {
         self.listen_to_leader(world);
         let now_us = world.now_us();
         if now_us < self.failures.look_us {

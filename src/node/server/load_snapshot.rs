@@ -7,10 +7,10 @@
 //! once. It gets no answer before a pause is over that doubles with each attempt.
 
 use super::feed::{Feed, EMPTY_RDB};
-use super::local::{Following, Local};
-use super::{Fatal, Node, World};
+use super::role::{Following, Local};
 use crate::consensus::Index;
 use crate::node::bridge::ToMain;
+use crate::node::{Fatal, Node, World};
 use crate::snapshot::{Id, Job, SnapshotError};
 use bytes::Bytes;
 
@@ -77,7 +77,7 @@ pub struct Loading {
 
 impl Node {
     /// The local Redis asks for the whole dataset: it is answered when the pause after the last attempt is over.
-    pub(super) fn load_when_due<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn load_when_due<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         let Local::Following(following) = &mut self.local else { unreachable!("only a replica is fed") };
         following.feed = None;
@@ -133,7 +133,7 @@ impl Node {
     }
 
     /// Why the server does not hold what the log does; empty: there is no reason any more.
-    pub(super) fn set_trouble(&mut self, trouble: String) {
+    pub(crate) fn set_trouble(&mut self, trouble: String) {
         self.acquaintance.trouble = trouble;
         self.reports.touch();
     }
@@ -151,7 +151,7 @@ impl Node {
     }
 
     /// The local Redis needs the whole dataset. What it has now goes first.
-    pub(super) fn full_resync<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn full_resync<W: World>(&mut self, world: &mut W) {
         let unknown = self.first_index() > 1; // a snapshot has come that waits for the log
         let is_long = self.snapshots.newest.as_ref().map_or(unknown, |about| about.id.bytes > SILENT_BYTES);
         self.snapshots.feed_replaced();
@@ -207,7 +207,7 @@ impl Node {
     }
 
     /// Reads ahead as the socket takes it.
-    pub(super) fn pump_load<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_load<W: World>(&mut self, world: &mut W) {
         self.load_if_due(world);
         let newer_is_there = self.transfers.is_kept();
         let Local::Following(Following { loading: Some(loading), connected: true, .. }) = &mut self.local
@@ -229,7 +229,7 @@ impl Node {
     }
 
     /// A part was read, for the local Redis or for a peer.
-    pub(super) fn on_part_read<W: World>(
+    pub(crate) fn on_part_read<W: World>(
         &mut self,
         world: &mut W,
         reader: u64,

@@ -21,11 +21,11 @@
 //!
 //! (N5, see the room: when Redis does not answer, "all that was executed" is what was read of it.)
 
-use super::bridge::{Answer, Ticket, ToMain, LEADS_ON};
-use super::local::Local;
 use super::watchdog::Stalls;
-use super::{Fatal, Node, World};
 use crate::consensus::{Index, Input, NodeId, PeerProgress, Role, Term};
+use crate::node::bridge::{Answer, Ticket, ToMain, LEADS_ON};
+use crate::node::server::role::Local;
+use crate::node::{Fatal, Node, World};
 
 /// A target that takes this long at most from one end of the log to the next is near enough: what is left then keeps
 /// clients waiting about as long.
@@ -80,11 +80,11 @@ struct Attempt {
 }
 
 #[derive(Default)]
-pub(super) struct Handover {
+pub(crate) struct Handover {
     attempts: u64,
     current: Option<Attempt>,
     /// Who did not take over the last time: somebody else is asked first.
-    pub(super) failed_target: Option<NodeId>,
+    pub(crate) failed_target: Option<NodeId>,
     next_offer_us: u64,
     pub done: u64,
     pub failed: u64,
@@ -133,12 +133,12 @@ impl Node {
         }
     }
 
-    pub(super) fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         self.handover.current.is_some()
     }
 
     /// There must not be one under way.
-    pub(super) fn begin_handover<W: World>(
+    pub(crate) fn begin_handover<W: World>(
         &mut self,
         world: &W,
         target: Option<NodeId>,
@@ -197,12 +197,12 @@ impl Node {
     }
 
     /// Heard within half an election timeout, which is longer than a heartbeat: see the settings.
-    pub(super) fn is_reachable(&self, peer: &PeerProgress, now_us: u64) -> bool {
+    pub(crate) fn is_reachable(&self, peer: &PeerProgress, now_us: u64) -> bool {
         peer.reachable && now_us.saturating_sub(peer.heard_us) <= self.settings.election_timeout_ms * 500
     }
 
     /// Looks after disk and main thread; a leader that stands still, or serves nobody, offers its leadership.
-    pub(super) fn watch<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn watch<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
         self.watchdog.disk_progressed(world.disk_progress(), now_us);
         if self.watchdog.look(now_us, world.bridge().answered(), &self.settings) {
@@ -267,7 +267,7 @@ impl Node {
     }
 
     /// Takes the hand-over as far as it goes.
-    pub(super) fn pump_handover<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_handover<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.settle(world);
         let now_us = world.now_us();
         let Some(attempt) = &mut self.handover.current else { return Ok(()) };
@@ -367,7 +367,7 @@ impl Node {
     }
 
     /// The core has given it up.
-    pub(super) fn transfer_failed<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn transfer_failed<W: World>(&mut self, world: &mut W) {
         self.fail_handover(world, "it did not take over in time");
     }
 
@@ -391,7 +391,7 @@ impl Node {
 
     /// Leadership is lost. True: it was handed over with nothing left behind, and the main thread waits, sealed, for
     /// the successor to be known.
-    pub(super) fn handed_over<W: World>(&mut self, world: &W, sealed: bool) -> bool {
+    pub(crate) fn handed_over<W: World>(&mut self, world: &W, sealed: bool) -> bool {
         let now_us = world.now_us();
         let Some(attempt) = self.handover.current.as_mut().filter(|attempt| !attempt.lost) else {
             return false;

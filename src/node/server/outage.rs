@@ -15,11 +15,11 @@
 //! of all commands, and before those that are not committed; whatever was answered before it came is committed, too. One
 //! whose key is named waits for that entry.
 
-use super::bridge::{Epoch, ToMain};
-use super::local::Local;
-use super::{Fatal, Node, World};
+use super::role::Local;
 use crate::consensus::{Index, Input};
 use crate::log::{Entry, Kind, LogError};
+use crate::node::bridge::{Epoch, ToMain};
+use crate::node::{Fatal, Node, World};
 use crate::resp;
 use std::collections::hash_map::DefaultHasher;
 use std::collections::HashMap;
@@ -87,7 +87,7 @@ struct Touched {
 }
 
 #[derive(Default)]
-pub(super) struct Outage {
+pub(crate) struct Outage {
     stage: Stage,
     /// The commit index, and when it last rose or nothing waited for it.
     committed: (Index, u64),
@@ -180,7 +180,7 @@ fn concerns_all(name: &[u8]) -> bool {
 
 impl Node {
     /// These clients have only read, by the time that the stream stood at `offset`.
-    pub(super) fn on_held_reads(&mut self, epoch: Epoch, offset: u64, reads: Vec<HeldRead>) {
+    pub(crate) fn on_held_reads(&mut self, epoch: Epoch, offset: u64, reads: Vec<HeldRead>) {
         if self.local.leading().is_some_and(|leading| leading.epoch == epoch) {
             let waiting = reads.into_iter().map(|read| Waiting { read, offset, round: None });
             self.outage.waiting.extend(waiting);
@@ -188,7 +188,7 @@ impl Node {
     }
 
     /// Notices that nothing is committed any more, or that it is again, and answers reads meanwhile.
-    pub(super) fn pump_outage<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_outage<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let Some(leading) = self.local.leading() else {
             self.outage = Outage::default();
             return Ok(());

@@ -3,14 +3,14 @@
 //! A complete log is not enough. A server that cannot load a snapshot, or execute a command of the log, serves nobody; and a
 //! voter that is started again and again takes the majority with it. Until then the cluster is as if nobody had joined.
 
-use super::change::Change;
-use super::{kinds, Node, World};
+use super::changes::Change;
 use crate::consensus::{Index, NodeId};
+use crate::node::{kinds, Node, World};
 use std::collections::BTreeMap;
 
 /// What each learner's server has to reach: the last committed entry when its log was first seen to be complete.
 #[derive(Default)]
-pub(super) struct Learners {
+pub(crate) struct Learners {
     goals: BTreeMap<NodeId, Index>,
 }
 
@@ -23,7 +23,7 @@ impl Learners {
 
 impl Node {
     /// The core says that a learner's log has caught up; it says so again until the learner votes.
-    pub(super) fn learner_ready<W: World>(&mut self, world: &W, id: NodeId) {
+    pub(crate) fn learner_ready<W: World>(&mut self, world: &W, id: NodeId) {
         if self.changes.may_promote(id) && self.has_executed(world, id) {
             self.changes.push(Change::Promote { id });
         }

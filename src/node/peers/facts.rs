@@ -8,10 +8,10 @@
 //!
 //! The text is one `key=value` a line. A node ignores keys that it does not know, so that a new fact needs no new form.
 
-use super::notices::Notice;
-use super::server::Server;
-use super::{Node, World};
 use crate::consensus::{Index, NodeId};
+use crate::node::notices::Notice;
+use crate::node::server::Server;
+use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// Longest `trouble`, in bytes.
@@ -36,7 +36,7 @@ pub struct Facts {
 }
 
 impl Facts {
-    pub(super) fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let server = self.server.map_or(String::new(), |server| server.to_string());
         let trouble = shortened(&self.trouble).replace(char::is_control, " ");
         let abstains = if self.abstains { "yes" } else { "no" };
@@ -45,7 +45,7 @@ impl Facts {
     }
 
     /// `None`: a line that is none, or a number that is none.
-    pub(super) fn from_text(text: &str) -> Option<Facts> {
+    pub(crate) fn from_text(text: &str) -> Option<Facts> {
         let mut facts = Facts::default();
         for line in text.split('\n') {
             let (key, value) = line.split_once('=')?;
@@ -73,7 +73,7 @@ fn shortened(trouble: &str) -> &str {
 
 /// The newest that each peer has said, and what this node has told of itself.
 #[derive(Default)]
-pub(super) struct Acquaintance {
+pub(crate) struct Acquaintance {
     of_peers: BTreeMap<NodeId, Facts>,
     /// See [`Facts::trouble`].
     pub trouble: String,
@@ -107,7 +107,7 @@ impl Node {
         }
     }
 
-    pub(super) fn on_facts(&mut self, from: NodeId, facts: Facts) {
+    pub(crate) fn on_facts(&mut self, from: NodeId, facts: Facts) {
         let peers = self.addresses();
         let of_peers = &mut self.acquaintance.of_peers;
         of_peers.retain(|id, _| peers.contains_key(id));
@@ -117,12 +117,12 @@ impl Node {
     }
 
     /// Says to `peer` what this node runs and how far it is.
-    pub(super) fn introduce_to<W: World>(&self, world: &mut W, peer: NodeId) {
+    pub(crate) fn introduce_to<W: World>(&self, world: &mut W, peer: NodeId) {
         let facts = self.own_facts(world);
         self.notify(world, peer, &Notice::About(facts));
     }
 
-    pub(super) fn pump_facts<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_facts<W: World>(&mut self, world: &mut W) {
         let Acquaintance { trouble, told_trouble, told_abstains, .. } = &self.acquaintance;
         let abstains = self.abstains();
         if (trouble, &abstains) != (told_trouble, told_abstains) {

@@ -6,8 +6,8 @@
 //! it can be dialled itself. Its place in the cluster is decided by the log alone; the leader puts an address that has
 //! changed there.
 
-use super::members::{Member, Members};
 use crate::consensus::{Index, NodeId};
+use crate::node::members::{Member, Members};
 use std::collections::BTreeMap;
 
 /// Most callers that are kept; more than can join while one node is away.
@@ -15,7 +15,7 @@ const MAX_CALLERS: usize = 32;
 
 /// What a caller said of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Caller {
+pub(crate) struct Caller {
     pub peer_address: String,
     pub address: String,
     /// The leader has said why this address is not taken over.
@@ -37,7 +37,7 @@ impl Caller {
 
 /// Kept until the log says the same, or something newer; or until this node restarts.
 #[derive(Default)]
-pub(super) struct Callers(BTreeMap<NodeId, Caller>);
+pub(crate) struct Callers(BTreeMap<NodeId, Caller>);
 
 impl Callers {
     /// True: there is something new. `log`: the members of the last committed change, and of those after it.

@@ -1,13 +1,13 @@
 //! Leading: the local Redis executes, its effects become entries, batches are released when they are committed.
 
 use super::batches::{Batches, Need};
-use super::bridge::{Epoch, ToMain, FINAL_SEQUENCE};
 use super::capture::{Capture, CaptureError, Effects, Mark, Piece};
-use super::local::{Following, Holds, Leading, Local};
-use super::{Fatal, Node, World};
+use super::role::{Following, Holds, Leading, Local};
 use crate::consensus::{Input, Role};
 use crate::limits::MAX_ENTRY_BYTES;
 use crate::log::{Entry, Kind};
+use crate::node::bridge::{Epoch, ToMain, FINAL_SEQUENCE};
+use crate::node::{Fatal, Node, World};
 
 /// How often Redis is told how far its stream was read.
 const ACKNOWLEDGE_PERIOD_US: u64 = 1_000_000;
@@ -17,7 +17,7 @@ const MAX_REOPEN_PAUSE_US: u64 = 640_000;
 
 impl Node {
     /// Makes the local Redis a master as soon as it holds the whole log, in a term that is this node's own.
-    pub(super) fn maybe_promote<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn maybe_promote<W: World>(&mut self, world: &mut W) {
         let Local::Following(Following { feed: Some(feed), connected: true, .. }) = &self.local else {
             return;
         };
@@ -135,7 +135,7 @@ impl Node {
     }
 
     /// Reads the stream of effects: entries are proposed, marks become needs.
-    pub(super) fn pump_capture<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_capture<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.keep_capture_open(world);
         if self.handover.is_transferring() && matches!(self.local, Local::Leading(_)) {
             return Ok(()); // the core would not take it; it is read when the transfer has failed or succeeded
@@ -244,7 +244,7 @@ impl Node {
     }
 
     /// One read for all barriers of this turn (dissertation 6.4, amortised).
-    pub(super) fn confirm_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn confirm_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let commit = self.raft.last().index;
         let Some(leading) = self.local.leading().filter(|leading| !leading.barriers.is_empty()) else {
             return Ok(());
@@ -266,7 +266,7 @@ impl Node {
 
     /// Until when the main thread may answer reads of this leadership by itself; 0: it may not. The local Redis must be
     /// the leader's in this very leadership: what one has read in an earlier one may lack what others wrote since.
-    pub(super) fn lease_until_us(&self) -> u64 {
+    pub(crate) fn lease_until_us(&self) -> u64 {
         match self.local {
             Local::Leading(_) => self.raft.lease_until_us(),
             _ => 0,
@@ -274,7 +274,7 @@ impl Node {
     }
 
     /// Lets go, in order, what is committed and confirmed (N3).
-    pub(super) fn release<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn release<W: World>(&mut self, world: &mut W) {
         let (commit, confirmed) = (self.raft.commit(), self.confirmed_read);
         self.reports.read_confirmed(confirmed, world.now_us());
         let Some(leading) = self.local.leading() else { return };
@@ -298,7 +298,7 @@ impl Node {
         matches!(self.local, Local::Leading(_)) && self.confirmed_read < self.last_read
     }
 
-    pub(super) fn leadership_lost<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn leadership_lost<W: World>(&mut self, world: &mut W) {
         if matches!(self.local, Local::Leading(_) | Local::Promoting { .. }) {
             self.answer_before_role_change(world);
         }
@@ -327,7 +327,7 @@ impl Node {
     }
 
     /// The leadership's stream is read to its end, or lost: the local Redis becomes a replica again.
-    pub(super) fn follow_again<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn follow_again<W: World>(&mut self, world: &mut W) {
         let (Local::Leading(leading) | Local::Draining(leading)) =
             std::mem::replace(&mut self.local, Local::fresh())
         else {

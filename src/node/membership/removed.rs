@@ -5,11 +5,12 @@
 //! committed membership without a node that was in one before is the last word on it. Nothing else that a removed node
 //! sends is looked at.
 
-use super::local::Local;
-use super::notices::Notice;
 use super::removal::Leaving;
-use super::{Node, World};
 use crate::consensus::NodeId;
+use crate::node::members::Members;
+use crate::node::notices::Notice;
+use crate::node::server::role::Local;
+use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// How long a node that was taken out is still dialled, so that it can be told.
@@ -23,7 +24,7 @@ struct Parting {
 }
 
 #[derive(Default)]
-pub(super) struct Partings {
+pub(crate) struct Partings {
     others: BTreeMap<NodeId, Parting>,
     /// This node is no member any more.
     own: bool,
@@ -48,9 +49,9 @@ impl Partings {
 
 impl Node {
     /// Whether a committed membership has taken this node out. It never comes back under this id.
-    pub(super) fn was_removed(&self, id: NodeId) -> bool {
+    pub(crate) fn was_removed(&self, id: NodeId) -> bool {
         // What a joiner was told (index 0) is from later than the first entries of the log.
-        let decided = |(index, _): &&(u64, super::Members)| *index > 0 && *index <= self.committed;
+        let decided = |(index, _): &&(u64, Members)| *index > 0 && *index <= self.committed;
         let mut decided = self.member_history.iter().filter(decided).map(|(_, members)| members);
         let Some(present) = decided.clone().next_back() else { return false };
         let is_member = present.0.contains_key(&id);
@@ -66,8 +67,8 @@ impl Node {
     }
 
     /// Entries after `before` were committed: perhaps some of them took nodes out.
-    pub(super) fn members_committed<W: World>(&mut self, world: &mut W, before: u64) {
-        let is_news = |(index, _): &(u64, super::Members)| *index > before && *index <= self.committed;
+    pub(crate) fn members_committed<W: World>(&mut self, world: &mut W, before: u64) {
+        let is_news = |(index, _): &(u64, Members)| *index > before && *index <= self.committed;
         if !self.member_history.iter().any(is_news) {
             return;
         }
@@ -103,7 +104,7 @@ impl Node {
         self.notify(world, id, &Notice::Farewell { id });
     }
 
-    pub(super) fn pump_partings<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_partings<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         if now_us >= self.partings.deadline_us() {
             self.partings.others.retain(|_, parting| now_us < parting.until_us);
@@ -112,7 +113,7 @@ impl Node {
     }
 
     /// A frame of a removed node came. It is answered, and not looked at further.
-    pub(super) fn on_stranger<W: World>(&mut self, world: &mut W, from: NodeId, notice: Option<Notice>) {
+    pub(crate) fn on_stranger<W: World>(&mut self, world: &mut W, from: NodeId, notice: Option<Notice>) {
         self.partings.refused_frames += 1;
         match notice {
             Some(Notice::Here { peer_address, .. }) => {
@@ -125,7 +126,7 @@ impl Node {
         self.reports.touch();
     }
 
-    pub(super) fn on_notice<W: World>(&mut self, world: &mut W, from: NodeId, notice: Notice) {
+    pub(crate) fn on_notice<W: World>(&mut self, world: &mut W, from: NodeId, notice: Notice) {
         match notice {
             Notice::Here { peer_address, address } => {
                 self.on_whereabouts(world, from, from, peer_address, address)
@@ -151,12 +152,12 @@ impl Node {
     /// none. The first entries that a joiner is sent hold old memberships, without those who came since, perhaps the
     /// leader: without a link to it the joiner could not answer, and would be sent no more. So whom it was told of is
     /// dialled until the log knows it.
-    pub(super) fn dial<W: World>(&self, world: &mut W) {
+    pub(crate) fn dial<W: World>(&self, world: &mut W) {
         world.set_peers(&self.addresses().into_iter().collect::<Vec<_>>());
     }
 
     /// Where each of them is dialled.
-    pub(super) fn addresses(&self) -> BTreeMap<NodeId, String> {
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let mut peers = self.told.clone();
         peers.extend(self.partings.addresses().map(|(id, address)| (id, address.clone())));
         for (_, members) in self.current_members() {
@@ -185,6 +186,6 @@ impl Node {
 }
 
 /// For the deadline of the node.
-pub(super) fn deadline_us(partings: &Partings, leaving: Option<&Leaving>) -> u64 {
+pub(crate) fn deadline_us(partings: &Partings, leaving: Option<&Leaving>) -> u64 {
     partings.deadline_us().min(leaving.map_or(u64::MAX, Leaving::deadline_us))
 }

@@ -13,23 +13,23 @@
 //! it is sent no `HERE`; what cannot wait is sent in both forms, of which it drops one, with a line in its log. Who has once
 //! ended a notice ends them all: one without an end is spoiled then.
 
-use super::kinds::{self, DENIED, FAREWELL, HERE, LEAVE};
-use super::notices::{self, Notice, END};
-use super::{wire, Node, World};
 use crate::consensus::NodeId;
 use crate::link::FIRST_VERSION;
+use crate::node::kinds::{DENIED, FAREWELL, HERE, LEAVE};
+use crate::node::notices::{Notice, END};
+use crate::node::{kinds, notices, wire, Node, World};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(crate) enum Dialect {
     Plain,
     Ended,
 }
 
 /// Those of peers that speak version 1, as far as they are known.
 #[derive(Default)]
-pub(super) struct Dialects(BTreeMap<NodeId, Dialect>);
+pub(crate) struct Dialects(BTreeMap<NodeId, Dialect>);
 
 /// The dialect of a notice, if it shows one.
 fn dialect_of(kind: u8, header: &[u8]) -> Option<Dialect> {
@@ -41,7 +41,7 @@ fn dialect_of(kind: u8, header: &[u8]) -> Option<Dialect> {
 }
 
 /// The header of a plain notice to node `own`, as later versions write it.
-pub(super) fn from_plain(own: NodeId, kind: u8, header: &[u8]) -> Vec<u8> {
+pub(crate) fn from_plain(own: NodeId, kind: u8, header: &[u8]) -> Vec<u8> {
     match kind {
         FAREWELL if header.is_empty() => format!("{own}{END}").into_bytes(),
         _ => [header, END.as_bytes()].concat(),
@@ -59,7 +59,7 @@ fn to_plain(kind: u8, header: &[u8]) -> Option<Vec<u8>> {
 
 impl Node {
     /// Sends a notice in the form that `to` understands.
-    pub(super) fn notify<W: World>(&self, world: &mut W, to: NodeId, notice: &Notice) {
+    pub(crate) fn notify<W: World>(&self, world: &mut W, to: NodeId, notice: &Notice) {
         let frame = notices::encode(notice);
         let version = world.peer_version(to);
         let dialect = match version {
@@ -80,17 +80,17 @@ impl Node {
     }
 
     /// Whether `to` may know `MISSING`.
-    pub(super) fn may_miss(&self, to: NodeId) -> bool {
+    pub(crate) fn may_miss(&self, to: NodeId) -> bool {
         self.dialects.0.get(&to) != Some(&Dialect::Plain)
     }
 
     /// `peer` speaks version 1 and has not shown yet in which dialect.
-    pub(super) fn has_unknown_dialect<W: World>(&self, world: &W, peer: NodeId) -> bool {
+    pub(crate) fn has_unknown_dialect<W: World>(&self, world: &W, peer: NodeId) -> bool {
         world.peer_version(peer) == FIRST_VERSION && !self.dialects.0.contains_key(&peer)
     }
 
     /// Learns the dialect of `from` by what it sends, and gives the header of the frame in the form of today.
-    pub(super) fn in_todays_form<'h, W: World>(
+    pub(crate) fn in_todays_form<'h, W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,

@@ -1,9 +1,9 @@
 //! Members that a leader does not reach, that do not answer it, or whose server cannot work: its log names them, again and
 //! again with growing pauses.
 
-use super::members::Member;
-use super::{Node, World};
 use crate::consensus::{NodeId, Role};
+use crate::node::members::Member;
+use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// How often the leader looks.
@@ -19,7 +19,7 @@ struct Absence {
 }
 
 #[derive(Default)]
-pub(super) struct Absences {
+pub(crate) struct Absences {
     look_at_us: u64,
     absent: BTreeMap<NodeId, Absence>,
 }
@@ -48,7 +48,7 @@ impl Absences {
 
 impl Node {
     /// No deadline of its own: a node turns each second to report.
-    pub(super) fn pump_absences<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_absences<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         if self.raft.role() != Role::Leader {
             self.absences.absent.clear();
@@ -74,7 +74,7 @@ impl Node {
     }
 
     /// What keeps a member from doing its part, as this node, which leads, sees it: a predicate to its name.
-    pub(super) fn trouble_of<W: World>(&self, world: &mut W, id: NodeId) -> Option<String> {
+    pub(crate) fn trouble_of<W: World>(&self, world: &mut W, id: NodeId) -> Option<String> {
         let Member { peer_address, .. } = self.members().0.get(&id).filter(|_| id != self.id)?;
         let link = world.peer_report(id);
         let facts = self.facts_of(id);

@@ -19,11 +19,11 @@
 //! dataset, if that holds the entry; else it takes the snapshot of a peer that has purged the entry (see `install`). The
 //! log then loses the hole together with what lies before it.
 
-use super::fetch::{self, Frame};
-use super::{Fatal, Node, World};
 use crate::consensus::{Index, Input, NodeId, Position, Role, Term};
 use crate::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::log::{Entry, Hole, LogError};
+use crate::node::fetch::Frame;
+use crate::node::{fetch, Fatal, Node, World};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a peer may take for an answer, and how much longer for each byte that it must send: at least 10 MB/s.
@@ -89,7 +89,7 @@ struct Missing {
     asked: BTreeSet<NodeId>,
 }
 
-pub(super) struct Healing {
+pub(crate) struct Healing {
     missing: BTreeMap<Index, Missing>,
     /// The same by [`State::until_us`].
     agenda: BTreeSet<(u64, Index)>,
@@ -297,7 +297,7 @@ impl Healing {
 
 impl Node {
     /// Looks for new holes, and goes on with those that are known.
-    pub(super) fn pump_healing<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_healing<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
         if self.healing.is_list_due(world.damage(), now_us) {
             self.look_at_holes(world)?;
@@ -349,7 +349,7 @@ impl Node {
     }
 
     /// Whether the snapshot of entry `index` holds what nobody gives, and this node's dataset has not got.
-    pub(super) fn is_healed_by(&self, index: Index) -> bool {
+    pub(crate) fn is_healed_by(&self, index: Index) -> bool {
         // What the dataset does not hold of the earlier ones, it does not of the last.
         self.healing.last_refused_up_to(index).is_some_and(|hole| !self.dataset_holds(hole))
     }
@@ -400,7 +400,7 @@ impl Node {
     }
 
     /// A frame of healing came.
-    pub(super) fn on_fetch_frame<W: World>(
+    pub(crate) fn on_fetch_frame<W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,
@@ -445,7 +445,7 @@ impl Node {
     }
 
     /// Entries that came for another reason: those that are lost here are put back.
-    pub(super) fn take_lost<W: World>(&mut self, world: &mut W, entries: &[Entry]) -> Result<(), Fatal> {
+    pub(crate) fn take_lost<W: World>(&mut self, world: &mut W, entries: &[Entry]) -> Result<(), Fatal> {
         if self.healing.missing.is_empty() {
             return Ok(());
         }
@@ -486,7 +486,7 @@ impl Node {
     }
 
     /// A peer can be reached: perhaps it has what nobody else had.
-    pub(super) fn healing_peer_up(&mut self) {
+    pub(crate) fn healing_peer_up(&mut self) {
         let is_paused = |missing: &Missing| matches!(missing.state, State::Paused { .. });
         let missing = self.healing.missing.iter().filter(|(_, missing)| is_paused(missing));
         let paused: Vec<Index> = missing.map(|(index, _)| *index).collect();

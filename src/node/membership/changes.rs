@@ -4,11 +4,11 @@
 //! node with any majority after. The core takes the next only when the last is committed, and none before an entry of
 //! the leader's own term is.
 
-use super::bridge::{Answer, Ticket};
-use super::members::{Member, Members};
-use super::{Fatal, Node, World};
 use crate::consensus::{Input, NodeId, Refusal, Role};
 use crate::log::{Entry, Kind};
+use crate::node::bridge::{Answer, Ticket};
+use crate::node::members::{Member, Members};
+use crate::node::{Fatal, Node, World};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,7 +16,7 @@ use std::fmt;
 /// Most changes that wait; one more is refused.
 const MAX_QUEUED: usize = 64;
 
-pub(super) enum Change {
+pub(crate) enum Change {
     /// Until `patience_until_us` it may wait for the node whose place it takes to be down.
     Add {
         ticket: Ticket,
@@ -53,7 +53,7 @@ impl fmt::Display for Change {
 
 /// Where a member says that it is.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(crate) struct Place {
     id: NodeId,
     address: String,
     peer_address: String,
@@ -71,7 +71,7 @@ impl Place {
 }
 
 /// A node is to go.
-pub(super) struct Removal {
+pub(crate) struct Removal {
     pub id: NodeId,
     pub asked_by: AskedBy,
     /// Until then it may wait for the voters that it needs.
@@ -79,7 +79,7 @@ pub(super) struct Removal {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AskedBy {
+pub(crate) enum AskedBy {
     Administrator(Ticket),
     /// The node that takes its place, which is added next.
     Successor(Ticket),
@@ -96,7 +96,7 @@ struct InFlight {
 }
 
 #[derive(Default)]
-pub(super) struct Changes {
+pub(crate) struct Changes {
     queue: VecDeque<Change>,
     in_flight: Option<InFlight>,
     /// Another member has this node's own new address: said once.
@@ -213,7 +213,7 @@ impl Node {
         Answer::Added { id, cluster_id, secret, members: self.members().encode() }
     }
 
-    pub(super) fn not_leader(&self) -> Answer {
+    pub(crate) fn not_leader(&self) -> Answer {
         let leader = self.raft.leader().and_then(|id| self.members().0.get(&id));
         leader.map_or(Answer::NoLeader, |leader| Answer::Moved { address: leader.address.clone() })
     }
@@ -262,7 +262,7 @@ impl Node {
     }
 
     /// Proposes the next change once the one before is committed.
-    pub(super) fn pump_changes<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_changes<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let waits = self.changes.in_flight.is_some() || self.handover.holds_clients();
         if waits || !self.raft.own_term_committed() {
             return Ok(());
@@ -461,7 +461,7 @@ impl Node {
         }
     }
 
-    pub(super) fn propose_members<W: World>(
+    pub(crate) fn propose_members<W: World>(
         &mut self,
         world: &mut W,
         members: &Members,
@@ -472,7 +472,7 @@ impl Node {
         self.step(world, Input::ProposeMembership { membership, bytes }, &[entry])
     }
 
-    pub(super) fn changes_committed<W: World>(&mut self, world: &mut W, commit: u64) {
+    pub(crate) fn changes_committed<W: World>(&mut self, world: &mut W, commit: u64) {
         let Some(done) = self.changes.in_flight.take_if(|change| change.index <= commit) else { return };
         match done.waiting {
             Some((ticket, true)) => world.bridge().answer(ticket, self.added(done.id)),
@@ -482,7 +482,7 @@ impl Node {
     }
 
     /// Not the leader any more: what waits is sent there, what is under way has an unknown outcome.
-    pub(super) fn changes_lost<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn changes_lost<W: World>(&mut self, world: &mut W) {
         let elsewhere = self.not_leader();
         for change in self.changes.queue.drain(..) {
             match change {
@@ -500,7 +500,7 @@ impl Node {
     }
 }
 
-pub(super) fn too_many() -> String {
+pub(crate) fn too_many() -> String {
     format!("{MAX_QUEUED} membership changes are waiting already; try again later")
 }
 

@@ -5,12 +5,12 @@
 //! is right. Only then is the log replaced, and the local Redis loads it like any other. Nothing of this holds up
 //! consensus: heartbeats, votes and reads go on.
 
-use super::local::{Following, Local};
-use super::members::Members;
-use super::transfer::{encode, Frame};
-use super::{Fatal, Node, World};
 use crate::consensus::{Index, Input, NodeId, PeerProgress, Position, Role};
 use crate::limits::{MAX_PEER_QUEUE_BYTES, MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
+use crate::node::members::Members;
+use crate::node::server::role::{Following, Local};
+use crate::node::transfer::{encode, Frame};
+use crate::node::{Fatal, Node, World};
 use crate::snapshot::{About, Id, Job, SnapshotError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -62,7 +62,7 @@ struct Incoming {
 }
 
 #[derive(Default)]
-pub(super) struct Transfers {
+pub(crate) struct Transfers {
     outgoing: BTreeMap<NodeId, Outgoing>,
     offer_at_us: Option<u64>,
     /// A snapshot was offered, in this process.
@@ -95,7 +95,7 @@ fn is_recent(at_us: u64, now_us: u64) -> bool {
 
 impl Node {
     /// A snapshot of a peer is being received: none is made meanwhile.
-    pub(super) fn is_installing(&self) -> bool {
+    pub(crate) fn is_installing(&self) -> bool {
         self.transfers.incoming.is_some()
     }
 
@@ -107,7 +107,7 @@ impl Node {
     /// Up to here the log may be purged for the sake of peers. What follows the snapshot that a peer is being sent is what
     /// it needs next; and who follows, however slowly, is not to be sent a snapshot, unless the log would grow too long
     /// for its sake. Without this a slow follower could go in circles: each snapshot old before it is there.
-    pub(super) fn needed_by_peers(&self, now_us: u64) -> Index {
+    pub(crate) fn needed_by_peers(&self, now_us: u64) -> Index {
         let follows =
             |peer: &PeerProgress| is_recent(peer.heard_us, now_us) && peer.reachable && !peer.needs_snapshot;
         let following = self.raft.progress().filter(|(_, peer)| follows(peer));
@@ -140,7 +140,7 @@ impl Node {
     /// Whether the log has grown by enough since the newest snapshot for another one. The store keeps the newest one and the
     /// one before: a peer that reads that would have to begin anew, with no better prospects. And a dataset that takes long
     /// to be dumped is not dumped all the time.
-    pub(super) fn is_log_long(&self, bytes_since: u64, now_us: u64) -> bool {
+    pub(crate) fn is_log_long(&self, bytes_since: u64, now_us: u64) -> bool {
         let newest = self.snapshots.newest.as_ref().map(|about| about.id);
         let may_wait =
             now_us < self.snapshots.rests_until_us || self.being_sent(now_us).any(|id| Some(id) != newest);
@@ -160,7 +160,7 @@ impl Node {
     }
 
     /// Offers the newest snapshot to whoever needs one, now and then.
-    pub(super) fn pump_offers<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_offers<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         if self.transfers.offer_at_us.is_none_or(|at| now_us < at) {
             return;
@@ -177,7 +177,7 @@ impl Node {
 
     /// A snapshot that is not needed any more, or that nobody sends any more, must not keep this node from making its own.
     /// One that is here may have had to wait for the log.
-    pub(super) fn pump_incoming<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_incoming<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
         let Some(incoming) = &self.transfers.incoming else { return Ok(()) };
         if incoming.kept {
@@ -198,12 +198,12 @@ impl Node {
     }
 
     /// The core says that a peer has begun to need a snapshot.
-    pub(super) fn snapshot_needed(&mut self, to: NodeId) {
+    pub(crate) fn snapshot_needed(&mut self, to: NodeId) {
         log::info!("node {to} needs entries that are not in the log any more: offering a snapshot");
         self.transfers.offer_at_us = Some(0);
     }
 
-    pub(super) fn offer<W: World>(&self, world: &mut W, to: NodeId) {
+    pub(crate) fn offer<W: World>(&self, world: &mut W, to: NodeId) {
         if self.comparisons.differs() {
             return; // it may have been made of the wrong dataset
         }
@@ -217,7 +217,7 @@ impl Node {
         }
     }
 
-    pub(super) fn on_transfer_frame<W: World>(
+    pub(crate) fn on_transfer_frame<W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,
@@ -253,13 +253,13 @@ impl Node {
     }
 
     /// The file of a snapshot was looked at.
-    pub(super) fn check_done(&mut self, now_us: u64) {
+    pub(crate) fn check_done(&mut self, now_us: u64) {
         let took_us = now_us - self.transfers.check_began_us;
         self.transfers.check_at_us = now_us + (CHECK_PAUSE_FACTOR * took_us).min(LONGEST_CHECK_PAUSE_US);
     }
 
     /// A part was read for a peer.
-    pub(super) fn send_part<W: World>(
+    pub(crate) fn send_part<W: World>(
         &mut self,
         world: &mut W,
         to: NodeId,
@@ -376,7 +376,7 @@ impl Node {
     }
 
     /// A part is on the disk, or could not be put there.
-    pub(super) fn on_part_written<W: World>(
+    pub(crate) fn on_part_written<W: World>(
         &mut self,
         world: &mut W,
         reception: u64,

@@ -9,17 +9,17 @@
 //! like any follower. The other way, to commit its own removal while it leads and to stop then, was not taken: between
 //! that commit and the successor's first one whoever was held would be closed with an unknown outcome.
 
-use super::bridge::{Answer, Ticket};
-use super::change::{too_many, AskedBy, Change, Removal};
-use super::notices::Notice;
-use super::{Node, World};
+use super::changes::{too_many, AskedBy, Change, Removal};
 use crate::consensus::{NodeId, PeerProgress, Role};
+use crate::node::bridge::{Answer, Ticket};
+use crate::node::notices::Notice;
+use crate::node::{Node, World};
 
 /// A successor that has not taken this node out for this long after it was asked to hand over.
 const LEAVING_US: u64 = 4_000_000;
 
 /// Why a node cannot go.
-pub(super) struct Obstacle {
+pub(crate) struct Obstacle {
     pub reason: String,
     /// Waiting does not help.
     pub lasting: bool,
@@ -36,7 +36,7 @@ enum Standing {
 }
 
 /// This node, which leads or has led, was told to remove itself.
-pub(super) struct Leaving {
+pub(crate) struct Leaving {
     tickets: Vec<Ticket>,
     until_us: u64,
     /// As for any [`Removal`].
@@ -89,12 +89,12 @@ impl Node {
     }
 
     /// How long a change may wait for what others are about to show.
-    pub(super) fn patience_until_us(&self, now_us: u64) -> u64 {
+    pub(crate) fn patience_until_us(&self, now_us: u64) -> u64 {
         now_us + self.settings.server_patience_us()
     }
 
     /// Whether the members without `id` can go on: a majority of their voters is up, and of the present ones.
-    pub(super) fn check_removal(&self, id: NodeId, now_us: u64) -> Result<(), Obstacle> {
+    pub(crate) fn check_removal(&self, id: NodeId, now_us: u64) -> Result<(), Obstacle> {
         let voters: Vec<NodeId> = self.members().membership().voters.into_iter().collect();
         let left: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != id).collect();
         if left.is_empty() {
@@ -123,7 +123,7 @@ impl Node {
 
     /// Whether a node was heard a moment ago, and its process has not ended since. One that could not be heard yet, for this
     /// leadership is as young as that, may be.
-    pub(super) fn may_be_up(&self, id: NodeId, now_us: u64) -> bool {
+    pub(crate) fn may_be_up(&self, id: NodeId, now_us: u64) -> bool {
         self.raft.progress().any(|(peer, progress)| peer == id && self.is_reachable(&progress, now_us))
     }
 
@@ -151,7 +151,7 @@ impl Node {
     }
 
     /// Hands over, and asks whoever leads then to take this node out.
-    pub(super) fn pump_leaving<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_leaving<W: World>(&mut self, world: &mut W) {
         let Some(Leaving { until_us, patience_until_us, begun, .. }) = self.leaving else { return };
         let now_us = world.now_us();
         if now_us >= until_us {
@@ -206,7 +206,7 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn leaving_failed<W: World>(&mut self, world: &mut W, reason: &str) {
+    pub(crate) fn leaving_failed<W: World>(&mut self, world: &mut W, reason: &str) {
         if let Some(leaving) = self.leaving.take() {
             log::warn!("this node was not removed: {reason}");
             let answer = Answer::Refused(reason.to_string());
@@ -215,14 +215,14 @@ impl Node {
     }
 
     /// This node is out.
-    pub(super) fn has_left<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn has_left<W: World>(&mut self, world: &mut W) {
         for ticket in self.leaving.take().into_iter().flat_map(|leaving| leaving.tickets) {
             world.bridge().answer(ticket, Answer::Ok);
         }
     }
 
     /// A member asks to be taken out; it repeats that.
-    pub(super) fn on_leave<W: World>(&mut self, world: &mut W, from: NodeId) {
+    pub(crate) fn on_leave<W: World>(&mut self, world: &mut W, from: NodeId) {
         let leads = self.raft.role() == Role::Leader && self.members().0.contains_key(&from);
         if !leads || self.changes.lets_go(from) {
             return;
@@ -234,7 +234,7 @@ impl Node {
     }
 
     /// Answers `Leave`.
-    pub(super) fn deny<W: World>(&self, world: &mut W, id: NodeId, reason: String) {
+    pub(crate) fn deny<W: World>(&self, world: &mut W, id: NodeId, reason: String) {
         self.notify(world, id, &Notice::Denied { reason });
     }
 }

@@ -11,10 +11,11 @@ mod snapshots;
 mod start;
 mod world;
 
-use super::bridge::{Answer, Bridge, ToMain, ToRaft};
+use super::address::Addresses;
+use super::bridge::{Answer, Bridge, ToLinks, ToMain, ToNode, ToRaft, ToRuntime};
 use super::requests::without_node;
 use super::settings::Settings;
-pub use super::snapshot::dump_name;
+pub use super::snapshots::dump_name;
 use super::status::{LogStatus, State, Status};
 use super::wire::Payload;
 use super::{Fatal, Node, World};
@@ -44,10 +45,8 @@ pub struct Setup {
     pub log_directory: PathBuf,
     /// Where that is: memory with `raft.persist no`.
     pub disk: Arc<dyn Disk>,
-    /// What clients are told of this node, `host:port`.
-    pub address: String,
-    /// What peers are told of this node, `host:port`.
-    pub peer_address: String,
+    /// The addresses that this node announces.
+    pub addresses: Addresses,
     /// Where the local server listens.
     pub server: std::net::SocketAddr,
     /// What that is, if the module knows it.
@@ -215,44 +214,69 @@ impl Runtime {
     }
 
     fn on_message(&mut self, message: ToRaft) -> Result<(), Fatal> {
-        match &message {
-            ToRaft::Shutdown => self.stop = true,
-            ToRaft::Encrypt(encryption) => self.world.links.set_encryption(encryption.clone()),
-            ToRaft::Forward(command) => self.world.links.forward(command.clone()),
-            ToRaft::ForwardTo { address } => self.world.links.forward_to(address.as_deref()),
-            ToRaft::EndForward { client } => self.world.links.forward_end(*client),
-            ToRaft::Configure(settings) => {
-                self.setup.settings = settings.clone();
-                self.world.configure(settings);
-            }
-            _ => {}
+        match message {
+            ToRaft::Node(request) => self.tell_node(request)?,
+            ToRaft::Links(request) => self.tell_links(request),
+            ToRaft::Runtime(request) => self.on_request(request)?,
         }
-        match (&mut self.node, message) {
-            (Some(node), ToRaft::Invite { ticket, peer_address, request })
-                if node.raft().role() == Role::Leader =>
-            {
-                arrival::try_before(&self.world.bridge, ticket, peer_address, *request);
-                Ok(())
-            }
-            (Some(node), message) => node.on_request(&mut self.world, message),
-            (None, message) => self.on_message_without_node(message),
+        Ok(())
+    }
+
+    fn tell_node(&mut self, request: ToNode) -> Result<(), Fatal> {
+        match (&mut self.node, request) {
+            (Some(node), request) => node.on_request(&mut self.world, request)?,
+            (None, ToNode::SnapshotSaved { file, .. }) => self.found_with_data(file)?,
+            (None, ToNode::SnapshotFailed { reason, .. }) => self.founding_failed(reason),
+            (None, request) => without_node(&self.world.bridge, &request),
+        }
+        Ok(())
+    }
+
+    fn tell_links(&mut self, request: ToLinks) {
+        let links = &mut self.world.links;
+        match request {
+            ToLinks::Encrypt(encryption) => links.set_encryption(encryption),
+            ToLinks::Forward(command) => links.forward(command),
+            ToLinks::ForwardTo { address } => links.forward_to(address.as_deref()),
+            ToLinks::EndForward { client } => links.forward_end(client),
         }
     }
 
-    fn on_message_without_node(&mut self, message: ToRaft) -> Result<(), Fatal> {
+    fn on_request(&mut self, request: ToRuntime) -> Result<(), Fatal> {
         let bridge = &self.world.bridge;
-        match message {
-            ToRaft::Init { ticket, .. } | ToRaft::Join { ticket, .. } if self.founding.is_some() => {
+        match (&mut self.node, request) {
+            (Some(node), ToRuntime::Init { ticket, .. } | ToRuntime::Join { ticket, .. }) => {
+                let text = format!("this node is a member of cluster {} already", node.cluster_id());
+                bridge.answer(ticket, Answer::Refused(text));
+            }
+            (None, ToRuntime::Init { ticket, .. } | ToRuntime::Join { ticket, .. })
+                if self.founding.is_some() =>
+            {
                 bridge.answer(ticket, Answer::Refused("this node is creating a cluster".into()))
             }
-            ToRaft::Init { ticket, .. } if self.joining.is_some() => {
+            (None, ToRuntime::Init { ticket, .. }) if self.joining.is_some() => {
                 bridge.answer(ticket, Answer::Refused("this node is joining a cluster".into()))
             }
-            ToRaft::Init { ticket, cluster_id, with_data } => self.init(ticket, cluster_id, with_data)?,
-            ToRaft::Join { ticket, addresses, abilities } => self.join(ticket, addresses, abilities),
-            ToRaft::SnapshotSaved { file, .. } => self.found_with_data(file)?,
-            ToRaft::SnapshotFailed { reason, .. } => self.founding_failed(reason),
-            message => without_node(bridge, &message),
+            (None, ToRuntime::Init { ticket, cluster_id, with_data }) => {
+                self.init(ticket, cluster_id, with_data)?
+            }
+            (None, ToRuntime::Join { ticket, addresses, capabilities }) => {
+                self.join(ticket, addresses, capabilities)
+            }
+            (Some(node), ToRuntime::Invite { ticket, peer_address, request })
+                if node.raft().role() == Role::Leader =>
+            {
+                arrival::try_before(bridge, ticket, peer_address, request)
+            }
+            (_, ToRuntime::Invite { request, .. }) => self.tell_node(request)?,
+            (node, ToRuntime::Configure(settings)) => {
+                self.setup.settings = settings.clone();
+                self.world.configure(&settings);
+                if let Some(node) = node {
+                    node.on_settings(&mut self.world, settings)?;
+                }
+            }
+            (_, ToRuntime::Shutdown) => self.stop = true,
         }
         Ok(())
     }

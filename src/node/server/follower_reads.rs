@@ -14,11 +14,11 @@
 //! that come meanwhile share the next one. An index stays true for ever, whoever leads; only the reads must be older than
 //! the request.
 
-use super::kinds::{READ_ASK, READ_INDEX};
-use super::local::{Following, Local};
-use super::wire::{Encoded, Fields, WireError};
-use super::{Fatal, Node, World};
+use super::role::{Following, Local};
 use crate::consensus::{Index, Input, NodeId, Role};
+use crate::node::kinds::{READ_ASK, READ_INDEX};
+use crate::node::wire::{Encoded, Fields, WireError};
+use crate::node::{Fatal, Node, World};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -95,7 +95,7 @@ struct Asker {
     request: Request,
 }
 
-pub(super) struct FollowerReads {
+pub(crate) struct FollowerReads {
     nonce: u64,
     requests: u64,
     asked: Option<Asked>,
@@ -172,7 +172,7 @@ impl FollowerReads {
 }
 
 impl Node {
-    pub(super) fn on_read_frame<W: World>(
+    pub(crate) fn on_read_frame<W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,
@@ -197,7 +197,7 @@ impl Node {
         }
     }
 
-    pub(super) fn pump_follower_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_follower_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         for (to, request, index) in std::mem::take(&mut self.follower_reads.ready) {
             world.send(to, encode(&Frame::Index { request, index }));
             self.step(world, Input::Inform { peer: to }, &[])?;

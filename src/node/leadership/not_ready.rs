@@ -7,13 +7,13 @@
 //!
 //! Unlike a node that stands still this one goes on standing for election: it may hold the only complete log.
 
-use super::local::Local;
 use super::watchdog::Patience;
-use super::{Node, World};
 use crate::consensus::{NodeId, PeerProgress, Role};
+use crate::node::server::role::Local;
+use crate::node::{Node, World};
 
 #[derive(Default)]
-pub(super) struct Idle {
+pub(crate) struct Idle {
     /// This node leads, and has served nobody since.
     since_us: Option<u64>,
     patience: Patience,
@@ -24,7 +24,7 @@ pub(super) struct Idle {
 impl Node {
     /// The voter that is to lead in the place of this node, if this one has served nobody for too long. While its Redis is
     /// becoming a master there is none: that is a matter of moments.
-    pub(super) fn relief<W: World>(&mut self, world: &W) -> Option<NodeId> {
+    pub(crate) fn relief<W: World>(&mut self, world: &W) -> Option<NodeId> {
         let now_us = world.now_us();
         if self.raft.role() != Role::Leader || self.local.serves() {
             self.idle.since_us = None;
@@ -49,7 +49,7 @@ impl Node {
     }
 
     /// Leadership was handed over to `successor`.
-    pub(super) fn relieved(&mut self, successor: NodeId, now_us: u64) {
+    pub(crate) fn relieved(&mut self, successor: NodeId, now_us: u64) {
         if self.idle.since_us.take().is_some() {
             self.idle.patience.handed_over(now_us);
             self.idle.relieved_by = Some(successor);

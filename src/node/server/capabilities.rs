@@ -8,7 +8,7 @@ const FOREIGN_TO_VALKEY: std::ops::Range<u16> = 12..80;
 
 /// What a server says of itself. `None`: it does not say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Abilities {
+pub struct Capabilities {
     pub databases: Option<u64>,
     /// Modules that were loaded from a file; those that are part of a server go with its version.
     pub modules: Option<BTreeSet<String>>,
@@ -18,14 +18,14 @@ pub struct Abilities {
     pub reads_unknown_formats: bool,
 }
 
-impl Abilities {
+impl Capabilities {
     /// Those of a server that answers commands by `ask`.
-    pub fn of(mut ask: impl FnMut(&[&str]) -> Option<Reply>) -> Abilities {
+    pub fn of(mut ask: impl FnMut(&[&str]) -> Option<Reply>) -> Capabilities {
         let databases = ask(&["CONFIG", "GET", "databases"]);
         let modules = ask(&["MODULE", "LIST"]);
         let check = ask(&["CONFIG", "GET", "rdb-version-check"]);
         let dump = ask(&["FUNCTION", "DUMP"]);
-        Abilities {
+        Capabilities {
             databases: databases.as_ref().and_then(setting).and_then(|text| text.parse().ok()),
             modules: modules.as_ref().and_then(module_names),
             dump_format: dump.as_ref().and_then(dump_format),
@@ -33,9 +33,9 @@ impl Abilities {
         }
     }
 
-    /// What keeps this server from holding what a server with the abilities `of` has written, and what to do about it.
+    /// What keeps this server from holding what a server with the capabilities `of` has written, and what to do about it.
     /// `by_dump`: it is to be given a dump.
-    pub fn shortcoming(&self, of: &Abilities, by_dump: bool) -> Option<String> {
+    pub fn shortcoming(&self, of: &Capabilities, by_dump: bool) -> Option<String> {
         if let (Some(own), Some(needed)) = (self.databases, of.databases) {
             if own < needed {
                 return Some(format!(
@@ -102,10 +102,10 @@ fn text(reply: &Reply) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn server(databases: u64, modules: &[&str], dump_format: u16) -> Abilities {
+    fn server(databases: u64, modules: &[&str], dump_format: u16) -> Capabilities {
         let modules = Some(modules.iter().map(|name| name.to_string()).collect());
         let (databases, dump_format) = (Some(databases), Some(dump_format));
-        Abilities { databases, modules, dump_format, reads_unknown_formats: false }
+        Capabilities { databases, modules, dump_format, reads_unknown_formats: false }
     }
 
     #[test]
@@ -116,7 +116,7 @@ mod tests {
             (server(17, &["raft"], 11), Some("databases 17")),
             (server(16, &["raft", "search"], 11), Some("search")),
             (server(1, &[], 12), Some("format 12")),
-            (Abilities::default(), None),
+            (Capabilities::default(), None),
         ] {
             let found = own.shortcoming(&of, true);
             assert_eq!(found.is_some(), word.is_some(), "{found:?}");
@@ -126,13 +126,13 @@ mod tests {
             );
         }
         assert_eq!(own.shortcoming(&server(1, &[], 12), false), None, "it is given no dump");
-        assert_eq!(Abilities::default().shortcoming(&own, true), None);
+        assert_eq!(Capabilities::default().shortcoming(&own, true), None);
     }
 
     #[test]
     fn valkey_9_reads_old_dumps_and_its_own() {
         let mut own = server(16, &[], 80);
-        let refused = |own: &Abilities| -> Vec<u16> {
+        let refused = |own: &Capabilities| -> Vec<u16> {
             [10, 11, 12, 14, 79, 80, 81]
                 .into_iter()
                 .filter(|format| own.shortcoming(&server(16, &[], *format), true).is_some())
@@ -140,7 +140,7 @@ mod tests {
         };
         assert_eq!(refused(&own), [12, 14, 79, 81]);
         own.reads_unknown_formats = true;
-        assert_eq!(refused(&own), []);
+        assert_eq!(refused(&own), [0u16; 0]);
     }
 
     #[test]

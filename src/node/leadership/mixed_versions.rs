@@ -8,11 +8,11 @@
 //! Each hand-over leaves fewer voters behind than the last, so that they end. Where nodes know different things of each other, the
 //! pause between two of them grows.
 
-use super::facts::Facts;
-use super::server::{Kind, Server};
 use super::watchdog::Patience;
-use super::{Node, World};
 use crate::consensus::{NodeId, Role};
+use crate::node::peers::facts::Facts;
+use crate::node::server::{Kind, Server};
+use crate::node::{Node, World};
 
 /// Between two looks of a leader.
 const LOOK_US: u64 = 100_000;
@@ -38,7 +38,7 @@ pub fn can_follow(follower: Server, leader: Server) -> bool {
 }
 
 #[derive(Default)]
-pub(super) struct Succession {
+pub(crate) struct Succession {
     look_us: u64,
     /// When leadership was last offered for this reason.
     offered_us: Option<u64>,
@@ -48,7 +48,7 @@ pub(super) struct Succession {
 }
 
 impl Node {
-    pub(super) fn server_of<W: World>(&self, world: &W, id: NodeId) -> Option<Server> {
+    pub(crate) fn server_of<W: World>(&self, world: &W, id: NodeId) -> Option<Server> {
         match id == self.id {
             true => world.server(),
             false => self.facts_of(id).and_then(|facts| facts.server),
@@ -64,7 +64,7 @@ impl Node {
     }
 
     /// The voter that is to lead in the place of this node, because others may not be able to follow this one's server.
-    pub(super) fn better_followed<W: World>(&mut self, world: &W) -> Option<NodeId> {
+    pub(crate) fn better_followed<W: World>(&mut self, world: &W) -> Option<NodeId> {
         let now_us = world.now_us();
         if self.raft.role() != Role::Leader || !self.local.serves() {
             self.succession.look_us = now_us;
