@@ -1,27 +1,26 @@
-//! Stops the threads of a node when the server of their process crashes.
+//! Stops the threads of a node when its server crashes.
 //!
-//! A server that crashes lives on for a while: it writes a report, and may then test all memory by writing over it. An entry,
-//! a vote or an address that a thread reads from there is none. So a thread of the node begins each piece of its work
-//! with [`AtWork::begin`]. Once the server crashes that does not return: the thread stands in the kernel, where it touches no
-//! memory. AtWork that is under way comes to its end, and the server waits for it. Nothing here takes a lock, so that the
-//! handler of a signal may ask.
+//! A crashing server lives on for a while: it writes a report, and may then test all memory by overwriting it. An
+//! entry, vote or address read from that memory is garbage. So each thread of the node starts every piece of work with
+//! [`AtWork::begin`], which never returns during a crash: the thread sleeps in the kernel, where it touches no memory.
+//! The server waits for work that is already under way. Nothing here takes a lock, so a signal handler may call it.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// None of the patterns with which memory is tested: a thread that reads one of those stands, too.
+/// Differs from every pattern of the memory test, so a thread that reads such a pattern stops too.
 const LIVES: u64 = 0x5e72_7665_7221_0b1d;
 const CRASHES: u64 = 0;
 
 static SERVER: AtomicU64 = AtomicU64::new(LIVES);
 static AT_WORK: AtomicUsize = AtomicUsize::new(0);
 
-/// A piece of work of one of the node's threads, until it is dropped.
+/// A guard that marks one of the node's threads as working.
 pub struct AtWork(());
 
 impl AtWork {
     /// Does not return once the server crashes.
     pub fn begin() -> AtWork {
-        // Counted before it asks: who finds nobody at work once a crash has begun is right.
+        // The thread is counted before it checks, so that a count of zero is reliable once a crash has begun.
         AT_WORK.fetch_add(1, Ordering::SeqCst);
         if crashes() {
             AT_WORK.fetch_sub(1, Ordering::SeqCst);
@@ -37,17 +36,17 @@ impl Drop for AtWork {
     }
 }
 
-/// Returns while the server lives, and never when it crashes.
+/// Returns at once, unless the server is crashing: then it never returns.
 pub fn pass() {
     if crashes() {
         loop {
-            // It returns after each signal: the server asks every thread for its stack.
+            // `pause` returns after each signal, and the server signals every thread for its stack trace.
             nix::unistd::pause();
         }
     }
 }
 
-/// The server crashes: no work begins any more. `false`: that was known.
+/// Records that the server is crashing, so that no more work begins. Returns `false` if that was already recorded.
 pub fn begin_crash() -> bool {
     SERVER.swap(CRASHES, Ordering::SeqCst) == LIVES
 }

@@ -1,5 +1,5 @@
-//! Memory of long payloads. To give a gigabyte back to the system takes tens of milliseconds, and who lets go of a payload last is
-//! mostly the raft thread, which also sends the heartbeats: so a thread of its own does it.
+//! Frees long payloads in a background thread. Returning a gigabyte to the system takes tens of milliseconds, and the
+//! last owner of a payload is usually the raft thread, which also sends the heartbeats.
 
 use bytes::Bytes;
 
@@ -16,12 +16,12 @@ impl AsRef<[u8]> for LongPayload {
 impl Drop for LongPayload {
     fn drop(&mut self) {
         let payload = std::mem::take(&mut self.0);
-        // Without a thread it is given back here.
+        // If no thread can be started, the payload is freed here.
         let _ = std::thread::Builder::new().name("raft-log-free".into()).spawn(move || drop(payload));
     }
 }
 
-/// The same payload; whoever lets go of it last does not wait.
+/// Wraps a long payload so that dropping its last reference does not block.
 pub fn freed_in_background(payload: Bytes) -> Bytes {
     match payload.len() < LONG_PAYLOAD_BYTES as usize {
         true => payload,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-/// What an entry is.
+/// The kind of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[repr(u8)]
 pub enum Kind {
@@ -28,13 +28,13 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// A new entry, its checksum made here.
+    /// Creates an entry and computes its checksum.
     pub fn new(index: u64, term: u64, kind: Kind, payload: Bytes) -> Entry {
         let payload_crc = crc32fast::hash(&payload);
         Entry { index, term, kind, payload, payload_crc }
     }
 
-    /// Whether the payload is what its checksum says; to be asked of every entry that came over the wire.
+    /// Whether the payload matches its checksum. Check this for every entry that came over the wire.
     pub fn is_intact(&self) -> bool {
         crc32fast::hash(&self.payload) == self.payload_crc
     }

@@ -1,4 +1,4 @@
-//! What can go wrong with a log: every variant names the file, the place in it, and what to do.
+//! The errors of the log. Each message names the file, the offset and what to do.
 
 use std::fmt;
 use std::io;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use super::entry::Kind;
 
-/// An entry that was durable once and cannot be read any more. Its identity is certain: the records around it, or
-/// the index file, say what stood there; so whatever is put in its place can be checked.
+/// An entry that was durable and can no longer be read. The index file or the neighbouring records identify it with
+/// certainty, so a replacement can be checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hole {
     pub index: u64,
     pub term: u64,
     pub kind: Kind,
-    /// Without an index file known only up to padding; then the longest that is possible.
+    /// Without an index file the length is known only up to padding, and this is the longest possible one.
     pub payload_bytes: u32,
     /// The segment, and the offset of the record in it.
     pub file: PathBuf,
@@ -31,7 +31,7 @@ impl fmt::Display for Hole {
     }
 }
 
-/// An error of the log. Cloneable, because a failed write or sync is final and is told to everyone who asks.
+/// An error of the log. It is cloneable, because a failed write or sync is final and is returned to every later call.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LogError {
     #[error("cannot {operation} {}{}: {source}; {}", .file.display(), At(*.offset), io_advice(.source))]
@@ -75,7 +75,7 @@ pub enum LogError {
         found: String,
         advice: String,
     },
-    /// Met while the log was in use: a peer's copy can be put in its place.
+    /// A hole that was found while the log was open. A peer's copy can fill it.
     #[error("{0}; waiting for a copy from another node")]
     Damaged(Box<Hole>),
     #[error(
@@ -109,7 +109,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether the disk was full, or the user's share of it.
+    /// Whether the disk was full or the user's quota was exceeded.
     pub(super) fn is_for_want_of_space(&self) -> bool {
         let LogError::Io { source, .. } = self else { return false };
         matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)

@@ -1,5 +1,5 @@
-//! Damage in an open log: met by a read or by the scrubber, filled with a peer's copy, written again by the sync
-//! thread.
+//! Holes in an open log. A read or the scrubber finds them, a peer's copy fills them, and the sync thread rewrites
+//! them.
 
 use std::sync::atomic::Ordering;
 
@@ -19,14 +19,14 @@ use super::writing::active::SegmentView;
 use super::writing::open_holes::Mend;
 
 impl Log {
-    /// The entries that were acknowledged and cannot be read, in order: those that the start found, and those met
-    /// since. The notice is given when the scrubber adds one, and when a filled one leaves.
+    /// The acknowledged entries that cannot be read, in order, whether found at the start or later. `Notify` is called
+    /// when the scrubber adds a hole and when a filled hole becomes durable.
     pub fn holes(&self) -> Vec<Hole> {
         self.take_found();
         lock(&self.holes.open).values().map(|open| open.lost.hole.clone()).collect()
     }
 
-    /// How many there are: a list of them may be long.
+    /// Counts the holes without building their list, which may be long.
     pub(super) fn hole_count(&self) -> usize {
         self.take_found();
         self.holes.count()
@@ -37,7 +37,7 @@ impl Log {
         self.holes.last_up_to(index)
     }
 
-    /// What the scrubber met is a hole unless the entry was truncated or purged meanwhile.
+    /// Registers the scrubber's findings as holes, unless the entry was truncated or purged meanwhile.
     fn take_found(&self) {
         for lost in lock(&self.holes.found).drain(..) {
             let Hole { index, offset, .. } = lost.hole;
@@ -49,21 +49,20 @@ impl Log {
         }
     }
 
-    /// Entries that were damaged and are whole again, since start.
+    /// The number of holes that were repaired since the start.
     pub fn repaired(&self) -> u64 {
         self.holes.repaired.load(Ordering::Relaxed)
     }
 
-    /// Entries that were found damaged and not known without a peer, since start.
+    /// The number of entries found damaged since the start that only a peer could restore.
     pub fn damaged(&self) -> u64 {
         self.take_found();
         self.holes.damaged.load(Ordering::Relaxed)
     }
 
-    /// Puts an entry where one was lost. True: it is the one; it can be read at once, and leaves `holes` when it is
-    /// durable in its place. False: there is no hole.
+    /// Fills a hole with `entry`. The entry can be read at once, and leaves `holes` when it is durable.
     ///
-    /// Errors: it is another entry than the one that was lost.
+    /// Returns `false` if there is no hole at its index, and an error if `entry` is not the one that was lost.
     pub fn fill(&mut self, entry: Entry) -> Result<bool, LogError> {
         let mut open = lock(&self.holes.open);
         let Some(hole) = open.get_mut(&entry.index) else { return Ok(false) };
@@ -87,7 +86,8 @@ impl Log {
         Ok(true)
     }
 
-    /// An entry whose record is not what it should be: filled already, whole but for its header, or a hole.
+    /// Reads an entry whose record is damaged. This succeeds if the hole is already filled or only the header is
+    /// damaged.
     pub(super) fn read_damaged(
         &self,
         index: u64,

@@ -7,13 +7,13 @@ use super::error::LogError;
 use super::scrub::Scrub;
 use super::writing::sync_thread::Syncer;
 
-/// The threads of a log, for a program that has only one: whatever they would do is done in `run_once`. Dropping it
-/// is a crash: what was not written is lost.
+/// Stands in for the threads of a log: `run_once` does their work. Dropping it acts like a crash and loses unwritten
+/// requests.
 pub struct InlineWriter {
     syncer: Syncer,
     scrub: Scrub,
     closed: bool,
-    /// Released with the log's, when both are gone.
+    /// The directory lock, released when both the log and this writer are dropped.
     _lock: Arc<Guard>,
 }
 
@@ -22,10 +22,10 @@ impl InlineWriter {
         InlineWriter { syncer, scrub, closed: false, _lock: lock }
     }
 
-    /// Writes and syncs the next batch; without one, does what is due by the disk's clock; without that, what the
-    /// helper or the scrubber would do. After the [`Log`](super::Log) was dropped, closes the files. False: there is nothing to do now.
+    /// Does the first of these that is due: write and sync a batch, do periodic syncs, run the helper or the scrubber.
+    /// Closes the files after the [`Log`](super::Log) was dropped. Returns `false` if there was nothing to do.
     ///
-    /// An error is told by [`Log::durable`](super::Log::durable); nothing is done after it.
+    /// [`Log::durable`](super::Log::durable) reports errors. No work is done after an error.
     pub fn run_once(&mut self) -> bool {
         if self.closed || self.syncer.shared.failure().is_some() {
             return false;

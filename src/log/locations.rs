@@ -8,7 +8,7 @@ use super::entry::Kind;
 #[derive(Clone, Copy, Debug)]
 pub struct Location {
     pub term: u64,
-    /// In its segment; 0 as long as it is not written.
+    /// The offset in the segment; 0 until the entry is written.
     pub offset: u32,
     pub length: u32,
     pub segment: u32,

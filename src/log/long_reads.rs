@@ -1,4 +1,4 @@
-//! Entries that are too long to be read from the disk while others wait: each is read by a thread of its own.
+//! Reads each long entry in a thread of its own, so that the raft thread does not wait for the disk.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -9,15 +9,15 @@ use super::read_files::{ReadFiles, ReadOutcome};
 use super::writing::active::SegmentView;
 use super::SharedNotify;
 
-/// Payloads of this length and more are long: less takes a millisecond or two.
+/// Payloads of at least this length are long. Reading a shorter one takes a millisecond or two.
 pub const LONG_PAYLOAD_BYTES: u32 = 4 << 20;
 /// Entries that are read, or were read and wait to be taken.
 const READS_AT_ONCE: usize = 2;
-/// What nobody has taken for so long gives its place to another entry.
+/// A result that is not taken within this time gives its slot to another entry.
 const TAKEN_WITHIN: Duration = Duration::from_secs(2);
 
 struct Read {
-    /// Where the entry stands: another one may have its index by now.
+    /// Segment and offset of the entry. Its index is not enough, as another entry may have that by now.
     place: (u32, u32),
     /// `None` while the thread reads.
     found: Option<Result<ReadOutcome, LogError>>,
@@ -39,7 +39,8 @@ impl LongReads {
         LongReads { files, notify, reads: Arc::default() }
     }
 
-    /// What was found where `location` says. `None`: it is being read, or others are; `notify` is called when there is news.
+    /// Takes the result of reading `location`. Returns `None` while this read or others are under way; `notify` is
+    /// called when one ends.
     pub fn take(
         &self,
         view: &Arc<SegmentView>,

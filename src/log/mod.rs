@@ -1,16 +1,16 @@
 //! The Raft log on disk.
 //!
-//! A directory: `LOCK` (flock), `META` (term, vote, identity), segments `<sequence>.log`, each with its index file
-//! `<sequence>.idx`. docs/internals/log-format.md has the byte tables, the assumptions about the disk, and
-//! what a crash between any two writes leaves. In short:
+//! A log is a directory with `LOCK` (flock), `META` (term, vote, identity) and segments `<sequence>.log`, each with an
+//! index file `<sequence>.idx`. docs/internals/log-format.md has the byte tables, the assumptions about the disk, and
+//! the state that each possible crash leaves. In short:
 //!
-//! * Records stand one behind the other, chained by CRC, in zero-filled or recycled segments. A batch is one aligned
-//!   `pwrite` and one `fdatasync`; a flag of its first record says that everything before it was durable then.
-//! * A record that cannot be read is *torn* if nothing proves that it ever was durable - it is dropped then - and
-//!   *damage* if a later record, the index file, a later segment or META proves that it was. Damage is identified:
-//!   what is known to the last byte is written again, an entry that is known but for its payload is a *hole*, to be
-//!   filled with another node's copy. What is not certain is refused.
-//! * A failed write or sync is final. What it left on the disk is decided by the next start.
+//! * Records are appended to zero-filled or recycled segments and chained by CRC. A batch is one aligned `pwrite` and
+//!   one `fdatasync`. A flag on its first record says that everything before it was already durable.
+//! * An unreadable record is *torn*, and is dropped, if nothing proves that it was ever durable. It is *damaged* if a
+//!   later record, the index file, a later segment or META proves that it was.
+//! * A damaged record is rewritten if all its bytes can be reconstructed. An entry that lacks only its payload is a
+//!   *hole*, which another node's copy fills. A log with damage that cannot be identified does not open.
+//! * A failed write or sync is final. The next start judges what it left on the disk.
 //!
 //! Threads: [`Log`] lives in the raft thread. It waits for the disk only to read an entry that is not cached, and
 //! [`Log::read_soon`] avoids even that for long entries. The sync thread owns the files, the helper thread prepares and
@@ -61,19 +61,20 @@ pub use replace::replace;
 pub use stats::Stats;
 pub use store::Log;
 
-/// How a log is kept.
+/// The options of a log.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Length of a segment file, in bytes; rounded up to whole blocks of 4 KiB.
     pub segment_bytes: u64,
-    /// Whether a request counts as durable only after fdatasync. `false`: synced every second; for those who ask.
+    /// Whether a request counts as durable only after fdatasync. With `false` the log is synced once a second.
     pub fsync: bool,
-    /// Whether batches go to the disk past the page cache where the file system can (O_DIRECT and O_DSYNC): one call
-    /// that copies nothing, but what was written has to be read from the disk when it has left the log's own cache.
+    /// Whether batches bypass the page cache where the file system allows it (O_DIRECT and O_DSYNC). A write is then
+    /// one call without a copy, but entries that have left the log's own cache must be read from the disk.
     pub direct_io: bool,
-    /// How much of the newest entries is kept in memory, at most; older ones are read from the disk.
+    /// The most bytes of recent entries that are kept in memory. Older entries are read from the disk.
     pub cache_bytes: u64,
-    /// Whether a full disk is waited out, see `writing/full_disk.rs`. `false`: it is an error, for who makes a log and ends.
+    /// Whether writes wait while the disk is full, see `writing/full_disk.rs`. With `false` a full disk is an error,
+    /// which suits a tool that writes a log and exits.
     pub wait_for_space: bool,
 }
 
@@ -99,7 +100,7 @@ impl Options {
     }
 }
 
-/// Whose log it is.
+/// The cluster and the node that a log belongs to.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Identity {
     /// 32 ASCII characters.
@@ -119,7 +120,7 @@ impl std::fmt::Debug for Identity {
     }
 }
 
-/// What Raft must never forget (Raft figure 2, "persistent state").
+/// The state that Raft must never forget (Raft figure 2, "persistent state").
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
     pub term: u64,
@@ -143,10 +144,10 @@ pub struct WriteRequest {
     pub promise_us: Option<u64>,
     /// Drop this entry and all after it.
     pub truncate_from: Option<u64>,
-    /// To be appended behind what is left.
+    /// The entries to append after the truncation.
     pub entries: Vec<Entry>,
-    /// META says from now on whether acknowledged entries may be missing: a log that had lost some holds again all that was
-    /// committed (true), or turned out to be older than what was acknowledged (false).
+    /// Changes the trust flag in META. `true`: a log that had lost entries holds all committed ones again. `false`: the
+    /// log turned out to lack entries that it had acknowledged.
     pub trusted: Option<bool>,
 }
 

@@ -1,4 +1,4 @@
-//! Segment files that were read lately, kept open.
+//! Reads entries from their segments, and keeps recently used segment files open.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -14,16 +14,16 @@ use super::format::record::{Entry, Place, RecordHeader, RecordType, HEADER_BYTES
 use super::locations::Location;
 use super::writing::active::SegmentView;
 
-/// Readers of the log's past are few; each reads on where it was.
+/// A few are enough: old entries have few readers, and each reads sequentially.
 const MAX_OPEN_FILES: usize = 16;
 
-/// The entry that was read, or what was expected in its place and what is there.
+/// The entry that was read, or the texts "expected" and "found" that describe the damage.
 pub type ReadOutcome = Result<Entry, (String, String)>;
 
 /// Opens segments for reading, and keeps those open that were asked for last.
 pub struct ReadFiles {
     disk: Arc<dyn Disk>,
-    /// The one asked for last is the first.
+    /// Most recently used first.
     open: Mutex<VecDeque<(u32, FileHandle)>>,
 }
 
@@ -32,7 +32,7 @@ impl ReadFiles {
         ReadFiles { disk, open: Mutex::default() }
     }
 
-    /// Segment `sequence`, which stands at `path`.
+    /// Returns the open file of segment `sequence` at `path`.
     fn get(&self, sequence: u32, path: &Path) -> Result<FileHandle, LogError> {
         let mut open = self.open.lock().expect("no thread of the log panics");
         if let Some(position) = open.iter().position(|(other, _)| *other == sequence) {
@@ -46,7 +46,7 @@ impl ReadFiles {
         Ok(file)
     }
 
-    /// Reads an entry that was written. Errors: the disk's, also of a segment that was cut.
+    /// Reads a written entry. Fails on an I/O error, which includes a segment that was cut short.
     pub fn read(&self, view: &SegmentView, index: u64, location: &Location) -> Result<ReadOutcome, LogError> {
         let Location { term, kind, length, .. } = *location;
         let offset = u64::from(location.offset);
@@ -73,7 +73,7 @@ impl ReadFiles {
         Ok(Ok(Entry { index, term, kind, payload: freed_in_background(payload), payload_crc }))
     }
 
-    /// Closes what stands before segment `first`: the space of a file that was removed is free only then.
+    /// Closes the segments before `first`. A removed file frees its space only when it is closed.
     pub fn forget_before(&self, first: u32) {
         self.open.lock().expect("no thread of the log panics").retain(|(sequence, _)| *sequence >= first);
     }

@@ -1,4 +1,4 @@
-//! Opening a log: lock, read all, decide, and only then mend what a crash left.
+//! Opening a log: lock it, read all of it, judge it, and only then repair what a crash left.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -29,10 +29,10 @@ use super::writing::writer::WriterStart;
 
 pub const LOCK_NAME: &str = "LOCK";
 
-/// What was found when the log was opened. `Display`: one location for the operator.
+/// The findings of opening a log. `Display` gives one line for the operator.
 #[derive(Clone, Debug, Default)]
 pub struct Recovery {
-    /// What was dropped: bytes that no durable write can have left.
+    /// The torn tail that was dropped: bytes that no durable write can have left.
     pub torn: Option<Torn>,
     pub entries: u64,
     pub segments: u64,
@@ -42,7 +42,7 @@ pub struct Recovery {
     pub rebuilt_indexes: Vec<PathBuf>,
     /// Acknowledged entries that cannot be read; see `Log::fill`.
     pub holes: Vec<Hole>,
-    /// What was damaged and known nevertheless, one location each; it was written anew.
+    /// One line for each damaged range that could be reconstructed and was rewritten.
     pub rewritten: Vec<String>,
     /// Copies of META that were damaged and rewritten.
     pub damaged_meta_copies: usize,
@@ -190,8 +190,8 @@ pub fn open(
     let repair = Repair { disk: disk.as_ref(), directory };
     let rebuilt_indexes = repair.apply(&mut end)?;
     let damaged_meta_copies = reader.damaged_meta_copies();
-    // Also when all copies are sound: a crash between two writes, or a sync that failed, may have left one of the newest
-    // generation only, or none but in the page cache; and what it says is about to be acted on.
+    // META is rewritten even if all copies are intact, because the node is about to act on it. A crash between two
+    // writes or a failed sync may have left the newest generation in one copy only, or only in the page cache.
     repair.rewrite_meta(&mut meta)?;
     let (used, unused) =
         end.segments.split_at(end.segments.iter().take_while(|s| s.header.is_some()).count());
@@ -259,7 +259,7 @@ fn view(segment: &SegmentEnd) -> Arc<SegmentView> {
     Arc::new(SegmentView::new(header, segment.path.clone()))
 }
 
-/// The mending of what a crash left; every step may be interrupted and is then done again by the next start.
+/// Repairs what a crash left. Every step may be interrupted, and the next start then repeats it.
 struct Repair<'d> {
     disk: &'d dyn Disk,
     directory: &'d Path,
@@ -271,7 +271,7 @@ impl Repair<'_> {
             self.zero(torn)?;
         }
         self.rewrite(&end.rewrites)?;
-        // Before anything is made: what a start left that was interrupted here has the name of what is made now.
+        // Leftovers go first: a start that was interrupted here left files with the names that are about to be used.
         remove_all(self.disk, &end.leftovers)?;
         let mut rebuilt = Vec::new();
         let used = end.segments.iter_mut().filter(|segment| segment.header.is_some());
@@ -311,8 +311,8 @@ impl Repair<'_> {
         file.sync_data().map_err(|source| LogError::io("fdatasync", &torn.file, offset, source))
     }
 
-    /// Damaged bytes that are known: the record that stood there needs nothing from elsewhere. A crash on the way leaves
-    /// old or new sectors: damaged again, or whole.
+    /// Rewrites damaged records that were reconstructed locally. A crash meanwhile leaves old or new sectors, so each
+    /// record is either still damaged or intact.
     fn rewrite(&self, rewrites: &[Rewrite]) -> Result<(), LogError> {
         for Rewrite { file: path, offset, bytes, .. } in rewrites {
             let file = self.open(path)?;
@@ -323,8 +323,8 @@ impl Repair<'_> {
         Ok(())
     }
 
-    /// The log goes on in a block that cannot be read: it is written anew, with zeros in the place of the entries that are
-    /// lost in it. From then on the index file alone says that they were there.
+    /// Rewrites the block in which the log ends if it is unreadable, with zeros in place of its lost entries. From then
+    /// on only the index file proves that they existed.
     fn give_up_unreadable_end(&self, last: &SegmentEnd, lost: &[Lost]) -> Result<(), LogError> {
         let block = last.offset - last.offset % BLOCK_BYTES as u64;
         if !lost.iter().any(|lost| lost.sequence == last.sequence && lost.end() > block) {
@@ -345,7 +345,7 @@ impl Repair<'_> {
         Ok(())
     }
 
-    /// Two new generations: so every one of the four copies is written.
+    /// Writes two new generations, and thus all four copies.
     fn rewrite_meta(&self, meta: &mut Meta) -> Result<(), LogError> {
         let path = self.directory.join(META_NAME);
         let file = self.open(&path)?;
@@ -379,14 +379,14 @@ impl Repair<'_> {
             let mut window = open_window(self.disk, &segment.path)?;
             let header = window.get_array::<SEGMENT_HEADER_BYTES>(0)?;
             prepared.push(if usable && header == Some(&[0; SEGMENT_HEADER_BYTES]) {
-                // In the first one a batch may have been begun. Of the others it is enough to see their first record:
-                // that of a former life, or zeros.
+                // A batch may have been begun in the first segment. In the others the first record is enough: it is
+                // either zeros or left from before recycling.
                 let body = SEGMENT_HEADER_BYTES as u64;
                 let looked_at = if sequence == next_sequence { capacity } else { body + BLOCK_BYTES as u64 };
                 let recycled = window.has_data(body..looked_at)?;
                 maker.adopt(sequence, recycled)?
             } else {
-                // Cut, or grown by a crash half-way: a new file takes its name.
+                // The file was cut short, or a crash interrupted its growth: a new file replaces it.
                 let capacity = planned_bytes(sequence, segment_bytes);
                 maker.make(sequence, capacity, &Orders::hurried())?
             });

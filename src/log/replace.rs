@@ -1,4 +1,4 @@
-//! Replacing a log: a snapshot holds what it does not, so it begins anew behind the snapshot's entry.
+//! Replaces a log with an empty one that starts after a snapshot's entry, which the old log does not hold.
 
 use std::path::Path;
 
@@ -12,12 +12,15 @@ use super::recovery::lock;
 use super::writing::prepare::{planned_bytes, Maker, Orders};
 use super::HardState;
 
-/// Makes the log of `directory` an empty one behind the entry `base` (index, term); identity stays, and term and vote do unless
-/// the base is of a later term: no vote was given in that, for its term would be here, and no log ends in a later term than it knows.
-/// The log must not be open. META is the commit point: before it the log is what it was, afterwards it is empty; what is
-/// left of the old segments is finished off when it is opened.
+/// Replaces the log in `directory` with an empty one that starts after the entry `base` (index, term). The log must not
+/// be open.
 ///
-/// Errors: in use, no log there, META damaged, the disk's.
+/// The identity is kept. Term and vote are kept too, unless `base` has a later term. The log then takes that term, as
+/// its last entry must not be ahead of its term. It takes no vote: had the node voted in that term, META would hold it.
+///
+/// Writing META is the commit point. The old segments are removed when the log is next opened.
+///
+/// Fails if the log is in use or missing, if META is damaged, or on an I/O error.
 pub fn replace(
     disk: &dyn Disk,
     directory: &Path,
@@ -32,7 +35,7 @@ pub fn replace(
         let maker = Maker { disk, directory, mode: Mode::Write };
         let make = |bytes| maker.make(sequence, bytes, &Orders::hurried());
         match make(planned_bytes(sequence, segment_bytes)) {
-            // What makes room again is the old log, and that goes only when there is a new one.
+            // Only removing the old log makes room, and that happens only once the new log exists.
             Err(error) if error.is_for_want_of_space() => make(LOG_SEGMENT_MIN_BYTES)?,
             made => made?,
         };
@@ -43,8 +46,8 @@ pub fn replace(
     }
     meta.first_sequence = sequence;
     (meta.floor_sequence, meta.floor_offset) = (sequence, 0);
-    // Nothing that was cut can be missing any more: the snapshot holds all that was committed up to its entry, and
-    // what came after it is the leader's to send. Whether the node may vote is for the leader to say, as before.
+    // The snapshot holds everything committed up to its entry, and the leader sends the rest. The trust flag is kept:
+    // the leader still decides when the node may vote again.
     let file = disk.open(&path, Mode::Write).map_err(|source| LogError::io("open", &path, None, source))?;
     meta.generation += 1;
     meta::write(file.as_ref(), &path, &meta)
@@ -67,7 +70,7 @@ fn first_unused(disk: &dyn Disk, directory: &Path) -> Result<u32, LogError> {
             bad_blocks::read_past(file.as_ref(), &mut header, 0, |_, read| is_read = read)
                 .map_err(|source| LogError::io("read", &path, 0, source))?;
         }
-        // What the disk cannot read may have been a header.
+        // An unreadable block may have been a header.
         if !is_read || header.iter().any(|byte| *byte != 0) {
             unused = unused.max(sequence + 1);
         }

@@ -1,4 +1,5 @@
-//! Reads the whole log again and again, slowly and past the page cache, to find what rots before it is needed.
+//! The scrubber reads the whole log repeatedly, slowly and bypassing the page cache, to find damage before the data is
+//! needed.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,23 +20,23 @@ use super::writing::open_holes::{Holes, Mend};
 use super::writing::queue::Shared;
 use super::SharedNotify;
 
-/// Bytes that are read before it is asked whether that was too fast.
+/// Bytes that are read between two checks of the rate limit.
 const STEP_BYTES: u64 = 256 << 10;
-/// From the end of the log to the next look at its beginning, at least.
+/// The shortest pause between two passes over the log.
 const PAUSE: Duration = Duration::from_secs(10);
-/// When something could not be read.
+/// The pause after a failed read.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// What the scrubber is told by other threads.
+/// The state through which other threads control the scrubber.
 #[derive(Default)]
 pub struct ScrubControl {
     /// Bytes a second; 0 turns it off.
     rate: AtomicU64,
     stopped: AtomicBool,
     changed: Condvar,
-    /// For `changed` alone.
+    /// Used only to wait on `changed`.
     waiting: Mutex<()>,
-    /// Read since start.
+    /// Bytes read since the start.
     bytes: AtomicU64,
     failure: Mutex<Option<LogError>>,
 }
@@ -60,7 +61,7 @@ impl ScrubControl {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Damage of which nothing certain is known.
+    /// Damage that could not be identified.
     pub fn failure(&self) -> Option<LogError> {
         self.failure.lock().expect("no thread of the log panics").clone()
     }
@@ -86,7 +87,7 @@ pub struct Scrub {
     pass: Option<Pass>,
     /// The segment to be read when this one is done; 0: the first.
     next: u32,
-    /// By the disk's clock.
+    /// When the next step is due, by the disk's clock.
     due: Duration,
 }
 
@@ -114,7 +115,7 @@ impl Scrub {
                 if control.stopped.load(Ordering::Relaxed) {
                     return;
                 }
-                // Woken early or for nothing: the step then finds that it is not due.
+                // An early or spurious wake-up is harmless: the step finds that it is not due.
                 if control.rate.load(Ordering::Relaxed) == 0 {
                     drop(control.changed.wait(waiting).expect("no thread of the log panics"));
                 } else {
@@ -129,7 +130,7 @@ impl Scrub {
             .map_err(|source| LogError::io("start a thread for", &directory, None, source))
     }
 
-    /// Reads on, if it is time to. False: it was not.
+    /// Reads the next piece. Returns `false` if it is not yet time to.
     pub fn step(&mut self) -> bool {
         let Some(_work) = self.disk.begin_work() else { return false };
         let rate = self.control.rate.load(Ordering::Relaxed);
@@ -147,7 +148,7 @@ impl Scrub {
                 self.due = now + Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
             }
             Ok(None) => self.due = now + PAUSE,
-            // A segment that was purged under its hands, or damage of which nothing certain is known. On with the next.
+            // The segment was purged meanwhile, or its damage cannot be identified. Continue with the next segment.
             Err(error) => {
                 self.pass = None;
                 self.due = now + IDLE;
@@ -168,7 +169,7 @@ impl Scrub {
     fn read_on(&mut self) -> Result<Option<u64>, LogError> {
         let (last, durable_offset) = self.holes.durable_place();
         let Some(mut pass) = self.pass.take() else {
-            // The last one may not have been begun.
+            // The last segment may not have been begun.
             let last = if durable_offset > 0 { last } else { last.saturating_sub(1) };
             self.pass = self.begin(last)?;
             return Ok(self.pass.is_some().then_some(SEGMENT_HEADER_BYTES as u64));
@@ -201,7 +202,7 @@ impl Scrub {
         Ok(Some(pass.chain.scanner.offset() - started))
     }
 
-    /// Opens the next segment. `None`: there is no more; the one after that is the first again.
+    /// Opens the next segment. Returns `None` after the last one, and then starts over with the first.
     fn begin(&mut self, last: u32) -> Result<Option<Pass>, LogError> {
         let meta = meta::read(self.disk.as_ref(), &self.directory)?.meta;
         let sequence = self.next.max(meta.first_sequence);
@@ -241,12 +242,12 @@ impl Scrub {
         Ok(Some(header))
     }
 
-    /// A record that is damaged on the disk: taken from the page cache, rebuilt, or reported as lost. True: it was the
-    /// last of the segment.
+    /// Handles a record that is damaged on the disk: takes it from the page cache, rebuilds it, or reports it as lost.
+    /// Returns `true` if it was the last record of the segment.
     fn meet(&self, pass: &mut Pass, (expected, found): (String, String)) -> Result<bool, LogError> {
         let Pass { sequence, path, window, chain, meta_generation } = pass;
         let offset = chain.scanner.offset();
-        // What another thread mended meanwhile is whole when it is read again.
+        // Read again, because another thread may have repaired the record meanwhile.
         window.forget();
         if let Step::Record(record) = chain.scanner.next(window)? {
             chain.note(&record);

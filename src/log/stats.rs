@@ -1,4 +1,4 @@
-//! Numbers for INFO.
+//! The log's statistics for INFO.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use super::error::LogError;
 /// Longest sync the histogram tells apart, in microseconds: one minute.
 const HISTOGRAM_MAX_US: u64 = 60_000_000;
 
-/// A picture of the log at one moment.
+/// The statistics of the log at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Bytes of the segments that are in use: headers, records, marks.
     pub file_bytes: u64,
-    /// Memory of the entries that are kept whole.
+    /// Memory used by cached entries.
     pub cached_bytes: u64,
     pub cached_entries: u64,
     /// Requests that wait for the batch being written to end.
@@ -23,8 +23,8 @@ pub struct Stats {
     pub written_bytes: u64,
     /// Segments made of purged ones since start.
     pub recycled_segments: u64,
-    /// Times since start that a segment could not be made ahead of need, or a purged one not put away. Nothing is lost
-    /// by that; `Log::prepare_last_error` says why.
+    /// How often preparing a segment or disposing of a purged one has failed since the start. No data is lost by that;
+    /// `Log::prepare_last_error` has the reason.
     pub prepare_failures: u64,
     /// Entries that were acknowledged and cannot be read.
     pub holes: u64,
@@ -78,7 +78,7 @@ impl SyncStats {
         self.histogram.saturating_record(duration_us.max(1));
     }
 
-    /// Fills in what is known here.
+    /// Fills in the numbers that the sync thread counts.
     pub fn describe(&self, stats: &mut Stats) {
         stats.file_bytes = self.file_bytes;
         stats.written_bytes = self.written_bytes;

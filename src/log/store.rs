@@ -44,17 +44,17 @@ pub struct Log {
     /// In order of sequence, without gaps.
     segments: Vec<Arc<SegmentView>>,
     files: Arc<ReadFiles>,
-    /// `None` in a program of one thread.
+    /// `None` for a log without threads.
     long_reads: Option<LongReads>,
     last_request: u64,
-    /// Something was enqueued that the sync thread was not woken for.
+    /// Whether a request was enqueued without waking the sync thread.
     unstarted: bool,
     pub(super) shared: Arc<Shared>,
     scrub: Arc<ScrubControl>,
-    /// Until it is turned on for the first time; `None` then, and in a program of one thread.
+    /// The scrubber, until its thread is first started. Always `None` for a log without threads.
     scrubber: Option<Scrub>,
     scrub_thread: Option<JoinHandle<()>>,
-    /// `None` while the log is being closed, and in a program of one thread.
+    /// `None` while the log is being closed, and for a log without threads.
     sync_thread: Option<JoinHandle<()>>,
     /// Released after the threads have ended.
     lock: Arc<Guard>,
@@ -66,15 +66,15 @@ impl Log {
         Log::exists_on(&SystemDisk, directory)
     }
 
-    /// The same on another disk.
+    /// Like [`Log::exists`], on the given disk.
     pub fn exists_on(disk: &dyn Disk, directory: &Path) -> bool {
         disk.exists(&directory.join(META_NAME))
     }
 
-    /// Makes a new log; the directory, too, if it is missing. All of it is durable on return.
+    /// Creates a new log, and its directory if that is missing. Everything is durable on return.
     ///
-    /// Panics if the cluster id is not 32 ASCII characters. Errors: the disk's, a log that exists already, segments
-    /// without META.
+    /// Panics if the cluster id is not 32 ASCII characters. Fails if the directory holds a log or segments without
+    /// META, or on an I/O error.
     pub fn create(
         directory: &Path,
         identity: Identity,
@@ -84,7 +84,7 @@ impl Log {
         Log::create_on(Arc::new(SystemDisk), directory, identity, options, notify)
     }
 
-    /// The same on another disk.
+    /// Like [`Log::create`], on the given disk.
     pub fn create_on(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -96,7 +96,7 @@ impl Log {
         Ok(Log::open_on(disk, directory, options, notify)?.0)
     }
 
-    /// The same without threads, see [`Log::open_inline`].
+    /// Like [`Log::create_on`], without threads. See [`Log::open_inline`].
     pub fn create_inline(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -106,7 +106,7 @@ impl Log {
         Log::create_behind(disk, directory, identity, (0, 0), options)
     }
 
-    /// The same of a log that begins behind an entry (index, term): what lies before is in a snapshot.
+    /// Creates a log that starts after an entry (index, term). A snapshot holds the entries up to there.
     pub fn create_behind(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -119,14 +119,15 @@ impl Log {
         Ok((log, writer))
     }
 
-    /// Opens a log: locks it, reads all records and checks every CRC, drops what a crash left unfinished.
+    /// Opens a log: locks it, reads all records, checks every CRC, and drops the torn tail of a crash.
     ///
-    /// Errors: in use, no log there, damage (named; nothing is changed then), a newer format, the disk's.
+    /// Fails if the log is in use, missing or in a newer format, or on an I/O error. Also fails, without changing
+    /// anything, on damage that cannot be identified.
     pub fn open(directory: &Path, options: Options, notify: Notify) -> Result<(Log, Recovery), LogError> {
         Log::open_on(Arc::new(SystemDisk), directory, options, notify)
     }
 
-    /// The same on another disk.
+    /// Like [`Log::open`], on the given disk.
     pub fn open_on(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -142,10 +143,10 @@ impl Log {
         Ok((log, recovery))
     }
 
-    /// Opens a log for a program of one thread, as a simulator is: nothing is written until
-    /// [`InlineWriter::run_once`] is called. The same code, without threads and without a clock but the disk's.
+    /// Opens a log without threads, as a simulator needs it. Nothing is written until [`InlineWriter::run_once`] is
+    /// called, and the only clock is the disk's.
     ///
-    /// Errors: as `open`.
+    /// Fails like [`Log::open`].
     pub fn open_inline(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -219,18 +220,18 @@ impl Log {
         &self.identity
     }
 
-    /// Term and vote as last handed in (or read back).
+    /// The term and vote that were last submitted or recovered.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// The longest promise to a leader that may have been in force, as last handed in (or read back); in microseconds.
+    /// The longest promise to a leader that may have been in force, in microseconds, as last submitted or recovered.
     pub fn promise_us(&self) -> u64 {
         self.promise_us
     }
 
-    /// Whether no acknowledged entry can have been cut away. A node whose log is not trusted neither votes nor stands
-    /// until it has caught up, and says so by [`WriteRequest::trusted`].
+    /// Returns `false` if acknowledged entries may have been cut off. Such a node neither votes nor stands for election
+    /// until it has caught up, which it records with [`WriteRequest::trusted`].
     pub fn is_trusted(&self) -> bool {
         self.trusted
     }
@@ -251,7 +252,7 @@ impl Log {
         self.table.last_index()
     }
 
-    /// What is known of an entry without reading it; from memory.
+    /// Returns an entry's term, kind and length, without reading from the disk.
     pub fn info(&self, index: u64) -> Option<RecordInfo> {
         let location = self.table.location(index)?;
         Some(RecordInfo { index, term: location.term, kind: location.kind, payload_bytes: location.length })
@@ -266,7 +267,7 @@ impl Log {
         self.start_writing();
     }
 
-    /// Lets the sync thread begin with what was enqueued.
+    /// Wakes the sync thread for the enqueued requests.
     pub fn start_writing(&mut self) {
         if std::mem::take(&mut self.unstarted) {
             self.shared.wake();
@@ -303,20 +304,20 @@ impl Log {
         self.unstarted |= self.shared.submit(work);
     }
 
-    /// Gives up entries up to `through` at most: whole segments that hold nothing else, and whatever else it takes so
-    /// that no hole is left up to there. They cannot be read from now on; the sync thread writes META and the helper
-    /// puts the segments away, some time soon.
+    /// Drops entries from the start of the log, at most up to `through`. It drops whole segments, and more only where a
+    /// hole would otherwise remain at or before `through`. The entries become unreadable at once. The sync thread
+    /// writes META and the helper disposes of the segments soon after.
     ///
     /// # Panics
-    /// If `through` is beyond the last entry: a log is not purged of what it never held.
+    /// If `through` is beyond the last entry.
     pub fn purge(&mut self, through: u64) {
         assert!(
             through <= self.last_index(),
             "purge through {through}, the log ends at {}",
             self.last_index()
         );
-        // A segment whose first entry came behind one that is still in the log: all that is behind it is in this
-        // segment or a later one.
+        // A segment can begin the log if the entry before its first one is still in the log. All later entries are then
+        // in this segment or a later one.
         let begins_the_log = |view: &Arc<SegmentView>| {
             view.next_index <= through + 1 && self.table.term_at(view.next_index - 1) == Some(view.prev_term)
         };
@@ -343,10 +344,10 @@ impl Log {
         });
     }
 
-    /// Id of the last request that is durable, 0 at first. An error is final: no later request is ever
-    /// acknowledged, nothing is tried again; what the disk holds is found out by the next start.
+    /// Returns the id of the last durable request, or 0. An error is final: nothing is retried, and no later request is
+    /// acknowledged. The next start finds out what the disk holds.
     pub fn durable(&mut self) -> Result<u64, LogError> {
-        // Asked first: what is durable now has its places among the news taken next.
+        // Read first, so that the placements taken next include those of every durable request.
         let durable = self.shared.durable()?;
         let placed = self.shared.take_placed();
         self.segments.extend(placed.segments);
@@ -354,15 +355,16 @@ impl Log {
         Ok(durable)
     }
 
-    /// A number that rises while the disk takes a request that is long: it does not hang, though nothing is durable yet.
+    /// A counter that rises while a long request is being written. It shows that the disk works although nothing is
+    /// durable yet.
     pub fn progress(&self) -> u64 {
         self.shared.progress().load(Ordering::Relaxed)
     }
 
-    /// Reads an entry: from memory if it is recent, else from its segment, its CRC checked.
+    /// Reads an entry from the cache, or else from its segment with its CRC checked.
     ///
-    /// Errors: not in the log; `Damaged`: a hole, known from now on if it was not; damage of which nothing certain is
-    /// known; the disk's.
+    /// Fails with `Damaged` on a hole, which is then listed in `holes`. Also fails if the entry is not in the log, on
+    /// damage that cannot be identified, or on an I/O error.
     pub fn read(&self, index: u64) -> Result<Entry, LogError> {
         if let Some(entry) = self.table.cached_entry(index) {
             return Ok(entry);
@@ -377,10 +379,8 @@ impl Log {
         }
     }
 
-    /// As `read`, but nobody waits for a long entry that is not in memory: `None` at first. The caller is notified when there
-    /// is news, and asks again.
-    ///
-    /// Errors: as `read`.
+    /// Like [`Log::read`], but returns `None` instead of waiting for a long entry that is not cached. The caller asks
+    /// again after the next `Notify`.
     pub fn read_soon(&self, index: u64) -> Result<Option<Entry>, LogError> {
         if let Some(entry) = self.table.cached_entry(index) {
             return Ok(Some(entry));
@@ -401,7 +401,7 @@ impl Log {
         }
     }
 
-    /// Where an entry stands that was written.
+    /// Finds the segment and location of a written entry.
     fn locate(&self, index: u64) -> Result<(&Arc<SegmentView>, &Location), LogError> {
         let Some(location) = self.table.location(index) else {
             let (first, last) = (self.first_index(), self.last_index());
@@ -424,20 +424,20 @@ impl Log {
         stats
     }
 
-    /// Why a segment could not be made ahead of need, or a purged one not put away, the last time that happened.
+    /// The reason for the last failure to prepare a segment or to dispose of a purged one.
     pub fn prepare_last_error(&self) -> Option<String> {
         self.shared.prepare_last_error()
     }
 
-    /// How much of the newest entries is kept in memory from now on, see [`Options::cache_bytes`].
+    /// Changes [`Options::cache_bytes`].
     pub fn set_cache_bytes(&mut self, bytes: u64) {
         self.table.set_cache_limit(bytes);
     }
 
-    /// Lets the log be read in the background to find damage early, at most so many bytes a second; 0 turns it off, as
-    /// it is at first. What is found is in `holes`, or is mended.
+    /// Sets the rate at which the scrubber reads the log in the background. 0, the initial value, turns it off. Damage
+    /// that it finds is repaired or listed in `holes`.
     ///
-    /// Errors: no thread could be started.
+    /// Fails if its thread cannot be started.
     pub fn set_scrub_rate(&mut self, bytes_per_second: u64) -> Result<(), LogError> {
         self.scrub.set_rate(bytes_per_second);
         if let Some(scrubber) = self.scrubber.take_if(|_| bytes_per_second > 0) {
@@ -446,7 +446,7 @@ impl Log {
         Ok(())
     }
 
-    /// Damage that the scrubber met and of which nothing certain is known: the next start will refuse the log.
+    /// Damage that the scrubber found and could not identify. The next start will refuse the log.
     pub fn scrub_failure(&self) -> Option<LogError> {
         self.scrub.failure()
     }
@@ -465,13 +465,13 @@ impl Drop for Log {
         }
         self.shared.close();
         if let Some(thread) = self.sync_thread.take() {
-            // A panic there was printed by its hook; there is nothing left to do with it.
+            // The panic hook has already printed any panic of the thread.
             let _ = thread.join();
         }
     }
 }
 
-/// The files of a new log.
+/// Creates the files of a new log.
 fn make(
     disk: &dyn Disk,
     directory: &Path,

@@ -1,4 +1,5 @@
-//! What a start reads back counts as durable from then on: so it must be on the disk, and not in the page cache alone.
+//! Syncs a log before it is read at a start. The data counts as durable from then on, so it must not be only in the
+//! page cache.
 
 use std::path::Path;
 
@@ -9,8 +10,8 @@ use super::format::index_file;
 use super::format::meta::META_NAME;
 use super::format::segment::*;
 
-/// Syncs the segments and META. A sync that failed in an earlier process has left pages that the kernel takes for written,
-/// and shows to readers, and the disk does not have them: those are read from the disk again.
+/// Syncs the segments and META. After a failed sync in an earlier process, the kernel may show pages as written that
+/// the disk does not have. Such pages are dropped, so that they are read from the disk.
 pub fn sync_on_open(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let names = disk.list(directory).map_err(|source| LogError::io("list", directory, None, source))?;
     let mut segments = Vec::new();
@@ -27,17 +28,17 @@ pub fn sync_on_open(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
         }
     }
     segments.sort_unstable();
-    // Opened again: a log may have more files than a process may hold open.
+    // The files are opened again, because a log may have more files than a process may hold open.
     for sequence in segments.into_iter().rev() {
         if forget_unproven(disk, directory, sequence)? {
-            break; // those before were durable when this one was begun
+            break; // earlier segments were durable when this one was begun
         }
     }
     Ok(())
 }
 
-/// What the index file names was durable; what stands behind that is taken out of the page cache. False: the segment was
-/// not begun.
+/// Drops from the page cache everything after the last record that the index file proves durable. Returns `false` if
+/// the segment was never begun.
 fn forget_unproven(disk: &dyn Disk, directory: &Path, sequence: u32) -> Result<bool, LogError> {
     let path = segment_path(directory, sequence);
     let file = disk.open(&path, Mode::Write).map_err(|source| LogError::io("open", &path, None, source))?;

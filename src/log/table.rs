@@ -1,4 +1,4 @@
-//! What the raft thread knows of the log without asking the disk: a location per entry, and the recent entries whole.
+//! The in-memory table of the log: a location for every entry, and a cache of the recent entries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use super::locations::{Location, Locations};
 use super::writing::queue::Placement;
 use crate::limits::MAX_ENTRY_BYTES;
 
-/// The entries of one request, kept whole.
+/// The cached entries of one request.
 struct CachedRequest {
     request: u64,
     /// Shared with the sync thread until they are written.
@@ -18,7 +18,7 @@ struct CachedRequest {
     end: usize,
     /// How many were written, truncated ones included.
     written: usize,
-    /// Memory this takes, roughly: without the structures a cache of empty entries would have no bound.
+    /// Approximate memory use. It includes the structures, or a cache of empty entries would have no bound.
     bytes: u64,
 }
 
@@ -84,7 +84,7 @@ impl Table {
         self.location(index).map(|location| location.term)
     }
 
-    /// The request that brings an entry which is not known to be written; 0: it is written.
+    /// The id of the request that brought an entry, or 0 if the entry is known to be written.
     pub fn brought_by(&self, index: u64) -> u64 {
         if self.location(index).is_some_and(|location| location.offset > 0) {
             return 0;
@@ -93,7 +93,7 @@ impl Table {
         self.cache.range(..behind).next_back().expect("an entry that is not written is cached").request
     }
 
-    /// The length of an entry that was known only roughly.
+    /// Corrects the length of an entry that was known only up to padding.
     pub fn set_length(&mut self, index: u64, length: u32) {
         let position = index.checked_sub(self.first_index).expect("an entry of the log") as usize;
         self.locations.get_mut(position).expect("an entry of the log").length = length;
@@ -181,11 +181,11 @@ impl Table {
         self.cached_entries -= run.len() as u64;
     }
 
-    /// Notes where entries were written, and lets the oldest of them go from the cache when it is over its limit.
+    /// Records where entries were written, and evicts the oldest ones if the cache is over its limit.
     pub fn place(&mut self, placements: &[Placement]) {
         for placement in placements {
             let at = self.cache.partition_point(|run| run.request < placement.request);
-            // Else all of it was truncated meanwhile, or purged.
+            // The request is not found if all its entries were truncated or purged meanwhile.
             let Some(run) = self.cache.get_mut(at).filter(|run| run.request == placement.request) else {
                 continue;
             };
@@ -305,7 +305,7 @@ mod tests {
             let expected = (3..8).contains(&index).then(|| entry(index, 1));
             assert_eq!(table.cached_entry(index), expected, "{index}");
         }
-        // What was handed in is written all the same, and placed.
+        // Submitted entries are written and placed even if they were truncated since.
         table.place(&[place(1, 1, 4, 4096), place(2, 5, 4, 4096 + 4 * 136)]);
         assert_eq!((offset(&table, 2), offset(&table, 3), offset(&table, 8)), (None, Some(4368), None));
         table.purge(7);

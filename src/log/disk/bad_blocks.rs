@@ -1,6 +1,7 @@
-//! Blocks that the disk cannot read any more. To who reads they are zeros, which no checksum takes for what stood
-//! there. A disk gives such a block another place when it is written again - whole: to change a part of it the kernel
-//! would have to read the rest.
+//! Reading and writing around bad blocks, which the disk can no longer read.
+//!
+//! A bad block is read as zeros, so the checksums report it as damage. A disk remaps the block when it is rewritten. It
+//! must be rewritten whole, because the kernel would have to read it to change a part.
 
 use std::io;
 
@@ -8,17 +9,15 @@ use super::{DiskFile, BLOCK_BYTES};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// Whether the disk has lost what was to be read. Through the page cache that is EIO; past it the kernel also says ENODATA
-/// (the medium) and EILSEQ (its checksum).
+/// Whether the error means that the disk has lost the data. Reads through the page cache give EIO; direct reads also
+/// give ENODATA (the medium) and EILSEQ (its checksum).
 pub fn is_unreadable(error: &io::Error) -> bool {
     let lost = [nix::libc::EIO, nix::libc::ENODATA, nix::libc::EILSEQ];
     error.raw_os_error().is_some_and(|errno| lost.contains(&errno))
 }
 
-/// Reads `bytes` from `offset` on, which is a multiple of the block size. `note` is told of each block, once something
-/// could not be read, whether it could; where not, there are zeros.
-///
-/// Errors: all but that.
+/// Reads `bytes` at `offset`, a multiple of the block size, and fills bad blocks with zeros. Once a read has failed,
+/// `note` is called for each block with whether it was readable. Other I/O errors are returned.
 pub fn read_past(
     file: &dyn DiskFile,
     bytes: &mut [u8],
@@ -45,7 +44,7 @@ pub fn read_past(
     Ok(())
 }
 
-/// Writes `bytes` at `offset`. Of a block that cannot be read and is written in part only, the rest becomes zeros.
+/// Writes `bytes` at `offset`. If a bad block is written only in part, the rest of it becomes zeros.
 pub fn write_past(file: &dyn DiskFile, bytes: &[u8], offset: u64) -> io::Result<()> {
     match file.write_at(bytes, offset) {
         Err(error) if is_unreadable(&error) => {}
@@ -53,7 +52,7 @@ pub fn write_past(file: &dyn DiskFile, bytes: &[u8], offset: u64) -> io::Result<
     }
     let start = offset - offset % BLOCK;
     let written_end = offset + bytes.len() as u64;
-    // Of a file that was cut before that, the read says so.
+    // If the file was cut short before `written_end`, the read reports that.
     let end = written_end.next_multiple_of(BLOCK).min(file.length()?).max(written_end);
     let mut blocks = vec![0; (end - start) as usize];
     read_past(file, &mut blocks, start, |_, _| ())?;
@@ -66,7 +65,7 @@ mod tests {
     use super::*;
     use crate::log::disk::{Disk, Mode, SystemDisk};
 
-    /// Of which no write succeeds that is not of whole blocks.
+    /// A file that accepts only writes of whole blocks.
     struct Unreadable(crate::log::disk::FileHandle);
 
     impl DiskFile for Unreadable {

@@ -1,4 +1,4 @@
-//! Whether anybody else uses a file: the one place of the log that calls the system by itself.
+//! Finds out whether a file is open elsewhere, by asking the kernel for a lease.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -7,22 +7,22 @@ use std::os::unix::fs::MetadataExt;
 
 use nix::libc;
 
-/// Of Linux (asm-generic/fcntl.h).
+/// The value on Linux (asm-generic/fcntl.h).
 const F_SETSIG: libc::c_int = 10;
 
-/// Whether the file has no name any more, and no other open descriptor anywhere: what becomes of it is seen by nobody.
+/// Whether the file has been removed and has no other open descriptor, so that no process can see a change to it.
 pub fn is_unseen(file: &File) -> bool {
     file.metadata().is_ok_and(|metadata| metadata.nlink() == 0) && is_used_here_only(file)
 }
 
-/// Whether the file has no other open descriptor anywhere. The kernel tells by granting a lease for writing, which it does for
-/// the only user of a file; where it cannot tell, the answer is no.
+/// Whether this is the file's only open descriptor in any process. The kernel grants a write lease only in that case.
+/// Returns `false` where the kernel cannot tell.
 pub fn is_used_here_only(file: &File) -> bool {
     let descriptor = file.as_raw_fd();
     // SAFETY: all calls take a descriptor that is open and a number, and touch no memory of this process.
     unsafe {
-        // Who opens a leased file makes the kernel signal its holder, and waits until the lease is given back, which is at
-        // once. Let it be a signal that is ignored, not SIGIO, which kills.
+        // A process that opens a leased file makes the kernel signal the holder, and waits until the lease is released,
+        // which is at once. SIGURG is ignored by default, whereas SIGIO would kill the server.
         libc::fcntl(descriptor, F_SETSIG, libc::SIGURG);
         let granted = libc::fcntl(descriptor, libc::F_SETLEASE, libc::F_WRLCK) == 0;
         if granted {

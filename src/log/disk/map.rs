@@ -1,8 +1,8 @@
-//! Read-only shared mappings of whole files: the one place of the log with `unsafe`.
+//! Read-only shared mappings of whole files.
 //!
-//! A log is read back through mappings: no copy of what is checked, and the page cache streams ahead. A page that
-//! cannot be read would end the process with SIGBUS when it is touched, so the kernel is asked for the pages first
-//! (`MADV_POPULATE_READ`): it answers with an error instead.
+//! Recovery reads a log through mappings, which saves a copy and lets the page cache read ahead. Touching an unreadable
+//! page would end the process with SIGBUS. So the pages are requested first with `MADV_POPULATE_READ`, which returns an
+//! error instead.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use memmap2::{Advice, Mmap};
 
-/// A file's bytes as they are, and as they will be written.
+/// A shared mapping of a file. Later writes to the file show in it.
 pub struct Mapping(Mmap);
 
 impl Mapping {
@@ -24,8 +24,8 @@ impl Mapping {
         Ok(Mapping(map))
     }
 
-    /// Brings bytes into memory. Errors: the disk cannot read them, the file was cut, or the kernel is older than
-    /// Linux 5.14 and does not know how to ask.
+    /// Brings a range into memory. Fails if the disk cannot read it, the file was cut short, or the kernel is older
+    /// than Linux 5.14.
     pub fn populate(&self, range: Range<u64>) -> io::Result<()> {
         let length = (range.end - range.start) as usize;
         self.0.advise_range(Advice::PopulateRead, range.start as usize, length)

@@ -1,8 +1,8 @@
-//! A disk that is memory, for a node that keeps nothing (`raft.persist no`): the same log code writes to it.
+//! A `Disk` in memory, for `raft.persist no`. The same log code writes to it.
 //!
-//! What lies in one directory is in memory, each file a memfd: gone with the process, and shared, not copied, when the
-//! server forks. Every other path is the system's, so that a dump that the server has written can be taken over from there.
-//! "Durable" means "written" here: there is nothing that a sync could add.
+//! The files of one directory are memfds: they vanish with the process, and a fork shares them instead of copying them.
+//! All other paths go to the system's disk, so that a dump written by the server can be taken over. Data counts as
+//! durable once it is written.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,7 +26,7 @@ pub struct MemoryDisk {
 struct MemoryFile(File);
 
 impl MemoryDisk {
-    /// An empty one; nothing is made on the system's disk.
+    /// Creates an empty directory. Nothing is created on the system's disk.
     pub fn new(directory: &Path) -> MemoryDisk {
         MemoryDisk { directory: directory.to_path_buf(), files: Mutex::default() }
     }
@@ -35,7 +35,7 @@ impl MemoryDisk {
         self.files.lock().expect("no holder of this lock can panic")
     }
 
-    /// `None`: the path is the system's.
+    /// The name of a file in this directory, or `None` for a path on the system's disk.
     fn name(&self, path: &Path) -> Option<String> {
         let inside = path.parent() == Some(self.directory.as_path());
         let name = path.file_name().filter(|_| inside)?;
@@ -112,7 +112,7 @@ impl Disk for MemoryDisk {
         }
     }
 
-    /// Nobody else can see the directory.
+    /// Always succeeds, because no other process can see the directory.
     fn lock(&self, _: &Path) -> io::Result<Option<Guard>> {
         Ok(Some(Box::new(())))
     }

@@ -33,9 +33,9 @@ pub enum Mode {
     Read,
     /// Must exist.
     Write,
-    /// Must exist. `write_durable_at` goes past the page cache if the file system can.
+    /// Must exist. `write_durable_at` bypasses the page cache if the file system allows it.
     Direct,
-    /// Must exist; never written. Read past the page cache if the file system can.
+    /// Must exist; never written. Reads bypass the page cache if the file system allows it.
     Uncached,
     /// Must not exist yet; readable by its owner only (META holds the cluster secret).
     CreateNew,
@@ -53,20 +53,21 @@ pub trait Disk: Send + Sync {
     fn open(&self, path: &Path, mode: Mode) -> io::Result<FileHandle>;
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Takes the exclusive lock of a file, made if missing, and writes this process's id into it.
-    /// `None`: another holds it.
+    /// Takes the exclusive lock of a file, creating it if needed, and writes this process's id into it. Returns `None`
+    /// if the lock is already held.
     fn lock(&self, path: &Path) -> io::Result<Option<Guard>>;
     /// Time since some fixed moment: for periods and for statistics. It never goes back.
     fn now(&self) -> Duration {
         static START: OnceLock<Instant> = OnceLock::new();
         START.get_or_init(Instant::now).elapsed()
     }
-    /// Waits until there may be space again. False: this disk cannot wait, its time is not the clock's.
+    /// Waits before a full disk is tried again. Returns `false` if this disk cannot wait, because its time is
+    /// simulated.
     fn pause(&self, _: Duration) -> bool {
         false
     }
-    /// To be held while a thread changes something here. `None`: the server of this process crashes, and nothing may be
-    /// changed any more. A disk for threads does not return then.
+    /// Returns a guard to hold while a thread changes files. Once the server is crashing, nothing may be changed: a
+    /// simulated disk then returns `None`, and a real one never returns.
     fn begin_work(&self) -> Option<AtWork> {
         Some(AtWork::begin())
     }
@@ -76,7 +77,7 @@ pub trait Disk: Send + Sync {
     }
 }
 
-/// The directory whose sync makes a file's name last.
+/// The directory that must be synced to make a file's name durable.
 pub fn parent_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
@@ -84,32 +85,32 @@ pub fn parent_of(path: &Path) -> &Path {
 /// An open file. Writes and reads are whole or an error.
 pub trait DiskFile: Send + Sync {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Writes whole blocks, from memory that begins at a block boundary; on return they are on stable storage. What
-    /// was written otherwise need not be.
+    /// Writes whole blocks from block-aligned memory. They are on stable storage on return, but earlier writes need not
+    /// be.
     fn write_durable_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write_at(bytes, offset)?;
         self.sync_data()
     }
-    /// With `Mode::Uncached` whole blocks, into memory that begins at a block boundary.
+    /// With `Mode::Uncached`, only whole blocks can be read, into block-aligned memory.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()>;
-    /// Reserves disk space for the first `length` bytes and makes the file at least this long. When there is too little,
-    /// the file is as it was, and takes none.
+    /// Reserves disk space for the first `length` bytes and makes the file at least this long. If space runs out, the
+    /// file is left as it was.
     fn allocate(&self, length: u64) -> io::Result<()>;
     /// fdatasync: everything written is on stable storage.
     fn sync_data(&self) -> io::Result<()>;
     /// fsync: the file's metadata too.
     fn sync_all(&self) -> io::Result<()>;
     fn length(&self) -> io::Result<u64>;
-    /// What was written from `offset` on, and synced as far as the kernel knows, is read from the disk from now on.
+    /// Drops the clean pages from `offset` on from the page cache, so that they are read from the disk.
     fn forget_cached(&self, _offset: u64) -> io::Result<()> {
         Ok(())
     }
-    /// Gives back the space behind `length` of a file that was removed, and that nobody else uses; else that is an error.
-    /// A disk may leave it to the end of the file.
+    /// Frees the space beyond `length` of a removed file. Fails if the file still has a name or another user. A disk
+    /// may defer this until the file is closed.
     fn give_back(&self, _length: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// The file as long as it is now, mapped; `None` where that cannot be had.
+    /// Maps the file at its current length. Returns `None` if it cannot be mapped.
     fn map(&self) -> Option<Mapping> {
         None
     }
@@ -128,7 +129,8 @@ struct SystemFile {
 }
 
 impl SystemFile {
-    /// `None`: the file system cannot, or not with blocks of this size. It is asked to read one to find out.
+    /// Opens a file with O_DIRECT and reads one block as a test. Returns `None` if the file system does not support
+    /// that, or not with this block size.
     fn open_direct(path: &Path, write: bool) -> Option<File> {
         let flags = (OFlag::O_DIRECT | OFlag::O_DSYNC).bits();
         let file = OpenOptions::new().read(true).write(write).custom_flags(flags).open(path).ok()?;
@@ -162,7 +164,7 @@ impl Disk for SystemDisk {
     }
 
     fn exists(&self, path: &Path) -> bool {
-        // What cannot be looked at is taken for there: whoever opens it is told why.
+        // A path that cannot be examined counts as existing: opening it then reports the reason.
         path.try_exists().unwrap_or(true)
     }
 
@@ -243,7 +245,8 @@ impl DiskFile for SystemFile {
             // Some file systems cannot reserve; the zero fill that follows then meets ENOSPC by itself.
             Err(nix::errno::Errno::EOPNOTSUPP) => self.file.set_len(length.max(former)),
             Err(errno) => {
-                // The file system keeps what it had found by then: the last of the disk, which others wait for.
+                // The file system keeps the blocks that it had already allocated. They are the last free ones, so
+                // release them.
                 self.file.set_len(former)?;
                 Err(errno.into())
             }
@@ -274,7 +277,7 @@ impl DiskFile for SystemFile {
     }
 
     fn map(&self) -> Option<Mapping> {
-        // What is in the page cache is not what such a reader asks for.
+        // A mapping would show the page cache, which this reader wants to bypass.
         if self.uncached {
             return None;
         }

@@ -1,10 +1,10 @@
-//! crc32 (IEEE) of the few words behind a payload, by tables: for so little, what a library does to use the wide
-//! instructions of the processor takes longer than the sum itself.
+//! A table-driven crc32 (IEEE) for the few words that follow a payload. For so little data, a library's SIMD setup
+//! takes longer than the checksum itself.
 
 /// `TABLES[k][byte]`: what `byte` does to the crc when `k` more bytes follow it.
 static TABLES: [[u32; 256]; 8] = tables();
 
-/// Of the reflected polynomial.
+/// The reflected IEEE polynomial.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
 const fn tables() -> [[u32; 256]; 8] {
@@ -33,7 +33,7 @@ const fn tables() -> [[u32; 256]; 8] {
     tables
 }
 
-/// The crc of what `crc` is of, then `zeros` bytes of zeros, then `words`, little endian.
+/// Continues `crc` over `zeros` zero bytes and then over `words`, little endian.
 pub fn continued<const N: usize>(crc: u32, zeros: usize, words: [u64; N]) -> u32 {
     let mut crc = !crc;
     for _ in 0..zeros {

@@ -1,7 +1,7 @@
-//! The index file beside each segment: what the records are, written only after they are durable.
+//! The index file beside each segment. It lists the segment's records, and is written only after they are durable.
 //!
-//! So whatever valid in it proves that its record was on the disk: it tells a torn tail from damage, and keeps the
-//! identity of an entry that can no longer be read. It is derived data: a damaged index is rebuilt from its segment.
+//! A valid frame therefore proves that its records were on the disk. That tells a torn tail from damage, and identifies
+//! an entry that can no longer be read. A damaged index is rebuilt from its segment.
 //!
 //! ```text
 //! frame:  0 crc u32 | 4 count u16 | 6 type u8 | 7 uniform u8 | 8 index u64 | 16 term u64 | 24 offset u32 | 28 length u32
@@ -9,9 +9,8 @@
 //!         or    count x (length u32, crc u32)
 //! ```
 //!
-//! A frame names records that stand one right behind the other, of one type and term, with consecutive indexes. Its
-//! crc covers the segment's salt and the frame behind the crc. Behind a damaged frame the next one is found by
-//! trying every multiple of 4.
+//! A frame lists adjacent records of one type and term with consecutive indexes. Its crc covers the segment's salt and
+//! the rest of the frame. After a damaged frame, the next one is found by trying every multiple of 4.
 
 use std::path::Path;
 
@@ -23,7 +22,7 @@ use crate::log::error::LogError;
 
 pub const INDEX_HEADER_BYTES: usize = 32;
 pub const FRAME_HEADER_BYTES: usize = 32;
-/// A longer run of records gets several frames: bounds what one damage hides.
+/// A longer run of records gets several frames, which limits how many records one damaged frame hides.
 const MAX_FRAME_RECORDS: usize = 4096;
 const INDEX_MAGIC: [u8; 8] = *b"RRAFTIDX";
 
@@ -48,7 +47,7 @@ pub fn decode_header(bytes: &[u8]) -> Option<(u32, u32)> {
     valid.then(|| (get_u32(header, 16), get_u32(header, 20)))
 }
 
-/// Where one record is, and what it was.
+/// The offset and identity of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexEntry {
     pub record_type: RecordType,
@@ -134,7 +133,7 @@ impl FrameBuilder {
         self.uniform = true;
     }
 
-    /// All frames, the last one ended.
+    /// Ends the current frame and returns all frames.
     pub fn bytes(&mut self) -> &[u8] {
         self.close();
         &self.bytes
@@ -167,7 +166,8 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// The frame at the start of `bytes` and its length. `None`: damaged, or of another life of the file.
+    /// Decodes the frame at the start of `bytes` and returns it with its length. Returns `None` if it is damaged or has
+    /// another salt.
     pub fn decode(salt: u32, bytes: &'a [u8]) -> Option<(Frame<'a>, usize)> {
         let header = bytes.get(..FRAME_HEADER_BYTES)?;
         let count = usize::from(u16::from_le_bytes([header[4], header[5]]));
@@ -197,13 +197,13 @@ impl<'a> Frame<'a> {
         Some((frame, frame_bytes))
     }
 
-    /// What the frame names, in order.
+    /// The records that the frame lists, in order.
     pub fn entries(self) -> FrameEntries<'a> {
         FrameEntries { frame: self }
     }
 }
 
-/// What is left of a frame.
+/// An iterator over the records of a frame.
 #[derive(Clone, Debug)]
 pub struct FrameEntries<'a> {
     frame: Frame<'a>,
@@ -231,17 +231,17 @@ pub struct Frames<'a> {
     salt: u32,
     bytes: &'a [u8],
     at: usize,
-    /// Bytes that belong to no valid frame were passed.
+    /// Whether bytes that belong to no valid frame were skipped.
     damaged: bool,
 }
 
 impl<'a> Frames<'a> {
-    /// Of a whole index file.
+    /// Iterates over a whole index file.
     pub fn of(index: &'a [u8], salt: u32) -> Frames<'a> {
         Frames { salt, bytes: index, at: INDEX_HEADER_BYTES, damaged: false }
     }
 
-    /// Whether anything but valid frames was passed.
+    /// Whether bytes that belong to no valid frame were skipped so far.
     pub fn is_damaged(&self) -> bool {
         self.damaged
     }
@@ -263,23 +263,23 @@ impl<'a> Iterator for Frames<'a> {
     }
 }
 
-/// All that the valid frames of an index file name.
+/// All records that the valid frames of an index file list.
 pub fn entries(index: &[u8], salt: u32) -> impl Iterator<Item = IndexEntry> + '_ {
     Frames::of(index, salt).flat_map(Frame::entries)
 }
 
-/// Compares what an index file names with the records, one by one.
+/// Compares an index file with its segment, record by record.
 pub struct Comparison<'a> {
     frames: Frames<'a>,
     frame: Option<FrameEntries<'a>>,
-    /// What is named next.
+    /// The next record that the index lists.
     named: Option<IndexEntry>,
     /// Whether the header was right, and every record was named so far.
     complete: bool,
 }
 
 impl<'a> Comparison<'a> {
-    /// Of the index file of segment `sequence` with `salt`.
+    /// Starts a comparison with the index file of segment `sequence`, whose salt is `salt`.
     pub fn of(index: &'a [u8], salt: u32, sequence: u32) -> Comparison<'a> {
         let complete = decode_header(index) == Some((salt, sequence));
         let mut comparison =
@@ -301,7 +301,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Takes the next record. `Err`: another one was durable here.
+    /// Compares the next record. The error is the different record that the index lists at this offset.
     pub fn take(&mut self, record: &IndexEntry) -> Result<(), IndexEntry> {
         match self.named {
             Some(named) if named == *record => {
@@ -316,12 +316,12 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// A record was passed of which not all is known that the index says.
+    /// Skips a record of which too little is known to compare it.
     pub fn skip(&mut self) {
         self.complete = false;
     }
 
-    /// What the index names next.
+    /// The next record that the index lists.
     pub fn named(&self) -> Option<IndexEntry> {
         self.named
     }

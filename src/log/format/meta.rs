@@ -1,13 +1,14 @@
-//! META: term, vote and identity. Two generations, two copies of each, one block apart.
+//! META holds term, vote and identity, in two generations with two copies each.
 //!
 //! ```text
 //! block 0: generation even, copy 1 | block 1: odd, copy 1 | block 2: even, copy 2 | block 3: odd, copy 2
 //! ```
 //!
-//! A write replaces the older generation, so the newer one is intact whatever happens meanwhile. All that a copy
-//! holds stands in one 512-byte sector: a crash leaves it old or new, so an invalid copy is damage, never a tear.
-//! Hence: one copy of a generation invalid, the other is used; both, nobody knows whether that was the newer one,
-//! and a node that may forget its vote must not run.
+//! A write replaces the older generation, so the newer one survives any crash. The contents of a copy fit into one
+//! 512-byte sector, which a crash leaves old or new. An invalid copy is therefore damaged, never torn.
+//!
+//! If one copy of a generation is invalid, the other is used. If both are, the log does not open: that generation may
+//! have been the newer one, and a node that may have forgotten its vote must not run.
 
 use std::path::Path;
 
@@ -24,7 +25,7 @@ const META_MAGIC: [u8; 8] = *b"RRAFTMET";
 const COPIES: usize = 4;
 pub const META_BYTES: usize = COPIES * BLOCK_BYTES;
 
-/// What META says.
+/// The contents of META.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Meta {
     /// Grows by one with each write.
@@ -37,17 +38,17 @@ pub struct Meta {
     pub base_term: u64,
     /// The oldest segment that belongs to the log.
     pub first_sequence: u32,
-    /// Durable when this was written: everything before `floor_offset` of this segment, and all older ones.
+    /// Everything before `floor_offset` of this segment, and all older segments, were durable when this was written.
     pub floor_sequence: u32,
     pub floor_offset: u64,
-    /// Acknowledged entries may have been cut away by an operator, or an older log was put back: the node neither votes nor stands until it has
-    /// caught up.
+    /// An operator may have cut off acknowledged entries, or restored an older log. The node neither votes nor stands
+    /// for election until it has caught up.
     pub distrusted: bool,
     /// The longest promise to a leader, to elect nobody else, that may be in force; in microseconds.
     pub promise_us: u64,
 }
 
-/// What one copy turned out to be.
+/// The result of decoding one copy.
 #[derive(Clone, PartialEq, Eq)]
 pub enum CopyState {
     Valid(Box<Meta>),
@@ -122,12 +123,13 @@ fn belongs_in(block: usize, meta: &Meta) -> bool {
     meta.generation % 2 == block as u64 % 2
 }
 
-/// Chooses the newest valid copy, which counts only in a block of its generation's parity; refuses when both copies of a generation are damaged.
+/// Chooses the newest valid copy. A copy counts only in a block of its generation's parity. Fails if both copies of a
+/// generation are damaged.
 pub fn choose(path: &Path, bytes: &[u8; META_BYTES]) -> Result<MetaRead, LogError> {
     let mut copies = Vec::with_capacity(COPIES);
     for (block, bytes) in bytes.chunks_exact(BLOCK_BYTES).enumerate() {
         match Meta::decode(bytes.try_into().expect("one block")) {
-            // A copy of the other parity is a write that went astray: what belongs here is lost.
+            // A copy of the other parity is a misdirected write, which has destroyed the copy that belongs here.
             CopyState::Valid(meta) => copies.push(Some(*meta).filter(|meta| belongs_in(block, meta))),
             CopyState::Invalid => copies.push(None),
             CopyState::Newer { version } => {
@@ -158,7 +160,7 @@ pub fn choose(path: &Path, bytes: &[u8; META_BYTES]) -> Result<MetaRead, LogErro
     Ok(MetaRead { meta, damaged_copies })
 }
 
-/// Why there is no META: no log was ever made here, or it was taken away.
+/// The error for a missing META: either no log was created here, or META was removed.
 fn absent(disk: &dyn Disk, directory: &Path) -> LogError {
     let names = disk.list(directory).unwrap_or_default();
     match names.iter().find(|name| matches!(parse_file_name(name), FileName::Segment(_))) {

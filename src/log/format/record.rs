@@ -1,12 +1,14 @@
-//! The record: one 32-byte header, the payload, zero padding to a multiple of 8 bytes.
+//! A record is a 32-byte header, the payload, and zero padding to a multiple of 8 bytes.
 //!
 //! ```text
 //!  0 crc u32 | 4 length u32 | 8 index u64 | 16 term u64 | 24 type u8 | 25 flags u8 | 26 zero u16 | 28 prev_crc u32
 //! ```
 //!
-//! `crc` = crc32 of payload, padding, place, and the header after `crc`, in this order: the payload comes first, so
-//! that the checksum which the leader made of it once is simply continued, and stays end to end. Place is the
-//! segment's salt XOR the record's offset: a record counts only where it was written, in this life of the file.
+//! `crc` is the crc32 of payload, padding, place and the rest of the header, in this order. The payload comes first so
+//! that the leader's checksum of it is simply continued, and protects it end to end.
+//!
+//! The place is the segment's salt XOR the record's offset. A record is thus valid only where it was written, and only
+//! until the file is recycled. Records with the current salt are the segment's *own*; older ones are *stale*.
 
 use super::checksum;
 pub use crate::log::entry::{Entry, Kind};
@@ -18,14 +20,14 @@ pub const MARK_PAYLOAD_BYTES: usize = 8;
 pub const BATCH_START: u8 = 1;
 
 impl Entry {
-    /// What the entry takes in a segment: its record, and the copy of a membership.
+    /// The bytes that the entry takes in a segment: its record and, for a membership, the copy.
     pub fn segment_bytes(&self) -> u64 {
         let copies = if self.kind == Kind::Membership { 2 } else { 1 };
         copies * record_bytes(self.payload.len() as u32)
     }
 }
 
-/// A record as it stands in a segment.
+/// Encodes a whole record: header, payload and padding.
 pub(in crate::log) fn encode_record(header: &RecordHeader, payload: &[u8]) -> Vec<u8> {
     let mut bytes = header.encode().to_vec();
     bytes.extend_from_slice(payload);
@@ -33,7 +35,7 @@ pub(in crate::log) fn encode_record(header: &RecordHeader, payload: &[u8]) -> Ve
     bytes
 }
 
-/// What a record is; the first three are the entry kinds.
+/// The type of a record. The first three are the kinds of entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum RecordType {
@@ -42,11 +44,12 @@ pub enum RecordType {
     Membership = 3,
     /// Drops entry `index` and all after it.
     Truncate = 4,
-    /// Says which META was durable: first in each segment, and before the next record when META has changed.
+    /// Records the durable generation of META. A mark begins each segment, and precedes the next record after META has
+    /// changed.
     Mark = 5,
     /// Ends a segment: the log goes on in the next one.
     Seal = 6,
-    /// Stands right behind a membership and repeats it, so that no single damage takes it away. Not an entry.
+    /// Repeats the membership right before it, so that damage to one record cannot lose it. A copy is not an entry.
     Copy = 7,
 }
 
@@ -80,12 +83,12 @@ impl RecordType {
     }
 }
 
-/// Where a record stands; part of its CRC.
+/// The position of a record, which is part of its CRC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// Of the segment.
+    /// The salt of the segment.
     pub salt: u32,
-    /// Of the record's header in the segment.
+    /// The offset of the record's header in the segment.
     pub offset: u64,
 }
 
@@ -116,7 +119,7 @@ pub struct RecordHeader {
     pub record_type: u8,
     pub flags: u8,
     pub zero: u16,
-    /// `crc` of the record before this one; of the segment header's `prev_crc` for the first in a segment.
+    /// The `crc` of the previous record, or the segment header's `prev_crc` for the first record.
     pub prev_crc: u32,
 }
 
@@ -171,7 +174,7 @@ impl RecordHeader {
         }
     }
 
-    /// What `crc` must be, given the checksum of the payload; `crc` itself is not looked at.
+    /// Computes the correct `crc` from the checksum of the payload. The stored `crc` is ignored.
     pub fn expected_crc(&self, place: Place, payload_crc: u32) -> u32 {
         // Padding, place, header without its crc.
         let RecordHeader { length, index, term, record_type, flags, zero, prev_crc, .. } = *self;
@@ -193,10 +196,10 @@ pub(super) fn get_u64(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// What a mark says.
+/// The payload of a mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// The newest durable META then: a META older than this is not the one of this log.
+    /// The newest durable generation of META when the mark was written. An older META does not belong to this log.
     pub meta_generation: u64,
 }
 

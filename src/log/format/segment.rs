@@ -1,4 +1,4 @@
-//! Segment files: their names, and the 4 KiB header that says whose, which and after what.
+//! Segment files: their names, and the 4 KiB header with owner, sequence number and predecessor.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use crate::limits::CLUSTER_ID_BYTES;
 pub use crate::log::disk::BLOCK_BYTES;
 use crate::log::error::LogError;
 
-/// The header fills one block; the first record stands right behind it.
+/// The header fills one block, and the first record follows it.
 pub const SEGMENT_HEADER_BYTES: usize = BLOCK_BYTES;
 /// Version of segment, record, index and META formats: they change together.
 pub const FORMAT_VERSION: u32 = 1;
@@ -27,7 +27,7 @@ pub fn index_path(directory: &Path, sequence: u32) -> PathBuf {
     directory.join(format!("{sequence:010}{INDEX_SUFFIX}"))
 }
 
-/// A purged segment that waits for its next life.
+/// The path of a purged segment that waits to be recycled.
 pub fn free_path(directory: &Path, number: u32) -> PathBuf {
     directory.join(format!("{number:010}{FREE_SUFFIX}"))
 }
@@ -38,7 +38,7 @@ pub fn temporary_path(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// What a name in the directory is.
+/// The meaning of a file name in the log's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileName {
     Segment(u32),
@@ -67,7 +67,7 @@ pub fn parse_file_name(name: &str) -> FileName {
     FileName::Other
 }
 
-/// Who a log belongs to; in META and in every segment.
+/// The cluster and node that a log belongs to, stored in META and in every segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     pub cluster_id: [u8; CLUSTER_ID_BYTES],
@@ -80,10 +80,10 @@ impl Owner {
     }
 }
 
-/// The header of a segment. A header of zeros: prepared, never written to.
+/// The header of a segment. It is all zeros while the segment is prepared but unused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// Random; part of every CRC in the segment, so that bytes of a file's former life are never taken for records.
+    /// A random part of every CRC in the segment, so that stale records of a recycled file are never valid.
     pub salt: u32,
     /// Position among the segments, from 1; also the file's name.
     pub sequence: u32,
@@ -93,14 +93,14 @@ pub struct SegmentHeader {
     pub prev_term: u64,
     /// CRC of the seal that ends the segment before; 0 in the first.
     pub prev_crc: u32,
-    /// Whether bytes of the file's former life may stand behind the last record; else there are zeros.
+    /// Whether stale bytes may follow the last record. Otherwise zeros follow it.
     pub recycled: bool,
     /// Length of the file in bytes: a file that is not this long was cut.
     pub capacity: u64,
     pub owner: Owner,
 }
 
-/// What the first block of a segment file turned out to be.
+/// The result of decoding the first block of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeaderState {
     Valid(SegmentHeader),
@@ -172,7 +172,7 @@ impl SegmentHeader {
         get_u32(bytes, 16)
     }
 
-    /// Refuses a segment of another log, or one that stands under another's name, or was cut.
+    /// Fails if the segment belongs to another log, has another segment's name, or was cut short.
     pub fn check(&self, path: &Path, owner: &Owner, sequence: u32, file_bytes: u64) -> Result<(), LogError> {
         let foreign = |offset, expected, found| {
             Err(LogError::Foreign { file: path.to_path_buf(), offset, expected, found })

@@ -1,14 +1,13 @@
-//! Behind damage: what stood there, and its bytes again where no payload is needed for them.
+//! Identifies the records in a damaged range, and reconstructs those whose payload is not lost.
 //!
-//! Asked only where something proves that the damaged bytes were durable once. A record is known
+//! This is used only where the damaged bytes are proven to have been durable. A record is identified
 //!
-//! * by the index file: type, index, term, length and crc;
-//! * by its neighbours: the record before says which index and term come next, and the next record of this life, found by
-//!   trying every multiple of 8, says which crc the missing one had, and ends the gap. They confirm what is left of the
-//!   record; nothing is made of them alone.
+//! * by the index file, which gives its type, index, term, length and crc;
+//! * by its neighbours. The previous record gives the next index and term. The next own record, found by trying every
+//!   multiple of 8, ends the gap and gives the missing record's crc. Neighbours only confirm what is left of a record.
 //!
-//! Whatever is put in its place has that crc, or is not accepted. What is not certain is not guessed: the log is
-//! refused then.
+//! A replacement is accepted only if it has that crc. Nothing is guessed: if a record cannot be identified with
+//! certainty, the log is refused.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -32,7 +31,7 @@ pub struct Rewrite {
     pub sequence: u32,
     pub offset: u64,
     pub bytes: Vec<u8>,
-    /// What was damaged, as in "a mark".
+    /// A description of the damaged record, such as "a mark".
     pub what: String,
 }
 
@@ -42,29 +41,29 @@ impl fmt::Display for Rewrite {
     }
 }
 
-/// One record of a damaged place.
+/// One record of a damaged range.
 pub enum Piece {
-    /// Known to the last byte.
+    /// A record that was rebuilt exactly.
     Rebuilt { record_type: RecordType, header: RecordHeader, bytes: Vec<u8>, what: String },
-    /// Known but for its payload.
+    /// An identified entry whose payload is lost.
     Lost(Lost),
 }
 
-/// What is known beside the records of the segment.
+/// Evidence about a damaged range from outside the segment's records.
 pub struct Evidence {
     pub sequence: u32,
     /// The first record at or behind the place that the segment's index file names.
     pub named: Option<IndexEntry>,
     /// Generation of the newest META.
     pub meta_generation: u64,
-    /// What the next segment's header says about the seal of this one.
+    /// The crc of this segment's seal, from the next segment's header.
     pub seal_crc: Option<u32>,
     /// How the damage showed.
     pub expected: String,
     pub found: String,
 }
 
-/// A place in the chain of records, and what was read before it.
+/// A position in the chain of records, with the state that the earlier records left.
 pub struct Chain {
     pub salt: u32,
     pub scanner: Scanner,
@@ -76,7 +75,7 @@ pub struct Chain {
     membership: Option<(RecordHeader, Vec<u8>)>,
 }
 
-/// What a record in a gap must lead to.
+/// The crc against which a record in a gap is checked.
 enum Proof {
     /// The next record follows the one with this crc.
     PrevCrc(u32),
@@ -92,7 +91,7 @@ struct Gap {
 }
 
 impl Chain {
-    /// At `offset`, behind a record with `prev_crc` and behind entry `last`.
+    /// Starts at `offset`, after a record with `prev_crc` and after entry `last`.
     pub fn new(salt: u32, offset: u64, prev_crc: u32, last: (u64, Option<u64>)) -> Chain {
         let scanner = Scanner::new(salt, offset, prev_crc);
         Chain { salt, scanner, last, generation: 0, membership: None }
@@ -103,7 +102,7 @@ impl Chain {
         self.generation
     }
 
-    /// To be told of every record, in order.
+    /// Must be called for every record, in order.
     pub fn note(&mut self, record: &Record) {
         let RecordHeader { index, term, .. } = record.header;
         self.membership = None;
@@ -145,12 +144,12 @@ impl Chain {
         }
     }
 
-    /// What stood at this place. `None`: that is not certain.
+    /// Identifies the records at this position. Returns `None` if they are not certain.
     pub fn resolve(&self, window: &mut Window, evidence: &Evidence) -> Result<Option<Vec<Piece>>, LogError> {
         let offset = self.scanner.offset();
         if let Some(whole) = own_record_at(window, self.salt, offset)? {
             if whole.header.prev_crc != self.scanner.prev_crc() {
-                // It does not follow the one before: no damage of one place does this.
+                // The record is valid but does not follow the previous one, which local damage cannot cause.
                 return Ok(None);
             }
             let Record { record_type, header, payload, .. } = whole;
@@ -160,7 +159,7 @@ impl Chain {
         }
         let named = evidence.named;
         if named.is_some_and(|named| u64::from(named.offset) < offset) {
-            // The index file names what should have been passed: more than this place is damaged.
+            // The index file lists a record that should have been passed, so more than this range is damaged.
             return Ok(None);
         }
         if let Some(named) = named.filter(|named| u64::from(named.offset) == offset) {
@@ -189,7 +188,7 @@ impl Chain {
         self.resolve_gap(window, &gap, evidence)
     }
 
-    /// The index file names the record: all is known but its payload, which may be there.
+    /// Identifies a record that the index file lists. Only its payload is unknown, and that may be intact.
     fn resolve_named(
         &self,
         window: &mut Window,
@@ -246,7 +245,7 @@ impl Chain {
         Some(Piece::Lost(Lost::new(file, place, position, (record_bytes, length), (prev_crc, crc), texts)))
     }
 
-    /// The record with this payload, if one of its two possible flags makes it the one that is wanted.
+    /// Rebuilds the record with this payload, trying both values of its flags for the wanted header.
     fn rebuild(
         &self,
         (record_type, index, term): (RecordType, u64, u64),
@@ -279,7 +278,7 @@ impl Chain {
         })
     }
 
-    /// No index file tells what filled the gap.
+    /// Identifies the records of a gap without the index file.
     fn resolve_gap(
         &self,
         window: &mut Window,
@@ -313,7 +312,7 @@ impl Chain {
             return piece.map(|copy| vec![copy]);
         }
         let rest = gap.bytes.checked_sub(copy_bytes)?;
-        // Never the first of a batch: without the flag.
+        // A copy is never the first record of a batch, so it has no flag.
         let copy = self.rebuild(position, payload, prev_crc, |header| header.flags == 0)?;
         let Piece::Rebuilt { header, .. } = &copy else { return None };
         let mark = self.mark(self.scanner.offset() + copy_bytes, header.crc, gap, rest, evidence)?;
@@ -335,7 +334,7 @@ impl Chain {
         })
     }
 
-    /// The next record is the copy of the membership that is missing.
+    /// Rebuilds a missing membership from its copy, if that is the next record.
     fn membership_of_copy(&self, window: &mut Window, gap: &Gap) -> Result<Option<Piece>, LogError> {
         let Some(next) = gap.next.filter(|next| next.record_type == RecordType::Copy) else {
             return Ok(None);
@@ -347,7 +346,7 @@ impl Chain {
         Ok(piece.filter(|_| gap.bytes == record_bytes(copy.header.length)))
     }
 
-    /// Only header or padding is damaged, or there never was a payload: the crc says which record it was.
+    /// Rebuilds a record whose payload is intact or empty. The crc shows which header it had.
     fn with_payload_there(&self, window: &mut Window, gap: &Gap) -> Result<Option<Piece>, LogError> {
         let Some(room) = gap.bytes.checked_sub(HEADER_BYTES as u64) else { return Ok(None) };
         let Some(bytes) = window.get(self.scanner.offset() + HEADER_BYTES as u64, room)? else {
@@ -375,7 +374,7 @@ impl Chain {
         Ok(None)
     }
 
-    /// Which entries may stand here.
+    /// The type, index and term of each entry that is possible here.
     fn entry_positions(&self, gap: &Gap) -> Vec<(RecordType, u64, u64)> {
         let Some(index) = self.last.0.checked_add(1) else { return Vec::new() };
         let types = [RecordType::Normal, RecordType::NoOp, RecordType::Membership];
@@ -395,12 +394,12 @@ impl Chain {
         lowest..=highest
     }
 
-    /// An entry whose payload is gone, known by its own header. No payload can confirm that header, so the neighbours must
-    /// confirm each field of it; of the length, the gap tells no more than up to padding.
+    /// Identifies an entry with a lost payload by its own header. The crc cannot be checked without the payload, so the
+    /// neighbours must confirm each field. The gap gives the length only up to padding.
     ///
-    /// Neighbours alone are not enough, even where they show that one entry is missing: a copy of the membership before,
-    /// or a truncation of entries of the same batch, may have stood in the gap beside it. A hole of such a length would
-    /// fit no peer's entry, ever.
+    /// Neighbours alone are not enough, even if they show that exactly one entry is missing. The gap may also have held
+    /// the copy of a membership, or a truncation of entries of the same batch. The hole would then have a length that
+    /// no peer's entry could ever fit.
     fn lost_between(
         &self,
         window: &mut Window,
@@ -412,7 +411,8 @@ impl Chain {
         let header = RecordHeader::decode(bytes);
         let Some(index) = self.last.0.checked_add(1) else { return Ok(None) };
         let Some(term) = self.term_before(&next) else { return Ok(None) };
-        // A record without payload would have been rebuilt; behind a membership stands its copy, and no term is certain.
+        // Only a normal entry qualifies. A record without payload would have been rebuilt; a membership is followed by
+        // its copy, and its term is not certain.
         let certain = header.record_type == RecordType::Normal as u8
             && gap.bytes > HEADER_BYTES as u64
             && header.crc == *crc
@@ -437,7 +437,7 @@ impl Chain {
         }
     }
 
-    /// Whether a record with this crc at the end of the gap fits what comes behind.
+    /// Whether a record with this crc at the end of the gap fits the record that follows.
     fn proves(&self, gap: &Gap, crc: u32) -> bool {
         match &gap.proof {
             Proof::PrevCrc(expected) => crc == *expected,
@@ -452,9 +452,9 @@ impl Chain {
     }
 }
 
-/// What a record turned out to be that could not be read.
+/// The result of examining a record that could not be read.
 pub enum Examined {
-    /// It can be read after all: its payload.
+    /// The record is readable after all, and this is its payload.
     Whole(Vec<u8>),
     Damaged(Piece),
     Unknown,
@@ -469,7 +469,7 @@ pub fn examine(
     meta_generation: u64,
     (expected, found): (&str, &str),
 ) -> Result<Examined, LogError> {
-    // Not from a membership on: its copy comes next, which can only be rebuilt by who has read the membership.
+    // Do not start after a membership: its copy comes next, and rebuilding that needs the membership.
     let before = index_file::entries(index, salt)
         .take_while(|named| named.end() <= offset)
         .filter(|named| named.record_type != RecordType::Membership)

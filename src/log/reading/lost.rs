@@ -1,4 +1,4 @@
-//! Entries whose record on the disk is damaged although it was acknowledged: known by what they were, not by payload.
+//! Acknowledged entries whose payload is lost. Their identity is known, so a replacement can be checked.
 
 use std::path::Path;
 
@@ -8,17 +8,17 @@ use crate::log::format::record::{
     encode_record, record_bytes, Entry, Kind, Place, RecordHeader, RecordType, BATCH_START, HEADER_BYTES,
 };
 
-/// A hole, and what a record must be to fit into it.
+/// A hole, with the facts that its replacement must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lost {
     pub hole: Hole,
-    /// Of the segment.
+    /// The sequence number of the segment.
     pub sequence: u32,
-    /// Whether a later truncation, or the base of the log, makes the entry superfluous: damaged, and no hole.
+    /// Whether the entry was later truncated or lies before the base. It is then damaged, but not a hole.
     pub superseded: bool,
     place: Place,
     record_bytes: u64,
-    /// Of the payload, if it is known exactly.
+    /// The length of the payload, if it is known exactly.
     length: Option<u32>,
     prev_crc: u32,
     crc: u32,
@@ -54,7 +54,7 @@ impl Lost {
         self.crc
     }
 
-    /// The header that the record had, but for its flags.
+    /// The header that the record had, except for its flags.
     pub fn header(&self) -> RecordHeader {
         let Hole { index, term, kind, payload_bytes, .. } = self.hole;
         let record_type = RecordType::from(kind) as u8;
@@ -62,14 +62,14 @@ impl Lost {
         RecordHeader { crc, length, index, term, record_type, flags: 0, zero: 0, prev_crc }
     }
 
-    /// What the index file says of it; `None` if the length is not known exactly.
+    /// The record's entry in the index file, or `None` if its length is not known exactly.
     pub fn index_entry(&self) -> Option<IndexEntry> {
         self.length?;
         Some(IndexEntry::of(&self.header(), RecordType::from(self.hole.kind), self.place.offset as u32))
     }
 
-    /// The bytes of the record with `entry` in it, or what differs from the entry that was lost. The crc that the
-    /// record had decides: index, term, kind, length and payload are all in it.
+    /// Encodes the lost record from `entry`, or returns (expected, found) if `entry` is not the one that was lost. The
+    /// record's crc decides, as it covers index, term, kind, length and payload.
     pub fn rebuild(&self, entry: &Entry) -> Result<Vec<u8>, (String, String)> {
         let Hole { index, term, kind, .. } = self.hole;
         let length = entry.payload.len() as u32;

@@ -1,5 +1,5 @@
-//! Reading a whole log without changing it: the decision between clean, torn and damaged is made here, once, for
-//! recovery as for `raftlog-tool`. Works beside a running writer: what looks wrong is looked at again.
+//! Reads a whole log without changing it, and judges it clean, torn or damaged. Recovery and `raftlog-tool` share this
+//! code. It works beside a running writer, because data that looks wrong is read again.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -19,8 +19,8 @@ use crate::log::format::meta::{self, Meta};
 use crate::log::format::record::{RecordHeader, RecordType, HEADER_BYTES};
 use crate::log::format::segment::*;
 
-/// A lost write may have held the header of a segment together with its first records: those of a later one are looked for
-/// up to here.
+/// A lost write may have held a segment's header and its first records. Records of later writes are searched for up to
+/// this offset.
 const FIRST_WRITE_BYTES: u64 = 1 << 20;
 
 /// Bytes at the end of the log that belong to no durable record.
@@ -39,7 +39,7 @@ pub struct SegmentEnd {
     pub path: PathBuf,
     /// Length of the file.
     pub capacity: u64,
-    /// `None`: prepared, or torn before its header was complete.
+    /// `None` if the segment is only prepared, or was torn before its header was complete.
     pub header: Option<SegmentHeader>,
     /// Offset behind the last valid record; 0 without a header.
     pub offset: u64,
@@ -54,20 +54,20 @@ pub struct SegmentEnd {
     pub index_intact: bool,
 }
 
-/// What a scan found.
+/// The result of a scan.
 pub struct ScanEnd {
     pub segments: Vec<SegmentEnd>,
     pub sequence: Sequence,
     pub torn: Option<Torn>,
     /// Entries that were acknowledged and cannot be read.
     pub lost: Vec<Lost>,
-    /// Damaged bytes that are known nevertheless.
+    /// Damaged ranges that could be reconstructed.
     pub rewrites: Vec<Rewrite>,
-    /// Files that a crash left behind while they were made, or purged.
+    /// Files whose creation or purge a crash interrupted.
     pub leftovers: Vec<PathBuf>,
     /// Whether the visitor ended the scan early.
     pub stopped: bool,
-    /// Whether damage that is known does not end the scan.
+    /// Whether the scan continues past identified damage.
     pub(super) past_damage: bool,
 }
 
@@ -78,12 +78,12 @@ impl ScanEnd {
     }
 }
 
-/// A record, and the file it stands in.
+/// A record and the file that holds it.
 pub struct ReadRecord<'a> {
     pub file: &'a Path,
     pub segment_sequence: u32,
     pub record: Record<'a>,
-    /// The payload is damaged, see `scan_past_damage`: `record` says what it was, without payload and its crc, and without flags.
+    /// Set if the payload is lost, see `scan_past_damage`. `record` then lacks the payload, its crc and the flags.
     pub hole: Option<&'a Hole>,
 }
 
@@ -101,19 +101,19 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Reads META. Errors: no log there, META damaged, or of a newer format.
+    /// Reads META. Fails if there is no log, or if META is damaged or in a newer format.
     pub fn open(directory: &Path) -> Result<Reader, LogError> {
         Reader::open_on(Arc::new(SystemDisk), directory)
     }
 
-    /// The same on another disk.
+    /// Like [`Reader::open`], on the given disk.
     pub fn open_on(disk: Arc<dyn Disk>, directory: &Path) -> Result<Reader, LogError> {
         let meta::MetaRead { meta, damaged_copies } = meta::read(disk.as_ref(), directory)?;
         let directory = directory.to_path_buf();
         Ok(Reader { disk, directory, meta, damaged_meta_copies: damaged_copies, locked: false })
     }
 
-    /// For who holds the log's lock and has not begun to write: segments are mapped instead of copied.
+    /// Maps segments instead of copying them. The caller must hold the log's lock and must not have begun to write.
     pub(in crate::log) fn of_a_locked_log(self) -> Reader {
         Reader { locked: true, ..self }
     }
@@ -122,18 +122,18 @@ impl Reader {
         &self.meta
     }
 
-    /// Copies of META that are damaged; the others serve.
+    /// The number of damaged copies of META.
     pub fn damaged_meta_copies(&self) -> usize {
         self.damaged_meta_copies
     }
 
-    /// Goes through all records in order. `Err`: the first damage, or what could not be read.
+    /// Visits all records in order. Fails at the first damage or I/O error.
     pub fn scan(&self, visit: &mut Visitor) -> Result<ScanEnd, LogError> {
         self.read_all(visit, false)
     }
 
-    /// Goes on behind damage, as long as it is certain what stood there: what is known but for its payload is shown
-    /// to the visitor as a hole. `Err`: damage of which that is not certain, or what could not be read.
+    /// Like [`Reader::scan`], but continues past damage that can be identified. The visitor sees an entry with a lost
+    /// payload as a hole.
     pub fn scan_past_damage(&self, visit: &mut Visitor) -> Result<ScanEnd, LogError> {
         self.read_all(visit, true)
     }
@@ -151,7 +151,7 @@ impl Reader {
             stopped: false,
             past_damage,
         };
-        // The newest is opened first: one that a running writer has begun then has all before it in use.
+        // The newest segment is opened first. If a running writer has begun it, all earlier ones are then seen in use.
         let mut opened: Vec<_> = files.iter().rev().map(|sequence| self.open_segment(*sequence)).collect();
         opened.reverse();
         let opened = opened.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -215,7 +215,7 @@ impl Reader {
             let bytes = index_file::read(self.disk.as_ref(), &path)?;
             let used = index_file::decode_header(&bytes)
                 .is_some_and(|(salt, _)| index_file::entries(&bytes, salt).next().is_some());
-            // Looked for again: beside a writer it may have got its name since.
+            // Check again: a running writer may have renamed the segment into place meanwhile.
             if used && !self.disk.exists(&segment_path(directory, *sequence)) {
                 return Err(self.missing(*sequence, "its index file names records in it"));
             }
@@ -269,9 +269,9 @@ impl Reader {
         index_file::read(self.disk.as_ref(), &index_path(&self.directory, sequence))
     }
 
-    /// A segment without a valid header: prepared, or torn in its first batch - or damaged, if there is evidence
-    /// that it was in use; then its header is returned as it must have been. Bytes of a former life do not count: the
-    /// file gets a new salt before it is used.
+    /// Judges a segment without a valid header. It is prepared, or torn in its first batch, unless there is evidence
+    /// that it was in use. In that case it is damaged, and its reconstructed header is returned. Stale records are no
+    /// evidence, because a recycled file gets a new salt.
     fn judge_headless(
         &self,
         segment: &OpenSegment,
@@ -288,7 +288,7 @@ impl Reader {
             || (self.meta.floor_sequence == *sequence && self.meta.floor_offset > 0);
         let indexed = index_file::entries(index, salt).next().map(|entry| entry.index);
         let is_blank = *header == HeaderState::Blank;
-        // Only behind a segment that was sealed can one be in use.
+        // A segment can be in use only if the previous one is sealed.
         let possible = end.torn.is_none() && end.segments.last().is_none_or(|before| before.sealed);
         let from = SEGMENT_HEADER_BYTES as u64;
         let begun = possible
@@ -322,7 +322,7 @@ impl Reader {
         Ok(None)
     }
 
-    /// The header of a segment that is in use, from what stands around it. `None`: nothing confirms it.
+    /// Rebuilds the header of a segment in use from its surroundings. Returns `None` if nothing confirms the result.
     fn rebuild_header(
         &self,
         window: &mut Window,
@@ -332,7 +332,7 @@ impl Reader {
     ) -> Result<Option<SegmentHeader>, LogError> {
         let capacity = window.file_bytes();
         if !capacity.is_multiple_of(BLOCK_BYTES as u64) {
-            return Ok(None); // not the length that it was made with: that went with the header
+            return Ok(None); // the file's original length was lost with the header
         }
         let first = own_record_at(window, salt, SEGMENT_HEADER_BYTES as u64)?.map(|first| first.header);
         let before = end.segments.last().map(|before| before.prev_crc);
@@ -355,7 +355,7 @@ impl Reader {
         if first.record_type != RecordType::Mark as u8 || first.prev_crc != prev_crc {
             return Ok(None);
         }
-        // What is left of the old one may tell whether the file was recycled. Else it may have been.
+        // The remains of the old header may show that the file was not recycled. Otherwise assume that it was.
         let fresh = SegmentHeader { recycled: false, ..header.clone() };
         let is_fresh = fresh.encode()[12..16] == block[12..16] || fresh.encode()[16..] == block[16..];
         Ok(Some(if is_fresh { fresh } else { header }))
@@ -379,8 +379,8 @@ impl SegmentEnd {
     }
 }
 
-/// Whether the first record of a segment is the mark that follows the segment before, and would be taken for one of a
-/// former life: the salt that tells them apart is lost.
+/// Whether the first record is the mark that continues the previous segment. With the salt lost, it would be mistaken
+/// for a stale record.
 fn begins_behind(window: &mut Window, salt: u32, end: &ScanEnd) -> Result<bool, LogError> {
     let from = SEGMENT_HEADER_BYTES as u64;
     if own_record_at(window, salt, from)?.is_some() {
@@ -393,7 +393,7 @@ fn begins_behind(window: &mut Window, salt: u32, end: &ScanEnd) -> Result<bool, 
     Ok(position == (RecordType::Mark as u8, end.sequence.last_index(), prev_crc))
 }
 
-/// A copy of the first block; a file that is shorter goes on with zeros.
+/// A copy of the first block, padded with zeros if the file is shorter.
 fn first_block(window: &mut Window) -> Result<[u8; SEGMENT_HEADER_BYTES], LogError> {
     let available = window.file_bytes().min(SEGMENT_HEADER_BYTES as u64);
     let bytes = window.get(0, available)?.expect("inside the file");
@@ -407,7 +407,7 @@ struct Files {
     leftovers: Vec<PathBuf>,
 }
 
-/// A segment file, and what its first block says.
+/// A segment file and its decoded first block.
 pub(super) struct OpenSegment {
     pub sequence: u32,
     pub path: PathBuf,

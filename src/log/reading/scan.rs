@@ -6,22 +6,22 @@ use crate::log::format::record::*;
 
 /// Bytes that are searched for headers at once.
 const SEARCH_BYTES: u64 = 4096;
-/// How many times the length of a file is hashed for nothing in one search.
+/// One search may hash this many times the file's length on false candidates.
 const WASTE_LIMIT: u64 = 16;
 
 /// A valid record: its CRC, its place in the chain and its padding are right.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
     pub record_type: RecordType,
-    /// In the segment file.
+    /// The offset in the segment file.
     pub offset: u64,
     pub header: RecordHeader,
     pub payload: &'a [u8],
-    /// Of the payload alone.
+    /// The crc of the payload alone.
     pub payload_crc: u32,
 }
 
-/// What stands at the scanner's place.
+/// The data at the scanner's position.
 #[derive(Debug)]
 pub enum Step<'a> {
     Record(Record<'a>),
@@ -62,7 +62,7 @@ impl Scanner {
         self.prev_crc
     }
 
-    /// Looks at the next record of a segment and steps over it if it is valid. Errors: the disk's.
+    /// Examines the next record, and advances if it is valid. Fails only on an I/O error.
     pub fn next<'w>(&mut self, window: &'w mut Window) -> Result<Step<'w>, LogError> {
         let step = self.look(window)?;
         if let Step::Record(record) = &step {
@@ -124,7 +124,7 @@ fn padded_payload(window: &mut Window, offset: u64, length: u32) -> Result<Optio
     window.get(offset + HEADER_BYTES as u64, padded)
 }
 
-/// The record at `offset`, whatever stands before it: its CRC says that it was written there in this life.
+/// Returns the record at `offset` if its CRC matches this salt and offset. The previous record is not checked.
 pub fn own_record_at(window: &mut Window, salt: u32, offset: u64) -> Result<Option<Record<'_>>, LogError> {
     let Some(header) = window.get_array::<HEADER_BYTES>(offset)? else { return Ok(None) };
     if !may_be_header(header) {
@@ -159,10 +159,10 @@ impl Found {
     }
 }
 
-/// Looks for records at every multiple of 8.
+/// Searches for records at every multiple of 8.
 ///
-/// Bytes that only look like the header of a long record cost the checksum of that length. A payload made of such
-/// headers could make that quadratic; so when too much was hashed for nothing, long ones are not looked at any more.
+/// Bytes that look like the header of a long record cost a checksum of that length, so a payload made of such headers
+/// could make the search quadratic. Long candidates are therefore skipped once `WASTE_LIMIT` is reached.
 struct Search<'w> {
     window: &'w mut Window,
     salt: u32,
@@ -215,7 +215,7 @@ impl<'w> Search<'w> {
     }
 }
 
-/// The first record of this life at or behind `from`, and before `end`.
+/// The first record with this salt in `from..end`.
 pub fn find_own_record(
     window: &mut Window,
     salt: u32,
@@ -225,7 +225,7 @@ pub fn find_own_record(
     Search::new(window, salt).next(from, end)
 }
 
-/// What the records of this life say that stand somewhere behind a place.
+/// A summary of the own records and other data after an offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Behind {
     /// Offset of the last record that was written when all before it was durable; 0 if there is none.
@@ -237,7 +237,7 @@ pub struct Behind {
 }
 
 impl Behind {
-    /// Looks at all that stands at or behind `from`. What the payload of a record holds is passed over.
+    /// Examines everything from `from` on, skipping the payloads of the records that it finds.
     pub fn look(window: &mut Window, salt: u32, from: u64) -> Result<Behind, LogError> {
         let mut behind = Behind { data_end: window.end_of_data(from)?, ..Behind::default() };
         let mut offset = from;

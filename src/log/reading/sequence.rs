@@ -1,9 +1,9 @@
-//! The order of records: which may follow which.
+//! Checks the order of records.
 
 use super::scan::Record;
 use crate::log::format::record::*;
 
-/// What was read of a log so far.
+/// The indexes and terms of the records read so far.
 ///
 /// Invariant: entries have consecutive indexes and terms that never fall (Raft section 5.3, Log Matching).
 #[derive(Clone, Debug)]
@@ -15,12 +15,12 @@ pub struct Sequence {
     last_index: u64,
     /// (first index, term) of each run of entries of one term; strictly increasing in both.
     runs: Vec<(u64, u64)>,
-    /// The membership that the record before this one was, for its copy.
+    /// The previous record if it was a membership, to check its copy.
     membership: Option<(RecordHeader, u32)>,
 }
 
 impl Sequence {
-    /// Of a log that starts behind entry `base_index` of `base_term`.
+    /// Starts a log after entry `base_index` of `base_term`.
     pub fn new(base_index: u64, base_term: u64) -> Sequence {
         Sequence {
             base: (base_index, base_term),
@@ -38,7 +38,7 @@ impl Sequence {
         self.last_index = index;
     }
 
-    /// Of the log: entries before it are read and skipped.
+    /// The first index of the log. Earlier entries are read and skipped.
     pub fn first_index(&self) -> u64 {
         self.base.0 + 1
     }
@@ -52,12 +52,12 @@ impl Sequence {
         self.known_last_term().unwrap_or(0)
     }
 
-    /// `None`: a truncation left an entry that was purged.
+    /// The last entry's term, or `None` if a truncation ended at a purged entry.
     pub fn known_last_term(&self) -> Option<u64> {
         self.runs.last().map_or(self.start.1, |run| Some(run.1))
     }
 
-    /// Says what is missing if the log ends before its base, or has another entry there.
+    /// Returns (expected, found) if the log ends before its base or has another entry there.
     pub fn check_base(&self) -> Result<(), (String, String)> {
         let (index, term) = self.base;
         let run = self.runs.iter().rev().find(|run| run.0 <= index).map(|run| run.1);
@@ -71,7 +71,7 @@ impl Sequence {
         Ok(())
     }
 
-    /// Takes the next record, or says what was expected instead.
+    /// Accepts the next record, or returns (expected, found) if it is out of order.
     pub fn apply(&mut self, record: &Record) -> Result<(), (String, String)> {
         let RecordHeader { index, term, .. } = record.header;
         let membership = self.membership.take();
@@ -119,7 +119,7 @@ impl Sequence {
         Ok(())
     }
 
-    /// Drops `index` and all after it. What was purged may be dropped too: entries that came later took its place.
+    /// Drops `index` and all after it. This may reach purged entries, which later entries then replaced.
     fn truncate(&mut self, index: u64) -> Result<(), (String, String)> {
         let lowest = if self.base.0 == 0 { self.first_index() } else { 1 };
         if index < lowest || index > self.last_index + 1 {

@@ -1,4 +1,4 @@
-//! The walk through the records of one segment, and the decision where they end: clean, torn or damaged.
+//! Walks the records of one segment, and judges whether they end clean, torn or damaged.
 
 use super::identify::{Chain, Evidence, Piece, Rewrite};
 use super::reader::{OpenSegment, ReadRecord, Reader, ScanEnd, SegmentEnd, Torn, Visitor};
@@ -10,19 +10,19 @@ use crate::log::format::meta::{self, META_NAME};
 use crate::log::format::record::{Mark, RecordType, BATCH_START, HEADER_BYTES};
 use crate::log::format::segment::*;
 
-/// How often something that looks wrong beside a running writer is looked at again before it counts.
+/// How often data that looks wrong is read again, in case a running writer is changing it.
 const LIVE_RETRIES: usize = 3;
 
 /// The walk through one segment whose header is known.
 pub(super) struct Walk<'r> {
     pub reader: &'r Reader,
     pub segment: &'r OpenSegment,
-    /// Read before the first record: whatever it names was durable then.
+    /// The index file. It is read before the first record, so every record that it lists was durable by then.
     pub index: &'r [u8],
     pub header: SegmentHeader,
     /// Whether a later segment is in use.
     pub later_active: bool,
-    /// What the next segment's header says about the seal of this one.
+    /// The crc of this segment's seal, from the next segment's header.
     pub seal_crc: Option<u32>,
 }
 
@@ -34,7 +34,7 @@ struct WalkProgress<'w> {
     sealed: bool,
     /// How often this place was looked at again.
     retries: usize,
-    /// What stands behind a place that was passed already, if it was looked for.
+    /// The result of the last search beyond an invalid record, if there was one.
     behind: Option<Behind>,
 }
 
@@ -114,8 +114,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// No valid record stands here. True: the walk goes on; false: the records end, cleanly or torn. `Err`: damage that
-    /// nothing identifies.
+    /// Handles a position without a valid record. Returns `true` if the walk continues, and `false` if the records end,
+    /// clean or torn. Fails on damage that cannot be identified.
     fn stop(
         &self,
         (expected, found): (String, String),
@@ -276,7 +276,7 @@ impl Walk<'_> {
         })
     }
 
-    /// Offset before which everything was durable once, given what stands behind the place in question.
+    /// The offset before which everything is proven to have been durable, given the records in `behind`.
     fn durable_offset(&self, window: &Window, behind: Behind) -> u64 {
         let sequence = self.segment.sequence;
         let floor = &self.reader.meta;
@@ -288,7 +288,7 @@ impl Walk<'_> {
         floor.max(indexed.unwrap_or(0)).max(behind.durable_offset)
     }
 
-    /// What stands behind the last record, if it is of this life.
+    /// The torn tail after the last record. Stale bytes of a recycled file do not count.
     fn torn(&self, offset: u64, behind: Behind, (expected, found): (String, String)) -> Option<Torn> {
         let written_end = if self.header.recycled { behind.own_end } else { behind.data_end };
         let reason = format!("the last batch was not complete: expected {expected}, found {found}");

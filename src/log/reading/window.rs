@@ -1,7 +1,7 @@
-//! A piece of a file in memory, moved along as it is read.
+//! A sliding window over a file.
 //!
-//! Files that nobody writes are mapped. Where a page cannot be had - the disk fails, or somebody cut the file - and
-//! for files that are being written, a `pread` into a buffer takes over: it returns an error, block by block.
+//! A file without a writer is mapped. A file that is being written is read with `pread` into a buffer. So is a file
+//! whose pages cannot be populated because the disk fails or the file was cut: `pread` reports errors block by block.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -23,27 +23,27 @@ pub struct Window {
     file: FileHandle,
     path: PathBuf,
     file_bytes: u64,
-    /// As long as all that was wanted could be populated; `populated` was last.
+    /// Kept until populating a range fails. `populated` is the latest range.
     mapping: Option<Mapping>,
     populated: Range<u64>,
-    /// Of what is in the buffer.
+    /// The file offset of the buffered bytes.
     start: u64,
     length: usize,
     buffer: Vec<u8>,
     /// First byte of the buffer that stands at a multiple of the block size in memory, as O_DIRECT wants it.
     shift: usize,
-    /// Blocks that the disk could not read; zeros stand in their place.
+    /// Blocks that the disk could not read. They are shown as zeros.
     unreadable: BTreeSet<u64>,
 }
 
 impl Window {
-    /// On a file that nobody writes meanwhile, as long as it is now.
+    /// Opens a mapped window on a file at its current length. The file must not be written meanwhile.
     pub fn mapped(file: FileHandle, path: &Path) -> Result<Window, LogError> {
         let mapping = file.map();
         Ok(Window { mapping, ..Window::of(file, path)? })
     }
 
-    /// On a file as long as it is now.
+    /// Opens a buffered window on a file at its current length.
     pub fn of(file: FileHandle, path: &Path) -> Result<Window, LogError> {
         let file_bytes =
             file.length().map_err(|source| LogError::io("find the length of", path, None, source))?;
@@ -70,8 +70,8 @@ impl Window {
         self.file_bytes
     }
 
-    /// `length` bytes from `offset` on; `None` if the file is not that long. What the disk cannot read is
-    /// zeros: see `unreadable_at`. Other errors, and a file that was cut since, are returned.
+    /// Returns `length` bytes at `offset`, or `None` if the file is not that long. Bad blocks read as zeros, see
+    /// `is_unreadable`. Fails on other I/O errors, and if the file was cut short since it was opened.
     pub fn get(&mut self, offset: u64, length: u64) -> Result<Option<&[u8]>, LogError> {
         let Some(end) = offset.checked_add(length).filter(|end| *end <= self.file_bytes) else {
             return Ok(None);
@@ -90,12 +90,12 @@ impl Window {
         }))
     }
 
-    /// The same for a length that is known while compiling.
+    /// Like `get`, for a constant length.
     pub fn get_array<const N: usize>(&mut self, offset: u64) -> Result<Option<&[u8; N]>, LogError> {
         Ok(self.get(offset, N as u64)?.map(|bytes| bytes.try_into().expect("as many as were asked for")))
     }
 
-    /// The next look reads the file again: what is being written may have changed.
+    /// Makes the next access read the file again, because a writer may have changed it.
     pub fn forget(&mut self) {
         self.length = 0;
     }
@@ -114,7 +114,7 @@ impl Window {
         let range = start..wanted.end.max(start + WINDOW_BYTES).min(self.file_bytes);
         match mapping.populate(range.clone()) {
             Ok(()) => self.populated = range,
-            Err(_) => self.mapping = None, // the buffer finds out what it is
+            Err(_) => self.mapping = None, // the buffered read finds the cause
         }
     }
 
@@ -127,7 +127,7 @@ impl Window {
             self.buffer = vec![0; wanted];
             self.shift = self.buffer.as_ptr().align_offset(BLOCK_BYTES).min(BLOCK_BYTES);
         }
-        // Set when the bytes are there: an error must not leave old ones under a new place.
+        // The length is set only after the read, so that an error cannot leave old bytes under a new offset.
         self.length = 0;
         let bytes = &mut self.buffer[self.shift..self.shift + length];
         let unreadable = &mut self.unreadable;
@@ -155,7 +155,7 @@ impl Window {
         Ok(false)
     }
 
-    /// What is left of the block in which `offset` is.
+    /// The bytes from `offset` to the end of its block.
     fn block_at(&mut self, offset: u64) -> Result<&[u8], LogError> {
         let length = (BLOCK - offset % BLOCK).min(self.file_bytes - offset);
         Ok(self.get(offset, length)?.expect("inside the file"))

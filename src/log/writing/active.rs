@@ -54,13 +54,13 @@ pub struct Active {
     frames: FrameBuilder,
     /// Generation of META in the last mark; 0 if there is none.
     pub marked_generation: u64,
-    /// Where `buffer` belongs.
+    /// The file offset of `buffer`.
     block_offset: u64,
     /// The bytes from `block_offset` on: a block that is partly written already, then what is to be written.
     buffer: Buffer,
-    /// Everything before is durable; 0: not even the header.
+    /// Everything before this offset is durable. It is 0 until the header is.
     pub durable_offset: u64,
-    /// Something was written that waits for its sync.
+    /// Whether written data still waits for a sync.
     unsynced: bool,
     /// Bytes written in the middle of a batch since the last sync.
     unsynced_bytes: usize,
@@ -97,8 +97,8 @@ impl Active {
         }
     }
 
-    /// A segment that recovery found open: everything before `offset` is durable, with a mark of
-    /// `marked_generation`, and the index file is complete. `mode`: how it is written.
+    /// Continues the segment that recovery found open, and writes it in `mode`. Everything before `offset` must be
+    /// durable, with a mark of `marked_generation`, and the index file must be complete.
     pub fn resume(
         disk: &dyn Disk,
         mode: Mode,
@@ -134,8 +134,7 @@ impl Active {
         })
     }
 
-    /// Bytes of a record were wrong on the disk and were written again: what of them is still to be written with the
-    /// rest of its block is put right, too.
+    /// Applies a repair to the buffer too, so that the next write of its partial block does not restore the damage.
     pub fn patch(&mut self, offset: u64, bytes: &[u8]) {
         let skipped = self.block_offset.saturating_sub(offset).min(bytes.len() as u64);
         let at = (offset + skipped).saturating_sub(self.block_offset);
@@ -175,7 +174,7 @@ impl Active {
         Ok((offset, header.crc))
     }
 
-    /// Adds bytes; what does not fit into the buffer is written.
+    /// Adds bytes, and flushes the buffer whenever it is full.
     fn push(&mut self, mut bytes: &[u8], pace: &Pace) -> Result<(), LogError> {
         while !bytes.is_empty() {
             if self.buffer.room() == 0 {
@@ -230,7 +229,7 @@ impl Active {
         self.sync()
     }
 
-    /// Makes all that was written durable. It may be acknowledged when it stands in the index file, too.
+    /// Makes all written records durable. They may be acknowledged once the index file lists them.
     pub fn sync(&mut self) -> Result<(), LogError> {
         if std::mem::take(&mut self.unsynced) {
             let path = &self.view.path;
@@ -242,7 +241,7 @@ impl Active {
         Ok(())
     }
 
-    /// Names in the index file what is durable. May be tried again when it fails.
+    /// Lists the durable records in the index file. May be retried after a failure.
     pub fn write_index(&mut self) -> Result<(), LogError> {
         assert!(!self.unsynced, "only what is durable is named");
         let frames = self.frames.bytes();

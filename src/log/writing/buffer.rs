@@ -1,4 +1,4 @@
-//! Memory that a disk can take directly: it begins at a block boundary, and what is written of it are whole blocks.
+//! A write buffer for direct I/O. It is block-aligned and is written in whole blocks.
 
 use crate::log::disk::BLOCK_BYTES;
 use crate::log::limits::LOG_WRITE_BUFFER_BYTES;
@@ -14,7 +14,7 @@ pub struct Buffer {
 }
 
 impl Buffer {
-    /// Empty, of `LOG_WRITE_BUFFER_BYTES`.
+    /// Creates an empty buffer of `LOG_WRITE_BUFFER_BYTES`.
     pub fn new() -> Buffer {
         let memory = vec![0; LOG_WRITE_BUFFER_BYTES + BLOCK_BYTES];
         let start = memory.as_ptr().align_offset(BLOCK_BYTES);
@@ -35,7 +35,7 @@ impl Buffer {
         self.length = 0;
     }
 
-    /// The next `length` bytes, with anything in them, to be filled in. Panics without room for them.
+    /// Returns the next `length` bytes for the caller to overwrite. Panics if there is no room for them.
     pub fn append(&mut self, length: usize) -> &mut [u8] {
         assert!(length <= self.room(), "{length} bytes into a buffer with room for {}", self.room());
         let at = self.start + self.length;
@@ -43,7 +43,7 @@ impl Buffer {
         &mut self.memory[at..at + length]
     }
 
-    /// Replaces what is there from `at` on, as far as it reaches.
+    /// Overwrites the buffered bytes from `at` on, up to the end of the buffered data.
     pub fn patch(&mut self, at: usize, bytes: &[u8]) {
         if at >= self.length {
             return;
@@ -53,7 +53,7 @@ impl Buffer {
         self.memory[at..at + length].copy_from_slice(&bytes[..length]);
     }
 
-    /// Everything, and zeros up to the next whole block.
+    /// The contents, padded with zeros to a whole block.
     pub fn padded(&mut self) -> &[u8] {
         let (start, end) = (self.start, self.start + self.length);
         let padded_end = start + self.length.next_multiple_of(BLOCK_BYTES);
@@ -66,7 +66,7 @@ impl Buffer {
         &self.memory[self.start..self.start + self.length - self.length % BLOCK_BYTES]
     }
 
-    /// Lets go of the full blocks, which are written; returns their length. The rest of the last block stays.
+    /// Drops the full blocks after they were written, and returns their length. The last partial block stays.
     pub fn keep_partial_block(&mut self) -> usize {
         let kept = self.length % BLOCK_BYTES;
         let whole = self.length - kept;

@@ -1,7 +1,8 @@
-//! A full disk is waited out: what was acknowledged is safe, and what waits is acknowledged when there is space again.
+//! Waiting while the disk is full. Acknowledged entries are safe, and pending ones are acknowledged once there is
+//! space.
 //!
-//! Only what can be tried again comes here: making and growing a segment that is not in use, and writing the index
-//! file. Records go into space that is there already, so they never meet a full disk.
+//! Only steps that can be retried wait here: creating or growing an unused segment, and writing the index file. Records
+//! go into preallocated space, so they never meet a full disk.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ pub struct FullDisk {
     disk: Arc<dyn Disk>,
     shared: Arc<Shared>,
     wait: bool,
-    /// Somebody waits, and it was said why.
+    /// Whether the current wait has been logged.
     told: bool,
 }
 
@@ -28,18 +29,18 @@ impl FullDisk {
         FullDisk { disk, shared, wait, told: false }
     }
 
-    /// What shows others that the disk works.
+    /// The counter that shows other threads that the disk works.
     pub fn progress(&self) -> &AtomicU64 {
         self.shared.progress()
     }
 
-    /// A purge that was asked for: it may be all that ever makes space.
+    /// Takes a pending purge, which may be the only way to free space.
     pub fn take_purge(&self) -> Option<Purge> {
         self.shared.take_purge()
     }
 
-    /// Waits a moment after `error`, for want of space. False: the log is being closed and nobody waits for what waits
-    /// here, or the disk is one that nobody can wait for.
+    /// Pauses after `error`, a full disk. Returns `false` if the caller must give up: waiting is turned off, the log is
+    /// being closed, or the disk cannot wait.
     pub fn pause(&mut self, error: &LogError) -> bool {
         if !self.wait || self.shared.is_closing() {
             return false;
@@ -50,7 +51,7 @@ impl FullDisk {
         self.disk.pause(PAUSE)
     }
 
-    /// What waited is done.
+    /// Called when the step that waited has succeeded.
     pub fn ended(&mut self) {
         if std::mem::take(&mut self.told) {
             ::log::warn!("there is space again: the log goes on");

@@ -1,8 +1,8 @@
-//! The helper: does, in a thread of its own, what an append must not wait for. It keeps segments ready ahead of need,
-//! syncs index files, and puts purged segments away.
+//! The helper thread does the work that an append must not wait for. It prepares segments, syncs index files, and
+//! recycles or removes purged segments.
 //!
-//! What fails here has lost nothing that was acknowledged: it is counted, its text is kept for INFO, and it is tried
-//! again. Only the sync of an index file is final, as every failed sync of something written is.
+//! A failure here loses nothing that was acknowledged, so it is counted, shown in INFO and retried. Only a failed sync
+//! of an index file is final, like every failed sync of written data.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -22,7 +22,7 @@ use crate::log::format::segment::SEGMENT_HEADER_BYTES;
 use crate::log::limits::LOG_SEGMENTS_AHEAD;
 use crate::log::stats::SyncStats;
 
-/// After a failure, segments are asked for ahead of need only when this time has passed: the disk may be full.
+/// The pause before segments are prepared again after a failure, as the disk may be full.
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
 
 enum HelperJob {
@@ -34,23 +34,23 @@ enum HelperJob {
         file: FileHandle,
         path: PathBuf,
     },
-    /// These segments do not belong to the log any more; META says so. Unmapping them takes time, too.
+    /// Recycle or remove these segments, which META no longer includes. Unmapping them takes time, too.
     PutAway {
         sequences: Range<u32>,
         views: Vec<Arc<SegmentView>>,
     },
-    /// The disk is full: what waits for another life gives its space back.
+    /// Remove the files that wait to be recycled, because the disk is full.
     GiveUpFree,
 }
 
-/// Told of an index sync that failed.
+/// Called when the sync of an index file fails.
 pub type OnFailure = Box<dyn Fn(LogError) + Send>;
 
 /// Where and how segments are made.
 pub struct HelperSettings {
     pub disk: Arc<dyn Disk>,
     pub directory: PathBuf,
-    /// Length of a segment, from some point on.
+    /// The full length of a segment. The first few are shorter.
     pub segment_bytes: u64,
     /// How segments are opened for writing.
     pub mode: Mode,
@@ -100,7 +100,7 @@ impl Workshop {
         }
     }
 
-    /// From the pool if it has one.
+    /// Prepares a segment, from the pool if that has a file.
     fn prepare(&mut self, sequence: u32) -> Result<Prepared, LogError> {
         let HelperSettings { disk, directory, segment_bytes, mode } = &self.settings;
         let capacity = planned_bytes(sequence, *segment_bytes);
@@ -130,7 +130,7 @@ impl Workshop {
     }
 }
 
-/// Who does the jobs.
+/// The thread that does the jobs.
 enum Hands {
     Thread {
         /// `None` while it is being stopped.
@@ -139,7 +139,7 @@ enum Hands {
         orders: Arc<Orders>,
         thread: Option<JoinHandle<()>>,
     },
-    /// The caller, when it has time or cannot go on without.
+    /// The caller's thread, when it is idle or needs the result.
     Caller { jobs: VecDeque<HelperJob>, made: VecDeque<Result<Prepared, LogError>>, workshop: Workshop },
 }
 
@@ -147,16 +147,17 @@ enum Hands {
 /// file for the next start to remove.
 pub struct Helper {
     hands: Hands,
-    /// Of consecutive sequences. Invariant: with those that are being made, at most `LOG_SEGMENTS_AHEAD`.
+    /// Consecutive segments. Invariant: with those being made, at most `LOG_SEGMENTS_AHEAD`.
     ready: VecDeque<Prepared>,
     /// Number of segments that were asked for and not answered.
     being_made: u32,
-    /// Not asked for ahead of need before this time.
+    /// No segment is prepared in advance before this time.
     retry_at: Duration,
 }
 
 impl Helper {
-    /// With a thread of its own, or in the caller's. `ready`: left by an earlier process, to be used first.
+    /// Starts the helper, with or without a thread. The `ready` segments were left by an earlier process and are used
+    /// first.
     pub fn start(
         settings: HelperSettings,
         ready: Vec<Prepared>,
@@ -188,7 +189,7 @@ impl Helper {
         Ok(Helper { hands, ready: ready.into(), being_made: 0, retry_at: Duration::ZERO })
     }
 
-    /// Sees to it that `LOG_SEGMENTS_AHEAD` segments are ready soon, from `next` on; `now` by the disk's clock.
+    /// Requests segments from `next` on until `LOG_SEGMENTS_AHEAD` are ready or under way. `now` is the disk's clock.
     pub fn keep_ahead(&mut self, next: u32, now: Duration) {
         while let Some(answer) = self.answer() {
             if self.receive(answer).is_err() {
@@ -201,7 +202,7 @@ impl Helper {
         }
     }
 
-    /// Who writes is about to wait for a segment, or does.
+    /// Tells the helper whether the writer waits for a segment, or is about to.
     fn order_haste(&self) {
         if let Hands::Thread { orders, .. } = &self.hands {
             orders.hurry.store(self.ready.is_empty(), Ordering::Relaxed);
@@ -212,7 +213,7 @@ impl Helper {
     pub fn take(&mut self, next: u32) -> Result<Prepared, LogError> {
         self.order_haste();
         if self.ready.is_empty() && self.wait_for_one(next).is_err() {
-            // Nothing that was acknowledged is in it, and what failed ahead of need may work now: space came back.
+            // Retrying is safe, as the segment holds nothing acknowledged, and space may have been freed meanwhile.
             self.wait_for_one(next)?;
         }
         let prepared = self.ready.pop_front().expect("waited for");
@@ -266,7 +267,7 @@ impl Helper {
                 Ok(())
             }
             Err(error) => {
-                // Those behind it are not made either.
+                // The later segments are not made either.
                 self.being_made = 0;
                 Err(error)
             }
@@ -278,17 +279,17 @@ impl Helper {
         self.send(HelperJob::SyncIndex { file, path });
     }
 
-    /// Puts segments away that META does not count any more, some time soon.
+    /// Queues segments that META no longer includes for recycling or removal.
     pub fn put_away(&mut self, sequences: Range<u32>, views: Vec<Arc<SegmentView>>) {
         self.send(HelperJob::PutAway { sequences, views });
     }
 
-    /// For what needs space that is not a segment's of the usual length.
+    /// Empties the pool, to free space for something other than a segment of the usual length.
     pub fn give_up_free(&mut self) {
         self.send(HelperJob::GiveUpFree);
     }
 
-    /// Without a thread: does one job in its place. False: there is none.
+    /// Does one job if the helper has no thread. Returns `false` if there is none.
     pub fn run_once(&mut self) -> bool {
         let Hands::Caller { jobs, made, workshop } = &mut self.hands else { return false };
         let Some(job) = jobs.pop_front() else { return false };
@@ -313,7 +314,7 @@ impl Drop for Helper {
             orders.stop.store(true, Ordering::Relaxed);
             *jobs = None;
             if let Some(thread) = thread.take() {
-                // A panic there was printed by its hook; this thread is ending anyway.
+                // The panic hook has already printed any panic of the thread.
                 let _ = thread.join();
             }
         }

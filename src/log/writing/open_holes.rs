@@ -11,31 +11,31 @@ use crate::log::lock;
 use crate::log::reading::identify::Rewrite;
 use crate::log::reading::lost::Lost;
 
-/// A place that is to be written again, and the entry that is whole by that.
+/// A range to rewrite, and the entry that this repairs.
 pub struct Mend {
     pub rewrite: Rewrite,
-    /// `None`: something that is no entry.
+    /// `None` if the rewrite fills no hole.
     pub index: Option<u64>,
 }
 
 /// A damaged entry of the log.
 pub struct OpenHole {
     pub lost: Lost,
-    /// The right one, until it is durable in its place.
+    /// The replacement, kept until it is durable.
     pub filled: Option<Entry>,
-    /// When it was last tried to read it.
+    /// The time of the last attempt to read the entry.
     read_at: Duration,
 }
 
-/// What could not be read may be readable some other time. But a drive may take seconds to find that it is not, and raft
-/// stands still meanwhile.
+/// The pause between attempts to read a hole. A bad block may become readable, but each failed attempt can block the
+/// raft thread for seconds.
 const READ_PAUSE: Duration = Duration::from_secs(10);
 
-/// What is damaged and not written again yet; shared by raft thread, sync thread and scrubber.
+/// The damaged entries that are not yet rewritten.
 #[derive(Default)]
 pub struct Holes {
     pub open: Mutex<BTreeMap<u64, OpenHole>>,
-    /// What the scrubber met and nobody has looked at yet.
+    /// Findings of the scrubber that the raft thread has not yet examined.
     pub found: Mutex<Vec<Lost>>,
     /// Everything before this place was durable: segment and offset.
     durable_place: Mutex<(u32, u64)>,
@@ -44,7 +44,7 @@ pub struct Holes {
 }
 
 impl Holes {
-    /// Those that a start has found just `now`, in a log that is durable up to a place.
+    /// Starts with the holes that recovery found at `now`, in a log that is durable up to `durable_place`.
     pub fn new(lost: Vec<Lost>, durable_place: (u32, u64), now: Duration) -> Holes {
         let holes = Holes { durable_place: Mutex::new(durable_place), ..Holes::default() };
         lost.into_iter().filter(|lost| !lost.superseded).for_each(|lost| holes.register(lost, now));
@@ -60,7 +60,8 @@ impl Holes {
         }
     }
 
-    /// What is known of a damaged entry without reading it. `None`: it is not damaged, or to be read once more.
+    /// Answers a read of a damaged entry without the disk. Returns `None` if the entry is not damaged, or another
+    /// attempt is due.
     pub fn known(&self, index: u64, now: Duration) -> Option<Result<Entry, LogError>> {
         let mut all = lock(&self.open);
         let open = all.get_mut(&index)?;
@@ -74,7 +75,7 @@ impl Holes {
         None
     }
 
-    /// To be looked at by the raft thread, which knows whether the entry is still in the log.
+    /// Passes a lost entry to the raft thread, which knows whether it is still in the log.
     pub fn report(&self, lost: Lost) {
         let mut found = lock(&self.found);
         if found.iter().all(|known| known.place() != lost.place()) {
@@ -103,7 +104,7 @@ impl Holes {
         lock(&self.open).range(..=index).next_back().map(|(index, _)| *index)
     }
 
-    /// Written and durable. True: that ended a hole.
+    /// Records that `mend` is durable. Returns `true` if that closed a hole.
     pub fn mended(&self, mend: &Mend) -> bool {
         let Some(index) = mend.index else { return false };
         let mut open = lock(&self.open);

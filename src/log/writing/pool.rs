@@ -1,5 +1,5 @@
-//! Purged segments wait here for their next life, as `<n>.free`: their space is there already, so that making a
-//! segment of one costs a block of zeros instead of a whole file of them.
+//! The pool of purged segments that wait to be recycled, as `<n>.free`. Their space is already allocated, so preparing
+//! one costs a block of zeros instead of a whole file of them.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -12,11 +12,11 @@ use crate::log::limits::LOG_FREE_SEGMENTS;
 /// The free files of a log's directory.
 pub struct Pool {
     directory: PathBuf,
-    /// `None`: not looked for yet. Invariant: all of them are durable under this name, and under no other.
+    /// `None` until the directory is listed. Invariant: each file is durable under this name and no other.
     free: Option<Vec<PathBuf>>,
-    /// Renamed, and the name not durable yet.
+    /// Files whose new name is not yet durable.
     renamed: Vec<PathBuf>,
-    /// The first segment of those whose putting away was begun and failed.
+    /// The first segment for which `put_away` failed.
     unfinished: Option<u32>,
 }
 
@@ -25,7 +25,7 @@ impl Pool {
         Pool { directory: directory.to_path_buf(), free: None, renamed: Vec::new(), unfinished: None }
     }
 
-    /// What an earlier process left is looked for once.
+    /// The free files. The first call looks for those that an earlier process left.
     fn free(&mut self, disk: &dyn Disk) -> Result<&mut Vec<PathBuf>, LogError> {
         if self.free.is_none() {
             let directory = &self.directory;
@@ -38,7 +38,7 @@ impl Pool {
             for surplus in free.drain(LOG_FREE_SEGMENTS.min(free.len())..) {
                 remove(disk, &surplus)?;
             }
-            // Put away, perhaps, just before a crash.
+            // The files may have been renamed just before a crash.
             disk.sync_directory(directory)
                 .map_err(|source| LogError::io("fsync", directory, None, source))?;
             self.free = Some(free);
@@ -67,15 +67,15 @@ impl Pool {
         Ok(())
     }
 
-    /// A file that was taken is still free, unless it has got another name by now.
+    /// Returns a taken file to the pool, unless it has been renamed by now.
     pub fn give_back(&mut self, disk: &dyn Disk, path: PathBuf) {
         if let Some(free) = self.free.as_mut().filter(|_| disk.exists(&path)) {
             free.push(path);
         }
     }
 
-    /// Takes purged segments out of the log's directory: the first ones of `capacity` bytes into the pool, up to
-    /// its limit. What fails is tried again with the next ones, or by the next start.
+    /// Moves purged segments of `capacity` bytes into the pool until it is full, and removes the others. After a
+    /// failure, the next call or the next start tries again.
     pub fn put_away(
         &mut self,
         disk: &dyn Disk,
@@ -98,7 +98,7 @@ impl Pool {
     fn put_one_away(&mut self, disk: &dyn Disk, sequence: u32, capacity: u64) -> Result<(), LogError> {
         let segment = segment_path(&self.directory, sequence);
         let index = index_path(&self.directory, sequence);
-        // The index first: one without its segment would name records that are missing.
+        // The index file goes first: without its segment it would list missing records.
         if disk.exists(&index) {
             remove(disk, &index)?;
         }

@@ -16,7 +16,7 @@ const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// fast as with small slices.
 const HURRIED_BYTES: u64 = 8 << 20;
 
-/// What whoever makes a segment is told while it does.
+/// Flags that other threads set while a segment is being made.
 #[derive(Default)]
 pub struct Orders {
     /// The log is being closed.
@@ -36,9 +36,9 @@ impl Orders {
 pub struct Prepared {
     pub sequence: u32,
     pub capacity: u64,
-    /// Of the index file already; the segment header takes it over.
+    /// The salt of the index file, which the segment header takes over.
     pub salt: u32,
-    /// Whether bytes of a former life stand behind the header.
+    /// Whether stale bytes follow the header.
     pub recycled: bool,
     pub path: PathBuf,
     pub file: FileHandle,
@@ -46,7 +46,7 @@ pub struct Prepared {
     pub index_file: FileHandle,
 }
 
-/// How long segment `sequence` is made: the first ones are short, so that a new log is there at once and is ahead of
+/// The length of segment `sequence`. The first segments are short, so that a new log is ready at once and keeps up with
 /// its first burst.
 pub fn planned_bytes(sequence: u32, segment_bytes: u64) -> u64 {
     let doublings = 2 * sequence.saturating_sub(1).min(8);
@@ -62,8 +62,8 @@ pub struct Maker<'d> {
 }
 
 impl Maker<'_> {
-    /// Makes segment `sequence`: complete under a temporary name, then renamed, then the directory synced. What is
-    /// half-made when that fails, or is told to stop, is removed again: it holds space that is needed.
+    /// Creates segment `sequence` under a temporary name, renames it and syncs the directory. After a failure or a stop
+    /// the partial file is removed, to free its space.
     pub fn make(&self, sequence: u32, capacity: u64, orders: &Orders) -> Result<Prepared, LogError> {
         let path = segment_path(self.directory, sequence);
         let temporary = temporary_path(&path);
@@ -79,14 +79,14 @@ impl Maker<'_> {
         let filled = fill_with_zeros(&file, &temporary, capacity, orders);
         let named = filled.and_then(|()| self.name(&temporary, sequence, false));
         if named.is_err() && self.disk.exists(&temporary) {
-            // Else the next start removes it: the first error is the one to be told.
+            // If this fails too, the next start removes the file. The first error is the one to report.
             let _ = self.disk.remove(&temporary);
         }
         named
     }
 
-    /// Makes segment `sequence` of a purged one, whose records end with their header: first its zeros are durable, then
-    /// it gets its name.
+    /// Turns a purged segment into segment `sequence`. Its header is zeroed and synced before the rename, which
+    /// invalidates its records.
     pub fn recycle(&self, free: &Path, sequence: u32) -> Result<Prepared, LogError> {
         let file =
             self.disk.open(free, Mode::Write).map_err(|source| LogError::io("open", free, None, source))?;
@@ -104,8 +104,8 @@ impl Maker<'_> {
         self.open(path, sequence, recycled, (salt, index_file))
     }
 
-    /// Takes over a prepared segment that an earlier process left; the caller has seen that its header is zeros, and
-    /// behind it, too, if it is not `recycled`.
+    /// Takes over a prepared segment of an earlier process. The caller has checked that its header is zeros, and its
+    /// body too unless it is `recycled`.
     pub fn adopt(&self, sequence: u32, recycled: bool) -> Result<Prepared, LogError> {
         let index = self.new_index(sequence)?;
         self.open(segment_path(self.directory, sequence), sequence, recycled, index)
@@ -131,7 +131,7 @@ impl Maker<'_> {
         Ok(Prepared { sequence, capacity, salt, recycled, path, file, index_path, index_file })
     }
 
-    /// A fresh index file, with a salt that no earlier life of the segment had.
+    /// Creates a fresh index file with a new salt.
     fn new_index(&self, sequence: u32) -> Result<(u32, FileHandle), LogError> {
         let path = index_path(self.directory, sequence);
         let salt =

@@ -13,15 +13,15 @@ use crate::log::limits::LOG_BATCH_BYTES;
 use crate::log::stats::{Stats, SyncStats};
 use crate::log::{lock, HardState};
 
-/// What need not be durable at once is synced this often: the index file, and segments without fsync.
+/// The period for syncing index files, and segments when `fsync` is off.
 pub const SYNC_PERIOD: Duration = Duration::from_secs(1);
-/// Damaged places that are written again, and synced once, before the next batch has its turn; and their bytes.
+/// The most damaged ranges, and their bytes, that are rewritten with one sync between two batches.
 const MENDS_AT_ONCE: usize = 256;
 const MEND_BYTES: usize = 1 << 20;
 
 /// A request on its way to the disk.
 pub struct Work {
-    /// Of the request.
+    /// The id of the request.
     pub id: u64,
     pub hard_state: Option<HardState>,
     pub promise_us: Option<u64>,
@@ -29,25 +29,26 @@ pub struct Work {
     pub truncate_from: Option<u64>,
     /// Term of the last entry that `truncate_from` leaves.
     pub term_left: u64,
-    /// Shared with the cache: the payloads are not touched until one of both lets go.
+    /// Shared with the cache, so the payloads are not copied.
     pub entries: Arc<Vec<Entry>>,
-    /// Of all entries.
+    /// The total over all entries.
     pub payload_bytes: usize,
 }
 
-/// The beginning of the log is given up.
+/// A request to drop the beginning of the log.
 pub struct Purge {
-    /// Only when this request is durable: it brought the entry `base_index`. Whatever comes later does not touch that.
+    /// The request that brought entry `base_index`. The purge waits until it is durable; later requests do not change
+    /// that entry.
     pub after_request: u64,
     /// The log starts behind this entry from now on, with segment `first_sequence`.
     pub base_index: u64,
     pub base_term: u64,
     pub first_sequence: u32,
-    /// What is given up.
+    /// The segments that are dropped.
     pub views: Vec<Arc<SegmentView>>,
 }
 
-/// Where the sync thread put entries: consecutive ones, one right behind the other.
+/// Where the sync thread wrote a run of consecutive, adjacent entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Placement {
     /// The request that brought them: an index may be written more than once.
@@ -55,25 +56,25 @@ pub struct Placement {
     pub first_index: u64,
     pub count: u32,
     pub segment: u32,
-    /// Of the first one.
+    /// The offset of the first entry.
     pub offset: u32,
-    /// Offset behind the last one.
+    /// The offset after the last entry.
     pub end: u32,
 }
 
-/// What the raft thread asks for.
+/// The pending work of the sync thread.
 #[derive(Default)]
 struct Queue {
     work: VecDeque<Work>,
     purge: Option<Purge>,
-    /// Damaged places.
+    /// Damaged ranges to rewrite.
     mends: VecDeque<Mend>,
-    /// Whether it was their turn last.
+    /// Whether the last task was a `Mend`.
     mended: bool,
     closing: bool,
 }
 
-/// What the sync thread does next.
+/// The next task of the sync thread.
 pub enum Task {
     Write(Vec<Work>),
     Purge(Purge),
@@ -83,8 +84,8 @@ pub enum Task {
 }
 
 impl Queue {
-    /// A purge as soon as it may be done; else a batch: all that waits, unless it is more than one sync should cover.
-    /// `durable`: the last request that is.
+    /// Takes a purge if one is ready, else repairs or a batch of up to `LOG_BATCH_BYTES`. `durable` is the last durable
+    /// request.
     fn take(&mut self, durable: u64) -> Option<Task> {
         if let Some(purge) = self.take_purge(durable) {
             return Some(Task::Purge(purge));
@@ -117,14 +118,14 @@ impl Queue {
     }
 }
 
-/// News for the raft thread.
+/// New placements and segments, for the raft thread to pick up.
 #[derive(Default)]
 pub struct Placed {
     pub placements: Vec<Placement>,
     pub segments: Vec<Arc<SegmentView>>,
 }
 
-/// What raft thread and sync thread share.
+/// The state that the raft thread and the sync thread share.
 pub struct Shared {
     queue: Mutex<Queue>,
     wake: Condvar,
@@ -135,7 +136,7 @@ pub struct Shared {
     /// The first failure; once set nothing is acknowledged any more.
     failure: OnceLock<LogError>,
     fsync: AtomicBool,
-    /// For whoever waits for space: nobody waits for the log any more.
+    /// Ends a wait for disk space when the log is being closed.
     closing: AtomicBool,
     placed: Mutex<Placed>,
     stats: Arc<Mutex<SyncStats>>,
@@ -156,8 +157,10 @@ impl Shared {
         }
     }
 
-    /// Hands a request over; after a failure it is dropped, as it can never be acknowledged. True: the thread may be
-    /// asleep. (It looks at the queue before it sleeps: it has to be woken only by the first.)
+    /// Queues a request. After a failure it is dropped, as it can never be acknowledged.
+    ///
+    /// Returns `true` if the sync thread must be woken. The thread checks the queue before it sleeps, so only the first
+    /// request needs that.
     #[must_use]
     pub fn submit(&self, work: Work) -> bool {
         if self.failure.get().is_some() {
@@ -168,7 +171,7 @@ impl Shared {
         queue.work.len() == 1
     }
 
-    /// Writes a damaged place again, some time soon.
+    /// Queues the rewrite of a damaged range.
     pub fn mend(&self, mend: Mend) {
         if self.failure.get().is_none() {
             lock(&self.queue).mends.push_back(mend);
@@ -176,14 +179,14 @@ impl Shared {
         }
     }
 
-    /// Gives up the beginning of the log, some time soon.
+    /// Queues a purge.
     pub fn purge(&self, mut purge: Purge) {
         if self.failure.get().is_some() {
             return;
         }
         let mut queue = lock(&self.queue);
         if let Some(before) = queue.purge.take() {
-            // One META for both.
+            // Merge the two purges, so that META is written once.
             purge.views.splice(..0, before.views);
         }
         queue.purge = Some(purge);
@@ -191,7 +194,7 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// Not while the lock is held: the thread needs it at once.
+    /// Wakes the sync thread. Call it without the queue's lock, which the thread needs at once.
     pub fn wake(&self) {
         self.wake.notify_one();
     }
@@ -215,7 +218,7 @@ impl Shared {
         lock(&self.stats).prepare_last_error()
     }
 
-    /// Fills in what this side knows.
+    /// Fills in the statistics of the sync thread and its queue.
     pub fn describe(&self, stats: &mut Stats) {
         lock(&self.stats).describe(stats);
         stats.queued_requests = lock(&self.queue).work.len() as u64;

@@ -17,7 +17,7 @@ pub struct Syncer {
 }
 
 impl Syncer {
-    /// The sync thread's life: until the log is closed, or the first failure.
+    /// Runs the sync thread until the log is closed or a write fails.
     pub fn run(mut self) {
         if let Err(error) = self.write_all() {
             self.fail(error);
@@ -43,7 +43,7 @@ impl Syncer {
                 self.writer.write_batch(&batch, self.shared.fsync())?;
                 self.holes.set_durable_place(self.writer.durable_place());
                 self.shared.publish(&mut self.writer.placements, &mut self.writer.new_segments, id);
-                // Freed before telling: the raft thread may wait for memory, never for this.
+                // The batch is freed before the notification, so that the raft thread never waits for that.
                 drop(batch);
                 (self.notify)();
             }

@@ -1,10 +1,10 @@
-//! The files as the sync thread writes them: one aligned `pwrite` and one `fdatasync` per batch.
+//! Writes batches to the files, with one aligned `pwrite` and one `fdatasync` each.
 //!
-//! Order of effects, on which recovery rests:
-//! 1. META before the entries of the same batch.
-//! 2. A batch only after the one before is durable; the flag of its first record says so.
-//! 3. A segment's header with its first batch, only after the seal of the segment before is durable.
-//! 4. Frames of the index file only after their records are durable; a batch is acknowledged after them.
+//! Recovery relies on this order:
+//! 1. META is written before the entries of the same batch.
+//! 2. A batch is written only after the previous one is durable. The flag of its first record says so.
+//! 3. A segment's header is written with its first batch, after the previous segment's seal is durable.
+//! 4. Index frames are written after their records are durable, and before the batch is acknowledged.
 
 use std::collections::btree_map::{self, BTreeMap};
 use std::collections::VecDeque;
@@ -36,7 +36,7 @@ const SEAL_BYTES: u64 = HEADER_BYTES as u64;
 pub struct WriterStart {
     pub meta: Meta,
     pub active: Option<Active>,
-    /// Of the segment that comes after the active one.
+    /// The sequence number of the segment after the active one.
     pub next_sequence: u32,
     /// CRC of the last record.
     pub prev_crc: u32,
@@ -61,10 +61,10 @@ pub struct LogWriter {
     last: (u64, u64),
     /// The batch that is being written will be synced.
     fsync: bool,
-    /// Since when, by the disk's clock, there is something written and not synced.
+    /// The time of the oldest unsynced write, by the disk's clock.
     unsynced_since: Option<Duration>,
     index_dirty_since: Option<Duration>,
-    /// What happened since it was last taken.
+    /// The placements that are not yet published to the raft thread.
     pub placements: Vec<Placement>,
     pub new_segments: Vec<Arc<SegmentView>>,
     /// Bytes in use of each segment from META's first to the one before the active, and their sum.
@@ -167,15 +167,15 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Gives up the entries up to `purge.base_index`, and the segments before `purge.first_sequence`. META is the commit
-    /// point: what is left undone behind it is finished by the next start.
+    /// Drops the entries up to `purge.base_index` and the segments before `purge.first_sequence`. Writing META is the
+    /// commit point: after a crash, the next start finishes the rest.
     pub fn purge(&mut self, purge: Purge) -> Result<(), LogError> {
         let Purge { base_index, base_term, first_sequence, views, .. } = purge;
         let sequences = self.meta.first_sequence..first_sequence;
         assert!(first_sequence < self.next_sequence, "the active segment is kept");
         assert!(base_index >= self.meta.base_index && base_index <= self.last.0, "the log holds its base");
         if self.unsynced_since.is_some() {
-            // Without the index file: that may have to wait for the very space that is made here.
+            // The index file is not written here, as it may need the very space that this purge frees.
             self.active.as_mut().expect("something was written").sync()?;
             self.raise_floor();
         }
@@ -190,7 +190,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Writes damaged records again, all durable on return. What was purged meanwhile is passed over.
+    /// Rewrites damaged records and syncs them. Records that were purged meanwhile are skipped.
     pub fn mend<'r>(&mut self, rewrites: impl Iterator<Item = &'r Rewrite>) -> Result<(), LogError> {
         let mut files: BTreeMap<&PathBuf, FileHandle> = BTreeMap::new();
         for Rewrite { file: path, sequence, offset, bytes, .. } in rewrites {
@@ -216,13 +216,13 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Everything before was durable when it was last synced: segment and offset.
+    /// The segment and offset before which everything is durable.
     pub fn durable_place(&self) -> (u32, u64) {
         (self.meta.floor_sequence, self.meta.floor_offset)
     }
 
-    /// Syncs what has waited for `SYNC_PERIOD`: to be called after each batch, and when nothing comes. False:
-    /// nothing had.
+    /// Syncs data that has waited for `SYNC_PERIOD`. Call it after each batch and when idle. Returns `false` if nothing
+    /// was due.
     pub fn maintain(&mut self) -> Result<bool, LogError> {
         let Some(_work) = self.begin_work() else { return Ok(false) };
         let now = self.disk.now();
@@ -250,7 +250,7 @@ impl LogWriter {
         self.unsynced_since.is_some() || self.index_dirty_since.is_some()
     }
 
-    /// Without a thread for it: does something that was asked of the helper. False: there is nothing.
+    /// Does one job of a helper that has no thread. Returns `false` if there is none.
     pub fn help(&mut self) -> bool {
         self.helper.run_once()
     }
@@ -312,7 +312,8 @@ impl LogWriter {
         Ok(offset)
     }
 
-    /// The checksum of a payload. A long one takes a while, in which the disk has nothing to do and does not hang.
+    /// Computes a payload's checksum. It reports progress meanwhile, so that a long payload does not look like a
+    /// stalled disk.
     fn sum_up(&self, payload: &[u8]) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
         for part in payload.chunks(LOG_BATCH_BYTES) {
@@ -337,7 +338,7 @@ impl LogWriter {
         Ok(offset)
     }
 
-    /// Ends the batch: written, and durable if `fsync`.
+    /// Writes the rest of the batch, and syncs it if `fsync`.
     fn finish(&mut self, fsync: bool) -> Result<(), LogError> {
         let started = self.disk.now();
         self.active.as_mut().expect("something was put").write(fsync)?;
@@ -356,7 +357,7 @@ impl LogWriter {
         self.synced(started)
     }
 
-    /// Names in the index file what was put: it is durable. The write or sync that made it so began at `started`.
+    /// Lists the newly durable records in the index file. The write or sync that made them durable began at `started`.
     fn synced(&mut self, started: Duration) -> Result<(), LogError> {
         let now = self.disk.now();
         // First, as a purge may come while the index waits for space.
@@ -368,7 +369,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// The next META says up to where all is durable.
+    /// Records the durable position for the next write of META.
     fn raise_floor(&mut self) {
         let active = self.active.as_ref().expect("something was written");
         self.meta.floor_sequence = active.view.sequence;
@@ -411,9 +412,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Does `work`, again and again while it fails for want of space. A purge that was asked for is done meanwhile: where
-    /// the log itself has filled the disk, nothing else makes space. Any other error is returned; that one, too, when
-    /// there is no waiting.
+    /// Retries `work` while it fails because the disk is full. Pending purges run meanwhile: if the log itself filled
+    /// the disk, nothing else frees space. Returns any other error, and this one too if waiting is not possible.
     fn until_there_is_space<T>(
         &mut self,
         mut work: impl FnMut(&mut LogWriter) -> Result<T, LogError>,
