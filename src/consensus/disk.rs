@@ -1,4 +1,4 @@
-//! What of this node's state is durable, and the messages that wait for it.
+//! Tracks which writes are durable, and holds the messages that wait for them.
 
 use std::collections::VecDeque;
 
@@ -50,7 +50,7 @@ impl Disk {
         self.issued
     }
 
-    /// The log on disk holds nothing but what a snapshot stands for, up to `durable`.
+    /// Records that the log on disk was replaced by a snapshot up to `durable`.
     pub fn restart(&mut self, durable: Index) {
         assert!(self.pending.is_empty(), "writes are under way: {:?}", self.pending);
         self.durable = durable;
@@ -93,7 +93,7 @@ impl Disk {
         self.held.push_back((self.hard_write, to, message));
     }
 
-    /// Sends what no longer has to wait; what was meant for an older term than `term` is dropped.
+    /// Sends the held messages whose write is durable. Those of a term before `term` are dropped.
     pub fn release(&mut self, term: Term, outputs: &mut Vec<Output>) {
         while self.held.front().is_some_and(|(write, ..)| *write <= self.persisted) {
             if let Some((_, to, message)) = self.held.pop_front() {

@@ -1,10 +1,10 @@
 //! Elections: pre-vote, vote, and when they are refused (paper 5.2, dissertation 9.6 and 4.2.3).
 //!
-//! A node stands in two steps. It first asks whether it would be elected, which changes nothing anywhere; only with
-//! a majority of such promises does it enter a new term and ask for votes. So a node that was cut off, or that is
-//! behind, does not push the others into new terms.
+//! A node stands for election in two steps. It first asks for pre-votes, which change no state. Only with a majority of
+//! them does it enter a new term and ask for votes. So a node that was cut off, or is behind, does not push the others
+//! into new terms.
 //!
-//! Neither promises nor votes come from a node whose log is not what it acknowledged (`trust.rs`), nor does it stand.
+//! A node whose log lacks entries that it acknowledged (`trust.rs`) takes no part in elections.
 
 use super::follower::Follower;
 use super::io::Output;
@@ -12,14 +12,14 @@ use super::message::{Body, Message, NodeId, Position, Term};
 use super::poll::Poll;
 use super::raft::{Core, Raft, State};
 
-/// Asks whether it would be elected in the next term.
+/// A node that asks whether it would be elected in the next term.
 #[derive(Debug)]
 pub(super) struct PreCandidate {
     poll: Poll,
     pub deadline_us: u64,
 }
 
-/// Asks for votes in its term. Its own vote counts, and the others are asked, once that vote is durable.
+/// A node that asks for votes. It counts its own vote, and asks the others, once that vote is durable.
 #[derive(Debug)]
 pub(super) struct Candidate {
     poll: Poll,
@@ -27,7 +27,7 @@ pub(super) struct Candidate {
 }
 
 impl Raft {
-    /// The time for an election has come: begins, or begins again, with a pre-vote.
+    /// Starts or restarts an election with a pre-vote.
     pub(super) fn stand(&mut self, outputs: &mut Vec<Output>) {
         let core = &mut self.core;
         if matches!(self.state, State::Follower(Follower { leader: Some(_), .. })) {
@@ -63,14 +63,14 @@ impl Raft {
         self.state = State::Candidate(Candidate { poll: Poll::default(), deadline_us });
     }
 
-    /// Somebody else has that vote, and perhaps nobody has enough of them: tries again soon.
+    /// A refusal may mean a split vote, so the candidate tries again soon.
     pub(super) fn on_vote_refused(&mut self) {
         let State::Candidate(candidate) = &mut self.state else { return };
         self.core.hurry_after_silence();
         candidate.deadline_us = candidate.deadline_us.min(self.core.draw_election_deadline_us());
     }
 
-    /// The disk has got on; perhaps it holds our own vote now.
+    /// Called after each durable write. Counts the candidate's own vote once that is durable.
     pub(super) fn on_own_vote_durable(&mut self, outputs: &mut Vec<Output>) {
         if self.core.disk.hard_state_durable() {
             self.count_vote(self.core.id(), outputs);
@@ -89,7 +89,7 @@ impl Raft {
         }
     }
 
-    /// `asked` is the term the promise is for; one for another term than the next is an old one.
+    /// Counts a pre-vote for the term `asked`. One for any term but the next is stale.
     pub(super) fn on_pre_vote_granted(&mut self, from: NodeId, asked: Term, outputs: &mut Vec<Output>) {
         let State::PreCandidate(candidate) = &mut self.state else { return };
         if asked != self.core.term + 1 {
@@ -101,8 +101,8 @@ impl Raft {
         }
     }
 
-    /// Whether a leader other than `asker` is known to be alive: it leads itself (a leader without its quorum has
-    /// stepped down before this), or it was heard within the election timeout and its process is not known to be gone.
+    /// Whether a leader other than `asker` is known to be alive. Either this node leads (without a quorum it would have
+    /// stepped down), or the leader was heard within the election timeout and is not known to be gone.
     fn has_live_leader(&self, asker: NodeId) -> bool {
         match &self.state {
             State::Leader(_) => true,
@@ -136,7 +136,7 @@ impl Raft {
         let term = if granted { asked } else { core.term };
         outputs
             .push(Output::Send { to: from, message: Message { term, body: Body::PreVoteReply { granted } } });
-        // Two in a hurry would split the vote: who says yes lets the other go first.
+        // Two hurried candidates would split the vote, so a node that grants a pre-vote lets the asker go first.
         let State::Follower(follower) = &mut self.state else { return };
         if granted && follower.leader.is_some_and(|leader| leader != from) {
             core.hurry_after_silence();
@@ -146,8 +146,8 @@ impl Raft {
         }
     }
 
-    /// RequestVote. While a leader is alive, or may answer reads by itself, it is not even heard: the term stays
-    /// (dissertation 4.2.3), unless that leader itself sent the candidate.
+    /// Handles RequestVote. While a leader is alive or may hold a lease, the request is ignored and the term stays
+    /// (dissertation 4.2.3), unless that leader is transferring leadership to the candidate.
     pub(super) fn on_vote(
         &mut self,
         from: NodeId,
@@ -173,7 +173,7 @@ impl Raft {
         core.save_hard_state(outputs);
         core.disk.hold(from, Message { term, body: Body::VoteReply { granted: true } });
         core.disk.release(term, outputs);
-        // Whoever gave a vote waits for its outcome, and asks for none meanwhile.
+        // A node that gave its vote waits for the outcome before it asks for votes itself.
         if !matches!(self.state, State::Follower(_)) {
             self.become_follower(term, None, outputs);
         }
@@ -182,10 +182,11 @@ impl Raft {
         }
     }
 
-    /// The leader hands over to us: stand with the next tick, which is due at once, without asking first (dissertation
-    /// 3.10); or decline. Any later message of the leader takes it back: as long as it means it, it says so again
-    /// behind each heartbeat. So a node that finds this in its mail after a pause, behind it the word of a leader that
-    /// has given it up and leads on, disturbs nobody.
+    /// Handles `TimeoutNow` (dissertation 3.10): this node declines, or stands without a pre-vote at the next tick,
+    /// which is due at once.
+    ///
+    /// Any later message of the leader cancels that, and the leader repeats `TimeoutNow` after each heartbeat while the
+    /// transfer lasts. So a node that was paused, and reads it after the transfer was abandoned, deposes no leader.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, outputs: &mut Vec<Output>) {
         let may_stand = self.core.may_stand();
         let State::Follower(follower) = &mut self.state else { return };

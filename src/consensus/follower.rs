@@ -13,7 +13,7 @@ pub(super) struct Follower {
     /// When the leader was last heard from.
     pub heard_us: u64,
     pub election_deadline_us: u64,
-    /// The leader hands over to us, and has said nothing since: stand at the deadline without asking first.
+    /// The leader's last message was `TimeoutNow`: stand at the deadline without a pre-vote.
     pub told_to_stand: bool,
     /// Our log is the leader's up to here: it was compared in this term. Invariant: never beyond the log.
     pub verified: Index,
@@ -21,11 +21,11 @@ pub(super) struct Follower {
     round: u64,
     /// The leader sent entries up to here, and is owed an answer when they are durable.
     owed: Index,
-    /// What the last answer said, or need not say. Invariant: `answered <= verified`.
+    /// The index up to which no further answer is needed. Invariant: `answered <= verified`.
     answered: Index,
     /// A message that need not wait for its entries is not answered yet: our term is not durable.
     owes_answer: bool,
-    /// On a distrusted node: the leader counts it anew, and once all up to here is held nothing is missing.
+    /// On a distrusted node, the index from the leader's `Remember`. Nothing is missing once the log reaches it.
     pub whole_at: Option<Index>,
 }
 
@@ -53,7 +53,8 @@ impl Follower {
 }
 
 impl Follower {
-    /// A snapshot has brought all up to `index`: the leader holds it too, for it is committed. It is told at once.
+    /// Records a snapshot up to `index`. That is committed, so it matches the leader's log, and is acknowledged at
+    /// once.
     pub fn holds_all_up_to(&mut self, index: Index) {
         self.verified = self.verified.max(index);
         self.owes_answer = true;
@@ -79,13 +80,13 @@ impl Raft {
         follower.round = follower.round.max(round);
         let end = end_of(prev, &entries);
         let base = core.log.base();
-        // What lies before our base is committed, so the leader has it too: the comparison starts there.
+        // Entries up to our base are committed, so the leader has them too. The comparison starts there.
         let known = base.index.saturating_sub(prev.index).min(entries.len() as Index) as usize;
         let holds_prev = prev.index < base.index || core.log.term_at(prev.index) == Some(prev.term);
         if !holds_prev {
             let conflict = core.log.at_or_before(prev.index, prev.term);
             let last = core.log.last_index();
-            // A promise that a crash would make us forget is none yet.
+            // The round is confirmed only once the promise would survive a crash.
             let round = if core.promise_is_durable() { round } else { 0 };
             core.send(from, Body::Refused { prev: prev.index, conflict, last, round }, outputs);
             return;
@@ -103,16 +104,17 @@ impl Raft {
             follower.owes_answer = true;
         } else {
             follower.owed = follower.owed.max(end);
-            // What was durable before is no news: the next answer comes when the disk has got on.
+            // Entries that were already durable need no answer of their own: the next one follows the write.
             follower.answered = follower.answered.max(core.intact().min(follower.verified));
         }
         self.acknowledge(outputs);
     }
 
-    /// The leader's heartbeats wait behind a long message of its own. What has come of that takes the place of one which says
-    /// nothing new: it names the round that was named before, asks for no promise, and compares nothing. So neither a
-    /// read, nor a lease, nor an entry is confirmed by the answer; the leader learns only that it is heard.
-    /// A leader that is sent something long, an entry that it has lost, hears no answers meanwhile: the sender counts as heard.
+    /// Treats progress of a long message as a heartbeat, because the real heartbeats are queued behind it.
+    ///
+    /// The follower's answer repeats the previous round, promises nothing and compares nothing. So it confirms no read,
+    /// lease or entry: the leader learns only that it is heard. Likewise, a leader that receives a long entry for a
+    /// hole counts its sender as heard.
     pub(super) fn on_sending(&mut self, from: NodeId, outputs: &mut Vec<Output>) {
         if let State::Leader(leader) = &mut self.state {
             let peer = leader.peers.get_mut(&from).filter(|_| !self.core.unreachable.contains(&from));
@@ -120,7 +122,7 @@ impl Raft {
         }
         let Raft { core, state: State::Follower(follower), .. } = self else { return };
         let is_due = core.now_us - follower.heard_us >= core.settings.heartbeat_us;
-        // Of a process that is gone, buffers on the way may hold more.
+        // Buffered bytes may still arrive from a process that is gone.
         if follower.leader != Some(from) || core.unreachable.contains(&from) || !is_due {
             return;
         }
@@ -128,7 +130,7 @@ impl Raft {
         self.on_append(from, Position::default(), Vec::new(), 0, round, outputs);
     }
 
-    /// A message of this term's leader came: whatever this node was in this term, it follows.
+    /// Handles any message of this term's leader: the node follows it, whatever its role was.
     fn hear_leader(&mut self, from: NodeId, outputs: &mut Vec<Output>) {
         let known = self.leader();
         assert!(
@@ -148,8 +150,8 @@ impl Raft {
         }
     }
 
-    /// Answers the leader what is durable, if an answer is owed and the disk has got on: a heartbeat, or entries that
-    /// we had, as soon as our term is durable; new entries, as soon as they are. One answer serves all before it.
+    /// Sends the leader any answer that is due. Heartbeats and known entries are answered once our term is durable, new
+    /// entries once they are. One answer covers all earlier messages.
     pub(super) fn acknowledge(&mut self, outputs: &mut Vec<Output>) {
         self.regain_trust(outputs);
         let Raft { core, state: State::Follower(follower), .. } = self else { return };

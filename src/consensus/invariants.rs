@@ -1,4 +1,4 @@
-//! What must hold after every step.
+//! The invariants that hold after every step.
 //!
 //! Cheap ones, asserted always ([`Checkpoint::verify`]):
 //!
@@ -10,24 +10,25 @@
 //! The rest, asserted in tests and debug builds, and by the simulator ([`Raft::check_invariants`]):
 //!
 //! * I4. The log holds no entry of a later term than the node's own; its own structure is sound.
-//! * I5. What is durable is in the log.
+//! * I5. The durable index is within the log.
 //! * I6. A follower has compared no more of its log with the leader's than it has.
 //! * I7. A candidate has voted for itself.
 //! * I8. A leader's vote for itself is durable, and its term starts with its no-op.
-//! * I9. A leader knows every other member, and nobody else but those on their way out; itself never.
+//! * I9. A leader's peers are exactly the other members and the nodes that are being removed.
 //! * I10. No peer is thought to hold more than the leader's log; its window lies between `matched` and `next`.
-//! * I11. Of an own term, the leader's commit index is held by a majority of voters, or was before one of them forgot.
+//! * I11. A commit index of the leader's own term is held by a majority of voters, or was before one of them forgot.
 //! * I12. The membership in force is valid, or empty on a node that was never told one.
 //! * I13. The holes rise and lie within the log.
-//! * I14. Who stands or leads is trusted, and who stands has no hole.
-//! * I15. Nobody stands before its promise to a leader has run out, unless that leader asked for it (asserted always).
+//! * I14. A candidate or leader is trusted, and a candidate has no hole.
+//! * I15. No node stands for election before its promise to a leader has run out, unless that leader asked for it
+//!   (asserted always).
 
 use super::leader::Leader;
 use super::message::{Index, NodeId, Term};
 use super::raft::{Core, Raft, State};
 use super::trust::Trust;
 
-/// What the cheap invariants compare with: taken before a step, verified after.
+/// The state before a step, with which the cheap invariants compare the state after it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Checkpoint {
     term: Term,

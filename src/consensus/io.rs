@@ -1,4 +1,4 @@
-//! What goes into the core and what comes out of it.
+//! The inputs and outputs of the core.
 
 use super::message::*;
 use std::fmt;
@@ -15,14 +15,14 @@ pub struct Settings {
     pub max_inflight_messages: usize,
     /// Most payload bytes in one AppendEntries message (one entry may exceed it).
     pub max_message_bytes: u64,
-    /// As a leader, ask voters to elect nobody else for so long after each message, and answer reads by itself
-    /// meanwhile; 0 = do not.
+    /// The lease that this node asks for as a leader: voters elect no other node for this long after each message, and
+    /// reads need no round meanwhile. 0 turns leases off.
     pub lease_us: u64,
     /// Seed of the election jitter: the core has no randomness of its own.
     pub seed: u64,
 }
 
-/// What a core restarts from: everything here was read back from disk.
+/// The state that a core restarts from, all of it read from disk.
 #[derive(Clone, Debug, Default)]
 pub struct Restored {
     pub term: Term,
@@ -37,7 +37,7 @@ pub struct Restored {
     pub entries: Vec<EntryMeta>,
     /// Known to be committed: at least `base`, more when a snapshot holds more.
     pub committed: Index,
-    /// Those of them that are known by index, term and kind alone: their payload cannot be read. Rising.
+    /// The entries whose payload cannot be read, in ascending order.
     pub holes: Vec<Index>,
     /// Entries that this node has acknowledged may be missing at the end of the log. The number is a fresh random
     /// one for each start.
@@ -52,7 +52,7 @@ pub enum Input {
         from: NodeId,
         message: Message,
     },
-    /// A part of a long message of `from` has come; its end, and what `from` has said since, has not.
+    /// Part of a long message from `from` has arrived. Its later messages are queued behind it.
     Sending {
         from: NodeId,
     },
@@ -73,7 +73,7 @@ pub enum Input {
     Read {
         id: u64,
     },
-    /// `peer` waits for what is committed: a leader tells it now, and not with the next heartbeat.
+    /// `peer` waits for the commit index: a leader sends it now instead of with the next heartbeat.
     Inform {
         peer: NodeId,
     },
@@ -95,15 +95,15 @@ pub enum Input {
     /// A peer's snapshot was taken over; see point 14 of the caller's contract.
     InstalledSnapshot {
         position: Position,
-        /// In force at `position`.
+        /// The membership in force at `position`.
         membership: Membership,
     },
-    /// Whether this node must not become the leader: its disk or what it drives stands still. It goes on voting and
-    /// taking entries; as a leader it goes on leading.
+    /// Whether this node must not become the leader, because its disk or its server is stalled. It still votes and
+    /// takes entries, and a leader keeps leading.
     Abstain {
         abstain: bool,
     },
-    /// The entries whose payload cannot be read, all of them, rising; none: the log is whole again.
+    /// All entries whose payload cannot be read, in ascending order. An empty list means that the log is intact again.
     Impaired {
         holes: Vec<Index>,
     },
@@ -143,8 +143,8 @@ pub struct Write {
     /// Drop this entry and all after it.
     pub truncate_from: Option<Index>,
     pub append: Option<Append>,
-    /// Whether this node is to be trusted after a restart: the log holds again whatever it may have acknowledged, or it
-    /// turned out that it does not.
+    /// Changes whether this node is trusted after a restart, that is, whether its log holds everything that it
+    /// acknowledged.
     pub trusted: Option<bool>,
 }
 
@@ -208,6 +208,6 @@ pub enum Output {
     LearnerReady { id: NodeId },
     /// The last `Propose`, `ProposeMembership` or `Transfer` was not taken.
     ProposalRefused { reason: Refusal },
-    /// A transfer asked for did not happen in time, or its target is gone or declined; this node leads on.
+    /// A transfer timed out, or its target is gone or declined. This node remains the leader.
     TransferFailed,
 }

@@ -1,6 +1,6 @@
 //! Leading: proposals, commits, reads, and stepping down.
 //!
-//! What goes to the single peer, and when, is in `replication.rs`.
+//! `replication.rs` decides what is sent to each peer, and when.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use super::raft::{Core, Raft, State};
 use super::reads::Reads;
 use crate::limits::MAX_ENTRY_BYTES;
 
-/// A hand-over takes several syncs of busy disks, whatever the election timeout: it is given up after an election timeout, and
-/// not before this.
+/// A transfer is abandoned after an election timeout, but not before this. It takes several syncs of busy disks,
+/// however short the timeout is.
 const MIN_TRANSFER_US: u64 = 1_000_000;
 
-/// What a leader knows beyond its log.
+/// The state of a leader, apart from its log.
 #[derive(Debug)]
 pub(super) struct Leader {
     /// The first entry of our term: no read, and no commit, before it is committed (paper 5.4.2 and 8).
@@ -28,7 +28,7 @@ pub(super) struct Leader {
     pub lease: Lease,
     pub transfer: Option<Transfer>,
     pub heartbeat_deadline_us: u64,
-    /// An entry that is not committed cannot be read here: how long it may take to get it back.
+    /// The deadline for filling a hole in an uncommitted entry.
     pub hole_deadline_us: u64,
     /// No later than the moment at which the quorum has been silent for an election timeout.
     quorum_deadline_us: u64,
@@ -68,11 +68,11 @@ impl Leader {
         own_us.min(self.hole_deadline_us).min(transfer_us)
     }
 
-    /// The timeouts have changed, and perhaps the length of the lease.
+    /// Restarts the timers after the timeouts or the length of the lease have changed.
     pub fn reset_timers(&mut self, core: &Core) {
         self.begin_lease(core);
         self.heartbeat_deadline_us = core.now_us;
-        // Not by when others were heard under the old ones.
+        // The new timeout counts from now, not from when peers were heard under the old one.
         self.quorum_deadline_us = core.now_us + core.settings.election_timeout_us;
     }
 
@@ -96,12 +96,12 @@ impl Leader {
         })
     }
 
-    /// What messages carry from now on.
+    /// The round and lease that messages carry from now on.
     pub fn stamp(&self, core: &Core) -> Stamp {
         Stamp { round: self.reads.round(), lease_us: self.lease.announced_us(), commit: core.commit }
     }
 
-    /// A lease of the length that the settings say, from a new round on.
+    /// Starts a lease of the configured length with a new round.
     fn begin_lease(&mut self, core: &Core) {
         if self.lease.resize(core.settings.lease_us) {
             self.begin_round(core);
@@ -113,7 +113,7 @@ impl Leader {
         self.lease.mark(self.reads.advance(), core.now_us);
     }
 
-    /// Voters have answered, or are others now.
+    /// Recomputes the lease after voters have answered or changed.
     fn renew_lease(&mut self, core: &Core) {
         let lease = std::mem::take(&mut self.lease);
         let start_us = self.agreed(core, core.now_us, |peer| lease.promised_us(peer.answered_round));
@@ -139,9 +139,9 @@ impl Leader {
         agreed(&mut self.votes)
     }
 
-    /// Makes the peers those of the membership in force; who left stays until it can have heard of it.
+    /// Matches `peers` to the membership in force. A removed node stays until it can have learned of its removal.
     fn follow_membership(&mut self, core: &Core) {
-        // The first message to a new peer brings the change itself, or the refusal that tells where it stands.
+        // The first message to a new peer either delivers the change or draws a refusal that shows where its log ends.
         let next = core.log.membership_index();
         for (id, peer) in &mut self.peers {
             peer.leaving = !core.membership().nodes().any(|member| member == *id);
@@ -182,7 +182,7 @@ impl Leader {
 }
 
 impl Raft {
-    /// Won the election: the first entry of the term is a no-op, which also tells everybody who leads.
+    /// Takes office. The first entry of the term is a no-op, which also announces the new leader.
     pub(super) fn become_leader(&mut self, outputs: &mut Vec<Output>) {
         let core = &mut self.core;
         core.hurry = None;
@@ -194,8 +194,8 @@ impl Raft {
         self.state = State::Leader(leader);
     }
 
-    /// CheckQuorum (dissertation 6.2): a leader that has not heard from a majority for an election timeout leads
-    /// nobody. Looked at before every input, so that a process that was stopped does not act on what it knew.
+    /// CheckQuorum (dissertation 6.2): a leader steps down if it has not heard from a majority for an election timeout.
+    /// This runs before every input, so that a process that was paused does not act on stale state.
     pub(super) fn check_quorum(&mut self, outputs: &mut Vec<Output>) {
         let Raft { core, state: State::Leader(leader), .. } = self else { return };
         if core.now_us < leader.quorum_deadline_us {
@@ -232,7 +232,7 @@ impl Raft {
         }
     }
 
-    /// A peer, or our own disk, has got on: commits, answers reads, and hands over what waits for that.
+    /// Called when a peer or our own disk has advanced. Commits, answers reads and continues a transfer.
     pub(super) fn leader_progressed(&mut self, outputs: &mut Vec<Output>) {
         let Raft { core, state: State::Leader(leader), .. } = self else { return };
         leader.renew_lease(core);
@@ -252,7 +252,8 @@ impl Raft {
         leader.advance_transfer(core, outputs);
     }
 
-    /// The membership without us is committed: tell everybody, ask the most advanced voter to go on, and follow.
+    /// Steps down once our own removal is committed, after telling all peers and asking the most advanced voter to take
+    /// over.
     fn resign(&mut self, outputs: &mut Vec<Output>) {
         let Raft { core, state: State::Leader(leader), .. } = self else { return };
         leader.heartbeat_all(core, outputs);
@@ -263,7 +264,7 @@ impl Raft {
         self.become_follower(self.core.term, None, outputs);
     }
 
-    /// The transfer's target is gone, or declines: nobody need wait for it.
+    /// Abandons the transfer if its target is `peer`, which is gone or has declined.
     pub(super) fn abandon_transfer(&mut self, peer: NodeId, outputs: &mut Vec<Output>) {
         let State::Leader(leader) = &mut self.state else { return };
         if leader.transfer.take_if(|transfer| transfer.target == peer).is_some() {
@@ -310,7 +311,7 @@ impl Raft {
         core.replace_tail(core.log.last_index() + 1, vec![entry], Source::Proposal, outputs);
         leader.follow_membership(core);
         leader.replicate_all(core, outputs);
-        // With one voter less, what is already acknowledged may be enough.
+        // With one voter less, the existing acknowledgements may be a majority.
         self.leader_progressed(outputs);
     }
 

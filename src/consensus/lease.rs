@@ -8,8 +8,8 @@
 //!                  heard: T long it elects nobody else, nor itself ................. it may again
 //! ```
 //!
-//! * **The voter's side** ([`Promise`]) stands in the node, not in its role: it outlives a change of term or role, and
-//!   the leader's turning the setting off. It is stronger than leader stickiness: also when the leader's process seems
+//! * **The voter's side** ([`Promise`]) belongs to the node, not to its role: it outlives a change of term or role, and
+//!   the leader's turning the setting off. It is stronger than leader stickiness: even when the leader's process seems
 //!   to be gone, nothing is granted before the promise has run out. The length of the longest promise that may be in
 //!   force is durable before the first answer that names such a round; a node that has just started keeps a promise of
 //!   that length to a leader it does not know.
@@ -30,13 +30,13 @@
 //!    do not count) has answered rounds begun at b or later, L has a lease until b + 4/5 T on its clock.
 //! 3. *Drift.* The lease ends at most 8/9 T of true time after b (a clock at 9/10). No promise ends before 10/11 T of
 //!    true time after b (a clock at 11/10), which is later.
-//! 4. *Majorities.* Whoever is elected in a later term while the lease lasts needs a majority of the voters of its own
-//!    membership. That is L's or one next to it: memberships change by one node at a time, and one two steps away cannot
-//!    elect before the step between is committed, and then L's quorum contains a node that has it. So the two majorities
-//!    share a node N. If N had voted before it heard the message of 2, it would have been in a later term, and would not
-//!    have answered L. If it voted later, it broke 1. N is not L, which votes for nobody while it leads.
-//! 5. *Reads.* A read is executed; then L looks whether it has a lease, and then at the clock. If the lease still lasts,
-//!    no other leader existed at the first look, so nothing was acknowledged that L does not have. The reply leaves only
+//! 4. *Majorities.* A node that is elected in a later term while the lease lasts needs a majority of the voters of its
+//!    own membership. That is L's or one next to it: memberships change by one node at a time, and one two steps away
+//!    cannot elect before the step between is committed, and then L's quorum contains a node that has it. So the two
+//!    majorities share a node N. If N had voted before it heard the message of 2, it would have been in a later term,
+//!    and would not have answered L. If it voted later, it broke 1. N is not L, which votes for nobody while it leads.
+//! 5. *Reads.* A read is executed; then L reads its lease, and then the clock. If the lease still lasts, no other
+//!    leader existed when L read the lease, so nothing was acknowledged that L does not have. The reply leaves only
 //!    when everything that the read could have seen is committed. L answers no read before an entry of its own term is
 //!    committed, and only while the local server is the leader's in this very leadership.
 
@@ -44,15 +44,15 @@ use std::collections::VecDeque;
 
 use super::message::{Index, NodeId, WriteId};
 
-/// What the leader uses of what is promised to it: the rest is for clocks that run at different rates.
+/// The part of the promised time that the leader uses. The rest allows for clock drift.
 const USED_FIFTHS: u64 = 4;
-/// Rounds whose beginning is remembered. More are not needed: what answers a later one counts as of an earlier one.
+/// How many start times of rounds are remembered. An answer to an unmarked round counts from the mark before it.
 const MAX_MARKS: usize = 64;
 
-/// What this node has promised: until then it neither votes for anybody but `leader`, nor stands.
+/// This node's promise to a leader. Until it ends, the node votes only for `leader` and does not stand for election.
 #[derive(Debug)]
 pub(super) struct Promise {
-    /// None: it was given before this process started.
+    /// `None` if the promise was given before this process started.
     leader: Option<NodeId>,
     pub until_us: u64,
     /// The length that the disk holds, or will with the next write: at least what is left of any promise in force.
@@ -75,8 +75,8 @@ impl Promise {
         }
     }
 
-    /// Promises `lease_us` to `leader`. True: the disk is to hold another length. If that is longer, it must before the
-    /// leader may count on it; a shorter one spares the next start a long silence.
+    /// Promises `lease_us` to `leader`. Returns `true` if a new length must be written. A longer one must be durable
+    /// before the leader may rely on it. A shorter one only shortens the wait after a restart.
     pub fn give(&mut self, leader: NodeId, lease_us: u64, now_us: u64) -> bool {
         let until_us = now_us.saturating_add(lease_us);
         self.until_us = self.until_us.max(until_us);
@@ -91,12 +91,12 @@ impl Promise {
         self.recorded_us != former_us
     }
 
-    /// The next write holds no promise any more, if none is in force. True: the disk held one.
+    /// Clears the recorded length with the next write, if no promise is in force. Returns `true` if one was recorded.
     pub fn forget_if_over(&mut self, now_us: u64) -> bool {
         now_us >= self.until_us && std::mem::take(&mut self.recorded_us) > 0
     }
 
-    /// Write `id` holds it, if the disk does not already.
+    /// Returns the length that write `id` must record, unless the disk already holds it.
     pub fn recorded_by(&mut self, id: WriteId) -> Option<u64> {
         self.write = self.write.or(Some(id));
         let changed = self.recorded_us != std::mem::replace(&mut self.written_us, self.recorded_us);
@@ -112,7 +112,7 @@ impl Promise {
 /// A leader's right to answer reads by itself.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// What voters are asked to promise; 0 = no lease is wanted.
+    /// The time that voters are asked to promise; 0 if no lease is wanted.
     /// Invariant: every message that names a round at or after the first mark has asked for this.
     length_us: u64,
     /// Rounds and when they began, both rising.
@@ -123,12 +123,12 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// What the messages of this leader ask voters to promise.
+    /// The time that this leader's messages ask voters to promise.
     pub fn announced_us(&self) -> u64 {
         self.length_us
     }
 
-    /// True: a new round must begin, from which on messages announce `length_us`.
+    /// Changes the length. Returns `true` if a new round must begin, from which on messages announce `length_us`.
     pub fn resize(&mut self, length_us: u64) -> bool {
         let length_us = if self.given_up { 0 } else { length_us };
         let changed = length_us != self.length_us;
@@ -140,7 +140,7 @@ impl Lease {
         changed
     }
 
-    /// Somebody else may be elected from now on, in this term of this node's.
+    /// Gives up the lease for the rest of this term, because another node may be elected from now on.
     pub fn give_up(&mut self) {
         self.resize(0);
         self.given_up = true;
@@ -154,7 +154,7 @@ impl Lease {
         while self.marks.front().is_some_and(|(_, began_us)| began_us + self.length_us <= now_us) {
             self.marks.pop_front();
         }
-        // They span the whole length, or there would be none to count from when the last of them is over.
+        // The marks are spread over the whole length, so that there is always one to count from.
         let apart_us = self.length_us.div_ceil(MAX_MARKS as u64);
         let is_due = self.marks.back().is_none_or(|(_, began_us)| now_us - began_us >= apart_us);
         if is_due && self.marks.len() < MAX_MARKS {
@@ -162,7 +162,7 @@ impl Lease {
         }
     }
 
-    /// When a voter whose last answer named `round` has promised, at the earliest; 0: it has not, or long ago.
+    /// The earliest time at which a voter that answered `round` can have promised; 0 if it did not, or too long ago.
     pub fn promised_us(&self, round: u64) -> u64 {
         let later = self.marks.partition_point(|(marked, _)| *marked <= round);
         later.checked_sub(1).map_or(0, |at| self.marks[at].1)
@@ -173,7 +173,7 @@ impl Lease {
         self.start_us = start_us;
     }
 
-    /// Before this time nobody else leads, by this node's clock; 0 = no lease.
+    /// The end of the lease by this node's clock, or 0 without a lease.
     pub fn until_us(&self) -> u64 {
         match self.length_us == 0 || self.start_us == 0 {
             true => 0,
@@ -182,7 +182,7 @@ impl Lease {
     }
 }
 
-/// What every message of a leader carries.
+/// The round and the lease that every message of a leader carries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stamp {
     pub round: u64,

@@ -23,7 +23,7 @@ pub(super) struct LogView {
     runs: VecDeque<Run>,
     /// Payload length of each entry, in bytes; entry `base.index + 1` first.
     sizes: VecDeque<u32>,
-    /// Their sum.
+    /// The sum of `sizes`.
     bytes: u64,
     /// Indices of the no-ops, rising.
     no_ops: VecDeque<Index>,
@@ -57,7 +57,7 @@ impl LogView {
         self.base.index + self.sizes.len() as Index
     }
 
-    /// Where the run that holds `index` stands. `index` must be held.
+    /// The position in `runs` of the run that holds `index`, which must be in the log.
     fn run_of(&self, index: Index) -> usize {
         // Nearly every question is about the newest term.
         let newest = self.runs.len() - 1;
@@ -144,7 +144,7 @@ impl LogView {
         self.memberships.len() != before
     }
 
-    /// Whether this very entry is in the log, or lies before it: then it was committed, and its like was here.
+    /// Whether the log holds this entry. An entry before the base counts as held, because it was committed.
     pub fn holds(&self, position: Position) -> bool {
         position.index < self.base.index || self.term_at(position.index) == Some(position.term)
     }
@@ -190,7 +190,8 @@ impl LogView {
         let skip = (index.saturating_sub(self.base.index) as usize).min(self.sizes.len());
         let sum =
             |range: std::ops::Range<usize>| self.sizes.range(range).map(|size| u64::from(*size)).sum::<u64>();
-        // From the nearer end: who asks again and again asks of a peer that is close, or that keeps the log from being purged.
+        // Sum from the nearer end. Repeated questions concern a peer that is nearly up to date, or one that holds back
+        // the purge.
         match skip > self.sizes.len() / 2 {
             true => sum(skip..self.sizes.len()),
             false => self.bytes - sum(0..skip),

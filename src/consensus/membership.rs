@@ -1,4 +1,4 @@
-//! What a membership must be, and which changes of it are allowed.
+//! The rules for valid memberships and their changes.
 
 use super::message::{Membership, NodeId};
 
@@ -21,9 +21,9 @@ impl Membership {
         !self.voters.is_empty() && self.voters.is_disjoint(&self.learners) && self.nodes().all(|id| id != 0)
     }
 
-    /// Whether `next` may follow: at most one node is added, removed, or changes its role. Then any majority of the
-    /// one and any majority of the other share a node (dissertation 4.1). None: what the driver knows of the nodes
-    /// has changed, and nothing for the core.
+    /// Whether `next` may follow: at most one node is added, removed, or changes its role. Then any majorities of the
+    /// two share a node (dissertation 4.1). `next` may also be equal, when only the driver's data, such as an address,
+    /// changes.
     pub(super) fn may_become(&self, next: &Membership) -> bool {
         let mut touched = 0;
         let mut all: Vec<NodeId> = self.nodes().chain(next.nodes()).collect();

@@ -1,4 +1,4 @@
-//! What goes between two consensus cores: numbers only, never payload bytes.
+//! The messages between consensus cores. They carry numbers only, never payloads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ pub struct Position {
     pub term: Term,
 }
 
-/// Who takes part. Invariant: `voters` and `learners` are disjoint.
+/// The members of the cluster. Invariant: `voters` and `learners` are disjoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
 }
 
-/// What the core must know of an entry's meaning.
+/// The kind of an entry, as far as it matters to the core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryKind {
     /// Effects of commands; opaque.
@@ -39,7 +39,7 @@ pub enum EntryKind {
     Membership(Arc<Membership>),
 }
 
-/// One entry as the core sees it; its index follows from where it stands.
+/// One entry as the core sees it. Its index follows from its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryMeta {
     pub term: Term,
@@ -78,7 +78,7 @@ pub enum Body {
         entries: Vec<EntryMeta>,
         commit: Index,
         round: u64,
-        /// The sender answers reads by itself: whoever hears this elects nobody else for so long. 0 = it does not.
+        /// The sender's lease: the receiver elects no other node for this long. 0 means no lease.
         lease_us: u64,
     },
     /// Sent only when all up to `matched` is durable at the sender.
@@ -94,15 +94,15 @@ pub enum Body {
         last: Index,
         round: u64,
     },
-    /// Leadership transfer: stand for election now (dissertation 3.10), unless the leader says more. Whoever cannot answers with a vote refused.
+    /// Leadership transfer: stand for election now (dissertation 3.10), unless another message of the leader follows. A
+    /// node that cannot stand answers with a refused vote.
     TimeoutNow,
-    /// Answer to an Append by a node that may have lost what it had acknowledged: what this process' forerunners
-    /// said of their logs is void. See `trust.rs`.
+    /// A distrusted node's answer to an Append: its acknowledgements from before this start are void. See `trust.rs`.
     Forgot {
         nonce: Nonce,
     },
-    /// Answer to `Forgot`: what was acknowledged is not counted any more, and who holds all up to `through` has lost
-    /// nothing.
+    /// The answer to `Forgot`: the old acknowledgements no longer count, and nothing is missing once the log reaches
+    /// `through`.
     Remember {
         nonce: Nonce,
         through: Index,

@@ -13,15 +13,15 @@
 //! 2. **`Persist` is answered in order.** Writes go to the disk in the order they come, each one whole (hard state,
 //!    truncation, entries) before the next. `Persisted { write }` says that this write and all before it are
 //!    durable; several may be answered by one. A write that fails is never answered: stop the process.
-//! 3. **A message may leave as soon as it is output**, before, during or without any write. What must be durable
-//!    first (a granted vote, the request for votes, the acknowledgement of entries) is held back in here until
-//!    `Persisted`. Nothing that a crash can lose has been promised to anybody.
+//! 3. **A message may leave as soon as it is output**, before, during or without any write. Messages that need a
+//!    durable write (a granted vote, a request for votes, an acknowledgement of entries) are held back in the core
+//!    until `Persisted`. So no peer is promised anything that a crash can lose.
 //! 4. **Messages may be lost, delayed, doubled and reordered**, but not altered, and `from` must be proven by the
 //!    link. A message that no correct node could have sent is dropped without a trace.
 //! 5. **Payloads are the driver's.** `Send` of an `Append` needs the payloads `prev.index + 1 ..` from the driver's
 //!    log, which must hold every entry from the moment of its `Persist` on, durable or not. A `Write` names the
 //!    origin of its payloads by [`Source`]; a later write that truncates makes the former payloads void. No payload
-//!    is longer than [`MAX_ENTRY_BYTES`](crate::limits::MAX_ENTRY_BYTES): see to it before proposing.
+//!    is longer than [`MAX_ENTRY_BYTES`](crate::limits::MAX_ENTRY_BYTES): check that before proposing.
 //! 6. **`Commit { index }` decides.** All up to `index` may be applied. It may run ahead of what is durable here (a
 //!    majority of others has it), never ahead of [`Raft::last`].
 //! 7. **Reads.** `Read` ids increase. `ReadReady { id, index }` answers all ids up to `id` that came before: wait
@@ -42,8 +42,8 @@
 //!     the log. `Send` of an `Append` that needs such a payload is cut before it, or dropped when nothing is left.
 //! 12. **Distrust.** A log from which acknowledged entries may have been cut is restored with `distrusted` until a
 //!     write that says that it is `trusted` is durable; a write may also say that it is not any more. See `trust.rs`.
-//! 13. **`Abstain` keeps this node from standing**, whatever asks it to. While all voters abstain nobody is elected: take
-//!     it back as soon as its reason is gone.
+//! 13. **`Abstain` keeps this node from standing for election**, whatever asks it to. While all voters abstain nobody
+//!     is elected: take it back as soon as its reason is gone.
 //! 14. **Snapshots.** `Compacted { through }` says that a durable snapshot holds everything up to `through`, which is
 //!     committed and durable: the core forgets these entries, and the driver's log may. The driver itself sends a
 //!     snapshot to each peer that [`Raft::progress`] says needs one (`SnapshotNeeded` tells when that begins), for as
@@ -51,9 +51,9 @@
 //!     position, or else all writes are answered and the log on disk starts behind it. A snapshot is committed state, so
 //!     it does not matter who sent it, or in which term.
 //! 15. **Leases.** `Write::promise_us` is part of the hard state; `Restored::promise_us` is the last one that was written. With
-//!     a lease, [`Raft::lease_until_us`] says until when this node may answer reads of its own: whoever uses it looks at the
-//!     value that was in force when the read was executed or later, and at the clock after that. It is looked at anew
-//!     after each step, before the step's outputs are carried out. The clock of `now_us` goes on while the machine sleeps.
+//!     a lease, [`Raft::lease_until_us`] says until when this node may answer reads without a round. The caller
+//!     executes the read, then takes that value, then reads the clock. It refreshes the value after each step, before
+//!     it carries out the step's outputs. The clock of `now_us` goes on while the machine sleeps.
 //! 16. **A panic in here is a broken invariant** (two leaders in one term, a committed entry overwritten): the state
 //!     of this node, or of the cluster, can no longer be trusted. Let it stop the process.
 //!

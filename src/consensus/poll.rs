@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::message::{Membership, NodeId};
 use super::quorum::majority;
 
-/// Who has said yes. Noes are not counted: a poll that is not won ends with its deadline.
+/// The nodes that granted their vote. Refusals are not counted: a poll that is not won ends at its deadline.
 #[derive(Debug, Default)]
 pub(super) struct Poll {
     granted: BTreeSet<NodeId>,
@@ -16,7 +16,7 @@ impl Poll {
         self.granted.insert(id);
     }
 
-    /// A majority of the voters has said yes; only voters count, whoever answered.
+    /// Whether a majority of the voters has granted. Answers of other nodes do not count.
     pub fn is_won(&self, membership: &Membership) -> bool {
         let yes = self.granted.iter().filter(|id| membership.is_voter(**id)).count();
         yes >= majority(membership.voters.len())

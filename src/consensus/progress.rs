@@ -1,4 +1,4 @@
-//! What a leader knows of one peer, and what it may send it.
+//! A leader's view of one peer's log, and the flow control towards that peer.
 
 use std::collections::VecDeque;
 
@@ -13,25 +13,26 @@ pub struct PeerProgress {
     pub inflight_messages: usize,
     /// When the peer was last heard from, on the driver's clock.
     pub heard_us: u64,
-    /// The peer holds all that the log held at this time; `None`: in this leadership it has not shown that it does.
+    /// The peer holds everything that the log held at this time. `None` until it has shown that to this leader.
     pub current_us: Option<u64>,
     pub learner: bool,
-    /// It lacks entries that the log does not hold any more.
+    /// The peer lacks entries that the log no longer holds.
     pub needs_snapshot: bool,
     /// The link to the peer is not known to be down.
     pub reachable: bool,
-    /// From a heartbeat to its answer, the last time; `None`: there was none yet.
+    /// The latest round-trip time of a heartbeat, if one was measured.
     pub rtt_us: Option<u64>,
 }
 
 /// How entries are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// It is not known where the peer's log agrees with ours: one message at a time, from `next` on.
+    /// The point where the peer's log agrees with ours is unknown: send one message at a time, from `next` on.
     Probe { sent: Option<Inflight> },
-    /// It lacks what our log starts behind; nothing is sent but heartbeats until it says that it has it.
+    /// The peer lacks our base entry. It gets only heartbeats until it reports that it has it.
     Snapshot,
-    /// It agrees up to `next - 1`, or will when all in flight has arrived: send ahead, within the window.
+    /// The peer's log agrees up to `next - 1`, or will once the messages in flight arrive: send ahead, within the
+    /// window.
     Replicate,
 }
 
@@ -45,9 +46,9 @@ pub(super) struct Inflight {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Forgotten {
     pub nonce: Nonce,
-    /// Last entry of our log when it said so.
+    /// The last entry of our log when the peer sent `Forgot`.
     pub through: Index,
-    /// Acknowledgements that answer an earlier round are from before.
+    /// Acknowledgements of an earlier round predate the loss.
     round: u64,
 }
 
@@ -75,10 +76,10 @@ pub(super) struct Progress {
     /// No longer a member; kept until the change is committed, so that it can learn of it.
     pub leaving: bool,
     pub forgotten: Option<Forgotten>,
-    /// It has refused what it had acknowledged. The refusal may be an old one; one of this round, or of a later one, is
-    /// not. Only until the next news.
+    /// Set when the peer refuses an entry that it had acknowledged. That refusal may be stale, but one of this round or
+    /// later is not. Cleared when the peer makes progress.
     doubted_round: Option<u64>,
-    /// A learner has caught up when it reaches, within a moment, what was the end of the log when it set out.
+    /// The end of the log when a learner began its current attempt. It has caught up if it reaches this index quickly.
     catch_up_target: Index,
     ready_reported_us: Option<u64>,
     /// When a refusal last ended sending ahead.
@@ -91,7 +92,7 @@ const CAUGHT_UP_ENTRIES: Index = 1000;
 pub(super) const CAUGHT_UP_BYTES: u64 = 64 << 20;
 
 impl Progress {
-    /// A peer of which nothing is known: it is asked whether it has all before `next`, the optimistic guess.
+    /// Starts with the optimistic guess that the peer has everything before `next`, and probes for that.
     pub fn new(next: Index, now_us: u64) -> Progress {
         Progress {
             matched: 0,
@@ -114,14 +115,14 @@ impl Progress {
         }
     }
 
-    /// A heartbeat of this round is sent. One is timed after the other.
+    /// Starts timing the heartbeat of this round. Only one is timed at a time.
     pub fn time(&mut self, round: u64, now_us: u64) {
         if round > self.timed.0 && self.answered_round >= self.timed.0 {
             self.timed = (round, now_us);
         }
     }
 
-    /// What was under way before a cut is no measure.
+    /// Discards the running measurement, which a broken link has spoiled.
     pub fn time_anew(&mut self) {
         self.timed = (0, 0);
     }
@@ -159,7 +160,7 @@ impl Progress {
         }
     }
 
-    /// The peer holds everything up to `matched`; true when that is news.
+    /// Records that the peer holds everything up to `matched`. Returns `true` if that is progress.
     pub fn acknowledge(&mut self, matched: Index) -> bool {
         let news = matched > self.matched;
         self.matched = self.matched.max(matched);
@@ -176,7 +177,7 @@ impl Progress {
         news
     }
 
-    /// The logs agree before `next`. What was sent from there on may still be under way, and is not sent twice.
+    /// Switches to `Replicate`, as the logs agree before `next`. A probe that is still in flight is not sent twice.
     fn send_ahead(&mut self) {
         let probed = std::mem::replace(&mut self.mode, Mode::Replicate);
         if let Mode::Probe { sent: Some(message) } = probed {
@@ -187,7 +188,7 @@ impl Progress {
         }
     }
 
-    /// The peer has just said how far it is; the log ends with `last`.
+    /// Updates `current_us` after an answer of the peer. The log ends with `last`.
     pub fn look_how_current(&mut self, last: Index, now_us: u64) {
         let (end, ended_us) = self.goal;
         if self.matched >= last {
@@ -200,7 +201,7 @@ impl Progress {
         self.goal = (last, now_us);
     }
 
-    /// The peer holds nothing for certain; what answers a round before `round` says nothing of its present log.
+    /// Discards the peer's acknowledgements, including any that still arrive for rounds before `round`.
     pub fn forget(&mut self, nonce: Nonce, through: Index, round: u64) {
         self.matched = 0;
         self.current_us = None;
@@ -209,8 +210,8 @@ impl Progress {
         self.probe_from(through + 1);
     }
 
-    /// An answer to `round` refused what the peer had acknowledged. True: it cannot have been sent before that. `advance`
-    /// begins a round.
+    /// Handles an answer to `round` that refuses an acknowledged entry. Returns `true` if the refusal is certainly
+    /// newer than the acknowledgement. `advance` begins a round.
     pub fn doubt(&mut self, round: u64, advance: impl FnOnce() -> u64) -> bool {
         let certain = self.doubted_round.is_some_and(|since| round >= since);
         self.doubted_round.get_or_insert_with(advance);
@@ -222,7 +223,7 @@ impl Progress {
         self.forgotten.is_none_or(|forgotten| round >= forgotten.round)
     }
 
-    /// Starts over: it is asked whether it has all before `next`.
+    /// Starts over by probing whether the peer has everything before `next`.
     pub fn probe_from(&mut self, next: Index) {
         debug_assert!(next > self.matched);
         self.inflight.clear();
@@ -230,7 +231,7 @@ impl Progress {
         self.mode = Mode::Probe { sent: None };
     }
 
-    /// Only a snapshot, or the news that it holds all before `next`, brings the peer on.
+    /// Stops sending entries until the peer gets a snapshot or reports that it holds everything before `next`.
     pub fn await_snapshot(&mut self, next: Index) {
         self.probe_from(next);
         self.mode = Mode::Snapshot;
@@ -244,9 +245,10 @@ impl Progress {
         matches!(self.mode, Mode::Probe { .. })
     }
 
-    /// Whether a refusal of `prev` is an answer to what is in flight, and not an old one. While entries are sent ahead, one in
-    /// `pause_us` counts: the refusals of all that was in flight at the first one may still be under way, and each of
-    /// them would send everything again. What is lost meanwhile is asked for later: see [`Self::overdue`].
+    /// Whether a refusal of `prev` answers a message in flight and is not stale.
+    ///
+    /// While entries are sent ahead, only one refusal per `pause_us` counts. The refusals of the whole window may still
+    /// be under way, and each would resend everything. Messages lost meanwhile are found by [`Self::overdue`].
     pub fn take_refusal(&mut self, prev: Index, now_us: u64, pause_us: u64) -> bool {
         match self.mode {
             Mode::Snapshot => false,

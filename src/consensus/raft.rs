@@ -16,7 +16,7 @@ use super::random::Random;
 use super::trust::Trust;
 use super::validate::is_well_formed;
 
-/// One node of the consensus. See the caller's contract in the module's documentation.
+/// One Raft node. See the caller's contract in the module's documentation.
 #[derive(Debug)]
 pub struct Raft {
     pub(super) core: Core,
@@ -24,7 +24,7 @@ pub struct Raft {
     reported: (Role, Term, Option<NodeId>),
 }
 
-/// What a node keeps through all roles.
+/// The state that a node keeps through all roles.
 #[derive(Debug)]
 pub(super) struct Core {
     pub settings: Settings,
@@ -37,7 +37,7 @@ pub(super) struct Core {
     /// Term or vote have changed since the last write, or a longer promise was given: nothing is answered before that is
     /// durable.
     unsaved: bool,
-    /// The promise has become shorter since: nobody waits for that.
+    /// The promise has become shorter since the last write. No answer waits for that.
     shortened: bool,
     pub promise: Promise,
     pub log: LogView,
@@ -52,12 +52,12 @@ pub(super) struct Core {
     pub unreachable: BTreeSet<NodeId>,
     /// Must not stand for election: see [`Input::Abstain`].
     abstains: bool,
-    /// The leader's process is gone, or silent for an election timeout: attempts to succeed it so far, each more patient than the
-    /// one before.
+    /// Set while the leader is gone or has been silent for an election timeout. Counts the quick attempts to replace
+    /// it; each waits longer than the one before.
     pub hurry: Option<u32>,
 }
 
-/// The role, with what belongs to it alone.
+/// The role and its own state.
 #[derive(Debug)]
 pub(super) enum State {
     Follower(Follower),
@@ -66,7 +66,7 @@ pub(super) enum State {
     Leader(Leader),
 }
 
-/// First attempt to succeed a leader whose process is gone: within this long.
+/// The first attempt to replace a leader whose process is gone starts within this time.
 const HURRY_JITTER_US: u64 = 10_000;
 /// The attempt with which the others begin when a leader is silent: the first node to notice has begun already.
 const SILENCE_ATTEMPT: u32 = 2;
@@ -86,21 +86,22 @@ impl Core {
         self.membership().is_voter(self.id())
     }
 
-    /// Whether this node may stand for election: unless it abstains, as a voter, or as one whose removal is not known to be committed.
-    /// The latter may hold the longest log, and then nobody else can be elected (dissertation 4.2.2).
+    /// Whether this node may stand for election. It must not abstain, and must be a voter or a node whose removal is
+    /// not known to be committed. The latter may hold the longest log, so that no other node can win (dissertation
+    /// 4.2.2).
     pub fn may_stand(&self) -> bool {
         let undecided = self.log.membership_index() > self.commit;
         let voted_before = || self.log.previous_membership().is_some_and(|former| former.is_voter(self.id()));
         !self.abstains && self.may_vote() && (self.is_voter() || (undecided && voted_before()))
     }
 
-    /// Whether the log is what this node has acknowledged, as far as it knows.
+    /// Whether the log holds everything that this node has acknowledged, as far as it knows.
     pub fn may_vote(&self) -> bool {
         self.holes.is_empty() && self.trust == Trust::Full
     }
 
-    /// The last entry that may be counted as held here: durable with all before it, and readable unless it was
-    /// committed already, by others or by this node at a time when it was readable.
+    /// The last index that this node may acknowledge. Every entry up to it is durable, and is readable unless it is
+    /// already committed.
     pub fn intact(&self) -> Index {
         let durable = self.disk.durable();
         self.open_hole().map_or(durable, |hole| durable.min(hole - 1))
@@ -130,7 +131,7 @@ impl Core {
         self.promise.forget_if_over(self.now_us);
     }
 
-    /// Whoever hears a leader that answers reads by itself elects nobody else for a while.
+    /// Promises a leader that asks for a lease to elect no other node for `lease_us`.
     pub fn promise(&mut self, leader: NodeId, lease_us: u64) {
         let changed = match lease_us {
             0 => self.promise.forget_if_over(self.now_us),
@@ -214,28 +215,29 @@ impl Core {
         }
     }
 
-    /// When to stand for election, if the leader is not heard before: all followers hear it at about the same time, so they may
-    /// stand soon after each other, and the first one wins. Never before a promise has run out.
+    /// The election deadline of a follower that has just heard its leader. All followers hear it at about the same
+    /// time, so a small jitter is enough to let one go first. The deadline is never before the end of a promise.
     pub fn draw_silence_deadline_us(&mut self) -> u64 {
         let timeout_us = self.settings.election_timeout_us.max(1);
         let jitter_us = self.random.below(timeout_us / SILENCE_JITTER_PART);
         (self.now_us + timeout_us).max(self.promise.until_us) + jitter_us
     }
 
-    /// When to stand again after a vote was asked for or given, if its outcome is not heard: every vote waits for a disk, which may
-    /// be slow, however great the hurry is.
+    /// The election deadline after a vote was requested or given. It is never hurried, because every vote waits for a
+    /// disk, which may be slow.
     pub fn draw_outcome_deadline_us(&mut self) -> u64 {
         let timeout_us = self.settings.election_timeout_us.max(1);
         (self.now_us + timeout_us).max(self.promise.until_us) + self.random.below(timeout_us)
     }
 
-    /// The leader is silent: it is to be succeeded soon.
+    /// Switches to quick election attempts, because the leader is silent.
     pub fn hurry_after_silence(&mut self) {
         self.hurry.get_or_insert(SILENCE_ATTEMPT);
     }
 
-    /// When to stand for election where there is no leader: never before a promise has run out; then after 1x..2x the election timeout, or soon when the
-    /// last leader is known to be gone or silent. Each hasty attempt waits about twice as long as the one before.
+    /// The election deadline while there is no leader: after 1x..2x the election timeout, or soon if the last leader is
+    /// known to be gone or silent. Each quick attempt waits about twice as long as the one before. The deadline is
+    /// never before the end of a promise.
     pub fn draw_election_deadline_us(&mut self) -> u64 {
         let timeout_us = self.settings.election_timeout_us.max(1);
         let free_us = self.promise.until_us;
@@ -259,7 +261,7 @@ impl Core {
 }
 
 impl Raft {
-    /// A node that has just started, as a follower of nobody. A sole voter stands for election at once.
+    /// Starts a node as a follower without a leader. A sole voter stands for election at once.
     ///
     /// # Panics
     /// When `restored` breaks point 9 of the caller's contract.
@@ -301,7 +303,7 @@ impl Raft {
         Raft { reported: (Role::Follower, term, None), core, state }
     }
 
-    /// Takes one input at the time `now_us` and appends what is to be done about it to `outputs`.
+    /// Processes one input at the time `now_us`, and appends the resulting actions to `outputs`.
     pub fn step(&mut self, now_us: u64, input: Input, outputs: &mut Vec<Output>) {
         let before = Checkpoint::of(self);
         self.core.now_us = self.core.now_us.max(now_us);
@@ -423,7 +425,7 @@ impl Raft {
         }
     }
 
-    /// Follows `leader`, or waits for one, in `term`. What the former role had under way is given up.
+    /// Follows `leader`, or waits for one, in `term`. The pending work of the former role is abandoned.
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>, outputs: &mut Vec<Output>) {
         if let State::Leader(former) = &mut self.state {
             if let Some(id) = former.reads.take_all() {
@@ -437,7 +439,7 @@ impl Raft {
         self.state = State::Follower(Follower::new(leader, self.core.now_us, deadline_us));
     }
 
-    /// A node that stands already gives it up; one that may stand again waits as after its start.
+    /// Abstaining ends a running candidacy. A node that stops abstaining waits as it does after a start.
     fn abstain(&mut self, abstain: bool, outputs: &mut Vec<Output>) {
         if abstain == self.core.abstains {
             return;
@@ -504,7 +506,7 @@ impl Raft {
     }
 }
 
-/// What the driver and INFO may see.
+/// Accessors for the driver and INFO.
 impl Raft {
     pub fn role(&self) -> Role {
         match self.state {
@@ -523,7 +525,7 @@ impl Raft {
         self.core.vote
     }
 
-    /// Who leads, as far as this node knows; itself when it does.
+    /// The leader as far as this node knows, which may be the node itself.
     pub fn leader(&self) -> Option<NodeId> {
         match &self.state {
             State::Follower(follower) => follower.leader,
@@ -532,7 +534,7 @@ impl Raft {
         }
     }
 
-    /// How long the leader was not heard, in microseconds. `None`: none is known, or this node leads itself.
+    /// The time since the leader was last heard, in microseconds. `None` if no leader is known or this node leads.
     pub fn leader_silence_us(&self, now_us: u64) -> Option<u64> {
         match &self.state {
             State::Follower(follower) => follower.leader.map(|_| now_us.saturating_sub(follower.heard_us)),
@@ -559,12 +561,12 @@ impl Raft {
         self.core.log.base()
     }
 
-    /// Whether the log holds this very entry, or has held it and forgotten.
+    /// Whether the log holds this entry, or held it before it was compacted.
     pub fn holds(&self, position: Position) -> bool {
         self.core.log.holds(position)
     }
 
-    /// The last entry at or before `through` behind which, up to `through`, `bytes` of payload are left.
+    /// The latest index at or before `through` that leaves `bytes` of payload between it and `through`.
     pub fn leaving(&self, through: Index, bytes: u64) -> Index {
         self.core.log.leaving(through, bytes)
     }
@@ -584,7 +586,7 @@ impl Raft {
         self.core.membership()
     }
 
-    /// Where it was appended.
+    /// The index of the membership in force.
     pub fn membership_index(&self) -> Index {
         self.core.log.membership_index()
     }
@@ -593,12 +595,13 @@ impl Raft {
         self.core.is_voter()
     }
 
-    /// False on a node that may have lost what it acknowledged: it neither votes nor stands.
+    /// Returns `false` on a node that may have lost acknowledged entries. Such a node takes no part in elections.
     pub fn is_trusted(&self) -> bool {
         self.core.trust == Trust::Full
     }
 
-    /// This node leads, and an entry of its own term is committed: it may serve reads and change the membership.
+    /// Whether this node leads and has committed an entry of its own term. It may then serve reads and change the
+    /// membership.
     pub fn own_term_committed(&self) -> bool {
         match &self.state {
             State::Leader(leader) => leader.own_term_committed(&self.core),
@@ -606,8 +609,8 @@ impl Raft {
         }
     }
 
-    /// Until when, on the driver's clock, no other node can lead: reads executed before this was looked at need no
-    /// round as long as the clock is behind it. 0 on nodes without a lease.
+    /// The end of the lease on the driver's clock, or 0 without a lease. No other node can lead before then. A read
+    /// that was executed before this call needs no round if the clock has not reached that time.
     pub fn lease_until_us(&self) -> u64 {
         match &self.state {
             State::Leader(leader) => leader.lease_until_us(&self.core),
@@ -615,7 +618,7 @@ impl Raft {
         }
     }
 
-    /// On a leader: how each peer is doing. Nothing on other nodes.
+    /// The progress of each peer on a leader. Empty on other nodes.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, PeerProgress)> + '_ {
         let leader = match &self.state {
             State::Leader(leader) => Some(leader),

@@ -31,12 +31,12 @@ impl Reads {
         self.round
     }
 
-    /// A read has come; all messages sent so far prove nothing for it.
+    /// Queues a read. Messages that were sent before it cannot confirm it.
     pub fn add(&mut self, id: u64) {
         self.waiting = Some(id);
     }
 
-    /// What a majority must have answered for the reads under way.
+    /// The round that a majority must answer for the reads under way.
     pub fn needed_round(&self) -> Option<u64> {
         self.in_flight.map(|under_way| under_way.round)
     }
@@ -53,7 +53,7 @@ impl Reads {
         true
     }
 
-    /// What is sent from now on is told from all before it. The reads under way wait for answers to it.
+    /// Starts a new round number, and makes the reads under way wait for it.
     pub fn fence(&mut self) -> u64 {
         let round = self.advance();
         if let Some(under_way) = &mut self.in_flight {
@@ -62,18 +62,18 @@ impl Reads {
         round
     }
 
-    /// What is sent from now on is told from all before it. The reads under way are not delayed by it.
+    /// Starts a new round number without delaying the reads under way.
     pub fn advance(&mut self) -> u64 {
         self.round += 1;
         self.round
     }
 
-    /// The round under way was answered by a majority: the last id it answers, and the index to wait for.
+    /// Completes the round that a majority has answered. Returns the last read id it covers and the index to wait for.
     pub fn complete(&mut self) -> Option<(u64, Index)> {
         self.in_flight.take().map(|under_way| (under_way.id, under_way.commit))
     }
 
-    /// All reads are answered, or given up, without a round; the last id of them.
+    /// Removes all reads, to be answered or failed without a round. Returns the last id.
     pub fn take_all(&mut self) -> Option<u64> {
         let in_flight = self.in_flight.take().map(|under_way| under_way.id);
         self.waiting.take().or(in_flight)

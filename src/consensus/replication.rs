@@ -1,4 +1,4 @@
-//! A leader and one peer: what is sent, and what an answer tells (paper 5.3, dissertation 10.2.1).
+//! Replication from a leader to one peer: sending entries and handling answers (paper 5.3, dissertation 10.2.1).
 
 use super::io::Output;
 use super::leader::Leader;
@@ -35,7 +35,7 @@ impl Leader {
         }
     }
 
-    /// The membership is committed: peers that left it hear so once more, and are forgotten.
+    /// Once the membership is committed, sends the removed peers a last heartbeat and forgets them.
     pub fn say_goodbye(&mut self, core: &Core, outputs: &mut Vec<Output>) {
         let stamp = self.stamp(core);
         self.peers.retain(|id, peer| {
@@ -64,7 +64,7 @@ impl Leader {
     }
 }
 
-/// A peer that lacks what lies before our log is asked at its start, and its refusal there counts as one of what was asked.
+/// Probes a peer that needs entries before our log at the log's start, so that its refusal there counts as an answer.
 fn begin_within_log(core: &Core, peer: &mut Progress) {
     peer.next = peer.next.max(core.log.base().index + 1);
 }
@@ -83,9 +83,9 @@ fn replicate(core: &Core, id: NodeId, peer: &mut Progress, stamp: Stamp, outputs
     }
 }
 
-/// A message without entries. It leads to a refusal only where that is its use: while probing, and to learn whether what
-/// is long in flight was lost. It comes behind that on the same link, so who does not hold it by then never gets it, and
-/// however slow the link or the peer's disk is, nothing is sent twice.
+/// Sends a message without entries. It can be refused only while probing, or when it checks on an overdue message. It
+/// follows that message on the same link, so a refusal proves the loss. A slow link or disk thus never causes entries
+/// to be sent twice.
 fn heartbeat(core: &Core, id: NodeId, peer: &mut Progress, stamp: Stamp, outputs: &mut Vec<Output>) {
     begin_within_log(core, peer);
     let prev = match peer.mode {
@@ -200,7 +200,7 @@ impl Raft {
         }
     }
 
-    /// The link to a peer is gone, and what was in flight with it.
+    /// Pauses a peer whose link is gone, together with the messages in flight.
     pub(super) fn pause_peer(&mut self, id: NodeId) {
         let State::Leader(leader) = &mut self.state else { return };
         if let Some(peer) = leader.peers.get_mut(&id) {
@@ -209,7 +209,7 @@ impl Raft {
         }
     }
 
-    /// The link to a peer is back: what was in flight on the old one is lost.
+    /// Resumes a peer whose link is back. The messages in flight on the old link are lost.
     pub(super) fn resume_peer(&mut self, id: NodeId, outputs: &mut Vec<Output>) {
         let Raft { core, state: State::Leader(leader), .. } = self else { return };
         let stamp = leader.stamp(core);

@@ -1,4 +1,4 @@
-//! Snapshots as the core sees them: the log loses its beginning, or all of it, to a state that holds the same.
+//! Snapshots as the core sees them: a snapshot replaces the beginning of the log, or all of it.
 
 use super::io::Output;
 use super::leader::Leader;
@@ -63,7 +63,7 @@ impl Raft {
 }
 
 impl Leader {
-    /// Peers that still need what was dropped are asked whether they hold the base; who does not is sent a snapshot.
+    /// Probes peers that still need dropped entries at the base. A peer that lacks the base is sent a snapshot.
     fn compacted(&mut self, core: &Core) {
         let base = core.log.base().index;
         for peer in self.peers.values_mut().filter(|peer| peer.matched < base) {

@@ -1,18 +1,20 @@
-//! Nodes whose log is not what they acknowledged: impaired ones, and distrusted ones. Neither votes nor stands.
+//! Nodes whose log lacks entries that they acknowledged. They are *impaired* or *distrusted*, and neither vote nor
+//! stand for election.
 //!
 //! # Impaired: holes
 //!
-//! Of some entries only index, term and kind are left; the payload cannot be read. The picture of the log is whole, so
-//! Log Matching holds and consistency checks stay right: such a node follows, and the peers give the payloads back.
-//! An acknowledgement never names a hole that is not known to be committed: it says that an entry can be had here
-//! ([`Core::intact`]). Refusing to vote is always safe; it keeps a node from leading that could not send its entries.
+//! The payloads of some entries cannot be read, but their index, term and kind are known. So Log Matching holds and
+//! consistency checks stay correct: the node keeps following while its peers restore the payloads. An acknowledgement
+//! says that an entry is available here, so it never covers a hole that is not known to be committed
+//! ([`Core::intact`]). Refusing to vote is always safe, and a node that could not send its entries does not become the
+//! leader.
 //!
-//! A leader that becomes impaired leads on. It was elected for its positions, which it still has; what it commits by
-//! counting leaves its own holes out; and a committed entry is, or was, on other nodes of a majority. Only a hole that
-//! is not committed may be an entry that nobody else has. Then nothing behind it can be committed either, so the leader
-//! gives way if the hole is not filled within an election timeout.
+//! A leader that becomes impaired keeps leading. It was elected for its positions, which it still has. It does not
+//! count its own holes towards a commit, and a committed entry is, or was, on other nodes of a majority. Only an
+//! uncommitted hole may be an entry that no other node has. No later entry could be committed then, so the leader steps
+//! down if the hole is not filled within an election timeout.
 //!
-//! # Distrusted: entries were cut away
+//! # Distrusted: entries were cut off
 //!
 //! ```text
 //!   follower, nonce n                      leader
@@ -24,33 +26,33 @@
 //!      |  durable up to through: writes that it is trusted, and votes when that is durable
 //! ```
 //!
-//! Claim: a node B that is trusted holds every entry that was committed with the help of an acknowledgement of B's,
-//! before or after the cut, or will be.
+//! Claim: a trusted node B holds every entry that was or will be committed with the help of B's acknowledgement,
+//! whether B sent that before or after the cut.
 //!
-//! 1. Every leader elected while B is distrusted has all committed entries, B's lost copies counted or not. Two
-//!    majorities of the same voters share a node; B did not vote, so the set of those that acknowledged (without B: at
-//!    least a majority less one) and the set that voted (a majority out of the voters without B) share a node other
-//!    than B. The same holds for several distrusted nodes: none of them votes.
-//! 2. B regains trust under one leader L in one term, at least as high as any in which B acknowledged before the cut,
-//!    because the cut leaves B's term alone. What earlier leaders commit, L has by 1. What L itself commits with the
-//!    help of an acknowledgement from before the cut is not beyond the end of L's log when L heard of the cut:
-//!    `through`; from then on L counts only answers to messages with a later round, which B has sent after the cut.
+//! 1. Every leader elected while B is distrusted has all committed entries, whether or not B's lost copies were
+//!    counted. Two majorities of the same voters share a node. B did not vote, so the nodes that acknowledged and the
+//!    nodes that voted share a node other than B. The same holds for several distrusted nodes, as none of them votes.
+//! 2. B regains trust under one leader L in one term. That term is at least as high as any in which B acknowledged
+//!    before the cut, because the cut leaves B's term alone. By 1, L has everything that earlier leaders commit. An
+//!    entry that L itself commits with an acknowledgement from before the cut is not beyond `through`, the end of L's
+//!    log when L heard of the cut. From then on L counts only answers to a later round, which B sent after the cut.
 //!    This does not depend on the order in which messages arrive.
-//! 3. So when B holds L's log up to `through`, compared in L's term and durable, nothing is missing. Until the write
-//!    that says so is durable, B does not vote: a crash leaves it distrusted, and under a new nonce.
-//! 4. With another leader or term, before that, it begins anew (`Follower::whole_at` belongs to one of both).
+//! 3. So nothing is missing once B holds L's log up to `through`, compared in L's term and durable. B does not vote
+//!    until the write that says so is durable. A crash before that leaves it distrusted, under a new nonce.
+//! 4. If the leader or the term changes earlier, the procedure starts over (`Follower::whole_at` belongs to one leader
+//!    and one term).
 //!
-//! L's commit index does not fall when B forgets: what was committed stays decided, on fewer copies.
+//! L's commit index does not fall when B forgets: committed entries stay committed, on fewer copies.
 //!
-//! # Distrusted: an older log was put back
+//! # Distrusted: an older log was restored
 //!
-//! A directory from a backup is a log in good order; nothing in it tells its node. The leader can: B has acknowledged
-//! entry e in this term, and refuses it in answer to a message that was sent after that acknowledgement had come
-//! ([`Progress::doubt`](super::progress::Progress::doubt)). Nobody takes e from B's log in this term, so B has lost it. L says
-//! which entry is `Missing`; B makes itself distrusted, and from there on all is as above.
+//! A directory from a backup is a valid log, so its node cannot detect the loss. The leader can: B has acknowledged
+//! entry e in this term, and refuses it in answer to a message that was sent after that acknowledgement arrived
+//! ([`Progress::doubt`](super::progress::Progress::doubt)). No leader truncates e in this term, so B has lost it. L
+//! sends `Missing`, B marks itself distrusted, and the procedure above follows.
 //!
-//! This is help, not proof: before L has noticed, B votes; META is as old as the log, so B may vote again in a term in
-//! which it has voted; and another leader knows nothing of what B acknowledged to this one.
+//! This is a safeguard, not a guarantee. B votes until L notices. META is as old as the log, so B may vote twice in one
+//! term. And another leader does not know what B acknowledged to this one.
 
 use super::io::Output;
 use super::message::{Body, Index, NodeId, Nonce, Position, WriteId};
@@ -64,7 +66,7 @@ pub(super) enum Trust {
     Lost {
         nonce: Nonce,
     },
-    /// The leader has noticed it: so until the write that says so is durable, and `Lost` from then on.
+    /// The leader has noticed the loss. The state becomes `Lost` once the write that records it is durable.
     Losing {
         write: WriteId,
         nonce: Nonce,
@@ -76,7 +78,7 @@ pub(super) enum Trust {
 }
 
 impl Raft {
-    /// The entries whose payload cannot be read are these now.
+    /// Replaces the list of entries whose payload cannot be read.
     pub(super) fn impaired(&mut self, holes: Vec<Index>, outputs: &mut Vec<Output>) {
         self.core.holes = holes;
         let deadline_us = self.core.draw_election_deadline_us();
@@ -86,7 +88,7 @@ impl Raft {
             }
             State::PreCandidate(_) | State::Candidate(_) => {}
             State::Follower(follower) => {
-                // It may have been due while it was not allowed to stand.
+                // The election deadline may have passed while the node was not allowed to stand.
                 follower.wait_until(follower.election_deadline_us.max(deadline_us));
                 self.acknowledge(outputs);
             }
@@ -102,7 +104,7 @@ impl Raft {
         }
     }
 
-    /// A peer has lost what it had acknowledged. Under a nonce that is news, it is counted anew.
+    /// Handles `Forgot`. If the nonce is new, the peer's earlier acknowledgements are discarded.
     pub(super) fn on_forgot(&mut self, from: NodeId, nonce: Nonce, outputs: &mut Vec<Output>) {
         let Raft { core, state: State::Leader(leader), .. } = self else { return };
         let Some(peer) = leader.peers.get_mut(&from) else { return };
@@ -116,7 +118,7 @@ impl Raft {
         }
     }
 
-    /// The leader counts this node anew, and says what makes it whole.
+    /// Handles `Remember`, in which the leader names the index that this node must reach to be trusted.
     pub(super) fn on_remember(&mut self, from: NodeId, nonce: Nonce, through: Index) {
         let Raft { core, state: State::Follower(follower), .. } = self else { return };
         if follower.leader == Some(from) && core.trust == (Trust::Lost { nonce }) {
@@ -124,8 +126,8 @@ impl Raft {
         }
     }
 
-    /// The leader counts on an entry that this node has acknowledged in its term. If it is not here, something has put an
-    /// older log into its place.
+    /// Handles `Missing`: the leader counts on an entry that this node acknowledged in this term. If the log lacks it,
+    /// an older log was restored.
     pub(super) fn on_missing(&mut self, from: NodeId, entry: Position, outputs: &mut Vec<Output>) {
         let Raft { core, state: State::Follower(follower), .. } = self else { return };
         let held = entry.index < core.log.base().index || core.log.term_at(entry.index) == Some(entry.term);
@@ -147,7 +149,7 @@ impl Raft {
         }
     }
 
-    /// A write has become durable, perhaps the one that says that this node is trusted again, or is not any more.
+    /// Completes a change of trust once its write is durable.
     pub(super) fn trust_written(&mut self) {
         let core = &mut self.core;
         match core.trust {

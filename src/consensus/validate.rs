@@ -1,5 +1,5 @@
-//! Is this a message that a correct node could have sent? The sender is authenticated; this keeps a defect or an
-//! unlucky frame from reaching the state machine.
+//! Checks that a correct node could have sent a message. The sender is authenticated, so this only keeps a bug or a
+//! corrupt frame from reaching the state machine.
 
 use super::message::{Body, EntryKind, EntryMeta, Index, Message, Position, Term};
 use crate::limits::{MAX_ENTRIES_PER_MESSAGE, MAX_ENTRY_BYTES};

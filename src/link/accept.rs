@@ -1,4 +1,4 @@
-//! Connections that others dial to us: probes, and peers that send frames.
+//! Accepted connections on the peer port: probes, and peers that send frames.
 
 use super::dialogue::{Dialogue, Fate, Stage};
 use super::handshake::PeerIdentity;
@@ -14,7 +14,7 @@ use std::io::ErrorKind;
 use std::net::{Shutdown, SocketAddr};
 use std::time::{Duration, Instant};
 
-/// Between two tries to listen at a port that a connection holds.
+/// The pause between two attempts to listen on a port that a connection holds.
 const HELD_RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Invariants: `unauthenticated` is the number of `links` that are not up; each link that is up is the
@@ -26,10 +26,10 @@ pub(super) struct Acceptor {
     links: HashMap<Token, Link>,
     peers: HashMap<u64, Heard>,
     unauthenticated: usize,
-    /// Everyone is refused before this is known.
+    /// Every peer is refused until this is set.
     identity: Option<PeerIdentity>,
     pub connect_timeout: Duration,
-    /// Peers whose proven link has ended, and no other is there.
+    /// Peers whose authenticated link has ended and was not replaced.
     pub ended: Vec<u64>,
 }
 
@@ -46,7 +46,7 @@ struct Link {
 }
 
 impl Acceptor {
-    /// `held`: where to listen as soon as no connection holds that port.
+    /// `held` lists the addresses to listen on as soon as no connection holds their port.
     pub fn new(listeners: Vec<Listener>, held: Vec<SocketAddr>, connect_timeout: Duration) -> Acceptor {
         let now = Instant::now();
         Acceptor {
@@ -66,12 +66,12 @@ impl Acceptor {
     }
 
     pub fn set_identity(&mut self, identity: PeerIdentity, reactor: &mut Reactor) {
-        // What was proven, or begun, under another identity says nothing about this one.
+        // Handshakes under another identity are not valid for this one.
         self.forget_identity(reactor);
         self.identity = Some(identity);
     }
 
-    /// Closes all that was proven or begun.
+    /// Closes all links whose handshake has begun or succeeded.
     pub fn forget_identity(&mut self, reactor: &mut Reactor) {
         self.identity = None;
         for (_, link) in self.links.drain() {
@@ -81,7 +81,7 @@ impl Acceptor {
         self.unauthenticated = 0;
     }
 
-    /// Closes all connections: those that come instead are to be others.
+    /// Closes all connections, so that their replacements use the new settings.
     pub fn begin_anew(&mut self, reactor: &mut Reactor) {
         let identity = self.identity.take();
         self.forget_identity(reactor);
@@ -114,13 +114,13 @@ impl Acceptor {
                     self.unauthenticated += 1;
                     self.links.insert(socket.token, Link { socket, dialogue, shown_bytes: 0 });
                 }
-                // It has gone already, or cannot be polled; whoever it was tries again.
+                // The connection is already gone or cannot be polled. The dialler will try again.
                 Err(error) => log::debug!("accepted connection dropped: {error}"),
             }
         }
     }
 
-    /// Whoever says nothing makes room: a peer proves itself within milliseconds.
+    /// Makes room by closing the oldest unauthenticated link. A real peer authenticates within milliseconds.
     fn close_oldest_unauthenticated(&mut self, reactor: &mut Reactor) {
         let unproven = self.links.iter().filter(|(_, link)| link.up().is_none());
         let oldest = unproven.min_by_key(|(_, link)| link.dialogue.deadline()).map(|(token, _)| *token);
@@ -130,7 +130,7 @@ impl Acceptor {
         }
     }
 
-    /// Works on one link. Returns the id of the peer that has proven itself in this step, if one has.
+    /// Serves one link. Returns the peer's id if it authenticated in this step.
     pub fn serve(&mut self, readiness: Readiness, reactor: &mut Reactor, now: Instant) -> Option<u64> {
         let link = self.links.get_mut(&readiness.token)?;
         link.socket.note(readiness);
@@ -264,7 +264,7 @@ impl Link {
         self.dialogue.up()
     }
 
-    /// Whether the frame that is under way has grown enough since it last did. All before it was taken from the input.
+    /// Whether the incomplete frame has grown enough since its last sign of life. The input holds only that frame.
     fn shows_life(&mut self) -> bool {
         let unfinished_bytes = self.socket.input.len();
         let has_grown = unfinished_bytes >= self.shown_bytes + SIGN_OF_LIFE_BYTES;

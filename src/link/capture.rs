@@ -19,11 +19,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// What to capture, and where.
+/// The server and the stream position to capture from.
 #[derive(Clone)]
 pub struct CaptureRequest {
     pub address: SocketAddr,
-    /// The server talks TLS there.
+    /// Whether the server uses TLS at that address.
     pub in_tls: bool,
     /// Known to the module alone; made anew by each process.
     pub secret: String,
@@ -53,13 +53,13 @@ struct Session {
     deadline: Instant,
 }
 
-/// The handshake, apart from the socket on which it is held.
+/// The handshake, separate from its socket.
 pub(super) struct Greeting {
     request: CaptureRequest,
     step: Step,
 }
 
-/// What is awaited.
+/// The reply that the handshake awaits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Connection,
@@ -107,7 +107,7 @@ impl Capture {
         }
     }
 
-    /// Ends the capture and forgets what was received, at the caller's wish: no event.
+    /// Ends the capture and discards the buffer, without an event.
     pub fn stop(&mut self, reactor: &mut Reactor) {
         self.close(reactor);
         self.buffer.clear();
@@ -129,7 +129,7 @@ impl Capture {
         }
     }
 
-    /// To be called before each poll: reads on when the caller has made room, and shows it what came into sight.
+    /// Call before each poll. Resumes reading if the caller has made room, and reports newly visible bytes.
     pub fn resume(&mut self, reactor: &mut Reactor) {
         if self.buffer.take_unseen() {
             reactor.events.push(Event::CaptureData);
@@ -165,7 +165,7 @@ impl Capture {
         self.session.as_ref().filter(|session| !session.greeting.is_up()).map(|session| session.deadline)
     }
 
-    /// Moves what has arrived into the buffer.
+    /// Moves the arrived bytes into the buffer.
     fn receive(&mut self, reactor: &mut Reactor) -> Result<(), Lost> {
         let Some(session) = self.session.as_mut().filter(|session| session.greeting.is_up()) else {
             return Ok(());
@@ -218,7 +218,8 @@ impl Session {
         let Socket { input, output, .. } = &mut self.socket;
         self.greeting.work(input, output, &mut reactor.events)?;
         self.socket.flush(reactor)?;
-        // Once up, what came with the end is still wanted: the stream's own reading meets it again.
+        // Once the link is up, bytes that arrived before the close are still wanted. The stream's reader sees the close
+        // again.
         if filled == Filled::Closed && !self.greeting.is_up() {
             return Err(Lost { reason: "closed by the server".into(), resumable: true });
         }
@@ -240,18 +241,18 @@ impl Greeting {
         Greeting { request, step: Step::Connection }
     }
 
-    /// The stream flows.
+    /// Whether the handshake is over and the stream flows.
     pub fn is_up(&self) -> bool {
         self.step == Step::Up
     }
 
-    /// To be called when the connection stands.
+    /// Call once the connection is established.
     pub fn begin(&mut self, output: &mut SendQueue) {
         send(output, &[b"RAFT.CAPTURE", self.request.secret.as_bytes()]);
         self.step = Step::Authenticated;
     }
 
-    /// Goes as far as the answers in the input allow; what is left in it behind the last one is stream.
+    /// Advances the handshake by the answers in the input. Bytes after the last answer belong to the stream.
     pub fn work(
         &mut self,
         input: &mut BytesMut,
@@ -290,8 +291,8 @@ impl Greeting {
                 events.push(Event::CaptureUp);
             }
             (_, Reply::Error(text)) => {
-                // A full server turns us away before it looks at what we ask; these and the other two pass without
-                // our doing. Everything else is an answer to what we asked.
+                // A full server turns us away before it reads the request. That, BUSY and LOADING are transient. Every
+                // other error refuses the request itself.
                 let turned_away = matches!(self.step, Step::Authenticated);
                 let resumable = turned_away || text.starts_with("BUSY") || text.starts_with("LOADING");
                 return Err(Lost { reason: text, resumable });

@@ -1,4 +1,4 @@
-//! What the capture link received and the caller has not consumed, with its replication offsets.
+//! The captured bytes that the caller has not consumed, with their replication offsets.
 
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -37,12 +37,12 @@ impl CaptureBuffer {
         }
     }
 
-    /// The first bytes: everything, unless that is more than a turn's work.
+    /// The visible bytes at the front: all of them, unless they are more than one turn's work.
     pub fn as_slice(&self) -> &[u8] {
         &self.front
     }
 
-    /// Length of everything.
+    /// The length of all buffered bytes.
     pub fn len(&self) -> usize {
         self.front.len() + self.behind_bytes
     }
@@ -61,7 +61,8 @@ impl CaptureBuffer {
         self.start_offset + self.len() as i64
     }
 
-    /// Drops the first `length` bytes of `as_slice`; none of them: more must be seen at once. Panics when there are fewer.
+    /// Drops the first `length` bytes of `as_slice`. A length of 0 asks for a longer slice. Panics if there are fewer
+    /// bytes.
     pub fn consume(&mut self, length: usize) {
         drop(self.take(length));
     }
@@ -75,7 +76,7 @@ impl CaptureBuffer {
             self.grew = false;
             self.front = BytesMut::new();
         }
-        // What is left of the front is the beginning of a command.
+        // The rest of the front piece is the beginning of a command.
         if let Some(next) = self.behind.pop_front() {
             self.behind_bytes -= next.len();
             self.has_unseen = true;
@@ -88,7 +89,7 @@ impl CaptureBuffer {
         taken
     }
 
-    /// Whether something has come into sight since this was last asked.
+    /// Whether more bytes have become visible since the last call.
     pub(super) fn take_unseen(&mut self) -> bool {
         std::mem::take(&mut self.has_unseen)
     }
@@ -97,7 +98,7 @@ impl CaptureBuffer {
         self.len() >= self.limit_bytes
     }
 
-    /// Prepares for bytes from `offset` on: what is here is kept when it ends exactly there.
+    /// Prepares for bytes from `offset` on. The contents are kept if they end exactly there.
     pub(super) fn go_on_at(&mut self, offset: i64) {
         if self.end_offset() != offset {
             self.clear();
@@ -109,7 +110,7 @@ impl CaptureBuffer {
         *self = CaptureBuffer::new(self.limit_bytes);
     }
 
-    /// Appends what `fill` adds; returns what it returns.
+    /// Lets `fill` append bytes, and returns its result.
     pub(super) fn append_with<T>(&mut self, fill: impl FnOnce(&mut BytesMut) -> T) -> T {
         if self.front.len() < PIECE_BYTES && self.behind.is_empty() {
             return fill(&mut self.front);

@@ -1,4 +1,4 @@
-//! All peers as we dial them.
+//! The outgoing links to all peers.
 
 use super::handshake::PeerIdentity;
 use super::peer::{Context, Peer};
@@ -9,31 +9,31 @@ use crate::limits::MAX_PEER_QUEUE_BYTES;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// What is known of the connections to and from one peer, for INFO.
+/// The state of the connections to and from one peer, for INFO.
 #[derive(Clone, Debug, Default)]
 pub struct PeerStats {
     /// The dialled link takes frames.
     pub connected: bool,
-    /// Of the protocol, as spoken on the last link that was up; 0 before.
+    /// The protocol version of the last established link; 0 before the first.
     pub version: u32,
     /// When something last came in on the link accepted from it.
     pub last_heard: Option<Instant>,
     pub connects_ok: u64,
     pub connect_errors: u64,
-    /// Tries that the other side refused with an error or spoiled; counted in `connect_errors` as well
-    /// unless the link was up.
+    /// Attempts that the peer refused or answered with invalid data. They count in `connect_errors` too, unless the
+    /// link was up.
     pub rejected: u64,
     /// Frames not queued because the queue was full or the frame too long.
     pub frames_dropped: u64,
     /// Bytes queued and not yet accepted by the kernel.
     pub queued_bytes: usize,
-    /// Why the last try failed, while it is the last.
+    /// The error of the latest attempt, if that failed.
     pub last_error: Option<String>,
 }
 
 pub(super) struct Dialler {
     peers: BTreeMap<u64, Peer>,
-    /// Nobody is dialled before this is known.
+    /// No peer is dialled until this is set.
     identity: Option<PeerIdentity>,
     resolver: Resolver,
     pub connect_timeout: Duration,
@@ -61,17 +61,17 @@ impl Dialler {
     pub fn set_identity(&mut self, identity: PeerIdentity, reactor: &mut Reactor, now: Instant) {
         self.identity = Some(identity);
         let peers: Vec<_> = self.peers.iter().map(|(&id, peer)| (id, peer.address.clone())).collect();
-        // What was proven under another identity says nothing about this one.
+        // Handshakes under another identity are not valid for this one.
         self.set_peers(&[], reactor, now);
         self.set_peers(&peers, reactor, now);
     }
 
-    /// Replaces all connections: those that are made instead are to be others.
+    /// Replaces all connections, so that they use the new settings.
     pub fn begin_anew(&mut self, reactor: &mut Reactor, now: Instant) {
         self.each_peer(reactor, now, Peer::begin_anew);
     }
 
-    /// Nobody is dialled any more.
+    /// Stops dialling all peers.
     pub fn forget_identity(&mut self, reactor: &mut Reactor, now: Instant) {
         self.set_peers(&[], reactor, now);
         self.identity = None;
@@ -97,12 +97,12 @@ impl Dialler {
         }
     }
 
-    /// `id` has just dialled us.
+    /// Called when `id` has just dialled us.
     pub fn nudge(&mut self, id: u64, reactor: &mut Reactor, now: Instant) {
         self.with_peer(id, reactor, now, Peer::nudge);
     }
 
-    /// The link on which `id` was heard has ended.
+    /// Called when the accepted link from `id` has ended.
     pub fn heard_the_last(&mut self, id: u64, reactor: &mut Reactor, now: Instant) {
         self.with_peer(id, reactor, now, Peer::heard_the_last);
     }
@@ -145,7 +145,7 @@ impl Dialler {
         self.each_peer(reactor, now, Peer::flush);
     }
 
-    /// 0: its link was never up.
+    /// The protocol version spoken with `id`, or 0 if its link was never up.
     pub fn version(&self, id: u64) -> u32 {
         self.peers.get(&id).map_or(0, |peer| peer.stats.version)
     }
@@ -180,7 +180,7 @@ impl Dialler {
         }
     }
 
-    /// The peers, and what a step of theirs needs; `None` without an identity.
+    /// Borrows the peers and their context separately. Returns `None` without an identity.
     fn split<'a>(
         &'a mut self,
         reactor: &'a mut Reactor,

@@ -1,4 +1,4 @@
-//! What is said on a connection that others have dialled, apart from its socket: the handshake, probes, then frames.
+//! The protocol of an accepted connection, separate from its socket: probes, the handshake, then frames.
 
 use super::frame::FrameParser;
 use super::handshake::{self, PeerIdentity, Side, Transcript, FIRST_VERSION, PROTOCOL_VERSION};
@@ -11,21 +11,21 @@ use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 use std::time::Instant;
 
-/// What the refusal begins with of whoever begins the handshake without TLS where it is required: the other side acts on it.
+/// The start of the error for a handshake without TLS where TLS is required. The dialler matches on it.
 pub(super) const TLS_ONLY: &str = "ERR TLS only";
-/// The answer to a node that calls before this one has begun its log, as while it joins.
+/// The answer to a node that dials this one before it has a log, as happens while it joins.
 pub(super) const NO_CLUSTER: &str = "no cluster: this node is not a member of one yet";
 const TOO_LONG: &str = "protocol error: too long before authentication";
 
 pub(super) struct Dialogue {
     pub stage: Stage,
-    /// What ties the proofs to the TLS session; `None` where there is none.
+    /// Ties the proofs to the TLS session, if there is one.
     pub binding: Option<Binding>,
-    /// Who is not in a TLS session gets no further than `PING`.
+    /// Whether a connection without TLS may only `PING`.
     pub tls_only: bool,
-    /// Of the protocol; the first one until the other side names a higher one.
+    /// The protocol version: the first one, until the other side names a higher one.
     version: u32,
-    /// Of what is said before the peer has proven who it is; its length so far.
+    /// The parser for commands before authentication, and their length so far.
     greetings: CommandParser,
     greeted_bytes: usize,
     frames: FrameParser,
@@ -49,11 +49,11 @@ pub(super) enum Stage {
     },
 }
 
-/// What becomes of a link after a step.
+/// The action to take on a link after a step.
 pub(super) enum Fate {
     Keep,
     Close,
-    /// Tell why, count it, and close.
+    /// Send the reason, count it, and close.
     Refuse(Rejection, &'static str),
 }
 
@@ -75,7 +75,7 @@ impl Dialogue {
         }
     }
 
-    /// The peer that has proven who it is.
+    /// The id of the peer, once it is authenticated.
     pub fn up(&self) -> Option<u64> {
         match self.stage {
             Stage::Up { id } => Some(id),
@@ -138,7 +138,7 @@ impl Dialogue {
         }
     }
 
-    /// One command of someone who has not proven who they are.
+    /// Handles one command of an unauthenticated connection.
     fn greet(&mut self, command: &Bytes, output: &mut SendQueue, identity: Option<&PeerIdentity>) -> Fate {
         let args: Vec<&[u8]> =
             self.greetings.args().iter().map(|range: &Range<usize>| &command[range.clone()]).collect();

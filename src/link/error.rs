@@ -1,4 +1,4 @@
-//! What can go wrong for good, and what is counted.
+//! Errors in setting up the links, and the counters of refused connections.
 
 use std::net::SocketAddr;
 
@@ -27,7 +27,7 @@ pub enum Rejection {
     NoCluster,
     WrongVersion,
     WrongCluster,
-    /// Meant for another node: the address belongs to someone else now.
+    /// The hello is meant for another node, which had this address before.
     WrongTarget,
     /// Node id 0, or this node's own.
     WrongId,
@@ -37,13 +37,13 @@ pub enum Rejection {
     Protocol,
     /// The handshake took longer than the connect timeout.
     Timeout,
-    /// Too many connections that have not proven who they are.
+    /// Too many unauthenticated connections.
     TooMany,
     /// A connection to the feed port that is not the local Redis'.
     ForeignFeed,
     /// A handshake without TLS where it is required.
     NotEncrypted,
-    /// A TLS session that did not come about: a certificate of another authority, or none.
+    /// The TLS handshake failed: the certificate is missing or from another authority.
     Tls,
 }
 

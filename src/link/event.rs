@@ -1,13 +1,13 @@
-//! What a turn of the links reports.
+//! The events that a turn of the links reports.
 
 use super::{Forwarded, Frame};
 
 /// One thing that happened, in the order in which it was seen.
 #[derive(Debug)]
 pub enum Event {
-    /// A frame from a peer that has proven to be `from`.
+    /// A frame from the authenticated peer `from`.
     Peer { from: u64, frame: Frame },
-    /// A long frame from `from` has grown, and its end has not come. What else `from` says waits behind it.
+    /// More of a long, incomplete frame has arrived. Later frames of `from` are queued behind it.
     PeerSending { from: u64 },
     /// The link that we dialled to `id` takes frames.
     PeerUp { id: u64 },
@@ -17,12 +17,12 @@ pub enum Event {
     /// otherwise `refused: false`, followed by either `PeerUp` or `refused: true`. The latter comes once, not
     /// for every further try, until the next `PeerUp`. A peer that was never reached gives it as well.
     PeerDown { id: u64, refused: bool },
-    /// The local Redis goes on at exactly the byte asked for.
+    /// The local Redis continues its stream at exactly the requested byte.
     CaptureUp,
-    /// The capture buffer grew, or more of it came into sight; once per turn.
+    /// The capture buffer grew, or more of it became visible. Reported once per turn.
     CaptureData,
-    /// The capture link is gone; what was received stays in the buffer. `resumable`: by transport or because
-    /// the server was busy, so the same request may succeed; otherwise the server refused it.
+    /// The capture link is gone, and the received bytes stay in the buffer. `resumable` means that the connection broke
+    /// or the server was busy, so the same request may succeed. Otherwise the server refused it.
     CaptureLost { reason: String, resumable: bool },
     /// The local Redis asks to follow from `offset` of `replid` (`"?"` and -1: from nothing). It waits for
     /// `feed_continue` or `feed_full_resync`.
@@ -31,7 +31,7 @@ pub enum Event {
     FeedAck { offset: u64 },
     /// The local Redis closed the feed link, or another connection of its took over.
     FeedLost,
-    /// What became of a client's command.
+    /// The outcome of a client's forwarded command.
     Forwarded(Forwarded),
     /// The waker was used, here or elsewhere: look at the queues.
     Woken,

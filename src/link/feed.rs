@@ -1,7 +1,7 @@
 //! The feed link: the local Redis is a replica of this thread.
 //!
-//! Redis dials us after `REPLICAOF 127.0.0.1 <feed port>`. We answer its handshake as a master does; what it gets
-//! on `PSYNC` decides the caller. After that the link is a byte stream whose offsets the caller counts.
+//! Redis dials us after `REPLICAOF 127.0.0.1 <feed port>`. We answer its handshake as a master does, and the caller
+//! decides the answer to `PSYNC`. After that the link is a byte stream whose offsets the caller counts.
 
 use super::limits::{MAX_FEED_COMMAND_BYTES, MAX_FEED_QUEUE_BYTES};
 use super::listener::Listener;
@@ -17,7 +17,7 @@ use mio::net::TcpStream;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-/// After a stranger the listener pauses for so many times what it took to find that out.
+/// After a foreign connection, the listener pauses for this multiple of the time it took to identify it.
 const STRANGERS_PAUSE: u32 = 20;
 
 const LIMITS: Limits = Limits {
@@ -37,7 +37,7 @@ struct Session {
     dialogue: Dialogue,
 }
 
-/// What the server says, apart from the socket on which it comes.
+/// The server's side of the feed protocol, separate from its socket.
 #[derive(Default)]
 pub(super) struct Dialogue {
     stage: Stage,
@@ -61,8 +61,8 @@ impl Feed {
         Feed { listener, session: None }
     }
 
-    /// Takes a connection that waits; a newer one of the local Redis replaces the older. To find out whose it is takes long
-    /// where there are many sockets, so strangers get a small part of this thread's time.
+    /// Accepts a waiting connection. A newer one of the local Redis replaces the older. Identifying the owner is slow
+    /// where there are many sockets, so foreign connections get only a small share of this thread's time.
     pub fn accept(&mut self, reactor: &mut Reactor, now: Instant) {
         if self.listener.retry_at().is_some_and(|at| at > now) {
             return;
@@ -103,7 +103,7 @@ impl Feed {
         }
     }
 
-    /// The answer to the PSYNC reported last takes its time. An empty line keeps the server from giving up.
+    /// Sends an empty line, which keeps the server waiting for the answer to its PSYNC.
     pub fn ask_to_wait(&mut self) {
         if let Some(session) = self.session.as_mut().filter(|s| s.dialogue.stage == Stage::AwaitCaller) {
             session.socket.output.push_slice(b"\n");
@@ -157,7 +157,7 @@ impl Feed {
         }
     }
 
-    /// Closes the link at the caller's wish: no event.
+    /// Closes the link without an event.
     pub fn close(&mut self, reactor: &mut Reactor) {
         if let Some(session) = self.session.take() {
             session.socket.close(reactor);
@@ -215,7 +215,7 @@ enum Answer {
     Psync { replid: String, offset: i64 },
 }
 
-/// What a master says to one command of its replica.
+/// Answers one command of the replica as a master would.
 fn respond(stage: Stage, name: &[u8], args: &[&[u8]]) -> Result<Answer, Lost> {
     let option = args.first().map(|option| option.to_ascii_uppercase()).unwrap_or_default();
     let refused = || Lost(format!("{} is not expected here", String::from_utf8_lossy(name)));

@@ -17,7 +17,7 @@ pub struct Frame {
     pub kind: u8,
     pub header: Bytes,
     pub payload: Bytes,
-    /// crc32 of the payload, if it was so long that it was made while the payload came.
+    /// The crc32 of a long payload, computed while it arrived. `None` for a short one.
     pub payload_crc: Option<u32>,
 }
 
@@ -73,11 +73,11 @@ impl OutFrame {
 #[derive(Default)]
 pub struct FrameParser {
     commands: CommandParser,
-    /// Of a long payload whose end has not come.
+    /// The running checksum of a long, incomplete payload.
     checksum: Option<Checksum>,
 }
 
-/// Of the bytes from `start` to `end` of the input.
+/// The checksum of the input from `start` to `end`.
 struct Checksum {
     crc: crc32fast::Hasher,
     start: usize,
@@ -85,10 +85,10 @@ struct Checksum {
 }
 
 impl FrameParser {
-    /// Takes the first frame out of `input`; `None`: its end has not arrived.
+    /// Takes the first frame out of `input`. Returns `None` while it is incomplete.
     ///
     /// # Errors
-    /// What is no frame, or too long for one. The connection is of no more use then.
+    /// The input is not a frame, or is too long. The connection must then be closed.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<Frame>, &'static str> {
         let parsed = self.commands.parse(input, &Limits::PEER).map_err(|error| {
             log::debug!("peer port: {error}");
@@ -112,12 +112,12 @@ impl FrameParser {
         Ok(Some(Frame { payload_crc, ..frame }))
     }
 
-    /// Does with a part of a long frame what would take too long when all of it is there: makes its checksum, and room for the rest.
-    /// (Of a peer that has proven who it is. The address space is taken by the length that it names, memory by what it sends.)
+    /// Checksums the arrived part of a long frame and reserves room for the rest, which would take too long in one
+    /// step. The peer is authenticated, and its announced length takes only address space until the bytes arrive.
     fn prepare(&mut self, input: &mut BytesMut) {
         const PAYLOAD: usize = 3;
         let Some((PAYLOAD, payload)) = self.commands.begun(input, &Limits::PEER) else { return };
-        // What is read together with the end must fit as well, or all would be copied.
+        // Bytes that are read together with the frame's end must fit too, or the whole buffer would be copied.
         input.reserve((payload.end + CRLF.len() + READ_BUDGET_BYTES).saturating_sub(input.len()));
         let start = payload.start;
         let checksum = self.checksum.get_or_insert_with(|| Checksum {

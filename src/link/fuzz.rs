@@ -1,4 +1,5 @@
-//! Doors for the targets of `fuzz/`: what is said on a link, without its socket. Only built with `--cfg fuzzing`.
+//! Entry points for the targets of `fuzz/`: the protocol of each link, without its socket. Only built with `--cfg
+//! fuzzing`.
 
 use super::dialogue::{Dialogue, Fate, Stage};
 use super::handshake::{fresh_nonce, hello, FIRST_VERSION};
@@ -25,7 +26,7 @@ impl Ends {
     }
 }
 
-/// A connection that somebody dialled to this node.
+/// A connection that this node has accepted.
 pub struct Accepted {
     dialogue: Dialogue,
     identity: Option<PeerIdentity>,
@@ -37,14 +38,14 @@ impl Accepted {
         Accepted { dialogue: Dialogue::new(Instant::now()), identity, ends: Ends::default() }
     }
 
-    /// One whose other side has proven to be node `id`.
+    /// A connection that is already authenticated as node `id`.
     pub fn proven(identity: PeerIdentity, id: u64) -> Accepted {
         let mut accepted = Accepted::new(Some(identity));
         accepted.dialogue.stage = Stage::Up { id };
         accepted
     }
 
-    /// Takes bytes and says what is answered; the error is why the connection is closed.
+    /// Processes bytes and returns the answer, or the reason for closing the connection.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<Vec<u8>, &'static str> {
         let Ends { input, output, events } = &mut self.ends;
         input.extend_from_slice(bytes);
@@ -78,7 +79,7 @@ pub struct Dialled {
 }
 
 impl Dialled {
-    /// The link, and its first words.
+    /// Returns the link and the first bytes that it sends.
     pub fn new(identity: PeerIdentity, target: u64) -> (Dialled, Vec<u8>) {
         let nonce = fresh_nonce().expect("random numbers");
         let hello = hello(&identity, target, &nonce);
@@ -93,7 +94,7 @@ impl Dialled {
         )
     }
 
-    /// Takes bytes and says what is answered; the error is why the connection is closed.
+    /// Processes bytes and returns the answer, or the reason for closing the connection.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         let Ends { input, output, .. } = &mut self.ends;
         input.extend_from_slice(bytes);
@@ -125,7 +126,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// Takes bytes and says what is answered; the error is why the connection is closed.
+    /// Processes bytes and returns the answer, or the reason for closing the connection.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         let Ends { input, output, events } = &mut self.ends;
         input.extend_from_slice(bytes);
@@ -157,7 +158,7 @@ impl Capture {
         Capture { greeting, ends }
     }
 
-    /// Takes bytes and says what is answered; the error is why the connection is closed.
+    /// Processes bytes and returns the answer, or the reason for closing the connection.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         let Ends { input, output, events } = &mut self.ends;
         input.extend_from_slice(bytes);
@@ -171,7 +172,7 @@ impl Capture {
         self.greeting.is_up()
     }
 
-    /// What came behind the handshake.
+    /// The bytes that followed the handshake.
     pub fn stream(&self) -> &[u8] {
         &self.ends.input
     }

@@ -10,14 +10,14 @@
 //!                                     <-  +OK                             (from here on: frames)
 //! ```
 //!
-//! **Versions.** Both sides speak the lower one of their highest versions. A node of version 1 refuses every other hello than
-//! that of version 1, and answers a `PING` whatever else it says: so the version travels there, and the hello stays as it is.
-//! The dialler sends both at once; the version costs no round trip.
+//! **Versions.** Both sides speak the lower of their highest versions. A node of version 1 refuses a hello of any other
+//! version, but answers a `PING` with any argument. So the version travels in the `PING`, and the hello never changes.
+//! The dialler sends both at once, which saves a round trip.
 //!
-//! The transcript is: protocol version, both nonces, both ids, the cluster id, and under TLS what only the two ends of the
-//! session know: whoever stands between them has two sessions, and no proof is right in both. Each side contributes a fresh
-//! nonce, so that nothing recorded earlier is of use, and the two labels differ, so that no proof can be sent
-//! back as the other. Nonces and proofs travel as lower-case hexadecimal.
+//! The transcript holds the protocol version, both nonces, both ids, the cluster id and, under TLS, the session's
+//! channel binding. A man in the middle has two sessions, and no proof is valid in both. Each side contributes a fresh
+//! nonce, which prevents replay. The two labels differ, which prevents reflection. Nonces and proofs travel as
+//! lower-case hexadecimal.
 
 use super::tls::Binding;
 use crate::limits::{CLUSTER_ID_BYTES, SECRET_BYTES};
@@ -26,8 +26,8 @@ use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use std::io;
 
-/// The highest version of the peer protocol that this node speaks: of the frames that are sent, and their forms. A link speaks the
-/// lower one of both sides.
+/// The highest version of the peer protocol that this node speaks. A version defines the kinds of frames and their
+/// forms. A link uses the lower version of its two sides.
 ///
 /// * 1: all up to the release that introduced `PING <version>`.
 /// * 2: nodes tell each other about themselves (`crate::node::peers::facts`).
@@ -38,7 +38,7 @@ pub(super) const HELLO: &[u8] = b"HELLO-RAFT";
 pub(super) const AUTH: &[u8] = b"AUTH-RAFT";
 const NONCE_BYTES: usize = 16;
 
-/// Who this node is. The secret was made when the cluster was, and is given only to its members.
+/// The identity of this node. The secret is created with the cluster and given only to its members.
 #[derive(Clone)]
 pub struct PeerIdentity {
     /// `CLUSTER_ID_BYTES` ASCII characters.
@@ -55,7 +55,7 @@ impl std::fmt::Debug for PeerIdentity {
 }
 
 impl PeerIdentity {
-    /// Whether the parts have the form that they must have.
+    /// Whether the cluster id and the node id are well formed.
     pub(super) fn is_valid(&self) -> bool {
         self.node_id != 0 && is_cluster_id(self.cluster_id.as_bytes())
     }
@@ -74,10 +74,10 @@ pub(super) fn fresh_nonce() -> io::Result<Nonce> {
     Ok(nonce)
 }
 
-/// What both sides prove that they agree on.
+/// The values that both proofs cover.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transcript {
-    /// That both sides speak.
+    /// The protocol version that both sides speak.
     pub version: u32,
     pub dialler_nonce: Nonce,
     pub acceptor_nonce: Nonce,
@@ -127,7 +127,7 @@ pub(super) fn common_version(theirs: u32) -> u32 {
     theirs.clamp(FIRST_VERSION, PROTOCOL_VERSION)
 }
 
-/// The dialler's first words.
+/// The dialler's first bytes: `PING` and the hello.
 pub(super) fn hello(identity: &PeerIdentity, target: u64, nonce: &Nonce) -> Vec<u8> {
     let mut out = Vec::new();
     encode_command(&mut out, &[b"PING", PROTOCOL_VERSION.to_string().as_bytes()]);

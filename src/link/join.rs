@@ -35,17 +35,18 @@ pub enum JoinError {
 }
 
 impl JoinError {
-    /// It may be over the next time.
+    /// Whether the error may be transient, so that a retry is worthwhile.
     pub fn is_passing(&self) -> bool {
         use JoinError::{Connect, Connection, Redirect, Resolve, Timeout};
         matches!(self, Resolve { .. } | Connect { .. } | Connection { .. } | Timeout { .. } | Redirect { .. })
     }
 }
 
-/// Sends `args` to the server at `address` (`host:port`), in TLS if `tls` says how, and returns its reply, an error reply
-/// included, and who gave it.
-/// Authenticates first where `credentials` (user, password) are given, and follows `-MOVED`. `timeout` is for
-/// everything together, except the resolution of names.
+/// Sends `args` to the server at `address` (`host:port`), over TLS if `tls` is given. Returns the reply, which may be
+/// an error reply, and the address that gave it.
+///
+/// Authenticates first if `credentials` (user, password) are given, and follows `-MOVED`. `timeout` covers everything
+/// but name resolution.
 pub fn request(
     address: &str,
     tls: Option<&Tls>,
@@ -76,7 +77,7 @@ pub fn request(
     }
 }
 
-/// Connects to `address`, and closes the connection without a word: somebody listens there, and can be reached.
+/// Checks that `address` accepts a connection, without sending anything.
 pub fn try_port(address: &str, timeout: Duration) -> Result<(), JoinError> {
     connect(address, Instant::now() + timeout, timeout).map(drop)
 }
@@ -92,7 +93,7 @@ fn moved_to(error: &str, answered: &str) -> Option<String> {
     Some(if bare_v6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
-/// A door for the target `reply` of `fuzz/`.
+/// The entry point for the target `reply` of `fuzz/`.
 #[cfg(fuzzing)]
 pub fn redirect(error: &str, answered: &str) -> Option<String> {
     moved_to(error, answered)
@@ -102,7 +103,7 @@ trait Talk: Read + Write {}
 impl<T: Read + Write> Talk for T {}
 
 struct Connection<'a> {
-    /// For its timeouts.
+    /// Kept for setting its timeouts.
     socket: TcpStream,
     stream: Box<dyn Talk>,
     address: &'a str,
@@ -186,7 +187,7 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// One of the addresses that `address` resolves to.
+/// Connects to one of the addresses that `address` resolves to.
 fn connect(address: &str, deadline: Instant, timeout: Duration) -> Result<TcpStream, JoinError> {
     let resolve = |source| JoinError::Resolve { address: address.into(), source };
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
@@ -196,7 +197,7 @@ fn connect(address: &str, deadline: Instant, timeout: Duration) -> Result<TcpStr
         if left.is_zero() {
             return Err(JoinError::Timeout { address: address.into(), timeout });
         }
-        // One that swallows all that is sent to it leaves time for the others.
+        // Each address gets a share of the time, so that one that drops packets leaves time for the others.
         let share = left / (1 + candidates.len() as u32);
         match TcpStream::connect_timeout(&candidate, share) {
             Ok(socket) => return Ok(socket),
@@ -206,7 +207,7 @@ fn connect(address: &str, deadline: Instant, timeout: Duration) -> Result<TcpStr
     Err(JoinError::Connect { address: address.into(), source: failure })
 }
 
-/// A session whose handshake is over.
+/// Completes the TLS handshake and returns the session.
 fn talk_tls(socket: &TcpStream, tls: &Tls, timeout: Duration) -> io::Result<Box<dyn Talk>> {
     socket.set_read_timeout(Some(timeout))?;
     socket.set_write_timeout(Some(timeout))?;

@@ -4,9 +4,9 @@ use crate::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
 
 /// Most `-MOVED` answers that one request follows.
 pub const MAX_REDIRECTS: usize = 5;
-/// All that a connection may send before it has proven who it is: a few probes, and the handshake.
+/// Most bytes that a connection may send before it is authenticated: a few probes, and the handshake.
 pub const MAX_UNAUTHENTICATED_BYTES: usize = 4 * MAX_UNAUTHENTICATED_FRAME_BYTES;
-/// Most bytes queued to a connection that has not proven who it is: it asks without reading the answers.
+/// Most bytes queued to an unauthenticated connection that does not read its answers.
 pub const MAX_UNAUTHENTICATED_QUEUE_BYTES: usize = 4096;
 /// Most bytes queued to the local Redis on the feed link: two of the largest frames.
 pub const MAX_FEED_QUEUE_BYTES: usize = 2 * MAX_FRAME_BYTES;
@@ -20,13 +20,13 @@ pub const MAX_CAPTURE_QUEUE_BYTES: usize = 4096;
 pub const READ_BUDGET_BYTES: usize = 1 << 20;
 /// Bytes written to one socket in one turn.
 pub const WRITE_BUDGET_BYTES: usize = 4 << 20;
-/// An unfinished frame shows its sender to be alive each time that it has grown by so many bytes. A leader whose link
-/// carries less in an election timeout is better succeeded, and nobody can trickle a frame for ever.
+/// An incomplete frame counts as a sign of life each time it grows by this many bytes. A leader whose link carries less
+/// in an election timeout should be replaced, and a trickling frame must not keep it in office.
 pub const SIGN_OF_LIFE_BYTES: usize = 256 << 10;
 /// Connections accepted on one listener in one turn.
 pub const ACCEPT_BUDGET: usize = 64;
-/// Steps of those who have not proven who they are, in one turn: each may be a handshake of TLS, which takes milliseconds
-/// with a long RSA key.
+/// Most steps of unauthenticated connections in one turn. Each may be a TLS handshake, which takes milliseconds with a
+/// long RSA key.
 pub const MAX_STRANGERS_PER_TURN: usize = 8;
 /// Bytes of late input read from a refused connection, so that it sees the error and not a reset.
 pub const MAX_DRAIN_BYTES: usize = 256 << 10;

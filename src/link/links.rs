@@ -1,4 +1,4 @@
-//! The one object that the raft thread holds.
+//! [`Links`], through which the raft thread uses all its sockets.
 
 use super::accept::Acceptor;
 use super::capture::Capture;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 /// Kernel events taken per turn; more wait for the next.
 const EVENTS_PER_TURN: usize = 256;
-/// The reactor gives out none below the number of classes.
+/// This token is free, as the reactor gives out none below the number of classes.
 const WAKER: Token = Token(0);
 
 /// How to listen and connect.
@@ -30,17 +30,17 @@ const WAKER: Token = Token(0);
 pub struct LinkConfig {
     /// Addresses to listen on for peers. Port 0: any free one.
     pub peer_listen: Vec<SocketAddr>,
-    /// For a connection with its handshake, and for silence of the other side where data is outstanding.
+    /// The timeout for a connection with its handshake, and for unacknowledged data.
     pub connect_timeout: Duration,
-    /// Asked for the addresses of a host name at each try to reach a peer, but for the one right after a break.
+    /// Resolves a peer's host name at each attempt to reach it, except the one right after a break.
     pub resolve: Resolve,
-    /// Of links with peers.
+    /// The encryption of links with peers.
     pub encryption: Encryption,
     /// First pause between two tries to reach a peer; it doubles up to `MAX_RECONNECT_INTERVAL_MS`.
     pub reconnect_interval: Duration,
 }
 
-/// Listens for peers at all `addresses`, and says at which it cannot yet, because a connection holds the port.
+/// Listens for peers on all `addresses`. Also returns those whose port a connection still holds.
 fn listen(
     addresses: Vec<SocketAddr>,
     reactor: &mut Reactor,
@@ -117,7 +117,7 @@ impl Links {
         })
     }
 
-    /// For attempts that begin from now on.
+    /// Sets the timeouts of future connection attempts.
     pub fn set_timeouts(&mut self, connect_timeout: Duration, reconnect_interval: Duration) {
         self.dialler.connect_timeout = connect_timeout;
         self.dialler.reconnect_interval = reconnect_interval;
@@ -126,8 +126,8 @@ impl Links {
         self.forwarder.connect_timeout = connect_timeout;
     }
 
-    /// For links with peers that are made from now on. Those that are there are replaced when TLS begins, or ceases, to be
-    /// required.
+    /// Sets the encryption of new links with peers. Existing links are replaced when TLS becomes required or stops
+    /// being required.
     pub fn set_encryption(&mut self, encryption: Encryption) {
         let former = std::mem::replace(&mut self.reactor.encryption, encryption);
         if former.required().is_some() != self.reactor.encryption.required().is_some() {
@@ -137,7 +137,7 @@ impl Links {
         }
     }
 
-    /// How to talk to the servers of other nodes, if in TLS.
+    /// The TLS configuration for reaching other nodes' servers, if TLS is required.
     pub fn required_tls(&self) -> Option<Tls> {
         self.reactor.encryption.required().cloned()
     }
@@ -157,8 +157,8 @@ impl Links {
         self.acceptor.listeners().iter().map(|listener| listener.address).collect()
     }
 
-    /// Who this node is from now on. Before, every peer is refused and none is dialled; connections made
-    /// under another identity are closed. Panics on an identity without the form that it must have.
+    /// Sets this node's identity, and closes connections made under another one. Until then every peer is refused and
+    /// none is dialled. Panics if the identity is malformed.
     pub fn set_identity(&mut self, identity: PeerIdentity) {
         assert!(identity.is_valid(), "invalid identity: {identity:?}");
         self.acceptor.set_identity(identity.clone(), &mut self.reactor);
@@ -166,15 +166,15 @@ impl Links {
         self.dialler.set_identity(identity, &mut self.reactor, self.now);
     }
 
-    /// This node is nobody any more: every link with a peer is closed, every peer refused, and none is dialled.
+    /// Drops this node's identity: every link with a peer is closed, every peer refused, and none is dialled.
     pub fn forget_identity(&mut self) {
         self.acceptor.forget_identity(&mut self.reactor);
         self.forwarder.set_identity(None, &mut self.reactor);
         self.dialler.forget_identity(&mut self.reactor, self.now);
     }
 
-    /// Collects what has happened since the last turn: waits until there is something, `timeout` has passed,
-    /// or a deadline of the links' own is due. `now` is the caller's current time.
+    /// Collects the events since the last turn. Waits until there is one, `timeout` has passed, or a deadline of the
+    /// links is due. `now` is the caller's current time.
     pub fn poll(
         &mut self,
         now: Instant,
@@ -217,8 +217,8 @@ impl Links {
         self.dialler.set_peers(peers, &mut self.reactor, self.now);
     }
 
-    /// Queues `frame` on the link dialled to `to`. False when it is not: there is no link, its queue is full,
-    /// or the frame is longer than a receiver takes.
+    /// Queues `frame` on the link dialled to `to`. Returns `false` if there is no link, its queue is full, or the frame
+    /// is too long for a receiver.
     pub fn send(&mut self, to: u64, frame: OutFrame) -> bool {
         self.dialler.send(to, frame)
     }
@@ -230,12 +230,12 @@ impl Links {
         self.capture.flush(&mut self.reactor);
     }
 
-    /// Of the protocol, as it is spoken on the link to this peer; the first one before it was ever up.
+    /// The protocol version spoken with this peer, or the first version if its link was never up.
     pub fn peer_version(&self, id: u64) -> u32 {
         self.dialler.version(id).max(FIRST_VERSION)
     }
 
-    /// `None` for an id that `set_peers` did not name.
+    /// The statistics of a peer, or `None` for an id that `set_peers` did not name.
     pub fn peer_stats(&self, id: u64) -> Option<PeerStats> {
         let last_heard = self.acceptor.last_heard(id);
         self.dialler.stats(id).map(|stats| PeerStats { last_heard, ..stats })
@@ -246,13 +246,13 @@ impl Links {
         &self.reactor.rejections
     }
 
-    /// Starts to capture, instead of a capture that runs. The buffer is kept when it ends at the offset asked
-    /// for, and otherwise emptied.
+    /// Starts a capture, replacing any running one. The buffer is kept if it ends at the requested offset, and is
+    /// emptied otherwise.
     pub fn capture_start(&mut self, request: CaptureRequest) {
         self.capture.start(request, &mut self.reactor, self.now);
     }
 
-    /// What was captured and not consumed.
+    /// The captured bytes that are not yet consumed.
     pub fn capture_buffer(&mut self) -> &mut CaptureBuffer {
         &mut self.capture.buffer
     }

@@ -44,7 +44,7 @@ impl Listener {
                     return accepted;
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => (),
-                // The one that waited has gone already.
+                // The waiting connection is already gone.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => (),
                 Err(error) => {
                     log::warn!("cannot accept on {}: {error}; trying again", self.address);
@@ -57,7 +57,7 @@ impl Listener {
         accepted
     }
 
-    /// Whoever waits is not taken before `until`.
+    /// Accepts no connection before `until`.
     pub fn pause(&mut self, until: Instant) {
         self.retry_at = Some(until);
     }

@@ -12,14 +12,14 @@
 //! **Peers.** Each connection starts with a mutual challenge-response over the cluster secret (`handshake`);
 //! no frame is looked at before. When an established dialled link breaks it is redialled in the same turn: a
 //! killed process refuses on loopback at once, which the consensus core hears of as
-//! `PeerDown { refused: true }`, milliseconds after the kill. Everything is said in TLS where `tls-enabled` asks for it (`tls`).
+//! `PeerDown { refused: true }`, milliseconds after the kill. With `tls-enabled`, all traffic uses TLS (`tls`).
 //!
 //! **Turn.** The caller alternates [`Links::poll`] (collects events), its own work, and [`Links::flush`].
 //! Registration is edge-triggered: a socket that used up its budget of the turn is remembered and served in the
 //! next one, which then does not wait.
 //!
-//! What is deliberately absent: the meaning of frames and of the effect stream, and any thread but the
-//! short-lived ones that resolve host names.
+//! This folder does not interpret frames or the effect stream. Its only threads are the short-lived ones that resolve
+//! host names.
 
 mod accept;
 mod capture;

@@ -1,8 +1,8 @@
-//! Whether the other end of a loopback connection is a socket of this very process.
+//! Checks that the other end of a loopback connection belongs to this process.
 //!
-//! The feed carries the whole dataset to whoever connects, and any local user could. The local Redis lives
-//! in this process, so its end of the connection is one of our own descriptors: the kernel's table of TCP
-//! sockets gives the socket's inode, and `/proc/self/fd` tells whether we hold it.
+//! The feed carries the whole dataset, and any local user could connect to its port. The local Redis lives in this
+//! process, so its end of the connection is one of our own descriptors. The kernel's table of TCP sockets gives the
+//! socket's inode, and `/proc/self/fd` shows whether we hold it.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,4 @@
-//! One peer as we dial it: connect, prove, send; and when it breaks, try again.
+//! The outgoing link to one peer: connect, authenticate, send, and reconnect after a break.
 
 use super::dialogue::{NO_CLUSTER, TLS_ONLY};
 use super::handshake::{self, Nonce, PeerIdentity, Side, Transcript, FIRST_VERSION};
@@ -19,14 +19,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// What a peer needs from the links to take a step.
+/// The shared state that a peer needs for a step.
 pub(super) struct Context<'a> {
     pub reactor: &'a mut Reactor,
     pub resolver: &'a mut Resolver,
     pub identity: &'a PeerIdentity,
     pub connect_timeout: Duration,
     pub reconnect_interval: Duration,
-    /// Random; each use moves it on.
+    /// The state of the random generator.
     pub jitter: &'a mut u64,
     pub now: Instant,
 }
@@ -35,7 +35,7 @@ pub(super) struct Peer {
     id: u64,
     pub address: String,
     state: State,
-    /// The question to the resolver that it has not answered: there is never a second one, for it may hang.
+    /// The pending request to the resolver. There is never a second one, because the resolver may hang.
     question: Option<u64>,
     /// Where the last handshake succeeded: tried first, and at once after a break.
     last_good: Option<SocketAddr>,
@@ -44,7 +44,7 @@ pub(super) struct Peer {
     /// Tries without a pause since the link was last up for a while.
     quick_redials: u32,
     reachability: Reachability,
-    /// It has asked for TLS, which this node does not by itself.
+    /// The peer has demanded TLS, which this node does not require itself.
     wants_tls: bool,
     pub stats: PeerStats,
 }
@@ -68,7 +68,7 @@ enum State {
     Greeting {
         socket: Socket,
         address: SocketAddr,
-        /// Tried next if it is not the node that answers here.
+        /// The addresses to try next if the peer does not answer at this one.
         others: VecDeque<SocketAddr>,
         step: Step,
         deadline: Instant,
@@ -80,13 +80,14 @@ enum State {
 }
 
 pub(super) enum Step {
-    /// The hello with this nonce is sent; the acceptor's version and proof are to come. One that names no version speaks the first.
+    /// The hello with this nonce is sent, and the acceptor's version and proof are awaited. An acceptor that names no
+    /// version speaks the first.
     AwaitProof { nonce: Nonce, version: u32 },
     /// Our proof is sent; `+OK` is to come.
     AwaitWelcome { version: u32 },
 }
 
-/// What the caller has been told.
+/// The state that was last reported to the caller.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reachability {
     Unknown,
@@ -96,12 +97,12 @@ enum Reachability {
     Unreachable,
 }
 
-/// Why a try ended.
+/// Why a connection attempt ended.
 enum Failure {
     /// No connection, or silence.
     Unreachable(String),
-    /// A connection that ended before the handshake did and without a word: a process that is just dying
-    /// leaves such ones in its listener's backlog, so the next try tells more.
+    /// The connection ended silently during the handshake. A dying process leaves such connections in its listener's
+    /// backlog, so the next attempt tells more.
     Ended(String),
     /// An error line, or something that is not the protocol.
     Rejected(String),
@@ -160,7 +161,7 @@ impl Peer {
         }
     }
 
-    /// Starts a try, unless one is under way or the link is up.
+    /// Starts a connection attempt, unless one is under way or the link is up.
     pub fn dial(&mut self, context: &mut Context) {
         if !matches!(self.state, State::Idle | State::Waiting { .. }) {
             return;
@@ -178,7 +179,7 @@ impl Peer {
         }
     }
 
-    /// The connection is to be another one, whatever it has come to.
+    /// Replaces the connection, whatever its state.
     pub fn begin_anew(&mut self, context: &mut Context) {
         if self.is_up() {
             return self.broke(context);
@@ -187,8 +188,8 @@ impl Peer {
         self.dial(context);
     }
 
-    /// It has dialled us, so it can be reached: no reason to wait, nor to go on with an attempt that gets no answer where it may
-    /// have been before.
+    /// Called when the peer has dialled us and so is reachable. Skips the backoff, and gives up an unanswered attempt,
+    /// which may be aimed at the peer's old address.
     pub fn nudge(&mut self, context: &mut Context) {
         if let State::Connecting { deadline, .. } = self.state {
             let left = deadline.saturating_duration_since(context.now);
@@ -199,14 +200,15 @@ impl Peer {
         self.dial(context);
     }
 
-    /// All that it had sent has been read. What a process that is gone had left on the way counted as a sign of life.
+    /// Called when everything that the peer sent has been read. Reports it down again if it is, because buffered frames
+    /// of a dead process counted as signs of life.
     pub fn heard_the_last(&mut self, context: &mut Context) {
         if self.reachability == Reachability::Unreachable {
             context.reactor.events.push(Event::PeerDown { id: self.id, refused: true });
         }
     }
 
-    /// While names do not resolve, a node is still looked for where it was: whoever else is there is refused.
+    /// Dials the last good address while the name does not resolve. The handshake refuses any other node there.
     fn dial_last_good(&mut self, reason: String, context: &mut Context) {
         match self.last_good {
             Some(address) => self.connect([address].into(), context),
@@ -223,7 +225,7 @@ impl Peer {
         if let (State::Connecting { others, .. } | State::Greeting { others, .. }, Ok(addresses)) =
             (&mut self.state, result)
         {
-            // It came late: they are next if the node is not where it was.
+            // The answer came late. Its addresses are tried next if the peer is not at its old one.
             return others.extend(addresses);
         }
         let is_awaited = match self.state {
@@ -404,7 +406,7 @@ impl Peer {
             Ok(true) => self.went_up(context),
             Err(failure) => {
                 let mut others = std::mem::take(others);
-                // It takes nothing else: at once, as this tells more. And who fails with TLS is asked without it the next time.
+                // A peer that demands TLS is redialled with it at once. If TLS fails, the next attempt goes without it.
                 let asks = matches!(&failure, Failure::Rejected(reason) if reason.contains(TLS_ONLY));
                 self.wants_tls = asks && !self.wants_tls && context.reactor.encryption.tls().is_some();
                 if self.wants_tls {
@@ -432,7 +434,7 @@ impl Peer {
         context.reactor.events.push(Event::PeerUp { id: self.id });
     }
 
-    /// The established link is gone: whether its process is as well shows the next try, made at once.
+    /// Handles the loss of the established link. An immediate redial shows whether the peer's process is gone too.
     fn broke(&mut self, context: &mut Context) {
         let State::Up { since, .. } = self.state else { unreachable!("called while up") };
         self.drop_socket(context);
@@ -453,7 +455,7 @@ impl Peer {
         }
     }
 
-    /// The acceptor closed an established link with an error line: it lives, but there is no use in hurrying.
+    /// Handles an error line on an established link. The peer is alive, so an immediate redial would not help.
     fn refused_when_up(&mut self, context: &mut Context) {
         if let State::Up { socket, .. } = &self.state {
             let line = socket.input[..].split(|&byte| byte == b'\r').next().unwrap_or_default();
@@ -466,7 +468,7 @@ impl Peer {
         context.reactor.events.push(Event::PeerDown { id: self.id, refused: false });
     }
 
-    /// A try has failed: the next one after a pause, or at once where it may say more.
+    /// Schedules the next attempt after a failure: after a pause, or at once if that may tell more.
     fn failed(&mut self, failure: Failure, context: &mut Context) {
         self.stats.connect_errors += 1;
         let reason = match failure {
@@ -486,7 +488,7 @@ impl Peer {
         };
         if self.reachability != Reachability::Unreachable {
             let told = reason.strip_prefix(&format!("{}: ", self.address)).unwrap_or(&reason);
-            // A node that joins is called before it has begun its log.
+            // A joining node is dialled before it has created its log.
             let level = if told.contains(NO_CLUSTER) { log::Level::Debug } else { log::Level::Info };
             log::log!(level, "cannot reach node {} at {}: {told}", self.id, self.address);
             self.reachability = Reachability::Unreachable;
@@ -496,7 +498,7 @@ impl Peer {
         self.pause(context);
     }
 
-    /// Waits for the backoff, give or take a fifth, so that nodes do not knock in step.
+    /// Waits for the backoff, give or take a fifth, so that nodes do not retry in step.
     fn pause(&mut self, context: &mut Context) {
         let thousandths = 800 + (next_random(context.jitter) % 401) as u32;
         self.state = State::Waiting { until: context.now + self.backoff * thousandths / 1000 };

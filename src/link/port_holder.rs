@@ -1,12 +1,12 @@
-//! What holds a port that cannot be bound: a process that listens there, or only a connection.
+//! Finds out whether a port that cannot be bound is held by a listener or only by a connection.
 //!
-//! The system gives ports of `net.ipv4.ip_local_port_range` to outgoing connections, and a server's port + 10000 may be one of
-//! them.
+//! The system gives ports of `net.ipv4.ip_local_port_range` to outgoing connections, and a server's port + 10000 may be
+//! one of them.
 
 /// The state of a socket that listens, in the kernel's tables.
 const LISTENS: &str = "0A";
 
-/// Whether somebody listens at `port`, on any address. Without the kernel's tables the answer is yes.
+/// Whether a socket listens on `port`, at any address. Returns `true` if the kernel's tables cannot be read.
 pub(super) fn has_listener(port: u16) -> bool {
     let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(std::fs::read_to_string);
     let mut known = tables.iter().flatten().peekable();

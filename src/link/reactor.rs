@@ -1,4 +1,4 @@
-//! What all links share: the poll, tokens, the ready set, pending events.
+//! The state that all links share: the poll, tokens, the ready set and pending events.
 
 use super::limits::READ_BUDGET_BYTES;
 use super::tls::Encryption;
@@ -11,7 +11,7 @@ use std::io;
 const SCRATCH_BYTES: usize = 64 << 10;
 const _: () = assert!(READ_BUDGET_BYTES >= SCRATCH_BYTES);
 
-/// Whose socket a token belongs to. Given by the token's remainder.
+/// The kind of link that a token belongs to, encoded in the token's remainder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     Waker,
@@ -41,7 +41,7 @@ impl Class {
     }
 }
 
-/// What is known of a socket's state: reported by the poll, or left over from the turn before.
+/// The readiness of a socket, reported by the poll or left over from the previous turn.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Readiness {
     pub token: Token,
@@ -70,7 +70,7 @@ impl From<&mio::event::Event> for Readiness {
 
 pub(super) struct Reactor {
     pub registry: Registry,
-    /// For connections that are made from now on.
+    /// The encryption of new connections.
     pub encryption: Encryption,
     pub rejections: Rejections,
     /// Events found since the last turn was handed to the caller.
@@ -78,7 +78,7 @@ pub(super) struct Reactor {
     /// Sockets with work left from this turn: the edge will not come again.
     pub ready: Vec<Token>,
     pub scratch: Box<[u8]>,
-    /// Steps of those who have not proven who they are, in this turn.
+    /// Steps of unauthenticated connections in this turn.
     pub strangers_served: usize,
     /// Bytes of replies to forwarded commands, in this turn.
     pub forwarded_bytes: u64,
@@ -100,7 +100,7 @@ impl Reactor {
         }
     }
 
-    /// A token that was never used before, so that a late event of a closed socket meets nobody.
+    /// Returns a token that was never used, so that a late event of a closed socket matches no link.
     pub fn token(&mut self, class: Class) -> Token {
         let token = Token(self.next_token * CLASSES.len() + class as usize);
         self.next_token += 1;

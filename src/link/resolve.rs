@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Finds the addresses of `host:port`. It may block.
 pub type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
-/// The system's own way: `/etc/hosts`, DNS, and what else it is set up for.
+/// Resolves with the system's resolver: `/etc/hosts`, DNS, or whatever is configured.
 pub fn by_the_system(address: &str) -> io::Result<Vec<SocketAddr>> {
     address.to_socket_addrs().map(Iterator::collect)
 }
@@ -28,7 +28,7 @@ pub(super) struct Resolved {
     pub result: io::Result<Vec<SocketAddr>>,
 }
 
-/// What `lookup` could say at once.
+/// The immediate result of `lookup`.
 pub(super) enum Lookup {
     Known(SocketAddr),
     /// The answer comes through `next`, after a wake-up.

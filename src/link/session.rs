@@ -8,40 +8,39 @@ use rustls::{ClientConnection, Connection, ServerConnection};
 use std::io::{self, IoSlice, Read, Write};
 use std::net::IpAddr;
 
-/// First byte of whoever begins with TLS; nothing that is RESP begins with it.
+/// The first byte of a TLS handshake. No RESP input begins with it.
 pub(super) const FIRST_BYTE: u8 = 0x16;
 const LABEL: &[u8] = b"EXPORTER-redis-raft";
 
 pub(super) struct Session(Connection);
 
 impl Session {
-    /// For a connection that this node opens to `host`.
+    /// Starts the client side, for a connection that this node opens to `host`.
     pub fn call(tls: &Tls, host: IpAddr) -> io::Result<Session> {
         let session = ClientConnection::new(tls.caller.clone(), ServerName::from(host));
         Ok(Session(session.map_err(invalid)?.into()))
     }
 
-    /// For a connection that others have opened.
+    /// Starts the server side, for an accepted connection.
     pub fn answer(tls: &Tls) -> io::Result<Session> {
         Ok(Session(ServerConnection::new(tls.called.clone()).map_err(invalid)?.into()))
     }
 
-    /// The other side is not known yet: nothing that is queued leaves before.
+    /// Whether the handshake is still under way. Queued data is not sent before it ends.
     pub fn is_handshaking(&self) -> bool {
         self.0.is_handshaking()
     }
 
-    /// `None` while it is not known.
+    /// The channel binding, or `None` during the handshake.
     pub fn binding(&self) -> Option<Binding> {
         self.0.export_keying_material(Binding::default(), LABEL, None).ok()
     }
 
-    /// Takes what came from the socket, and appends what it says to `target`. After an error, `write_to` tells the other
-    /// side why.
+    /// Decrypts bytes from the socket and appends them to `target`. After an error, `write_to` sends the alert.
     pub fn receive(&mut self, mut bytes: &[u8], target: &mut BytesMut) -> io::Result<()> {
         while !bytes.is_empty() {
             if self.0.read_tls(&mut bytes)? == 0 {
-                return Ok(()); // the other side had said that nothing more comes
+                return Ok(()); // the other side has closed the session
             }
             let length = self.0.process_new_packets().map_err(invalid)?.plaintext_bytes_to_read();
             let start = target.len();

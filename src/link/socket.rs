@@ -70,18 +70,18 @@ impl Socket {
         &self.stream
     }
 
-    /// To be called before anything is said: all that follows is TLS, and we begin with it. `host`: who is called.
+    /// Starts TLS as the client of `host`. Call it before anything is sent.
     pub fn call_by(&mut self, tls: &Tls, host: IpAddr) -> io::Result<()> {
         self.tls = Secrecy::Tls(Box::new(Session::call(tls, host)?));
         Ok(())
     }
 
-    /// To be called before anything is read: the other side may begin with TLS.
+    /// Lets the other side start TLS. Call it before anything is read.
     pub fn offer(&mut self, tls: &Tls) {
         self.tls = Secrecy::Offered(tls.clone());
     }
 
-    /// What only the two ends of this connection know; `None` while it is not TLS, or its handshake goes on.
+    /// The TLS channel binding, or `None` without TLS or during the handshake.
     pub fn binding(&self) -> Option<Binding> {
         match &self.tls {
             Secrecy::Tls(session) => session.binding(),
@@ -89,8 +89,8 @@ impl Socket {
         }
     }
 
-    /// To be called once connected: no delay for small frames, and an end to connections whose other side
-    /// vanished without a word (`silence`: how long it may leave our bytes or probes unanswered).
+    /// Sets the options of a connected socket: no delay for small frames, and detection of a vanished peer. `silence`
+    /// is how long data or probes may go unanswered.
     pub fn set_options(&self, silence: Duration) -> io::Result<()> {
         self.stream.set_nodelay(true)?;
         let seconds = u32::try_from(silence.as_secs().max(1)).unwrap_or(u32::MAX);
@@ -103,7 +103,7 @@ impl Socket {
         Ok(())
     }
 
-    /// Whether the connection that was begun stands; `false` while it is still under way: then the next edge decides.
+    /// Whether the connection is established. While it is still under way, the next edge decides.
     pub fn is_connected(&mut self) -> io::Result<bool> {
         if let Some(error) = self.stream.take_error()? {
             return Err(error);
@@ -177,7 +177,7 @@ impl Socket {
         Ok(Filled::Drained)
     }
 
-    /// What the other side says in `bytes`, to the end of `target`.
+    /// Appends received `bytes` to `target`, decrypted if the connection uses TLS.
     fn take(&mut self, bytes: &[u8], target: &mut BytesMut) -> io::Result<()> {
         if let Secrecy::Offered(tls) = &self.tls {
             self.tls = match bytes[0] {
@@ -191,7 +191,7 @@ impl Socket {
         };
         let taken = session.receive(bytes, target);
         if taken.is_err() {
-            // It hears why; whether that arrives changes nothing.
+            // Try to send the alert. It does not matter whether it arrives.
             let _ = session.write_to(&mut self.stream, &mut SendQueue::default(), 0);
         }
         taken

@@ -1,8 +1,8 @@
 //! TLS between nodes, with the certificates of the server's own `tls-*` settings.
 //!
-//! As among Redis servers, a certificate is good when an authority of `tls-ca-cert-file` has signed it; the names in it
-//! are not compared, as nodes move. Who a peer is shows the proof of the cluster's secret, which is bound to the TLS
-//! session ([`Binding`]): with a certificate alone nobody can stand between two nodes.
+//! As among Redis servers, a certificate is valid if an authority of `tls-ca-cert-file` has signed it. Its names are
+//! not compared, because nodes move. A peer is identified by its proof of the cluster secret, which is bound to the TLS
+//! session ([`Binding`]). So a certificate alone is not enough for a man in the middle.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier};
@@ -19,10 +19,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What both ends of one TLS session know, and nobody else (RFC 5705).
+/// The channel binding: a value that only the two ends of a TLS session know (RFC 5705).
 pub(super) type Binding = [u8; 32];
 
-/// What is asked of those who connect, as `tls-auth-clients` has it.
+/// Whether connecting nodes must present a certificate, as in `tls-auth-clients`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AskCallers {
     #[default]
@@ -31,12 +31,12 @@ pub enum AskCallers {
     Nothing,
 }
 
-/// Where everything is.
+/// The files and options of the TLS configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// Certificate and key for connections that this node opens, if they are others.
+    /// A separate certificate and key for connections that this node opens, if configured.
     pub caller: Option<(PathBuf, PathBuf)>,
     pub authorities_file: Option<PathBuf>,
     pub authorities_directory: Option<PathBuf>,
@@ -45,7 +45,7 @@ pub struct TlsFiles {
     pub newest_only: bool,
 }
 
-/// Why there can be no TLS.
+/// Why TLS could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("{setting} {path}: {source}")]
@@ -79,9 +79,9 @@ pub enum Encryption {
     /// There are no certificates.
     #[default]
     None,
-    /// With whoever asks for it, so that the nodes of a cluster can change over one by one.
+    /// TLS is used with peers that ask for it, so that the nodes of a cluster can switch one by one.
     Offered(Tls),
-    /// With everybody.
+    /// TLS is used with every peer.
     Required(Tls),
 }
 
@@ -93,7 +93,7 @@ impl Encryption {
         }
     }
 
-    /// What everybody must talk.
+    /// The TLS configuration, if every peer must use it.
     pub(super) fn required(&self) -> Option<&Tls> {
         match self {
             Encryption::Required(tls) => Some(tls),
@@ -115,7 +115,7 @@ impl Tls {
         let failed = |error: VerifierBuilderError| TlsError::Authorities(error.to_string());
         let verifier = WebPkiServerVerifier::builder_with_provider(authorities.clone(), provider.clone());
         let check_called = Arc::new(AnyName(verifier.build().map_err(failed)?));
-        // Whoever calls has one certificate, and needs no list of a hundred authorities to choose it by.
+        // A dialler has one certificate, so it needs no list of authorities to choose by.
         let verifier = WebPkiClientVerifier::builder_with_provider(authorities, provider.clone())
             .clear_root_hint_subjects();
         let check_caller = verifier.clone().build().map_err(failed)?;
@@ -160,7 +160,7 @@ impl Tls {
             })
             .with_single_cert(called, called_key)
             .map_err(unusable(called_path))?;
-        // What binds the proofs to a session is its own only then (RFC 7627).
+        // The channel binding is unique only with the extended master secret (RFC 7627).
         (caller.require_ems, called.require_ems) = (true, true);
         Ok(Tls { caller: Arc::new(caller), called: Arc::new(called), doubt })
     }
@@ -196,7 +196,7 @@ fn authorities(files: &TlsFiles) -> Result<RootCertStore, TlsError> {
         let failed = |source| TlsError::Directory { path: path.clone(), source };
         for entry in std::fs::read_dir(path).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
-            // As OpenSSL does, which finds them by the hash of their names. Whatever else is there is nobody's authority.
+            // Like OpenSSL, trust only the files that are named by a hash.
             if is_hashed(&path) {
                 store.add_parsable_certificates(certificates("tls-ca-cert-dir", &path)?);
             }
@@ -216,7 +216,7 @@ fn is_hashed(path: &Path) -> bool {
     })
 }
 
-/// Compares everything but the name.
+/// Verifies a certificate without comparing its name.
 #[derive(Debug)]
 struct AnyName(Arc<WebPkiServerVerifier>);
 

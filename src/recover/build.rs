@@ -15,18 +15,18 @@ use std::sync::Arc;
 
 /// Entries are written in batches of about so many bytes.
 const BATCH_BYTES: usize = 4 << 20;
-/// What an entry of a batch takes besides its payload, about.
+/// The approximate size of an entry without its payload.
 const ENTRY_BYTES: usize = 64;
 /// The snapshot is copied in pieces of this many bytes.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// How the new cluster begins; the same for all of its members.
+/// The initial state of the new cluster, which all its members share.
 #[derive(Clone, Debug)]
 pub struct Beginning {
-    /// Its id and its secret, and the id of the member that a directory is made for.
+    /// The cluster's id and secret, and the id of the member that a directory is made for.
     pub identity: Identity,
     pub members: Members,
-    /// Of the membership entry, and the term in META.
+    /// The term of the new membership entry, and of META.
     pub term: u64,
     pub options: Options,
 }
@@ -40,9 +40,9 @@ struct Copy {
     batch_bytes: usize,
 }
 
-/// Makes directory `to` for one member, of what `examine` has found in `from`: all of it is durable on return.
+/// Writes directory `to` for one member, from the data that `examine` found in `from`. Everything is durable on return.
 ///
-/// Errors: the disk's; damage that came meanwhile. What was begun stays there.
+/// Fails on an I/O error or on new damage, and then leaves the incomplete directory.
 pub fn build(
     disk: &Arc<dyn Disk>,
     from: &Path,
@@ -87,7 +87,7 @@ impl Copy {
         if !found.is_live(place, record.header.index) {
             return Ok(());
         }
-        // With the checksum that was read: what changes on its way through memory is not written.
+        // The checksum that was read is kept, so a payload that changes in memory is not written.
         self.batch.push(Entry {
             index: record.header.index,
             term: record.header.term,
@@ -102,7 +102,7 @@ impl Copy {
         }
     }
 
-    /// Writes what was taken, and waits until it is durable.
+    /// Writes the collected batch, and waits until it is durable.
     fn write(&mut self, hard_state: Option<HardState>) -> Result<(), LogError> {
         self.requests += 1;
         self.batch_bytes = 0;
@@ -121,7 +121,7 @@ impl Copy {
     }
 }
 
-/// The snapshot goes through the store as one that a peer sends: its checksum is right before it has a name.
+/// Copies the snapshot through the store as if a peer sent it, so that its checksum is verified before it is renamed.
 fn copy_snapshot(
     disk: &Arc<dyn Disk>,
     from: &Path,
@@ -151,7 +151,7 @@ fn copy_snapshot(
     }
 }
 
-/// Reads what was written: it must be what was wanted.
+/// Reads the new directory back and checks that it ends at `last`.
 fn check(disk: &Arc<dyn Disk>, directory: &Path, last: (u64, u64)) -> Result<(), RecoverError> {
     let reader = Reader::open_on(disk.clone(), directory)?;
     let end = reader.scan(&mut |_| ControlFlow::Continue(()))?;

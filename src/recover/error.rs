@@ -1,4 +1,4 @@
-//! Why nothing was recovered: which file, what was found, what to do.
+//! The errors of a recovery. Each message names the file, the finding and what to do.
 
 use super::members_file::MembersFileError;
 use crate::consensus::NodeId;

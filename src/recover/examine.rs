@@ -1,4 +1,4 @@
-//! What one node's log and snapshot say, read without changing a byte.
+//! Examines one node's log and snapshot without changing them.
 
 use super::error::RecoverError;
 use crate::consensus::NodeId;
@@ -12,10 +12,10 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Where a record stands: segment and offset, in order of the log.
+/// The segment and offset of a record, which sort in log order.
 pub(super) type Place = (u32, u64);
 
-/// What was found.
+/// The findings of [`examine`].
 #[derive(Debug)]
 pub struct Found {
     pub cluster_id: String,
@@ -23,16 +23,16 @@ pub struct Found {
     pub hard_state: HardState,
     /// An operator has cut this log: it may lack entries that this very node had acknowledged.
     pub distrusted: bool,
-    /// Copies of META that are damaged; the others serve.
+    /// The number of damaged copies of META.
     pub damaged_meta_copies: usize,
-    /// What is recovered begins behind this entry (index, term).
+    /// The recovered log begins after this entry (index, term).
     pub base: (u64, u64),
-    /// Its last entry (index, term); the base if there is none.
+    /// The last recovered entry (index, term), or the base if there is none.
     pub last: (u64, u64),
-    /// Entries up to this one are known to have been committed. Those behind it may have been, too.
+    /// Entries up to this one are known to have been committed. Later ones may have been, too.
     pub committed: u64,
     pub snapshot: Option<About>,
-    /// The log does not reach the snapshot, or is another one there: only the snapshot counts.
+    /// The log does not hold the snapshot's entry, so only the snapshot is recovered.
     pub snapshot_alone: bool,
     /// Snapshots that are damaged and not needed.
     pub damaged_snapshots: Vec<String>,
@@ -49,17 +49,17 @@ pub struct Found {
 struct Run {
     term: u64,
     first: u64,
-    /// The entry behind `first`, if there is one: only a leader that knows that `first` is committed makes it.
+    /// The entry after `first`, if there is one. A leader appends it only when it knows that `first` is committed.
     served: Option<u64>,
 }
 
-/// What the scan has gathered.
+/// The facts that the scan has gathered.
 struct Gathered {
     base: (u64, u64),
     last_index: u64,
     runs: Vec<Run>,
     truncations: Vec<(Place, u64)>,
-    /// Of the log, in order: index and members.
+    /// The index and members of each membership entry, in order.
     memberships: Vec<(u64, Members)>,
     seen: BTreeSet<NodeId>,
     /// Index of the snapshot, and the term of the entry there.
@@ -67,9 +67,9 @@ struct Gathered {
     failure: Option<RecoverError>,
 }
 
-/// Reads the log and the snapshots of a directory, every checksum included. The log must not be written meanwhile.
+/// Reads the log and the snapshots of a directory, and verifies every checksum. The log must not be written meanwhile.
 ///
-/// Errors: no log there; damage, also of a snapshot that is needed; a newer format; the disk's.
+/// Fails if the log is missing, damaged or in a newer format, if a needed snapshot is damaged, or on an I/O error.
 pub fn examine(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Found, RecoverError> {
     let reader = Reader::open_on(disk.clone(), directory).map_err(|error| damaged(directory, error))?;
     let meta = reader.meta().clone();
@@ -131,7 +131,7 @@ pub fn examine(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Found, RecoverE
     })
 }
 
-/// Damage gets the advice to mend it first; what is no damage stays what it is.
+/// Adds to a damage error the advice to repair first. Other errors are passed on.
 pub(super) fn damaged(directory: &Path, error: LogError) -> RecoverError {
     match error {
         LogError::Corrupt { .. } | LogError::Foreign { .. } | LogError::Damaged(_) => {
@@ -234,8 +234,9 @@ impl Gathered {
         }
     }
 
-    /// A snapshot holds only what is committed, and a log is purged only of what one holds. A leader takes commands, and
-    /// proposes memberships, only when the first entry of its term is committed, and with it all before.
+    /// The last index known to be committed. A snapshot holds only committed entries, and a log is purged only up to a
+    /// snapshot. A leader takes commands and proposes memberships only once the first entry of its term, and thus all
+    /// before it, is committed.
     fn committed(&self, snapshot_index: u64) -> u64 {
         let begun = self.runs.iter().rev().find(|run| run.served.is_some()).map_or(0, |run| run.first);
         begun.max(snapshot_index).max(self.base.0)

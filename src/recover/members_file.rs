@@ -23,7 +23,7 @@ const MAX_MEMBERS_FILE_LINES: usize = 63;
 /// A member, as the file names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// `None`: an id that was never given out.
+    /// `None` for `new`, which stands for an unused id.
     pub id: Option<NodeId>,
     pub address: String,
     pub peer_address: String,
@@ -33,7 +33,7 @@ pub struct Line {
 #[error("{}{}: expected {expected}, found {found}", .file.display(), Number(*.line))]
 pub struct MembersFileError {
     pub file: PathBuf,
-    /// Counted from 1; `None`: the file as a whole.
+    /// The line number, from 1. `None` if the error concerns the whole file.
     pub line: Option<usize>,
     pub expected: String,
     pub found: String,
@@ -47,9 +47,8 @@ impl std::fmt::Display for Number {
     }
 }
 
-/// Reads the members of a cluster that node `own` begins; `used`: every id that was given out.
-///
-/// Errors: the first line that is not as it must be.
+/// Parses the members of a cluster that is recovered from node `own`. `used` holds every id that was ever given out.
+/// The error names the first invalid line.
 pub fn parse(
     file: &Path,
     text: &[u8],

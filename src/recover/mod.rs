@@ -1,8 +1,8 @@
-//! A way back when a majority of the nodes is lost for good: of the log and the snapshot of one node that is left, the
-//! beginning of a new cluster. `raftlog-tool recover` is the command; docs/troubleshooting.md has the steps.
+//! Starts a new cluster from one node's log and snapshot, after a majority of the nodes is lost for good. The command
+//! is `raftlog-tool recover`, and docs/troubleshooting.md has the steps.
 //!
-//! Nothing of what is there is changed. `examine.rs` reads it and says what is known, `build.rs` writes complete
-//! directories beside it - with the log's and the snapshot store's own writing - and `place.rs` puts them in place:
+//! The existing files are never changed. `examine.rs` reads them, `build.rs` writes complete new directories through
+//! the log and the snapshot store, and `place.rs` renames these into place:
 //!
 //! ```text
 //!   DIR                 the node's log        DIR.before-recovery-<time>      the same, untouched
@@ -10,14 +10,15 @@
 //!                                             DIR.recovered/member-<id>       what was made for the others
 //! ```
 //!
-//! What is made: the same entries and the same snapshot; behind them, in a term above all that this node has seen, a
-//! membership with the new members; in META this term and no vote. The cluster id and the secret are always new:
+//! Each new directory has the same entries and snapshot, followed by a membership entry with the new members. Its term
+//! is above all that this node has seen, and META has that term and no vote. The cluster id and the secret are always
+//! new.
 //!
-//! * C1 No node of the old cluster and none of the new one ever exchange a word. Whatever the lost nodes hold - votes,
-//!   acknowledgements, entries, a majority - counts in the old cluster only, should they come back.
-//! * C2 All members begin with the same log and have promised nothing in the new cluster: as after INIT.
-//! * C3 Every entry of the old log is kept, known to be committed or not: what was answered is among them, as far as
-//!   this node has it.
+//! * C1 Nodes of the old and the new cluster never exchange a message. If lost nodes come back, their votes,
+//!   acknowledgements and entries count only in the old cluster.
+//! * C2 All members begin with the same log and have promised nothing in the new cluster, as after INIT.
+//! * C3 Every entry of the old log is kept, known to be committed or not. So every answered write that this node has
+//!   survives.
 //! * C4 A node id that was ever given out is not given out again.
 
 mod build;

@@ -1,11 +1,11 @@
-//! Putting what was made in place: by renames, each of which leaves the old state or the new one.
+//! Renames the new directories into place. Each rename leaves either the old state or the new one.
 //!
-//! | step | a crash behind it leaves |
+//! | step | a crash after it leaves |
 //! |---|---|
-//! | all directories are made in `DIR.recovering` | `DIR` as it was; what is half-made goes with the next try |
+//! | all directories are made in `DIR.recovering` | `DIR` unchanged; the next attempt removes the rest |
 //! | `DIR.recovering` becomes `DIR.recovered` | the same |
-//! | `DIR` becomes `DIR.before-recovery-<time>` | no `DIR`: the next try finishes the work |
-//! | `DIR.recovered/self` becomes `DIR` | all is done |
+//! | `DIR` becomes `DIR.before-recovery-<time>` | no `DIR`: the next attempt finishes the work |
+//! | `DIR.recovered/self` becomes `DIR` | the finished recovery |
 
 use super::build::{build, Beginning};
 use super::error::RecoverError;
@@ -20,19 +20,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// In the directory of those that were made, the one of the node whose log was there.
+/// The name of the new directory for the node whose log is recovered.
 const OWN: &str = "self";
 
-/// What is where now.
+/// The directories that a recovery leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// The log as it was; `None`: an earlier try has moved it.
+    /// Where the old log is kept. `None` if an earlier attempt moved it.
     pub kept: Option<PathBuf>,
-    /// What was made for the other members.
+    /// The directories made for the other members.
     pub others: Vec<(NodeId, PathBuf)>,
 }
 
-/// `directory` with an ending. Errors: it has no name.
+/// Appends `ending` to the name of `directory`. Fails if the path has no name.
 fn beside(directory: &Path, ending: &str) -> Result<PathBuf, RecoverError> {
     let name = directory.file_name();
     let mut name =
@@ -41,16 +41,16 @@ fn beside(directory: &Path, ending: &str) -> Result<PathBuf, RecoverError> {
     Ok(directory.with_file_name(name))
 }
 
-/// Whether an earlier try was interrupted when only the last step was left.
+/// Whether an earlier attempt was interrupted right before its last step.
 pub fn is_interrupted(directory: &Path) -> bool {
     let made = beside(directory, ".recovered").map(|made| made.join(OWN));
     !directory.exists() && made.is_ok_and(|made| made.is_dir())
 }
 
-/// Makes the directories of all members of the new cluster, and puts them in place. Whoever calls holds the lock of the
-/// log. `backup`: where the log as it was is kept, on the disk of `directory`; beside it by default.
+/// Creates the directories of all members of the new cluster, and renames them into place. The caller holds the log's
+/// lock. The old log is moved to `backup`, which must be on the same file system, or else beside `directory`.
 ///
-/// Errors: the disk's; damage that came meanwhile. The log is what it was then, unless the error says otherwise.
+/// Fails on an I/O error or on new damage. The log is then unchanged, unless the error says otherwise.
 pub fn recover(
     disk: &Arc<dyn Disk>,
     directory: &Path,
@@ -60,7 +60,7 @@ pub fn recover(
 ) -> Result<Recovered, RecoverError> {
     let (half_made, made) = (beside(directory, ".recovering")?, beside(directory, ".recovered")?);
     let kept = kept_name(directory, backup)?;
-    // Of a try that was interrupted: copies, which are made anew.
+    // An interrupted attempt leaves only copies, which are made again.
     remove(&half_made)?;
     if made.join(OWN).is_dir() {
         remove(&made)?;
@@ -71,7 +71,7 @@ pub fn recover(
     let built = build_all(disk, directory, found, &half_made, beginning);
     let named = built.and_then(|()| rename(disk, &half_made, &made));
     if named.is_err() {
-        // The first error is the one to be told; what is left takes space and does no harm.
+        // The first error is the one to report. Leftovers only take space.
         let _ = remove(&half_made);
     }
     named?;
@@ -89,9 +89,7 @@ pub fn recover(
     Ok(Recovered { kept: Some(kept), others: others(&made)? })
 }
 
-/// Does the last step of a try that was interrupted.
-///
-/// Errors: the disk's.
+/// Does the last step of an interrupted attempt. Fails on an I/O error.
 pub fn finish(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Recovered, RecoverError> {
     let made = beside(directory, ".recovered")?;
     rename(disk, &made.join(OWN), directory)?;
@@ -132,13 +130,13 @@ fn kept_name(directory: &Path, backup: Option<&Path>) -> Result<PathBuf, Recover
     Ok([first.clone()].into_iter().chain(names).find(|name| !name.exists()).expect("some number is free"))
 }
 
-/// Durable on return.
+/// Renames a directory. The new name is durable on return.
 fn rename(disk: &Arc<dyn Disk>, from: &Path, to: &Path) -> Result<(), RecoverError> {
     disk.rename(from, to).map_err(RecoverError::io("rename", from))?;
     sync(disk, [to, from])
 }
 
-/// Makes the names of these durable, or that they are gone.
+/// Makes the creation or removal of these names durable.
 fn sync(disk: &Arc<dyn Disk>, names: [&Path; 2]) -> Result<(), RecoverError> {
     names.map(parent_of).into_iter().try_for_each(|directory| {
         disk.sync_directory(directory).map_err(RecoverError::io("fsync", directory))
@@ -155,7 +153,7 @@ fn remove(directory: &Path) -> Result<(), RecoverError> {
     }
 }
 
-/// What was made for the other members; without any the directory goes.
+/// Lists the directories of the other members, and removes `made` if there are none.
 fn others(made: &Path) -> Result<Vec<(NodeId, PathBuf)>, RecoverError> {
     let mut found = Vec::new();
     for item in fs::read_dir(made).map_err(RecoverError::io("list", made))? {

@@ -5,7 +5,7 @@ use super::RespError;
 use crate::limits;
 use std::ops::Range;
 
-/// What one sender may send.
+/// The limits on one sender's commands.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Longest frame, from its first byte to its last.
@@ -26,14 +26,14 @@ impl Limits {
         allow_inline: false,
         max_inline_bytes: 0,
     };
-    /// For a peer that has proven who it is.
+    /// For an authenticated peer.
     pub const PEER: Limits = Limits {
         max_frame_bytes: limits::MAX_FRAME_BYTES,
         max_args: limits::MAX_PEER_FRAME_ARGS,
         allow_inline: false,
         max_inline_bytes: 0,
     };
-    /// For anyone else.
+    /// For a connection that is not authenticated.
     pub const UNAUTHENTICATED: Limits = Limits {
         max_frame_bytes: limits::MAX_UNAUTHENTICATED_FRAME_BYTES,
         max_args: limits::MAX_PEER_FRAME_ARGS,
@@ -42,10 +42,10 @@ impl Limits {
     };
 }
 
-/// Parses the command at the start of `buf`. `Some(length)`: `args` are the ranges of its arguments and it
-/// ends at `length`; `None`: the rest has not arrived. An empty array or line is a command of no arguments.
+/// Parses the command at the start of `buf`. Returns its length and fills `args` with the ranges of its arguments, or
+/// returns `None` if it is incomplete. An empty array or line is a command without arguments.
 ///
-/// Each call starts anew; [`CommandParser`] goes on where it stopped.
+/// Each call starts from the beginning, whereas [`CommandParser`] resumes.
 #[inline]
 pub fn parse_command(
     buf: &[u8],
@@ -72,7 +72,7 @@ struct Progress {
 }
 
 impl CommandParser {
-    /// As [`parse_command`]. After `None` the next call must be given the same bytes with more behind them.
+    /// Like [`parse_command`]. After `None`, the next call must get the same bytes with more appended.
     pub fn parse(&mut self, buf: &[u8], limits: &Limits) -> Result<Option<usize>, RespError> {
         if self.progress.position == 0 {
             self.args.clear();
@@ -97,7 +97,7 @@ impl CommandParser {
         (self.progress.missing > 0 && end < limits.max_frame_bytes).then_some((self.args.len(), start..end))
     }
 
-    /// Forgets a command begun: the next bytes come from another connection.
+    /// Discards a partly parsed command, because the next bytes come from another connection.
     pub fn reset(&mut self) {
         self.progress = Progress::default();
         self.args.clear();

@@ -1,4 +1,4 @@
-//! Writers.
+//! Writers of RESP commands and their parts.
 
 use bytes::BufMut;
 

@@ -1,8 +1,7 @@
-//! RESP2, the language spoken here: by clients, between peers, and on the local links to Redis. Replies that are only passed on
-//! may be RESP3.
+//! RESP2, as used by clients, between peers, and on the local links to Redis. Forwarded replies may be RESP3.
 //!
-//! Three outcomes everywhere: complete, not yet, invalid. A length that the other side sent is checked
-//! against a limit before it is used and is never allocated ahead of the bytes themselves.
+//! Every parser has three outcomes: complete, incomplete, invalid. A received length is checked against a limit before
+//! it is used, and no memory is allocated ahead of the bytes themselves.
 
 mod command;
 mod encode;
@@ -19,7 +18,7 @@ pub use reply::{parse_reply, Reply};
 pub use slot::{crc16, key_slot};
 pub use walk::CommandWalk;
 
-/// Why bytes are not RESP, or more of it than is allowed. Offsets count from the start of the frame.
+/// Why input is not valid RESP or exceeds a limit. Offsets count from the start of the frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RespError {
     #[error("expected {expected} at byte {offset}, found {found:#04x}")]

@@ -1,11 +1,12 @@
-//! Replies of a server to anybody's command, piece by piece: for whom they are passed on to.
+//! Parses any reply of a server piece by piece, so that it can be passed on to a client.
 
 use super::RespError;
 
 /// Longest line that is not a bulk string, in bytes: errors of scripts are the longest.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
-/// One piece of a RESP2 or RESP3 reply. A header says how many pieces follow; what those contain is more of them.
+/// One piece of a RESP2 or RESP3 reply. An aggregate is a header that says how many elements follow, which may be
+/// aggregates too.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Part<'a> {
     Status(&'a [u8]),
@@ -13,12 +14,12 @@ pub enum Part<'a> {
     Error(&'a [u8]),
     Integer(i64),
     Bulk(&'a [u8]),
-    /// A bulk string that is not there, or the null of RESP3.
+    /// The null bulk string, or the null of RESP3.
     Null,
-    /// An array that is not there.
+    /// The null array.
     NullArray,
     Array(u64),
-    /// Pairs.
+    /// The number of pairs.
     Map(u64),
     Set(u64),
     Double(f64),
@@ -43,7 +44,7 @@ impl Part<'_> {
 /// The first piece in `buf` and its length, or `None` while it is incomplete. Allocates nothing.
 ///
 /// # Errors
-/// What no server answers to a command: pushed messages and attributes as well.
+/// The bytes are not a reply to a command. Push messages and attributes are errors too.
 pub fn parse_part(buf: &[u8]) -> Result<Option<(Part<'_>, usize)>, RespError> {
     let Some(&marker) = buf.first() else { return Ok(None) };
     if !b"+-:$*%~,#(=_".contains(&marker) {
@@ -97,7 +98,7 @@ fn number<T: std::str::FromStr>(line: &[u8]) -> Result<T, RespError> {
     text.and_then(|text| text.parse().ok()).ok_or(RespError::Number { offset: 1 })
 }
 
-/// Finds the end of a reply while more and more of it comes. No piece is looked at twice, but for the last one.
+/// Finds the end of a reply that arrives in parts. Only the last, incomplete piece is parsed again.
 #[derive(Debug)]
 pub struct ReplyEnd {
     position: usize,
@@ -112,7 +113,7 @@ impl Default for ReplyEnd {
 }
 
 impl ReplyEnd {
-    /// `buf`: what has come of the reply, from its first byte on. Its length, once all of it is there.
+    /// Returns the reply's length once it is complete. `buf` holds the reply from its first byte on.
     ///
     /// # Errors
     /// As [`parse_part`].

@@ -3,7 +3,7 @@
 use super::command::{bulk_header, number_line, Limits};
 use super::RespError;
 
-/// Where one command has got to. For commands that are too long to be looked at as a whole.
+/// The parsing position within a command that is too long to be handled whole.
 #[derive(Debug)]
 pub struct CommandWalk {
     arguments: usize,
@@ -16,7 +16,8 @@ pub struct CommandWalk {
 }
 
 impl CommandWalk {
-    /// Begins at the start of `buf`; `None`: not even the number of arguments has arrived. The walk has passed that number.
+    /// Reads the argument count at the start of `buf`. Returns the walk and the bytes consumed, or `None` if the count
+    /// is incomplete.
     pub fn begin(buf: &[u8], limits: &Limits) -> Result<Option<(CommandWalk, usize)>, RespError> {
         match buf.first() {
             None => return Ok(None),

@@ -1,4 +1,4 @@
-//! The sidecar: what a snapshot is. The same bytes go to a peer before the RDB does.
+//! The sidecar, which describes a snapshot. The same bytes are sent to a peer before the RDB.
 
 use super::error::SnapshotError;
 use crate::limits::{CLUSTER_ID_BYTES, MAX_USED_IDS};
@@ -23,11 +23,11 @@ pub struct Id {
     pub term: u64,
     /// Length of the RDB, in bytes.
     pub bytes: u64,
-    /// Of the RDB.
+    /// The crc32 of the RDB.
     pub crc: u32,
 }
 
-/// What a snapshot is.
+/// The contents of a snapshot's sidecar.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct About {
     pub id: Id,
@@ -62,9 +62,8 @@ impl About {
         bytes
     }
 
-    /// Reads what `encode` wrote; the bytes come from the disk or from a peer. `file`: what errors name.
-    ///
-    /// Errors: damage, a newer version.
+    /// Decodes a sidecar from the disk or from a peer. Fails if it is damaged or of a newer version, with an error that
+    /// names `file`.
     pub fn decode(bytes: &[u8], file: &Path) -> Result<About, SnapshotError> {
         let damaged = |offset: usize, expected: &str, found: String| {
             SnapshotError::damaged(file, offset as u64, expected, found)
@@ -137,7 +136,7 @@ pub(super) fn about_name(index: u64, term: u64) -> String {
     format!("snapshot-{index}-{term}.about")
 }
 
-/// What a file of the log's directory has to do with snapshots.
+/// The meaning of a snapshot's file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Name {
     Rdb {
@@ -148,7 +147,7 @@ pub(super) enum Name {
         index: u64,
         term: u64,
     },
-    /// Half-made.
+    /// An incomplete file.
     Temporary,
     Other,
 }
@@ -162,7 +161,7 @@ pub(super) fn parse_name(name: &str) -> Name {
         let (index, term) = stem.split_once('-')?;
         Some((index.parse().ok()?, term.parse().ok()?))
     };
-    // Only the one way of writing a number: what is found is looked up under this name again.
+    // Accept only the canonical form of a number, because the file is later looked up under that name.
     let found = if let Some((index, term)) = rest.strip_suffix(".rdb").and_then(position) {
         (Name::Rdb { index, term }, rdb_name(index, term))
     } else if let Some((index, term)) = rest.strip_suffix(".about").and_then(position) {

@@ -1,8 +1,7 @@
-//! What a dump of the server says of itself: how it begins, and the checksum that it ends with.
+//! Checks the header and the final checksum of a server's dump.
 //!
-//! A snapshot's checksum is taken when the file is taken over. What went wrong before that - between the server's child
-//! and this node - would be vouched for by it, given to the server, and sent to others. The server's own checksum (CRC-64
-//! with Jones' polynomial, little-endian) covers that.
+//! The module computes its own checksum only when it takes the file over. Earlier damage would pass that checksum, and
+//! be loaded and sent to peers. The server's checksum (CRC-64 with Jones' polynomial, little-endian) covers that gap.
 
 use super::error::SnapshotError;
 use crc_fast::{CrcAlgorithm, Digest};
@@ -15,7 +14,7 @@ const LONGEST_MAGIC: usize = 6;
 const TRAILER: usize = 8;
 const SHORTEST: u64 = (LONGEST_MAGIC + TRAILER) as u64;
 
-/// Looks at a dump, piece by piece.
+/// Checks a dump piece by piece.
 pub(super) struct DumpCheck {
     head: Vec<u8>,
     /// The last bytes so far, which may be the checksum.
@@ -48,9 +47,8 @@ impl DumpCheck {
         }
     }
 
-    /// All of it was seen. A server with `rdbchecksum no` writes eight zeros, which say nothing.
-    ///
-    /// Errors: it is no dump, or its checksum is another one.
+    /// Ends the check. Fails if the file is not a dump or its checksum is wrong. With `rdbchecksum no` the server
+    /// writes eight zeros, which are accepted.
     pub fn finish(self, path: &Path) -> Result<(), SnapshotError> {
         let damaged = |offset: u64, expected: String, found: String| {
             Err(SnapshotError::Dump { file: path.to_path_buf(), offset, expected, found })
@@ -94,7 +92,7 @@ const FIELD: u8 = 0xfa;
 const END: u8 = 0xff;
 
 impl DumpHead {
-    /// Reads the fields before the data. `None`: no dump of a server begins like this.
+    /// Reads the fields before the data. Returns `None` if `bytes` is not the start of a dump.
     pub fn parse(bytes: &[u8]) -> Option<DumpHead> {
         if !MAGICS.iter().any(|magic| bytes.starts_with(magic)) {
             return None;

@@ -1,4 +1,4 @@
-//! What can go wrong with a snapshot: which file, what was expected, what to do.
+//! The errors of snapshots. Each message names the file, the expected value and what to do.
 
 use crate::log::medium::is_unreadable;
 use std::io;
@@ -50,7 +50,7 @@ impl SnapshotError {
         move |source| SnapshotError::Io { operation, file: file.to_path_buf(), source }
     }
 
-    /// Whether a file is not what it was, also because the disk cannot read it; else the disk failed in another way.
+    /// Whether a file is corrupt or unreadable, as opposed to other failures of the disk.
     pub(super) fn is_damage(&self) -> bool {
         match self {
             SnapshotError::Io { source, .. } => is_unreadable(source),

@@ -1,4 +1,4 @@
-//! What a store is asked, and what it answers.
+//! The jobs of a snapshot store, and their results.
 
 use super::about::{About, Id};
 use super::error::SnapshotError;
@@ -19,26 +19,26 @@ pub struct Draft {
 pub enum Job {
     /// Take the file over as the newest snapshot; older ones are removed afterwards.
     Keep { source: PathBuf, draft: Draft },
-    /// Remove a file that the server wrote for nothing; it is no error if it is not there.
+    /// Remove a dump that is not needed. A missing file is not an error.
     Discard { file: PathBuf },
-    /// Read a part, for `reader`, a number of the caller's.
+    /// Read a part. `reader` is an id that the caller chooses.
     Read { reader: u64, id: Id, offset: u64, bytes: usize },
-    /// Read the newest one whole and compare its checksum: it was sent, and arrived as another.
+    /// Verify the checksum of the newest snapshot, because it did not arrive intact at a peer.
     Check { id: Id },
-    /// The newest one was read whole, and its checksum is right.
+    /// Record that the newest snapshot was read whole and its checksum is right.
     Proven,
-    /// A peer will send this one. Whatever was being received is dropped.
+    /// Start receiving this snapshot from a peer. Any reception under way is dropped.
     Receive { about: Box<About> },
-    /// Drop what was being received.
+    /// Drop the reception under way.
     StopReceiving,
-    /// The next part of it. `reception` is a number of the caller's: the same snapshot may be received a second time.
+    /// Write the next received part. The caller numbers each `reception`, as the same snapshot may be received twice.
     Part { reception: u64, id: Id, offset: u64, bytes: Bytes },
 }
 
 /// The answer to a job.
 #[derive(Debug)]
 pub enum Done {
-    /// `Keep`: the newest snapshot now, or why it is the old one still.
+    /// The result of `Keep`. After an error the old snapshot is still the newest.
     Kept {
         result: Result<About, SnapshotError>,
     },

@@ -1,7 +1,7 @@
-//! Snapshots on disk: an RDB of the server's own making, and beside it what it is.
+//! Snapshots on disk: an RDB that the server wrote, and a sidecar that describes it.
 //!
-//! In the log's directory, `snapshot-<index>-<term>.rdb` is the dataset with the effects of all entries up to `index`,
-//! and `snapshot-<index>-<term>.about` says so: position, members, cluster, size, checksum ([`About`]).
+//! In the log's directory, `snapshot-<index>-<term>.rdb` is the dataset with the effects of all entries up to `index`.
+//! `snapshot-<index>-<term>.about` holds its position, members, cluster, size and checksum ([`About`]).
 //!
 //! ```text
 //!   .rdb.tmp written, fsync      .rdb named, directory fsync      .about named, directory fsync
@@ -9,14 +9,11 @@
 //!            '-- removed at start         '-- removed at start            '-- there is a snapshot
 //! ```
 //!
-//! The sidecar's name is the commit point: before it there is the old snapshot, after it the new one. Whoever removes
-//! a pair removes the sidecar first. What a peer sends goes through a temporary file in the same way, and nothing has a
-//! name before its checksum is right.
+//! Renaming the sidecar is the commit point, and the sidecar is removed first when a pair is removed. A snapshot from a
+//! peer takes the same steps. No file gets its final name before its checksum is verified.
 //!
-//! [`Store`] does the work, one [`Job`] at a time, and blocks on the disk; the raft thread leaves it to a thread of
-//! its own. *No knowledge of RDB's inside beyond its first bytes and the checksum at its
-//! end, none of Raft beyond index and term.* See
-//! docs/internals/log-format.md for the byte tables.
+//! [`Store`] runs one [`Job`] at a time and blocks on the disk, so it has a thread of its own. It knows only the header
+//! and the final checksum of an RDB, and only index and term of Raft. docs/internals/log-format.md has the byte tables.
 
 mod about;
 mod dump;

@@ -1,12 +1,12 @@
-//! Buffers for what is read of a snapshot.
+//! Reusable buffers for reading snapshots.
 
 use bytes::{Bytes, BytesMut};
 
 /// Buffers that are kept: more than readers have under way at once.
 const KEPT: usize = 16;
 
-/// Gives out a buffer again when whoever used it is done: fresh memory of this size comes from the system, whose page
-/// faults cost more than the read, and hold up those of a server that loads a dataset meanwhile.
+/// Reuses a buffer once its reader has dropped it. Fresh memory of this size comes from the system. Its page faults
+/// cost more than the read, and delay a server that is loading a dataset.
 #[derive(Default)]
 pub(super) struct Parts {
     given_out: Vec<Bytes>,
@@ -22,7 +22,7 @@ impl Parts {
         buffer
     }
 
-    /// What was read, for its reader.
+    /// Hands a filled buffer to its reader.
     pub fn give_out(&mut self, buffer: BytesMut) -> Bytes {
         let part = buffer.freeze();
         if self.given_out.len() >= KEPT {
@@ -32,7 +32,7 @@ impl Parts {
         part
     }
 
-    /// Nothing is read for now.
+    /// Frees the buffers while nothing is being read.
     pub fn forget(&mut self) {
         self.given_out = Vec::new();
     }

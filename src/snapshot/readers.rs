@@ -1,4 +1,4 @@
-//! Snapshots that are being read: their files can be read on after they have lost their names.
+//! The open files of snapshots that are being read. They stay readable after they are removed.
 
 use super::about::Id;
 use crate::log::disk::FileHandle;
@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 struct OpenFile {
     id: Id,
     file: FileHandle,
-    /// Those that have read some of it and not all.
+    /// The readers that have started and not finished.
     readers: BTreeSet<u64>,
 }
 
-/// Invariant: who reads, reads one snapshot.
+/// Invariant: a reader reads one snapshot at a time.
 #[derive(Default)]
 pub(super) struct Readers(Vec<OpenFile>);
 
 impl Readers {
-    /// The file, for `reader`, which has done with all others.
+    /// Returns the file for `reader`, and ends its reading of any other snapshot.
     pub fn file(&mut self, id: Id, reader: u64) -> Option<FileHandle> {
         for other in self.0.iter_mut().filter(|open| open.id != id) {
             other.readers.remove(&reader);
@@ -37,14 +37,14 @@ impl Readers {
         }
     }
 
-    /// A snapshot has taken the place of `former`: whoever reads one that is older still has had its time.
+    /// Called when a snapshot has replaced `former`. Drops the readers of still older snapshots.
     pub fn replaced(&mut self, former: Option<Id>) {
         for open in self.0.iter_mut().filter(|open| Some(open.id) != former) {
             open.readers.clear();
         }
     }
 
-    /// Closes what nobody reads.
+    /// Takes out the files that have no reader.
     pub fn close_idle(&mut self) -> Vec<(Id, FileHandle)> {
         let is_read = |open: &OpenFile| !open.readers.is_empty();
         let (read, idle) = std::mem::take(&mut self.0).into_iter().partition(is_read);

@@ -5,7 +5,7 @@ use super::error::SnapshotError;
 use crate::log::disk::{Disk, FileHandle, Mode};
 use std::path::{Path, PathBuf};
 
-/// The disk is given this much at a time: a whole dump at once would hold up what the log writes meanwhile.
+/// The file is synced after this many bytes. Syncing a whole dump at once would delay the log's writes.
 pub(super) const SYNC_BYTES: u64 = 16 << 20;
 
 /// Invariant: the first `through` bytes are in the file, and `crc` is theirs.
@@ -34,7 +34,7 @@ impl Receiving {
         self.file.is_some()
     }
 
-    /// Writes the next part; true when it was the last. A part that came before is no error and changes nothing.
+    /// Writes the next part, and returns `true` if it was the last. A repeated part is ignored.
     pub fn write(&mut self, disk: &dyn Disk, offset: u64, bytes: &[u8]) -> Result<bool, SnapshotError> {
         let end = offset.saturating_add(bytes.len() as u64);
         if end <= self.through && self.file.is_some() {
@@ -61,7 +61,7 @@ impl Receiving {
         Ok(self.through == self.about.id.bytes)
     }
 
-    /// All is there: durable and as announced, or an error.
+    /// Makes the complete file durable. Fails if it does not match the announced checksum.
     pub fn finish(self) -> Result<About, SnapshotError> {
         let (expected, found) = (self.about.id.crc, self.crc.finalize());
         if found != expected {

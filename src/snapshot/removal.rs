@@ -1,31 +1,29 @@
-//! Removing files of any size without holding up the log beside them.
+//! Removes files of any size without delaying the log.
 //!
-//! A file system frees a whole file in one go when its last name and its last user are gone, and whatever is synced
-//! meanwhile waits: the log stood still for a quarter of a second for each GiB. So a file gives its space back from
-//! its end, a little at a time.
+//! A file system frees a whole file at once when its last name and descriptor are gone. Syncs wait meanwhile, about a
+//! quarter of a second per GiB. So a removed file is shortened from its end, a little at a time.
 
 use crate::log::disk::{Disk, FileHandle, Mode};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// Given back at once.
+/// Bytes freed in one step.
 const STEP_BYTES: u64 = 4 << 20;
-/// Between two steps.
+/// The pause between two steps of freeing a removed file.
 pub const STEP_PAUSE: Duration = Duration::from_millis(3);
 
-/// Files that have lost their names.
+/// Files that are unlinked and still take space.
 #[derive(Default)]
 pub(super) struct Removal(Vec<FileHandle>);
 
 impl Removal {
-    /// Takes the name away. Whoever of this program uses the file still will [`add`](Removal::add) it when that is over.
-    ///
-    /// Errors: the disk's; the file has its name then.
+    /// Unlinks a file. A reader that still uses it calls [`add`](Removal::add) when it is done. After an I/O error the
+    /// file keeps its name.
     pub fn unlink(&mut self, disk: &dyn Disk, path: &Path) -> io::Result<()> {
         let file = disk.open(path, Mode::Write);
         disk.remove(path)?;
-        self.0.extend(file); // what cannot be opened goes whole
+        self.0.extend(file); // a file that cannot be opened is freed at once
         Ok(())
     }
 
@@ -40,7 +38,7 @@ impl Removal {
     pub fn step(&mut self) {
         let Some(file) = self.0.last() else { return };
         let left = file.length().map_or(0, |length| length.saturating_sub(STEP_BYTES));
-        // What has another name, or is being read or copied, stays as long as that; it is not cut.
+        // A file that has another name, or is being read or copied, is not shortened.
         if left == 0 || file.give_back(left).is_err() {
             self.0.pop();
         }

@@ -17,14 +17,12 @@ use std::sync::Arc;
 
 /// Read and checked at once.
 const PIECE_BYTES: usize = 1 << 20;
-/// A file of this name says that a start has taken a snapshot for intact and was not proven right yet.
+/// This file exists while a start has assumed a snapshot to be intact and its checksum is not yet verified.
 const UNREAD: &str = "snapshot-unread";
 
 impl Depth {
-    /// How closely the next start looks at the snapshots of this directory, whose log begins behind entry `base`: the only one,
-    /// if it is needed, is read when the server loads it.
-    ///
-    /// Errors: the disk's.
+    /// How thoroughly the next start checks the snapshots of a directory whose log begins after entry `base`. A sole
+    /// snapshot that is needed is checked only when the server loads it. Fails on an I/O error.
     pub fn of_next_start(disk: &dyn Disk, directory: &Path, base: u64) -> Result<Depth, SnapshotError> {
         let is_unread = base > 0 && positions(disk, directory)?.len() == 1;
         Ok(match is_unread && !disk.exists(&directory.join(UNREAD)) {
@@ -46,10 +44,10 @@ pub struct Store {
     removal: Removal,
 }
 
-/// What a start found.
+/// The result of opening a store.
 #[derive(Debug, Default)]
 pub struct Opened {
-    /// Intact, newest first.
+    /// The intact snapshots, newest first.
     pub intact: Vec<About>,
     pub damaged: Vec<SnapshotError>,
     /// Half-made files that were removed.
@@ -57,10 +55,10 @@ pub struct Opened {
 }
 
 impl Store {
-    /// Looks at what the log's directory holds: removes what is half-made, checks every byte of the snapshots from the
-    /// newest on until one is intact.
+    /// Opens the store in a log's directory. Removes incomplete files, and verifies the snapshots from the newest on
+    /// until one is intact.
     ///
-    /// Errors: the disk's. A snapshot that is damaged, newer or foreign is among `Opened::damaged`.
+    /// Fails on an I/O error. A snapshot that is damaged, newer or foreign is listed in `Opened::damaged`.
     pub fn open(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -69,18 +67,16 @@ impl Store {
         Store::open_to(disk, directory, cluster_id, Depth::Checksum)
     }
 
-    /// As `open`, where nothing could take the place of a snapshot: if it is the only one, its bytes are not read before
-    /// they are used. Who loads it compares its checksum then and says [`Job::Proven`]; until that is said once, another
-    /// start reads it first.
-    ///
-    /// Errors: as `open`.
+    /// Like [`Store::open`], but does not read a sole snapshot, since nothing could replace it. The caller verifies its
+    /// checksum while loading it, and then sends [`Job::Proven`]. Until then, any further start reads the snapshot
+    /// first.
     pub fn open_unread(
         disk: Arc<dyn Disk>,
         directory: &Path,
         cluster_id: &str,
     ) -> Result<(Store, Opened), SnapshotError> {
         let is_only = positions(disk.as_ref(), directory)?.len() == 1;
-        // It is there already when the load of an earlier start has not come to its end.
+        // The file already exists if an earlier start did not finish loading.
         let noted = is_only && disk.open(&directory.join(UNREAD), Mode::CreateNew).is_ok();
         let depth = if noted { Depth::Length } else { Depth::Checksum };
         Store::open_to(disk, directory, cluster_id, depth)
@@ -107,9 +103,7 @@ impl Store {
         self.forget(&self.directory.join(UNREAD));
     }
 
-    /// What `open` would find, without removing anything.
-    ///
-    /// Errors: as `open`.
+    /// Like [`Store::open`], but removes nothing.
     pub fn look(disk: Arc<dyn Disk>, directory: &Path, cluster_id: &str) -> Result<Opened, SnapshotError> {
         Store::new(disk, directory, cluster_id).look_through(Depth::Checksum)
     }
@@ -147,7 +141,7 @@ impl Store {
         self.newest.as_ref()
     }
 
-    /// Does one job; `None` where there is nothing to answer.
+    /// Runs one job. Returns `None` for a job without a result.
     pub fn run(&mut self, job: Job) -> Option<Done> {
         let _work = self.disk.begin_work()?;
         match job {
@@ -181,7 +175,7 @@ impl Store {
         }
     }
 
-    /// Makes the file the newest snapshot. On an error the newest one is what it was.
+    /// Makes the file the newest snapshot. After an error the previous one remains.
     fn keep(&mut self, source: &Path, draft: Draft) -> Result<About, SnapshotError> {
         let Draft { index, term, members, used_ids } = draft;
         let temporary = self.temporary(index, term);
@@ -199,8 +193,8 @@ impl Store {
         kept
     }
 
-    /// Only a later one may follow the newest. A pair of the same names that does not count - damaged, or left by a sync that
-    /// failed - is removed.
+    /// Checks that the position is later than the newest snapshot's. Removes an invalid pair of the same names, which
+    /// is damaged or was left by a failed sync.
     fn make_way(&self, index: u64, term: u64) -> Result<(), SnapshotError> {
         let newest = self.newest.as_ref().map_or(0, |about| about.id.index);
         if index < newest {
@@ -221,7 +215,7 @@ impl Store {
         self.directory.join(rdb_name(index, term) + ".tmp")
     }
 
-    /// Removes what may be there, on the way out of an error.
+    /// Removes a file if it exists, as cleanup after an error.
     fn forget(&mut self, file: &Path) {
         if self.disk.exists(file) {
             if let Err(error) = self.removal.unlink(self.disk.as_ref(), file) {
@@ -251,8 +245,8 @@ impl Store {
         self.disk.remove(source).map_err(SnapshotError::io("remove", source))
     }
 
-    /// Makes the file durable, and says how long it is and what its checksum is. It is a whole dump: the log is about to
-    /// be purged of what it holds.
+    /// Syncs the file and returns its length and checksum. Checks that it is a whole dump, because the log is about to
+    /// be purged up to it.
     fn settle(&self, path: &Path) -> Result<(u64, u32), SnapshotError> {
         let file = self.disk.open(path, Mode::Write).map_err(SnapshotError::io("open", path))?;
         file.sync_all().map_err(SnapshotError::io("fsync", path))?;
@@ -267,7 +261,7 @@ impl Store {
         Ok((bytes, crc.finalize()))
     }
 
-    /// Gives the pair its names; then the older pairs go.
+    /// Renames the pair into place, and then removes the older pairs.
     pub(super) fn publish(&mut self, temporary: &Path, about: About) -> Result<About, SnapshotError> {
         let Id { index, term, .. } = about.id;
         let rdb = self.directory.join(rdb_name(index, term));
@@ -280,6 +274,8 @@ impl Store {
         let named = written
             .map_err(SnapshotError::io("write", &half_made))
             .and_then(|()| self.disk.rename(temporary, &rdb).map_err(SnapshotError::io("rename", temporary)))
+            // The RDB's name must be durable before the sidecar's. No test depends on this sync: the test disk makes
+            // names durable in order, which a real disk need not do.
             .and_then(|()| self.sync_directory())
             .and_then(|()| {
                 self.disk.rename(&half_made, &sidecar).map_err(SnapshotError::io("rename", &half_made))
@@ -289,8 +285,8 @@ impl Store {
             self.forget(&rdb);
             return Err(error);
         }
-        // From here on a crash may leave the new pair or the old one. Only the sync says that it is the new one; without
-        // it nobody may rely on either, and the old one is kept.
+        // From here on a crash may leave the new pair or the old one. Only the sync makes the new one certain, so the
+        // old one is kept if the sync fails.
         self.sync_directory()?;
         let former = self.newest.replace(about.clone());
         self.readers.replaced(former.map(|former| former.id));
@@ -307,7 +303,7 @@ impl Store {
         self.disk.sync_directory(directory).map_err(SnapshotError::io("fsync", directory))
     }
 
-    /// The sidecars first: an RDB without one is nothing.
+    /// Removes the other pairs, sidecars first: an RDB without one is not a snapshot.
     fn remove_others(&mut self, keep: Id) -> Result<(), SnapshotError> {
         let others: Vec<_> = positions(self.disk.as_ref(), &self.directory)?
             .into_iter()
@@ -357,7 +353,7 @@ impl Store {
             return Err(SnapshotError::Gone { index: id.index, term: id.term });
         }
         let path = self.directory.join(rdb_name(id.index, id.term));
-        // So that it can be cut when it has lost its name.
+        // Opened for writing, so that it can be shortened after it is unlinked.
         let file = self.disk.open(&path, Mode::Write).map_err(SnapshotError::io("open", &path))?;
         self.readers.opened(id, file.clone(), reader);
         Ok(file)
@@ -380,7 +376,7 @@ impl Store {
         Ok(part)
     }
 
-    /// Closes the files that nobody reads; those that have lost their names give their space back.
+    /// Closes the files without a reader, and queues the unlinked ones for freeing.
     fn close_idle_files(&mut self) {
         let newest = self.newest.as_ref().map(|newest| newest.id);
         for (id, file) in self.readers.close_idle() {
@@ -390,13 +386,13 @@ impl Store {
         }
     }
 
-    /// Whether removed files have given all their space back.
+    /// Whether the space of all removed files has been freed.
     pub fn is_tidy(&self) -> bool {
         self.removal.is_done()
     }
 
-    /// Gives some of the space of removed files back. The caller pauses for [`STEP_PAUSE`] between two calls; what is
-    /// not given back when the store ends goes in one go.
+    /// Frees some of the space of removed files. The caller pauses for [`STEP_PAUSE`] between two calls. Dropping the
+    /// store frees the rest at once.
     pub fn tidy(&mut self) {
         if let Some(_work) = self.disk.begin_work() {
             self.removal.step();
@@ -416,7 +412,7 @@ impl Store {
         }
     }
 
-    /// `Ok(true)`: that was the last part, and the snapshot is the newest one now.
+    /// Writes a received part. Returns `true` if it was the last, and the snapshot is now the newest.
     fn part(&mut self, id: Id, offset: u64, bytes: &[u8]) -> Result<bool, SnapshotError> {
         let Some(mut receiving) = self.receiving.take_if(|receiving| receiving.id() == id) else {
             return Err(SnapshotError::Gone { index: id.index, term: id.term });

@@ -1,4 +1,4 @@
-//! Looking at the snapshots of a directory without changing anything: what a start makes of them, and what the tool says.
+//! Checks the snapshots of a directory without changing anything, for a start and for `raftlog-tool`.
 
 use super::about::{about_name, parse_name, About, Id, Name, ABOUT_MAX_BYTES};
 use super::error::SnapshotError;
@@ -6,22 +6,20 @@ use super::store::each_piece;
 use crate::log::disk::{Disk, FileHandle, Mode};
 use std::path::Path;
 
-/// How much of a dump is looked at.
+/// How much of a dump is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// That it is there, and how long it is.
+    /// Only its presence and length.
     Length,
     /// Its checksum too: all of it is read.
     Checksum,
 }
 
-/// How often looking begins anew because a running node has replaced what was being looked at.
+/// How often a survey starts over because a running node has replaced a snapshot.
 const RETRIES: usize = 64;
 
-/// The snapshots of a log's directory, newest first: intact, or what is wrong with them. This works beside a running node,
-/// which may replace them meanwhile.
-///
-/// Errors: the disk's.
+/// Lists the snapshots of a log's directory, newest first, each intact or with its error. This works beside a running
+/// node, which may replace them meanwhile. Fails on an I/O error.
 pub fn survey(
     disk: &dyn Disk,
     directory: &Path,
@@ -64,7 +62,7 @@ pub(super) fn names(disk: &dyn Disk, directory: &Path) -> Result<Vec<String>, Sn
     disk.list(directory).map_err(SnapshotError::io("list", directory))
 }
 
-/// Reads a pair and checks that it is what it says.
+/// Reads a sidecar and checks the RDB against it.
 pub(super) fn read_pair(
     disk: &dyn Disk,
     directory: &Path,
