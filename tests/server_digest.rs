@@ -93,3 +93,47 @@ fn a_leader_with_another_dataset_hands_over_and_takes_that_of_the_others() {
     cluster.wait_converged();
     assert_eq!(cluster.local(former, "GET text").text(), "value");
 }
+
+/// Only the leader deletes what has expired, and each server draws the graph of a vector set at random.
+#[test]
+fn nodes_agree_about_data_that_has_expired_and_about_vector_sets() {
+    let _serial = serial(seconds(240));
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cluster = start(&directory);
+    let leader = cluster.leader();
+    let mut connection = cluster.connect(leader);
+    assert!(connection.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());
+    let mut run_if_known = |command: &str| {
+        let reply = connection.run(command);
+        assert!(!reply.is_error("") || reply.is_error("ERR unknown command"), "{command}: {reply}");
+    };
+    for number in 0..200 {
+        run_if_known(&format!("VADD vectors VALUES 3 {number} {} 1 element:{number}", number * number % 17));
+        run_if_known(&format!("HSET long field:{number} {}", "v".repeat(80)));
+    }
+    for command in [
+        "SET expired value PX 20",
+        "HPEXPIRE hash 20 FIELDS 1 a",
+        "HPEXPIRE long 20 FIELDS 2 field:1 field:2",
+        "HEXPIRE long 1000 FIELDS 1 field:3",
+        "XGROUP CREATE stream group 0",
+        "XREADGROUP GROUP group consumer STREAMS stream >",
+        "XREADGROUP GROUP group consumer STREAMS stream 0",
+        "SET last value PX 20",
+    ] {
+        run_if_known(command);
+    }
+    wait_for("the times to be over", PATIENCE, || connection.run("GET last") == Value::Nil);
+    assert_agreement(&cluster, leader);
+
+    // A node that has loaded all this from a snapshot.
+    let follower = cluster.follower();
+    assert!(cluster.connect(follower).run("RAFT.DEBUG COMPACT").is_ok());
+    cluster.kill(follower);
+    cluster.restart(follower);
+    wait_for("the restarted node to take part", PATIENCE, || {
+        let reply = compare(&cluster, leader);
+        assert!(!reply.text().contains("differ"), "{reply}");
+        reply.text().starts_with("3 of 3 nodes agree")
+    });
+}

@@ -72,9 +72,10 @@ fn tell_failure(bridge: &Bridge, attempt: u64, forked: Result<(), String>) -> bo
 
 /// The life of the child.
 fn compute(ctx: Context, mut writer: std::io::PipeWriter) -> ! {
-    // What cannot be told is seen by the parent as an end without a digest.
-    let is_written =
-        ffi::call(ctx, &["DEBUG", "DIGEST"]).is_ok_and(|r| writer.write_all(r.text().as_bytes()).is_ok());
+    // The parent sees any failure as an end without a digest.
+    let digest =
+        main_thread::get().quirks.prepare_digest().and_then(|()| ffi::call(ctx, &["DEBUG", "DIGEST"]));
+    let is_written = digest.is_ok_and(|digest| writer.write_all(digest.text().as_bytes()).is_ok());
     // SAFETY: this is the child that the server has forked; the call ends it.
     unsafe { api!(RedisModule_ExitFromChild)(i32::from(!is_written)) };
     std::process::abort()

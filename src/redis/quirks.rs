@@ -19,6 +19,8 @@ pub struct Quirks {
     hides_changed_vectors: bool,
     /// Redis since 7.4 deletes a hash whose last field has expired when `HMGET` looks for that, and notifies nobody.
     deletes_hashes_silently: bool,
+    /// Valkey since 9.0 leaves expired fields that it has not deleted yet out of a leader's digest, but not out of a follower's.
+    digests_by_clock: bool,
 }
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -39,6 +41,7 @@ impl Quirks {
             forgets_field_expiry: has(Kind::Redis, [8, 0, 0], [8, 6, 0]),
             hides_changed_vectors: has(Kind::Redis, [8, 0, 0], LATER),
             deletes_hashes_silently: has(Kind::Redis, [7, 4, 0], LATER),
+            digests_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
         }
     }
 
@@ -55,6 +58,14 @@ impl Quirks {
     /// Whether a command that only reads may have deleted a key, and the module would not hear of it.
     pub fn may_delete(&self, name: &[u8]) -> bool {
         self.deletes_hashes_silently && (is(name, b"hmget") || scripts::is_read_only(name))
+    }
+
+    /// To be called in the forked child that computes a digest.
+    pub fn prepare_digest(&self) -> Result<(), String> {
+        match self.digests_by_clock {
+            true => super::symbols::turn_clock_back(),
+            false => Ok(()),
+        }
     }
 
     /// Before `command` is called. An error is its reply.

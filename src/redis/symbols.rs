@@ -249,3 +249,18 @@ pub fn watch(id: u64, key: Text) {
         }
     }
 }
+
+/// Makes it 1970 for the commands of the running callback, so that nothing has expired. Only for a forked child of Valkey: the server
+/// reads the time of commands from the outermost *execution unit*, which is the callback's.
+pub fn turn_clock_back() -> Result<(), String> {
+    type Exit = unsafe extern "C" fn();
+    type Enter = unsafe extern "C" fn(sets_time: c_int, time_us: i64);
+    // SAFETY: these are the signatures in all versions of Valkey, and the depth of units is the same afterwards.
+    unsafe {
+        let exit = std::mem::transmute::<*mut c_void, Exit>(symbol(c"exitExecutionUnit")?);
+        let enter = std::mem::transmute::<*mut c_void, Enter>(symbol(c"enterExecutionUnit")?);
+        exit();
+        enter(1, 1); // 0 would mean now
+    }
+    Ok(())
+}
