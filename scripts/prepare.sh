@@ -24,6 +24,8 @@ install_missing_packages() {
     if [ -n "${FOR_TESTS:-}" ]; then
         command -v c++ >/dev/null || missing+=(g++) # for libFuzzer
         command -v patch >/dev/null || missing+=(patch)
+        command -v tclsh >/dev/null || missing+=(tcl) # for the tests of Redis itself
+        command -v curl >/dev/null || missing+=(curl)
         command -v ip >/dev/null || missing+=(iproute2)
     fi
     if [ "${#missing[@]}" -eq 0 ]; then return; fi

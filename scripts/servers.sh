@@ -2,12 +2,18 @@
 # Fetches other versions of Redis and Valkey into target/servers/<name>/ on Debian 12, without installing them. Three come
 # from Debian's own archives; the others come from conda-forge if micromamba is installed. Use the wrapper
 # target/servers/<name>/redis-server as REDIS_SERVER. Servers that were fetched before are kept.
+#   scripts/servers.sh [NAME ..]    such as redis-8.0; without one, all
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 servers="$PWD/target/servers"
 # Servers of the next Debian release run with the loader and the libraries of that release, not with this machine's.
 libraries=(libc6 libssl3t64 libsystemd0 libjemalloc2 liblzf1 libatomic1 libgcc-s1 libstdc++6 libcap2 libzstd1 zlib1g)
+
+wanted=("$@")
+is_wanted() {
+    [ "${#wanted[@]}" -eq 0 ] || [[ " ${wanted[*]} " == *" $1 "* ]]
+}
 
 fail() {
     echo "$1" >&2
@@ -64,6 +70,7 @@ tell() {
 fetch() {
     local name="$1" suite="$2" program="$3" packages=("${@:4}")
     local home="$servers/$name" loader=()
+    is_wanted "$name" || return 0
     if [ ! -x "$home/redis-server" ]; then
         echo "fetching $name from $suite"
         prepare_suite "$suite"
@@ -85,6 +92,7 @@ fetch() {
 fetch_from_conda() {
     local program="$1" version="$2" name="${1%-server}-$2"
     local home="$servers/$name"
+    is_wanted "$name" || return 0
     if [ ! -x "$home/redis-server" ]; then
         echo "fetching $name from conda-forge"
         rm -rf "$home"
@@ -107,6 +115,9 @@ fetch valkey-8.1 trixie valkey-server valkey-server valkey-tools "${libraries[@]
 if command -v micromamba >/dev/null; then
     for version in 7.2 7.4 8.6 8.8; do fetch_from_conda redis-server "$version"; done
     for version in 9.0 9.1; do fetch_from_conda valkey-server "$version"; done
-else
+elif [ "${#wanted[@]}" -eq 0 ]; then
     echo "Redis 7.2, 7.4, 8.6, 8.8 and Valkey 9.0, 9.1 are fetched where micromamba is installed (conda-forge)"
 fi
+for name in "$@"; do
+    [ -x "$servers/$name/redis-server" ] || fail "cannot fetch $name: this script does not name it, or it needs micromamba"
+done
