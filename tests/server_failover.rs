@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use cluster::history::{is_linearizable, Recorder};
+use cluster::history::Recorder;
 use cluster::load::{Load, Report};
 use cluster::{encode, fault_rounds, millis, seconds, serial, wait_for, Client, Cluster, Failure, Value};
 
@@ -176,11 +176,7 @@ fn a_register_stays_linearizable_while_leaders_die_and_stand_still() {
             cluster.server(leader).resume();
         }
     }
-    let histories = recorder.stop();
-    assert!(histories.iter().map(Vec::len).sum::<usize>() >= 2000, "too little was recorded");
-    for (register, history) in histories.iter().enumerate() {
-        assert!(is_linearizable(history), "register {register} is not linearizable: {history:#?}");
-    }
+    assert!(recorder.verify() >= 2000, "too little was recorded");
 }
 
 /// What contenders for the lock share.

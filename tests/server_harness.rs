@@ -7,7 +7,6 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Instant;
 
-use cluster::history::{is_linearizable, Event, Operation};
 use cluster::load::Load;
 use cluster::{
     millis, seconds, serial, wait_for, Client, Connection, Failure, Fault, Proxy, Server, Setup, Value,
@@ -156,54 +155,4 @@ fn the_proxy_applies_faults_to_one_direction_of_a_pair() {
     wait_for("the cut connection to end", seconds(2), || stalled.write_all(b"x").is_err());
     assert!(!receives(&mut dial(front, 1, 2), b"*"), "a new connection of a cut pair is closed");
     assert_eq!(proxy.introduced(), 3);
-}
-
-fn event(sent_us: u64, answered_us: u64, operation: Operation) -> Event {
-    Event { sent_us, answered_us: Some(answered_us), operation }
-}
-
-#[test]
-fn the_judge_accepts_what_a_register_can_do() {
-    let write = Operation::Write { value: 1 };
-    let read = |found| Operation::Read { found };
-    // A read that overlaps a write may see either value.
-    for found in [0, 1] {
-        assert!(is_linearizable(&[event(0, 10, write), event(5, 6, read(found))]));
-    }
-    // A write of unknown outcome may appear late, or never.
-    let unknown = Event { answered_us: None, ..event(0, 0, write) };
-    assert!(is_linearizable(&[unknown, event(5, 6, read(0)), event(7, 8, read(1))]));
-    assert!(is_linearizable(&[unknown, event(5, 6, read(0))]));
-    let swap = |swapped| Operation::CompareAndSet { expected: 1, value: 2, swapped };
-    assert!(is_linearizable(&[event(0, 1, write), event(2, 3, swap(Some(true))), event(4, 5, read(2))]));
-}
-
-/// As when nobody leads for long. Each write may have taken effect at any time since, or never.
-#[test]
-fn the_judge_decides_histories_with_many_unknown_outcomes() {
-    let write = |value| Operation::Write { value };
-    let read = |found| Operation::Read { found };
-    let swap = Operation::CompareAndSet { expected: 99, value: 98, swapped: Some(false) };
-    let mut history: Vec<Event> =
-        (1..=60).map(|value| Event { answered_us: None, ..event(value, 0, write(value)) }).collect();
-    history.extend([event(100, 101, swap), event(102, 103, read(7)), event(104, 105, read(50))]);
-    assert!(is_linearizable(&history));
-    history.push(event(106, 107, read(7)));
-    assert!(!is_linearizable(&history));
-}
-
-#[test]
-fn the_judge_rejects_what_no_register_can_do() {
-    let write = |value| Operation::Write { value };
-    let read = |found| Operation::Read { found };
-    let swap = |expected, value| Operation::CompareAndSet { expected, value, swapped: Some(true) };
-    let stale = [event(0, 1, write(1)), event(2, 3, read(0))];
-    let went_back = [event(0, 10, write(1)), event(2, 3, read(1)), event(4, 5, read(0))];
-    let lost = [event(0, 1, write(1)), event(2, 3, write(2)), event(4, 5, read(1))];
-    let both_won = [event(0, 1, write(1)), event(2, 9, swap(1, 2)), event(3, 8, swap(1, 3))];
-    let unknown = Event { answered_us: None, ..event(0, 0, write(1)) };
-    let unseen = [unknown, event(5, 6, read(1)), event(7, 8, read(0))];
-    for history in [&stale[..], &went_back, &lost, &both_won, &unseen] {
-        assert!(!is_linearizable(history), "accepted: {history:?}");
-    }
 }

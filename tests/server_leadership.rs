@@ -5,7 +5,7 @@ mod cluster;
 
 use std::time::{Duration, Instant};
 
-use cluster::history::{is_linearizable, Recorder};
+use cluster::history::Recorder;
 use cluster::strict::{verify, without_errors, Manner, Strict};
 use cluster::{can_mount, encode, fault_rounds, millis, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Filler, Hung, Options, Value};
@@ -174,10 +174,7 @@ fn twenty_transfers_in_a_row_lose_nothing() {
     wait_for("operations to be recorded", seconds(20), || recorder.len() >= 500);
     let accounts = clients.stop("twenty transfers in a row");
     without_errors(&accounts);
-    let histories = recorder.stop();
-    for (register, history) in histories.iter().enumerate() {
-        assert!(is_linearizable(history), "register {register} is not linearizable: {history:#?}");
-    }
+    recorder.verify();
     verify(&mut cluster, &accounts);
 }
 
@@ -568,10 +565,7 @@ fn a_leader_whose_main_thread_hangs_is_succeeded() {
                 .is_ok_and(|info| info["raft_state"] == "up" && info["raft_stalled"] == "no")
         });
     }
-    let histories = recorder.stop();
-    for (register, history) in histories.iter().enumerate() {
-        assert!(is_linearizable(history), "register {register} is not linearizable: {history:#?}");
-    }
+    recorder.verify();
     clients.wait_for_more(10);
     let accounts = clients.stop_within("a main thread that hangs", seconds(60));
     verify(&mut cluster, &accounts);

@@ -6,7 +6,7 @@ mod cluster;
 use std::io::ErrorKind;
 use std::time::Instant;
 
-use cluster::history::{is_linearizable, Recorder};
+use cluster::history::Recorder;
 use cluster::load::Load;
 use cluster::{millis, seconds, serial, wait_for, Client, Cluster, Fault, Options, Value};
 
@@ -183,11 +183,7 @@ fn slow_and_flapping_links_keep_the_register_linearizable() {
         cluster.proxy().heal_all();
         wait_for("operations after healing", seconds(20), || recorder.len() >= recorded + 300);
     }
-    let histories = recorder.stop();
-    assert!(histories.iter().map(Vec::len).sum::<usize>() >= 1800, "too little was recorded");
-    for (register, history) in histories.iter().enumerate() {
-        assert!(is_linearizable(history), "register {register} is not linearizable: {history:#?}");
-    }
+    assert!(recorder.verify() >= 1800, "too little was recorded");
     cluster.wait_converged();
 }
 

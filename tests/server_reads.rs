@@ -3,7 +3,7 @@
 
 mod cluster;
 
-use cluster::history::{is_linearizable, Recorder};
+use cluster::history::Recorder;
 use cluster::load::Load;
 use cluster::{millis, seconds, serial, wait_for, Client, Cluster, Connection, Fault, Options, Value};
 
@@ -144,7 +144,7 @@ fn a_leader_that_hands_over_gives_its_lease_up() {
         let _ = cluster.connect(leader).call(&["RAFT.TRANSFER_LEADER"]);
         wait_for("operations after a hand-over", seconds(60), || recorder.len() >= recorded + 200);
     }
-    verify(recorder);
+    recorder.verify();
 }
 
 /// Registers read and written by several clients while leaders are cut off, again and again.
@@ -165,13 +165,7 @@ fn leases_keep_registers_linearizable_while_leaders_are_cut_off() {
         cluster.proxy().heal_all();
         wait_for("operations after healing", seconds(60), || recorder.len() >= recorded + 300);
     }
-    verify(recorder);
-}
-
-fn verify(recorder: Recorder) {
-    for (register, history) in recorder.stop().iter().enumerate() {
-        assert!(is_linearizable(history), "register {register} is not linearizable: {history:#?}");
-    }
+    recorder.verify();
 }
 
 /// `raft.quorum-reads no`: nobody is asked, and a leader that was deposed closes what it holds all the same.

@@ -1,145 +1,14 @@
-//! Linearizability of a register: the search of Wing and Gong (1993) with the memory of Lowe (2017).
-//!
-//! A history is what clients saw of one register: reads, writes and compare-and-set, each with the time it was sent
-//! and the time it was answered. It is linearizable when each operation can be given one moment between the two
-//! such that a single register, doing them in that order, gives the same replies. An operation of unknown outcome
-//! may take its moment any time later, or never.
+//! Clients that record their reads, writes and compare-and-sets of registers, for the checker of linearizability.
 
-use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use linearizability::{judge, Event, Operation, Verdict};
+
 use super::client::{Client, Failure};
 use super::wire::Value;
-
-/// Longest history that [`is_linearizable`] takes: the operations done are a set of bits.
-pub const MAX_OPERATIONS: usize = 128;
-
-/// Values of a register are numbers; 0 stands for the absent key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    Read {
-        found: u64,
-    },
-    Write {
-        value: u64,
-    },
-    /// `swapped` is `None` when the outcome is unknown.
-    CompareAndSet {
-        expected: u64,
-        value: u64,
-        swapped: Option<bool>,
-    },
-}
-
-/// An operation in time.
-#[derive(Clone, Copy, Debug)]
-pub struct Event {
-    pub sent_us: u64,
-    /// `None` when no reply has come.
-    pub answered_us: Option<u64>,
-    pub operation: Operation,
-}
-
-impl Event {
-    /// The register after this operation, or `None` when the operation cannot have happened on `value`.
-    fn apply(&self, value: u64) -> Option<u64> {
-        match self.operation {
-            Operation::Read { found } => (found == value).then_some(value),
-            Operation::Write { value: written } => Some(written),
-            Operation::CompareAndSet { expected, value: written, swapped } => {
-                let swaps = expected == value;
-                match swapped {
-                    Some(said) if said != swaps => None,
-                    None if !swaps => None, // as if it had never come
-                    _ => Some(if swaps { written } else { value }),
-                }
-            }
-        }
-    }
-
-    /// What the register must hold then.
-    fn needs(&self) -> Option<u64> {
-        match self.operation {
-            Operation::Read { found } => Some(found),
-            Operation::CompareAndSet { expected, swapped: Some(true), .. } => Some(expected),
-            Operation::CompareAndSet { .. } | Operation::Write { .. } => None,
-        }
-    }
-
-    /// A value that it speaks of without writing it.
-    fn names(&self) -> Option<u64> {
-        match self.operation {
-            Operation::Read { found: value } | Operation::CompareAndSet { expected: value, .. } => {
-                Some(value)
-            }
-            Operation::Write { .. } => None,
-        }
-    }
-}
-
-/// Stands for every value that nobody speaks of.
-const UNNAMED: u64 = u64::MAX;
-
-/// Whether one register, absent at first, can have given these replies. Each value is written once.
-///
-/// Without a leader many writes have an unknown outcome, and there are as many orders as there are sets of them. So a value that
-/// is past while somebody must still find it ends a search, and of the writes that nobody speaks of the first to be sent is as good
-/// as any.
-///
-/// # Panics
-/// When there are more than [`MAX_OPERATIONS`] events.
-pub fn is_linearizable(events: &[Event]) -> bool {
-    assert!(events.len() <= MAX_OPERATIONS, "a history of {} operations is too long", events.len());
-    let answered: u128 = bits(events, |event| event.answered_us.is_some());
-    let named: HashSet<u64> = events.iter().filter_map(Event::names).collect();
-    let mut unnamed: Vec<usize> = (0..events.len())
-        .filter(|index| {
-            let Event { answered_us, operation, .. } = events[*index];
-            matches!(operation, Operation::Write { value } if answered_us.is_none() && !named.contains(&value))
-        })
-        .collect();
-    unnamed.sort_by_key(|index| events[*index].sent_us);
-    let is_past = |done: u128, value: u64| {
-        (0..events.len())
-            .any(|index| (answered & !done) & (1 << index) != 0 && events[index].needs() == Some(value))
-    };
-    let mut seen = HashSet::new();
-    let mut open = vec![(0_u128, 0_u64)];
-    while let Some((done, value)) = open.pop() {
-        if done & answered == answered {
-            return true;
-        }
-        if !seen.insert((done, value)) {
-            continue;
-        }
-        let is_open = |index: &usize| done & (1 << index) == 0;
-        let first_answer = (0..events.len())
-            .filter(is_open)
-            .filter_map(|index| events[index].answered_us)
-            .min()
-            .unwrap_or(u64::MAX);
-        let first_unnamed = unnamed.iter().copied().find(is_open);
-        for index in (0..events.len()).filter(is_open) {
-            let is_unnamed = unnamed.contains(&index);
-            if events[index].sent_us > first_answer || is_unnamed && first_unnamed != Some(index) {
-                continue;
-            }
-            let Some(after) = events[index].apply(value) else { continue };
-            let (done, after) = (done | 1 << index, if is_unnamed { UNNAMED } else { after });
-            if after == value || !is_past(done, value) {
-                open.push((done, after));
-            }
-        }
-    }
-    false
-}
-
-fn bits(events: &[Event], is_set: impl Fn(&Event) -> bool) -> u128 {
-    (0..events.len()).filter(|index| is_set(&events[*index])).map(|index| 1_u128 << index).sum()
-}
 
 /// Operations on one register before the workers go on to the next.
 const OPERATIONS_PER_REGISTER: u64 = 64;
@@ -188,11 +57,11 @@ impl Recorder {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Ends the workers; the histories of all registers.
+    /// Stops the workers and checks the history of each register. Returns the number of operations.
     ///
     /// # Panics
-    /// When a worker has failed.
-    pub fn stop(mut self) -> Vec<Vec<Event>> {
+    /// When a worker has failed, or a history is not linearizable.
+    pub fn verify(mut self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         for worker in std::mem::take(&mut self.workers) {
             worker.join().expect("a worker failed");
@@ -203,7 +72,10 @@ impl Recorder {
         for (register, event) in events {
             histories[usize::try_from(register).expect("counted above")].push(event);
         }
-        histories
+        for (register, history) in histories.iter().enumerate() {
+            assert_eq!(judge(history), Verdict::Linearizable, "register {register}: {history:#?}");
+        }
+        histories.iter().map(Vec::len).sum()
     }
 }
 
@@ -223,23 +95,24 @@ fn perform(client: &mut Client, register: u64, number: u64, value: u64, origin: 
     // Half of the operations read; a compare-and-set guesses the value of a moment ago, and is often wrong.
     let expected = value.saturating_sub(1 + value % 3);
     let (reply, unknown) = match number % 6 {
-        0 | 1 => (client.call(&["SET", &key, &text]), Some(Operation::Write { value })),
+        0 | 1 => (client.call(&["SET", &key, &text]), Some(Operation::SetRegister { value })),
         2 => (
             client.call(&["EVAL", COMPARE_AND_SET, "1", &key, &expected.to_string(), &text]),
-            Some(Operation::CompareAndSet { expected, value, swapped: None }),
+            Some(Operation::CompareAndSet { expected: (expected > 0).then_some(expected), value }),
         ),
         _ => (client.call(&["GET", &key]), None),
     };
     match reply {
         Ok(reply) => {
             let operation = match (unknown, reply) {
-                (None, Value::Nil) => Operation::Read { found: 0 },
-                (None, found) => {
-                    Operation::Read { found: found.text().parse().expect("a value that was written") }
-                }
-                (Some(Operation::CompareAndSet { .. }), reply) => {
-                    Operation::CompareAndSet { expected, value, swapped: Some(reply.integer() == 1) }
-                }
+                (None, Value::Nil) => Operation::ReadRegister { found: None },
+                (None, found) => Operation::ReadRegister {
+                    found: Some(found.text().parse().expect("a value that was written")),
+                },
+                (Some(Operation::CompareAndSet { expected, value }), reply) => match reply.integer() {
+                    1 => Operation::CompareAndSet { expected, value },
+                    _ => Operation::CompareFailed { expected },
+                },
                 (Some(write), reply) => {
                     assert!(reply.is_ok(), "SET was answered with {reply}");
                     write

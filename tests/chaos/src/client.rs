@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use redisraft_sim::history::Operation;
+use linearizability::Operation;
 
 use crate::cluster::{encode, Value};
 use crate::record::Record;

@@ -1,5 +1,5 @@
 //! Chaos on real servers: processes of `redis-server` with the module, under faults that a seed draws, and clients whose
-//! history is judged by the simulator's checker.
+//! history is checked for linearizability.
 //!
 //! ```text
 //!   seed --> plan --> nemesis --> fleet: processes, proxy between them, shim (disk, clock)

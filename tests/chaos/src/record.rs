@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
-use redisraft_sim::history::{Event, History, Operation};
-use redisraft_sim::linearizability::{judge, Verdict};
+use linearizability::{judge, Event, Operation, Verdict};
+use redisraft_sim::history::History;
 
 use crate::violation::{Result, Violation};
 
@@ -29,7 +29,7 @@ fn name(operation: &Operation) -> &'static str {
         Operation::SetRegister { .. } => "set",
         Operation::DeleteRegister { .. } => "delete",
         Operation::ExpireRegister { .. } => "expiry",
-        Operation::CompareAndSet { .. } => "compare-and-set",
+        Operation::CompareAndSet { .. } | Operation::CompareFailed { .. } => "compare-and-set",
         Operation::Increment { .. } => "increment",
         Operation::Append { .. } => "append",
         Operation::ReadAll { .. } => "read all",

@@ -1,7 +1,7 @@
 //! What clients ask for. They work on *bundles*, which are judged one by one: a register, a counter and a list that
 //! transactions read and write together, or a lock and a set that its holders add to.
 
-use redisraft_sim::linearizability::MAX_OPERATIONS;
+use linearizability::MAX_OPERATIONS;
 use redisraft_sim::random::Random;
 
 /// Operations on a bundle before clients go on to a fresh one; what is left of the most that can be judged is for

@@ -2,10 +2,10 @@
 
 use crate::coverage;
 use crate::history::History;
-use crate::linearizability::MAX_OPERATIONS;
 use crate::network::Host;
 use crate::random::Random;
 use crate::redis::{Reply, Request, Step};
+use linearizability::MAX_OPERATIONS;
 use std::collections::VecDeque;
 
 /// Operations on a bundle before clients go on to a fresh one; what is left of the most that can be judged is for

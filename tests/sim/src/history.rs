@@ -1,72 +1,8 @@
 //! What clients saw: each operation with the time it was sent and the time it was answered.
 
 use crate::redis::{Reply, Step};
+use linearizability::{Event, Operation};
 use std::collections::BTreeMap;
-
-/// One operation on one bundle.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Operation {
-    ReadRegister {
-        found: Option<u64>,
-    },
-    SetRegister {
-        value: u64,
-    },
-    /// `removed` is unknown when no reply has come.
-    DeleteRegister {
-        removed: Option<bool>,
-    },
-    /// The server took the register away, if it still held this value.
-    ExpireRegister {
-        value: u64,
-    },
-    CompareAndSet {
-        expected: Option<u64>,
-        value: u64,
-    },
-    Increment {
-        count: Option<u64>,
-    },
-    Append {
-        value: u64,
-        length: Option<u64>,
-    },
-    ReadAll {
-        register: Option<u64>,
-        counter: u64,
-        list: Vec<u64>,
-    },
-    WriteAll {
-        value: u64,
-        count: Option<u64>,
-    },
-    /// `SET NX`: a lock is taken. A register that is a lock is only read, taken and given back.
-    SetIfAbsent {
-        value: u64,
-        taken: Option<bool>,
-    },
-    /// The lock is given back, if it still has this value.
-    DeleteIfEqual {
-        value: u64,
-        removed: Option<bool>,
-    },
-    /// A value that was not in the set before.
-    AddMember {
-        value: u64,
-    },
-    /// All members of the set, in any order.
-    ReadMembers {
-        members: Vec<u64>,
-    },
-}
-
-#[derive(Clone, Debug)]
-pub struct Event {
-    pub sent_us: u64,
-    /// `None`: the outcome is unknown; it may have taken effect any time later, or never.
-    pub answered_us: Option<u64>,
-    pub operation: Operation,
-}
 
 /// Events by bundle.
 #[derive(Default)]

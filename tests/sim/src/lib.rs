@@ -27,7 +27,6 @@ pub mod faults;
 pub mod history;
 pub mod joining;
 pub mod judge;
-pub mod linearizability;
 pub mod links;
 pub mod liveness;
 pub mod machine;

@@ -1,12 +1,12 @@
 //! The second phase: nothing goes wrong any more, and the cluster has to converge and serve within a bound.
 
 use crate::client::Client;
-use crate::linearizability::{judge, Verdict};
 use crate::network::Host;
 use crate::plan::{ENOUGH_BACKLOG_BYTES, SHORT_SYNC_US};
 use crate::redis::Step;
 use crate::simulation::{Event, Simulation};
 use crate::{coverage, trace};
+use linearizability::{judge, Verdict};
 use redisraft::consensus::NodeId;
 
 /// From the end of all faults to answers for everything that was ever asked.
