@@ -4,7 +4,7 @@
 mod cluster;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use cluster::damage::{assert_clean, flip_bit, index_of, raftlog_tool, segments};
 use cluster::load::Load;
@@ -20,10 +20,6 @@ fn cluster_of_segments(size: &str, scrub_rate: &str) -> Cluster {
     let mut cluster = Cluster::start_with(&Options { module_arguments, ..Options::default() });
     cluster.calm();
     cluster
-}
-
-fn log_of(cluster: &mut Cluster, node: usize) -> PathBuf {
-    cluster.server(node).directory().join("raftlog")
 }
 
 /// Writes values that can be found in the segments.
@@ -53,7 +49,7 @@ fn wait_healed(cluster: &Cluster, node: usize) {
 /// Ends a node and reads its log as the tool does.
 fn assert_clean_after(cluster: &mut Cluster, node: usize) {
     cluster.kill(node);
-    assert_clean(&log_of(cluster, node));
+    assert_clean(&cluster.log_directory(node));
 }
 
 #[test]
@@ -66,7 +62,7 @@ fn a_follower_that_starts_with_a_damaged_entry_heals_while_clients_write() {
     load.wait_for_more(100);
     let follower = cluster.follower();
     cluster.kill(follower);
-    let log = log_of(&mut cluster, follower);
+    let log = cluster.log_directory(follower);
     assert!(segments(&log).len() > 3, "the damage is to be in an old segment");
     let (segment, _) = flip_bit(&log, b"value-77-");
     cluster.restart(follower);
@@ -79,8 +75,7 @@ fn a_follower_that_starts_with_a_damaged_entry_heals_while_clients_write() {
     let said =
         |line: &str| [&name[..], "at offset", "(entry ", "damaged"].iter().all(|part| line.contains(part));
     assert!(text.lines().any(said), "no line names the damage:\n{text}");
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
     assert_eq!(cluster.local(follower, "GET marked:77").text(), marked(77));
     assert_clean_after(&mut cluster, follower);
     cluster.restart(follower);
@@ -96,7 +91,7 @@ fn every_entry_of_a_segment_can_be_fetched_anew() {
     cluster.wait_converged();
     let follower = cluster.follower();
     cluster.kill(follower);
-    let log = log_of(&mut cluster, follower);
+    let log = cluster.log_directory(follower);
     for number in (20..270).step_by(3) {
         flip_bit(&log, format!("value-{number}-").as_bytes());
     }
@@ -122,7 +117,7 @@ fn a_leader_fetches_the_entry_that_a_follower_needs() {
         assert!(client.repeat(&["SET", &format!("big:{number}"), &value]).is_ok());
     }
     let term = cluster.number(leader, "raft_current_term");
-    flip_bit(&log_of(&mut cluster, leader), b"value-5-");
+    flip_bit(&cluster.log_directory(leader), b"value-5-");
     cluster.restart(follower);
     wait_healed(&cluster, leader);
     cluster.wait_converged();
@@ -138,7 +133,7 @@ fn the_scrub_finds_what_nobody_reads() {
     write_marked(&cluster, 300);
     cluster.wait_converged();
     let follower = cluster.follower();
-    flip_bit(&log_of(&mut cluster, follower), b"value-33-");
+    flip_bit(&cluster.log_directory(follower), b"value-33-");
     std::thread::sleep(millis(500));
     assert_eq!(cluster.number(follower, "raft_corrupt_entries"), 0, "nobody has read it");
     assert!(cluster.connect(follower).run("CONFIG SET raft.log-scrub-rate 100mb").is_ok());
@@ -154,7 +149,7 @@ fn a_node_that_nobody_can_help_refuses_to_start_and_says_what_to_do() {
     let mut cluster = Cluster::start(1);
     write_marked(&cluster, 20);
     cluster.kill(0);
-    flip_bit(&log_of(&mut cluster, 0), b"value-7-");
+    flip_bit(&cluster.log_directory(0), b"value-7-");
     let setup = cluster.server(0).setup().clone();
     let directory = cluster.server(0).directory().to_owned();
     let mut server = Server::spawn(setup.directory(&directory));
@@ -179,8 +174,8 @@ fn two_damaged_nodes_heal_each_other_without_a_leader() {
     write_marked(&cluster, 100);
     cluster.wait_converged();
     (0..3).for_each(|node| cluster.kill(node));
-    flip_bit(&log_of(&mut cluster, 0), b"value-10-");
-    flip_bit(&log_of(&mut cluster, 1), b"value-20-");
+    flip_bit(&cluster.log_directory(0), b"value-10-");
+    flip_bit(&cluster.log_directory(1), b"value-20-");
     cluster.restart(0);
     cluster.restart(1);
     cluster.leader();
@@ -219,7 +214,7 @@ fn a_node_that_was_always_alone_goes_on_behind_the_cut() {
     let mut cluster = Cluster::start(1);
     write_marked(&cluster, 20);
     cluster.kill(0);
-    let log = log_of(&mut cluster, 0);
+    let log = cluster.log_directory(0);
     let index = index_of(&log, b"value-7-");
     flip_bit(&log, b"value-7-");
     cut_at(&log, index);
@@ -243,7 +238,7 @@ fn a_log_that_was_cut_does_not_vote_before_it_has_caught_up() {
     write_marked(&cluster, 50);
     cluster.kill(leader);
     cluster.kill(damaged);
-    cut(&log_of(&mut cluster, damaged), "value-0-");
+    cut(&cluster.log_directory(damaged), "value-0-");
     cluster.restart(damaged);
     cluster.restart(behind);
     assert_eq!(cluster.field(damaged, "raft_trusted"), "no");
@@ -278,7 +273,7 @@ fn a_follower_that_is_cut_under_a_leader_that_goes_on_is_counted_anew() {
     let load = Load::start(&cluster.ports(), 2);
     load.wait_for_more(100);
     cluster.kill(follower);
-    cut(&log_of(&mut cluster, follower), "value-25-");
+    cut(&cluster.log_directory(follower), "value-25-");
     cluster.restart(follower);
     wait_for("the node to be trusted again", seconds(30), || {
         cluster.try_info(follower).is_ok_and(|info| info.get("raft_trusted").is_some_and(|t| t == "yes"))
@@ -288,8 +283,7 @@ fn a_follower_that_is_cut_under_a_leader_that_goes_on_is_counted_anew() {
     cluster.wait_converged();
     assert_eq!(cluster.leader(), leader, "the leader leads on");
     // With the other follower gone, what is answered is on the leader and on the node that was cut.
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
     assert_eq!(cluster.local(follower, "GET marked:49").text(), marked(49));
     assert_clean_after(&mut cluster, follower);
 }
@@ -311,7 +305,7 @@ fn a_directory_that_is_put_back_from_a_backup_is_noticed_by_the_leader_and_catch
     let (leader, follower) = (cluster.leader(), cluster.follower());
     write_marked(&cluster, 50);
     cluster.wait_converged();
-    let log = log_of(&mut cluster, follower);
+    let log = cluster.log_directory(follower);
     let backup = log.with_extension("backup");
     cluster.kill(follower);
     copy(&log, &backup);

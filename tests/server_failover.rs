@@ -9,22 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use cluster::history::Recorder;
-use cluster::load::{Load, Report};
+use cluster::load::Load;
 use cluster::{encode, fault_rounds, millis, seconds, serial, wait_for, Client, Cluster, Failure, Value};
-
-/// Compares the account of a load with every node's own dataset.
-fn verify_on_all_nodes(cluster: &mut Cluster, report: &Report) {
-    cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
-    for node in 0..cluster.size() {
-        let mut connection = cluster.connect(node);
-        report.verify(&mut |command| {
-            let local: Vec<&str> = ["RAFT.DEBUG", "EXEC"].iter().chain(command).copied().collect();
-            connection.call(&local).expect("a read of the node's own dataset")
-        });
-    }
-}
 
 #[test]
 fn killing_the_leader_again_and_again_loses_no_answered_write() {
@@ -47,7 +33,7 @@ fn killing_the_leader_again_and_again_loses_no_answered_write() {
     }
     let report = load.stop();
     assert!(report.answered() > 200 * fault_rounds(), "there was hardly any load: {}", report.answered());
-    verify_on_all_nodes(&mut cluster, &report);
+    cluster.verify_on_all_nodes(&report);
 }
 
 #[test]
@@ -71,7 +57,7 @@ fn killing_a_follower_disturbs_nobody() {
         term,
         "a follower's restart cost the leader its term"
     );
-    verify_on_all_nodes(&mut cluster, &report);
+    cluster.verify_on_all_nodes(&report);
 }
 
 #[test]
@@ -86,7 +72,7 @@ fn killing_all_nodes_at_once_loses_no_answered_write() {
     }
     load.wait_for_more(300);
     let report = load.stop();
-    verify_on_all_nodes(&mut cluster, &report);
+    cluster.verify_on_all_nodes(&report);
 }
 
 #[test]
@@ -150,7 +136,7 @@ fn a_leader_that_stood_still_serves_nothing_stale() {
         }
     }
     let report = load.stop();
-    verify_on_all_nodes(&mut cluster, &report);
+    cluster.verify_on_all_nodes(&report);
     assert_eq!(client.run("GET still").text(), "after");
     assert_eq!(client.run("EXISTS still:lost").text(), "0");
 }

@@ -70,8 +70,7 @@ fn garbage_on_the_peer_port_is_closed_and_harms_nothing() {
     }
     let report = load.stop();
     cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
     assert_eq!(cluster.number(leader, "raft_current_term"), term, "garbage has caused an election");
     for (node, before) in memory_before.into_iter().enumerate() {
         let after = cluster.server(node).resident_bytes();
@@ -211,17 +210,7 @@ fn cutting_the_local_links_under_load_loses_nothing() {
         std::thread::sleep(millis(50));
     }
     assert!(killed >= 20, "only {killed} local links were there to be cut");
-    let report = load.stop();
-    cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
-    for node in 0..3 {
-        let mut connection = cluster.connect(node);
-        report.verify(&mut |command| {
-            let local: Vec<&str> = ["RAFT.DEBUG", "EXEC"].iter().chain(command).copied().collect();
-            connection.call(&local).expect("a read of the node's own dataset")
-        });
-    }
+    cluster.finish(load);
 }
 
 #[test]

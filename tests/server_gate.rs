@@ -41,11 +41,7 @@ fn what_only_looks_like_a_read_is_marked_when_it_has_written() {
 #[test]
 fn a_client_in_two_batches_is_held_until_the_later_one_is_committed() {
     let _serial = serial(seconds(60));
-    let mut cluster = Cluster::start_with(&Options {
-        proxied: true,
-        module_arguments: vec!["election-timeout=20000".to_owned()],
-        ..Options::default()
-    });
+    let mut cluster = Cluster::start_proxied_with_timeout(20_000);
     let ids = cluster.ids();
     let leader = cluster.leader();
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
@@ -82,11 +78,7 @@ fn a_client_in_two_batches_is_held_until_the_later_one_is_committed() {
 #[test]
 fn a_leader_that_steps_down_sends_its_waiting_clients_away() {
     let _serial = serial(seconds(60));
-    let mut cluster = Cluster::start_with(&Options {
-        proxied: true,
-        module_arguments: vec!["election-timeout=3000".to_owned()],
-        ..Options::default()
-    });
+    let mut cluster = Cluster::start_proxied_with_timeout(3000);
     let ids = cluster.ids();
     let leader = cluster.leader();
     let (mut transaction, mut blocked) = (cluster.connect(leader), cluster.connect(leader));

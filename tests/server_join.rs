@@ -95,10 +95,6 @@ fn join(cluster: &Cluster, node: usize, addresses: &[String]) -> Value {
     connection.run(&format!("RAFT.CLUSTER JOIN {}", addresses.join(" ")))
 }
 
-fn log_of(cluster: &mut Cluster, node: usize) -> PathBuf {
-    cluster.server(node).directory().join("raftlog")
-}
-
 /// Bytes of the snapshot that a node has received so far, if it is receiving one.
 fn received_bytes(log: &PathBuf) -> Option<u64> {
     let names = std::fs::read_dir(log).ok()?;
@@ -143,7 +139,7 @@ fn a_joiner_killed_while_its_snapshot_arrives_joins_again_with_the_whole_dataset
     let members = cluster.ids();
     let addresses = [seed(&cluster, leader)];
     let (node, id) = grow_with_id(&mut cluster, leader);
-    let log = log_of(&mut cluster, node);
+    let log = cluster.log_directory(node);
     set_links(&cluster, id, &members, SLOW);
     for _ in 0..2 {
         let joined = join(&cluster, node, &addresses);
@@ -180,7 +176,7 @@ fn a_joiner_killed_while_its_snapshot_arrives_can_be_removed_and_joins_as_a_new_
     let leader = cluster.leader();
     let members = cluster.ids();
     let (node, id) = grow_with_id(&mut cluster, leader);
-    let log = log_of(&mut cluster, node);
+    let log = cluster.log_directory(node);
     set_links(&cluster, id, &members, SLOW);
     let joined = join(&cluster, node, &[seed(&cluster, leader)]);
     assert!(joined.is_ok(), "{joined}");
@@ -206,7 +202,7 @@ fn a_node_joins_through_a_learner_that_is_still_receiving_its_snapshot() {
     let leader = cluster.leader();
     let members = cluster.ids();
     let (learner, id) = grow_with_id(&mut cluster, leader);
-    let log = log_of(&mut cluster, learner);
+    let log = cluster.log_directory(learner);
     set_links(&cluster, id, &members, SLOW);
     let joined = join(&cluster, learner, &[seed(&cluster, leader)]);
     assert!(joined.is_ok(), "{joined}");

@@ -95,8 +95,7 @@ fn a_follower_is_removed_under_load() {
     assert!(again.is_error("ERR ") && again.text().contains("removed already"), "{again}");
     let accounts = clients.stop_within("a follower removed", seconds(60));
     without_errors(&accounts);
-    let joined =
-        cluster.connect(follower).run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(leader)));
+    let joined = cluster.join(follower, leader);
     assert!(joined.is_ok(), "{joined}");
     cluster.wait_voting(3);
     assert_ne!(cluster.id(follower), id, "an id is used once");
@@ -153,9 +152,7 @@ fn join(cluster: &mut Cluster, seed: usize) -> usize {
 }
 
 fn join_through(cluster: &Cluster, node: usize, seed: usize) {
-    let mut connection = cluster.connect(node);
-    connection.set_timeout(seconds(60)).expect("a timeout");
-    let joined = connection.run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(seed)));
+    let joined = cluster.join(node, seed);
     assert!(joined.is_ok(), "{joined}");
     wait_for("the new node to vote", seconds(60), || {
         cluster.try_info(node).is_ok_and(|info| info.get("raft_is_voting").is_some_and(|is| is == "yes"))

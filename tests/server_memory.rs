@@ -22,16 +22,12 @@ fn files(cluster: &mut Cluster, node: usize) -> Vec<String> {
     names.filter(|name| name != "dump.rdb").collect()
 }
 
-fn join(cluster: &Cluster, node: usize, seed: usize) -> String {
-    cluster.connect(node).run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(seed))).text()
-}
-
 /// Starts a node again that was killed: it knows nothing, and takes the place of the one that it was.
 fn come_back(cluster: &mut Cluster, node: usize, seed: usize, former: u64) {
     cluster.restart(node);
     assert_eq!(cluster.field(node, "raft_state"), "uninitialized");
     assert!(cluster.connect(node).run("GET any").is_error("NOCLUSTER"));
-    assert_eq!(join(cluster, node, seed), "OK");
+    assert_eq!(cluster.join(node, seed).text(), "OK");
     cluster.wait_voting(cluster.size());
     assert_ne!(cluster.id(node), former, "an id is used once");
     for other in 0..cluster.size() {
@@ -60,8 +56,7 @@ fn a_node_that_was_killed_comes_back_as_another_one() {
     load.wait_for_more(100);
     let report = load.stop();
     cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
     // A leader, too: by way of a node that has come back before.
     let leader = cluster.leader();
     let former = cluster.id(leader);
@@ -73,8 +68,7 @@ fn a_node_that_was_killed_comes_back_as_another_one() {
     });
     come_back(&mut cluster, leader, seed, former);
     cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
     for node in 0..3 {
         wait_for("a snapshot", seconds(60), || cluster.connect(node).run("RAFT.DEBUG COMPACT").is_ok());
         // A process that is killed while its child writes a dump leaves that behind, as a plain server does.
@@ -101,7 +95,7 @@ fn data_that_a_server_has_becomes_a_snapshot_in_memory() {
     drop(plain);
     cluster.restart(0);
     assert!(cluster.connect(0).run("RAFT.CLUSTER INIT").text().starts_with("OK"));
-    assert_eq!(join(&cluster, 1, 0), "OK");
+    assert_eq!(cluster.join(1, 0).text(), "OK");
     cluster.wait_voting(2);
     cluster.wait_converged();
     assert_eq!(cluster.local(1, "GET before").text(), "init");
@@ -113,7 +107,7 @@ fn data_that_a_server_has_becomes_a_snapshot_in_memory() {
     assert!(cluster.connect(leader).run(&format!("RAFT.NODE REMOVE {former}")).is_ok());
     wait_for("the node to know", seconds(60), || cluster.field(other, "raft_state") == "removed");
     assert!(cluster.connect(other).call(&["CONFIG", "SET", "save", "3600 1"]).expect("a reply").is_ok());
-    assert_eq!(join(&cluster, other, leader), "OK");
+    assert_eq!(cluster.join(other, leader).text(), "OK");
     cluster.wait_voting(2);
     assert_eq!(cluster.connect(other).run("CONFIG GET save").text(), "save ", "the module's own again");
     assert_ne!(cluster.id(other), former);
@@ -132,7 +126,7 @@ fn only_what_was_in_memory_is_replaced() {
     cluster.restart(0);
     assert!(cluster.connect(0).run("RAFT.CLUSTER INIT").text().starts_with("OK"));
     for node in 1..3 {
-        assert_eq!(join(&cluster, node, 0), "OK");
+        assert_eq!(cluster.join(node, 0).text(), "OK");
     }
     cluster.wait_voting(3);
     assert!(cluster.client().run("SET mixed cluster").is_ok());

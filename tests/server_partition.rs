@@ -118,8 +118,7 @@ fn a_follower_that_comes_back_does_not_depose_the_leader() {
     cluster.wait_converged();
     assert_eq!(cluster.leader(), leader);
     assert_eq!(cluster.number(leader, "raft_current_term"), term);
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
 }
 
 #[test]
@@ -139,10 +138,7 @@ fn a_chain_of_nodes_has_one_stable_leader() {
     cluster.wait_settled(millis(4 * ELECTION_TIMEOUT_MS));
     load.wait_for_more(300);
     cluster.proxy().heal_all();
-    let report = load.stop();
-    cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.finish(load);
 }
 
 #[test]
@@ -160,10 +156,7 @@ fn one_way_links_lose_nothing() {
         load.wait_for_more(200);
         cluster.proxy().heal_all();
     }
-    let report = load.stop();
-    cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.finish(load);
 }
 
 #[test]

@@ -126,10 +126,7 @@ fn a_dead_leader_is_replaced_when_its_lease_is_over() {
         cluster.restart(leader);
         cluster.wait_voting(3);
     }
-    let report = load.stop();
-    cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.finish(load);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 mod cluster;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Output;
 
 use cluster::damage::{index_of, raftlog_tool};
@@ -27,12 +27,8 @@ fn three_of(size: usize) -> Cluster {
 }
 
 fn join(cluster: &Cluster, node: usize, seed: usize) {
-    let reply = cluster.connect(node).run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(seed)));
+    let reply = cluster.join(node, seed);
     assert!(reply.is_ok(), "node {node} joins: {reply}");
-}
-
-fn log_of(cluster: &mut Cluster, node: usize) -> PathBuf {
-    cluster.server(node).directory().join("raftlog")
 }
 
 fn client_of(cluster: &Cluster, nodes: &[usize]) -> Client {
@@ -90,14 +86,14 @@ fn one_node_that_is_left_begins_a_new_cluster_and_others_join_it() {
     load.wait_for_more(300);
     let report = load.stop();
     cluster.wait_converged();
-    let log = log_of(&mut cluster, 0);
+    let log = cluster.log_directory(0);
     let old_id = cluster.field(0, "raft_dbid");
     let refused = recover(4, &["--single", "--apply"], &log);
     assert!(refused.contains("in use"), "{refused}");
     (0..3).for_each(|node| cluster.kill(node));
     // Two are lost; their directories come to light again later.
     for node in 1..3 {
-        let log = log_of(&mut cluster, node);
+        let log = cluster.log_directory(node);
         fs::rename(&log, log.with_extension("lost")).expect("rename");
     }
     assert!(recover(0, &["--single"], &log).contains("dry run"));
@@ -117,7 +113,7 @@ fn one_node_that_is_left_begins_a_new_cluster_and_others_join_it() {
     wait_voters(&cluster, &new, 3);
     // The lost ones are a majority of the old cluster, and call the node that was their third.
     for node in 1..3 {
-        let log = log_of(&mut cluster, node);
+        let log = cluster.log_directory(node);
         fs::rename(log.with_extension("lost"), &log).expect("rename");
         cluster.restart(node);
     }
@@ -165,7 +161,7 @@ fn what_was_never_committed_is_kept_behind_a_snapshot() {
     // Nobody can commit this, and nobody is told that it was done.
     let mut alone = cluster.connect(leader);
     alone.send(&["SET", "never", "committed-by-anybody"]).expect("sent");
-    let log = log_of(&mut cluster, leader);
+    let log = cluster.log_directory(leader);
     let mut index = 0;
     wait_for("the entry in the leader's log", seconds(60), || {
         let reader = Reader::open(&log).expect("a log");
@@ -226,7 +222,7 @@ fn named_members_begin_together() {
     cluster.wait_converged();
     let own = cluster.id(0);
     (0..3).for_each(|node| cluster.kill(node));
-    let log = log_of(&mut cluster, 0);
+    let log = cluster.log_directory(0);
     let file = log.with_file_name("members.txt");
     let line = |id: &str, port: u16| format!("{id} 127.0.0.1:{port} 127.0.0.1:{}\n", port + 10_000);
     let text = [
@@ -239,7 +235,7 @@ fn named_members_begin_together() {
     assert!(shown.contains("made: the directory of node 2147483001"), "{shown}");
     for (node, id) in [(3, 2_147_483_001_u64), (4, 2_147_483_002)] {
         let made = log.with_file_name("raftlog.recovered").join(format!("member-{id}"));
-        fs::rename(made, log_of(&mut cluster, node)).expect("rename");
+        fs::rename(made, cluster.log_directory(node)).expect("rename");
     }
     let new = [0, 3, 4];
     // One of three is no majority, also with all the data.

@@ -151,8 +151,7 @@ fn leaders_and_followers_compact_while_clients_write() {
         assert!(received <= 1, "node {node} has followed all the time, and received {received} snapshots");
     }
     cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
     for node in 0..3 {
         check_filled(&cluster, node);
         let entries = cluster.number(node, "raft_log_entries");
@@ -170,8 +169,7 @@ fn leaders_and_followers_compact_while_clients_write() {
     }
     cluster.leader();
     cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
     (0..3).for_each(|node| check_filled(&cluster, node));
 }
 
@@ -201,17 +199,12 @@ fn a_follower_that_was_away_comes_back_by_a_snapshot_and_then_entries() {
     let report = load.stop();
     cluster.wait_converged();
     check_filled(&cluster, follower);
-    let mut connection = cluster.connect(follower);
-    report.verify(&mut |command| {
-        let local: Vec<&str> = ["RAFT.DEBUG", "EXEC"].iter().chain(command).copied().collect();
-        connection.call(&local).expect("a read of the node's own dataset")
-    });
+    cluster.verify_on(follower, &report);
     let received = cluster.number(follower, "raft_snapshots_received");
     assert!(received <= 5, "{received} snapshots: it went round in circles");
     cluster.kill(leader);
     cluster.leader();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
 }
 
 #[test]
@@ -224,7 +217,7 @@ fn a_new_member_is_brought_a_snapshot_and_keeps_its_members_over_a_restart() {
     write_keys(&mut cluster.connect(0), 0, 1000);
     compact(&cluster, 0);
     for node in 1..3 {
-        let joined = cluster.connect(node).run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(0)));
+        let joined = cluster.join(node, 0);
         assert!(joined.is_ok(), "{joined}");
     }
     cluster.wait_voting(3);
@@ -262,7 +255,7 @@ fn init_makes_the_servers_data_the_first_snapshot() {
     check_filled(&cluster, 0);
     assert_eq!(cluster.info(0)["raft_snapshot_last_idx"], "1");
     write_keys(&mut cluster.connect(0), 0, 10);
-    let joined = cluster.connect(1).run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(0)));
+    let joined = cluster.join(1, 0);
     assert!(joined.is_ok(), "{joined}");
     cluster.wait_voting(2);
     cluster.wait_converged();
@@ -330,14 +323,9 @@ fn kill_9_at_any_moment_of_a_compaction_or_an_installation_loses_nothing() {
     }
     let report = load.stop();
     cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
     for node in 0..3 {
-        let mut connection = cluster.connect(node);
-        report.verify(&mut |command| {
-            let local: Vec<&str> = ["RAFT.DEBUG", "EXEC"].iter().chain(command).copied().collect();
-            connection.call(&local).expect("a read of the node's own dataset")
-        });
+        cluster.verify_on(node, &report);
         // A compaction may still be under way. What children that died with the server have half-written is removed when it is a
         // minute old.
         wait_for(&format!("node {node} to leave no dump behind"), PATIENCE, || {
@@ -471,10 +459,6 @@ fn while_a_server_loads_administrators_are_refused_at_once() {
     assert_eq!(cluster.client().run("DBSIZE").integer(), 500);
 }
 
-fn log_of(cluster: &mut Cluster, node: usize) -> PathBuf {
-    cluster.server(node).directory().join("raftlog")
-}
-
 /// The node has found damage, taken one snapshot for it - `counter` counts them - and has no hole any more.
 fn wait_whole(cluster: &Cluster, node: usize, counter: &str) {
     wait_for("the damage to be found and gone", PATIENCE, || {
@@ -494,7 +478,7 @@ fn an_entry_that_is_damaged_here_and_purged_everywhere_else_comes_as_a_snapshot(
     write_keys(&mut cluster.connect(leader), 0, 1000);
     cluster.wait_converged();
     cluster.kill(follower);
-    let log = log_of(&mut cluster, follower);
+    let log = cluster.log_directory(follower);
     let oldest = segments(&log)[0].clone();
     flip_bit(&log, b"\n77:v");
     for node in (0..3).filter(|node| *node != follower) {
@@ -517,8 +501,7 @@ fn an_entry_that_is_damaged_here_and_purged_everywhere_else_comes_as_a_snapshot(
     assert_clean(&log);
     cluster.restart(follower);
     cluster.wait_converged();
-    let mut client = cluster.client();
-    report.verify(&mut |command| client.repeat(command));
+    cluster.verify(&report);
     check_filled(&cluster, follower);
 }
 
@@ -532,7 +515,7 @@ fn a_node_alone_puts_a_snapshot_of_its_dataset_in_the_place_of_a_damaged_entry()
     cluster.restart(0); // what it has just written is not in its memory any more
     cluster.leader();
     let before = cluster.wait_converged();
-    let log = log_of(&mut cluster, 0);
+    let log = cluster.log_directory(0);
     flip_bit(&log, b"\n77:v");
     assert!(cluster.connect(0).run("CONFIG SET raft.log-scrub-rate 100mb").is_ok());
     wait_whole(&cluster, 0, "raft_snapshots_created");
@@ -628,8 +611,7 @@ fn times_to_live_of_hash_fields_survive_snapshots() {
     assert!(before[0].array()[1].integer() > 0, "{}", before[0]);
     (0..2).for_each(|node| compact(&cluster, node));
     let joiner = cluster.grow();
-    let joined =
-        cluster.connect(joiner).run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(leader)));
+    let joined = cluster.join(joiner, leader);
     assert!(joined.is_ok(), "{joined}");
     cluster.wait_voting(3);
     assert_eq!(cluster.number(joiner, "raft_snapshots_received"), 1);

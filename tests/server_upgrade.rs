@@ -48,9 +48,7 @@ fn remove_leader(cluster: &Cluster, node: usize) {
 }
 
 fn join(cluster: &Cluster, node: usize, through: usize) {
-    let mut connection = cluster.connect(node);
-    connection.set_timeout(seconds(60)).expect("a timeout");
-    let joined = connection.run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(through)));
+    let joined = cluster.join(node, through);
     assert!(joined.is_ok(), "{joined}");
     wait_field(cluster, node, "raft_is_voting", "yes");
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::client::Client;
+use super::load::{Load, Report};
 use super::ports::peer_port;
 use super::proxy::{Fault, Proxy};
 use super::server::{Server, Setup};
@@ -87,6 +88,12 @@ impl Cluster {
     /// Like [`start`](Self::start) with a proxy between the nodes.
     pub fn start_proxied(size: usize) -> Self {
         Self::start_with(&Options { size, proxied: true, ..Options::default() })
+    }
+
+    /// Three nodes behind a proxy, whose leader stays for `election_timeout_ms` when it is cut off.
+    pub fn start_proxied_with_timeout(election_timeout_ms: u64) -> Self {
+        let module_arguments = vec![format!("election-timeout={election_timeout_ms}")];
+        Self::start_with(&Options { proxied: true, module_arguments, ..Options::default() })
     }
 
     /// Starts a cluster.
@@ -409,6 +416,44 @@ impl Cluster {
     /// Reads from a node's own dataset, past Raft.
     pub fn local(&self, node: usize, line: &str) -> Value {
         self.connect(node).run(&format!("RAFT.DEBUG EXEC {line}"))
+    }
+
+    pub fn log_directory(&self, node: usize) -> PathBuf {
+        self.nodes[node].directory().join("raftlog")
+    }
+
+    /// Tells `node` to join the cluster of `seed`, and returns its reply.
+    pub fn join(&self, node: usize, seed: usize) -> Value {
+        self.connect(node).run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", self.port(seed)))
+    }
+
+    /// Stops a load, and checks its account with [`verify_on_all_nodes`](Self::verify_on_all_nodes).
+    pub fn finish(&mut self, load: Load) {
+        self.verify_on_all_nodes(&load.stop());
+    }
+
+    /// Waits until the running nodes have converged, then checks the account of a load through the leader and on each.
+    pub fn verify_on_all_nodes(&mut self, report: &Report) {
+        self.wait_converged();
+        self.verify(report);
+        for node in self.running() {
+            self.verify_on(node, report);
+        }
+    }
+
+    /// Checks the account of a load through the leader.
+    pub fn verify(&self, report: &Report) {
+        let mut client = self.client();
+        report.verify(&mut |command| client.repeat(command));
+    }
+
+    /// Checks the account of a load against the dataset of one node.
+    pub fn verify_on(&self, node: usize, report: &Report) {
+        let mut connection = self.connect(node);
+        report.verify(&mut |command| {
+            let local = [&["RAFT.DEBUG", "EXEC"], command].concat();
+            connection.call(&local).expect("a read of the node's own dataset")
+        });
     }
 }
 

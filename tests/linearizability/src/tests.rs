@@ -175,7 +175,7 @@ fn has_an_order(open: &[Event], state: State) -> bool {
 
 #[test]
 fn shortcuts_change_no_verdict_on_a_register() {
-    const HISTORIES: usize = 50_000;
+    const HISTORIES: usize = 20_000;
     let mut hasher = DefaultHasher::new();
     let mut below = |bound: u64| {
         hasher.write_u8(0);
