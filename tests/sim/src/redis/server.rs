@@ -15,6 +15,7 @@ use crate::random::Random;
 use redisraft::node::bridge::{Answer, Bridge, Ticket};
 use redisraft::server::commands::Class;
 use redisraft::server::gate::{Access, Closed, Gate, Mark};
+use redisraft::server::queued::Queued;
 use redisraft::server::roles::Roles;
 use redisraft::server::routing::{elsewhere, on_leader, Elsewhere, OnLeader};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -426,7 +427,8 @@ impl Server {
             return self.elsewhere(id, request, fresh, turn);
         }
         self.expire(turn.wall_ms);
-        let class = if request.step.may_write() { Class::Write } else { Class::Read };
+        let (may_write, keys) = classify(id, &request);
+        let class = if may_write { Class::Write } else { Class::Read };
         let OnLeader::Execute { access, writes } = on_leader(class, &self.gate) else {
             coverage::mark("write refused in an outage");
             let connection = self.connections.get_mut(&id).expect("it asks");
@@ -435,7 +437,6 @@ impl Server {
         if writes {
             self.gate.wrote();
         }
-        let keys = keys_read(request.bundle, &request.step);
         let hold = self.gate.hold(id, access);
         if hold.protect {
             self.protect(vec![id]);
@@ -620,6 +621,22 @@ impl Server {
             }
         }
     }
+}
+
+/// Returns whether a request may write, and the keys that it reads. A transaction is queued as the module queues it.
+fn classify(client: u64, request: &Request) -> (bool, Option<Vec<u64>>) {
+    let keys = keys_read(request.bundle, &request.step);
+    if !matches!(request.step, Step::ReadAll | Step::WriteAll { .. } | Step::Exec { .. }) {
+        return (request.step.may_write(), keys);
+    }
+    let queued = Queued::default();
+    queued.begin(client);
+    match keys {
+        Some(keys) => keys.into_iter().for_each(|key| queued.add_read(client, Some(vec![key]))),
+        None => queued.add_write(client),
+    }
+    let transaction = queued.end(client).expect("begun above");
+    (transaction.writes, transaction.keys_read())
 }
 
 fn over(connection: &Connection, now_us: u64) -> bool {
