@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# All checks: format, lints, and every test, without and with the Redis module. FULL=1 runs the long fault loops.
+# All checks: format, lints, and every test. FULL=1 runs the long fault loops.
+# SERIAL=1 runs nothing beside the tests.
 # Inputs and seeds are the recorded ones, so the result depends on the code alone. scripts/search.sh looks for new ones.
 # In the background begin it with setsid: when the shell ends that began it, the system wakes every server that a test has paused.
 set -euo pipefail
@@ -8,25 +9,20 @@ FOR_TESTS=1
 
 { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1 || rustup component add rustfmt clippy
 
-output="$(mktemp)"
-trap 'rm -f "$output"' EXIT
-failed=()
+output="$(mktemp -d)"
+trap 'rm -rf "$output"' EXIT
 
+# check NAME COMMAND ..
 check() {
     local name="$1" started=$SECONDS
     shift
     echo "== $name: $*"
-    if "$@" 2>&1 | tee -a "$output"; then
+    if "$@" 2>&1 | tee -a "$output/all"; then
         echo "== $name: passed in $((SECONDS - started)) s"
     else
         echo "== $name: FAILED after $((SECONDS - started)) s"
-        failed+=("$name")
+        echo "FAILED: $name" >>"$output/failed"
     fi
-}
-
-# What was built is on the disk before the tests begin: the logs of the first servers would wait for it.
-run_tests() {
-    cargo test "$@" --no-run && sync && cargo test "$@" --no-fail-fast
 }
 
 # A thousand clients of a test need as many descriptors; some systems give 1024.
@@ -35,24 +31,44 @@ ulimit -Sn 16384 2>/dev/null || ulimit -Sn "$(ulimit -Hn)"
 # does each plain `cargo test`.
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 
+# These spend much of their time waiting for servers and disks. They all use the one debug build of the workspace.
+timed_checks() {
+    check "tests" cargo test --workspace --no-fail-fast
+    check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
+}
+
+# These only compute and depend on no clock, so they use the processor time that the timed checks leave.
+idle_checks() {
+    renice -n 19 -p "$BASHPID" >/dev/null || true
+    check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..200 --kept tests/sim/seeds.txt
+    check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..10 --twice
+    # The feature `redis` only adds code, so the tests need no second run without it.
+    check "lints without Redis" cargo clippy --workspace --all-targets --no-default-features -- -D warnings
+    check "lints" cargo clippy --workspace --all-targets -- -D warnings
+    check "lints of the fuzz targets" scripts/fuzz.sh --lint
+    check "fuzz corpus" scripts/fuzz.sh --replay
+}
+
 check "format" cargo fmt --all --check
 check "format of the fuzz targets" cargo fmt --manifest-path fuzz/Cargo.toml --check
 check "mutants fit the code" tests/mutants/run.sh --check
-check "lints without Redis" cargo clippy --workspace --all-targets --no-default-features -- -D warnings
-check "lints" cargo clippy --workspace --all-targets -- -D warnings
-check "lints of the fuzz targets" scripts/fuzz.sh --lint
-check "tests without Redis" run_tests --workspace --no-default-features
-check "tests with real servers" run_tests --workspace
-# With the whole workspace, as above, so that nothing is built anew.
-check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
-check "simulation" cargo run --release -p redisraft-sim --bin sim -- --seeds 0..200 --kept tests/sim/seeds.txt
-check "simulation, each seed twice" cargo run --release -p redisraft-sim --bin sim -- --seeds 0..10 --twice
-check "fuzz corpus" scripts/fuzz.sh --replay
+check "build" cargo test --workspace --no-run
+sync # or the logs of the first servers wait until the build is on the disk
+if [ -n "${SERIAL:-}" ]; then
+    timed_checks
+    idle_checks
+else
+    # A pipeline runs both at once, and unlike a background job it ends with Ctrl-C.
+    idle_checks >"$output/idle" 2>&1 | timed_checks </dev/null
+    cat "$output/idle"
+fi
 
-awk '/^test result:/ { passed += $4; failed += $6; ignored += $8 }
-    END { printf "\n%d tests passed, %d failed, %d ignored\n", passed, failed, ignored }' "$output"
-if [ "${#failed[@]}" -gt 0 ]; then
-    printf 'FAILED: %s\n' "${failed[@]}"
+totals="$(awk '/^test result:/ { passed += $4; failed += $6; ignored += $8 } END { print passed + 0, failed + 0, ignored + 0 }' "$output/all")"
+read -r passed failed ignored <<<"$totals"
+printf '\n%d tests passed, %d failed, %d ignored\n' "$passed" "$failed" "$ignored"
+if [ -e "$output/failed" ]; then
+    cat "$output/failed"
     exit 1
 fi
 echo "all checks passed in $SECONDS s"
+echo "$passed passed, $failed failed"

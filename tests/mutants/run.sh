@@ -72,11 +72,16 @@ build() {
     cargo "$@" >"$log" 2>&1 || { echo "does not compile, see $log" && false; }
 }
 
+# The arguments of `cargo test` for a patch, if it has any. The simulator is a default member too, and need not be built.
+test_arguments() {
+    header "$1" Test | sed -E '/(^| )(-p|--package|--workspace)\b/!s/^/-p redisraft /'
+}
+
 # Each of the following functions prints its verdict on the scratch copy, and succeeds if the mutant was found.
 
 by_test() {
     local arguments status=0
-    read -ra arguments <<<"$(header "$1" Test)"
+    read -ra arguments <<<"$(test_arguments "$1")"
     build test --no-run "${arguments[@]}" || return
     timeout 3600 cargo test "${arguments[@]}" >"$log" 2>&1 || status=$?
     case "$status" in
@@ -89,9 +94,9 @@ by_test() {
 by_seeds() {
     local seeds seed
     seeds="$(header "$1" Seeds)"
-    CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=256 CARGO_PROFILE_RELEASE_DEBUG=0 \
-        CARGO_PROFILE_RELEASE_INCREMENTAL=true build build --release -p redisraft-sim --bin sim || return
-    if timeout 3600 "$CARGO_TARGET_DIR/release/sim" --seeds "0..$seeds" --fail-fast --jobs "${JOBS:-0}" >"$log" 2>&1; then
+    build build --profile sim --config profile.sim.incremental=true --config profile.sim.codegen-units=256 \
+        -p redisraft-sim --bin sim || return
+    if timeout 3600 "$CARGO_TARGET_DIR/sim/sim" --seeds "0..$seeds" --fail-fast --jobs "${JOBS:-0}" >"$log" 2>&1; then
         echo "SURVIVED $seeds seeds"
         return 1
     fi
@@ -120,7 +125,7 @@ compiles() {
 # A test that fails without the defect proves nothing by failing with it.
 tests_pass_unchanged() {
     local name arguments log="$scratch/logs/unchanged.log"
-    for name in "${names[@]}"; do header "$name" Test; done | sort -u | while read -ra arguments; do
+    for name in "${names[@]}"; do test_arguments "$name"; done | sort -u | while read -ra arguments; do
         if ! cargo test "${arguments[@]}" >"$log" 2>&1 </dev/null; then
             echo "cargo test ${arguments[*]} fails without a mutant, see $log"
             exit 1
