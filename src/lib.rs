@@ -1,7 +1,8 @@
 //! redis-raft: a module that makes a group of stock `redis-server` processes one linearizable Redis.
 //!
-//! The rooms, and the one direction in which they may know each other:
-//! `redis -> server -> node -> {consensus, snapshot -> log, link -> resp}`, `recover -> node`. See docs/internals/architecture.md.
+//! Imports between the modules go in one direction:
+//! `redis -> server -> node -> {consensus, snapshot -> log, link -> resp}`, `recover -> node`. See
+//! docs/internals/architecture.md.
 #![deny(unsafe_code)]
 
 pub mod consensus;

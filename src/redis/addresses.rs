@@ -1,4 +1,4 @@
-//! The addresses of this node: where its server listens, where it hears its peers, and the one that others are told.
+//! This node's addresses: where the server listens, where the node listens for peers, and the address it announces.
 
 use super::ffi::{self, Context};
 use crate::node::address::HostPort;
@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 const LOOPBACK: &str = "127.0.0.1";
 
-/// The server's `bind`, without the sign that makes an address optional: of those the ones that this machine has are left.
+/// The addresses in the server's `bind`. An optional one (`-address`) is included only if this machine has it.
 pub struct Binds(Vec<String>);
 
 impl Binds {
@@ -23,17 +23,17 @@ impl Binds {
         Ok(Binds(there.map(str::to_string).collect()))
     }
 
-    /// Every IPv4 address of the machine.
+    /// Whether the server listens on all IPv4 addresses.
     fn all_v4(&self) -> bool {
         self.0.is_empty() || self.0.iter().any(|bind| bind == "*" || bind == "0.0.0.0")
     }
 
-    /// Every IPv6 address of the machine, if there is any.
+    /// Whether the server listens on all IPv6 addresses, provided that the machine has IPv6.
     fn all_v6(&self) -> bool {
         self.0.iter().any(|bind| bind == "::*" || bind == "::")
     }
 
-    /// Those that name one address each.
+    /// The entries that are not wildcards.
     fn named(&self) -> impl Iterator<Item = &str> {
         let named = self.0.iter().map(String::as_str);
         named.filter(|bind| !["*", "0.0.0.0", "::*", "::"].contains(bind))
@@ -54,8 +54,8 @@ impl Binds {
         resolve(host, port).map_err(|reason| format!("bind {host}: {reason}"))
     }
 
-    /// The host that others are told without `raft.addr`: the server listens there, and other machines reach it if they reach any.
-    /// `own` are the addresses of this machine.
+    /// The host to announce if `raft.addr` is not set: one on which the server listens, preferably reachable from other
+    /// machines. `own` lists this machine's addresses.
     fn announced(&self, own: &[IpAddr]) -> String {
         let outer = |is_v6: bool| own.iter().find(|ip| ip.is_ipv6() == is_v6 && is_outer(ip));
         let wild = [(self.all_v4(), false), (self.all_v6(), true)].into_iter();
@@ -68,7 +68,7 @@ impl Binds {
         wild.map(IpAddr::to_string).or_else(single).unwrap_or_else(inner)
     }
 
-    /// Whether the server listens at an address of this machine.
+    /// Whether the server listens on `ip`, which is an address of this machine.
     fn hold(&self, ip: &IpAddr) -> bool {
         let wild = if ip.is_ipv4() { self.all_v4() } else { self.all_v6() };
         wild || self.single().any(|(_, bound)| bound == *ip)
@@ -77,9 +77,9 @@ impl Binds {
     /// Where to listen for peers: on the addresses that the server itself listens on.
     fn for_peers(&self, peer: &HostPort) -> Result<Vec<SocketAddr>, String> {
         let v6_works = || TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
-        // A name is not looked up for this: it may take long, and mean another address tomorrow.
+        // A host name is not resolved here: that may be slow, and the result may change.
         let is_v4 = !peer.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
-        // A socket for every IPv6 address takes those of IPv4 as well.
+        // An IPv6 wildcard socket also accepts IPv4 connections.
         let wild = match () {
             _ if self.all_v6() && (!is_v4 || !self.all_v4()) && v6_works() => Some("::"),
             _ if self.all_v4() || self.0.iter().all(|bind| bind == "::*") => Some("0.0.0.0"),
@@ -96,7 +96,7 @@ impl Binds {
     }
 }
 
-/// Neither loopback nor good on one network interface only.
+/// Whether `ip` is neither a loopback nor a link-local address.
 fn is_outer(ip: &IpAddr) -> bool {
     let is_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
@@ -110,7 +110,7 @@ fn resolve(host: &str, port: u16) -> Result<SocketAddr, String> {
     found.ok_or_else(|| "it cannot be resolved".to_string())
 }
 
-/// The addresses of this machine; none where the system does not tell, as under Debian's unit.
+/// This machine's addresses. Empty if the system hides them, as it does under Debian's systemd unit.
 fn own_addresses() -> Vec<IpAddr> {
     let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let addresses = interfaces.filter_map(|interface| {
@@ -121,7 +121,7 @@ fn own_addresses() -> Vec<IpAddr> {
     addresses.collect()
 }
 
-/// The address that others are told: `raft.addr`, or one that is found out. `port` is where clients are served.
+/// The address to announce: `raft.addr`, or one derived from `bind` and the client port `port`.
 pub fn announced(binds: &Binds, settings: &Settings, port: u16) -> Result<String, String> {
     find_announced(binds, settings, port).map(|address| ANNOUNCED.get_or_init(|| address).clone())
 }
@@ -141,7 +141,7 @@ fn find_announced(binds: &Binds, settings: &Settings, port: u16) -> Result<Strin
     let address =
         HostPort::parse(&settings.addr).map_err(|error| format!("addr '{}': {error}", settings.addr))?;
     if let Ok(ip) = address.host.parse::<IpAddr>() {
-        // With another port somebody forwards.
+        // A different port implies port forwarding, which cannot be checked.
         if address.port == port && own.contains(&ip) && !binds.hold(&ip) {
             log::warn!(
                 "raft.addr is {}, where this server does not listen: add {ip} to bind ({})",
@@ -153,11 +153,11 @@ fn find_announced(binds: &Binds, settings: &Settings, port: u16) -> Result<Strin
     Ok(settings.addr.clone())
 }
 
-/// The address that others are told, once it is known.
+/// The announced address, once it is known.
 static ANNOUNCED: OnceLock<String> = OnceLock::new();
 
-/// With `protected-mode` a server refuses other machines until its default user has a password. Users are known only when it is
-/// about to serve.
+/// Warns if `protected-mode` will refuse other machines because the default user has no password. Call this only when
+/// the server is about to serve: it has not read its users before.
 pub fn warn_if_protected(ctx: Context) {
     let is = |name: &str, value: &str| ffi::config_get(ctx, name).is_ok_and(|found| found == value);
     let address = ANNOUNCED.get().map(|address| HostPort::parse(address));
@@ -178,7 +178,7 @@ pub fn warn_if_protected(ctx: Context) {
     }
 }
 
-/// Looks the host of an address up, which may take long.
+/// Warns if the host of `address` cannot be resolved. This may block for a long time.
 pub fn warn_if_unknown(address: &str) {
     let host = HostPort::parse(address).map_or(address, |address| address.host);
     if let Err(reason) = resolve(host, 0) {
@@ -224,7 +224,7 @@ mod tests {
         ] {
             assert_eq!(binds(line).announced(&own), host, "bind {line}");
         }
-        // A machine without a network, or a system that does not tell.
+        // A machine without a network, or a system that hides its addresses.
         for (line, host) in [("* ::*", "127.0.0.1"), ("::*", "::1"), ("127.0.0.1 10.0.0.5", "10.0.0.5")] {
             assert_eq!(binds(line).announced(&[]), host, "bind {line}");
         }

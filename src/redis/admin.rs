@@ -1,5 +1,5 @@
-//! `RAFT.CLUSTER` and `RAFT.NODE`: the administrator's commands. Each blocks its client until the raft thread
-//! has an answer.
+//! The administrative commands `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`. Each blocks its client until the
+//! raft thread answers.
 
 use super::existing_data;
 use super::ffi::{self, api, Context, Text};
@@ -16,16 +16,16 @@ use std::collections::HashMap;
 use std::ffi::{c_int, c_void};
 use std::time::Duration;
 
-/// Beyond what any request may take by itself: an answer that never comes is a defect, not a hanging client.
+/// Added to a request's own time limit, so that the client gets an error even if a defect loses the answer.
 pub(super) const GRACE_MS: u64 = 10_000;
-/// For what depends on the size of the dataset.
+/// The timeout of requests whose duration depends on the size of the dataset.
 const LONG_MS: u64 = 3_600_000;
 
 #[derive(Clone, Copy)]
 pub(super) enum Form {
     /// `+OK`, `+OK <id>`.
     Status,
-    /// `+OK` of the leader.
+    /// `+OK`, for a request that only the leader can answer.
     Done,
     /// `*2 :id +cluster-id`.
     Added,
@@ -38,13 +38,13 @@ struct Ticketed {
     form: Form,
 }
 
-/// `None`: no answer came in time.
+/// The result for a blocked client. `answer` is `None` if none came in time.
 struct Ready {
     answer: Option<Answer>,
     form: Form,
 }
 
-/// Requests that wait for the raft thread. As in `wait`: whoever takes a ticket off the list unblocks its client.
+/// Requests that wait for the raft thread. As in `wait.rs`, the code that removes a ticket must unblock its client.
 #[derive(Default)]
 pub struct Tickets {
     next: Cell<Ticket>,
@@ -87,7 +87,7 @@ impl Tickets {
         ffi::OK
     }
 
-    /// A number that no other request has.
+    /// Returns a new, unique ticket.
     pub fn number(&self) -> Ticket {
         self.next.set(self.next.get() + 1);
         self.next.get()
@@ -102,19 +102,20 @@ impl Tickets {
         unsafe { api!(RedisModule_UnblockClient)(client, ready.cast()) };
     }
 
-    /// Whoever waits is told that there is no answer yet.
+    /// Replies to every waiting client that there is no answer yet.
     pub fn give_up(&self) {
         let tickets: Vec<Ticket> = self.waiting.borrow().keys().copied().collect();
         tickets.into_iter().for_each(|ticket| self.answer(ticket, None));
     }
 
-    /// Some client is still blocked.
+    /// Whether any client is still blocked on a request.
     pub fn are_waiting(&self) -> bool {
         self.under_way.get() > 0 || !self.waiting.borrow().is_empty()
     }
 }
 
-/// The answer would have to wait for the end of the load. Nor is it known before then what data this server has.
+/// Refuses a request during a load. The answer would have to wait for its end, and the server's data is not known
+/// before.
 fn refuse_while_loading(ctx: Context, state: &MainThread, form: Form) -> c_int {
     let status = state.bridge.status();
     match (form, crate::server::routing::leader_elsewhere(&status)) {
@@ -133,7 +134,7 @@ unsafe extern "C" fn disconnected(_: Context, client: *mut raw::RedisModuleBlock
     let tickets = &main_thread::get().tickets;
     let ticket = tickets.waiting.borrow().iter().find(|(_, t)| t.client == client).map(|(ticket, _)| *ticket);
     if let Some(ticket) = ticket {
-        // The server wants a client that left to be unblocked all the same.
+        // The module API requires unblocking a client even after it has disconnected.
         tickets.answer(ticket, None);
     }
 }
@@ -183,7 +184,7 @@ fn send(ctx: Context, answer: &Answer, form: Form) -> c_int {
     }
 }
 
-/// Blocks the client until the raft thread answers with a status; a snapshot of a large dataset takes its time.
+/// Blocks the client until the raft thread answers with a status. The timeout is long enough for a large snapshot.
 pub fn ask(ctx: Context, state: &MainThread, request: impl FnOnce(Ticket) -> ToNode) -> c_int {
     state.tickets.issue(ctx, Form::Status, LONG_MS, request)
 }
@@ -227,7 +228,7 @@ fn init_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
         return ffi::reply_error(ctx, &message);
     }
     let with_data = has_no_data(ctx).is_err();
-    // A member is told that it is one, and who comes while the server loads its data, that.
+    // Skip this check on a member and during a load, which have their own errors.
     let may_begin = matches!(state.bridge.status().state, State::Uninitialized | State::Removed)
         && !super::wait::is_loading(ctx, state);
     if may_begin && !force {
@@ -270,7 +271,7 @@ fn join_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
     state.tickets.issue(ctx, Form::Status, timeout_ms, request)
 }
 
-/// `Err`: what this server holds.
+/// Returns an error that describes the server's keys and functions, if it has any.
 fn has_no_data(ctx: Context) -> Result<(), String> {
     let keyspace = ffi::call(ctx, &["INFO", "keyspace"])?.text();
     let mut found: Vec<String> =
@@ -371,7 +372,7 @@ fn parse_node(id: &str, address: &str, peer: Option<String>) -> Result<(u64, Add
     Ok((id, Addresses { clients: address.to_string(), peers: peer_address }))
 }
 
-/// Peers connect 10000 ports above the clients, unless told otherwise.
+/// The default peer address: the same host, and the client port plus 10000.
 pub fn default_peer_address(address: &HostPort) -> Result<String, String> {
     let port = address
         .port

@@ -1,5 +1,4 @@
-//! What the module does in processes that are forked from the server: above all in the one that writes a dump, the module's or
-//! a user's.
+//! The module's work in forked children of the server, mainly in those that write a snapshot or a user's dump.
 
 use super::ffi::Context;
 use super::{main_thread, open_files};
@@ -12,13 +11,13 @@ use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
-/// How often the dump is looked at.
+/// How often the size of the dump is polled.
 const PERIOD: Duration = Duration::from_millis(1);
-/// The server makes the file just before or after it tells that it begins.
+/// How many periods to wait for the dump file, which the server creates just before or after its start event.
 const PATIENCE_PERIODS: u32 = 1000;
 
-/// Has every process that is forked from this one let go of what others wait for: children that write dumps or an AOF, and
-/// those of other modules.
+/// Makes every forked child release its inherited connections and the log's lock. This covers children that write a
+/// dump or an AOF, and those of other modules.
 pub fn install() {
     // SAFETY: opens a file, and names a function of this module, which is never unloaded.
     unsafe {
@@ -30,14 +29,14 @@ pub fn install() {
     }
 }
 
-/// `/dev/null`, opened before there is a child: it may have no descriptor left.
+/// `/dev/null`, opened in advance because the child may have no free descriptor.
 static NULL: AtomicI32 = AtomicI32::new(-1);
 
-/// Runs in the child before anything else. It has inherited every connection and the lock of the log. Should the server be
-/// killed meanwhile, peers and clients would go on waiting for it, and it could not start again.
+/// Runs first in the child, which has inherited every connection and the log's lock. If the child kept them and the
+/// server were killed, peers and clients would keep waiting, and the server could not restart.
 ///
-/// Each number stays in use, by `/dev/null`: it could be that of the next file that the child opens, its dump, while something
-/// else still takes it for a socket.
+/// Each descriptor is replaced by `/dev/null` instead of closed. Otherwise the dump could get its number while other
+/// code still uses that number as a socket.
 unsafe extern "C" fn let_go() {
     let null = NULL.load(Ordering::Relaxed);
     open_files::each(|open| {
@@ -53,12 +52,12 @@ pub unsafe extern "C" fn on_persistence(_: Context, _: raw::RedisModuleEvent, pa
     if !begins || std::process::id() == main_thread::get().process {
         return; // the end, an AOF, or SAVE in the server itself
     }
-    // Without it the dump is written all the same.
+    // If the thread cannot start, the dump is written without pacing.
     let _ = std::thread::Builder::new().name("raft-dump-pace".into()).spawn(pace);
 }
 
-/// Gives the disk what the child has written, in slices. The server does so each 4 MiB, and each time the log's next sync
-/// waits for all of them, some 10 ms. The thread ends with the child.
+/// Flushes the dump to disk in small slices. The server flushes only every 4 MiB, which delays the log's next sync by
+/// about 10 ms each time. The thread ends with the child.
 fn pace() {
     let name = format!("temp-{}.rdb", std::process::id());
     let opened = (0..PATIENCE_PERIODS).find_map(|_| {
@@ -74,8 +73,8 @@ fn pace() {
     let (mut given, slice) = (0, DISK_SLICE_BYTES as i64);
     while let Ok(about) = file.metadata() {
         while given + slice <= about.len() as i64 {
-            // SAFETY: a system call on a descriptor that is open. That the dump is durable is the server's own care, so
-            // a failure here is none.
+            // SAFETY: a system call on an open descriptor. A failure is harmless, because the server syncs the dump
+            // itself.
             unsafe { libc::sync_file_range(file.as_raw_fd(), given, slice, flags) };
             given += slice;
         }

@@ -1,5 +1,5 @@
-//! The server's configuration file, as far as the module must read it itself: the server tells a module neither of settings that
-//! it does not know, nor of where a line came from.
+//! Reads the server's configuration file, because the module API reveals neither unknown settings nor the file and line
+//! of a setting.
 
 use super::ffi::{self, Context};
 use crate::node::settings::SETTINGS;
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// One directive.
 pub struct Line {
     pub file: PathBuf,
-    /// From 1 on.
+    /// The line number, starting at 1.
     pub number: usize,
     /// In lower case.
     pub name: String,
@@ -20,14 +20,15 @@ pub struct Line {
     pub value: String,
 }
 
-/// Where the server's configuration comes from, if from a file.
+/// The path of the server's configuration file, if it has one.
 pub fn path(ctx: Context) -> Option<PathBuf> {
     let info = ffi::call(ctx, &["INFO", "server"]).ok()?.text();
     let path = info.lines().find_map(|line| line.strip_prefix("config_file:"))?.trim();
     (!path.is_empty()).then(|| path.into())
 }
 
-/// All lines of the file and of those that it includes. What cannot be read any more is passed over: the server has read it.
+/// The directives of `file` and of the files it includes. Unreadable files are skipped: the server has already read
+/// them.
 pub fn lines(file: &Path) -> Vec<Line> {
     let (mut open, mut lines, mut seen) = (vec![file.to_path_buf()], Vec::new(), HashSet::new());
     while let Some(file) = open.pop() {
@@ -51,7 +52,7 @@ pub fn lines(file: &Path) -> Vec<Line> {
     lines
 }
 
-/// The files that a pattern of the shell names, as `include` takes it.
+/// The files that match the glob pattern of an `include`.
 fn matching(pattern: &str) -> Vec<PathBuf> {
     let Ok(pattern) = CString::new(pattern) else { return Vec::new() };
     // SAFETY: the pattern is a C string; `found` is filled in by the call, read as far as it says, and freed once.
@@ -66,8 +67,8 @@ fn matching(pattern: &str) -> Vec<PathBuf> {
     }
 }
 
-/// Refuses a misspelt setting of the module with the nearest one. The server would end itself after the load, and Redis 7.0
-/// does not say which line it means.
+/// Refuses a misspelt `raft.*` setting and suggests the nearest name. Otherwise the server would exit after loading the
+/// module, and Redis 7.0 does not name the offending line.
 pub fn check_names(ctx: Context) -> Result<(), String> {
     let Some(file) = path(ctx) else { return Ok(()) };
     for Line { file, number, name, .. } in lines(&file) {
@@ -78,18 +79,18 @@ pub fn check_names(ctx: Context) -> Result<(), String> {
     Ok(())
 }
 
-/// The process that has loaded the module and does not serve yet.
+/// The server's process id from the module's load until the server begins to serve, and 0 otherwise.
 static STARTING: AtomicU32 = AtomicU32::new(0);
 
-/// A misspelt setting of the command line ends the server after the load, and Redis 7 does not name it. Nobody can ask for the
-/// command line: so all names are told when the server ends like this.
+/// Logs all valid setting names if the server exits during startup. A misspelt setting on the command line causes such
+/// an exit, Redis 7 does not name it, and a module cannot read the command line.
 pub fn explain_unknown_settings() {
     STARTING.store(std::process::id(), Ordering::Relaxed);
-    // SAFETY: a function of this module, which is never unloaded. Without it a line is missing.
+    // SAFETY: a function of this module, which is never unloaded. A failure only loses the hint.
     unsafe { libc::atexit(explain) };
 }
 
-/// The server has found nothing that nobody knows, and is about to serve.
+/// Cancels [`explain_unknown_settings`]: the server has accepted all settings and is about to serve.
 pub fn all_settings_are_known() {
     STARTING.store(0, Ordering::Relaxed);
 }

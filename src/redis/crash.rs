@@ -1,35 +1,35 @@
-//! A server that crashes harms nobody: its node does nothing more, and the others notice at once, as after `kill -9`.
+//! Stops the node as soon as the server crashes, so that its peers notice at once, as after `kill -9`.
 //!
-//! A crashing server lives on while it writes its report, for seconds if it tests its memory, and it ends its own threads but
-//! not those of a module. They would keep a leader in its place that executes nothing, and write and send what is
-//! left of their memory.
+//! A crashing server keeps running while it writes its report, for seconds if it tests its memory. It stops its own
+//! threads but not a module's. The node's threads would keep a leader in office that executes nothing, and could write
+//! and send corrupted memory.
 //!
-//! | how it crashes | what tells the module |
+//! | cause of the crash | how the module learns of it |
 //! |---|---|
-//! | a signal, also that of `abort` in this module or a library | the handler here, which then calls the server's own |
-//! | an assertion, a panic or no memory, in the server's own code | `INFO` for the report: after the log line, the stacks and the list of clients, before the memory is tested |
+//! | a signal, including that of `abort` in this module or a library | the handler here, which then calls the server's own |
+//! | an assertion, a panic or lack of memory in the server's own code | the report's `INFO` callback: after the log line, stacks and client list, before the memory test |
 //!
-//! Until the second one is told nothing is wrong with the node's memory, and its threads go on as if the server only stood
-//! still. Without a report (`crash-log-enabled no`) the process ends at once in both cases.
+//! In the second case the node's memory is intact until that callback, and its threads run as if the server had only
+//! stalled. Without a report (`crash-log-enabled no`) the process ends at once in both cases.
 
 use super::{open_files, signals, symbols};
 use crate::halt;
 use std::ffi::{c_int, c_void};
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
 
-/// For the work that is under way: a batch of the log, or a turn of the raft thread. A process whose disk hangs for longer
-/// cannot end before that either.
+/// How long to wait for work in progress: a batch of the log, or a turn of the raft thread. If the disk hangs for
+/// longer, the process cannot exit either.
 const PATIENCE_MS: u32 = 5_000;
 const GRACE_MS: u32 = 2;
-/// Until a signal has reached each thread.
+/// How long to wait for the stop signal to reach every thread.
 const STOP_MS: u32 = 200;
-/// All of them are called `raft` and more.
+/// The prefix of the names of all node threads.
 const NODE_THREADS: &[u8] = b"raft";
 
-/// Those for which the server writes a report.
+/// The signals for which the server writes a crash report.
 const SIGNALS: [c_int; 5] = [libc::SIGSEGV, libc::SIGBUS, libc::SIGFPE, libc::SIGILL, libc::SIGABRT];
 
-/// What was there before, for each signal.
+/// The previous handler of a signal.
 struct Former {
     handler: AtomicUsize,
     flags: AtomicI32,
@@ -37,15 +37,15 @@ struct Former {
 
 static FORMER: [Former; SIGNALS.len()] =
     [const { Former { handler: AtomicUsize::new(libc::SIG_DFL), flags: AtomicI32::new(0) } }; SIGNALS.len()];
-/// The server's: a forked child crashes for itself.
+/// The server's process id. The crash of a forked child must not stop the node.
 static PROCESS: AtomicU32 = AtomicU32::new(0);
 
-/// Puts a handler before the server's own; also when the server has set or removed its own again.
+/// Installs a handler in front of the server's own. Call this again whenever the server sets or removes its handlers.
 pub fn install() {
     PROCESS.store(std::process::id(), Ordering::SeqCst);
     for (signal, former) in SIGNALS.into_iter().zip(&FORMER) {
-        // SAFETY: the calls read and write plain structures of this function; a zeroed one is valid. The handler does only
-        // what one may.
+        // SAFETY: the calls read and write plain local structures, which are valid when zeroed. The handler is
+        // async-signal-safe.
         unsafe {
             let mut action: libc::sigaction = std::mem::zeroed();
             let own = on_crash as *const () as usize;
@@ -54,7 +54,7 @@ pub fn install() {
             }
             let is_handled = action.sa_sigaction != libc::SIG_DFL && action.sa_sigaction != libc::SIG_IGN;
             if is_handled && !symbols::is_of_server(action.sa_sigaction) {
-                // It may have a way to go on, and then the node must as well.
+                // The other handler may recover from the signal, and then the node must keep running.
                 log::warn!("another module handles signal {signal}: should the server crash by it, this node lives on until the server has ended");
                 continue;
             }
@@ -77,49 +77,49 @@ unsafe extern "C" fn on_crash(signal: c_int, info: *mut libc::siginfo_t, context
     if handler != libc::SIG_DFL && handler != libc::SIG_IGN {
         return signals::call(handler, flags, signal, info, context);
     }
-    // The server leaves it to the system, which ends the process.
+    // The server has no handler, so the default action ends the process.
     let mut action: libc::sigaction = std::mem::zeroed();
     action.sa_sigaction = libc::SIG_DFL;
     libc::sigaction(signal, &action, std::ptr::null_mut());
     libc::raise(signal);
 }
 
-/// The server crashes. On return the node's threads stand, and nobody is connected to this process any more. Only atomics
-/// and system calls: this runs in signal handlers, in whatever thread has crashed.
+/// Stops the node's threads and shuts down all connections. Uses only atomics and system calls, because it runs in a
+/// signal handler on the thread that crashed.
 pub fn stop_node() {
     if std::process::id() != PROCESS.load(Ordering::SeqCst) || !halt::begin_crash() {
         return;
     }
     end_links();
-    // A thread of the node that has crashed does not come to the end of its work.
+    // If a node thread has crashed, its own work never finishes.
     let own = usize::from(own_thread_is_of_node());
     wait(PATIENCE_MS, || halt::at_work() <= own);
-    // Who was just about to begin finds out by itself, and holds no lock then that the report needs.
+    // Let threads that were about to begin work stop by themselves, so that they hold no lock that the report needs.
     wait(GRACE_MS, || false);
     stop_threads();
-    // Whoever was called meanwhile.
+    // Connections may have been opened meanwhile.
     end_links();
 }
 
-/// Waits for a condition, at most so long.
+/// Waits until `condition` holds, for at most `most_ms`.
 fn wait(most_ms: u32, condition: impl Fn() -> bool) {
     for _ in 0..most_ms {
         if condition() {
             return;
         }
-        // SAFETY: waits for nothing but the time.
+        // SAFETY: `poll` without descriptors only sleeps.
         unsafe { libc::poll(std::ptr::null_mut(), 0, 1) };
     }
 }
 
-/// Threads that stand in `stand`.
+/// The number of threads that are parked in `stand`.
 static STANDING: AtomicU32 = AtomicU32::new(0);
 
-/// Those that sleep would wake up some time and read what is left of their memory; who waits for a disk, when that is done.
-/// A signal keeps them in the kernel. Nobody else uses this one, which is ignored otherwise.
+/// Parks the node's threads in a signal handler. A thread that sleeps or waits for the disk would otherwise wake up and
+/// read corrupted memory. `SIGURG` has no other use here, and is ignored by default.
 fn stop_threads() {
     let mut told = 0;
-    // SAFETY: plain structures and system calls; the handler makes nothing but one.
+    // SAFETY: plain structures and system calls; the handler only counts and pauses.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = stand as *const () as usize;
@@ -142,7 +142,7 @@ unsafe extern "C" fn stand(_: c_int) {
     }
 }
 
-/// Others see what they see of a process that has ended: connections are closed, and nobody listens.
+/// Shuts down all connections and listeners, so that the process looks dead from outside.
 fn end_links() {
     open_files::each(|open| {
         if open.is_link() {

@@ -1,19 +1,19 @@
-//! File descriptors. The server asks the system for as many as it has clients at most, and a few more. The module needs some
-//! beside them: a log that cannot open a file ends its node, and clients who come back would end the next leader as well.
+//! Reserves file descriptors for the module. The server requests only `maxclients` and a few more. A node stops if its
+//! log cannot open a file, and the reconnecting clients would then stop the next leader too.
 
 use super::ffi::{self, Context};
 use nix::sys::resource::{getrlimit, setrlimit, Resource};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// What the server itself keeps beside its clients (`CONFIG_MIN_RESERVED_FDS`).
+/// The descriptors that the server reserves for itself (`CONFIG_MIN_RESERVED_FDS`).
 const SERVERS_OWN: u64 = 32;
-/// Files of log and snapshots, links, and strangers who have not proven yet who they are.
+/// The descriptors for log and snapshot files, links, and connections that have not authenticated yet.
 const MODULES_OWN: u64 = 64 + crate::limits::MAX_UNAUTHENTICATED_LINKS as u64;
 
 /// Raises the limit of this process so that clients cannot use up what the module needs; where that is not allowed it lowers
 /// `maxclients`, as the server does.
 pub fn reserve(ctx: Context) {
-    // It sets `maxclients` itself, which calls it again.
+    // Setting `maxclients` below calls this function again.
     if IS_RESERVING.swap(true, Ordering::Relaxed) {
         return;
     }
@@ -26,8 +26,8 @@ pub fn reserve(ctx: Context) {
 
 static IS_RESERVING: AtomicBool = AtomicBool::new(false);
 
-/// The server's event loop takes only descriptors below `maxclients` and a few, and a client with a higher one is never heard. The
-/// connections to the leader are none of its clients, but have numbers. What it once took it takes for ever.
+/// Grows the server's event loop by raising `maxclients` for a moment; the loop never shrinks. It serves only
+/// descriptors up to a little above `maxclients`, and the module's own connections use up numbers in that range.
 fn widen(ctx: Context) {
     let Some(clients) = max_clients(ctx) else { return };
     for wanted in [clients.saturating_mul(2).saturating_add(MODULES_OWN), clients] {

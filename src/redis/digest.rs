@@ -1,8 +1,7 @@
-//! The digest of the dataset, exactly where the raft log stands, so that nodes can be compared.
+//! Computes a digest of the dataset at an exact position of the log, so that nodes can be compared.
 //!
-//! The server computes it itself, by `DEBUG DIGEST`: of keys and values, whatever their encoding, and of whether something
-//! expires, but not when. That takes as long as reading the whole dataset, so a forked child does it, as for a dump. The digest
-//! comes back through a pipe.
+//! The server's `DEBUG DIGEST` covers keys and values regardless of their encoding, and whether a key expires, but not
+//! when. It reads the whole dataset, so it runs in a forked child, which returns the digest through a pipe.
 
 use super::ffi::{self, api, Context, Text};
 use super::main_thread;
@@ -15,9 +14,9 @@ use std::io::{Read, Write};
 
 #[derive(Default)]
 pub struct Digester {
-    /// Asked for by the raft thread, for the end of this turn.
+    /// The epoch and attempt of a digest that the raft thread has requested for the end of this turn.
     due: Cell<Option<(Epoch, u64)>>,
-    /// The attempt whose child lives, and where its answer comes from.
+    /// The attempt whose child is running, and the pipe from that child.
     running: RefCell<Option<(u64, std::io::PipeReader)>>,
 }
 
@@ -26,7 +25,7 @@ impl Digester {
         self.due.set(Some((epoch, attempt)));
     }
 
-    /// Forks if that was asked for and the leadership it was asked of still holds: the attempt to be told in the stream.
+    /// Forks if a digest was requested in the leadership `epoch`. Returns the attempt, which belongs in the next mark.
     pub fn fork_if_due(&self, ctx: Context, bridge: &Bridge, epoch: Epoch) -> Option<u64> {
         let (wanted, attempt) = self.due.take()?;
         let forked = match wanted == epoch {
@@ -36,7 +35,7 @@ impl Digester {
         tell_failure(bridge, attempt, forked).then_some(attempt)
     }
 
-    /// Nobody waits for a digest any more: the next node in this process counts its attempts anew.
+    /// Abandons any digest in progress, because the next node in this process numbers its attempts from the start.
     pub fn forget(&self) {
         self.due.set(None);
         self.running.take();
@@ -61,7 +60,7 @@ impl Digester {
     }
 }
 
-/// True: the child lives.
+/// Reports a failed fork to the raft thread. Returns `true` if the fork succeeded.
 fn tell_failure(bridge: &Bridge, attempt: u64, forked: Result<(), String>) -> bool {
     let is_forked = forked.is_ok();
     if let Err(reason) = forked {
@@ -70,9 +69,9 @@ fn tell_failure(bridge: &Bridge, attempt: u64, forked: Result<(), String>) -> bo
     is_forked
 }
 
-/// The life of the child.
+/// The main function of the child.
 fn compute(ctx: Context, mut writer: std::io::PipeWriter) -> ! {
-    // The parent sees any failure as an end without a digest.
+    // On any failure the child exits without a digest, which the parent reports.
     let digest =
         main_thread::get().quirks.prepare_digest().and_then(|()| ffi::call(ctx, &["DEBUG", "DIGEST"]));
     let is_written = digest.is_ok_and(|digest| writer.write_all(digest.text().as_bytes()).is_ok());
@@ -91,7 +90,7 @@ unsafe extern "C" fn on_child_done(_: c_int, _: c_int, _: *mut c_void) {
     state.bridge.tell_raft(ToNode::Digested { attempt, digest });
 }
 
-/// Forty hexadecimal digits.
+/// Parses forty hexadecimal digits.
 fn parse(text: &str) -> Option<Digest> {
     let digits: Vec<u8> =
         text.chars().map(|digit| digit.to_digit(16).map(|d| d as u8)).collect::<Option<_>>()?;
@@ -99,7 +98,7 @@ fn parse(text: &str) -> Option<Digest> {
     bytes.try_into().ok().filter(|_| digits.len() == 2 * DIGEST_BYTES)
 }
 
-/// `RAFT.DIGEST <attempt>`: part of the feed.
+/// `RAFT.DIGEST <attempt>`, sent by the feed: starts a digest at this position of the log.
 pub unsafe extern "C" fn digest_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     let words = ffi::arguments(argv, argc);
     let attempt = words.get(1).and_then(|word| std::str::from_utf8(ffi::bytes(*word)).ok()?.parse().ok());

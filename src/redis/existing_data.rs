@@ -1,7 +1,7 @@
-//! Data on disk that this server has not loaded: a cluster does not begin beside it unnoticed.
+//! Finds data on disk that the server has not loaded, so that a new cluster does not silently start without it.
 //!
-//! With the module a server loads its dump and nothing else: an append only file stays where it is, as does a dump under another
-//! name than `dbfilename`, or one that was put there later. `RAFT.CLUSTER INIT` looks for them in the server's `dir`.
+//! With the module, a server loads only its dump. It ignores an append-only file, a dump not named `dbfilename`, and a
+//! dump that appeared after startup. `RAFT.CLUSTER INIT` looks for these in the server's `dir`.
 
 use super::ffi::{self, Context};
 use crate::snapshot::DumpHead;
@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How much of a dump is looked at: what comes before the data is shorter.
+/// How much of a dump is read. The header before its data is shorter.
 const HEAD_BYTES: u64 = 4096;
 
-/// The server's seconds may be this much behind the times of files.
+/// How far the server's clock may lag behind file timestamps.
 const TICK: Duration = Duration::from_millis(20);
 
 /// Where the server keeps its data, by its settings.
@@ -36,9 +36,9 @@ struct Stamp {
 
 /// The data that this process has in memory.
 enum Loaded {
-    /// The module came at the start: the server has then loaded this dump, if there was one.
+    /// The module was loaded at startup, after which the server loaded this dump, if there was one.
     Dump(Option<LoadedDump>),
-    /// The module came by `MODULE LOAD`, to whatever the server had.
+    /// The module was loaded by `MODULE LOAD`, so the server already had its data.
     All,
 }
 
@@ -46,13 +46,13 @@ enum Loaded {
 struct LoadedDump {
     path: PathBuf,
     stamp: Stamp,
-    /// Writes before this moment are in it.
+    /// The dump contains all writes before this time.
     begun: SystemTime,
 }
 
 static LOADED: OnceLock<Loaded> = OnceLock::new();
 
-/// To be called when the module is loaded: at its start, the server reads its data after that.
+/// Records which dump the server is about to load. Call this while the module loads, which at startup comes first.
 pub fn note(ctx: Context) -> Result<(), String> {
     let places = places(ctx)?;
     let is_starting = is_starting(ctx);
@@ -63,13 +63,13 @@ pub fn note(ctx: Context) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the server has served nobody yet, not even who sends `MODULE LOAD`.
+/// Whether the server is starting up. It has then accepted no connection, not even one that sends `MODULE LOAD`.
 pub fn is_starting(ctx: Context) -> bool {
     let info = ffi::call(ctx, &["INFO", "stats"]).map(|info| info.text());
     info.is_ok_and(|info| info.lines().any(|line| line == "total_connections_received:0"))
 }
 
-/// `Err`: data that a cluster would begin without, and how it can begin with it.
+/// Returns an error that names data which a new cluster would lack, and says how to load it.
 pub fn is_all_loaded(ctx: Context, holds_data: bool) -> Result<(), String> {
     let Some(Loaded::Dump(loaded)) = LOADED.get() else { return Ok(()) };
     let found = places(ctx)?.left_out(loaded.as_ref(), last_save(ctx)?, holds_data);
@@ -98,7 +98,7 @@ fn last_save(ctx: Context) -> Result<Option<SystemTime>, String> {
         let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         value.and_then(|value| value.trim().parse::<u64>().ok())
     };
-    // Before the first one, the time of the last is that of the start.
+    // Before the first save, `rdb_last_save_time` is the start time.
     let has_saved = field("rdb_saves") != Some(0);
     Ok(field("rdb_last_save_time").filter(|_| has_saved).map(|s| UNIX_EPOCH + Duration::from_secs(s)))
 }
@@ -123,20 +123,20 @@ impl Places {
             }
         }
         let appended = self.appended().into_iter().find(|(_, written)| {
-            // Nothing was appended after the dump that was loaded.
+            // The file counts only if it was written after the loaded dump.
             loaded.is_none_or(|loaded| *written > loaded.begun)
         });
         if let Some((path, _)) = appended {
             return Some((path, FROM_APPEND_FILE.into()));
         }
         if holds_data {
-            return None; // what lies beside it is an older copy, or another server's
+            return None; // any other file is an older copy, or another server's
         }
         self.others()
     }
 
-    /// The server's own append only files that hold anything, and when they were last written to: its directory, and the single
-    /// file of a server before 7.0.
+    /// The server's own non-empty append-only files with their modification times: the directory, and the single file
+    /// of servers before 7.0.
     fn appended(&self) -> Vec<(PathBuf, SystemTime)> {
         let directory = self.directory.join(&self.append_directory);
         let single = self.directory.join(&self.append_file);
@@ -148,7 +148,7 @@ impl Places {
             .collect()
     }
 
-    /// Where the server holds nothing: data under a name that its settings do not say.
+    /// Finds data under names that are not in the server's settings. Used only if the server is empty.
     fn others(&self) -> Option<(PathBuf, String)> {
         let mut entries: Vec<_> = fs::read_dir(&self.directory).ok()?.flatten().collect();
         entries.sort_by_key(|entry| entry.file_name());
@@ -177,7 +177,7 @@ impl LoadedDump {
         let stamp = Stamp::of(&path)?;
         let begun_s = head(&path).and_then(|head| head.begun_s).unwrap_or_default();
         let begun = UNIX_EPOCH + Duration::from_secs(begun_s);
-        // The file itself tells it to the nanosecond, unless it is a copy.
+        // The file's creation time is more precise, unless the file is a copy.
         let made = fs::metadata(&path).and_then(|about| about.created()).ok();
         let made = made.filter(|made| (begun..begun + Duration::from_secs(1) + TICK).contains(made));
         Some(LoadedDump { path, stamp, begun: made.unwrap_or(begun) })
@@ -193,7 +193,7 @@ impl Stamp {
 
 const MANIFEST: &str = ".manifest";
 
-/// When the append only files of this name were last written to. `None`: there are none that hold anything.
+/// The last modification time of the append-only files called `name`, or `None` if none of them has data.
 fn append_files(directory: &Path, name: &str) -> Option<SystemTime> {
     Stamp::of(&directory.join(format!("{name}{MANIFEST}")))?;
     let files = fs::read_dir(directory).ok()?.flatten().filter(|entry| {
@@ -205,7 +205,8 @@ fn append_files(directory: &Path, name: &str) -> Option<SystemTime> {
     filled.filter_map(|path| Some(Stamp::of(&path)?.modified)).max()
 }
 
-/// Whether a dump or an append only file holds anything, by its first bytes. One that cannot be read may.
+/// Whether a dump or append-only file has data, judging by its first bytes. An unreadable file counts unless it is
+/// empty.
 fn holds_keys(path: &Path) -> bool {
     match head(path) {
         Some(head) => !head.is_empty,
@@ -219,14 +220,14 @@ fn head(path: &Path) -> Option<DumpHead> {
     DumpHead::parse(&bytes)
 }
 
-/// A dump that the server itself wrote after it had loaded its data. A copy could not have an earlier change of its status.
+/// Whether the server itself wrote this dump after startup. Uses the ctime, which a copy cannot backdate.
 fn is_saved_since(path: &Path, last_save: Option<SystemTime>) -> bool {
     let changed =
         fs::metadata(path).map(|about| UNIX_EPOCH + Duration::from_secs(about.ctime().max(0) as u64));
     last_save.zip(changed.ok()).is_some_and(|(saved, changed)| changed <= saved + Duration::from_secs(1))
 }
 
-/// Half-written dumps, and those on their way to become a snapshot.
+/// Whether `name` is a temporary file: an unfinished dump, or one that is about to become a snapshot.
 fn is_passing(name: &str) -> bool {
     name.starts_with("temp-") || name.starts_with("raft-")
 }
@@ -266,7 +267,7 @@ mod tests {
         LoadedDump::at(places.directory.join(&places.dump))
     }
 
-    /// The name of what was left out.
+    /// The name of the file or directory that was not loaded.
     fn left_out(places: &Places, loaded: Option<&LoadedDump>, holds_data: bool) -> Option<String> {
         let (path, remedy) = places.left_out(loaded, None, holds_data)?;
         assert!(!remedy.is_empty());

@@ -1,8 +1,8 @@
-//! Errors that the server meets in its feed while its node is a learner.
+//! Detects commands of the feed that fail while this node is a learner.
 //!
-//! A voter's server ends itself then (`propagation-error-behavior`, see `settings`). A learner's goes on, so that nobody starts
-//! it again and again, and its node can say why it gets no vote. Its dataset is not the log's any more: no read, dump or
-//! `RAFT.APPLIED` counts from there on, until it is replaced.
+//! A voter's server aborts on such an error (`propagation-error-behavior`, see `server_settings.rs`). A learner's keeps
+//! running, which avoids a restart loop and lets the node report why it is not promoted. Its dataset no longer matches
+//! the log, so no read, dump or `RAFT.APPLIED` counts until the dataset is replaced.
 
 use super::ffi::{self, Context};
 use super::main_thread::MainThread;
@@ -13,17 +13,17 @@ use std::cell::Cell;
 
 #[derive(Default)]
 pub struct FeedErrors {
-    /// The server skips errors, and they are counted.
+    /// The server ignores errors, and this module watches their count.
     are_counted: Cell<bool>,
-    /// As many as there were before the feed began.
+    /// The error count when the feed began.
     before: Cell<u64>,
     are_met: Cell<bool>,
 }
 
 impl FeedErrors {
-    /// The server is about to be given a dataset.
+    /// Resets the state before the server loads a dataset.
     pub fn begin(&self, ctx: Context, state: &MainThread) {
-        // The first entries that a learner gets are of a time before it was a member.
+        // A learner's first entries predate its own membership.
         let has_vote = state.bridge.status().is_voting();
         self.are_counted.set(!has_vote && !server_settings::skips_errors(ctx));
         self.before.set(count(ctx));
@@ -39,7 +39,8 @@ impl FeedErrors {
         self.are_met.get()
     }
 
-    /// The entries up to `through` were executed. False: not all of them.
+    /// Called when the feed has reached `through`. Returns `false` if a command has failed since the dataset was
+    /// loaded.
     pub fn check(&self, ctx: Context, state: &MainThread, through: Index) -> bool {
         if self.are_counted.get() && !self.are_met.get() {
             if count(ctx) > self.before.get() {
@@ -54,7 +55,7 @@ impl FeedErrors {
     }
 }
 
-/// Errors that the server would have sent to its master.
+/// The number of errors that the server would have sent to its master.
 fn count(ctx: Context) -> u64 {
     let info = ffi::call(ctx, &["INFO", "stats"]).map(|info| info.text()).unwrap_or_default();
     let count = info.lines().find_map(|line| line.strip_prefix("unexpected_error_replies:"));

@@ -1,11 +1,11 @@
-//! Reads on a node that does not lead, for connections that said `READONLY`.
+//! Reads on a follower, for connections that have sent `READONLY`.
 //!
-//! The client is blocked; `RAFT.READ` in the feed executes what waits. So the command runs at one position of the log, and
-//! for the server it is its master who runs it: a key whose time to live has passed by this machine's clock is still
-//! there, until the leader's DEL comes. That is what the log says, and nobody has been told anything else: were keys
-//! hidden here by a clock that is ahead, a client could see one gone that the leader still shows to others.
+//! The client is blocked until `RAFT.READ` in the feed executes its command. The command therefore runs at one position
+//! of the log, and with the master's view of expiry: a key that has expired by this machine's clock stays visible until
+//! the leader's `DEL` arrives. Otherwise a follower whose clock is ahead could hide a key that the leader still shows
+//! to other clients.
 //!
-//! Invariant: while one of these clients is blocked this node follows. (`REPLICAOF` ends every blocked client with an error.)
+//! Invariant: these clients are blocked only while this node follows, because `REPLICAOF` fails every blocked client.
 
 use super::acl::users;
 use super::acl::{self, User};
@@ -19,7 +19,7 @@ use std::collections::{HashSet, VecDeque};
 use std::ffi::c_int;
 use std::time::{Duration, Instant};
 
-/// A read waits at least this long, whatever `leader-wait-ms` says: it asks another node.
+/// The minimum timeout of a read, regardless of `leader-wait-ms`, because a read needs a round trip to the leader.
 const MIN_WAIT_MS: u64 = 100;
 
 /// A command that waits for its turn in the feed.
@@ -33,27 +33,28 @@ struct Pending {
 
 #[derive(Default)]
 pub struct FollowerReads {
-    /// Connections that said `READONLY`.
+    /// Connections that have sent `READONLY`.
     readonly: RefCell<HashSet<u64>>,
     /// In order of their numbers.
     pending: RefCell<VecDeque<Pending>>,
     last: Cell<u64>,
-    /// The raft thread knows of reads up to here.
+    /// The number of the last read that was reported to the raft thread.
     told: Cell<u64>,
-    /// The server is a replica of the log, by the last word of this thread.
+    /// The main thread's last change of role made the server a replica of the feed.
     following: Cell<bool>,
     timer_runs: Cell<bool>,
     served: Cell<u64>,
 }
 
 impl FollowerReads {
-    /// `READONLY`. Changing the user, which `RESET` does too, ends it: the server tells nothing of `RESET` itself.
+    /// Handles `READONLY`. A change of user ends the mode, which is how `RESET` is detected: the server has no event
+    /// for it.
     pub fn begin(&self, ctx: Context) {
         main_thread::get().users.watch(ctx);
         self.readonly.borrow_mut().insert(ffi::client_id(ctx));
     }
 
-    /// `READWRITE`, or the client is gone.
+    /// Ends `READONLY` mode: on `READWRITE`, a change of user, or a disconnect.
     pub fn end(&self, client: u64) {
         self.readonly.borrow_mut().remove(&client);
     }
@@ -72,7 +73,7 @@ impl FollowerReads {
             && wait::is_possible(ctx)
     }
 
-    /// Blocks the client until its command has its turn in the feed. `None`: it cannot be blocked.
+    /// Blocks the client until the feed executes its command. Returns `None` if the client cannot be blocked.
     pub fn ask(&self, ctx: Context, command: &[Text]) -> Option<c_int> {
         if let Some(refusal) = acl::refusal(ctx, command) {
             return Some(ffi::reply_error(ctx, &refusal));
@@ -92,7 +93,7 @@ impl FollowerReads {
         Some(ffi::OK)
     }
 
-    /// One request of the raft thread for all reads of a turn of the event loop.
+    /// Sends the raft thread one request for all reads of this turn of the event loop.
     pub fn tell(&self, state: &MainThread) {
         if self.told.replace(self.last.get()) != self.last.get() {
             state.bridge.want_reads(self.last.get());
@@ -103,20 +104,20 @@ impl FollowerReads {
         self.following.set(true);
     }
 
-    /// The server becomes a master: whoever waits starts over, on a leader or with a redirection.
+    /// Called when the server becomes a master. Pending reads start over, and are executed or redirected.
     pub fn stops_following(&self, state: &MainThread) {
         self.following.set(false);
         self.wake_all(state);
     }
 
-    /// Whoever waits starts over, and waits no more.
+    /// Makes all pending reads start over, without waiting a second time.
     pub fn wake_all(&self, state: &MainThread) {
         for pending in self.pending.take() {
             state.waiters.wake(pending.blocked, Reason::GoOn);
         }
     }
 
-    /// The client is gone; true when it was one of these.
+    /// Removes the read of a client that has disconnected. Returns whether it had one.
     pub fn forget(&self, blocked: *mut raw::RedisModuleBlockedClient) -> bool {
         let mut pending = self.pending.borrow_mut();
         let before = pending.len();
@@ -130,7 +131,7 @@ impl FollowerReads {
         due.then(|| pending.pop_front()).flatten()
     }
 
-    /// Sees to it that the first one's time runs out.
+    /// Starts the timer for the oldest pending read, unless it is running.
     fn run_timer(&self, ctx: Context) {
         let Some(deadline) = self.pending.borrow().front().map(|read| read.deadline) else { return };
         if self.timer_runs.replace(true) {
@@ -152,7 +153,7 @@ fn time_passed(ctx: Context) {
     reads.run_timer(ctx);
 }
 
-/// `RAFT.READ <through>`: part of the feed.
+/// `RAFT.READ <through>`, sent by the feed: executes the pending reads up to this number.
 pub unsafe extern "C" fn read_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     let words = ffi::arguments(argv, argc);
     let through = words.get(1).and_then(|word| std::str::from_utf8(ffi::bytes(*word)).ok()?.parse().ok());
@@ -182,7 +183,8 @@ fn answer(read: &Pending) {
     match User::named(&read.user) {
         Some(user) => {
             let words: Vec<Text> = read.words.iter().map(|word| word.0).collect();
-            // They may have changed since it was asked. Found by the call itself, that would end Redis 7.0.
+            // The user's rights may have changed while it waited. Redis 7.0 would crash if the call itself refused the
+            // command.
             let reply = match user.refusal(ctx, &words) {
                 Some(refusal) => Err(refusal),
                 None => {
@@ -207,7 +209,7 @@ fn answer(read: &Pending) {
 
 type SetUser = unsafe extern "C" fn(Context, *const raw::RedisModuleUser);
 
-/// Since 7.0.6: without it a script would run with all rights.
+/// `RedisModule_SetContextUser`, which exists since Redis 7.0.6. Without it a script would run with all rights.
 fn raw_set_user() -> Option<SetUser> {
     // SAFETY: written once, while the module is loaded.
     unsafe { raw::RedisModule_SetContextUser }

@@ -1,13 +1,13 @@
-//! Commands of other modules. They may block their client, to answer it later. But the client that `RM_Call` runs a command for
-//! must not be blocked, or the server ends itself.
+//! Runs commands of other modules. Such a command may block its client, but the server aborts if it blocks the internal
+//! client of `RM_Call`.
 //!
-//! Since Redis 7.2 the caller can allow it. Then the call returns a promise, this module's own client is blocked meanwhile, and
-//! the reply is held as any other when it comes. A promise is never aborted: Redis 8.0 and Valkey end themselves by an assertion when
-//! that happens to a command that has taken any time. So the command goes on when its client has left.
+//! Since Redis 7.2 the caller can allow blocking. The call then returns a promise, the real client is blocked
+//! meanwhile, and the reply is held like any other. A promise is never aborted, because Redis 8.0 and Valkey then fail
+//! an assertion if the command has taken any time. So the command continues even if its client disconnects.
 //!
-//! Redis 7.0 has no promises. But within a script no client can be blocked: the server tells the module so, and gives an error
-//! in place of a reply. So a script calls [`guarded_command`] there, and that calls the command: what the script itself would
-//! return has lost what Lua cannot hold, such as large integers.
+//! Redis 7.0 has no promises, but inside a script it refuses to block a client and returns an error. So the command
+//! runs inside a script there. The script calls it through [`guarded_command`], because a reply that passed through Lua
+//! would lose values such as large integers.
 
 use super::acl::{self, User};
 use super::ffi::{self, api, CallReply, Context, Text};
@@ -27,7 +27,7 @@ struct Waiting {
     blocked: *mut raw::RedisModuleBlockedClient,
 }
 
-/// What a script on Redis 7.0 is to call.
+/// The call that [`guarded_command`] makes on Redis 7.0, and its reply.
 struct Guarded {
     name: CString,
     format: CString,
@@ -45,7 +45,7 @@ pub struct Foreign {
     awaited: Cell<Option<(u64, Instant)>>,
 }
 
-/// As `ffi::call_vector`, for the user of the context. `writes`: its effects are replicated. The reply may be a promise.
+/// Like `ffi::call_vector`, as the context's user. Effects are replicated if `writes`. The reply may be a promise.
 pub fn call(ctx: Context, name: &CStr, writes: bool, arguments: &[Text]) -> Option<CallReply> {
     main_thread::get().prepare_for_yield();
     let plain = if writes { c"!E0CMv" } else { c"E0Cv" };
@@ -60,7 +60,7 @@ pub fn call(ctx: Context, name: &CStr, writes: bool, arguments: &[Text]) -> Opti
     let command = [&[own_name.0], arguments].concat();
     let user = acl::user_name(ctx).and_then(|name| User::named(&name));
     if user.as_ref().is_some_and(|user| user.refusal(ctx, &command).is_some()) {
-        return ffi::call_vector(ctx, name, plain, arguments); // is refused before it runs
+        return ffi::call_vector(ctx, name, plain, arguments); // the server refuses it before it runs
     }
     call_guarded(ctx, name, writes, arguments, user)
 }
@@ -86,11 +86,11 @@ fn call_guarded(
         [c"return redis.call('RAFT.GUARDED')", c"0"].map(|word| ffi::OwnedText::new(word.to_bytes()));
     let outer = if writes { c"!Ev" } else { c"Ev" };
     let result = ffi::call_vector(ctx, c"EVAL", outer, &script.each_ref().map(|word| word.0));
-    // The script's own reply is there if it has not come to the command.
+    // Fall back to the script's own reply if it did not reach the command.
     place.take().and_then(|guarded| guarded.reply).or(result)
 }
 
-/// `RAFT.GUARDED`: within the script of [`call`].
+/// `RAFT.GUARDED`: makes the pending call from inside the script that [`call`] runs.
 pub unsafe extern "C" fn guarded_command(ctx: Context, _: *mut Text, _: c_int) -> c_int {
     let place = &main_thread::get().foreign.guarded;
     let Some(mut guarded) = place.take().filter(|guarded| guarded.reply.is_none()) else {
@@ -104,11 +104,12 @@ pub unsafe extern "C" fn guarded_command(ctx: Context, _: *mut Text, _: c_int) -
     ffi::reply_status(ctx, "OK")
 }
 
-/// Blocks the client until the other module has answered. `can_wait`: it has not waited for anything before.
+/// Blocks the client until the other module answers. `can_wait` is false if the client has already been blocked for
+/// this command; it is then disconnected.
 pub fn wait_for(ctx: Context, state: &MainThread, promise: CallReply, can_wait: bool) -> c_int {
     let client = ffi::client_id(ctx);
     let Some(blocked) = can_wait.then(|| wait::block(ctx)).flatten() else {
-        // The command has begun, and nobody will hear how it ends.
+        // The command has begun, and its outcome cannot be reported.
         gate::cut_off(ctx, client);
         return ffi::OK;
     };
@@ -120,7 +121,7 @@ pub fn wait_for(ctx: Context, state: &MainThread, promise: CallReply, can_wait: 
     ffi::OK
 }
 
-/// The other module has answered. What it has written until now is in the stream.
+/// Called with the other module's reply. The command's writes so far are already in the stream.
 unsafe extern "C" fn answered(ctx: Context, reply: *mut raw::RedisModuleCallReply, number: *mut c_void) {
     let (reply, state) = (CallReply::own(reply), main_thread::get());
     let waiting = state.foreign.waiting.borrow_mut().remove(&(number as usize as u64));
@@ -138,12 +139,13 @@ unsafe extern "C" fn answered(ctx: Context, reply: *mut raw::RedisModuleCallRepl
     state.waiters.wake(blocked, Reason::Answered);
 }
 
-/// How long a hand-over of leadership waits for other modules. Nothing may be replicated while it goes on, or the server ends
-/// itself, and a module may write from a thread of its own.
+/// How long a hand-over waits for other modules. A module may write from its own thread, and the server aborts if
+/// anything is replicated during the hand-over.
 const MAX_HAND_OVER_WAIT: Duration = Duration::from_secs(1);
 
 impl Foreign {
-    /// Leadership is about to be handed over, in this attempt. False: later.
+    /// Whether the hand-over `attempt` may proceed because no client waits for another module. Disconnects the waiting
+    /// clients after [`MAX_HAND_OVER_WAIT`].
     pub fn are_done(&self, ctx: Context, attempt: u64) -> bool {
         if self.waiting.borrow().is_empty() {
             return true;
@@ -157,14 +159,15 @@ impl Foreign {
         false
     }
 
-    /// Leadership is lost, and with it what these clients wait for. True: some are still there.
+    /// Disconnects all waiting clients, whose outcome is unknown once leadership ends. Returns `true` if there were
+    /// any.
     pub fn cut_all(&self, ctx: Context) -> bool {
         let clients: Vec<u64> = self.waiting.borrow().values().map(|waiting| waiting.client).collect();
         clients.iter().for_each(|client| gate::cut_off(ctx, *client));
         !clients.is_empty()
     }
 
-    /// The client has left while it was blocked; true when it was one of these.
+    /// Removes a blocked client that has disconnected. Returns whether it was waiting here.
     pub fn forget(&self, blocked: *mut raw::RedisModuleBlockedClient) -> bool {
         let mut all = self.waiting.borrow_mut();
         let number = all.iter().find(|(_, waiting)| waiting.blocked == blocked).map(|(number, _)| *number);

@@ -14,32 +14,33 @@ use std::ffi::CString;
 #[derive(Default)]
 pub struct Gate {
     gate: RefCell<gate::Gate>,
-    /// Each client is protected at once.
+    /// Another module is loaded, so every held client is protected at once.
     has_other_modules: Cell<bool>,
 }
 
 impl Gate {
-    /// Commands may be executed.
+    /// Whether commands may be executed.
     pub fn is_open(&self) -> bool {
         self.gate.borrow().is_open()
     }
 
-    /// Open or sealed.
+    /// Whether the gate is open or sealed.
     pub fn leads(&self) -> bool {
         self.gate.borrow().leads()
     }
 
-    /// The leadership whose effects are in the stream; 0 = none, or nothing may be put there any more.
+    /// The epoch in which effects may be added to the stream. Returns 0 if the gate is closed or sealed.
     pub fn epoch(&self) -> Epoch {
         self.gate.borrow().epoch()
     }
 
-    /// Seals the gate, unless something was executed since the last batch was closed: then again after the next turn.
+    /// Seals the gate. Returns `false` if it is closed, or if the open batch has clients: try again after the next
+    /// turn.
     pub fn try_seal(&self) -> bool {
         self.gate.borrow_mut().try_seal()
     }
 
-    /// True: it was sealed.
+    /// Lifts the seal. Returns whether the gate was sealed.
     pub fn unseal(&self) -> bool {
         self.gate.borrow_mut().unseal()
     }
@@ -48,7 +49,7 @@ impl Gate {
         self.gate.borrow_mut().open(epoch);
     }
 
-    /// The open batch has, or may have, changed the dataset.
+    /// Records that the open batch may have changed the dataset.
     pub fn wrote(&self) {
         self.gate.borrow_mut().wrote();
     }
@@ -62,24 +63,26 @@ impl Gate {
         if hold.protect {
             symbols::protect(client);
         } else if hold.begins && (self.has_other_modules.get() || symbols::has_replies(client)) {
-            // What it has not taken yet is written as soon as it can take more, and all that is behind it.
+            // The server sends pending output as soon as the socket is writable, and the held reply would leave with
+            // it.
             self.protect_all();
         }
     }
 
-    /// A command of this client runs that does not touch data.
+    /// Protects a silent client that sends another command, even one that touches no data.
     pub fn goes_on(&self, client: u64) {
         if self.gate.borrow_mut().goes_on(client) {
             symbols::protect(client);
         }
     }
 
-    /// To be called before a command that may let the server serve others, and write to them.
+    /// Protects the clients of the open batch. Call this before a command that may yield to the event loop.
     pub fn protect_all(&self) {
         protect(self.gate.borrow_mut().protect_all());
     }
 
-    /// Other modules are loaded. They may let the server serve clients at any time (`RedisModule_Yield`).
+    /// Records whether other modules are loaded. They can make the server serve clients at any time
+    /// (`RedisModule_Yield`).
     pub fn beware_of_others(&self, are_there: bool) {
         self.has_other_modules.set(are_there);
     }
@@ -92,7 +95,7 @@ impl Gate {
         self.gate.borrow().holds(client)
     }
 
-    /// A client that is held has read `keys`, by their names; `None`: it may have read anything. Not asked for if it is no matter.
+    /// Records the hashes of the keys that a held client has read; `None` means any key. Calls `keys` only if needed.
     pub fn has_read(&self, client: u64, keys: impl FnOnce() -> Option<Vec<u64>>) {
         if self.gate.borrow().asks_what_was_read(client) {
             let keys = keys();
@@ -100,7 +103,7 @@ impl Gate {
         }
     }
 
-    /// Writes are refused before they are executed: they would be held for nobody knows how long.
+    /// Whether writes must be refused before execution, because an outage would hold them indefinitely.
     pub fn refuses_writes(&self) -> bool {
         self.gate.borrow().refuses_writes()
     }
@@ -109,7 +112,7 @@ impl Gate {
         self.gate.borrow_mut().set_outage(epoch, stage);
     }
 
-    /// During an outage: tells the raft thread of the clients that have only read. `position`: where the stream stands now.
+    /// Reports read-only clients to the raft thread during an outage. `position` returns the end offset of the stream.
     pub fn tell_reads(&self, bridge: &Bridge, position: impl FnOnce() -> Result<u64, String>) {
         if !self.gate.borrow().has_reads_to_tell() {
             return;
@@ -121,12 +124,13 @@ impl Gate {
         }
     }
 
-    /// Answers clients whose reads have seen nothing that is not committed.
+    /// Releases clients whose reads have seen only committed data.
     pub fn release_reads(&self, epoch: Epoch, reads: &[(u64, u64)]) {
         set_free(self.gate.borrow_mut().release_reads(epoch, reads));
     }
 
-    /// Runs `work` for a client that is not held: while a slow script runs, the server must not read from it.
+    /// Protects a client that is not held while `work` runs, so that the server does not read from it during a slow
+    /// script.
     pub fn shield<T>(&self, client: u64, work: impl FnOnce() -> T) -> T {
         symbols::protect(client);
         let result = work();
@@ -136,7 +140,7 @@ impl Gate {
         result
     }
 
-    /// What this turn has executed was closed as a batch; what comes now belongs to the next one.
+    /// Whether this turn's batch is already closed, so that further commands belong to the next one.
     pub fn has_slept(&self) -> bool {
         self.gate.borrow().has_slept()
     }
@@ -158,7 +162,7 @@ impl Gate {
         set_free(free);
     }
 
-    /// Lets the clients of all batches up to the released one go.
+    /// Frees the clients of all batches that the raft thread has released.
     pub fn release(&self, bridge: &Bridge) {
         if self.leads() {
             let released = bridge.released(self.gate.borrow().leadership());
@@ -166,7 +170,7 @@ impl Gate {
         }
     }
 
-    /// Closes the gate, and the connections of all whom it holds.
+    /// Closes the gate and disconnects all held clients.
     pub fn fail(&self, ctx: ffi::Context) {
         let Failed { clients, mark } = self.gate.borrow_mut().fail();
         clients.into_iter().for_each(|client| cut_off(ctx, client));
@@ -178,10 +182,11 @@ impl Gate {
     }
 }
 
-/// Whether a batch that only read may be answered without asking anybody. First the lease, then the clock: at the moment
-/// of the first look the lease had not been given up, and if its time was not over at the second, it was not at the first.
-/// The batch was executed before both, so however long the process stands still from here on, its replies were the
-/// newest state at that moment, which lies between the commands and their replies.
+/// Whether a read-only batch may be answered without a read barrier.
+///
+/// The lease must be read before the clock. If the clock then shows that it has not expired, the lease was valid at the
+/// moment it was read. That moment lies between the batch's execution and its replies, so the replies are linearizable
+/// however long the process stalls afterwards.
 fn may_answer_at_once(bridge: &Bridge) -> bool {
     let until_us = bridge.lease_until_us();
     !super::module_settings::current().quorum_reads || (until_us > 0 && clock::now_us() < until_us)
@@ -197,8 +202,8 @@ fn set_free(clients: Vec<u64>) {
     clients.into_iter().for_each(symbols::release);
 }
 
-/// Closes a connection without a byte of what is in its output buffer; a client that is gone is no matter.
-/// Protecting it makes the server free it later: it may be the one whose command is running.
+/// Disconnects a client, if it still exists, without flushing its output buffer. Protecting it first makes the server
+/// free it later, which matters if its own command is running.
 pub fn cut_off(ctx: ffi::Context, client: u64) {
     if symbols::protect(client) {
         close(ctx, client);
@@ -207,7 +212,7 @@ pub fn cut_off(ctx: ffi::Context, client: u64) {
 }
 
 fn close(ctx: ffi::Context, client: u64) {
-    // To Valkey 8.1 the client whose command runs is the one who asks.
+    // `SKIPME no`, because Valkey 8.1 treats the client whose command is running as the caller.
     if let Err(error) = ffi::call(ctx, &["CLIENT", "KILL", "ID", &client.to_string(), "SKIPME", "no"]) {
         log::error!("cannot close client {client}: {error}");
     }
@@ -219,5 +224,5 @@ fn write(ctx: ffi::Context, mark: Mark) {
     ffi::replicate(ctx, c"RAFT.MARK", &words.iter().map(CString::as_c_str).collect::<Vec<_>>());
 }
 
-/// Only there to make the event loop turn.
+/// An empty callback that is scheduled to make the event loop turn.
 pub unsafe extern "C" fn nothing(_: *mut std::ffi::c_void) {}

@@ -1,4 +1,4 @@
-//! The `log` crate's messages in the server's own log.
+//! Writes the messages of the `log` crate to the server's log.
 
 use super::ffi;
 use crate::node::settings::{LogLevel, Settings, Trace};
@@ -8,7 +8,7 @@ struct ServerLog;
 
 impl Log for ServerLog {
     fn enabled(&self, _: &Metadata) -> bool {
-        true // the level is the global filter's
+        true // `log::set_max_level` does the filtering
     }
 
     fn log(&self, record: &Record) {
@@ -25,19 +25,19 @@ impl Log for ServerLog {
 }
 
 pub fn install() {
-    // A second module in the same process has its own copy of the `log` crate: this cannot be taken already.
+    // This should not fail, because every module in the process has its own copy of the `log` crate.
     if log::set_logger(&ServerLog).is_err() {
         ffi::log_line(c"warning", "messages of raft go to a logger that was installed before");
     }
     log::set_max_level(LevelFilter::Info);
     std::panic::set_hook(Box::new(|panic| {
-        // Whichever thread it is: a server without its raft thread would look alive and be none.
+        // Abort on a panic in any thread: a server without its raft thread would look healthy but not work.
         ffi::log_line(c"warning", &format!("broken invariant, stopping: {panic}"));
         std::process::abort();
     }));
 }
 
-/// Follows `raft.loglevel` and `raft.trace`.
+/// Applies `raft.loglevel` and `raft.trace`.
 pub fn configure(settings: &Settings) {
     log::set_max_level(match (settings.trace, settings.loglevel) {
         (Trace::On, _) | (_, LogLevel::Debug) => LevelFilter::Trace,

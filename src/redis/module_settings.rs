@@ -1,18 +1,16 @@
 //! Every setting as a module config `raft.<name>`: `redis.conf`, `--raft.name value`, `CONFIG GET/SET/REWRITE`.
 //!
-//! The module's arguments become the *defaults* of the configs. So a `raft.name` line beats an argument, and what
-//! `CONFIG SET` changed and `CONFIG REWRITE` wrote is still in force after a restart with the same arguments.
+//! The module's arguments become the *defaults* of the configs. So a `raft.name` line overrides an argument, and a
+//! change saved by `CONFIG REWRITE` survives a restart with the same arguments.
 //!
-//! The server drives a change in steps. When the module is loaded, it sets each config once, in an order of its own,
-//! so values are *staged* and looked at together only when all are in. `CONFIG SET` stages each of its pairs, then
-//! asks each to *apply*: there the whole is validated, and published if it is sound. When any pair is refused, the
-//! server stages the old values again, as it read them before.
+//! The server sets configs one at a time, in its own order, so values are *staged* and validated together: at load,
+//! once all are set; in `CONFIG SET`, when the server calls *apply* after staging every pair. Valid settings are then
+//! published. If any pair is refused, the server stages the old values again, as it read them before.
 //!
-//! Secrets: the server reads the old values through the same callback that answers `CONFIG GET`, and stages an old
-//! value only if it differs from what it reads now. So a secret is read as a [`Mask`] that differs from secret to
-//! secret, and staging a mask brings its secret back. `CONFIG REWRITE` writes the mask too: in the next process it
-//! means nothing and counts as not given, so the password must be put in again as long as it is needed (only
-//! `RAFT.CLUSTER JOIN` needs it).
+//! Secrets need care, because the server reads old values through the callback that answers `CONFIG GET`, and restores
+//! one only if it differs from the current value. So each secret is shown as a distinct [`Mask`], and staging a mask
+//! restores its secret. `CONFIG REWRITE` also writes the mask, which the next process treats as unset. The password
+//! must then be set again if it is still needed (only `RAFT.CLUSTER JOIN` uses it).
 
 use crate::node::settings::{
     foreign_is_ignored, Kind, Setting, Settings, SettingsError, Value, FOREIGN, SETTINGS,
@@ -39,7 +37,7 @@ impl Mask {
             Value::Text(text) if !text.is_empty() => {
                 Value::Text(format!("{}{:016x})", Self::START, self.key.hash_one(text)))
             }
-            // That no secret is set is no secret.
+            // An empty value need not be hidden.
             other => other.clone(),
         }
     }
@@ -49,20 +47,21 @@ impl Mask {
     }
 }
 
-/// Told of a change. An error refuses it: the server takes it back, of which the hook is told as well.
+/// Called after a change. An error refuses the change: the server restores the old values, and the hook is called
+/// again.
 type Hook = fn(&Settings) -> Result<(), String>;
 
 /// Invariant: outside of a load and of a `CONFIG SET`, `staged` equals `published`.
 struct Store {
-    /// The defaults, and over them the module's arguments.
+    /// The defaults, overridden by the module's arguments.
     given: Settings,
     staged: Settings,
     published: Arc<Settings>,
-    /// What was in force before `published`.
+    /// The settings that were in force before `published`.
     previous: Arc<Settings>,
     mask: Mask,
     on_change: Option<Hook>,
-    /// Settings that mean nothing here, by their position behind [`SETTINGS`].
+    /// The values of ignored RedisRaft settings, by their position, which continues after [`SETTINGS`].
     foreign: HashMap<usize, String>,
 }
 
@@ -111,7 +110,7 @@ impl Store {
         }
     }
 
-    /// Publishes what is staged, if it is sound. Returns the hook to call when something changed.
+    /// Publishes the staged settings if they are valid. Returns the hook to call if they have changed.
     fn publish(&mut self) -> Result<Option<Hook>, SettingsError> {
         let mut staged = self.staged.clone();
         staged.adapt_defaults();
@@ -125,17 +124,17 @@ impl Store {
     }
 }
 
-/// The settings in force. Any thread may ask.
+/// The settings in force. May be called from any thread.
 pub fn current() -> Arc<Settings> {
     store().published.clone()
 }
 
-/// Registers what is called, on the main thread, after each change of the settings.
+/// Registers the hook that runs on the main thread after each change of the settings.
 pub fn set_on_change(hook: Hook) {
     store().on_change = Some(hook);
 }
 
-/// Changes settings from within, as for an address that was found out: all of `change` or nothing takes effect.
+/// Changes settings from inside the module. Either all of `change` takes effect, or none of it.
 pub fn update(
     change: impl FnOnce(&mut Settings) -> Result<(), SettingsError>,
 ) -> Result<Arc<Settings>, SettingsError> {
@@ -185,7 +184,7 @@ pub unsafe fn register(ctx: *mut raw::RedisModuleCtx, arguments: &Arguments) -> 
     Ok(())
 }
 
-/// Without it the server would end itself, because nobody knows the setting. Returns the server's status.
+/// Registers an ignored RedisRaft setting, because the server exits on an unknown one. Returns the server's status.
 ///
 /// # Safety
 /// `ctx` must be the context of the running OnLoad.
@@ -204,7 +203,7 @@ unsafe fn register_foreign(
 
 const NO_MODULE_CONFIGS: &str = "this server has no module configs: Redis 7.0 or newer is needed";
 
-/// Returns the server's status.
+/// Registers one setting. Returns the server's status.
 ///
 /// # Safety
 /// `ctx` must be the context of the running OnLoad.
@@ -279,8 +278,8 @@ fn c_string(text: &str) -> Result<CString, String> {
     CString::new(text).map_err(|error| error.to_string())
 }
 
-/// Lets the server hand in the values of `redis.conf` and the command line, and puts the whole in force. After
-/// [`register`], still in OnLoad.
+/// Loads the values from `redis.conf` and the command line, and publishes them. Call this in OnLoad, after
+/// [`register`].
 ///
 /// # Safety
 /// `ctx` must be the context of the running OnLoad.
@@ -291,7 +290,7 @@ pub unsafe fn load(ctx: *mut raw::RedisModuleCtx) -> Result<Arc<Settings>, Strin
         Some(status) if status == raw::REDISMODULE_OK as c_int => {
             update(|_| Ok(())).map_err(|error| error.to_string())
         }
-        // The server has logged which, and why.
+        // The server has logged the setting and the reason.
         Some(_) => {
             Err("a raft.* value in redis.conf or on the command line was refused: see the line above".into())
         }
@@ -300,7 +299,7 @@ pub unsafe fn load(ctx: *mut raw::RedisModuleCtx) -> Result<Arc<Settings>, Strin
 }
 
 fn to_signed(number: u64) -> c_longlong {
-    // All bounds in the table fit; a test holds it to that.
+    // A test checks that all bounds in the table fit.
     c_longlong::try_from(number).unwrap_or(c_longlong::MAX)
 }
 
@@ -340,7 +339,7 @@ unsafe extern "C" fn get_text(_name: *const c_char, privdata: *mut c_void) -> *m
     }
 }
 
-/// As given, so that `CONFIG REWRITE` changes nothing.
+/// Returns the value as it was set, so that `CONFIG REWRITE` preserves it.
 unsafe extern "C" fn get_foreign(_name: *const c_char, privdata: *mut c_void) -> *mut raw::RedisModuleString {
     let text = store().foreign.get(&(privdata as usize)).cloned();
     given(&text.unwrap_or_default(), privdata)
@@ -360,7 +359,7 @@ unsafe extern "C" fn set_foreign(
     raw::REDISMODULE_OK as c_int
 }
 
-/// A string for the server, which copies it; freed when the next one is made.
+/// Makes a string for the server to copy, and frees the previous one of the same setting.
 fn given(text: &str, privdata: *mut c_void) -> *mut raw::RedisModuleString {
     let string = create_string(text);
     if let Some(previous) = GIVEN.with(|given| given.borrow_mut().insert(privdata as usize, string)) {
@@ -516,7 +515,7 @@ mod tests {
         assert_eq!(store.staged, *store.published);
     }
 
-    /// What the server does to put an old value back: nothing, when it reads the same.
+    /// Restores an old value as the server does: only if it differs from the value shown now.
     fn restore(store: &mut Store, setting: &Setting, backup: Value) {
         if store.shown(setting) != backup {
             store.stage(setting, backup).unwrap();

@@ -20,7 +20,7 @@ const MAX_CLIENTS: usize = 512;
 /// The command for which a client waits.
 pub struct Command {
     pub writes: bool,
-    /// The names of its keys, if it only reads.
+    /// The hashes of the command's keys, if it only reads.
     pub keys_read: Option<Vec<u64>>,
     /// The slot of its first key.
     pub slot: u16,
@@ -69,7 +69,7 @@ impl NativelyBlocked {
             && !ffi::gets_pushes(id)
     }
 
-    /// The command of this connected client is about to run.
+    /// Registers a connected client whose blocking command is about to run.
     pub fn add(&self, id: u64, command: Command) {
         let client = Client::find(id).expect("the sender of a command is connected");
         self.waiters.borrow_mut().push(Waiter { id, client, command });

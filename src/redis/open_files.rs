@@ -1,5 +1,4 @@
-//! What this process has open, and its threads, as the child of a fork and the handler of a signal may look at them: without
-//! memory of the heap, and without a lock.
+//! Lists this process's descriptors and threads without allocating or locking, for forked children and signal handlers.
 
 use std::ffi::{c_int, c_void, CStr};
 use std::mem::{offset_of, size_of, zeroed};
@@ -7,7 +6,7 @@ use std::mem::{offset_of, size_of, zeroed};
 /// An open descriptor beyond standard input, output and error.
 pub struct OpenFile<'d> {
     pub number: c_int,
-    /// `/proc/self/fd`, and what the descriptor is called there.
+    /// The descriptor of `/proc/self/fd`, in which this file is listed as `name`.
     directory: c_int,
     name: &'d CStr,
 }
@@ -15,11 +14,11 @@ pub struct OpenFile<'d> {
 /// A record of `getdents64` has at most 19 bytes before its name, and names there are numbers.
 const BUFFER_BYTES: usize = 4096;
 
-/// So that records stand where their fields can be read.
+/// A buffer that is aligned for the records of `getdents64`.
 #[repr(align(8))]
 struct Records([u8; BUFFER_BYTES]);
 
-/// Calls `visit` with each descriptor; it may close them, and put others in their place.
+/// Calls `visit` for each open descriptor. `visit` may close or replace descriptors.
 pub fn each(mut visit: impl FnMut(&OpenFile)) {
     each_number(c"/proc/self/fd", |directory, number, name| {
         if number > libc::STDERR_FILENO && number != directory {
@@ -28,7 +27,7 @@ pub fn each(mut visit: impl FnMut(&OpenFile)) {
     });
 }
 
-/// Calls `visit` with each thread of this process whose name begins so.
+/// Calls `visit` with the id of each thread whose name begins with `prefix`.
 pub fn each_thread(prefix: &[u8], mut visit: impl FnMut(c_int)) {
     each_number(c"/proc/self/task", |directory, number, name| {
         let mut path = [0u8; 32];
@@ -47,7 +46,7 @@ pub fn each_thread(prefix: &[u8], mut visit: impl FnMut(c_int)) {
     });
 }
 
-/// Calls `visit` with the open directory and each number in it.
+/// Calls `visit` for each numeric entry of a directory, with the directory's descriptor, the number and the name.
 fn each_number(path: &CStr, mut visit: impl FnMut(c_int, c_int, &CStr)) {
     let mut records = Records([0; BUFFER_BYTES]);
     // SAFETY: the kernel writes whole records into the buffer and says how many bytes they are; each has its length and a
@@ -77,7 +76,7 @@ fn each_number(path: &CStr, mut visit: impl FnMut(c_int, c_int, &CStr)) {
     }
 }
 
-/// `None` for `.` and `..`.
+/// Parses the name of an entry. Returns `None` for `.` and `..`.
 fn number_of(name: &CStr) -> Option<c_int> {
     name.to_bytes().iter().try_fold(0, |number: c_int, digit| {
         digit.is_ascii_digit().then(|| number * 10 + c_int::from(digit - b'0'))
@@ -85,8 +84,8 @@ fn number_of(name: &CStr) -> Option<c_int> {
 }
 
 impl OpenFile<'_> {
-    /// Whether somebody outside of this process notices when it ends: a connection, or a socket that listens for them. Pairs of
-    /// sockets without a name, and those for single messages, as syslog's is, have nobody who waits.
+    /// Whether this is a connection or a listener, whose closing another process would notice. Unnamed socket pairs and
+    /// datagram sockets, such as syslog's, do not count.
     pub fn is_link(&self) -> bool {
         let mut kind: c_int = 0;
         let mut length = size_of::<c_int>() as libc::socklen_t;
@@ -111,7 +110,7 @@ impl OpenFile<'_> {
         }
     }
 
-    /// Whether it is a file of this name, in whatever directory.
+    /// Whether this is a file called `name`, in any directory.
     pub fn is_named(&self, name: &[u8]) -> bool {
         let mut target = [0u8; libc::PATH_MAX as usize];
         // SAFETY: the kernel writes at most as many bytes as there are.

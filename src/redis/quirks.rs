@@ -1,5 +1,6 @@
-//! Defects of single servers, and what makes them good. Each names the server and its versions; it may go when these are no longer
-//! supported. What they do to a command that a module calls happens only to those that run inside the module.
+//! Workarounds for defects of specific servers. Each names the affected server and versions, and can be removed once
+//! those are no longer supported. A defect in commands called by a module affects only the commands that run inside
+//! this module.
 
 use super::ffi::{self, CallReply, Context, Text};
 use crate::node::server::{Kind, Server};
@@ -9,15 +10,16 @@ use redis_module::raw;
 
 /// Which defects the server has.
 pub struct Quirks {
-    /// Valkey since 8.1 sends the `DEL` of an expired key that `MOVE` or `COPY` finds in the other database to the wrong one. Native
-    /// and in scripts, too.
+    /// Valkey since 8.1: if `MOVE` or `COPY` finds an expired key in the target database, its `DEL` is replicated in
+    /// the wrong database. This also affects native commands and scripts.
     misplaces_expiry: bool,
-    /// Redis 8.0 (not 7.4.7, nor 8.6) replicates `HINCRBYFLOAT` as an `HSET`, which takes the field's time to live away. Native and in
-    /// scripts, too.
+    /// Redis 8.0 (not 7.4.7 or 8.6) replicates `HINCRBYFLOAT` as an `HSET`, which removes the field's time to live.
+    /// This also affects native commands and scripts.
     forgets_field_expiry: bool,
-    /// Redis 8.0 tells nobody that `VADD` has changed an element that was there. Native and in scripts, too.
+    /// Redis 8.0 does not replicate a `VADD` that changes an existing element, and later versions are treated alike.
+    /// This also affects native commands and scripts.
     hides_changed_vectors: bool,
-    /// Redis since 7.4 deletes a hash whose last field has expired when `HMGET` looks for that, and notifies nobody.
+    /// Redis since 7.4 deletes a hash without a notification when `HMGET` finds its last field expired.
     deletes_hashes_silently: bool,
     /// Valkey since 9.0 leaves expired fields that it has not deleted yet out of a leader's digest, but not out of a follower's.
     digests_by_clock: bool,
@@ -30,7 +32,7 @@ fn is(name: &[u8], wanted: &[u8]) -> bool {
 }
 
 impl Quirks {
-    /// One that does not say what it is may have any.
+    /// The defects of `server`. An unidentified server is assumed to have all of them.
     pub fn of(server: Option<Server>) -> Quirks {
         let has = |kind, since: [u32; 3], before: [u32; 3]| {
             server.is_none_or(|server| server.kind == kind && (since..before).contains(&server.version))
@@ -45,7 +47,8 @@ impl Quirks {
         }
     }
 
-    /// Whether the server replicates nothing, or something else, for this command: then it runs inside the module, in a script too.
+    /// Whether the server replicates this command wrongly or not at all. Such a command runs inside the module, even
+    /// when a script calls it.
     pub fn replicates_wrongly(&self, name: &[u8]) -> bool {
         match name.len() {
             4 if is(name, b"move") || is(name, b"copy") => self.misplaces_expiry,
@@ -55,7 +58,7 @@ impl Quirks {
         }
     }
 
-    /// Whether a command that only reads may have deleted a key, and the module would not hear of it.
+    /// Whether this read-only command may delete a key without notifying the module.
     pub fn may_delete(&self, name: &[u8]) -> bool {
         self.deletes_hashes_silently && (is(name, b"hmget") || scripts::is_read_only(name))
     }
@@ -68,7 +71,7 @@ impl Quirks {
         }
     }
 
-    /// Before `command` is called. An error is its reply.
+    /// Applies the workarounds that precede `command`. On `Err`, reply with the error instead of calling the command.
     pub fn prepare(&self, ctx: Context, command: &[Text]) -> Result<(), &'static str> {
         if self.misplaces_expiry {
             expire_target(ctx, command);
@@ -79,7 +82,7 @@ impl Quirks {
         }
     }
 
-    /// After it. True: it has changed the dataset, although it reads.
+    /// Applies the workarounds that follow `command`. Returns `true` if it is a read that may have changed the dataset.
     pub fn complete(&self, ctx: Context, command: &[Text], reply: &CallReply) -> bool {
         let name = ffi::bytes(command[0]);
         if self.hides_changed_vectors && is(name, b"vadd") && reply.is_no() {
@@ -92,8 +95,8 @@ impl Quirks {
     }
 }
 
-/// Valkey 8.1 answers `GETDEL` and `GETSET` of a key of another type with nothing, if a module calls them, and gives their error to
-/// the next command.
+/// Whether the command is `GETDEL` or `GETSET`. When a module calls these on a key of the wrong type, Valkey 8.1
+/// returns no reply and gives the error to the next command.
 fn takes_text_only(command: &[Text]) -> bool {
     let is_called = |wanted: &[u8], length| command.len() == length && is(ffi::bytes(command[0]), wanted);
     is_called(b"getdel", 2) || is_called(b"getset", 3)
@@ -104,7 +107,7 @@ fn holds_text(ctx: Context, key: Text) -> bool {
     [raw::REDISMODULE_KEYTYPE_STRING, raw::REDISMODULE_KEYTYPE_EMPTY].contains(&(kind as isize))
 }
 
-/// So that the command finds no expired key there.
+/// Looks up the target key of `MOVE` or `COPY`, so that an expired one is deleted before the command finds it.
 fn expire_target(ctx: Context, command: &[Text]) {
     let is = |word: &Text, name: &[u8]| is(ffi::bytes(*word), name);
     let (key, database) = match command {

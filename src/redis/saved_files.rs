@@ -1,8 +1,8 @@
 //! Keeps the files that `ACL SAVE` and `CONFIG REWRITE` write readable for a server without this module.
 //!
-//! Every user has the rights to this module's wrappers (see `access`), and the server writes them down with the others. A server
-//! that does not know these commands ends at its start. So they are taken out again within the same command; the next start gives
-//! them anew.
+//! Every user has the rights to this module's wrapper commands (see `acl`), and the server saves them with the others.
+//! A server that does not know these commands would exit at startup. So the same command removes them from the file
+//! again, and the next start grants them anew.
 
 use super::ffi::{self, Context, Text};
 use super::{acl, config_file, server_settings};
@@ -12,7 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// `ACL SAVE` or `CONFIG REWRITE`, for a user who may.
+/// Runs `ACL SAVE` or `CONFIG REWRITE` and cleans the file. The caller has checked the user's rights.
 pub fn save(ctx: Context, command: &[Text]) -> std::ffi::c_int {
     let is_config = ffi::bytes(command[0]).eq_ignore_ascii_case(b"config");
     let name = if is_config { c"CONFIG" } else { c"ACL" };
@@ -74,7 +74,7 @@ fn own_line(ctx: Context) -> Option<OwnLine> {
     })
 }
 
-/// Replaces the file by one without what only this module needs.
+/// Rewrites the file without the rights to the wrappers and without duplicate `loadmodule` lines for this module.
 fn clean(path: &Path, module: Option<&OwnLine>) -> io::Result<()> {
     let text = fs::read(path)?;
     match cleaned(&text, module) {
@@ -83,11 +83,12 @@ fn clean(path: &Path, module: Option<&OwnLine>) -> io::Result<()> {
     }
 }
 
-/// `None`: nothing is to be taken out.
+/// Returns the cleaned text, or `None` if there is nothing to remove.
 fn cleaned(text: &[u8], module: Option<&OwnLine>) -> Option<Vec<u8>> {
     let mut lines: Vec<Vec<u8>> = text.split(|byte| *byte == b'\n').map(without_rights).collect();
     if let Some(OwnLine { path, arguments }) = module {
-        // The server writes one for each that it was started with, also of an included file or the command line.
+        // The server writes every `loadmodule` that it was started with, including those of included files and the
+        // command line.
         let start = format!("loadmodule {path}").into_bytes();
         let is_own = |line: &[u8]| {
             line.strip_prefix(&start[..]).is_some_and(|rest| rest.first().is_none_or(u8::is_ascii_whitespace))
@@ -115,7 +116,7 @@ fn without_rights(line: &[u8]) -> Vec<u8> {
     words.collect::<Vec<_>>().join(&b' ')
 }
 
-/// Rules about commands of this module that somebody gave to users himself.
+/// The rules for this module's commands that an administrator has added to users.
 fn own_rules(text: &[u8]) -> BTreeSet<String> {
     let text = String::from_utf8_lossy(text).to_lowercase();
     let users = text.lines().filter(|line| line.starts_with("user "));
@@ -123,7 +124,7 @@ fn own_rules(text: &[u8]) -> BTreeSet<String> {
     rules.filter(|rule| rule.starts_with("+raft") || rule.starts_with("-raft")).map(str::to_string).collect()
 }
 
-/// There is the old file or the new one, whatever happens.
+/// Replaces the file atomically and durably.
 fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".raft-{}", std::process::id()));
@@ -144,7 +145,7 @@ fn write(path: &Path, text: &[u8], permissions: fs::Permissions) -> io::Result<(
     file.sync_all()
 }
 
-/// The rest of the file means something else, or nothing, to a server without the module.
+/// Logs the lines to remove before a server without the module reads the file, as it would refuse or misapply them.
 fn tell_what_is_owned(ctx: Context) {
     let Some(path) = config_file::path(ctx) else { return };
     let lines = config_file::lines(&path);

@@ -1,7 +1,9 @@
-//! Who sends the command that a filter is shown. Since Redis 7.2 the server tells. Redis 7.0 does not, but its variable `server`
-//! points to that client. Where in it the pointer stands depends on the build, so it is found out, when a client is known
-//! anyway: within a command exactly one word points to its client, or two if that is the feed, which is also the master. Of
-//! these the one is meant that points to nobody while no command runs.
+//! Identifies the client whose command a filter sees.
+//!
+//! Since Redis 7.2 the module API gives the client's id. On Redis 7.0 it is read through a pointer in the global
+//! variable `server`. The pointer's offset depends on the build, so it is learned during a command whose client is
+//! known: exactly one word of `server` then points to that client. For the feed there are two, because it is also the
+//! master, and the right one is null between commands.
 
 use super::{ffi, symbols};
 use redis_module::raw;
@@ -9,15 +11,15 @@ use std::cell::Cell;
 use std::ffi::c_void;
 use std::sync::{Mutex, OnceLock};
 
-/// `server` is larger than that in every Redis 7.0, and the pointer stands in its first quarter.
+/// The number of words to search. `server` is larger in every Redis 7.0, and the pointer is in its first quarter.
 const WORDS: usize = 512;
 
-/// Position of the word.
+/// The offset of the pointer to the current client in `server`, in words.
 static PLACE: OnceLock<usize> = OnceLock::new();
-/// Positions of words that pointed to the feed when it had sent a command.
+/// The offsets of the words that pointed to a known client during its command.
 static CANDIDATES: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 
-/// `None`: it is not known yet.
+/// The id of the command's sender. Returns `None` on Redis 7.0 until the pointer has been found.
 pub fn of(command: *mut raw::RedisModuleCommandFilterCtx) -> Option<u64> {
     // SAFETY: the pointer is set while the module is loaded, and never after; the context is alive.
     let told = unsafe { raw::RedisModule_CommandFilterGetClientId.map(|client_of| client_of(command)) };
@@ -31,18 +33,18 @@ pub fn of(command: *mut raw::RedisModuleCommandFilterCtx) -> Option<u64> {
 /// Since Redis 7.2 the context of a filter has the words of the command, their number, and then a pointer to the client.
 const CLIENT_WORD: usize = 2;
 
-/// Whether that is so here.
+/// Whether [`check`] has confirmed that layout for this server.
 static SHOWS_CLIENT: OnceLock<bool> = OnceLock::new();
 
 thread_local!(static LAST: Cell<(u64, *const c_void)> = const { Cell::new((0, std::ptr::null())) });
 
-/// Whether [`client`] finds anybody.
+/// Whether [`client`] can identify senders on this server.
 pub fn are_shown() -> bool {
     SHOWS_CLIENT.get() == Some(&true)
 }
 
-/// The connected client that has sent a command itself. `None`: a script or a module calls. These have clients of their own, which on
-/// Valkey may have the id of a connected one.
+/// The id of the connected client that sent the command, or `None` if a script or module is calling. Those have
+/// internal clients, which on Valkey may share the id of a connected one.
 pub fn client(command: *mut raw::RedisModuleCommandFilterCtx) -> Option<u64> {
     let id = are_shown().then(|| of(command))??;
     let (last, mut connected) = LAST.get();
@@ -53,12 +55,12 @@ pub fn client(command: *mut raw::RedisModuleCommandFilterCtx) -> Option<u64> {
     (!connected.is_null() && connected == shown(command)).then_some(id)
 }
 
-/// A client may have left since the last command.
+/// Clears the cached lookup, because its client may have disconnected.
 pub fn look_again() {
     LAST.set((0, std::ptr::null()));
 }
 
-/// To be called for a command that a connected client has sent.
+/// Checks the layout of the filter context once. `command` must come from a connected client.
 pub fn check(command: *mut raw::RedisModuleCommandFilterCtx) {
     SHOWS_CLIENT.get_or_init(|| {
         if !ffi::is_since_7_2() {
@@ -81,7 +83,7 @@ fn is_known() -> bool {
     ffi::is_since_7_2() || PLACE.get().is_some()
 }
 
-/// To be called within a command that the client `id` has sent itself.
+/// Searches `server` for the pointer. Call this during a command that the client `id` has sent itself.
 pub fn learn(id: u64) {
     if is_known() {
         return;
@@ -98,7 +100,7 @@ pub fn learn(id: u64) {
     }
 }
 
-/// To be called while no command runs.
+/// Picks the candidate that is null. Call this while no command runs.
 pub fn learn_from_silence() {
     if is_known() {
         return;
@@ -110,7 +112,7 @@ pub fn learn_from_silence() {
     }
 }
 
-/// Zero if the server does not show its variable.
+/// Reads word `at` of `server`. Returns 0 if the server does not export that variable.
 fn word(at: usize) -> usize {
     static SERVER: OnceLock<usize> = OnceLock::new();
     debug_assert!(at < WORDS);

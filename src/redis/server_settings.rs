@@ -1,4 +1,4 @@
-//! Settings of the server that the module owns while it runs, and those it cannot live with.
+//! The server settings that the module controls while it runs, and those with which it refuses to load.
 
 use super::descriptors;
 use super::ffi::{self, Context};
@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 const PING_PERIOD: &str = "repl-ping-replica-period";
 const NO_PINGS: &str = "3600";
 const ERRORS: &str = "propagation-error-behavior";
-/// Its value names all classes of clients.
+/// The value of this setting lists all client classes.
 const LIMIT: &str = "client-output-buffer-limit";
 
 /// Name, value, reason. See docs/reference.md.
@@ -44,7 +44,7 @@ const OWNED: &[(&str, &str, &str)] = &[
     ("io-threads", "1", "the writes of others would pass by the gate that holds replies"),
 ];
 
-/// Those that it owns from the load on, in a cluster or not.
+/// The settings that the module controls from its load on, even outside a cluster.
 const OWNED_FROM_LOAD: &[(&str, &str, &str)] = &[(
     "crash-memcheck-enabled",
     "no",
@@ -57,15 +57,15 @@ const AS_AT_START: &str =
     "its addresses are known to the cluster, and to the module's own link: change them in the configuration \
                            file, and start the node anew";
 
-/// What the module owns: name, value, reason.
+/// The settings that the module controls in a cluster: name, value, reason.
 pub fn owned() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     let listening = LISTENING.get().into_iter().flatten();
     OWNED.iter().copied().chain(listening.map(|(name, value)| (*name, value.as_str(), AS_AT_START)))
 }
 
-/// Sets what the module owns, and keeps it so; the first time the node follows.
+/// Applies the owned settings. Called when the node first follows a cluster's log.
 pub fn take_over(ctx: Context) {
-    // Nobody has chosen another value by that: it is no reason for a warning.
+    // These changes override no `CONFIG SET`, so they need no warning.
     let kept = KEEPS.swap(true, Ordering::Relaxed);
     for (name, value, reason) in owned() {
         if let Some(value) = own(ctx, name, value, reason) {
@@ -76,18 +76,18 @@ pub fn take_over(ctx: Context) {
     descriptors::reserve(ctx);
 }
 
-/// Whether this server goes on after an error of its feed has changed, with the node's part in the cluster.
+/// Updates `propagation-error-behavior`, which depends on whether this node is a learner.
 pub fn own_errors(ctx: Context) {
     owned().filter(|(name, ..)| *name == ERRORS).for_each(|(name, value, reason)| {
         own(ctx, name, value, reason);
     });
 }
 
-/// The value that it has now, if it had another one.
+/// Enforces one owned setting. Returns the new value if the setting had another.
 fn own<'v>(ctx: Context, name: &str, value: &'v str, reason: &str) -> Option<&'v str> {
     let skips = || main_thread::get().feed_errors.are_counted() || skips_errors(ctx);
     let value = if name == ERRORS && skips() { "ignore" } else { value };
-    // A server that was built without TLS does not know all of them.
+    // Not every server has every setting, for example one built without TLS.
     let current = ffi::config_get(ctx, name).ok()?;
     let is_set = match name {
         LIMIT => ["slave 0 0 0", "replica 0 0 0"].iter().any(|limit| current.contains(limit)),
@@ -100,8 +100,9 @@ fn own<'v>(ctx: Context, name: &str, value: &'v str, reason: &str) -> Option<&'v
     Some(value)
 }
 
-/// If somebody asks for it, as the way out where no node would start again. And on Valkey 8.1 to 9.1, which send a script's
-/// `MOVE` onto an expired key to the wrong database, where it may be an error.
+/// Whether the server ignores failing commands in the feed. `raft.skip-failing-commands` requests that, as a last
+/// resort when no node can start. It is also the case on Valkey since 8.1: versions 8.1 to 9.1 replicate a script's
+/// `MOVE` onto an expired key in the wrong database, where it may fail.
 pub fn skips_errors(ctx: Context) -> bool {
     if ffi::config_get(ctx, "raft.skip-failing-commands").is_ok_and(|value| value == "yes") {
         return true;
@@ -113,10 +114,11 @@ pub fn skips_errors(ctx: Context) -> bool {
 
 /// The longest replication backlog of a leader, in bytes.
 const LONG_BACKLOG: u64 = 64 << 20;
-/// The server counts the backlog as used memory: a leader's takes this part of `maxmemory` at most.
+/// A leader's backlog is at most `maxmemory` divided by this, because the server counts it as used memory.
 const PART_OF_MEMORY: u64 = 16;
 
-/// Sizes the replication backlog: from a leader's the capture link resumes after a cut; a follower's nobody reads.
+/// Sizes the replication backlog. On a leader the capture link resumes from it after a disconnect; on a follower it is
+/// unused.
 pub fn size_backlog(ctx: Context, leads: bool) {
     if !leads {
         return set(ctx, BACKLOG, "1048576", "nobody replicates from a follower");
@@ -128,7 +130,7 @@ pub fn size_backlog(ctx: Context, leads: bool) {
 
 const BACKLOG: &str = "repl-backlog-size";
 
-/// Has the server tell of changes of its settings, from the load on.
+/// Subscribes to changes of the server's settings, and applies [`OWNED_FROM_LOAD`].
 pub fn watch(ctx: Context) {
     let event = raw::RedisModuleEvent { id: raw::REDISMODULE_EVENT_CONFIG, dataver: 1 };
     // SAFETY: the callback is a function of this module, which is never unloaded.
@@ -145,10 +147,10 @@ pub fn watch(ctx: Context) {
     KEEPS.store(false, Ordering::Relaxed);
 }
 
-/// Set while the module itself answers a change with changes.
+/// Set while the module itself changes settings, so that `on_config_change` does not react to them.
 static KEEPS: AtomicBool = AtomicBool::new(false);
 
-/// `CONFIG SET`, the module's own included. A setting may have been named by its older name.
+/// Called after every `CONFIG SET`, including the module's own. A setting may appear under an older alias.
 unsafe extern "C" fn on_config_change(ctx: Context, _: raw::RedisModuleEvent, _: u64, change: *mut c_void) {
     let change = &*change.cast::<raw::RedisModuleConfigChange>();
     let names = std::slice::from_raw_parts(change.config_names, change.num_changes as usize);
@@ -176,7 +178,7 @@ unsafe extern "C" fn on_config_change(ctx: Context, _: raw::RedisModuleEvent, _:
     KEEPS.store(false, Ordering::Relaxed);
 }
 
-/// What the module owns while it is in a cluster is set again after a change of these settings.
+/// Restores the owned settings, and updates the limits that depend on the changed settings `names`.
 fn keep_for_cluster(ctx: Context, state: &main_thread::MainThread, names: &[&CStr]) {
     let changed = |wanted: &CStr| names.contains(&wanted);
     if changed(c"maxmemory") && state.gate.leads() {
@@ -198,7 +200,7 @@ fn set(ctx: Context, name: &str, value: &str, reason: &str) {
     }
 }
 
-/// Why the module cannot run in this server, if so.
+/// Returns an error if the server's settings do not allow the module to run. Also records where the server listens.
 pub fn check(ctx: Context) -> Result<(), String> {
     let is = |name: &str, value: &str| -> Result<bool, String> { Ok(ffi::config_get(ctx, name)? == value) };
     if is("cluster-enabled", "yes")? {
@@ -214,7 +216,7 @@ pub fn check(ctx: Context) -> Result<(), String> {
     }
     let master = ffi::config_get(ctx, "replicaof")?;
     if master.starts_with("127.0.0.1 ") && is(PING_PERIOD, NO_PINGS)? {
-        // `CONFIG REWRITE` has written down what the module had set: its own feed, as it was in another process.
+        // `CONFIG REWRITE` has saved the module's own setting: the feed of an earlier process.
         ffi::call(ctx, &["REPLICAOF", "NO", "ONE"])?;
     } else if !master.is_empty() {
         return Err(
@@ -229,7 +231,7 @@ pub fn check(ctx: Context) -> Result<(), String> {
     }
     let mut listening =
         vec![("port", ffi::config_get(ctx, "port")?), ("bind", ffi::config_get(ctx, "bind")?)];
-    // A server that was built without TLS does not know it.
+    // A server built without TLS has no `tls-port`.
     listening.extend(ffi::config_get(ctx, "tls-port").map(|port| ("tls-port", port)));
     LISTENING.get_or_init(|| listening);
     Ok(())

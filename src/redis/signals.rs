@@ -15,7 +15,7 @@ use std::sync::OnceLock;
 static LEADING: AtomicBool = AtomicBool::new(false);
 /// The signal that is kept back; 0 = none.
 static KEPT: AtomicI32 = AtomicI32::new(0);
-/// It was not handed to the main thread yet.
+/// The main thread has not taken the deferred signal yet.
 static FRESH: AtomicBool = AtomicBool::new(false);
 
 struct Installed {
@@ -47,7 +47,7 @@ pub fn install(wake_fd: c_int) {
     install_again();
 }
 
-/// Puts it there again. Redis 7.0 and 7.2 set all of their handlers anew when `crash-log-enabled` is set.
+/// Reinstalls the handler. Redis 7.0 and 7.2 reset all their handlers when `crash-log-enabled` is set.
 pub fn install_again() {
     let Some(installed) = INSTALLED.get() else { return };
     for (signal, former) in [(libc::SIGTERM, installed.terminate), (libc::SIGINT, installed.interrupt)] {
@@ -61,7 +61,7 @@ pub fn install_again() {
     }
 }
 
-/// This node leads, or has stopped leading: what is kept back stays so until it is given on.
+/// Sets whether new signals are deferred. A signal that is already deferred stays so until [`give_on`].
 pub fn set_leading(leading: bool) {
     LEADING.store(leading, Ordering::SeqCst);
 }
@@ -71,7 +71,7 @@ pub fn take() -> Option<c_int> {
     FRESH.swap(false, Ordering::SeqCst).then(|| KEPT.load(Ordering::SeqCst))
 }
 
-/// Gives `signal` to the server's own handler, here and now.
+/// Passes `signal` to the server's own handler, synchronously.
 pub fn give_on(signal: c_int) {
     KEPT.store(signal, Ordering::SeqCst);
     // SAFETY: raises a signal in this thread; the handler below passes it on, since one is kept.
@@ -79,7 +79,7 @@ pub fn give_on(signal: c_int) {
     KEPT.store(0, Ordering::SeqCst);
 }
 
-/// The shutdown that it asked for was aborted.
+/// Drops the deferred signal after its shutdown was aborted.
 pub fn forget() {
     KEPT.store(0, Ordering::SeqCst);
 }
@@ -100,7 +100,7 @@ unsafe extern "C" fn on_signal(signal: c_int, info: *mut libc::siginfo_t, contex
     call(former.sa_sigaction, former.sa_flags, signal, info, context);
 }
 
-/// Calls the handler of an action with these flags.
+/// Calls a signal handler with the signature that its `sigaction` flags imply.
 pub unsafe fn call(
     handler: usize,
     flags: c_int,

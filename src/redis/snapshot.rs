@@ -1,8 +1,8 @@
-//! Dumps: the server forks a child that writes its dataset, exactly where the raft log stands.
+//! Makes the dump for a snapshot: the server forks a child that writes the dataset at an exact position of the log.
 //!
-//! On a follower that is when it runs `RAFT.SNAPSHOT` in its feed; on a leader at the end of a turn of the event loop,
-//! together with a mark in the stream. The dump goes into a file of its own beside the user's, whose name, `SAVE` and
-//! `BGSAVE` are not touched: while one child runs, the server refuses another.
+//! A follower forks when the feed sends `RAFT.SNAPSHOT`. A leader forks at the end of a turn of the event loop, and
+//! writes a mark to the stream. The dump has its own file, so `dbfilename`, `SAVE` and `BGSAVE` work as usual, except
+//! that the server runs only one child at a time.
 
 use super::ffi::{self, Context, Text};
 use super::main_thread::{self, MainThread};
@@ -13,10 +13,10 @@ use std::ffi::{c_int, CString};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How often the child is looked at.
+/// How often to check whether the child has finished.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Asked for by the raft thread, for the end of this turn.
+/// A dump that the raft thread has requested for the end of this turn.
 struct Due {
     epoch: Epoch,
     attempt: u64,
@@ -39,8 +39,7 @@ impl Saver {
         *self.due.borrow_mut() = Some(Due { epoch, attempt, file });
     }
 
-    /// Forks if that was asked for and the leadership it was asked of still holds: the attempt to be told in the
-    /// stream.
+    /// Forks if a dump was requested in the leadership `epoch`. Returns the attempt, which belongs in the next mark.
     pub fn fork_if_due(&self, ctx: Context, bridge: &Bridge, epoch: Epoch) -> Option<u64> {
         let Due { epoch: wanted, attempt, file } = self.due.take()?;
         let forked = match wanted == epoch {
@@ -62,7 +61,7 @@ impl Saver {
             return Err("a dump is being written already".into());
         }
         let path = PathBuf::from(ffi::config_get(ctx, "dir")?).join(file);
-        // Its presence says that the child has succeeded: it gets its name last.
+        // Remove any old file: the child renames its dump last, so the file's existence means success.
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 return Err(format!("cannot remove the old {}: {error}", path.display()));
@@ -81,10 +80,10 @@ impl Saver {
         Ok(())
     }
 
-    /// Whether the child is done, one way or the other.
+    /// Reports the result to the raft thread if the child has finished, and otherwise polls again later.
     fn poll(&self, ctx: Context, bridge: &Bridge) {
         let Some(Running { attempt, path }) = self.running.take() else { return };
-        // Also when the dump has its name: before the server has seen the child end it could not fork the next one.
+        // Wait even if the file exists: the server cannot fork again until it has reaped this child.
         if child_is_running(ctx) {
             *self.running.borrow_mut() = Some(Running { attempt, path });
             return look_again(ctx);
@@ -113,7 +112,7 @@ fn poll(ctx: Context) {
     state.saver.poll(ctx, &state.bridge);
 }
 
-/// `RAFT.SNAPSHOT <attempt> <file>`: part of the feed.
+/// `RAFT.SNAPSHOT <attempt> <file>`, sent by the feed: starts a dump at this position of the log.
 pub unsafe extern "C" fn snapshot_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     let words = ffi::arguments(argv, argc);
     let attempt = words.get(1).and_then(|word| std::str::from_utf8(ffi::bytes(*word)).ok()?.parse().ok());

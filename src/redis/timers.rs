@@ -1,8 +1,8 @@
-//! Calls that are due later, by a clock that nobody sets.
+//! Timers on a monotonic clock.
 //!
-//! The server's own module timers go by the time of day: a clock that is set back by an hour makes each of them an
-//! hour late, one that is set forward makes them early. So they only wake this thread; what is due is looked up on a
-//! monotonic clock, there and in each turn of the event loop, of which there are several a second.
+//! The server's module timers use the wall clock, so they fire late or early when that clock is changed. Here they only
+//! wake the main thread. Deadlines are checked on a monotonic clock, both then and in every turn of the event loop,
+//! which turns several times a second.
 
 use super::ffi::{api, Context};
 use super::main_thread;
@@ -16,16 +16,16 @@ type Call = Box<dyn FnOnce(Context)>;
 #[derive(Default)]
 pub struct Timers {
     next: Cell<u64>,
-    /// By number; each has one timer of the server, which may come before or after it.
+    /// The pending calls by number. Each has one server timer, which may fire early or late.
     calls: RefCell<BTreeMap<u64, (Instant, Call)>>,
     /// The same calls, by the time at which they are due.
     order: RefCell<BTreeSet<(Instant, u64)>>,
-    /// Calls that the server's timer came before: the next turn makes another.
+    /// Calls whose server timer has fired. The next turn starts a new timer for those still pending.
     early: RefCell<Vec<u64>>,
 }
 
 impl Timers {
-    /// `call` runs on this thread, `pause` from now or a moment later.
+    /// Runs `call` on the main thread, no earlier than `pause` from now.
     pub fn after(&self, ctx: Context, pause: Duration, call: impl FnOnce(Context) + 'static) {
         let number = self.next.get() + 1;
         self.next.set(number);
@@ -35,7 +35,7 @@ impl Timers {
         wake_after(ctx, pause, number);
     }
 
-    /// Once in each turn of the event loop.
+    /// Runs the due calls and restarts timers that fired early. Call this once in each turn of the event loop.
     pub fn turn(&self, ctx: Context) {
         self.run_due(ctx);
         for number in self.early.take() {
@@ -45,7 +45,7 @@ impl Timers {
         }
     }
 
-    /// Runs what is due; calls may ask for others.
+    /// Runs the due calls, which may schedule further ones.
     fn run_due(&self, ctx: Context) {
         if self.order.borrow().is_empty() {
             return;
@@ -63,14 +63,14 @@ impl Timers {
         self.calls.borrow_mut().remove(&number).map(|(_, call)| call)
     }
 
-    /// When a call is due that has not run yet.
+    /// The deadline of a call, or `None` if it has run.
     fn due(&self, number: u64) -> Option<Instant> {
         self.calls.borrow().get(&number).map(|(due, _)| *due)
     }
 }
 
 fn wake_after(ctx: Context, pause: Duration, number: u64) {
-    // Rounded up: who is woken too early is woken twice.
+    // Round up, because a timer that fires early must be started again.
     let pause_ms = pause.as_millis() as i64 + 1;
     // SAFETY: the callback is a function of this file; its argument is a number.
     unsafe { api!(RedisModule_CreateTimer)(ctx, pause_ms, Some(woken), number as usize as *mut c_void) };
@@ -79,7 +79,7 @@ fn wake_after(ctx: Context, pause: Duration, number: u64) {
 unsafe extern "C" fn woken(ctx: Context, number: *mut c_void) {
     let timers = &main_thread::get().timers;
     timers.run_due(ctx);
-    // Not another timer at once: the server calls all that are due at the time of day that it has read before the first.
-    // Where the clock was set back since, that is each new one, and the main thread would do nothing else.
+    // Do not start a new timer here. The server reads the wall clock once and then fires all timers due by that time.
+    // If the clock was set back meanwhile, every new timer would be due at once, in an endless loop.
     timers.early.borrow_mut().push(number as usize as u64);
 }

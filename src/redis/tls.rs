@@ -1,4 +1,4 @@
-//! The server's own `tls-*` settings, for the links between nodes.
+//! Configures TLS for the links between nodes from the server's own `tls-*` settings.
 
 use super::ffi::{self, Context};
 use super::{main_thread, module_settings};
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The files that the links use, and how they were when they were read.
+/// The files that the links use, and their stamps when they were read.
 #[derive(Clone, PartialEq)]
 struct InUse {
     files: TlsFiles,
@@ -20,18 +20,18 @@ struct InUse {
     stamps: Vec<Stamp>,
 }
 
-/// Of a file: the number of its inode, its length, and when it was written.
+/// A file's inode number, length, and modification time in seconds and nanoseconds.
 type Stamp = (u64, u64, i64, i64);
 
 static IN_USE: Mutex<Option<InUse>> = Mutex::new(None);
 
 fn in_use() -> MutexGuard<'static, Option<InUse>> {
-    // A panic cannot leave it half changed: each change is one assignment.
+    // A panic cannot leave the value half changed: each change is one assignment.
     IN_USE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl InUse {
-    /// As they are now.
+    /// Reads the current stamps of `files`.
     fn look(files: TlsFiles, is_required: bool) -> InUse {
         let caller = files.caller.iter().flat_map(|(certificate, key)| [certificate, key]);
         let named = [&files.certificate, &files.key].into_iter().chain(caller).chain(&files.authorities_file);
@@ -56,7 +56,7 @@ impl InUse {
     }
 }
 
-/// What the server's settings give. Errors: `tls-enabled` asks for what they do not give.
+/// Builds the links' encryption from the server's settings. Fails if `raft.tls-enabled` is set and they are not usable.
 pub fn encryption(ctx: Context, settings: &Settings) -> Result<Encryption, String> {
     let Some(files) = files(ctx) else {
         return match settings.tls_enabled {
@@ -80,17 +80,18 @@ pub fn encryption(ctx: Context, settings: &Settings) -> Result<Encryption, Strin
     Ok(encryption)
 }
 
-/// How often the files are looked at.
+/// How often the files are checked for changes.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Has the links use certificates whose files are new, for ever. It blocks on the disk: for a thread of its own.
+/// Watches the certificate files and passes new certificates to the links. Never returns, and blocks on the disk, so it
+/// needs its own thread.
 pub fn renew(bridge: &Bridge) {
     let (mut seen, mut refused) = (None, None);
     loop {
         std::thread::sleep(PAUSE);
         let Some(used) = in_use().clone() else { continue };
         let now = InUse::look(used.files.clone(), used.is_required);
-        // A certificate and its key are two files: one may still be on its way.
+        // Wait until the files are stable, because a certificate and its key are replaced one after the other.
         let rests = seen.replace(now.clone()).is_some_and(|seen| seen == now);
         if now == used || !rests {
             continue;
@@ -98,7 +99,7 @@ pub fn renew(bridge: &Bridge) {
         match Tls::load(&now.files) {
             Ok(tls) => {
                 let mut in_use = in_use();
-                // Else a setting was changed meanwhile, and the files were read for that.
+                // If not, a setting has changed meanwhile and the files have already been reloaded.
                 if in_use.as_ref() == Some(&used) {
                     log::info!("links between nodes use the new certificates from now on");
                     bridge.tell_raft(ToLinks::Encrypt(now.encryption(tls)));
@@ -116,8 +117,8 @@ pub fn renew(bridge: &Bridge) {
     }
 }
 
-/// A `tls-*` setting was changed, or set again as one does when the files are new: links that are made from now on have what
-/// it says.
+/// Reloads the certificates for new links after a `tls-*` setting was set, even to the same value, as operators do
+/// after replacing the files.
 pub fn reload(ctx: Context) {
     match encryption(ctx, &module_settings::current()) {
         Ok(encryption) => main_thread::get().bridge.tell_raft(ToLinks::Encrypt(encryption)),
@@ -125,7 +126,7 @@ pub fn reload(ctx: Context) {
     }
 }
 
-/// `None`: the server has no certificate, or was built without TLS.
+/// The server's TLS files. Returns `None` if it has no certificate, or was built without TLS.
 fn files(ctx: Context) -> Option<TlsFiles> {
     let text = |name: &str| ffi::config_get(ctx, name).ok().filter(|text| !text.is_empty());
     let caller = text("tls-client-cert-file").zip(text("tls-client-key-file"));
@@ -145,10 +146,11 @@ fn files(ctx: Context) -> Option<TlsFiles> {
     })
 }
 
-/// Of all that jemalloc has, the cryptography of TLS (aws-lc) takes this one function where the process has it, to free what it
-/// got from `malloc`. But some servers (Valkey 8.1 of Debian) load modules such that their `malloc` is that of libc, and
-/// everything else is what the server has: jemalloc would be given what is not its own, and the server ends. So the module has
-/// the function itself: whoever's `malloc` it is, this is its `free`.
+/// Overrides jemalloc's `sdallocx` with the `free` that matches the module's `malloc`.
+///
+/// The TLS cryptography (aws-lc) allocates with `malloc`, but frees with `sdallocx` if the process has it. Some servers
+/// (Debian's Valkey 8.1) load modules so that `malloc` is libc's while `sdallocx` is the server's. jemalloc would then
+/// be given memory that it does not own, and crash the server.
 ///
 /// # Safety
 /// `memory` came from `malloc`, and nobody uses it any more.

@@ -1,4 +1,4 @@
-//! The gate: replies leave when what they tell of is decided.
+//! The gate holds each reply back until the state that it reveals is committed.
 //!
 //! ```text
 //!   one turn of the event loop
@@ -6,21 +6,28 @@
 //!     hold a   hold b                  batch 41 = {a, b}           a, b are free
 //! ```
 //!
-//! A *batch* is what the main thread has executed in one turn of its event loop. A batch that may have written
-//! ends with a mark, `RAFT.MARK <epoch> <sequence>`, in the replication stream; one that has only read is told to the raft
+//! A *batch* is the commands that the main thread executes in one turn of its event loop. A batch that may have written
+//! ends with a mark, `RAFT.MARK <epoch> <sequence>`, in the replication stream. A read-only batch is sent to the raft
 //! thread as a read barrier. Batches are released in order.
 //!
-//! The gate calls nobody: it returns which clients are to be silenced, protected or set free, and which mark is to be written. A server
-//! writes to its clients at the end of a turn only, unless a command lets it serve others meanwhile. So clients are silenced then, or
-//! protected before such a command, and neither if they are answered at once.
+//! The server does not write to a *silent* client, and neither writes to nor reads from a *protected* one. The gate
+//! does no I/O: it returns the clients to silence, protect or free, and the mark to write. The server writes to its
+//! clients only at the end of a turn, unless a command yields to the event loop. So clients are silenced at the end of
+//! the turn, or protected before such a command. A client that is answered at once needs neither.
 //!
-//! Invariants: G1 a client is silent or protected from before the server could write to it until the last batch it is in is released; G2 while the gate is closed nothing is held; G3 a batch after an unmarked effect (an active
-//! expiry) is a writing one; G4 while the gate is sealed, for a hand-over, nothing is executed; G5 a batch that only read is
-//! answered without the raft thread only if all batches before it were released, and by a lease, or by an operator who asked
-//! for reads that may be stale (`raft.quorum-reads no`).
+//! Invariants:
 //!
-//! During an *outage* no majority can write, and batches stay held. A client that has only read need not stay with them: the
-//! raft thread is told what it has read, and says when nothing that is not committed can have been seen. See `node/server/outage.rs`.
+//! * G1: A held client is silent or protected from before the server could write to it until its last batch is
+//!   released.
+//! * G2: No client is held while the gate is closed.
+//! * G3: The batch after an unmarked effect, such as an active expiry, counts as writing.
+//! * G4: No command is executed while the gate is sealed for a hand-over.
+//! * G5: A read-only batch is answered without the raft thread only if all earlier batches are released, and the leader
+//!   has a lease or the operator allows stale reads (`raft.quorum-reads no`).
+//!
+//! During an *outage* no majority can write, so batches stay held. A client that has only read can leave earlier: the
+//! gate reports its keys to the raft thread, which releases it if it cannot have seen uncommitted data. See
+//! `node/server/outage.rs`.
 
 use crate::node::bridge::{Epoch, ToNode, FINAL_SEQUENCE};
 use crate::node::report::latency_of;
@@ -35,37 +42,37 @@ struct Batch {
     clients: Vec<u64>,
     closed_us: u64,
     wrote: bool,
-    /// Some of its clients may be silent and not protected.
+    /// Some of `clients` may be silent but not yet protected.
     may_be_silent: bool,
 }
 
-/// How long a client is only silent.
+/// A client that has been silent for this long is protected.
 const MAX_SILENT_US: u64 = 20_000;
 
-/// What the commands of a held client may have seen of what is not committed.
+/// The uncommitted data that a held client may have seen.
 #[derive(Debug, PartialEq, Eq)]
 enum Seen {
     Anything,
-    /// Only what concerns these keys.
+    /// Only changes to the keys with these hashes.
     Keys(Vec<u64>),
 }
 
-/// What the server may do with a client that is held.
+/// The restriction on the server's I/O for a held client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Shield {
-    /// Everything: the turn in which its command came has not ended.
+    /// No restriction yet: the turn in which the client's command arrived has not ended.
     None,
-    /// It writes nothing to it. It goes on reading, which costs less than to stop that and to begin again.
+    /// The server does not write to the client. It keeps reading, which is cheaper than stopping and restarting.
     Silent,
-    /// It neither writes nor reads.
+    /// The server neither writes to nor reads from the client.
     Protected,
 }
 
 struct Held {
     shield: Shield,
-    /// The last batch that the client is in; 0: it is in none.
+    /// The last batch that the client is in, or 0 if it is in none.
     batch: u64,
-    /// Tells this time from later ones.
+    /// Distinguishes this hold from later holds of the same client.
     number: u64,
     seen: Seen,
 }
@@ -73,20 +80,20 @@ struct Held {
 /// Whether a command can have changed the dataset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Only keys that [`Gate::has_read`] will name, if [`Gate::asks_what_was_read`].
+    /// The command only reads. Its keys must be passed to [`Gate::has_read`] if [`Gate::asks_what_was_read`].
     Reads,
     Anything,
 }
 
-/// What holding a client asks for.
+/// The caller's duties after [`Gate::hold`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct Hold {
-    /// It was not held before.
+    /// The client was not held before.
     pub begins: bool,
-    /// The server must neither read from it nor write to it from now on.
+    /// The client must be protected now.
     pub protect: bool,
-    /// The end of this turn is over: the command belongs to the next one, which must come soon.
+    /// This turn's batch is already closed. The command belongs to the next turn, which the caller must trigger.
     pub needs_turn: bool,
 }
 
@@ -94,73 +101,73 @@ pub struct Hold {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub epoch: Epoch,
-    /// 0: no batch ends here.
+    /// The batch that ends here, or 0 if none does.
     pub sequence: u64,
-    /// The server has just forked for this attempt of a snapshot or a digest. One mark says both: two would be wrapped in a
-    /// transaction.
+    /// The snapshot or digest attempt for which the server has just forked. It shares the batch's mark, because the
+    /// server would wrap two marks in a transaction.
     pub forked: Option<u64>,
 }
 
 impl Mark {
-    /// The words behind `RAFT.MARK`.
+    /// The arguments of `RAFT.MARK`.
     pub fn words(self) -> Vec<String> {
         let numbers = [Some(self.epoch), Some(self.sequence), self.forked];
         numbers.into_iter().flatten().map(|number| number.to_string()).collect()
     }
 }
 
-/// What the end of a turn asks for, in this order.
+/// The caller's duties after [`Gate::end_turn`].
 #[derive(Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct Closed {
     /// The raft thread has to confirm that this node still leads before this batch may be released.
     pub barrier: Option<u64>,
     pub mark: Option<Mark>,
-    /// The server must write nothing to these clients from now on.
+    /// Clients to silence.
     pub silence: Vec<u64>,
-    /// Nor read from these.
+    /// Clients to protect.
     pub protect: Vec<u64>,
-    /// These were silent or protected, and are held no more.
+    /// Silent or protected clients that are no longer held.
     pub free: Vec<u64>,
 }
 
-/// What the end of a leadership asks for, in this order.
+/// The caller's duties after [`Gate::fail`], in this order.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct Failed {
-    /// The outcome of what they sent is unknown, and a reply may sit in an output buffer: their connections are to be closed
-    /// without a byte of it.
+    /// Clients to disconnect without flushing their output buffers, which may hold replies to commands whose outcome is
+    /// unknown.
     pub clients: Vec<u64>,
-    /// The last mark of this leadership. None if the gate was sealed: then the raft thread knows where the stream ends, and clients
-    /// are paused, so that nothing may be replicated.
+    /// The last mark of this leadership. `None` if the gate was sealed: the raft thread then knows where the stream
+    /// ends, and nothing may be replicated because clients are paused.
     pub mark: Option<Mark>,
 }
 
 pub struct Gate {
-    /// 0 = closed.
+    /// The current leadership, or 0 while the gate is closed.
     epoch: Epoch,
-    /// What was executed is still answered, but nothing more is executed.
+    /// Executed commands are still answered, but no new ones are executed.
     sealed: bool,
     /// The last batch that was closed.
     sequence: u64,
     /// Clients of the batch that is open.
     current: Vec<u64>,
-    /// The client that was held last: a pipeline is held once.
+    /// The client that was held last, so that a pipeline is registered only once.
     last: u64,
-    /// It may have seen anything.
+    /// The client `last` is recorded as `Seen::Anything`.
     last_saw_anything: bool,
     batches: VecDeque<Batch>,
     /// Number of `batches` that may have written.
     writing_batches: usize,
     held: FxHashMap<u64, Held>,
-    /// How often a client was held.
+    /// The counter behind `Held::number`.
     holds: u64,
     outage: Stage,
-    /// The raft thread does not know yet what clients of closed batches have read.
+    /// The reads of closed batches have not been reported to the raft thread yet.
     untold: bool,
-    /// The open batch may have written; so may something between batches.
+    /// The dataset may have changed since the last batch was closed.
     wrote: bool,
-    /// The end of this turn is over.
+    /// `end_turn` has run, and the next turn has not begun.
     slept: bool,
     released_batches: u64,
     failed_clients: u64,
@@ -194,22 +201,22 @@ impl Default for Gate {
 }
 
 impl Gate {
-    /// Commands may be executed.
+    /// Whether commands may be executed.
     pub fn is_open(&self) -> bool {
         self.leads() && !self.sealed
     }
 
-    /// Open or sealed.
+    /// Whether the gate is open or sealed.
     pub fn leads(&self) -> bool {
         self.epoch != 0
     }
 
-    /// The leadership whose clients are held; 0 = none.
+    /// The epoch of the current leadership, even while the gate is sealed. Returns 0 if it is closed.
     pub fn leadership(&self) -> Epoch {
         self.epoch
     }
 
-    /// The leadership whose effects are in the stream; 0 = none, or nothing may be put there any more.
+    /// The epoch in which effects may be added to the stream. Returns 0 if the gate is closed or sealed.
     pub fn epoch(&self) -> Epoch {
         match self.sealed {
             true => 0,
@@ -217,14 +224,15 @@ impl Gate {
         }
     }
 
-    /// Seals the gate, unless something was executed since the last batch was closed: then again after the next turn.
+    /// Seals the gate. Returns `false` if it is closed, or if the open batch has clients: try again after the next
+    /// turn.
     pub fn try_seal(&mut self) -> bool {
         let idle = self.leads() && self.current.is_empty();
         self.sealed |= idle;
         idle
     }
 
-    /// True: it was sealed.
+    /// Lifts the seal. Returns whether the gate was sealed.
     pub fn unseal(&mut self) -> bool {
         std::mem::take(&mut self.sealed)
     }
@@ -237,7 +245,7 @@ impl Gate {
         self.outage = Stage::None;
     }
 
-    /// The open batch has, or may have, changed the dataset.
+    /// Records that the open batch may have changed the dataset.
     pub fn wrote(&mut self) {
         self.wrote = true;
     }
@@ -261,12 +269,13 @@ impl Gate {
         let before = self.held.remove(&client);
         let (begins, joins) = (before.is_none(), before.as_ref().is_none_or(|held| held.batch != batch));
         let former = before.as_ref().map_or(Shield::None, |held| held.shield);
-        // The server may write to it before the next turn ends; or it is silent, and goes on sending.
+        // Protect the client if the server could write to it before the next turn ends, or if it keeps sending while
+        // held.
         let shield = if self.slept || joins && !begins { Shield::Protected } else { former };
         let seen = match before {
             None if reads => Seen::Keys(Vec::new()),
             Some(Held { batch: of, seen: Seen::Keys(keys), .. }) if reads && of == batch => Seen::Keys(keys),
-            // Its replies leave in order, so it waits for what it has done before.
+            // A client's replies leave in order, so a read also waits for its earlier commands.
             _ => Seen::Anything,
         };
         (self.last, self.last_saw_anything) = (client, seen == Seen::Anything);
@@ -279,13 +288,13 @@ impl Gate {
         Hold { begins, protect: shield > former, needs_turn }
     }
 
-    /// Those of the open batch to whom the server could write before the turn ends: they must be protected from now on. To be asked
-    /// before a command that lets the server serve others.
+    /// Returns the clients of the open batch that the caller must now protect. Call this before a command that may
+    /// yield to the event loop, where the server could write to them before the turn ends.
     pub fn protect_all(&mut self) -> Vec<u64> {
         self.raise(Shield::Protected)
     }
 
-    /// The clients of the open batch that have a lesser shield.
+    /// Raises the clients of the open batch to at least `shield`, and returns those that changed.
     fn raise(&mut self, shield: Shield) -> Vec<u64> {
         let mut raised = Vec::new();
         for client in &self.current {
@@ -298,14 +307,14 @@ impl Gate {
         raised
     }
 
-    /// Whether this client must be protected, as it goes on sending while it is held.
+    /// Records that the client has sent another command. Returns `true` if it was silent and must now be protected.
     pub fn goes_on(&mut self, client: u64) -> bool {
         let held = self.held.get_mut(&client).filter(|held| held.shield == Shield::Silent);
         held.map(|held| held.shield = Shield::Protected).is_some()
     }
 
-    /// Silent clients, if one of them has been held for so long that it may have left: the server would look at its connection again
-    /// and again.
+    /// Returns the clients to protect because they have been silent for `MAX_SILENT_US`. Such a client may have
+    /// disconnected, and the server would then poll its socket in a busy loop.
     fn late(&mut self, now_us: u64) -> Vec<u64> {
         let is_late = |batch: &&mut Batch| now_us >= batch.closed_us + MAX_SILENT_US;
         let first = self.batches.partition_point(|batch| !batch.may_be_silent);
@@ -322,13 +331,13 @@ impl Gate {
         protect
     }
 
-    /// Whether it matters what this client, which was held last, has read: it may have seen something that is not committed.
+    /// Whether [`Gate::has_read`] is needed for the client that was just held, because it may see uncommitted data.
     pub fn asks_what_was_read(&self, client: u64) -> bool {
         let depends = self.wrote || self.writing_batches > 0;
         depends && !(self.last == client && self.last_saw_anything)
     }
 
-    /// A client that is held has read `keys`, by their names; `None`: it may have read anything.
+    /// Records the hashes of the keys that a held client has read. `None` means that it may have read any key.
     pub fn has_read(&mut self, client: u64, keys: Option<Vec<u64>>) {
         if let Some(Held { seen, .. }) = self.held.get_mut(&client) {
             match (keys, &mut *seen) {
@@ -338,7 +347,7 @@ impl Gate {
         }
     }
 
-    /// Writes are refused before they are executed: they would be held for nobody knows how long.
+    /// Whether writes must be refused before execution, because an outage would hold them indefinitely.
     pub fn refuses_writes(&self) -> bool {
         self.outage == Stage::WritesRefused
     }
@@ -349,16 +358,15 @@ impl Gate {
         }
     }
 
-    /// Whether [`Gate::tell_reads`] has something to tell.
+    /// Whether [`Gate::tell_reads`] has reads to report.
     pub fn has_reads_to_tell(&self) -> bool {
         let has_only_read =
             |client: &u64| self.held.get(client).is_some_and(|held| matches!(held.seen, Seen::Keys(_)));
         self.outage != Stage::None && self.leads() && (self.untold || self.current.iter().any(has_only_read))
     }
 
-    /// During an outage: what the raft thread is to be told of the clients that have only read. Those of the open batch leave it, so
-    /// that all must be protected before.
-    /// `offset`: where the replication stream stands now.
+    /// Builds the message that reports read-only clients to the raft thread during an outage. `offset` is the current
+    /// end of the replication stream. Reported clients leave the open batch, so call [`Gate::protect_all`] first.
     pub fn tell_reads(&mut self, offset: u64) -> ToNode {
         let open = self.sequence + 1;
         let told_of = |held: &Held| self.untold || held.batch == open;
@@ -377,8 +385,8 @@ impl Gate {
         ToNode::HeldReads { epoch: self.epoch, offset, reads }
     }
 
-    /// Of `reads`, clients with the numbers of their reads, those that are held no more: they have seen nothing that is not
-    /// committed.
+    /// Releases reads that have seen only committed data, and returns the clients to free. `reads` has pairs of client
+    /// id and hold number; a client that was held again since then stays held.
     pub fn release_reads(&mut self, epoch: Epoch, reads: &[(u64, u64)]) -> Vec<u64> {
         if self.epoch != epoch {
             return Vec::new();
@@ -398,7 +406,7 @@ impl Gate {
         }
     }
 
-    /// What this turn has executed was closed as a batch; what comes now belongs to the next one.
+    /// Whether this turn's batch is already closed, so that further commands belong to the next one.
     pub fn has_slept(&self) -> bool {
         self.slept
     }
@@ -407,8 +415,8 @@ impl Gate {
         self.slept = false;
     }
 
-    /// Closes the batch of this turn. Called before the server writes to its clients. `forked`: the server has just forked for this
-    /// attempt of a snapshot or a digest. `may_answer_at_once`: see G5.
+    /// Closes the batch of this turn. Call this before the server writes to its clients. See [`Mark::forked`] for
+    /// `forked`, and G5 for `may_answer_at_once`.
     pub fn end_turn(
         &mut self,
         now_us: u64,
@@ -428,7 +436,7 @@ impl Gate {
         let wrote = std::mem::take(&mut self.wrote);
         self.last = 0;
         if !wrote && self.batches.is_empty() && may_answer_at_once() {
-            // It has seen nothing that is not committed.
+            // The batch has seen only committed data.
             self.current.clear();
             self.immediate_batches += 1;
             let shielded = self.held.drain().filter(|(_, held)| held.shield > Shield::None);
@@ -453,7 +461,7 @@ impl Gate {
         self.batches.front().map(|batch| batch.closed_us)
     }
 
-    /// The raft thread has released all batches of this leadership up to this one: the clients that are held no more.
+    /// Releases all batches up to and including `released`, and returns the clients to free.
     pub fn release(&mut self, released: u64, now_us: u64) -> Vec<u64> {
         assert!(
             !self.leads() || released <= self.sequence,

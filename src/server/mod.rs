@@ -1,5 +1,5 @@
-//! What the server's main thread decides: what a command is, whose replies are held, and what becomes of this server when another
-//! node leads. Values and functions without any call of the server: `redis` makes those, and the simulator has its own.
+//! The decisions of the server's main thread: how a command is classified, which replies are held, and when the server
+//! changes its role. This code never calls the server: `redis` carries the decisions out, and so does the simulator.
 
 pub mod cluster_views;
 pub mod commands;

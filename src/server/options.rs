@@ -3,7 +3,7 @@
 use crate::node::settings::{shortened, Setting, SettingsError, Value, FOREIGN, SETTINGS};
 use std::fmt;
 
-/// What was given, in the order given; each setting at most once.
+/// The parsed arguments in their original order. Each setting occurs at most once.
 #[derive(Default)]
 pub struct Arguments {
     values: Vec<(&'static Setting, Value)>,
@@ -116,7 +116,7 @@ fn find(key: &str) -> Result<Found, OptionError> {
         .ok_or_else(|| OptionError::Unknown { name: shortened(key), similar: most_similar(name) })
 }
 
-/// Why a server setting that begins with `raft.` is none, if so.
+/// Checks the name of a server setting that begins with `raft.`. Returns a message for the operator if it is unknown.
 pub fn check_name(name: &str) -> Result<(), String> {
     match find(name) {
         Err(OptionError::Unknown { name, similar: Some(similar) }) => {

@@ -7,148 +7,153 @@
 //!   any role but that of a leader --Retire--> alone, without data
 //! ```
 //!
-//! The raft thread asks for them; [`Roles`] decides when each step may be done, and a [`Host`] does it: the module's is the real
-//! server, the simulator has its own. A step that must wait is looked at again in the next turn of the event loop, of which there
-//! are several a second.
+//! The raft thread requests each change, [`Roles`] decides when each step may run, and a [`Host`] performs it on the
+//! real or the simulated server. A step that must wait is retried in the next turn of the event loop, which turns
+//! several times a second even when idle.
 //!
-//! Invariants: R1 the server becomes a replica only while no client is blocked, for it would end each of them with an error;
-//! R2 while clients are paused nothing is put into the replication stream, or the server ends itself; R3 nothing is executed
-//! between the hand-over of a leadership and the end of the pause.
+//! Invariants:
+//!
+//! * R1: The server becomes a replica only while no client is blocked, because it would fail each of them with an
+//!   error.
+//! * R2: Nothing is added to the replication stream while clients are paused, because the server would abort.
+//! * R3: No command is executed between the hand-over of a leadership and the end of the pause.
 
 use crate::node::bridge::{Epoch, ToNode};
 use std::cell::Cell;
 
-/// What a change of role needs of the server. Each call does its work at once.
+/// The server operations that a change of role needs. All calls are synchronous.
 pub trait Host {
-    /// A clock that nobody sets.
+    /// Reads a monotonic clock.
     fn now_us(&self) -> u64;
     fn tell_raft(&mut self, message: ToNode);
-    /// The event loop is to turn again, although nothing happens.
+    /// Triggers another turn of the event loop, even if there are no events.
     fn turn_again(&mut self);
 
-    /// Holds back all commands of clients, those of the feed too, for so long at most.
+    /// Pauses all clients, including the feed, for at most `time_ms`.
     fn pause_clients(&mut self, time_ms: u64);
     fn resume_clients(&mut self);
-    /// Whoever waits for a leader tries again.
+    /// Makes the clients that wait for a leader retry their commands.
     fn wake_waiters(&mut self);
-    /// Some were woken, and the server has not run their commands again yet.
+    /// Whether the server has yet to rerun the command of a woken client.
     fn are_waking(&self) -> bool;
-    /// No client may be blocked any longer: those that can try again do, the others are cut off. True: some are still there.
+    /// Wakes the blocked clients that can retry, and disconnects the others. Returns `true` if some are still blocked.
     fn end_waits(&mut self) -> bool;
-    /// Some wait for an answer to what they have asked of the cluster.
+    /// Whether an administrative command is waiting for its answer from the cluster.
     fn administrators_wait(&self) -> bool;
-    /// They are told that there is none yet.
+    /// Answers the waiting administrative commands: their outcome is not known yet.
     fn give_up_administrators(&mut self);
-    /// Other modules still work for clients whose effects must be in the stream before this hand-over. Those that take too long are
-    /// cut off.
+    /// Whether other modules are still running commands whose effects must reach the stream before this hand-over.
+    /// Disconnects the clients whose commands take too long.
     fn others_work(&mut self, attempt: u64) -> bool;
     fn newest_client(&mut self) -> u64;
 
-    /// The server reads its own dump at its start, and cannot change its role.
+    /// Whether the server is loading a dump, as it does at startup. It cannot change its role meanwhile.
     fn is_loading(&self) -> bool;
-    /// Somebody reads the replication stream. One who is about to is an ordinary client to the server, whom a pause keeps from it.
+    /// Whether the capture link is reading the replication stream. Until it does, the link is an ordinary client, and a
+    /// pause would keep it from starting.
     fn is_captured(&mut self) -> bool;
     /// Offset of the end of the replication stream.
     fn stream_end(&mut self) -> Result<u64, String>;
-    /// The server becomes a replica of the log, at this port. `joins`: it was in no cluster before.
+    /// Makes the server a replica of the feed on `port`. `joins` is true if the server was in no cluster before.
     fn follow(&mut self, port: u16, joins: bool) -> Result<(), String>;
-    /// The server becomes a master and the gate is opened. Id and end of the replication stream.
+    /// Makes the server a master and opens the gate. Returns the id and end offset of the replication stream.
     fn lead(&mut self, epoch: Epoch) -> Result<(String, u64), String>;
-    /// The gate is closed, which puts the last mark into the stream, and nobody is left in a transaction or blocked on a key.
+    /// Closes the gate, which writes the last mark, and ends all open transactions and all waits for keys.
     fn stop_leading(&mut self);
-    /// A master without data that belongs to nobody.
+    /// Makes the server an empty master outside any cluster.
     fn leave_cluster(&mut self);
-    /// Drops the dataset: another one is about to be loaded. `is_long`: that takes a while.
+    /// Drops the dataset before another one is loaded. `is_long` is true if that load will take a while.
     fn drop_dataset(&mut self, is_long: bool);
 
     fn election_timeout_ms(&self) -> u64;
 
-    /// The gate is open or sealed.
+    /// Whether the gate is open or sealed.
     fn leads(&self) -> bool;
-    /// False: something was executed since the last batch was closed.
+    /// Seals the gate. Returns `false` if it cannot, because a command was executed since the last batch was closed.
     fn seal(&mut self) -> bool;
-    /// False: it was not sealed.
+    /// Lifts the seal. Returns whether the gate was sealed.
     fn unseal(&mut self) -> bool;
 }
 
-/// Another dataset is to be loaded.
+/// A pending request to make room for another dataset.
 #[derive(Clone, Copy)]
 struct Load {
     number: u64,
     is_long: bool,
 }
 
-/// The server is to follow.
+/// A pending request to become a replica of the feed.
 #[derive(Clone, Copy)]
 struct Follow {
     port: u16,
     asked_us: u64,
-    /// Not before.
+    /// The earliest time of the next attempt.
     at_us: u64,
 }
 
-/// When this node was removed from its cluster, and the newest client that had come by then.
+/// The time at which this node was removed from its cluster, and the highest client id at that time.
 #[derive(Clone, Copy)]
 struct Retired {
     at_us: u64,
     newest_client: u64,
 }
 
-/// Calls of the host may come back here, so that each value is a cell.
+/// The state of role changes. Every field is a `Cell`, because calls to the [`Host`] may re-enter.
 #[derive(Default)]
 pub struct Roles {
-    /// Commands are to be held back for this hand-over, as soon as the batch that is open is closed.
+    /// The hand-over attempt for which the gate must be sealed once the open batch is closed.
     seal: Cell<Option<u64>>,
     follow: Cell<Option<Follow>>,
     load: Cell<Option<Load>>,
-    /// Clients are to be paused from the next turn on: the last mark of a leadership leaves at the end of this one (R2).
+    /// Clients must be paused when the next turn begins. The last mark of a leadership leaves at the end of this one
+    /// (R2).
     pause_due: Cell<bool>,
     /// When a pause of all clients ends at the latest.
     pause_ends_us: Cell<Option<u64>>,
-    /// The dataset is gone, or will be at once, and the one in its place is not there yet and takes long to load.
+    /// The dataset is dropped or about to be, and its replacement, which takes long to load, is not there yet.
     awaits_dataset: Cell<bool>,
-    /// The server has followed, or led, since it was in no cluster.
+    /// The server has begun to follow a cluster's log, and has not been removed since.
     is_member: Cell<bool>,
     retired: Cell<Option<Retired>>,
 }
 
-/// How long clients that come to a removed node are sent on: the others may still be sending them here.
+/// How long a removed node redirects new clients, which the other nodes may still be sending to it.
 const SENT_ON_US: u64 = 60_000_000;
-/// After the server could not become a replica.
+/// The delay before another attempt to become a replica.
 const RETRY_PAUSE_US: u64 = 500_000;
-/// Administrators who wait hold up following for so long at most: more than a leader takes that leaves the cluster.
+/// How long waiting administrative commands may delay following. A leader needs less than this to leave the cluster.
 const MAX_ANSWER_WAIT_US: u64 = 10_000_000;
 /// Longest pause of clients while this node changes from leading to following; the server ends it then by itself.
 const PAUSE_MS: u64 = 5000;
-/// The same, while leadership is handed over: beyond what the raft thread takes before it asks for the transfer, which
-/// ends after an election timeout.
+/// Longest pause during a hand-over, not counting the election timeout that bounds the transfer itself. The raft thread
+/// needs less than this to start the transfer.
 const SEALED_PAUSE_MS: u64 = 5000;
 
 impl Roles {
-    /// The server belongs to a cluster and has followed its log.
+    /// Whether the server belongs to a cluster and has followed its log.
     pub fn is_member(&self) -> bool {
         self.is_member.get()
     }
 
-    /// Whether a client that comes to this node, which was removed, is sent to the cluster: it was connected before, or was
-    /// redirected here until then and comes a moment later.
+    /// Whether this removed node redirects `client` to the cluster. It does if the client connected before the removal,
+    /// or if the removal is so recent that another node may have sent the client here.
     pub fn sends_on(&self, client: u64, now_us: u64) -> bool {
         let is_late =
             |retired: Retired| client > retired.newest_client && now_us >= retired.at_us + SENT_ON_US;
         !self.retired.get().is_some_and(is_late)
     }
 
-    /// See `awaits_dataset`.
+    /// Whether the server is without a dataset until a long load finishes.
     pub fn awaits_dataset(&self) -> bool {
         self.awaits_dataset.get()
     }
 
-    /// The feed has begun to execute entries.
+    /// Records that the dataset is loaded: the feed has begun to execute entries.
     pub fn has_dataset(&self) {
         self.awaits_dataset.set(false);
     }
 
-    /// A turn of the event loop begins: the server has written to its clients and replicas.
+    /// Called when a turn of the event loop begins, after the server has written to its clients and replicas.
     pub fn begin_turn(&self, host: &mut impl Host) {
         if self.pause_due.take() && host.is_captured() {
             self.pause_clients(host, PAUSE_MS);
@@ -156,14 +161,15 @@ impl Roles {
         self.seal_if_due(host);
     }
 
-    /// It ends, before the server writes to its clients.
+    /// Called when a turn ends, before the server writes to its clients.
     pub fn end_turn(&self, host: &mut impl Host) {
         if self.follow.get().is_some_and(|follow| host.now_us() >= follow.at_us) {
             self.try_to_follow(host);
         }
         self.load_if_due(host);
-        // The server's own end of a pause goes by the time of day: a clock that is set back by an hour makes it an hour longer, also
-        // for the module's own links.
+        // The server times a pause by the wall clock. Setting that back by an hour would pause all clients, including
+        // the module's own links, for another hour. This is a second line of defence that tests with real servers
+        // cannot reach: it matters only if the raft thread is stuck.
         if self.pause_ends_us.get().is_some_and(|end_us| host.now_us() >= end_us) {
             self.resume_clients(host);
         }
@@ -179,15 +185,19 @@ impl Roles {
         host.resume_clients();
     }
 
-    /// The server is to follow the log, from this port.
+    /// Makes the server a replica of the feed on `port` as soon as possible.
     pub fn follow(&self, host: &mut impl Host, port: u16) {
         let now_us = host.now_us();
         self.follow.set(Some(Follow { port, asked_us: now_us, at_us: now_us }));
         self.try_to_follow(host);
     }
 
-    /// Clients are paused from the moment that this node stops leading until it follows. Whoever waits for an answer that is on its
-    /// way gets it first, and whoever waits for a leader, because the node was up before its server followed, tries again (R1).
+    /// Clients are paused from the end of a leadership until the server follows. No client may be blocked by then (R1):
+    /// administrative commands first get their answers, and clients that wait for a leader (the node may be up before
+    /// its server follows) retry.
+    ///
+    /// The pause here is a second line of defence that tests with real servers cannot reach: a client would have to
+    /// block in the fraction of a millisecond before `REPLICAOF`.
     fn try_to_follow(&self, host: &mut impl Host) {
         let Some(follow) = self.follow.get() else { return };
         self.retired.set(None);
@@ -215,7 +225,7 @@ impl Roles {
                 self.follow.set(Some(Follow { at_us: host.now_us() + RETRY_PAUSE_US, ..follow }));
             }
         }
-        // A pause that reached into following would hold up the feed itself, which is a client as well.
+        // The feed is a client too, so the pause must end here.
         self.resume_clients(host);
     }
 
@@ -235,8 +245,9 @@ impl Roles {
         self.pause_due.set(true);
     }
 
-    /// The dataset is to make room for another one. Whoever still waits when a long load begins would wait until it is over: they are
-    /// told to try again first. Before a short one they would only begin to wait again, and the load would never begin.
+    /// Drops the dataset to make room for another one. Before a long load, blocked clients are told to retry, because
+    /// they would otherwise wait until it ends. Before a short load they stay blocked: they would only block again, and
+    /// the load would never begin.
     pub fn load(&self, host: &mut impl Host, number: u64, is_long: bool) {
         self.awaits_dataset.set(is_long);
         self.load.set(Some(Load { number, is_long }));
@@ -256,18 +267,18 @@ impl Roles {
         host.tell_raft(ToNode::Emptied { load: number });
     }
 
-    /// Leadership is to be handed over: nothing is executed, expired or evicted from the next turn on, and the raft thread is told
-    /// where the stream ends.
+    /// Prepares a hand-over. From the next turn on nothing is executed, expired or evicted, and the raft thread is sent
+    /// the end offset of the stream.
     pub fn seal(&self, host: &mut impl Host, attempt: u64) {
         self.seal.set(Some(attempt));
         host.turn_again();
     }
 
-    /// Not before everything that was executed is in a batch, and everybody who waited for a leader has had its turn.
+    /// Seals the gate once every executed command is in a closed batch and every woken client has retried.
     ///
-    /// The pause is the server's own: it holds back commands of every kind, so that a transaction that is being queued
-    /// is neither broken nor executed, and stops expiry and eviction. The gate is sealed beside it, for the case that the
-    /// pause ends by itself because the raft thread is late.
+    /// The server's own pause holds back commands of every kind, so an open transaction is neither broken nor executed.
+    /// It also stops expiry and eviction. The gate is sealed as well, in case the raft thread is late and the pause
+    /// times out.
     fn seal_if_due(&self, host: &mut impl Host) {
         let Some(attempt) = self.seal.get() else { return };
         if !host.leads() {
@@ -288,7 +299,7 @@ impl Roles {
         }
     }
 
-    /// Leadership was not handed over.
+    /// Resumes service after a hand-over that did not take place.
     pub fn unseal(&self, host: &mut impl Host) {
         self.seal.set(None);
         if host.unseal() {
@@ -297,7 +308,7 @@ impl Roles {
         }
     }
 
-    /// This node was taken out of its cluster.
+    /// Resets the server after this node was removed from its cluster.
     pub fn retire(&self, host: &mut impl Host) {
         self.follow.set(None);
         self.load.set(None);

@@ -1,12 +1,12 @@
-//! Scripts and functions: what cannot be done with them - let them write past the log, and debug them -, and which of their
-//! commands a server replicates wrongly.
+//! Recognizes the commands that run scripts or functions, and the two unsupported uses: writes that bypass the log, and
+//! the debugger.
 
-/// `redis.set_repl` takes what a script changes out of the replication stream, which is where the log has it from.
+/// `redis.set_repl` keeps a script's writes out of the replication stream, from which the log is built.
 pub const HIDES_WRITES: &str =
     "ERR not supported: redis.set_repl would keep what a script writes out of the log; take it out of the script";
 
-/// Whether the command brings a script that names `set_repl`. What calls a script that is there already (`EVALSHA`, `FCALL`)
-/// need not be looked at. `word` gives a word of the command by its position.
+/// Whether the command carries a script that mentions `set_repl`. `EVALSHA` and `FCALL` need no check, because their
+/// scripts were checked when loaded. `word` returns a word of the command by its position.
 pub fn hides_writes<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> bool {
     let Some(name) = word(0) else { return false };
     let is = |wanted: &[u8]| name.eq_ignore_ascii_case(wanted);
@@ -31,7 +31,7 @@ pub fn is_read_only(name: &[u8]) -> bool {
     [&b"eval_ro"[..], b"evalsha_ro", b"fcall_ro"].iter().any(|known| name.eq_ignore_ascii_case(known))
 }
 
-/// As a word: not `offset_replica`.
+/// Matches whole identifiers only, so `offset_replica` does not count.
 fn names_set_repl(script: &[u8]) -> bool {
     const NAME: &[u8] = b"set_repl";
     let is_part = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
@@ -42,11 +42,12 @@ fn names_set_repl(script: &[u8]) -> bool {
     })
 }
 
-/// The server debugs what it runs natively: a script would run to its end, and change what it was not to change.
+/// The debugger works only for scripts that run natively. Inside the module a script would run to its end, and keep
+/// changes that the debugger should have discarded.
 pub const NO_DEBUGGER: &str =
     "ERR not supported: SCRIPT DEBUG, as scripts run inside raft; debug them on a plain server";
 
-/// `SCRIPT DEBUG YES|SYNC`, and nothing behind it: the server refuses any other number of words.
+/// Whether the command is exactly `SCRIPT DEBUG YES|SYNC`. The server itself refuses extra arguments.
 pub fn begins_debugging<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> bool {
     let is = |position, name: &[u8]| word(position).is_some_and(|word| word.eq_ignore_ascii_case(name));
     is(0, b"script") && is(1, b"debug") && (is(2, b"yes") || is(2, b"sync")) && word(3).is_none()

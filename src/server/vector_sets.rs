@@ -1,15 +1,15 @@
-//! Vector sets (Redis 8): `VADD .. CAS` and `VSIM` hand their work to a thread and block their client. A command that
-//! runs as `RAFT <command>` must not: the server ends itself when one does. Both have a form without a thread, with the
-//! same result, and are run in that.
+//! Vector sets (Redis 8): `VADD .. CAS` and `VSIM` hand their work to a thread and block their client. The server
+//! aborts if that happens inside `RAFT <command>`, so both are rewritten to their equivalent forms without a thread.
 
-/// `command` as it may run inside another one, or `None` if it may as it stands. `bytes` reads a word; `nothread` is the
-/// word `NOTHREAD`. What the server would refuse for its form is left alone: it is refused before it blocks.
+/// Returns the form of `command` that uses no thread, or `None` if it needs no rewriting. `bytes` reads a word, and
+/// `nothread` is the word `NOTHREAD`. A malformed command is left alone, because the server refuses it before it
+/// blocks.
 pub fn unthreaded<'a, W: Copy>(
     command: &[W],
     bytes: impl Fn(W) -> &'a [u8] + Copy,
     nothread: W,
 ) -> Option<Vec<W>> {
-    // The server reads these words up to a zero byte: `CAS` with one and more behind it is `CAS`.
+    // The server compares these words as C strings, so `CAS\0x` means `CAS`.
     let bytes = move |word| bytes(word).split(|byte| *byte == 0).next().unwrap_or_default();
     let name = bytes(*command.first()?);
     if name.len() != 4 || !name[0].eq_ignore_ascii_case(&b'v') {
@@ -26,7 +26,7 @@ pub fn unthreaded<'a, W: Copy>(
     None
 }
 
-/// `VSIM key (ELE element | vector) ..`: where the options begin.
+/// The position of the first option in `VSIM key (ELE element | vector) ..`.
 fn end_of_query<'a, W: Copy>(command: &[W], bytes: impl Fn(W) -> &'a [u8] + Copy) -> Option<usize> {
     match bytes(*command.get(2)?).eq_ignore_ascii_case(b"ele") {
         true => (command.len() >= 4).then_some(4),
@@ -34,7 +34,8 @@ fn end_of_query<'a, W: Copy>(command: &[W], bytes: impl Fn(W) -> &'a [u8] + Copy
     }
 }
 
-/// `.. key [REDUCE dim] (FP32 blob | VALUES n x1 .. xn) ..`: the place behind it, at most the number of words.
+/// The position after the vector in `.. key [REDUCE dim] (FP32 blob | VALUES n x1 .. xn) ..`, or `None` if the vector
+/// is malformed or incomplete.
 fn end_of_vector<'a, W: Copy>(command: &[W], bytes: impl Fn(W) -> &'a [u8] + Copy) -> Option<usize> {
     let is = |position: usize, word: &[u8]| {
         command.get(position).is_some_and(|w| bytes(*w).eq_ignore_ascii_case(word))

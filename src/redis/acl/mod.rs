@@ -1,8 +1,8 @@
-//! ACLs, where a command runs as `RAFT <command>`: what counts is the user's right to the command itself.
+//! ACL checks for wrapped commands: `RAFT <command>` needs the user's right to the inner command.
 //!
-//! The server checks `RAFT` first, so every user gets the right to the wrappers (for data, `CLUSTER`, `SHUTDOWN`): at start,
-//! with each `ACL SETUSER`, to which the filter adds it, and within `ACL LOAD`. No command can come between. It gives nothing by
-//! itself, because the wrapped command is checked against the same user before it runs.
+//! The server checks the wrapper first, so every user is granted the rights in [`GRANTED`]: at startup, in each
+//! `ACL SETUSER` (the filter appends them), and within `ACL LOAD`, before any other command can run. These rights allow
+//! nothing by themselves, because the inner command is checked against the same user before it runs.
 
 pub mod privileged;
 pub mod users;
@@ -29,7 +29,7 @@ pub const GRANTED: [&str; 7] = [
 ];
 
 pub struct Access {
-    /// For the filter.
+    /// The rules of [`GRANTED`] as server strings, which the filter appends to `ACL SETUSER`.
     pub granted: [OwnedText; GRANTED.len()],
     begun: Cell<bool>,
 }
@@ -39,7 +39,8 @@ impl Access {
         Access { granted: GRANTED.map(|rule| OwnedText::new(rule.as_bytes())), begun: Cell::new(false) }
     }
 
-    /// The server reads its users after it has loaded its modules, and before it serves anybody.
+    /// Grants the rights once, in the first turn of the event loop. The server reads its users after it has loaded its
+    /// modules, and before it serves any client.
     pub fn begin(&self, ctx: Context) {
         if !self.begun.replace(true) {
             grant(ctx);
@@ -66,7 +67,7 @@ fn try_to_grant(ctx: Context) -> Result<(), String> {
     Ok(())
 }
 
-/// `RAFT.ACL ACL LOAD`, `ACL SAVE` or `CONFIG REWRITE`, put there by the filter.
+/// `RAFT.ACL <command>`: the filter's wrapper for `ACL LOAD`, `ACL SAVE` and `CONFIG REWRITE`.
 pub unsafe extern "C" fn acl_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     let command = ffi::arguments(argv, argc).get(1..).unwrap_or_default();
     let is = |position: usize, name: &str| {
@@ -84,16 +85,16 @@ pub unsafe extern "C" fn acl_command(ctx: Context, argv: *mut Text, argc: c_int)
     }
     let gate = &main_thread::get().gate;
     if !gate.leads() {
-        // Valkey 8.0.1 looks for the user of each client, and the feed has none. It goes on where it was.
+        // Valkey 8.0.1 dereferences the user of every client, and the feed has none. The feed reconnects and resumes.
         let _ = ffi::call(ctx, &["CLIENT", "KILL", "TYPE", "master"]);
     }
-    // The file may not name the user who asks: Valkey frees its client while this runs, unless it is shielded.
+    // If the file lacks the calling user, Valkey frees the client during the call unless it is protected.
     let (client, name) = (ffi::client_id(ctx), user_name(ctx));
     gate.shield(client, || {
         let reply = ffi::call_vector(ctx, c"ACL", c"Ev", &command[1..]);
         if name.is_some_and(|name| User::named(&name).is_none()) {
-            // It is closed already, but on Valkey 8.0.1 still points to its user, who is gone.
-            // SAFETY: a client that is not there is none of its business.
+            // The client is already closed, but on Valkey 8.0.1 it still points to its freed user.
+            // SAFETY: the function accepts the id of a client that no longer exists.
             unsafe { api!(RedisModule_DeauthenticateAndCloseClient)(ctx, client) };
         }
         grant(ctx);
@@ -104,7 +105,7 @@ pub unsafe extern "C" fn acl_command(ctx: Context, argv: *mut Text, argc: c_int)
     })
 }
 
-/// The server's own words if the calling user has no right to `command`.
+/// Returns a `NOPERM` error in the server's wording if the calling user may not run `command`.
 pub fn refusal(ctx: Context, command: &[Text]) -> Option<String> {
     let name = user_name(ctx)?;
     match User::named(&name) {
@@ -116,16 +117,17 @@ pub fn refusal(ctx: Context, command: &[Text]) -> Option<String> {
     }
 }
 
-/// As [`refusal`], where the server has looked at the rights itself: it knows those of another module's users, too.
+/// Like [`refusal`], for a command that the server has checked itself. Returns `None` for another module's user, whose
+/// rights only the server knows.
 pub fn refusal_of_known(ctx: Context, command: &[Text]) -> Option<String> {
     User::named(&user_name(ctx)?)?.refusal(ctx, command)
 }
 
-/// An ACL user as the module API knows it; freed on drop, the server's own stays.
+/// A handle to an ACL user. Dropping it frees the handle, not the user.
 pub struct User(pub *mut raw::RedisModuleUser);
 
 impl User {
-    /// `None`: the server's ACL has no such user.
+    /// Looks up a user. Returns `None` if the server's ACL has none of this name.
     pub fn named(name: &OwnedText) -> Option<User> {
         // SAFETY: the name is alive; the user is freed on drop.
         let user = unsafe { api!(RedisModule_GetModuleUserFromUserName)(name.0) };
@@ -135,7 +137,7 @@ impl User {
     /// Asks the server whether this user may run `command` in this database.
     ///
     /// # Errors
-    /// `EACCES`: no. Anything else: there is no such command or database.
+    /// `EACCES` if the user lacks a right, and another code if the command or database does not exist.
     fn check(&self, database: c_int, command: &[Text]) -> Result<(), c_int> {
         let (argv, argc) = (command.as_ptr() as *mut Text, command.len() as c_int);
         // SAFETY: the user and the strings are alive; the reason is not asked for.
@@ -173,12 +175,12 @@ impl User {
     }
 }
 
-/// `user, argv, argc, database, reason`.
+/// The arguments are `user, argv, argc, database, reason`.
 type CheckInDatabase =
     unsafe extern "C" fn(*mut raw::RedisModuleUser, *mut Text, c_int, c_int, *mut c_void) -> c_int;
 
-/// Valkey 9.1 limits users to databases, and has another function to ask: the older one calls every command of such a user
-/// forbidden.
+/// Finds the ACL check of Valkey 9.1, which can restrict users to databases. The older check denies every command of
+/// such a user.
 fn check_in_database() -> Option<CheckInDatabase> {
     static FOUND: OnceLock<Option<CheckInDatabase>> = OnceLock::new();
     *FOUND.get_or_init(|| {
@@ -192,7 +194,8 @@ fn check_in_database() -> Option<CheckInDatabase> {
     })
 }
 
-/// Whether the server will refuse a command that it is about to queue for this client, as its user must not run it.
+/// Whether the server will refuse to queue `command` because the client's user may not run it. `selected` is the
+/// database of a queued `SELECT`.
 pub fn is_denied_to(client: u64, selected: Option<c_int>, command: &[Text]) -> bool {
     let ctx = main_thread::get().context;
     // SAFETY: the context is alive; the name is ours to free, or null.
@@ -203,15 +206,17 @@ pub fn is_denied_to(client: u64, selected: Option<c_int>, command: &[Text]) -> b
     let Some(user) = User::named(&OwnedText(name)) else { return false };
     let database = match check_in_database() {
         Some(_) => selected.or_else(|| ffi::database_of(client)).unwrap_or_default(),
-        None => 0, // no matter
+        None => 0, // the older check ignores the database
     };
     user.check(database, command) == Err(libc::EACCES)
 }
 
-/// `None` for a context without a user, which may do anything: another module has called, and not for a client.
+/// The name of the context's user. Returns `None` if there is none, as when another module calls on its own behalf.
+/// Such a context has all rights.
 pub fn user_name(ctx: Context) -> Option<OwnedText> {
-    // Asked for its name, the server would crash. But it looks for the user before it looks for the command, of which there
-    // is none; before 7.0.6 it did so afterwards.
+    // Asking for the name of a missing user crashes the server, so probe first: a call with the flag `C` fails with
+    // `ENOTSUP` without a user. Since 7.0.6 the user is checked before the command, so the probe need not name a real
+    // one.
     let probe = if ffi::is_before(7, 0, 6) { c"PING" } else { c"" };
     if ffi::call_vector(ctx, probe, c"Cv", &[]).is_none() && errno() == libc::ENOTSUP {
         return None;

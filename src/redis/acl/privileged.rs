@@ -1,7 +1,7 @@
-//! The administrators' commands, for those who have the right to the server's own of `@admin @dangerous`.
+//! Restricts the administrative commands to users who may run the server's own `@admin @dangerous` commands.
 //!
-//! Since Redis 7.2 a module can put its commands into these categories, and the server checks them. On 7.0 they are in none,
-//! so that `+@all -@admin -@dangerous` lets everybody run them: there they are checked here.
+//! Since Redis 7.2 a module can put its commands into these categories, and the server checks them. On 7.0 they are in
+//! no category, so even `+@all -@admin -@dangerous` would allow them. There the module checks them itself.
 
 use crate::redis::ffi::{self, Context, OwnedText, Text};
 use crate::redis::{acl, admin, data, sender, topology};
@@ -37,8 +37,8 @@ unsafe extern "C" fn run(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     }
 }
 
-/// The server has found that the user may run the command. That counts if it has looked at the categories, or if the user
-/// was given the command by its name: so a user who is there for nodes that join needs nothing else.
+/// On Redis 7.0, returns an error unless the user may run `REPLICAOF` or was granted this command by name. A user that
+/// exists only for joining nodes therefore needs no other right.
 fn refusal(ctx: Context, command: &[Text]) -> Option<String> {
     if ffi::is_since_7_2() {
         return None;
@@ -56,7 +56,7 @@ fn refusal(ctx: Context, command: &[Text]) -> Option<String> {
     }
 }
 
-/// Whether one of the rules stands somewhere in the reply of `ACL GETUSER`. Nothing else in it begins with a `+`.
+/// Whether the reply of `ACL GETUSER` contains one of `rules`. Only rules begin with `+` there.
 fn is_named(reply: &Tree, rules: &[String; 2]) -> bool {
     match reply {
         Tree::Array(parts) => parts.iter().any(|part| is_named(part, rules)),

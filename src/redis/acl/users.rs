@@ -1,5 +1,5 @@
-//! Clients whose user matters beyond one command: it is told here when that changes, which `RESET` does too. The server tells
-//! nothing of `RESET` itself.
+//! Detects when a client changes its user, for state that outlives one command. This also detects `RESET`, for which
+//! the server has no event.
 
 use crate::redis::ffi::{self, api, Context, OwnedText};
 use crate::redis::main_thread;
@@ -14,23 +14,23 @@ pub struct Users {
 }
 
 impl Users {
-    /// Authenticates the client as whom it is already, to be told when that changes.
+    /// Authenticates the client again as its current user, which registers a callback for the next change.
     pub fn watch(&self, ctx: Context) {
-        // Once: the server tells of a change when it is asked a second time, although there is none.
+        // Only once: a second authentication would trigger the callback although nothing has changed.
         if !self.watched.borrow_mut().insert(ffi::client_id(ctx)) {
             return;
         }
-        // A failure (a user that was disabled meanwhile) only leaves `RESET` unheard of.
+        // If this fails because the user was disabled meanwhile, a later `RESET` merely goes unnoticed.
         become_user(ctx, ffi::bytes(name(ctx).0), Some(changed));
     }
 
-    /// The client is gone.
+    /// Stops watching a client that has disconnected or changed its user.
     pub fn forget(&self, client: u64) {
         self.watched.borrow_mut().remove(&client);
     }
 }
 
-/// Name of the calling client's user. Whoever is let through to a command has one; for others see `acl::user_name`.
+/// The name of the calling client's user. Every connected client has one; for other callers use `acl::user_name`.
 pub fn name(ctx: Context) -> OwnedText {
     // SAFETY: there is a user; the string is ours to free.
     OwnedText(unsafe { api!(RedisModule_GetCurrentUserName)(ctx) })
@@ -38,7 +38,7 @@ pub fn name(ctx: Context) -> OwnedText {
 
 type Changed = unsafe extern "C" fn(u64, *mut c_void);
 
-/// Makes the calling client this user. False: there is none, or it is disabled.
+/// Authenticates the calling client as `name`. Returns `false` if that user does not exist or is disabled.
 pub fn become_user(ctx: Context, name: &[u8], changed: Option<Changed>) -> bool {
     // SAFETY: the name is copied; the callback is a function of this file and ignores its private data. It cannot be
     // called after this client is gone, which is a change as well.
