@@ -1,7 +1,7 @@
-//! The module itself: the only room with FFI, and the only one that knows Redis from the inside.
+//! The Redis module itself: the only code that uses FFI or depends on the server's internals.
 //!
-//! All callbacks run on the server's main thread. None of them waits: for the disk, for a peer, or for the raft
-//! thread. What the main thread decides alone is small: whether the gate is open, and whose replies it holds.
+//! All callbacks run on the server's main thread, and none waits for the disk, a peer or the raft thread. The main
+//! thread decides little on its own: whether the gate is open, and which replies are held.
 
 mod acl;
 mod addresses;
