@@ -1,7 +1,9 @@
-//! Blocking commands (`BLPOP`, `XREAD BLOCK`, ..) on the leader: tried at once, which never waits inside a call of
-//! a module; when there is nothing, the client is blocked on the command's keys and the try is repeated as they
-//! become ready. When served, the reply is held as any other. What time alone may serve (`XREADGROUP .. CLAIM`) is tried again now
-//! and then.
+//! Blocking commands (`BLPOP`, `XREAD BLOCK`, ..) that run inside the module on the leader. See `native_blocking.rs`
+//! for those that the server blocks itself.
+//!
+//! The command is tried at once; called by a module, it never blocks. If it finds no data, the client is blocked on the
+//! command's keys, and the command is retried whenever one becomes ready. The reply is held like any other. A command
+//! that can succeed by the passing of time (`XREADGROUP .. CLAIM`) is also retried periodically.
 
 use super::data;
 use super::ffi::{self, api, Context, OwnedText, Text};
@@ -13,23 +15,23 @@ use std::collections::HashMap;
 use std::ffi::{c_int, c_void};
 use std::time::Duration;
 
-/// How often it is looked whether the streams are still there that groups wait for, since the server calls nobody for a key that is
-/// gone, and how often those are tried again whom time alone may serve.
+/// The interval for retrying time-dependent commands, and for checking that the streams of blocked group readers still
+/// exist. The server has no callback for a deleted key.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// The command as it will be tried again; `$` of XREAD is the id it meant when the client began to wait.
+/// The command to retry. Each `$` of `XREAD` is replaced by the id that it meant when the client began to wait.
 struct Attempt {
     words: Vec<OwnedText>,
     client: u64,
-    /// Of this wait: the server may be done with it when the client already waits again.
+    /// Identifies this wait, because the server may free it after the client has blocked again.
     number: u64,
 }
 
-/// The streams that an `XREADGROUP` waits for; none for other commands, which go on waiting without their keys.
+/// The streams that an `XREADGROUP` waits for. Empty for other commands, which keep waiting if their keys are deleted.
 struct Streams {
     database: c_int,
     keys: Vec<OwnedText>,
-    /// It may be served although nobody writes to them.
+    /// The command can succeed by the passing of time, without a write.
     by_time: bool,
 }
 
@@ -37,7 +39,7 @@ struct Streams {
 struct Waiting {
     number: u64,
     streams: Streams,
-    /// It has its reply, and the server lets it go at the end of the turn.
+    /// The client has its reply, and the server will unblock it at the end of the turn.
     served: bool,
 }
 
@@ -45,12 +47,12 @@ struct Waiting {
 pub struct Blocked {
     clients: RefCell<HashMap<u64, Waiting>>,
     last: Cell<u64>,
-    /// It will be looked for streams that are gone.
+    /// A check for deleted streams is scheduled.
     looking: Cell<bool>,
 }
 
 impl Blocked {
-    /// Leadership is lost: each waiting client is answered by its timeout callback, which redirects it.
+    /// Redirects all blocked clients, through their timeout callback, when leadership is lost.
     pub fn redirect_all(&self, ctx: Context) {
         self.clients.take().into_keys().for_each(|client| end_wait(ctx, client));
     }
@@ -78,7 +80,7 @@ impl Blocked {
         clients.iter().filter(|(_, waiting)| is_gone(waiting)).map(|(client, _)| *client).collect()
     }
 
-    /// Has those tried again whom time alone may serve: at the end of the turn, as if somebody had written.
+    /// Signals the keys of time-dependent commands as ready, so that these are retried at the end of the turn.
     fn try_by_time(&self, ctx: Context) {
         let clients = self.clients.borrow();
         for waiting in clients.values().filter(|waiting| waiting.streams.by_time && !waiting.served) {
@@ -89,21 +91,21 @@ impl Blocked {
     }
 }
 
-/// The client's timeout callback runs now.
+/// Runs the client's timeout callback now.
 fn end_wait(ctx: Context, client: u64) {
     if let Err(error) = ffi::call(ctx, &["CLIENT", "UNBLOCK", &client.to_string(), "TIMEOUT"]) {
         log::warn!("cannot unblock client {client}: {error}");
     }
 }
 
-/// Whoever looks for a key that has expired deletes it, and the `DEL` goes into the stream when the context ends. A mark of the gate
-/// must not be in the same context, for then the server puts both into one transaction: so the look has a timer to itself.
+/// Schedules the check on a timer of its own. Looking up an expired key deletes it, and the `DEL` enters the stream
+/// when the context ends. If a mark shared that context, the server would wrap both in one transaction.
 fn look_for_streams(ctx: Context) {
     // SAFETY: the callback is a function of this file, and uses no argument.
     unsafe { api!(RedisModule_CreateTimer)(ctx, 0, Some(look_now), std::ptr::null_mut()) };
 }
 
-/// The last try of a group whose stream is gone says so.
+/// Unblocks group readers whose stream is gone, so that their last try reports it, and retries time-dependent commands.
 unsafe extern "C" fn look_now(ctx: Context, _: *mut c_void) {
     let state = main_thread::get();
     state.blocked.looking.set(false);
@@ -116,7 +118,7 @@ unsafe extern "C" fn look_now(ctx: Context, _: *mut c_void) {
     }
 }
 
-/// Runs `command`, blocking as it says.
+/// Runs `command`, and blocks the client if it finds no data.
 pub fn run(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
     let words = resolve_ids(ctx, command);
     let texts: Vec<Text> = words.iter().map(|word| word.0).collect();
@@ -124,7 +126,7 @@ pub fn run(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
     match try_now(ctx, state, &texts, on_nothing) {
         Tried::Answered => ffi::OK,
         Tried::Empty => match timeout_ms(&texts) {
-            // The try would have said so if the timeout were invalid.
+            // The try has already refused an invalid timeout.
             None => ffi::reply_error(ctx, "ERR timeout is not a float or out of range"),
             Some(timeout_ms) => block(ctx, state, words, &texts, timeout_ms),
         },
@@ -136,12 +138,12 @@ enum Tried {
     Empty,
 }
 
-/// What a try does with a reply that serves nothing.
+/// How a try handles a reply without data.
 #[derive(PartialEq, Eq)]
 enum OnNothing {
-    /// The last try: the client gets it.
+    /// The last try: the client gets the reply.
     Answer,
-    /// The first try: an error is the client's, nil means that it waits.
+    /// The first try: the client gets an error, and blocks on nil.
     Block,
     /// A later try: the client goes on waiting, unless the error [`ends_waiting`].
     Wait,
@@ -151,7 +153,7 @@ fn try_now(ctx: Context, state: &MainThread, command: &[Text], on_nothing: OnNot
     match data::call(ctx, command) {
         Ok(reply) if reply.is_null() && on_nothing != OnNothing::Answer => {
             if ffi::bytes(command[0]).eq_ignore_ascii_case(b"xreadgroup") {
-                state.gate.wrote(); // perhaps a consumer
+                state.gate.wrote(); // the command may have created a consumer
             }
             return Tried::Empty;
         }
@@ -163,7 +165,7 @@ fn try_now(ctx: Context, state: &MainThread, command: &[Text], on_nothing: OnNot
             hold_reader(ctx, state, command);
         }
         Ok(reply) => {
-            // Only now it is known that it took something; an XREADGROUP may have made a consumer.
+            // Only the reply shows that the command took something. `XREADGROUP` may also have created a consumer.
             state.gate.wrote();
             reply.forward(ctx);
             state.gate.hold(ffi::client_id(ctx), Access::Anything);
@@ -175,15 +177,15 @@ fn try_now(ctx: Context, state: &MainThread, command: &[Text], on_nothing: OnNot
     Tried::Answered
 }
 
-/// The client is answered with what it has seen, or not seen, in the keys of its command.
+/// Holds the client as a reader of the command's keys. An empty reply reveals their state too.
 fn hold_reader(ctx: Context, state: &MainThread, command: &[Text]) {
     let client = ffi::client_id(ctx);
     state.gate.hold(client, Access::Reads);
     state.gate.has_read(client, || data::keys_read(ctx, command));
 }
 
-/// Whether the client is told of an error of a later try. Natively, a key that became another type wakes nobody, for it may
-/// become a list again; but whoever reads for a group is told that the group or its stream is gone.
+/// Whether an error in a later try goes to the client. As on a plain server, a key that changes its type wakes no
+/// client, because it may change back. A group reader, however, learns that its group or stream is gone.
 fn ends_waiting(ctx: Context, command: &[Text]) -> bool {
     let awaited = match ffi::bytes(command[0]).to_ascii_lowercase().as_slice() {
         b"xreadgroup" => return true,
@@ -223,9 +225,9 @@ fn block(ctx: Context, state: &MainThread, words: Vec<OwnedText>, texts: &[Text]
         )
     };
     if blocked.is_null() {
-        // As in a transaction, where nothing waits either. Valkey 8.1 blocks no client that has subscribed.
+        // Valkey 8.1 does not block a subscribed client. Answer at once, as in a transaction.
         try_now(ctx, state, texts, OnNothing::Answer);
-        // SAFETY: the server has not taken it.
+        // SAFETY: the server has not taken ownership of `attempt`.
         drop(unsafe { Box::from_raw(attempt) });
         return ffi::OK;
     }
@@ -236,7 +238,7 @@ fn block(ctx: Context, state: &MainThread, words: Vec<OwnedText>, texts: &[Text]
     ffi::OK
 }
 
-/// One of the keys has something: served, or not and the client stays blocked.
+/// Retries the command when one of its keys is ready. Returns `ERR` to keep the client blocked.
 unsafe extern "C" fn ready(ctx: Context, _: *mut Text, _: c_int) -> c_int {
     let state = main_thread::get();
     if !state.gate.is_open() {
@@ -252,12 +254,12 @@ unsafe extern "C" fn ready(ctx: Context, _: *mut Text, _: c_int) -> c_int {
     }
 }
 
-/// Its time is over, or leadership is.
+/// Called when the client's timeout expires, or when [`end_wait`] ends its wait.
 unsafe extern "C" fn timed_out(ctx: Context, _: *mut Text, _: c_int) -> c_int {
     let state = main_thread::get();
     let texts = attempt_words(ctx);
     if state.gate.is_open() {
-        // The last try of a group's reader may be an error. For the others nothing is an array, whatever they take.
+        // The last try of a group reader may give an error. An empty result is a null array for every command.
         if let Tried::Empty = try_now(ctx, state, &texts, OnNothing::Block) {
             hold_reader(ctx, state, &texts);
             ffi::reply_null_array(ctx);
@@ -289,7 +291,7 @@ fn bytes_of<'a>(command: &[Text]) -> Vec<&'a [u8]> {
     command.iter().map(|word| ffi::bytes(*word)).collect()
 }
 
-/// How long the command wants to wait; 0 = for ever.
+/// The command's timeout, where 0 means no limit. Returns `None` if it cannot be parsed.
 fn timeout_ms(command: &[Text]) -> Option<i64> {
     let words = bytes_of(command);
     let name = words[0].to_ascii_lowercase();
@@ -307,7 +309,8 @@ fn timeout_ms(command: &[Text]) -> Option<i64> {
     }
 }
 
-/// The words to try, `$` of XREAD replaced by the id it means now: a later try would find it moved on.
+/// Copies the command, replacing each `$` of `XREAD` by the stream's last id. In a later try `$` would skip the new
+/// entries.
 fn resolve_ids(ctx: Context, command: &[Text]) -> Vec<OwnedText> {
     let words = bytes_of(command);
     let mut resolved: Vec<OwnedText> = words.iter().map(|word| OwnedText::new(word)).collect();
@@ -327,7 +330,7 @@ fn resolve_ids(ctx: Context, command: &[Text]) -> Vec<OwnedText> {
     resolved
 }
 
-/// Last id of a stream; 0-0 for one that is not there. (Another type is refused by the try itself.)
+/// The last id of a stream, or `0-0` if there is none. The try itself refuses a key of another type.
 fn last_id(ctx: Context, key: Text) -> String {
     use crate::server::commands::Tree;
     let stream = OwnedText::new(b"STREAM");
