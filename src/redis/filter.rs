@@ -3,8 +3,8 @@
 //! | command | becomes |
 //! |---|---|
 //! | from the feed: `<token> SET k v` | `SET k v`, native: the log is never intercepted again |
-//! | from the feed of a learner, behind an error | `PING` |
-//! | a data command, on a leader whose server says who sends it | the same, and its client is held: see [`runs_as_it_is`] |
+//! | from the feed of a learner, after an error | `PING` |
+//! | a data command, on a leader whose server identifies the sender | the same, and its client is held: see [`runs_as_it_is`] |
 //! | any other data command | `RAFT <command>`, which executes, waits, or redirects |
 //! | one that the server refuses when the memory is full | `RAFT.DENYOOM <command>`, which it refuses as well |
 //! | `MULTI`, `WATCH` where this node does not lead | `RAFT MULTI`, which redirects |
@@ -17,13 +17,13 @@
 //! | `CLUSTER`, `READONLY`, .. | `RAFT.TOPOLOGY CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | a name with a zero byte in it | `RAFT.DENIED ..`, by [`see_all`] |
-//! | in a script: what a server replicates wrongly | `RAFT.EFFECT <command>`, which mends it, by [`see_all`] |
-//! | `PUBLISH` on a leader whose disk is far behind | `RAFT PUBLISH ..`, whose answer waits for it |
-//! | `CLIENT UNBLOCK <id>` of a client that was just served | `CLIENT UNBLOCK 0`, which is nobody |
-//! | all else, and what the server will refuse itself | untouched |
+//! | in a script: a command that the server replicates wrongly | `RAFT.EFFECT <command>`, which corrects that, by [`see_all`] |
+//! | `PUBLISH` on a leader whose disk is far behind | `RAFT PUBLISH ..`, whose reply waits for the disk |
+//! | `CLIENT UNBLOCK <id>` of a client that was just served | `CLIENT UNBLOCK 0`, which matches no client |
+//! | any other command, and one that the server will refuse itself | untouched |
 //!
-//! A transaction is all or nothing: what could only fail at `EXEC`, between commands that are executed, is refused when it is
-//! queued, and by the server, which then discards the transaction. See [`is_refused_when_queued`].
+//! A transaction is all or nothing. A command that would be refused in the middle of `EXEC` is therefore refused when
+//! it is queued, and by the server itself, which then discards the transaction. See [`is_refused_when_queued`].
 
 use super::acl;
 use super::data;
@@ -39,8 +39,8 @@ use redis_module::raw;
 use std::ffi::c_int;
 
 const CAPTURE_PSYNC: &[u8] = b"RAFT.PSYNC";
-/// DEBUG subcommands that leave the dataset and the replication stream as they are. What they tell of this node's own dataset is not
-/// part of the guarantee.
+/// `DEBUG` subcommands that change neither the dataset nor the replication stream. Their replies describe this node's
+/// own dataset and are not linearizable.
 const DEBUG_ALLOWED: &[&[u8]] = &[
     b"client-enforce-reply-list",
     b"client-eviction",
@@ -140,8 +140,8 @@ pub unsafe extern "C" fn run(command: Filtered) {
                 insert(command, &state.words.shutdown);
             }
         }
-        // The server looks at the flags of what is queued when EXEC comes: half a transaction must not run.
-        // Where this node does not lead, its memory is no reason.
+        // At `EXEC` the server checks the flags of the queued commands, so that half a transaction never runs. A node
+        // that does not lead must redirect even if its own memory is full.
         Class::Write | Class::Blocking { write: true } if state.gate.leads() && known.denies_oom => {
             insert(command, &state.words.raft_denyoom)
         }
@@ -154,7 +154,7 @@ pub unsafe extern "C" fn run(command: Filtered) {
     }
 }
 
-/// The usual case of [`runs_as_it_is`], decided by a few looks.
+/// The fast path of [`runs_as_it_is`], for the usual case.
 fn runs_plainly(state: &MainThread, command: Filtered, known: Known) -> bool {
     let writes = known.class == Class::Write;
     let may_be_in_command = state.executing.get() || state.script_began_us.get() > 0;
@@ -169,7 +169,7 @@ fn runs_plainly(state: &MainThread, command: Filtered, known: Known) -> bool {
     true
 }
 
-/// Its client is held from before the command runs.
+/// Holds the client before its command runs.
 fn hold(state: &MainThread, command: Filtered, client: u64, known: Known, writes: bool) {
     if writes {
         state.gate.wrote();
@@ -180,7 +180,7 @@ fn hold(state: &MainThread, command: Filtered, client: u64, known: Known, writes
     }
 }
 
-/// The keys that a read looks at, by name; `None`: it may look at anything.
+/// The hashes of the keys that a read accesses, or `None` if it may access any key.
 fn keys_read(state: &MainThread, command: Filtered, known: Known) -> Option<Vec<u64>> {
     let count = count(command);
     match known.keys(count as usize) {
@@ -192,7 +192,8 @@ fn keys_read(state: &MainThread, command: Filtered, known: Known) -> Option<Vec<
     }
 }
 
-/// Whether the server executes a command on the leader as it came. Its client is held then, before the server could write to it.
+/// Whether the leader's server executes the command natively. If so, its client is held before the server could write
+/// to it.
 ///
 /// A command runs inside the module if it is to be refused, if another module brings it, if the server replicates it wrongly, or if
 /// it may block a client that `native_blocking.rs` does not accept. So does a command that arrives during a slow script: the server
@@ -212,7 +213,8 @@ fn runs_as_it_is(state: &MainThread, command: Filtered, known: Known, queues: Op
         return false;
     }
     let Some(client) = sender::client(command) else {
-        // A script or another module: whoever has called them is held, and what they write belongs to the batch that is open.
+        // The sender is a script or another module. Its caller is already held, and its writes belong to the open
+        // batch.
         if writes {
             state.gate.wrote();
         }
@@ -260,7 +262,7 @@ fn runs_as_it_is(state: &MainThread, command: Filtered, known: Known, queues: Op
     true
 }
 
-/// Whether nobody may run it, on any node.
+/// Whether the command is refused for every user on every node.
 fn is_refused(command: Filtered, count: c_int, class: Class) -> bool {
     let word =
         |position| (position < count as usize).then(|| ffi::bytes(argument(command, position as c_int)));
@@ -276,8 +278,8 @@ fn is_refused(command: Filtered, count: c_int, class: Class) -> bool {
     }
 }
 
-/// In a transaction the server must refuse it, or it executes the others: so the command gets a name that there is not, and
-/// that says why.
+/// Refuses the command. In a transaction the server itself must refuse it, or the other commands would be executed. So
+/// the command gets an unknown name, whose text gives the reason.
 fn refuse(state: &MainThread, command: Filtered, is_queued: bool) {
     if !is_queued {
         return insert(command, &state.words.denied);
@@ -287,12 +289,12 @@ fn refuse(state: &MainThread, command: Filtered, is_queued: bool) {
     insert(command, &OwnedText::new(reason.strip_prefix("ERR ").unwrap_or(reason).as_bytes()));
 }
 
-/// Whether the server refuses a command instead of queuing it, as it stands or as it is made here.
+/// Whether the server will refuse the command instead of queuing it. May rewrite the command to that end.
 fn is_refused_when_queued(state: &MainThread, command: Filtered, client: u64, class: Class) -> bool {
     let words: Vec<Text> = (0..count(command)).map(|at| argument(command, at)).collect();
     match class {
         Class::Unknown | Class::Transaction | Class::ReplConf | Class::Replication | Class::Debug => false,
-        Class::Shutdown => true, // is in no transaction
+        Class::Shutdown => true, // not allowed in a transaction
         Class::Local => {
             if let [name, database] = words[..] {
                 if ffi::bytes(name).eq_ignore_ascii_case(b"select") {
@@ -307,7 +309,7 @@ fn is_refused_when_queued(state: &MainThread, command: Filtered, client: u64, cl
             refuse(state, command, true);
             true
         }
-        // It looks for the right to `RAFT` otherwise, which everybody has.
+        // If the command were wrapped, the server would check only the right to `RAFT`, which every user has.
         _ => acl::is_denied_to(client, state.queued.database(client), &words),
     }
 }
@@ -319,20 +321,23 @@ fn note_database(state: &MainThread, client: u64, database: Text) {
     }
 }
 
-/// What follows an error of the feed is not executed: the server would log each further one.
+/// Turns the command into `PING`. After an error the feed is not executed, because the server would log every further
+/// error.
 fn ignore(state: &MainThread, command: Filtered, count: c_int) {
     (1..count).rev().for_each(|position| delete(command, position));
     replace(command, 0, &state.words.ping);
 }
 
-/// The server compares a name only up to a zero byte. So it may find a command where the table finds none: `SET` with a zero
-/// and something behind it, if both fall into one bucket. Its effects would be in the stream under that name, which other
-/// servers do not find. This filter is called for every command, also for those of scripts and of other modules, and while
-/// a script takes long: then the server executes a `WATCH` that the other filter does not see.
+/// The second filter. Unlike [`run`], it also sees the commands that arrive while this module calls the server: those
+/// of scripts and other modules, and a `WATCH` that the server executes during a slow script.
+///
+/// This filter also refuses names with a zero byte. The server compares names only up to that byte, so it takes
+/// `SET\0x` for `SET` if both hash to the same bucket, while the table does not. The effects would enter the stream
+/// under a name that other servers do not find.
 pub unsafe extern "C" fn see_all(command: Filtered) {
     let (count, state) = (count(command), main_thread::get());
     if state.passed.take() == command as usize {
-        return; // the other filter has found it in the table, by its whole name, and there is nothing to note
+        return; // `run` has found the whole name in the table, and a plain command needs no `note`
     }
     if count > 0 {
         let name = ffi::bytes(argument(command, 0));
@@ -351,12 +356,12 @@ pub unsafe extern "C" fn see_all(command: Filtered) {
     }
 }
 
-/// What the server itself will make of its clients: transactions, tracking; and whether fields may expire from now on.
+/// Mirrors server state that the command changes: transactions, client tracking, and whether hash fields may expire.
 fn note(state: &MainThread, command: Filtered, name: &[u8], count: c_int) {
     let is = |wanted: &[u8]| name.eq_ignore_ascii_case(wanted);
     match name.len() {
         5 if is(b"watch") => state.transactions.watches(),
-        // A script has a client of its own, and cannot begin any.
+        // A script has a client of its own, and cannot begin a transaction.
         5 if is(b"multi") => {
             let is_connected = |client: &u64| match sender::are_shown() {
                 true => sender::client(command).is_some(),
@@ -392,7 +397,7 @@ fn note_tracking(state: &MainThread, command: Filtered, tracks: bool) {
     }
 }
 
-/// `EXEC`: the server executes what it has queued, and shows a filter nothing of it.
+/// Holds the client at `EXEC`, because the server executes the queued commands without filtering them again.
 fn execute_transaction(state: &MainThread, command: Filtered) {
     let client = state.queued.client(|| sender::of(command));
     let Some((client, transaction)) = client.and_then(|client| Some((client, state.queued.end(client)?)))
@@ -402,7 +407,7 @@ fn execute_transaction(state: &MainThread, command: Filtered) {
     if !transaction.has_data {
         return;
     }
-    // While leadership is being handed over clients are paused, and nothing may be executed when that ends.
+    // Clients are paused during a hand-over, and the transaction must not run when that pause ends.
     if !state.gate.is_open() || transaction.writes && state.gate.refuses_writes() {
         symbols::discard_transaction(client);
         return insert(command, &state.words.denied);
@@ -426,9 +431,9 @@ fn end_transaction(state: &MainThread, command: Filtered) {
     }
 }
 
-/// CLIENT PAUSE stops the feed as well (its commands would be filtered twice), and a server must not replicate
-/// anything while clients are paused: the mark of a batch would end the process. CLIENT TRACKING without BCAST
-/// remembers keys by the client that read them: on Redis 7.0, where the module reads them, it would never tell.
+/// `CLIENT PAUSE` is refused because it also stops the feed, whose commands would then be filtered twice, and because
+/// the server aborts if a mark is replicated during a pause. `CLIENT TRACKING` without `BCAST` is refused on Redis 7.0:
+/// the server tracks keys by the client that reads them, which is the module's there, so no invalidation would be sent.
 fn is_refused_client_command(command: Filtered, count: c_int) -> bool {
     let is =
         |position: c_int, word: &[u8]| ffi::bytes(argument(command, position)).eq_ignore_ascii_case(word);
@@ -445,7 +450,8 @@ fn begins_tracking(command: Filtered, count: c_int) -> bool {
     count > 2 && is(2, b"on") && !(3..count).any(|position| is(position, b"bcast"))
 }
 
-/// A client that was served stays blocked until the turn ends: the server would send it an error behind its reply.
+/// Whether the command is `CLIENT UNBLOCK` for a client that was just served. That client stays blocked until the turn
+/// ends, so the server would send it an error after its reply.
 fn unblocks_served(state: &MainThread, command: Filtered, count: c_int) -> bool {
     let word = |position| ffi::bytes(argument(command, position));
     if count < 3 || !word(1).eq_ignore_ascii_case(b"unblock") {
@@ -455,8 +461,9 @@ fn unblocks_served(state: &MainThread, command: Filtered, count: c_int) -> bool 
     client.is_some_and(|client| state.blocked.was_served(client))
 }
 
-/// While the gate is sealed clients are paused, and this command waits. Redis 7.0 filters it again when they go on; newer servers
-/// do not, so it must be one that redirects if another node leads by then. If none does, it closes its connection.
+/// Whether `MULTI` or `WATCH` may run natively. While the gate is sealed, clients are paused and the command waits.
+/// Redis 7.0 filters it again afterwards. Newer servers do not, so it must already be wrapped in case another node
+/// leads by then.
 fn may_begin(state: &MainThread) -> bool {
     match ffi::is_since_7_2() {
         true => state.gate.is_open(),
@@ -464,7 +471,7 @@ fn may_begin(state: &MainThread) -> bool {
     }
 }
 
-/// Whatever becomes of the users, they may run the commands that this filter makes.
+/// Rewrites `ACL` commands so that every user keeps the rights to this filter's wrapper commands.
 fn keep_access(state: &MainThread, command: Filtered, second: Option<&[u8]>) {
     let second = second.unwrap_or_default();
     if second.eq_ignore_ascii_case(b"setuser") {
