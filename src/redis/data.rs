@@ -1,4 +1,4 @@
-//! `RAFT <command ..>`: data commands, put there by the filter or written by a client.
+//! `RAFT <command ..>`: runs a data command that the filter, or the client itself, has wrapped.
 //!
 //! On the leader the command is executed at once, and its reply is held by the gate. Elsewhere it is redirected;
 //! where no leader is known it waits. An error is sent only for a command that was not executed.
@@ -26,10 +26,11 @@ use redis_module::raw;
 use std::ffi::{c_int, CStr};
 use std::time::Instant;
 
-/// Replicate; errors as replies; the client's protocol version; its ACL user; respect maxmemory.
+/// Flags of `RedisModule_Call`: replicate, return errors as replies, use the client's protocol version and ACL user,
+/// and respect `maxmemory`.
 pub const CALL_FORMAT: &CStr = c"!E0CMv";
 
-/// As above, but nothing is replicated: for commands that only read.
+/// Like [`CALL_FORMAT`], for read-only commands: no replication and no check of `maxmemory`.
 const READ_FORMAT: &CStr = c"E0Cv";
 
 pub unsafe extern "C" fn raft_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
@@ -40,7 +41,8 @@ pub unsafe extern "C" fn raft_command(ctx: Context, argv: *mut Text, argc: c_int
     run(ctx, words, wait::Patience::Fresh)
 }
 
-/// `RAFT MIGRATE host port key database timeout [option ..]`: `MONITOR` and the slow log show no password, as natively.
+/// Redacts the credentials of `RAFT MIGRATE host port key database timeout [option ..]` from `MONITOR` and the slow
+/// log, as the native command does.
 fn hide_password(ctx: Context, words: &[Text]) {
     let mut at = 7;
     while let Some(option) = words.get(at) {
@@ -55,14 +57,14 @@ fn hide_password(ctx: Context, words: &[Text]) {
     }
 }
 
-/// `words`: `RAFT` and the command.
+/// Executes, forwards or redirects a command, or makes it wait for a leader. `words` begins with `RAFT`.
 pub fn run(ctx: Context, words: &[Text], patience: wait::Patience) -> c_int {
     if words.len() < 2 {
         return ffi::wrong_arity(ctx);
     }
     let state = main_thread::get();
     if state.transactions.is_closing(ffi::client_id(ctx)) {
-        return ffi::reply_error(ctx, NO_LEADER); // nobody reads it
+        return ffi::reply_error(ctx, NO_LEADER); // never sent: the connection is closing
     }
     let command = &words[1..];
     let second = command.get(1).map(|word| ffi::bytes(*word));
@@ -100,14 +102,14 @@ pub fn execute(
         Class::Read if state.tracks(ffi::client_id(ctx)) => {
             return match is_foreign(command) {
                 true => ffi::reply_error(ctx, NOT_TRACKED),
-                false => send_here(ctx, state, command), // it has waited for a leader
+                false => send_here(ctx, state, command), // the client has waited for a leader
             };
         }
         Class::Write | Class::Publish | Class::Blocking { write: true } if state.gate.refuses_writes() => {
             return ffi::reply_error(ctx, NO_MAJORITY_WRITES);
         }
         Class::Wait => return execute_wait(ctx, state),
-        // It waited for a leader, and this node became it.
+        // The client waited for a leader, and this node was elected.
         Class::Transaction => return state.transactions.begin(ctx, command),
         Class::Blocking { .. } if blocking_words(command) => {
             return match patience {
@@ -126,8 +128,8 @@ fn blocking_words(command: &[Text]) -> bool {
     main_thread::get().table.borrow().blocks(&words)
 }
 
-/// Executes now, answers into the client's buffer, and holds that. Held first: while a slow script runs, the server
-/// serves other clients, and would read and answer this one.
+/// Executes the command and holds its reply. The client is held first, because the server would otherwise read from it
+/// and write to it during a slow script.
 fn call_and_hold(
     ctx: Context,
     state: &MainThread,
@@ -139,7 +141,7 @@ fn call_and_hold(
     state.gate.hold(client, if reads { Access::Reads } else { Access::Anything });
     let reply = call_or_promise(ctx, command);
     if is_foreign(command) {
-        // A module that lets the server serve others meanwhile (`RedisModule_Yield`) makes it let this one go at the end.
+        // If the other module has yielded (`RedisModule_Yield`), the server has unprotected this client afterwards.
         symbols::protect(client);
     }
     let result = match reply {
@@ -155,17 +157,17 @@ fn call_and_hold(
     result
 }
 
-/// All keys that a read has looked at, if its words name them.
+/// The hashes of the keys that a read accesses, or `None` if its arguments do not name them all.
 pub fn keys_read(ctx: Context, command: &[Text]) -> Option<Vec<u64>> {
     let name = ffi::bytes(command[0]);
-    // Scripts may read what they like, `SORT_RO` what `BY` and `GET` say, and a command of a module its indexes.
+    // A script may read any key, `SORT_RO` follows `BY` and `GET`, and another module's command may read its indexes.
     let is_open =
         name.eq_ignore_ascii_case(b"sort_ro") || scripts::is_read_only(name) || name.contains(&b'.');
     let keys = if is_open { Vec::new() } else { ffi::keys(ctx, command) };
     (!keys.is_empty()).then(|| keys.iter().map(|key| name_of(ffi::bytes(*key))).collect())
 }
 
-/// Runs a data command for the calling client. `Err`: it was refused before it ran.
+/// Runs a data command for the calling client. Returns `Err` with the reply if the command is refused.
 pub fn call(ctx: Context, command: &[Text]) -> Result<ffi::CallReply, String> {
     call_or_promise(ctx, command).and_then(without_promise)
 }
@@ -173,14 +175,14 @@ pub fn call(ctx: Context, command: &[Text]) -> Result<ffi::CallReply, String> {
 /// As [`call`]; a command of another module may be answered later.
 fn call_or_promise(ctx: Context, command: &[Text]) -> Result<ffi::CallReply, String> {
     let reply = call_as(ctx, command, CALL_FORMAT)?;
-    // Redis 7.0 words a missing right differently inside a module.
+    // Redis 7.0 uses another text for ACL errors inside a module.
     match reply.is_error() && !reply.text().starts_with("NOPERM") {
         true => acl::refusal_of_known(ctx, command).map_or(Ok(reply), Err),
         false => Ok(reply),
     }
 }
 
-/// Runs a read for the user of the context, whose rights to the command itself were looked at before.
+/// Runs a read as the context's user, whose right to the command has already been checked.
 pub fn call_in_feed(ctx: Context, command: &[Text]) -> Result<ffi::CallReply, String> {
     call_as(ctx, command, READ_FORMAT).and_then(without_promise)
 }
@@ -228,8 +230,8 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
     Ok(reply)
 }
 
-/// What this connection wrote before was answered, so a majority has it on disk. Calling the server's own WAIT
-/// would end the process.
+/// Answers `WAIT` with half the voters: when the reply leaves, a majority has the connection's earlier writes on disk.
+/// Calling the server's own `WAIT` would abort the process.
 fn execute_wait(ctx: Context, state: &MainThread) -> c_int {
     let voters = state.bridge.status().members.iter().filter(|member| member.voting).count();
     ffi::reply_integer(ctx, (voters / 2) as i64);
@@ -237,7 +239,7 @@ fn execute_wait(ctx: Context, state: &MainThread) -> c_int {
     ffi::OK
 }
 
-/// This node does not lead, or not yet.
+/// Handles a command while the gate is not open.
 fn elsewhere(
     ctx: Context,
     state: &MainThread,
@@ -245,7 +247,7 @@ fn elsewhere(
     class: Class,
     patience: wait::Patience,
 ) -> c_int {
-    // Unless it waits, which is known at the end.
+    // Undone below if the client waits instead.
     let is_first_refusal = class == Class::Transaction && state.transactions.refused(ffi::client_id(ctx));
     let status = state.bridge.status();
     let is_fresh = patience == wait::Patience::Fresh;
@@ -311,7 +313,7 @@ fn only_reads(command: &[Text], class: Class) -> bool {
     }
 }
 
-/// The client has waited for a leader as long as it may. `words`: as for [`run`].
+/// Answers a client whose wait for a leader has timed out. `words` is as for [`run`].
 pub fn expired(ctx: Context, words: &[Text]) -> c_int {
     let begins = |name: &[u8]| [&b"multi"[..], b"watch"].iter().any(|word| name.eq_ignore_ascii_case(word));
     if words.get(1).is_some_and(|name| begins(ffi::bytes(*name))) {
@@ -328,10 +330,10 @@ const NO_MAJORITY_WRITES: &str =
 const NOT_TRACKED: &str =
     "ERR not supported with CLIENT TRACKING: the server would not tell when the keys of this command, which \
                            another module brings, are changed; turn it off, or use BCAST";
-/// As the server says it.
+/// The server's own text for this error.
 pub const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 
-/// This node leads: the client is told to come back here.
+/// Redirects the client to this node, which leads, so that it sends the command again.
 pub fn send_here(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
     redirect(ctx, state, command, &state.bridge.status())
 }
@@ -352,7 +354,7 @@ pub fn not_leader(state: &MainThread, slot: u16) -> String {
     routing::leader_elsewhere(&status).map_or_else(|| NO_LEADER.to_owned(), |address| moved(slot, address))
 }
 
-/// The transaction of the calling client was discarded at its `EXEC`, as nothing of it may be executed now.
+/// Answers an `EXEC` whose transaction the filter has discarded because it may not run now.
 pub fn deny_transaction(ctx: Context) -> c_int {
     let state = main_thread::get();
     let status = state.bridge.status();
@@ -368,15 +370,15 @@ pub fn slot_of(ctx: Context, command: &[Text]) -> u16 {
     ffi::keys(ctx, command).first().map_or(0, |key| key_slot(ffi::bytes(*key)))
 }
 
-/// `RAFT NOSUCHCOMMAND`, `RAFT GET`. The server is not asked for its words: it may find a command where the table finds none,
-/// and would run it.
+/// Refuses `RAFT NOSUCHCOMMAND` or `RAFT GET`. The server is not called for its own error text, because it might find a
+/// command that the table does not know, and run it.
 fn refuse_unknown(ctx: Context, command: &[Text]) -> c_int {
     let name: String = ffi::lossy(command[0]).chars().take(64).collect();
     let reason = format!("ERR unknown command '{name}', or wrong subcommand or number of arguments for it");
     ffi::reply_error(ctx, &reason)
 }
 
-/// `RAFT.EFFECT <command ..>`, put there by the filter: a command of a script that the server alone would replicate wrongly.
+/// `RAFT.EFFECT <command ..>`: the filter's wrapper for a script's command that the server would replicate wrongly.
 pub unsafe extern "C" fn effect_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     let words = ffi::arguments(argv, argc);
     let is_called_by_script = ffi::context_flags(ctx) & raw::REDISMODULE_CTX_FLAGS_LUA != 0;
