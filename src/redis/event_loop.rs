@@ -1,4 +1,4 @@
-//! The turns of the server's event loop: what the raft thread asks for, and the batch that each turn closes.
+//! Callbacks of the server's event loop: each turn handles the raft thread's messages and closes a batch.
 
 use super::ffi::{self, Context};
 use super::host::{replication_position, Host};
@@ -9,11 +9,11 @@ use crate::node::bridge::{ToMain, ToRuntime};
 use redis_module::raw;
 use std::ffi::{c_int, c_void};
 
-/// The event loop calls it when the raft thread has used its wake-up. What it asks for is done at the end of the
-/// turn, in a context that puts marks into the replication stream at once.
+/// Called when the raft thread wakes the main thread. Its messages are handled at the end of the turn, in a context
+/// that writes marks to the replication stream at once.
 pub unsafe extern "C" fn on_wake(fd: c_int, _: *mut c_void, _: c_int) {
     let mut counter = [0u8; 8];
-    // An eventfd gives eight bytes or, when somebody else was faster, none; either way the queues are looked at.
+    // The read fails if the eventfd is already drained. The queues are checked either way.
     let _ = libc::read(fd, counter.as_mut_ptr().cast(), counter.len());
     let state = main_thread::get();
     state.woken.set(true);
@@ -28,12 +28,13 @@ fn handle_messages(ctx: Context, state: &MainThread) {
     if let Some(signal) = signals::take() {
         state.shutdown.signalled(ctx, state, signal);
     }
-    // What was decided while this thread was busy: leadership may be lost in what follows.
+    // Release committed batches first, because a message may end the leadership. This is a second line of defence that
+    // tests with real servers cannot reach: it covers only batches committed since `on_wake`.
     state.gate.release(&state.bridge);
     let mut messages = Vec::new();
     state.bridge.take_for_main(&mut messages);
     messages.into_iter().for_each(|message| handle(ctx, state, message));
-    state.gate.release(&state.bridge); // what was released between the two looks
+    state.gate.release(&state.bridge); // batches that were released since the call above
 }
 
 fn handle(ctx: Context, state: &MainThread, message: ToMain) {
@@ -69,7 +70,7 @@ fn handle(ctx: Context, state: &MainThread, message: ToMain) {
     }
 }
 
-/// Each turn of the event loop, before the server sleeps and writes to its clients, and after.
+/// Called twice in each turn of the event loop: before the server writes to its clients and sleeps, and after it wakes.
 pub unsafe extern "C" fn on_event_loop(
     ctx: Context,
     _: raw::RedisModuleEvent,
@@ -83,8 +84,8 @@ pub unsafe extern "C" fn on_event_loop(
         BEFORE_SLEEP => {
             sender::learn_from_silence();
             state.natively_blocked.hold_served(&state.gate);
-            // Before the batch is closed: a leadership that ends now puts its last mark in place of this batch's. Two would be wrapped in
-            // a transaction.
+            // Messages are handled before the batch is closed, so that the last mark of a leadership replaces the
+            // batch's mark. The server would wrap two marks in a transaction.
             handle_messages(ctx, state);
             state.roles.end_turn(&mut Host { ctx, state });
             state.timers.turn(ctx);
@@ -107,8 +108,7 @@ pub unsafe extern "C" fn on_event_loop(
 
 const BEFORE_SLEEP: u64 = 0;
 
-/// A key expired or was evicted, or a hash changed, which may be a field that expired: a batch that has only read
-/// has written after all.
+/// Marks the open batch as writing when a key expires or is evicted, or a hash changes (a field may have expired).
 pub unsafe extern "C" fn on_key_gone(
     _: Context,
     _: c_int,
@@ -119,7 +119,7 @@ pub unsafe extern "C" fn on_key_gone(
     ffi::OK
 }
 
-/// A client came or went.
+/// Drops the module's state for a client that has disconnected.
 pub unsafe extern "C" fn on_client(_: Context, _: raw::RedisModuleEvent, subevent: u64, data: *mut c_void) {
     if subevent == raw::REDISMODULE_SUBEVENT_CLIENT_CHANGE_DISCONNECTED {
         let (client, state) = (&*data.cast::<raw::RedisModuleClientInfo>(), main_thread::get());
@@ -134,7 +134,7 @@ pub unsafe extern "C" fn on_client(_: Context, _: raw::RedisModuleEvent, subeven
     }
 }
 
-/// The server is ending: the raft thread writes what it has and stops.
+/// Called at server shutdown. Waits until the raft thread has finished its writes and stopped.
 pub unsafe extern "C" fn on_shutdown(_: Context, _: raw::RedisModuleEvent, _: u64, _: *mut c_void) {
     let state = main_thread::get();
     state.bridge.tell_raft(ToRuntime::Shutdown);
@@ -145,7 +145,7 @@ pub unsafe extern "C" fn on_shutdown(_: Context, _: raw::RedisModuleEvent, _: u6
     }
 }
 
-/// `RAFT.APPLIED <index>`: the feed says what the dataset holds now.
+/// `RAFT.APPLIED <index>`, sent by the feed: the dataset now holds the log up to `index`.
 pub unsafe extern "C" fn applied_command(ctx: Context, argv: *mut super::ffi::Text, argc: c_int) -> c_int {
     let words = ffi::arguments(argv, argc);
     let index = words.get(1).and_then(|word| std::str::from_utf8(ffi::bytes(*word)).ok()?.parse().ok());
