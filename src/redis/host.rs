@@ -1,4 +1,4 @@
-//! What a change of role does to the real server; when, `server/roles.rs` decides.
+//! Performs the steps of a role change on the real server. `server/roles.rs` decides when.
 
 use super::ffi::{self, Context};
 use super::main_thread::MainThread;
@@ -8,7 +8,7 @@ use crate::node::clock;
 use crate::server::roles;
 use redis_module::raw;
 
-/// The server, within a callback that was given this context.
+/// Access to the server during the callback that received `ctx`.
 pub struct Host<'a> {
     pub ctx: Context,
     pub state: &'a MainThread,
@@ -179,16 +179,17 @@ pub fn replication_position(ctx: Context) -> Result<(String, u64), String> {
     Ok((replid.to_string(), offset.ok_or("INFO replication has no master_repl_offset")?))
 }
 
-/// Whether fields of hashes have a time to live.
+/// Whether any hash field has a time to live.
 fn has_field_expiry(ctx: Context) -> bool {
     let info = ffi::call(ctx, &["INFO", "keyspace"]).map(|info| info.text()).unwrap_or_default();
     info.split([',', '\n'])
         .any(|part| part.trim().strip_prefix("subexpiry=").is_some_and(|count| count != "0"))
 }
 
-/// Commands queued after MULTI could only fail inside EXEC's array here.
+/// Disconnects the clients that are in a transaction, whose queued commands could now only fail inside the reply to
+/// `EXEC`.
 fn close_transactions(ctx: Context) {
-    // One that speaks RESP3 may subscribe and go on.
+    // A RESP3 client can run transactions while it is subscribed.
     let lists = ["normal", "pubsub"].map(|kind| ffi::call(ctx, &["CLIENT", "LIST", "TYPE", kind]));
     let texts = lists.into_iter().map(|list| match list {
         Ok(list) => list.text(),
