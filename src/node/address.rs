@@ -11,6 +11,23 @@ pub struct Addresses {
     pub peers: String,
 }
 
+impl Addresses {
+    pub fn new(clients: impl Into<String>, peers: impl Into<String>) -> Addresses {
+        Addresses { clients: clients.into(), peers: peers.into() }
+    }
+
+    /// Whether the two have an address in common, so that they cannot belong to different nodes.
+    pub fn overlap(&self, other: &Addresses) -> bool {
+        self.clients == other.clients || self.peers == other.peers
+    }
+}
+
+impl fmt::Display for Addresses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (peers: {})", self.clients, self.peers)
+    }
+}
+
 /// A parsed address. The host carries no brackets, also when it is an IPv6 address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostPort<'a> {

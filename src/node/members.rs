@@ -4,6 +4,7 @@
 //! that shows the log shows them as text: `MEMBER <id> voter|learner <client host:port> <peer host:port>`, with
 //! `memory` behind it for a node that keeps its log there.
 
+use super::address::Addresses;
 use crate::consensus::{Membership, NodeId};
 use crate::resp;
 use std::collections::BTreeMap;
@@ -22,6 +23,21 @@ pub struct Member {
     pub peer_address: String,
     /// Its log is in memory (`raft.persist no`): a restart makes it another node, which takes the place of this one.
     pub in_memory: bool,
+}
+
+impl Member {
+    /// A node that has just been added and does not vote yet.
+    pub fn learner(addresses: Addresses, in_memory: bool) -> Member {
+        Member { voting: false, address: addresses.clients, peer_address: addresses.peers, in_memory }
+    }
+
+    pub fn addresses(&self) -> Addresses {
+        Addresses::new(&self.address, &self.peer_address)
+    }
+
+    pub fn is_at(&self, addresses: &Addresses) -> bool {
+        self.address == addresses.clients && self.peer_address == addresses.peers
+    }
 }
 
 #[derive(Debug, Error, PartialEq, Eq)]

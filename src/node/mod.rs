@@ -25,13 +25,10 @@
 pub mod address;
 pub mod bridge;
 pub mod clock;
-pub mod comparison_frames;
-pub mod fetch;
-pub mod kinds;
+pub mod frames;
 mod leadership;
 pub mod members;
 mod membership;
-pub mod notices;
 pub mod peers;
 mod repair;
 pub mod report;
@@ -43,19 +40,19 @@ mod snapshots;
 pub mod status;
 #[cfg(test)]
 mod tests;
-pub mod transfer;
-pub mod wire;
 
 use crate::consensus::{
     Body, EntryMeta, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, Role, Source, Write,
     WriteId,
 };
 use crate::limits::{MAX_MESSAGE_BYTES, MAX_UNWRITTEN_BYTES};
-use crate::link::PROTOCOL_VERSION;
+use crate::link::{FIRST_VERSION, PROTOCOL_VERSION};
 use crate::log::{Entry, HardState, Hole, Kind, LogError, WriteRequest};
 use crate::snapshot::{About, Job, SnapshotError};
+use address::Addresses;
 use bridge::Bridge;
 use bytes::Bytes;
+use frames::{kinds, Encoded, Frame, MembershipFrame, Payload, WireError};
 use leadership::handover::Handover;
 use leadership::mixed_versions::Succession;
 use leadership::not_ready::Idle;
@@ -67,7 +64,7 @@ use membership::changes::Changes;
 use membership::learners::Learners;
 use membership::removal::Leaving;
 use membership::removed::Partings;
-use notices::Notice;
+
 use peers::dialects::Dialects;
 use peers::facts::Acquaintance;
 use peers::failure_detector::FailureDetector;
@@ -76,7 +73,7 @@ use repair::datasets::Comparisons;
 pub use repair::entries::Damage;
 use repair::entries::Healing;
 use report::Reports;
-use server::follower_reads;
+
 use server::follower_reads::FollowerReads;
 use server::outage::Outage;
 use server::role::Local;
@@ -105,7 +102,15 @@ pub trait World {
         PROTOCOL_VERSION
     }
     /// Queues a frame; it may be lost.
-    fn send(&mut self, to: NodeId, frame: wire::Encoded);
+    fn send_encoded(&mut self, to: NodeId, frame: Encoded);
+    /// Encodes and queues a frame, unless its kind is newer than the protocol version spoken with `to`.
+    fn send(&mut self, to: NodeId, frame: Frame) {
+        let frame = frame.encode();
+        let since = kinds::since(frame.kind);
+        if since == FIRST_VERSION || since <= self.peer_version(to) {
+            self.send_encoded(to, frame);
+        }
+    }
     fn set_peers(&mut self, peers: &[(NodeId, String)]);
     fn peer_report(&mut self, id: NodeId) -> report::PeerReport;
     fn rejected_links(&self) -> Vec<(&'static str, u64)>;
@@ -180,7 +185,7 @@ pub enum Fatal {
     )]
     SnapshotDamaged { index: u64, term: u64, expected: u32, found: u32 },
     #[error("the log holds an entry that cannot be read: {0}")]
-    Entry(#[from] wire::WireError),
+    Entry(#[from] WireError),
     #[error(
         "{hole}; {reason}. Nothing was changed; run `raftlog-tool verify {dir}`, then put the file back, or, if that \
          cannot be done, give up this entry and all after it: `raftlog-tool repair --truncate-at {index} \
@@ -221,8 +226,7 @@ pub struct Start {
     /// snapshot says, or what a joiner was told.
     pub members: Vec<(u64, Members)>,
     /// Where clients, and where peers, find this node: `host:port`. The log learns of it when it says something else.
-    pub address: String,
-    pub peer_address: String,
+    pub addresses: Addresses,
     /// First word of every command that is fed to the local Redis.
     pub feed_token: Vec<u8>,
 }
@@ -236,8 +240,7 @@ pub struct Node {
     /// Members by the index of the entry that brought them; the first holds what is in force without any.
     member_history: Vec<(u64, Members)>,
     /// As in [`Start`].
-    address: String,
-    peer_address: String,
+    own_addresses: Addresses,
     local: Local,
     feed_token: Vec<u8>,
     /// Leaderships so far, in this process.
@@ -300,8 +303,7 @@ impl Node {
             settings: start.settings,
             raft: Raft::new(core, restored, world.now_us()),
             member_history: start.members,
-            address: start.address,
-            peer_address: start.peer_address,
+            own_addresses: start.addresses,
             local: Local::fresh(),
             feed_token: start.feed_token,
             epochs: 0,
@@ -373,39 +375,28 @@ impl Node {
         from: NodeId,
         kind: u8,
         header: &[u8],
-        payload: impl Into<wire::Payload<'a>>,
+        payload: impl Into<Payload<'a>>,
     ) -> Result<(), Fatal> {
         let header = &*self.in_todays_form(world, from, kind, header);
-        let whole = payload.into();
-        let payload = whole.bytes;
+        let frame = Frame::decode(kind, header, payload);
         if !self.members().0.contains_key(&from) && self.was_removed(from) {
-            self.on_stranger(world, from, notices::decode(kind, header, payload).ok());
+            self.on_stranger(world, from, frame.ok());
             return Ok(());
         }
         self.failures.heard(from, world.now_us());
-        let result = if fetch::is_kind(kind) {
-            fetch::decode(kind, header, whole).map(|frame| self.on_fetch_frame(world, from, frame))
-        } else if transfer::is_kind(kind) {
-            transfer::decode(kind, header, payload).map(|frame| self.on_transfer_frame(world, from, frame))
-        } else if follower_reads::is_kind(kind) {
-            follower_reads::decode(kind, header, payload).map(|frame| self.on_read_frame(world, from, frame))
-        } else if comparison_frames::is_kind(kind) {
-            comparison_frames::decode(kind, header, payload)
-                .map(|frame| self.on_comparison_frame(world, from, frame))
-        } else if notices::is_kind(kind) {
-            notices::decode(kind, header, payload).map(|notice| {
-                self.on_notice(world, from, notice);
-                Ok(())
-            })
-        } else {
-            wire::decode(kind, header, whole)
-                .map(|(message, entries)| self.on_message(world, from, message, &entries))
-        };
-        result.unwrap_or_else(|error| {
-            log::warn!("dropped a message of node {from}: {error}");
-            self.reports.bad_frames += 1;
-            Ok(())
-        })
+        match frame {
+            Ok(Frame::Raft(message, entries)) => self.on_message(world, from, message, &entries)?,
+            Ok(Frame::Entry(frame)) => self.on_entry_frame(world, from, frame)?,
+            Ok(Frame::Membership(frame)) => self.on_membership_frame(world, from, frame),
+            Ok(Frame::Snapshot(frame)) => self.on_snapshot_frame(world, from, frame),
+            Ok(Frame::Read(frame)) => self.on_read_frame(world, from, frame)?,
+            Ok(Frame::Comparison(frame)) => self.on_comparison_frame(world, from, frame)?,
+            Err(error) => {
+                log::warn!("dropped a message of node {from}: {error}");
+                self.reports.bad_frames += 1;
+            }
+        }
+        Ok(())
     }
 
     fn on_message<W: World>(
@@ -428,7 +419,7 @@ impl Node {
 
     pub fn on_peer_up<W: World>(&mut self, world: &mut W, peer: NodeId) -> Result<(), Fatal> {
         if self.was_removed(peer) {
-            self.notify(world, peer, &Notice::Farewell { id: peer });
+            self.notify(world, peer, &MembershipFrame::YouWereRemoved { id: peer });
             return Ok(());
         }
         if !self.has_unknown_dialect(world, peer) {
@@ -583,7 +574,7 @@ impl Node {
             }
         }
         log::trace!("to node {to}: {message:?}");
-        world.send(to, wire::encode(&message, &payloads));
+        world.send(to, Frame::Raft(message, payloads));
         Ok(())
     }
 

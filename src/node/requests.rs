@@ -9,12 +9,8 @@ impl Node {
     /// What ends the process.
     pub fn on_request<W: World>(&mut self, world: &mut W, request: ToNode) -> Result<(), Fatal> {
         match request {
-            ToNode::AddNode { ticket, id, addresses } => {
-                self.on_add_node(world, ticket, id, addresses.clients, addresses.peers)
-            }
-            ToNode::AddInMemory { ticket, addresses } => {
-                self.on_add_in_memory(world, ticket, addresses.clients, addresses.peers)
-            }
+            ToNode::AddNode { ticket, id, addresses } => self.on_add_node(world, ticket, id, addresses),
+            ToNode::AddInMemory { ticket, addresses } => self.on_add_in_memory(world, ticket, addresses),
             ToNode::RemoveNode { ticket, id } => self.on_remove_node(world, ticket, id),
             ToNode::Transfer { ticket, target } => self.on_transfer(world, ticket, target),
             ToNode::Sealed { attempt, offset } => self.on_sealed(attempt, offset),

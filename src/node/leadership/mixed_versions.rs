@@ -10,7 +10,7 @@
 
 use super::watchdog::Patience;
 use crate::consensus::{NodeId, Role};
-use crate::node::peers::facts::Facts;
+use crate::node::frames::Facts;
 use crate::node::server::{Kind, Server};
 use crate::node::{Node, World};
 

@@ -7,7 +7,8 @@
 //! changed there.
 
 use crate::consensus::{Index, NodeId};
-use crate::node::members::{Member, Members};
+use crate::node::address::Addresses;
+use crate::node::members::Members;
 use std::collections::BTreeMap;
 
 /// Most callers that are kept; more than can join while one node is away.
@@ -16,22 +17,17 @@ const MAX_CALLERS: usize = 32;
 /// What a caller said of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Caller {
-    pub peer_address: String,
-    pub address: String,
+    pub addresses: Addresses,
     /// The leader has said why this address is not taken over.
     pub refused: bool,
 }
 
 impl Caller {
-    pub fn is_at(&self, member: &Member) -> bool {
-        self.peer_address == member.peer_address && self.address == member.address
-    }
-
     /// What is committed says the same, and nothing behind it says otherwise: that is where the member is dialled.
     fn is_known_to(&self, log: &[(Index, Members)], id: NodeId) -> bool {
         let mut places = log.iter().map(|(_, members)| members.0.get(&id));
-        places.next().flatten().is_some_and(|member| self.is_at(member))
-            && places.flatten().all(|member| self.is_at(member))
+        places.next().flatten().is_some_and(|member| member.is_at(&self.addresses))
+            && places.flatten().all(|member| member.is_at(&self.addresses))
     }
 }
 
@@ -41,19 +37,12 @@ pub(crate) struct Callers(BTreeMap<NodeId, Caller>);
 
 impl Callers {
     /// True: there is something new. `log`: the members of the last committed change, and of those after it.
-    pub fn heard(
-        &mut self,
-        id: NodeId,
-        peer_address: String,
-        address: String,
-        log: &[(Index, Members)],
-    ) -> bool {
-        let caller = Caller { peer_address, address, refused: false };
+    pub fn heard(&mut self, id: NodeId, addresses: Addresses, log: &[(Index, Members)]) -> bool {
+        let caller = Caller { addresses, refused: false };
         if caller.is_known_to(log, id) {
             return self.0.remove(&id).is_some();
         }
-        let same =
-            |before: &Caller| before.peer_address == caller.peer_address && before.address == caller.address;
+        let same = |before: &Caller| before.addresses == caller.addresses;
         if self.0.get(&id).is_some_and(same) {
             return false;
         }
@@ -75,7 +64,7 @@ impl Callers {
     /// A member that says that it is elsewhere, and was not refused that.
     pub fn moved(&self, members: &Members) -> Option<(NodeId, &Caller)> {
         let elsewhere = |(id, caller): &(NodeId, &Caller)| {
-            !caller.refused && members.0.get(id).is_some_and(|member| !caller.is_at(member))
+            !caller.refused && members.0.get(id).is_some_and(|member| !member.is_at(&caller.addresses))
         };
         self.iter().find(elsewhere)
     }
@@ -95,6 +84,7 @@ impl Callers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::members::Member;
 
     fn member(peer_address: &str) -> Member {
         let address = "host:5000".into();
@@ -108,7 +98,7 @@ mod tests {
     }
 
     fn hear(callers: &mut Callers, id: NodeId, peer_address: &str, places: &[Option<&str>]) -> bool {
-        callers.heard(id, peer_address.into(), "host:5000".into(), &log(id, places))
+        callers.heard(id, Addresses::new("host:5000", peer_address), &log(id, places))
     }
 
     #[test]
@@ -128,7 +118,7 @@ mod tests {
         assert!(hear(&mut callers, 1, "host:8", &[Some("host:7")]));
         let members = Members([(1, member("host:7"))].into());
         assert_eq!(
-            callers.moved(&members).map(|(id, caller)| (id, caller.peer_address.clone())),
+            callers.moved(&members).map(|(id, caller)| (id, caller.addresses.peers.clone())),
             Some((1, "host:8".into()))
         );
         assert_eq!(callers.moved(&Members::default()), None);

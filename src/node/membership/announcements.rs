@@ -7,7 +7,8 @@
 //! passes that on: to its leader, or to all while there is none. What was told wrongly is put right in the same way.
 
 use crate::consensus::{NodeId, Role};
-use crate::node::notices::Notice;
+use crate::node::address::Addresses;
+use crate::node::frames::MembershipFrame;
 use crate::node::settings::Settings;
 use crate::node::{Node, World};
 
@@ -54,8 +55,8 @@ impl Node {
     }
 
     pub(crate) fn say_where<W: World>(&self, world: &mut W, peer: NodeId) {
-        let (address, peer_address) = (self.address.clone(), self.peer_address.clone());
-        self.notify(world, peer, &Notice::Here { peer_address, address });
+        let addresses = self.own_addresses.clone();
+        self.notify(world, peer, &MembershipFrame::MyAddress(addresses));
     }
 
     /// `id` says where it is, or another node says it of `id`.
@@ -64,32 +65,30 @@ impl Node {
         world: &mut W,
         from: NodeId,
         id: NodeId,
-        peer_address: String,
-        address: String,
+        addresses: Addresses,
     ) {
         let is_member = self.members_at(self.committed).0.contains_key(&id);
         // After a restart nothing is known to be committed yet, and members may need each other to get on.
         let in_log = self.members().0.get(&id);
-        let is_elsewhere = in_log.is_some_and(|m| m.peer_address != peer_address || m.address != address);
+        let is_elsewhere = in_log.is_some_and(|member| !member.is_at(&addresses));
         if id == from && is_elsewhere {
-            self.pass_on(world, id, &peer_address, &address);
+            self.pass_on(world, id, addresses.clone());
         }
         let mut callers = std::mem::take(&mut self.callers);
-        let is_new = callers.heard(id, peer_address.clone(), address, self.current_members());
+        let is_new = callers.heard(id, addresses.clone(), self.current_members());
         self.callers = callers;
         if is_new {
             match is_member {
-                true => log::info!("node {id} has moved to {peer_address}"),
-                false => log::debug!("node {id} at {peer_address} is not in the log yet"),
+                true => log::info!("node {id} has moved to {}", addresses.peers),
+                false => log::debug!("node {id} at {} is not in the log yet", addresses.peers),
             }
             self.dial(world);
         }
     }
 
     /// To the leader; while there is none, to all: those that have moved may need each other's votes.
-    fn pass_on<W: World>(&self, world: &mut W, id: NodeId, peer_address: &str, address: &str) {
-        let (peer_address, address) = (peer_address.to_string(), address.to_string());
-        let notice = Notice::There { id, peer_address, address };
+    fn pass_on<W: World>(&self, world: &mut W, id: NodeId, addresses: Addresses) {
+        let notice = MembershipFrame::AddressOf { id, addresses };
         match self.raft.leader() {
             Some(leader) if leader == self.id || leader == id => {}
             Some(leader) => self.notify(world, leader, &notice),
@@ -108,13 +107,12 @@ impl Node {
         world: &mut W,
         from: NodeId,
         id: NodeId,
-        peer_address: String,
-        address: String,
+        addresses: Addresses,
     ) {
         let is_member = self.members().0.contains_key(&id);
         let listens = self.raft.leader().is_none_or(|leader| leader == self.id);
         if is_member && id != self.id && listens {
-            self.on_whereabouts(world, from, id, peer_address, address);
+            self.on_whereabouts(world, from, id, addresses);
         }
     }
 }

@@ -6,6 +6,7 @@
 
 use crate::consensus::{Input, NodeId, Refusal, Role};
 use crate::log::{Entry, Kind};
+use crate::node::address::Addresses;
 use crate::node::bridge::{Answer, Ticket};
 use crate::node::members::{Member, Members};
 use crate::node::{Fatal, Node, World};
@@ -42,8 +43,8 @@ impl fmt::Display for Change {
             Change::Promote { id } => write!(f, "node {id} has caught up, and votes"),
             Change::Remove(Removal { id, .. }) => write!(f, "node {id} is removed"),
             Change::Move(places) => {
-                let moves = places.iter().map(|Place { id, address, peer_address }| {
-                    format!("node {id} moves to {address}, for the other nodes {peer_address}")
+                let moves = places.iter().map(|Place { id, addresses: Addresses { clients, peers } }| {
+                    format!("node {id} moves to {clients}, for the other nodes {peers}")
                 });
                 f.write_str(&moves.collect::<Vec<_>>().join("; "))
             }
@@ -55,19 +56,7 @@ impl fmt::Display for Change {
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
     id: NodeId,
-    address: String,
-    peer_address: String,
-}
-
-impl Place {
-    fn is_of(&self, member: &Member) -> bool {
-        self.address == member.address && self.peer_address == member.peer_address
-    }
-
-    /// Both cannot be true.
-    fn excludes(&self, address: &str, peer_address: &str) -> bool {
-        self.address == address || self.peer_address == peer_address
-    }
+    addresses: Addresses,
 }
 
 /// A node is to go.
@@ -152,27 +141,14 @@ enum Next {
 
 impl Node {
     /// A node asks to become a learner; `id` 0: it is given one.
-    pub fn on_add_node<W: World>(
-        &mut self,
-        world: &mut W,
-        ticket: Ticket,
-        id: NodeId,
-        address: String,
-        peer_address: String,
-    ) {
-        let member = Member { voting: false, address, peer_address, in_memory: false };
+    pub fn on_add_node<W: World>(&mut self, world: &mut W, ticket: Ticket, id: NodeId, addresses: Addresses) {
+        let member = Member::learner(addresses, false);
         self.on_add_member(world, ticket, id, member);
     }
 
     /// The same of a node whose log is in memory. Where a member of that kind was, it takes its place.
-    pub fn on_add_in_memory<W: World>(
-        &mut self,
-        world: &mut W,
-        ticket: Ticket,
-        address: String,
-        peer_address: String,
-    ) {
-        let member = Member { voting: false, address, peer_address, in_memory: true };
+    pub fn on_add_in_memory<W: World>(&mut self, world: &mut W, ticket: Ticket, addresses: Addresses) {
+        let member = Member::learner(addresses, true);
         self.on_add_member(world, ticket, 0, member);
     }
 
@@ -224,8 +200,8 @@ impl Node {
     }
 
     /// The member, other than `id`, that has one of these addresses.
-    fn others_address(&self, id: NodeId, address: &str, peer_address: &str) -> Option<NodeId> {
-        let claimed = |member: &Member| member.address == address || member.peer_address == peer_address;
+    fn others_address(&self, id: NodeId, addresses: &Addresses) -> Option<NodeId> {
+        let claimed = |member: &Member| member.addresses().overlap(addresses);
         self.members()
             .0
             .iter()
@@ -236,10 +212,7 @@ impl Node {
     /// The member that had its log in memory at an address of a node that joins: its process has ended, and with it what it
     /// had promised. The other address may have changed with the new process.
     fn former(&self, joiner: &Member) -> Option<NodeId> {
-        let same = |member: &Member| {
-            let is_there = member.address == joiner.address || member.peer_address == joiner.peer_address;
-            member.in_memory && is_there
-        };
+        let same = |member: &Member| member.in_memory && member.addresses().overlap(&joiner.addresses());
         let mut members = self.members().0.iter().filter(|(id, _)| **id != self.id);
         members.find(|(_, member)| same(member)).map(|(id, _)| *id)
     }
@@ -307,7 +280,7 @@ impl Node {
                 if let Some(known) = self.invited_before(*id, member) {
                     return Next::Invite(known);
                 }
-                let (address, peer_address) = (&member.address, &member.peer_address);
+                let addresses = member.addresses();
                 if let Some(former) = self.former(member) {
                     let now_us = world.now_us();
                     let is_up = self.may_be_up(former, now_us);
@@ -315,14 +288,14 @@ impl Node {
                     return match is_up {
                         _ if now_us < *patience_until_us && (is_up || may_go_later()) => Next::Wait,
                         false => Next::Replace(former),
-                        true => Next::Refuse(format!(
-                            "{address} (peers: {peer_address}) is the address of node {former}, which is up"
-                        )),
+                        true => {
+                            Next::Refuse(format!("{addresses} is the address of node {former}, which is up"))
+                        }
                     };
                 }
                 let refusal = self.used_before(*id).or_else(|| {
-                    let other = self.others_address(*id, address, peer_address)?;
-                    Some(format!("{address} (peers: {peer_address}) is the address of node {other} already"))
+                    let other = self.others_address(*id, &addresses)?;
+                    Some(format!("{addresses} is the address of node {other} already"))
                 });
                 if let Some(reason) = refusal {
                     return Next::Refuse(reason);
@@ -345,9 +318,10 @@ impl Node {
                 members.0.remove(&removal.id);
             }
             Change::Move(places) => {
-                for Place { id, address, peer_address } in places {
+                for Place { id, addresses } in places {
                     let Some(member) = members.0.get_mut(id) else { return Next::Done };
-                    (member.address, member.peer_address) = (address.clone(), peer_address.clone());
+                    (member.address, member.peer_address) =
+                        (addresses.clients.clone(), addresses.peers.clone());
                 }
             }
         }
@@ -357,27 +331,23 @@ impl Node {
     /// Members that are not where the log says, this node included.
     fn next_move(&mut self) -> Option<Change> {
         if let Some(place) = self.place(self.id) {
-            let (address, peer_address) = (place.address.clone(), place.peer_address.clone());
+            let addresses = place.addresses.clone();
             match self.moves_with(place) {
                 Ok(places) => return Some(Change::Move(places)),
                 Err(other) if !self.changes.own_address_refused => {
                     self.changes.own_address_refused = true;
-                    log::error!(
-                        "{address} (peers: {peer_address}) is the address of node {other}: set raft.addr"
-                    );
+                    log::error!("{addresses} is the address of node {other}: set raft.addr");
                 }
                 Err(_) => {}
             }
         }
         let (id, _) = self.callers.moved(self.members())?;
         let place = self.place(id)?;
-        let (address, peer_address) = (place.address.clone(), place.peer_address.clone());
+        let addresses = place.addresses.clone();
         match self.moves_with(place) {
             Ok(places) => Some(Change::Move(places)),
             Err(other) => {
-                log::error!(
-                    "node {id} says that it is at {address} (peers: {peer_address}): there is node {other}"
-                );
+                log::error!("node {id} says that it is at {addresses}: there is node {other}");
                 self.callers.refuse(id);
                 None
             }
@@ -386,13 +356,13 @@ impl Node {
 
     /// Where a member says that it is, if the log says something else.
     fn place(&self, id: NodeId) -> Option<Place> {
-        let (address, peer_address) = match self.callers.iter().find(|(caller, _)| *caller == id) {
-            _ if id == self.id => (&self.address, &self.peer_address),
-            Some((_, caller)) => (&caller.address, &caller.peer_address),
+        let addresses = match self.callers.iter().find(|(caller, _)| *caller == id) {
+            _ if id == self.id => &self.own_addresses,
+            Some((_, caller)) => &caller.addresses,
             None => return None,
         };
-        let place = Place { id, address: address.clone(), peer_address: peer_address.clone() };
-        self.members().0.get(&id).filter(|member| !place.is_of(member)).map(|_| place)
+        let is_elsewhere = !self.members().0.get(&id)?.is_at(addresses);
+        is_elsewhere.then(|| Place { id, addresses: addresses.clone() })
     }
 
     /// Two members cannot have one address: whoever the log has at a place that another says is its own goes to its new one
@@ -405,8 +375,8 @@ impl Node {
             for (other, member) in self.members().0.iter().filter(|(other, _)| **other != place.id) {
                 let moves = places.iter().find(|place| place.id == *other);
                 match moves {
-                    Some(moves) if moves.excludes(&place.address, &place.peer_address) => return Err(*other),
-                    None if place.excludes(&member.address, &member.peer_address) => {
+                    Some(moves) if moves.addresses.overlap(&place.addresses) => return Err(*other),
+                    None if place.addresses.overlap(&member.addresses()) => {
                         places.push(self.place(*other).ok_or(*other)?);
                     }
                     _ => {}

@@ -5,7 +5,8 @@
 
 use super::changes::Change;
 use crate::consensus::{Index, NodeId};
-use crate::node::{kinds, Node, World};
+use crate::node::frames::kinds;
+use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// What each learner's server has to reach: the last committed entry when its log was first seen to be complete.
@@ -29,9 +30,9 @@ impl Node {
         }
     }
 
-    /// A node of the release before [`kinds::ABOUT`] does not tell how far its server is: its log has to do.
+    /// A node of the release before [`kinds::FACTS`] does not tell how far its server is: its log has to do.
     fn has_executed<W: World>(&mut self, world: &W, id: NodeId) -> bool {
-        if world.peer_version(id) < kinds::since(kinds::ABOUT) {
+        if world.peer_version(id) < kinds::since(kinds::FACTS) {
             return true;
         }
         let goal = *self.learners.goals.entry(id).or_insert(self.committed);

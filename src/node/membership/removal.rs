@@ -12,7 +12,7 @@
 use super::changes::{too_many, AskedBy, Change, Removal};
 use crate::consensus::{NodeId, PeerProgress, Role};
 use crate::node::bridge::{Answer, Ticket};
-use crate::node::notices::Notice;
+use crate::node::frames::MembershipFrame;
 use crate::node::{Node, World};
 
 /// A successor that has not taken this node out for this long after it was asked to hand over.
@@ -191,7 +191,7 @@ impl Node {
         let leader = self.raft.leader();
         leaving.ask_again_us = leader.map(|_| now_us + self.settings.request_timeout_ms * 1000);
         if let Some(leader) = leader {
-            self.notify(world, leader, &Notice::Leave);
+            self.notify(world, leader, &MembershipFrame::RemoveMe);
         }
     }
 
@@ -233,8 +233,8 @@ impl Node {
         }
     }
 
-    /// Answers `Leave`.
+    /// Answers `RemoveMe`.
     pub(crate) fn deny<W: World>(&self, world: &mut W, id: NodeId, reason: String) {
-        self.notify(world, id, &Notice::Denied { reason });
+        self.notify(world, id, &MembershipFrame::RemoveRefused { reason });
     }
 }

@@ -7,8 +7,9 @@
 
 use super::removal::Leaving;
 use crate::consensus::NodeId;
+use crate::node::address::Addresses;
+use crate::node::frames::{Frame, MembershipFrame};
 use crate::node::members::Members;
-use crate::node::notices::Notice;
 use crate::node::server::role::Local;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
@@ -101,7 +102,7 @@ impl Node {
         if others.len() < MAX_PARTINGS || others.contains_key(&id) {
             others.insert(id, Parting { peer_address, until_us: world.now_us() + PARTING_US });
         }
-        self.notify(world, id, &Notice::Farewell { id });
+        self.notify(world, id, &MembershipFrame::YouWereRemoved { id });
     }
 
     pub(crate) fn pump_partings<W: World>(&mut self, world: &mut W) {
@@ -113,38 +114,41 @@ impl Node {
     }
 
     /// A frame of a removed node came. It is answered, and not looked at further.
-    pub(crate) fn on_stranger<W: World>(&mut self, world: &mut W, from: NodeId, notice: Option<Notice>) {
+    pub(crate) fn on_stranger<W: World>(&mut self, world: &mut W, from: NodeId, frame: Option<Frame>) {
         self.partings.refused_frames += 1;
-        match notice {
-            Some(Notice::Here { peer_address, .. }) => {
+        match frame {
+            Some(Frame::Membership(MembershipFrame::MyAddress(Addresses {
+                peers: peer_address, ..
+            }))) => {
                 log::info!("node {from} calls from {peer_address}, and is no member any more");
                 self.part(world, from, peer_address);
                 self.dial(world);
             }
-            _ => self.notify(world, from, &Notice::Farewell { id: from }),
+            _ => self.notify(world, from, &MembershipFrame::YouWereRemoved { id: from }),
         }
         self.reports.touch();
     }
 
-    pub(crate) fn on_notice<W: World>(&mut self, world: &mut W, from: NodeId, notice: Notice) {
+    pub(crate) fn on_membership_frame<W: World>(
+        &mut self,
+        world: &mut W,
+        from: NodeId,
+        notice: MembershipFrame,
+    ) {
         match notice {
-            Notice::Here { peer_address, address } => {
-                self.on_whereabouts(world, from, from, peer_address, address)
-            }
-            Notice::There { id, peer_address, address } => {
-                self.on_hearsay(world, from, id, peer_address, address)
-            }
-            Notice::Leave => self.on_leave(world, from),
-            Notice::Denied { reason } => self.leaving_failed(world, &reason),
+            MembershipFrame::MyAddress(addresses) => self.on_whereabouts(world, from, from, addresses),
+            MembershipFrame::AddressOf { id, addresses } => self.on_hearsay(world, from, id, addresses),
+            MembershipFrame::RemoveMe => self.on_leave(world, from),
+            MembershipFrame::RemoveRefused { reason } => self.leaving_failed(world, &reason),
             // Whoever runs at the place of a removed node is not meant.
-            Notice::Farewell { id } if id != self.id => {}
-            Notice::Farewell { .. } => {
+            MembershipFrame::YouWereRemoved { id } if id != self.id => {}
+            MembershipFrame::YouWereRemoved { .. } => {
                 if !self.partings.own {
                     log::warn!("node {from} says that this node is no member any more");
                 }
                 self.partings.own = true;
             }
-            Notice::About(facts) => self.on_facts(from, facts),
+            MembershipFrame::Facts(facts) => self.on_facts(from, facts),
         }
     }
 
@@ -163,7 +167,7 @@ impl Node {
         for (_, members) in self.current_members() {
             peers.extend(members.0.iter().map(|(id, member)| (*id, member.peer_address.clone())));
         }
-        peers.extend(self.callers.iter().map(|(id, caller)| (id, caller.peer_address.clone())));
+        peers.extend(self.callers.iter().map(|(id, caller)| (id, caller.addresses.peers.clone())));
         peers.remove(&self.id);
         peers
     }

@@ -4,20 +4,20 @@
 //!
 //! | notice | plain (commit 1903a46) | ended (commit 7d78648, and all later versions) |
 //! |---|---|---|
-//! | `HERE`, `DENIED` | text | text, `\n` |
-//! | `LEAVE` | empty | `\n` |
-//! | `FAREWELL` | empty | id, `\n` |
-//! | `THERE`, and `MISSING` of consensus | not known | as today |
+//! | `MY_ADDRESS`, `REMOVE_REFUSED` | text | text, `\n` |
+//! | `REMOVE_ME` | empty | `\n` |
+//! | `YOU_WERE_REMOVED` | empty | id, `\n` |
+//! | `ADDRESS_OF`, and `MISSING` of consensus | not known | as today |
 //!
-//! A peer of version 1 shows its dialect by the first notice that it sends, which is `HERE`, as soon as it has a link. Until then
-//! it is sent no `HERE`; what cannot wait is sent in both forms, of which it drops one, with a line in its log. Who has once
+//! A peer of version 1 shows its dialect by the first notice that it sends, which is `MY_ADDRESS`, as soon as it has a link. Until then
+//! it is sent no `MY_ADDRESS`; what cannot wait is sent in both forms, of which it drops one, with a line in its log. Who has once
 //! ended a notice ends them all: one without an end is spoiled then.
 
 use crate::consensus::NodeId;
 use crate::link::FIRST_VERSION;
-use crate::node::kinds::{DENIED, FAREWELL, HERE, LEAVE};
-use crate::node::notices::{Notice, END};
-use crate::node::{kinds, notices, wire, Node, World};
+use crate::node::frames::kinds::{MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
+use crate::node::frames::{kinds, Encoded, Frame, MembershipFrame, END};
+use crate::node::{Node, World};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -34,8 +34,8 @@ pub(crate) struct Dialects(BTreeMap<NodeId, Dialect>);
 /// The dialect of a notice, if it shows one.
 fn dialect_of(kind: u8, header: &[u8]) -> Option<Dialect> {
     match (kind, header.ends_with(END.as_bytes())) {
-        (HERE | LEAVE | DENIED | FAREWELL, true) => Some(Dialect::Ended),
-        (HERE | LEAVE | DENIED | FAREWELL, false) => Some(Dialect::Plain),
+        (MY_ADDRESS | REMOVE_ME | REMOVE_REFUSED | YOU_WERE_REMOVED, true) => Some(Dialect::Ended),
+        (MY_ADDRESS | REMOVE_ME | REMOVE_REFUSED | YOU_WERE_REMOVED, false) => Some(Dialect::Plain),
         _ => None,
     }
 }
@@ -43,7 +43,7 @@ fn dialect_of(kind: u8, header: &[u8]) -> Option<Dialect> {
 /// The header of a plain notice to node `own`, as later versions write it.
 pub(crate) fn from_plain(own: NodeId, kind: u8, header: &[u8]) -> Vec<u8> {
     match kind {
-        FAREWELL if header.is_empty() => format!("{own}{END}").into_bytes(),
+        YOU_WERE_REMOVED if header.is_empty() => format!("{own}{END}").into_bytes(),
         _ => [header, END.as_bytes()].concat(),
     }
 }
@@ -51,16 +51,16 @@ pub(crate) fn from_plain(own: NodeId, kind: u8, header: &[u8]) -> Vec<u8> {
 /// A notice in the plain dialect; `None`: there it does not exist.
 fn to_plain(kind: u8, header: &[u8]) -> Option<Vec<u8>> {
     match kind {
-        HERE | LEAVE | DENIED => header.strip_suffix(END.as_bytes()).map(<[u8]>::to_vec),
-        FAREWELL => Some(Vec::new()),
+        MY_ADDRESS | REMOVE_ME | REMOVE_REFUSED => header.strip_suffix(END.as_bytes()).map(<[u8]>::to_vec),
+        YOU_WERE_REMOVED => Some(Vec::new()),
         _ => None,
     }
 }
 
 impl Node {
     /// Sends a notice in the form that `to` understands.
-    pub(crate) fn notify<W: World>(&self, world: &mut W, to: NodeId, notice: &Notice) {
-        let frame = notices::encode(notice);
+    pub(crate) fn notify<W: World>(&self, world: &mut W, to: NodeId, notice: &MembershipFrame) {
+        let frame = Frame::Membership(notice.clone()).encode();
         let version = world.peer_version(to);
         let dialect = match version {
             FIRST_VERSION => self.dialects.0.get(&to).copied(),
@@ -71,11 +71,11 @@ impl Node {
         }
         if dialect != Some(Dialect::Ended) {
             if let Some(header) = to_plain(frame.kind, &frame.header) {
-                world.send(to, wire::Encoded { kind: frame.kind, header, payloads: Vec::new() });
+                world.send_encoded(to, Encoded { kind: frame.kind, header, payloads: Vec::new() });
             }
         }
         if dialect != Some(Dialect::Plain) {
-            world.send(to, frame);
+            world.send_encoded(to, frame);
         }
     }
 

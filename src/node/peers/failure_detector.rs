@@ -8,9 +8,9 @@
 //! The leader's silence matters earlier: while it lasts, clients are not sent there.
 
 use crate::consensus::{NodeId, Position};
-use crate::node::fetch::Frame;
+use crate::node::frames::{EntryFrame, Frame};
 use crate::node::settings::Settings;
-use crate::node::{bridge, fetch, Node, World};
+use crate::node::{bridge, Node, World};
 use std::collections::BTreeMap;
 
 /// The question: an entry that nobody has. Every node answers that it has not got it, those of former releases too.
@@ -103,7 +103,7 @@ impl Node {
         self.failures.look_us = now_us + (timeout_us / 4).max(MIN_LOOK_US);
         let others: Vec<NodeId> = self.members().0.keys().copied().filter(|id| *id != self.id).collect();
         let (asked, has_changed) = self.failures.look(others.into_iter(), now_us, timeout_us);
-        asked.into_iter().for_each(|id| world.send(id, fetch::encode(&Frame::Fetch(NO_ENTRY))));
+        asked.into_iter().for_each(|id| world.send(id, Frame::Entry(EntryFrame::Fetch(NO_ENTRY))));
         if has_changed {
             self.report_now(world);
         }

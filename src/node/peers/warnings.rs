@@ -96,7 +96,7 @@ impl Node {
         if !self.may_be_up(id, world.now_us()) {
             return Some(format!(
                 "is reached at {peer_address} and does not answer: it must reach this node at {}{}",
-                self.peer_address,
+                self.own_addresses.peers,
                 last_known()
             ));
         }

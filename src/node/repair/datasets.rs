@@ -19,11 +19,11 @@
 
 use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::node::bridge::{Answer, Ticket, ToMain};
-use crate::node::comparison_frames::{encode, Frame};
+use crate::node::frames::{kinds, ComparisonFrame, Frame};
 use crate::node::server::role::{Following, Local};
 use crate::node::server::{Digest, Server};
 use crate::node::status::ComparisonStatus;
-use crate::node::{kinds, Fatal, Node, World};
+use crate::node::{Fatal, Node, World};
 use std::collections::BTreeMap;
 
 /// How long the other nodes may take after the leader has its own digest: so long, and a multiple of what that took.
@@ -123,14 +123,6 @@ impl Comparisons {
     }
 }
 
-/// A peer of an older version is told nothing. It may have asked before it was started in that version.
-fn tell<W: World>(world: &mut W, to: NodeId, frame: &Frame) {
-    let frame = encode(frame);
-    if kinds::since(frame.kind) <= world.peer_version(to) {
-        world.send(to, frame);
-    }
-}
-
 impl Node {
     /// `RAFT.DEBUG DIGEST`: compares now, and answers with the outcome.
     pub fn on_compare<W: World>(&mut self, world: &mut W, ticket: Ticket) {
@@ -197,7 +189,7 @@ impl Node {
         comparison.at = Some(at);
         for peer in self.members().0.keys().copied().filter(|id| *id != self.id).collect::<Vec<_>>() {
             match world.peer_version(peer) >= kinds::since(kinds::COMPARE) {
-                true => world.send(peer, encode(&Frame::Compare { at })),
+                true => world.send(peer, Frame::Comparison(ComparisonFrame::Compare { at })),
                 false => self.take_digest(peer, at, None),
             }
         }
@@ -209,7 +201,8 @@ impl Node {
         self.comparisons.own_load = self.loads;
         if own.asked_by != self.id {
             let at = own.at.expect("a follower is asked for the digest of an entry");
-            return tell(world, own.asked_by, &Frame::Digest { at, digest: digest.ok() });
+            return world
+                .send(own.asked_by, Frame::Comparison(ComparisonFrame::Digest { at, digest: digest.ok() }));
         }
         let now_us = world.now_us();
         match digest {
@@ -234,23 +227,25 @@ impl Node {
         &mut self,
         world: &mut W,
         from: NodeId,
-        frame: Frame,
+        frame: ComparisonFrame,
     ) -> Result<(), Fatal> {
         match frame {
-            Frame::Compare { at } => self.digest_wanted(world, from, at),
-            Frame::Digest { at, digest } => self.take_digest(from, at, digest),
+            ComparisonFrame::Compare { at } => self.digest_wanted(world, from, at),
+            ComparisonFrame::Digest { at, digest } => self.take_digest(from, at, digest),
             // Another dataset may have been loaded since.
-            Frame::Differs { at } if self.comparisons.own_load == self.loads => {
+            ComparisonFrame::Differs { at } if self.comparisons.own_load == self.loads => {
                 return self.dataset_differs(world, at.index)
             }
-            Frame::Differs { .. } => {}
-            Frame::Renew { through } if self.raft.role() == Role::Leader && !self.comparisons.differs() => {
+            ComparisonFrame::Differs { .. } => {}
+            ComparisonFrame::Renew { through }
+                if self.raft.role() == Role::Leader && !self.comparisons.differs() =>
+            {
                 match self.snapshots.newest_index() >= through {
                     true => self.offer(world, from),
                     false => self.snapshots.asked |= !self.snapshots.is_expected(),
                 }
             }
-            Frame::Renew { .. } => {}
+            ComparisonFrame::Renew { .. } => {}
         }
         Ok(())
     }
@@ -264,7 +259,7 @@ impl Node {
             _ => false,
         };
         if !can_stop || self.comparisons.is_computing() || self.snapshots.is_making() {
-            return tell(world, from, &Frame::Digest { at, digest: None });
+            return world.send(from, Frame::Comparison(ComparisonFrame::Digest { at, digest: None }));
         }
         let attempt = self.snapshots.next_attempt();
         self.comparisons.own = Some(Own { attempt, at: Some(at), asked_by: from, told: false });
@@ -326,7 +321,7 @@ impl Node {
             for id in verdict.different {
                 match id == self.id {
                     true => self.dataset_differs(world, at.index)?,
-                    false => tell(world, id, &Frame::Differs { at }),
+                    false => world.send(id, Frame::Comparison(ComparisonFrame::Differs { at })),
                 }
             }
         }
@@ -371,7 +366,7 @@ impl Node {
         }
         difference.ask_again_us = now_us + RENEW_US;
         if let Some(leader) = leader {
-            tell(world, leader, &Frame::Renew { through: difference.index });
+            world.send(leader, Frame::Comparison(ComparisonFrame::Renew { through: difference.index }));
         }
     }
 

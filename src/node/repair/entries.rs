@@ -22,8 +22,8 @@
 use crate::consensus::{Index, Input, NodeId, Position, Role, Term};
 use crate::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::log::{Entry, Hole, LogError};
-use crate::node::fetch::Frame;
-use crate::node::{fetch, Fatal, Node, World};
+use crate::node::frames::{EntryFrame, Frame};
+use crate::node::{Fatal, Node, World};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a peer may take for an answer, and how much longer for each byte that it must send: at least 10 MB/s.
@@ -374,7 +374,7 @@ impl Node {
         let mut exhausted = None;
         while let Some(index) = self.healing.next_to_ask() {
             match self.healing.ask(index, &peers, now_us) {
-                Some((peer, wanted)) => world.send(peer, fetch::encode(&Frame::Fetch(wanted))),
+                Some((peer, wanted)) => world.send(peer, Frame::Entry(EntryFrame::Fetch(wanted))),
                 None => exhausted = exhausted.or(Some(index)),
             }
         }
@@ -400,27 +400,27 @@ impl Node {
     }
 
     /// A frame of healing came.
-    pub(crate) fn on_fetch_frame<W: World>(
+    pub(crate) fn on_entry_frame<W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,
-        frame: Frame,
+        frame: EntryFrame,
     ) -> Result<(), Fatal> {
         match frame {
-            Frame::Fetch(wanted) => {
+            EntryFrame::Fetch(wanted) => {
                 let Some(entry) = self.own_copy(world, wanted)? else { return Ok(()) };
                 let purged = entry.is_none() && wanted.index <= self.raft.base().index;
-                world.send(from, fetch::encode(&Frame::Fetched(wanted, entry)));
+                world.send(from, Frame::Entry(EntryFrame::Fetched(wanted, entry)));
                 if purged {
                     self.offer(world, from);
                 }
                 Ok(())
             }
-            Frame::Fetched(wanted, None) => {
+            EntryFrame::Fetched(wanted, None) => {
                 self.healing.refused(wanted.index, from);
                 Ok(())
             }
-            Frame::Fetched(wanted, Some(entry)) => {
+            EntryFrame::Fetched(wanted, Some(entry)) => {
                 if self.healing.lacks(wanted.index, wanted.term) && !self.fill(world, entry)? {
                     self.healing.refused(wanted.index, from);
                 }

@@ -105,7 +105,10 @@ fn why_unreached<W: World>(node: &Node, world: &mut W) -> String {
         .collect();
     match out_of_reach.is_empty() {
         true => {
-            format!("no leader has reached this node at {}, its port for peers. {OPEN_IT}", node.peer_address)
+            format!(
+                "no leader has reached this node at {}, its port for peers. {OPEN_IT}",
+                node.own_addresses.peers
+            )
         }
         false => format!(
             "this node does not reach the ports for peers of the cluster: {}. {OPEN_IT}",

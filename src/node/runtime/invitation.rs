@@ -6,6 +6,7 @@ use crate::consensus::NodeId;
 use crate::limits::SECRET_BYTES;
 use crate::link::join::{request, try_port, JoinError};
 use crate::link::{is_cluster_id, Tls};
+use crate::node::address::Addresses;
 use crate::node::members::Members;
 use crate::node::server::capabilities::Capabilities;
 use crate::resp::Reply;
@@ -27,8 +28,7 @@ pub(super) struct Invitation {
 pub(super) struct Joiner {
     /// 0: it has no wish.
     pub id: NodeId,
-    pub address: String,
-    pub peer_address: String,
+    pub addresses: Addresses,
     pub in_memory: bool,
     /// Those of its server. `None`: it is to join whatever it lacks.
     pub capabilities: Option<Capabilities>,
@@ -116,7 +116,7 @@ fn ask_one(address: &str, speech: &Speech, joiner: &Joiner) -> Result<Invitation
         compare(address, speech, own)?;
     }
     let id = joiner.id.to_string();
-    let words = ["RAFT.NODE", "INVITE", &id, &joiner.address, &joiner.peer_address, "MEMORY"];
+    let words = ["RAFT.NODE", "INVITE", &id, &joiner.addresses.clients, &joiner.addresses.peers, "MEMORY"];
     match speech.say(address, if joiner.in_memory { &words } else { &words[..5] }) {
         Ok((address, Reply::Error(error))) => {
             // Who has no leader, and who still loads its data, knows more in a moment.
@@ -263,13 +263,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(60);
 
     fn joiner() -> Joiner {
-        Joiner {
-            id: 0,
-            address: "h:1".into(),
-            peer_address: "h:2".into(),
-            in_memory: false,
-            capabilities: None,
-        }
+        Joiner { id: 0, addresses: Addresses::new("h:1", "h:2"), in_memory: false, capabilities: None }
     }
 
     fn speech() -> Speech {

@@ -13,11 +13,11 @@ mod world;
 
 use super::address::Addresses;
 use super::bridge::{Answer, Bridge, ToLinks, ToMain, ToNode, ToRaft, ToRuntime};
+use super::frames::Payload;
 use super::requests::without_node;
 use super::settings::Settings;
 pub use super::snapshots::dump_name;
 use super::status::{LogStatus, State, Status};
-use super::wire::Payload;
 use super::{Fatal, Node, World};
 use crate::consensus::Role;
 use crate::halt::AtWork;

@@ -12,12 +12,13 @@ use crate::link::{Links, PeerIdentity};
 use crate::log::disk::{parent_of, Disk};
 use crate::log::{Entry, HardState, Hole, Identity, Kind, Log, LogError, Options, WriteRequest};
 use crate::node::bridge::{Answer, Ticket, ToMain};
+use crate::node::frames::entry_meta;
 use crate::node::members::{Member, Members};
 use crate::node::membership::changes;
 use crate::node::server::capabilities::Capabilities;
 use crate::node::snapshots::dump_name;
 use crate::node::status::State;
-use crate::node::{wire, Fatal, Node, Start, World};
+use crate::node::{Fatal, Node, Start, World};
 use crate::snapshot::{About, Done, Draft, Job, Store};
 use bytes::Bytes;
 use mio::Waker;
@@ -188,8 +189,7 @@ impl Runtime {
             entries,
             snapshot,
             members,
-            address: self.setup.addresses.clients.clone(),
-            peer_address: self.setup.addresses.peers.clone(),
+            addresses: self.setup.addresses.clone(),
             feed_token: self.setup.feed_token.clone(),
         };
         self.world.log = Some(log);
@@ -354,9 +354,13 @@ impl Runtime {
         let (sender, waker) = (self.joins.0.clone(), self.world.links.waker());
         // An id is used once: the one that was taken out does not come back.
         let id = if self.without_cluster == State::Removed { 0 } else { settings.id };
-        let (address, peer_address) =
-            (self.setup.addresses.clients.clone(), self.setup.addresses.peers.clone());
-        let own = Joiner { id, address, peer_address, in_memory: !settings.persist, capabilities };
+
+        let own = Joiner {
+            id,
+            addresses: self.setup.addresses.clone(),
+            in_memory: !settings.persist,
+            capabilities,
+        };
         let whole = Duration::from_millis(settings.join_timeout_ms);
         let work = move || {
             let result = ask(&addresses, &speech, &own, whole);
@@ -442,8 +446,8 @@ pub fn read_back(log: &Log, snapshot: Option<&About>) -> Result<ReadBack, Fatal>
         let meta = match info.kind {
             Kind::Membership => {
                 let entry = log.read(index)?;
-                let meta = wire::meta(&entry)?;
-                members.push((index, Members::decode(&entry.payload).expect("wire::meta decoded it")));
+                let meta = entry_meta(&entry)?;
+                members.push((index, Members::decode(&entry.payload).expect("entry_meta decoded it")));
                 meta
             }
             Kind::Normal => EntryMeta {

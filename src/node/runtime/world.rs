@@ -7,11 +7,12 @@ use crate::limits::ENTRY_TARGET_BYTES;
 use crate::link::{CaptureRequest, Links, OutFrame};
 use crate::log::{Entry, Hole, Log, LogError, WriteRequest};
 use crate::node::bridge::Bridge;
+use crate::node::frames::Encoded;
 use crate::node::report::{LogReport, PeerReport};
 use crate::node::server::Server;
 use crate::node::settings::Settings;
 use crate::node::status::Latency;
-use crate::node::{clock, wire, Damage, World};
+use crate::node::{clock, Damage, World};
 use crate::snapshot::Job;
 use bytes::Bytes;
 use std::net::SocketAddr;
@@ -128,8 +129,8 @@ impl World for RealWorld {
         self.links.peer_version(peer)
     }
 
-    fn send(&mut self, to: NodeId, frame: wire::Encoded) {
-        let wire::Encoded { kind, header, payloads } = frame;
+    fn send_encoded(&mut self, to: NodeId, frame: Encoded) {
+        let Encoded { kind, header, payloads } = frame;
         self.links.send(to, OutFrame { kind, header, payloads });
     }
 

@@ -140,7 +140,7 @@ mod tests {
         };
         assert_eq!(refused(&own), [12, 14, 79, 81]);
         own.reads_unknown_formats = true;
-        assert_eq!(refused(&own), [0u16; 0]);
+        assert_eq!(refused(&own), []);
     }
 
     #[test]

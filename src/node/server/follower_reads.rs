@@ -16,59 +16,9 @@
 
 use super::role::{Following, Local};
 use crate::consensus::{Index, Input, NodeId, Role};
-use crate::node::kinds::{READ_ASK, READ_INDEX};
-use crate::node::wire::{Encoded, Fields, WireError};
+use crate::node::frames::{Frame, ReadFrame, ReadRequest};
 use crate::node::{Fatal, Node, World};
-use bytes::Bytes;
 use std::collections::BTreeMap;
-
-/// A request, by who sent it: the nonce names the process, so that an answer to one before it is not mistaken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Request {
-    pub nonce: u64,
-    pub number: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Frame {
-    /// To the leader: what is committed, now that you know that you lead?
-    Ask(Request),
-    Index {
-        request: Request,
-        index: Index,
-    },
-}
-
-/// Whether a frame of this kind is one of these.
-pub fn is_kind(kind: u8) -> bool {
-    matches!(kind, READ_ASK | READ_INDEX)
-}
-
-pub fn encode(frame: &Frame) -> Encoded {
-    let (kind, numbers) = match frame {
-        Frame::Ask(request) => (READ_ASK, vec![request.nonce, request.number]),
-        Frame::Index { request, index } => (READ_INDEX, vec![request.nonce, request.number, *index]),
-    };
-    let header = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
-    Encoded { kind, header, payloads: Vec::new() }
-}
-
-/// # Errors
-/// What has another form than [`encode`] gives it.
-pub fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Frame, WireError> {
-    let mut fields = Fields::new(kind, header);
-    let request = Request { nonce: fields.u64()?, number: fields.u64()? };
-    let frame = match kind {
-        READ_ASK => Frame::Ask(request),
-        READ_INDEX => Frame::Index { request, index: fields.u64()? },
-        kind => return Err(WireError::UnknownKind { kind }),
-    };
-    fields.end()?;
-    match payload.is_empty() {
-        true => Ok(frame),
-        false => Err(WireError::Length { kind, length: header.len() + payload.len() }),
-    }
-}
 
 /// The request under way.
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +42,7 @@ struct Grant {
 #[derive(Clone, Copy, Debug)]
 struct Asker {
     read: u64,
-    request: Request,
+    request: ReadRequest,
 }
 
 pub(crate) struct FollowerReads {
@@ -107,7 +57,7 @@ pub(crate) struct FollowerReads {
     given: Option<Grant>,
     /// As the leader: the newest request of each node, and the answers that are ready.
     askers: BTreeMap<NodeId, Asker>,
-    ready: Vec<(NodeId, Request, Index)>,
+    ready: Vec<(NodeId, ReadRequest, Index)>,
 }
 
 impl FollowerReads {
@@ -161,8 +111,9 @@ impl FollowerReads {
         });
     }
 
-    fn answered(&mut self, request: Request, index: Index) {
-        let asked = self.asked.filter(|asked| request == Request { nonce: self.nonce, number: asked.number });
+    fn answered(&mut self, request: ReadRequest, index: Index) {
+        let asked =
+            self.asked.filter(|asked| request == ReadRequest { nonce: self.nonce, number: asked.number });
         let Some(Asked { through, .. }) = asked else { return };
         self.asked = None;
         self.answered = through;
@@ -176,12 +127,12 @@ impl Node {
         &mut self,
         world: &mut W,
         from: NodeId,
-        frame: Frame,
+        frame: ReadFrame,
     ) -> Result<(), Fatal> {
         match frame {
             // Whoever does not lead says nothing: it is asked because the other does not know yet, and will.
-            Frame::Ask(_) if self.raft.role() != Role::Leader => Ok(()),
-            Frame::Ask(request) => {
+            ReadFrame::Ask(_) if self.raft.role() != Role::Leader => Ok(()),
+            ReadFrame::Ask(request) => {
                 if self.follower_reads.askers.get(&from).is_some_and(|asker| asker.request == request) {
                     return Ok(()); // a round for it is under way
                 }
@@ -190,7 +141,7 @@ impl Node {
                 self.follower_reads.askers.insert(from, Asker { read, request });
                 self.step(world, Input::Read { id: read }, &[])
             }
-            Frame::Index { request, index } => {
+            ReadFrame::Index { request, index } => {
                 self.follower_reads.answered(request, index);
                 Ok(())
             }
@@ -199,7 +150,7 @@ impl Node {
 
     pub(crate) fn pump_follower_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         for (to, request, index) in std::mem::take(&mut self.follower_reads.ready) {
-            world.send(to, encode(&Frame::Index { request, index }));
+            world.send(to, Frame::Read(ReadFrame::Index { request, index }));
             self.step(world, Input::Inform { peer: to }, &[])?;
         }
         if self.comparisons.differs() {
@@ -230,7 +181,7 @@ impl Node {
         reads.requests = number;
         let again_at_us = now_us + self.settings.request_timeout_ms * 1000;
         reads.asked = Some(Asked { leader, number, through, again_at_us });
-        world.send(leader, encode(&Frame::Ask(Request { nonce: reads.nonce, number })));
+        world.send(leader, Frame::Read(ReadFrame::Ask(ReadRequest { nonce: reads.nonce, number })));
     }
 
     /// Puts the reads into the feed, at a position of the log that is committed and not before their index (N6).
@@ -256,42 +207,25 @@ impl Node {
 mod tests {
     use super::*;
 
-    const ASK: Frame = Frame::Ask(Request { nonce: 7, number: 1 });
-
-    #[test]
-    fn frames_come_back_and_nothing_else_does() {
-        let request = Request { nonce: u64::MAX, number: 3 };
-        for frame in [ASK, Frame::Index { request, index: 12 }] {
-            let Encoded { kind, mut header, .. } = encode(&frame);
-            assert!(is_kind(kind));
-            assert_eq!(decode(kind, &header, &Bytes::new()), Ok(frame));
-            assert!(decode(kind, &header, &Bytes::from_static(b"x")).is_err());
-            header.push(0);
-            assert!(decode(kind, &header, &Bytes::new()).is_err());
-            assert!(decode(kind, &header[..15], &Bytes::new()).is_err());
-            assert!(decode(99, &header[..16], &Bytes::new()).is_err());
-        }
-    }
-
     #[test]
     fn only_the_answer_to_the_last_request_counts() {
         let mut reads = FollowerReads::new(7);
         let asked = |number, through| Some(Asked { leader: 2, number, through, again_at_us: 0 });
         reads.asked = asked(2, 5);
-        reads.answered(Request { nonce: 7, number: 1 }, 9);
-        reads.answered(Request { nonce: 8, number: 2 }, 9);
+        reads.answered(ReadRequest { nonce: 7, number: 1 }, 9);
+        reads.answered(ReadRequest { nonce: 8, number: 2 }, 9);
         assert!(!reads.are_due());
-        reads.answered(Request { nonce: 7, number: 2 }, 9);
+        reads.answered(ReadRequest { nonce: 7, number: 2 }, 9);
         assert_eq!(reads.due.map(|due| (due.through, due.index)), Some((5, 9)));
         reads.asked = asked(3, 8);
-        reads.answered(Request { nonce: 7, number: 3 }, 8);
+        reads.answered(ReadRequest { nonce: 7, number: 3 }, 8);
         assert_eq!(reads.due.map(|due| (due.through, due.index)), Some((8, 9)), "for the earlier ones, too");
     }
 
     #[test]
     fn an_asker_is_answered_once_and_by_a_read_that_came_after_it() {
         let mut reads = FollowerReads::new(7);
-        let request = |number| Request { nonce: 1, number };
+        let request = |number| ReadRequest { nonce: 1, number };
         reads.askers.insert(2, Asker { read: 4, request: request(1) });
         reads.askers.insert(3, Asker { read: 6, request: request(9) });
         reads.confirmed(5, 100);

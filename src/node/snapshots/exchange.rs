@@ -7,9 +7,9 @@
 
 use crate::consensus::{Index, Input, NodeId, PeerProgress, Position, Role};
 use crate::limits::{MAX_PEER_QUEUE_BYTES, MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
+use crate::node::frames::{Frame, SnapshotFrame};
 use crate::node::members::Members;
 use crate::node::server::role::{Following, Local};
-use crate::node::transfer::{encode, Frame};
 use crate::node::{Fatal, Node, World};
 use crate::snapshot::{About, Id, Job, SnapshotError};
 use bytes::Bytes;
@@ -208,7 +208,7 @@ impl Node {
             return; // it may have been made of the wrong dataset
         }
         match self.snapshots.to_offer() {
-            Some(about) => world.send(to, encode(&Frame::Offer(Box::new(about.clone())))),
+            Some(about) => world.send(to, Frame::Snapshot(SnapshotFrame::Offer(Box::new(about.clone())))),
             None if self.snapshots.newest.is_some() => {} // damaged; another is being made
             None => log::error!(
                 "the log begins behind entry {}, and there is no snapshot",
@@ -217,18 +217,12 @@ impl Node {
         }
     }
 
-    pub(crate) fn on_transfer_frame<W: World>(
-        &mut self,
-        world: &mut W,
-        from: NodeId,
-        frame: Frame,
-    ) -> Result<(), Fatal> {
+    pub(crate) fn on_snapshot_frame<W: World>(&mut self, world: &mut W, from: NodeId, frame: SnapshotFrame) {
         match frame {
-            Frame::Offer(about) => self.on_offer(world, from, about),
-            Frame::Want { id, offset, bytes } => self.on_want(world, from, id, offset, bytes),
-            Frame::Part { id, offset, bytes } => self.on_part(world, id, offset, bytes),
+            SnapshotFrame::Offer(about) => self.on_offer(world, from, about),
+            SnapshotFrame::Want { id, offset, bytes } => self.on_want(world, from, id, offset, bytes),
+            SnapshotFrame::Part { id, offset, bytes } => self.on_part(world, id, offset, bytes),
         }
-        Ok(())
     }
 
     fn on_want<W: World>(&mut self, world: &mut W, from: NodeId, id: Id, offset: u64, bytes: u32) {
@@ -271,7 +265,7 @@ impl Node {
             outgoing.reading = outgoing.reading.saturating_sub(1);
         }
         match result {
-            Ok(bytes) => world.send(to, encode(&Frame::Part { id, offset, bytes })),
+            Ok(bytes) => world.send(to, Frame::Snapshot(SnapshotFrame::Part { id, offset, bytes })),
             Err(SnapshotError::Gone { .. }) => {
                 self.transfers.outgoing.remove(&to);
                 self.offer(world, to);
@@ -356,7 +350,10 @@ impl Node {
             && incoming.got - incoming.written < UNWRITTEN_BYTES
         {
             let (offset, bytes) = (incoming.asked, part_bytes.min(id.bytes - incoming.asked));
-            world.send(incoming.from, encode(&Frame::Want { id, offset, bytes: bytes as u32 }));
+            world.send(
+                incoming.from,
+                Frame::Snapshot(SnapshotFrame::Want { id, offset, bytes: bytes as u32 }),
+            );
             incoming.asked += bytes;
         }
     }

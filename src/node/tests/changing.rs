@@ -2,13 +2,13 @@
 
 use super::{Driven, OWN};
 use crate::consensus::Body;
+use crate::node::address::Addresses;
 use crate::node::bridge::{Answer, ToMain};
-use crate::node::notices::{decode, encode, Notice};
-use bytes::Bytes;
+use crate::node::frames::{Frame, MembershipFrame};
 
 fn add(node: &mut Driven, ticket: u64, id: u64) {
-    let (address, peer_address) = (format!("host:{}", 5000 + ticket), format!("host:{}", 15000 + ticket));
-    node.node.on_add_node(&mut node.world, ticket, id, address, peer_address);
+    let addresses = Addresses::new(format!("host:{}", 5000 + ticket), format!("host:{}", 15000 + ticket));
+    node.node.on_add_node(&mut node.world, ticket, id, addresses);
     node.turn();
 }
 
@@ -93,23 +93,23 @@ fn a_joiner_dials_whom_it_was_told_of_until_its_log_knows_them() {
     assert!(node.node.told.is_empty(), "from now on the log says where it is");
 }
 
-pub(super) fn notice(driven: &mut Driven, from: u64, notice: &Notice) {
-    let frame = encode(notice);
-    driven.node.on_peer_frame(&mut driven.world, from, frame.kind, &frame.header, &Bytes::new()).unwrap();
-    driven.turn();
+pub(super) fn notice(driven: &mut Driven, from: u64, notice: &MembershipFrame) {
+    driven.deliver(from, Frame::Membership(notice.clone()));
 }
 
-pub(super) fn here(port: u16) -> Notice {
-    Notice::Here { peer_address: format!("host:{port}"), address: format!("host:{}", port - 10_000) }
+pub(super) fn here(port: u16) -> MembershipFrame {
+    MembershipFrame::MyAddress(Addresses {
+        clients: format!("host:{}", port - 10_000),
+        peers: format!("host:{port}"),
+    })
 }
 
 /// The notices to `peer` since the last call.
-pub(super) fn notices(driven: &mut Driven, peer: u64) -> Vec<Notice> {
-    let frames = driven.world.sent.iter().filter(|(to, _)| *to == peer);
-    let found =
-        frames.filter_map(|(_, frame)| decode(frame.kind, &frame.header, &Bytes::new()).ok()).collect();
-    driven.world.sent.retain(|(to, frame)| *to != peer || !crate::node::notices::is_kind(frame.kind));
-    found
+pub(super) fn notices(driven: &mut Driven, peer: u64) -> Vec<MembershipFrame> {
+    driven.take_sent(|to, frame| match frame {
+        Frame::Membership(frame) if to == peer => Some(frame),
+        _ => None,
+    })
 }
 
 /// A leader that joined while this node was down gets its answers.
@@ -140,7 +140,7 @@ fn a_removed_node_is_sent_its_removal_and_told_farewell_by_all() {
     assert_eq!(answers(&mut leader), [], "on one disk of two");
     leader.acknowledge(2);
     assert_eq!(answers(&mut leader), [(77, Answer::Ok)]);
-    assert_eq!(notices(&mut leader, 3), [Notice::Farewell { id: 3 }]);
+    assert_eq!(notices(&mut leader, 3), [MembershipFrame::YouWereRemoved { id: 3 }]);
     assert_eq!(leader.node.members().0.keys().copied().collect::<Vec<_>>(), [1, 2]);
     leader.pass(30);
     assert_eq!(leader.world.dialled, [2], "it was told, or is down");
@@ -162,11 +162,11 @@ fn what_a_removed_node_sends_is_counted_and_answered_with_farewell() {
     let last = crate::consensus::Position { index: 99, term: 99 };
     leader.receive(3, term + 50, Body::Vote { last, transfer: true }, &[]);
     assert_eq!(leader.node.raft().term(), term, "its term is not looked at");
-    assert_eq!(notices(&mut leader, 3), [Notice::Farewell { id: 3 }]);
+    assert_eq!(notices(&mut leader, 3), [MembershipFrame::YouWereRemoved { id: 3 }]);
     notice(&mut leader, 3, &here(15033));
     assert_eq!(leader.world.dialled, [2, 3], "it is dialled where it says that it is, to be told");
     leader.node.on_peer_up(&mut leader.world, 3).unwrap();
-    assert!(notices(&mut leader, 3).contains(&Notice::Farewell { id: 3 }));
+    assert!(notices(&mut leader, 3).contains(&MembershipFrame::YouWereRemoved { id: 3 }));
     leader.pass(1);
     assert!(refused_frames(&leader) >= before + 2);
 }
@@ -192,9 +192,9 @@ fn a_follower_that_sees_its_removal_committed_retires() {
 #[test]
 fn a_node_that_is_told_farewell_retires() {
     let mut follower = Driven::start(&[1, 2, 3]);
-    notice(&mut follower, 3, &Notice::Farewell { id: 2 });
+    notice(&mut follower, 3, &MembershipFrame::YouWereRemoved { id: 2 });
     assert!(!follower.node.is_removed(), "another node was meant, that ran at this place before");
-    notice(&mut follower, 3, &Notice::Farewell { id: 1 });
+    notice(&mut follower, 3, &MembershipFrame::YouWereRemoved { id: 1 });
     assert!(follower.node.is_removed());
     assert_eq!(follower.node.where_to_go(), Some("host:5002".to_string()));
     follower.node.retire(&mut follower.world);
@@ -382,12 +382,12 @@ fn a_leader_hands_over_and_asks_its_successor_to_be_removed() {
     assert_eq!(notices(&mut leader, target), [], "it leads as yet");
     let term = leader.node.raft().term() + 1;
     leader.append(target, term, (2, 2), &[], 2);
-    assert_eq!(notices(&mut leader, target), [Notice::Leave]);
+    assert_eq!(notices(&mut leader, target), [MembershipFrame::RemoveMe]);
     leader.turn();
     assert_eq!(notices(&mut leader, target), [], "not in every turn");
     leader.world.now_us += 300_000;
     leader.turn();
-    assert_eq!(notices(&mut leader, target), [Notice::Leave], "it may have been lost");
+    assert_eq!(notices(&mut leader, target), [MembershipFrame::RemoveMe], "it may have been lost");
     let without = super::membership_entry(3, term, &super::members(&[2, 3]));
     leader.append(target, term, (2, 2), &[without], 2);
     leader.persist();
@@ -402,7 +402,7 @@ fn a_leader_hands_over_and_asks_its_successor_to_be_removed() {
 fn a_leader_whose_successor_will_not_remove_it_says_so() {
     let mut leader = leaving();
     leader.append(2, leader.node.raft().term() + 1, (2, 2), &[], 2);
-    notice(&mut leader, 2, &Notice::Denied { reason: "not now".into() });
+    notice(&mut leader, 2, &MembershipFrame::RemoveRefused { reason: "not now".into() });
     assert_eq!(answers(&mut leader), [(77, Answer::Refused("not now".into()))]);
     notices(&mut leader, 2);
     leader.world.now_us += 300_000;
@@ -415,14 +415,14 @@ fn a_leader_that_is_between_two_leaders_waits_to_ask() {
     let mut leader = leaving();
     let term = leader.node.raft().term() + 1;
     leader.append(2, term, (2, 2), &[], 2);
-    assert_eq!(notices(&mut leader, 2), [Notice::Leave]);
+    assert_eq!(notices(&mut leader, 2), [MembershipFrame::RemoveMe]);
     let last = crate::consensus::Position { index: 9, term };
     leader.receive(3, term + 1, Body::Vote { last, transfer: true }, &[]);
     leader.world.now_us += 300_000;
     leader.turn();
     assert_eq!((notices(&mut leader, 2), notices(&mut leader, 3)), (vec![], vec![]));
     leader.append(3, term + 1, (2, 2), &[], 2);
-    assert_eq!(notices(&mut leader, 3), [Notice::Leave]);
+    assert_eq!(notices(&mut leader, 3), [MembershipFrame::RemoveMe]);
 }
 
 #[test]
@@ -445,10 +445,10 @@ fn a_leader_that_cannot_hand_over_stays_and_says_so() {
 #[test]
 fn a_successor_removes_who_asks_for_it_once() {
     let mut leader = Driven::leader_of_three();
-    notice(&mut leader, 3, &Notice::Leave);
-    notice(&mut leader, 3, &Notice::Leave);
+    notice(&mut leader, 3, &MembershipFrame::RemoveMe);
+    notice(&mut leader, 3, &MembershipFrame::RemoveMe);
     assert_eq!((leader.world.last_index(), leader.node.members().0.len()), (3, 2));
-    notice(&mut leader, 9, &Notice::Leave);
+    notice(&mut leader, 9, &MembershipFrame::RemoveMe);
     leader.persist();
     leader.acknowledge(2);
     assert_eq!((leader.world.last_index(), leader.node.members().0.len()), (3, 2));
@@ -458,10 +458,10 @@ fn a_successor_removes_who_asks_for_it_once() {
 fn a_successor_that_cannot_spare_who_asks_says_why() {
     let mut leader = Driven::leader_of_three();
     leader.node.on_peer_unreachable(&mut leader.world, 2).unwrap();
-    notice(&mut leader, 3, &Notice::Leave);
+    notice(&mut leader, 3, &MembershipFrame::RemoveMe);
     let denied = notices(&mut leader, 3);
     assert!(
-        matches!(&denied[..], [Notice::Denied { reason }] if reason.contains("Start node 2")),
+        matches!(&denied[..], [MembershipFrame::RemoveRefused { reason }] if reason.contains("Start node 2")),
         "{denied:?}"
     );
     assert_eq!(leader.node.members().0.len(), 3);
@@ -505,8 +505,8 @@ fn members_that_have_exchanged_their_places_move_together() {
 
 /// A node with its log in memory, at the place of `ticket`, asks to join.
 fn add_in_memory(node: &mut Driven, ticket: u64, place: u64) {
-    let (address, peer_address) = (format!("host:{}", 5000 + place), format!("host:{}", 15000 + place));
-    node.node.on_add_in_memory(&mut node.world, ticket, address, peer_address);
+    let addresses = Addresses::new(format!("host:{}", 5000 + place), format!("host:{}", 15000 + place));
+    node.node.on_add_in_memory(&mut node.world, ticket, addresses);
     node.turn();
 }
 
@@ -608,7 +608,7 @@ fn who_wants_to_leave_waits_for_a_leader_without_turning_in_a_loop() {
     driven.turn();
     driven.depose();
     driven.persist();
-    assert!(notices(&mut driven, 2).contains(&Notice::Leave));
+    assert!(notices(&mut driven, 2).contains(&MembershipFrame::RemoveMe));
     for _ in 0..3 {
         driven.world.now_us += 800_000; // nobody is heard of: `turn` asserts that nothing is due
         driven.turn();
@@ -616,5 +616,5 @@ fn who_wants_to_leave_waits_for_a_leader_without_turning_in_a_loop() {
     assert_eq!(driven.node.raft.leader(), None);
     notices(&mut driven, 2);
     driven.append(2, 9, (2, 2), &[], 2);
-    assert!(notices(&mut driven, 2).contains(&Notice::Leave), "it asks the next one at once");
+    assert!(notices(&mut driven, 2).contains(&MembershipFrame::RemoveMe), "it asks the next one at once");
 }

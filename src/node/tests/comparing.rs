@@ -4,9 +4,8 @@ use super::snapshots::about;
 use super::*;
 use crate::consensus::Role;
 use crate::node::bridge::Answer;
-use crate::node::comparison_frames::{decode, encode, is_kind, Frame};
+use crate::node::frames::{ComparisonFrame, Frame, SnapshotFrame};
 use crate::node::server::Digest;
-use crate::node::transfer;
 use crate::snapshot::{Done, Job};
 
 const RIGHT: Digest = [1; 20];
@@ -15,18 +14,15 @@ const WRONG: Digest = [2; 20];
 const AT: Position = Position { index: 3, term: 2 };
 
 impl Driven {
-    fn compared(&mut self, peer: NodeId) -> Vec<Frame> {
-        let wanted = |(to, frame): &(NodeId, wire::Encoded)| *to == peer && is_kind(frame.kind);
-        let (frames, others) = std::mem::take(&mut self.world.sent).into_iter().partition(wanted);
-        self.world.sent = others;
-        let frames: Vec<(NodeId, wire::Encoded)> = frames;
-        frames.into_iter().map(|(_, f)| decode(f.kind, &f.header, &Bytes::new()).unwrap()).collect()
+    fn compared(&mut self, peer: NodeId) -> Vec<ComparisonFrame> {
+        self.take_sent(|to, frame| match frame {
+            Frame::Comparison(frame) if to == peer => Some(frame),
+            _ => None,
+        })
     }
 
-    fn compare(&mut self, from: NodeId, frame: Frame) {
-        let frame = encode(&frame);
-        self.node.on_peer_frame(&mut self.world, from, frame.kind, &frame.header, &Bytes::new()).unwrap();
-        self.turn();
+    fn compare(&mut self, from: NodeId, frame: ComparisonFrame) {
+        self.deliver(from, Frame::Comparison(frame));
     }
 
     fn digested(&mut self, attempt: u64, digest: Digest) {
@@ -44,7 +40,7 @@ impl Driven {
         driven.execute(&["SET a 1", "RAFT.MARK 1 1 1"]);
         driven.digested(1, own);
         for peer in [2, 3] {
-            assert_eq!(driven.compared(peer), [Frame::Compare { at: AT }]);
+            assert_eq!(driven.compared(peer), [ComparisonFrame::Compare { at: AT }]);
         }
         driven
     }
@@ -52,10 +48,10 @@ impl Driven {
     /// Follows node 2, and the leader has found that its dataset is not that of the others at entry 3.
     fn differing_follower() -> Driven {
         let mut driven = Driven::fed_follower();
-        driven.compare(2, Frame::Compare { at: AT });
+        driven.compare(2, ComparisonFrame::Compare { at: AT });
         driven.digested(1, WRONG);
         driven.compared(2);
-        driven.compare(2, Frame::Differs { at: AT });
+        driven.compare(2, ComparisonFrame::Differs { at: AT });
         driven
     }
 }
@@ -63,10 +59,10 @@ impl Driven {
 #[test]
 fn nodes_with_one_dataset_agree() {
     let mut driven = Driven::comparing_leader(RIGHT);
-    driven.compare(2, Frame::Digest { at: Position { index: 2, term: 2 }, digest: Some(WRONG) });
-    driven.compare(2, Frame::Digest { at: AT, digest: Some(RIGHT) });
+    driven.compare(2, ComparisonFrame::Digest { at: Position { index: 2, term: 2 }, digest: Some(WRONG) });
+    driven.compare(2, ComparisonFrame::Digest { at: AT, digest: Some(RIGHT) });
     assert!(driven.answers().is_empty(), "one more is to answer");
-    driven.compare(3, Frame::Digest { at: AT, digest: Some(RIGHT) });
+    driven.compare(3, ComparisonFrame::Digest { at: AT, digest: Some(RIGHT) });
     assert_eq!(driven.answers(), [Answer::Text("3 of 3 nodes agree at entry 3".into())]);
     assert!(driven.compared(2).is_empty() && driven.compared(3).is_empty());
 }
@@ -79,8 +75,8 @@ fn a_digest_may_be_there_before_the_mark_that_tells_its_entry() {
     driven.digested(1, RIGHT);
     driven.execute(&["SET a 1", "RAFT.MARK 1 1 1"]);
     for peer in [2, 3] {
-        assert_eq!(driven.compared(peer), [Frame::Compare { at: AT }]);
-        driven.compare(peer, Frame::Digest { at: AT, digest: Some(RIGHT) });
+        assert_eq!(driven.compared(peer), [ComparisonFrame::Compare { at: AT }]);
+        driven.compare(peer, ComparisonFrame::Digest { at: AT, digest: Some(RIGHT) });
     }
     assert_eq!(driven.answers(), [Answer::Text("3 of 3 nodes agree at entry 3".into())]);
 }
@@ -105,7 +101,7 @@ fn a_leader_whose_server_is_not_ready_compares_later() {
 #[test]
 fn a_node_that_does_not_answer_is_not_waited_for_forever() {
     let mut driven = Driven::comparing_leader(RIGHT);
-    driven.compare(2, Frame::Digest { at: AT, digest: Some(RIGHT) });
+    driven.compare(2, ComparisonFrame::Digest { at: AT, digest: Some(RIGHT) });
     driven.pass(59);
     assert!(driven.answers().is_empty());
     driven.pass(2);
@@ -115,16 +111,16 @@ fn a_node_that_does_not_answer_is_not_waited_for_forever() {
 #[test]
 fn a_node_with_another_dataset_than_the_majority_is_told() {
     let mut driven = Driven::comparing_leader(RIGHT);
-    driven.compare(3, Frame::Digest { at: AT, digest: Some(WRONG) });
-    driven.compare(2, Frame::Digest { at: AT, digest: Some(RIGHT) });
+    driven.compare(3, ComparisonFrame::Digest { at: AT, digest: Some(WRONG) });
+    driven.compare(2, ComparisonFrame::Digest { at: AT, digest: Some(RIGHT) });
     let answers = driven.answers();
     assert!(
         matches!(&answers[..], [Answer::Refused(text)] if text.contains("node 3 differs")),
         "{answers:?}"
     );
-    assert_eq!(driven.compared(3), [Frame::Differs { at: AT }]);
+    assert_eq!(driven.compared(3), [ComparisonFrame::Differs { at: AT }]);
     assert!(driven.compared(2).is_empty());
-    driven.compare(3, Frame::Renew { through: 3 });
+    driven.compare(3, ComparisonFrame::Renew { through: 3 });
     assert!(
         driven.told().iter().any(|told| matches!(told, ToMain::Snapshot { .. })),
         "it has none of entry 3 yet"
@@ -137,7 +133,7 @@ fn a_leader_with_another_dataset_than_the_majority_gives_leadership_away() {
     driven.acknowledge(2);
     driven.acknowledge(3);
     for peer in [2, 3] {
-        driven.compare(peer, Frame::Digest { at: AT, digest: Some(RIGHT) });
+        driven.compare(peer, ComparisonFrame::Digest { at: AT, digest: Some(RIGHT) });
     }
     assert!(driven.node.is_handing_over());
 }
@@ -147,7 +143,7 @@ fn the_feed_stops_at_the_entry_that_is_compared() {
     let mut driven = Driven::fed_follower();
     let entries = [effects(4, 2, "SET c 1"), effects(5, 2, "SET d 1")];
     driven.append(2, 2, (3, 2), &entries, 3);
-    driven.compare(2, Frame::Compare { at: Position { index: 4, term: 2 } });
+    driven.compare(2, ComparisonFrame::Compare { at: Position { index: 4, term: 2 } });
     driven.append(2, 2, (5, 2), &[], 5);
     driven.persist();
     driven.world.now_us += 10_000;
@@ -157,22 +153,22 @@ fn the_feed_stops_at_the_entry_that_is_compared() {
     assert!(fed.contains(digest) && fed.contains("RAFT.APPLIED\r\n$1\r\n5\r\n"), "{fed:?}");
     driven.digested(1, RIGHT);
     let at = Position { index: 4, term: 2 };
-    assert_eq!(driven.compared(2), [Frame::Digest { at, digest: Some(RIGHT) }]);
+    assert_eq!(driven.compared(2), [ComparisonFrame::Digest { at, digest: Some(RIGHT) }]);
 }
 
 #[test]
 fn a_dataset_that_is_past_the_entry_is_not_compared() {
     let mut driven = Driven::fed_follower();
     let at = Position { index: 2, term: 2 };
-    driven.compare(2, Frame::Compare { at });
-    assert_eq!(driven.compared(2), [Frame::Digest { at, digest: None }]);
+    driven.compare(2, ComparisonFrame::Compare { at });
+    assert_eq!(driven.compared(2), [ComparisonFrame::Digest { at, digest: None }]);
     assert!(!driven.fed_text().contains("RAFT.DIGEST"));
 }
 
 #[test]
 fn a_wrong_dataset_is_replaced_by_a_snapshot_of_the_leader() {
     let mut driven = Driven::differing_follower();
-    assert_eq!(driven.compared(2), [Frame::Renew { through: 3 }]);
+    assert_eq!(driven.compared(2), [ComparisonFrame::Renew { through: 3 }]);
     assert!(driven.world.bridge.status().comparison.differs);
     driven.compact(false);
     assert!(!driven.fed_text().contains("RAFT.SNAPSHOT"), "of a wrong dataset");
@@ -180,8 +176,8 @@ fn a_wrong_dataset_is_replaced_by_a_snapshot_of_the_leader() {
     assert_ne!(driven.node.raft.role(), Role::Candidate, "it does not lead");
     let rdb = [7; 100];
     let id = about(3, 2, &rdb).id;
-    driven.hand(2, transfer::Frame::Offer(Box::new(about(3, 2, &rdb))));
-    driven.hand(2, transfer::Frame::Part { id, offset: 0, bytes: Bytes::copy_from_slice(&rdb) });
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(3, 2, &rdb))));
+    driven.hand(2, SnapshotFrame::Part { id, offset: 0, bytes: Bytes::copy_from_slice(&rdb) });
     let jobs = driven.jobs();
     assert!(jobs.iter().any(|job| matches!(job, Job::Part { .. })), "though the log holds entry 3: {jobs:?}");
     driven.done(Done::Parted { reception: 1, id, through: 100, result: Ok(true) });
@@ -192,9 +188,9 @@ fn a_wrong_dataset_is_replaced_by_a_snapshot_of_the_leader() {
 #[test]
 fn a_dataset_that_was_loaded_since_is_not_called_wrong() {
     let mut driven = Driven::fed_follower();
-    driven.compare(2, Frame::Compare { at: AT });
+    driven.compare(2, ComparisonFrame::Compare { at: AT });
     driven.digested(1, WRONG);
     driven.psync("another", 5);
-    driven.compare(2, Frame::Differs { at: AT });
+    driven.compare(2, ComparisonFrame::Differs { at: AT });
     assert!(!driven.world.bridge.status().comparison.differs);
 }

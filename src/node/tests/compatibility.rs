@@ -4,8 +4,7 @@ use super::changing::notice;
 use super::Driven;
 use crate::consensus::NodeId;
 use crate::node::bridge::ToMain;
-use crate::node::notices::Notice;
-use crate::node::peers::facts::Facts;
+use crate::node::frames::{Facts, MembershipFrame};
 
 const OLD: &str = "redis 7.0.15";
 const NEW: &str = "redis 8.8.0";
@@ -26,7 +25,7 @@ fn leader(servers: [&str; 3]) -> Driven {
 }
 
 fn tell(leader: &mut Driven, peer: NodeId, facts: Facts) {
-    notice(leader, peer, &Notice::About(facts));
+    notice(leader, peer, &MembershipFrame::Facts(facts));
 }
 
 fn look(leader: &mut Driven) {

@@ -1,8 +1,9 @@
 //! Peers of the first releases, whose notices have another form under the same version.
 
 use super::{Driven, OWN};
-use crate::node::kinds::{DENIED, FAREWELL, HERE, LEAVE, THERE};
-use crate::node::notices;
+use crate::node::address::Addresses;
+use crate::node::frames::kinds::{ADDRESS_OF, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
+use crate::node::frames::{kinds, MembershipFrame};
 use bytes::Bytes;
 
 const PLAIN: &[u8] = b"host:15003 host:5003";
@@ -15,7 +16,7 @@ fn notice(driven: &mut Driven, from: u64, kind: u8, header: &[u8]) {
 
 /// The notices to `peer` since the last call, as they are on the wire.
 fn sent(driven: &mut Driven, peer: u64) -> Vec<(u8, String)> {
-    let is_wanted = |to: u64, kind: u8| to == peer && notices::is_kind(kind);
+    let is_wanted = |to: u64, kind: u8| to == peer && (MY_ADDRESS..=kinds::FACTS).contains(&kind);
     let (wanted, others) = std::mem::take(&mut driven.world.sent)
         .into_iter()
         .partition(|(to, frame)| is_wanted(*to, frame.kind));
@@ -37,12 +38,12 @@ fn beside_former() -> Driven {
 fn a_peer_is_answered_in_its_dialect() {
     for (said, own) in [(PLAIN, "host:15001 host:5001"), (ENDED, "host:15001 host:5001\n")] {
         let mut driven = beside_former();
-        notice(&mut driven, 3, HERE, said);
-        assert_eq!(sent(&mut driven, 3), [(HERE, own.to_string())]);
-        notice(&mut driven, 3, HERE, said);
+        notice(&mut driven, 3, MY_ADDRESS, said);
+        assert_eq!(sent(&mut driven, 3), [(MY_ADDRESS, own.to_string())]);
+        notice(&mut driven, 3, MY_ADDRESS, said);
         assert_eq!(sent(&mut driven, 3), [], "once");
         driven.node.on_peer_up(&mut driven.world, 3).unwrap();
-        assert_eq!(sent(&mut driven, 3), [(HERE, own.to_string())], "it is known now");
+        assert_eq!(sent(&mut driven, 3), [(MY_ADDRESS, own.to_string())], "it is known now");
         assert_eq!(driven.node.reports.bad_frames, 0);
     }
 }
@@ -52,39 +53,41 @@ fn a_silent_peer_is_spoken_to_in_both_dialects() {
     let mut driven = beside_former();
     driven.world.now_us += 3_000_000;
     driven.turn();
-    let expected = ["host:15001 host:5001", "host:15001 host:5001\n"].map(|text| (HERE, text.to_string()));
+    let expected =
+        ["host:15001 host:5001", "host:15001 host:5001\n"].map(|text| (MY_ADDRESS, text.to_string()));
     assert_eq!(sent(&mut driven, 3), expected);
 }
 
 #[test]
 fn an_upgraded_peer_changes_its_dialect_and_is_believed_no_half_notice_after() {
     let mut driven = beside_former();
-    notice(&mut driven, 3, HERE, PLAIN);
-    notice(&mut driven, 3, HERE, ENDED);
-    assert_eq!(sent(&mut driven, 3).last(), Some(&(HERE, "host:15001 host:5001\n".to_string())));
-    notice(&mut driven, 3, HERE, &ENDED[..ENDED.len() - 2]);
+    notice(&mut driven, 3, MY_ADDRESS, PLAIN);
+    notice(&mut driven, 3, MY_ADDRESS, ENDED);
+    assert_eq!(sent(&mut driven, 3).last(), Some(&(MY_ADDRESS, "host:15001 host:5001\n".to_string())));
+    notice(&mut driven, 3, MY_ADDRESS, &ENDED[..ENDED.len() - 2]);
     assert_eq!(driven.node.reports.bad_frames, 1);
-    let believed = driven.node.callers.iter().all(|(_, caller)| caller.address == "host:5003");
+    let believed = driven.node.callers.iter().all(|(_, caller)| caller.addresses.clients == "host:5003");
     assert!(believed, "half of an address is an address, too");
 }
 
 #[test]
 fn a_plain_node_that_was_removed_hears_it() {
     let mut driven = beside_former();
-    notice(&mut driven, 3, HERE, PLAIN);
+    notice(&mut driven, 3, MY_ADDRESS, PLAIN);
     sent(&mut driven, 3);
     driven.node.deny(&mut driven.world, 3, "no".into());
-    driven.node.notify(&mut driven.world, 3, &notices::Notice::Farewell { id: 3 });
-    driven.node.notify(&mut driven.world, 3, &notices::Notice::Leave);
-    let there = notices::Notice::There { id: 2, peer_address: "host:1".into(), address: "host:2".into() };
+    driven.node.notify(&mut driven.world, 3, &MembershipFrame::YouWereRemoved { id: 3 });
+    driven.node.notify(&mut driven.world, 3, &MembershipFrame::RemoveMe);
+    let there = MembershipFrame::AddressOf { id: 2, addresses: Addresses::new("host:2", "host:1") };
     driven.node.notify(&mut driven.world, 3, &there);
-    let expected = [(DENIED, "no"), (FAREWELL, ""), (LEAVE, "")].map(|(kind, text)| (kind, text.to_string()));
-    assert_eq!(sent(&mut driven, 3), expected, "and nothing of THERE, {THERE}");
+    let expected = [(REMOVE_REFUSED, "no"), (YOU_WERE_REMOVED, ""), (REMOVE_ME, "")]
+        .map(|(kind, text)| (kind, text.to_string()));
+    assert_eq!(sent(&mut driven, 3), expected, "and nothing of ADDRESS_OF, {ADDRESS_OF}");
 }
 
 #[test]
 fn a_plain_farewell_is_meant_for_who_hears_it() {
     let mut driven = beside_former();
-    notice(&mut driven, 3, FAREWELL, b"");
+    notice(&mut driven, 3, YOU_WERE_REMOVED, b"");
     assert!(driven.node.partings.is_own(), "node {OWN} is no member any more");
 }

@@ -4,7 +4,7 @@ use super::{effects, members, membership_entry, stream, Driven, Fed, OFFSET, REP
 use crate::consensus::Body;
 use crate::consensus::{Message, Position};
 use crate::node::bridge::{Answer, ToMain};
-use crate::node::wire;
+use crate::node::frames::{entry_meta, Frame};
 use bytes::Bytes;
 
 /// Follows node 2; entry 1 was fed.
@@ -77,7 +77,7 @@ fn a_cut_feed_goes_on_at_the_byte_that_redis_names_and_else_begins_again() {
 fn a_message_that_was_damaged_on_the_way_is_dropped() {
     let mut node = follower();
     let entries = [effects(2, 2, "SET a 1")];
-    let metas = entries.iter().map(|entry| wire::meta(entry).unwrap()).collect();
+    let metas = entries.iter().map(|entry| entry_meta(entry).unwrap()).collect();
     let body = Body::Append {
         prev: Position { index: 1, term: 1 },
         entries: metas,
@@ -85,7 +85,7 @@ fn a_message_that_was_damaged_on_the_way_is_dropped() {
         round: 1,
         lease_us: 0,
     };
-    let frame = wire::encode(&Message { term: 2, body }, &entries);
+    let frame = Frame::Raft(Message { term: 2, body }, entries.to_vec()).encode();
     let mut payload = frame.payloads.concat();
     payload[20] ^= 1;
     node.node.on_peer_frame(&mut node.world, 2, frame.kind, &frame.header, &Bytes::from(payload)).unwrap();

@@ -2,6 +2,7 @@
 
 use super::{effects, stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::{Body, Input, NodeId, Position};
+use crate::node::address::Addresses;
 use crate::node::bridge::{Answer, ToMain};
 
 const WRITE: [&str; 2] = ["SET a 1", "RAFT.MARK 1 1"];
@@ -232,7 +233,7 @@ fn whoever_cannot_lead_is_refused_with_the_reason() {
         let told = leader.told();
         assert!(refusal(&told).contains(reason), "{told:?}");
     }
-    leader.node.on_add_node(&mut leader.world, 5, 9, "host:9".into(), "host:19".into());
+    leader.node.on_add_node(&mut leader.world, 5, 9, Addresses::new("host:9", "host:19"));
     leader.turn();
     ask(&mut leader, Some(9));
     assert!(refusal(&leader.told()).contains("learner"));
@@ -264,7 +265,7 @@ fn a_single_node_has_nobody_to_hand_over_to() {
 fn members_do_not_change_meanwhile() {
     let mut leader = Driven::leader_of_three();
     ask(&mut leader, Some(2));
-    leader.node.on_add_node(&mut leader.world, 5, 9, "host:9".into(), "host:19".into());
+    leader.node.on_add_node(&mut leader.world, 5, 9, Addresses::new("host:9", "host:19"));
     leader.turn();
     assert_eq!(leader.world.last_index(), 2);
     leader.pass(4);

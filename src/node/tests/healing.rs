@@ -1,12 +1,12 @@
 //! Entries that are damaged on this node's disk, and how they come back.
 
-use super::{effects, fetch, members, membership_entry, Driven, Entry, PaperWorld};
+use super::{effects, members, membership_entry, Driven, Entry, PaperWorld};
 use crate::consensus::{Body, NodeId, Position, Role};
 use crate::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::log::Kind;
+use crate::node::frames::{EntryFrame, Frame};
 use crate::node::peers::failure_detector::NO_ENTRY;
 use bytes::Bytes;
-use fetch::Frame;
 
 const VOTERS: [NodeId; 3] = [1, 2, 3];
 
@@ -32,30 +32,26 @@ fn start(count: u64, holes: &[u64]) -> Driven {
 
 impl Driven {
     /// The frames of healing since the last call, and to whom they went.
-    fn fetch_frames(&mut self) -> Vec<(NodeId, Frame)> {
-        let sent = std::mem::take(&mut self.world.sent);
-        let (frames, others) = sent.into_iter().partition(|(_, frame)| fetch::is_kind(frame.kind));
-        self.world.sent = others;
-        let frames: Vec<(NodeId, super::wire::Encoded)> = frames;
-        let decoded = |(to, frame): (NodeId, super::wire::Encoded)| {
-            let payload = Bytes::from(frame.payloads.concat());
-            (to, fetch::decode(frame.kind, &frame.header, &payload).unwrap())
-        };
-        let is_of_healing = |(_, frame): &(NodeId, Frame)| *frame != Frame::Fetch(NO_ENTRY);
-        frames.into_iter().map(decoded).filter(is_of_healing).collect()
+    fn fetch_frames(&mut self) -> Vec<(NodeId, EntryFrame)> {
+        let frames = self.take_sent(|to, frame| match frame {
+            Frame::Entry(frame) => Some((to, frame)),
+            _ => None,
+        });
+        let is_of_healing = |(_, frame): &(NodeId, EntryFrame)| *frame != EntryFrame::Fetch(NO_ENTRY);
+        frames.into_iter().filter(is_of_healing).collect()
     }
 
     /// What was asked for since the last call.
     fn asked(&mut self) -> Vec<(NodeId, u64)> {
-        let wanted = |(to, frame): (NodeId, Frame)| match frame {
-            Frame::Fetch(wanted) => Some((to, wanted.index)),
-            Frame::Fetched(..) => None,
+        let wanted = |(to, frame): (NodeId, EntryFrame)| match frame {
+            EntryFrame::Fetch(wanted) => Some((to, wanted.index)),
+            EntryFrame::Fetched(..) => None,
         };
         self.fetch_frames().into_iter().filter_map(wanted).collect()
     }
 
-    fn hear_frame(&mut self, from: NodeId, frame: &Frame) {
-        let frame = fetch::encode(frame);
+    fn hear_frame(&mut self, from: NodeId, frame: &EntryFrame) {
+        let frame = Frame::Entry(frame.clone()).encode();
         let payload = Bytes::from(frame.payloads.concat());
         self.node.on_peer_frame(&mut self.world, from, frame.kind, &frame.header, &payload).unwrap();
         self.turn();
@@ -63,7 +59,7 @@ impl Driven {
 
     /// `from` gives its copy of the entry.
     fn give(&mut self, from: NodeId, entry: Entry) {
-        self.hear_frame(from, &Frame::Fetched(at(entry.index, entry.term), Some(entry)));
+        self.hear_frame(from, &EntryFrame::Fetched(at(entry.index, entry.term), Some(entry)));
     }
 
     fn give_own(&mut self, from: NodeId, index: u64) {
@@ -141,10 +137,10 @@ fn who_does_not_answer_or_has_not_got_it_is_passed_over() {
     node.world.now_us += 600_000;
     node.turn();
     assert_eq!(node.asked(), [(other, 2)], "the first was silent");
-    node.hear_frame(other, &Frame::Fetched(at(2, 1), None));
+    node.hear_frame(other, &EntryFrame::Fetched(at(2, 1), None));
     assert_eq!(node.asked(), [], "both were asked: a pause");
     assert!(node.node.deadline_us() > node.world.now_us);
-    node.hear_frame(first, &Frame::Fetched(at(99, 1), None));
+    node.hear_frame(first, &EntryFrame::Fetched(at(99, 1), None));
     assert_eq!(node.asked(), [], "whatever else happens meanwhile");
     node.world.now_us += 1_100_000;
     node.turn();
@@ -173,7 +169,7 @@ fn what_was_not_asked_for_changes_nothing() {
     node.asked();
     node.give(3, effects(3, 1, "SET k3 forged"));
     node.give(3, effects(99, 1, "SET k99 forged"));
-    node.hear_frame(3, &Frame::Fetched(at(99, 1), None));
+    node.hear_frame(3, &EntryFrame::Fetched(at(99, 1), None));
     assert_eq!((node.asked(), node.world.last_index()), (vec![], 3));
     assert_eq!(node.log_status().first_hole, "1.log,8192,2");
 }
@@ -267,25 +263,25 @@ fn an_entry_that_is_sent_anyway_is_taken() {
 fn what_is_asked_for_is_given_only_if_it_is_exactly_that_and_intact() {
     let mut node = start(3, &[]);
     let answer = |node: &mut Driven, wanted| {
-        node.hear_frame(3, &Frame::Fetch(wanted));
+        node.hear_frame(3, &EntryFrame::Fetch(wanted));
         node.turn();
         let frames = node.fetch_frames().into_iter();
-        frames.filter(|(_, frame)| matches!(frame, Frame::Fetched(..))).collect::<Vec<_>>()
+        frames.filter(|(_, frame)| matches!(frame, EntryFrame::Fetched(..))).collect::<Vec<_>>()
     };
     let entry = node.world.entries[2].clone();
-    assert_eq!(answer(&mut node, at(3, 1)), [(3, Frame::Fetched(at(3, 1), Some(entry)))]);
+    assert_eq!(answer(&mut node, at(3, 1)), [(3, EntryFrame::Fetched(at(3, 1), Some(entry)))]);
     for other in [at(3, 2), at(5, 1), at(0, 0), at(u64::MAX, 1)] {
-        assert_eq!(answer(&mut node, other), [(3, Frame::Fetched(other, None))]);
+        assert_eq!(answer(&mut node, other), [(3, EntryFrame::Fetched(other, None))]);
     }
     node.world.harm_unseen(3);
-    assert_eq!(answer(&mut node, at(3, 1)), [(3, Frame::Fetched(at(3, 1), None))]);
+    assert_eq!(answer(&mut node, at(3, 1)), [(3, EntryFrame::Fetched(at(3, 1), None))]);
     assert!(!node.would_vote(), "it has found its own damage");
 }
 
 #[test]
 fn a_damaged_frame_of_healing_is_dropped_and_counted() {
     let mut node = start(1, &[2]);
-    let frame = fetch::encode(&Frame::Fetched(at(2, 1), Some(node.world.entries[1].clone())));
+    let frame = Frame::Entry(EntryFrame::Fetched(at(2, 1), Some(node.world.entries[1].clone()))).encode();
     let mut payload = frame.payloads.concat();
     payload[3] ^= 1;
     node.node.on_peer_frame(&mut node.world, 2, frame.kind, &frame.header, &Bytes::from(payload)).unwrap();
@@ -372,7 +368,7 @@ fn a_leader_sends_what_lies_before_a_hole_and_the_rest_as_soon_as_it_is_back() {
 #[test]
 fn a_leader_sends_nothing_at_a_hole_and_does_not_turn_in_a_loop() {
     let mut leader = leader_with_a_lagging_peer(3);
-    assert_eq!(appended_to_the_returning_peer(&mut leader), [0u64; 0]);
+    assert_eq!(appended_to_the_returning_peer(&mut leader), []);
     for _ in 0..3 {
         leader.receive(3, 2, Body::Appended { matched: 2, round: 0 }, &[]);
     }

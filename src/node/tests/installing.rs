@@ -4,8 +4,7 @@ use super::snapshots::{about, forked_leader, read_parts, restarted};
 use super::*;
 use crate::consensus::Role;
 use crate::limits::MAX_SNAPSHOT_PARTS;
-use crate::node::transfer;
-use crate::node::transfer::Frame;
+use crate::node::frames::{EntryFrame, Frame, SnapshotFrame};
 use crate::snapshot::{About, Done, Id, Job};
 
 /// Hands the node the parts it asks of `from`, until it asks for nothing; says how many it was given.
@@ -17,10 +16,10 @@ fn serve(driven: &mut Driven, from: NodeId, rdb: &[u8]) -> usize {
             return given;
         }
         for want in wants {
-            let Frame::Want { id, offset, bytes } = want else { panic!("{want:?}") };
+            let SnapshotFrame::Want { id, offset, bytes } = want else { panic!("{want:?}") };
             let end = (offset as usize + bytes as usize).min(rdb.len());
             let bytes = Bytes::copy_from_slice(&rdb[offset as usize..end]);
-            driven.hand(from, Frame::Part { id, offset, bytes });
+            driven.hand(from, SnapshotFrame::Part { id, offset, bytes });
             given += 1;
         }
         write_parts(driven, rdb.len() as u64);
@@ -41,10 +40,10 @@ fn write_parts(driven: &mut Driven, length: u64) {
 fn a_snapshot_is_asked_for_part_by_part_and_replaces_the_log() {
     let mut driven = Driven::fed_follower();
     let rdb = vec![7; 5_000_000];
-    driven.hand(2, Frame::Offer(Box::new(about(50, 2, &rdb))));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(50, 2, &rdb))));
     let window = driven.transferred(2);
     assert_eq!(window.len(), 32, "a window at a time");
-    driven.world.sent.extend(window.iter().map(|frame| (2, transfer::encode(frame))));
+    driven.world.sent.extend(window.iter().map(|frame| (2, Frame::Snapshot(frame.clone()).encode())));
     let given = serve(&mut driven, 2, &rdb);
     assert_eq!(given, rdb.len().div_ceil(65536));
     assert_eq!(driven.world.replaced, [Position { index: 50, term: 2 }]);
@@ -62,12 +61,15 @@ fn a_snapshot_is_asked_for_part_by_part_and_replaces_the_log() {
 fn after_a_cut_it_goes_on_where_it_was_also_with_another_sender() {
     let mut driven = Driven::fed_follower();
     let rdb = vec![7; 300_000];
-    let offer = || Frame::Offer(Box::new(about(50, 2, &rdb)));
+    let offer = || SnapshotFrame::Offer(Box::new(about(50, 2, &rdb)));
     driven.hand(2, offer());
-    let Some(Frame::Want { id, offset: 0, bytes }) = driven.transferred(2).into_iter().next() else {
+    let Some(SnapshotFrame::Want { id, offset: 0, bytes }) = driven.transferred(2).into_iter().next() else {
         panic!("it asks from the start")
     };
-    driven.hand(2, Frame::Part { id, offset: 0, bytes: Bytes::copy_from_slice(&rdb[..bytes as usize]) });
+    driven.hand(
+        2,
+        SnapshotFrame::Part { id, offset: 0, bytes: Bytes::copy_from_slice(&rdb[..bytes as usize]) },
+    );
     write_parts(&mut driven, rdb.len() as u64);
     driven.transferred(2);
     driven.hand(2, offer());
@@ -75,8 +77,8 @@ fn after_a_cut_it_goes_on_where_it_was_also_with_another_sender() {
     driven.world.now_us += 1_000_000;
     driven.hand(3, offer());
     let wants = driven.transferred(3);
-    assert!(matches!(wants[0], Frame::Want { offset: 65536, .. }), "{wants:?}");
-    driven.world.sent.extend(wants.iter().map(|frame| (3, transfer::encode(frame))));
+    assert!(matches!(wants[0], SnapshotFrame::Want { offset: 65536, .. }), "{wants:?}");
+    driven.world.sent.extend(wants.iter().map(|frame| (3, Frame::Snapshot(frame.clone()).encode())));
     serve(&mut driven, 3, &rdb);
     assert_eq!(driven.node.raft.base().index, 50);
 }
@@ -84,14 +86,17 @@ fn after_a_cut_it_goes_on_where_it_was_also_with_another_sender() {
 #[test]
 fn another_snapshot_is_begun_anew_when_the_first_one_has_stalled() {
     let mut driven = Driven::fed_follower();
-    driven.hand(2, Frame::Offer(Box::new(about(50, 2, &[1; 100]))));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(50, 2, &[1; 100]))));
     driven.transferred(2);
-    driven.hand(2, Frame::Offer(Box::new(about(60, 2, &[2; 100]))));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(60, 2, &[2; 100]))));
     assert!(driven.transferred(2).is_empty(), "the one under way is as good");
     driven.world.now_us += 1_000_000;
-    driven.hand(2, Frame::Offer(Box::new(about(60, 2, &[2; 100]))));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(60, 2, &[2; 100]))));
     let wants = driven.transferred(2);
-    assert!(matches!(wants[..], [Frame::Want { id: Id { index: 60, .. }, offset: 0, .. }]), "{wants:?}");
+    assert!(
+        matches!(wants[..], [SnapshotFrame::Want { id: Id { index: 60, .. }, offset: 0, .. }]),
+        "{wants:?}"
+    );
 }
 
 /// The store makes it the newest one and removes the one before: who does not look would load what is not there any more.
@@ -100,12 +105,12 @@ fn a_snapshot_that_is_here_in_full_is_waited_for_however_slow_the_disk() {
     let mut driven = Driven::fed_follower();
     let rdb = [1; 100];
     let id = about(50, 2, &rdb).id;
-    driven.hand(2, Frame::Offer(Box::new(about(50, 2, &rdb))));
-    driven.hand(2, Frame::Part { id, offset: 0, bytes: Bytes::copy_from_slice(&rdb) });
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(50, 2, &rdb))));
+    driven.hand(2, SnapshotFrame::Part { id, offset: 0, bytes: Bytes::copy_from_slice(&rdb) });
     driven.transferred(2);
     driven.jobs();
     driven.world.now_us += 3_000_000;
-    driven.hand(3, Frame::Offer(Box::new(about(60, 2, &[2; 100]))));
+    driven.hand(3, SnapshotFrame::Offer(Box::new(about(60, 2, &[2; 100]))));
     assert!(driven.transferred(3).is_empty());
     assert!(driven.jobs().is_empty(), "no other one is begun");
     driven.done(Done::Parted { reception: 1, id, through: 100, result: Ok(true) });
@@ -118,8 +123,8 @@ fn a_snapshot_waits_for_what_the_log_writes_and_the_node_does_not() {
     let mut driven = Driven::fed_follower();
     let rdb = [1; 100];
     let id = about(50, 2, &rdb).id;
-    driven.hand(2, Frame::Offer(Box::new(about(50, 2, &rdb))));
-    driven.hand(2, Frame::Part { id, offset: 0, bytes: Bytes::copy_from_slice(&rdb) });
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(50, 2, &rdb))));
+    driven.hand(2, SnapshotFrame::Part { id, offset: 0, bytes: Bytes::copy_from_slice(&rdb) });
     driven.append(2, 2, (3, 2), &[effects(4, 2, "SET c 1")], 3);
     driven.transferred(2);
     driven.jobs();
@@ -129,7 +134,7 @@ fn a_snapshot_waits_for_what_the_log_writes_and_the_node_does_not() {
     driven.node.on_feed_lost();
     assert_eq!((driven.node.raft.base().index, driven.psync("?", 0)), (3, vec![Fed::Close]));
     driven.world.now_us += 60_000_000;
-    driven.hand(3, Frame::Offer(Box::new(about(60, 2, &[2; 100]))));
+    driven.hand(3, SnapshotFrame::Offer(Box::new(about(60, 2, &[2; 100]))));
     assert!(driven.transferred(3).is_empty() && driven.jobs().is_empty(), "nothing else is begun");
     assert!(driven.node.is_installing());
     driven.persist();
@@ -140,12 +145,12 @@ fn a_snapshot_waits_for_what_the_log_writes_and_the_node_does_not() {
 #[test]
 fn a_snapshot_that_is_not_needed_any_more_keeps_nobody_from_making_one() {
     let mut driven = Driven::fed_follower();
-    driven.hand(2, Frame::Offer(Box::new(about(4, 2, &[1; 100]))));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(4, 2, &[1; 100]))));
     assert!(driven.node.is_installing());
     driven.append(2, 2, (3, 2), &[effects(4, 2, "SET c 1")], 4);
     assert!(!driven.node.is_installing(), "the entries came after all");
     assert!(driven.jobs().iter().any(|job| matches!(job, Job::StopReceiving)));
-    driven.hand(2, Frame::Offer(Box::new(about(50, 2, &[1; 100]))));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(50, 2, &[1; 100]))));
     assert!(driven.node.is_installing());
     driven.world.now_us += 10_000_000;
     driven.turn();
@@ -157,12 +162,12 @@ fn a_snapshot_that_is_not_needed_any_more_keeps_nobody_from_making_one() {
 fn parts_of_an_attempt_that_was_given_up_do_not_count_for_the_next_one() {
     let mut driven = Driven::fed_follower();
     let rdb = vec![7; 5_000_000];
-    let offer = || Frame::Offer(Box::new(about(50, 2, &rdb)));
+    let offer = || SnapshotFrame::Offer(Box::new(about(50, 2, &rdb)));
     driven.hand(2, offer());
     for want in driven.transferred(2) {
-        let Frame::Want { id, offset, bytes } = want else { panic!("{want:?}") };
+        let SnapshotFrame::Want { id, offset, bytes } = want else { panic!("{want:?}") };
         let part = &rdb[offset as usize..][..bytes as usize];
-        driven.hand(2, Frame::Part { id, offset, bytes: Bytes::copy_from_slice(part) });
+        driven.hand(2, SnapshotFrame::Part { id, offset, bytes: Bytes::copy_from_slice(part) });
     }
     let hanging = driven.jobs();
     driven.world.now_us += 11_000_000;
@@ -172,10 +177,10 @@ fn parts_of_an_attempt_that_was_given_up_do_not_count_for_the_next_one() {
     driven.jobs();
     driven.hand(2, offer());
     let wants = driven.transferred(2);
-    assert!(matches!(wants[0], Frame::Want { offset: 0, .. }), "{wants:?}");
+    assert!(matches!(wants[0], SnapshotFrame::Want { offset: 0, .. }), "{wants:?}");
     driven.world.jobs = hanging;
     write_parts(&mut driven, rdb.len() as u64);
-    driven.world.sent.extend(wants.iter().map(|frame| (2, transfer::encode(frame))));
+    driven.world.sent.extend(wants.iter().map(|frame| (2, Frame::Snapshot(frame.clone()).encode())));
     serve(&mut driven, 2, &rdb);
     assert_eq!(driven.node.raft.base().index, 50);
 }
@@ -183,7 +188,7 @@ fn parts_of_an_attempt_that_was_given_up_do_not_count_for_the_next_one() {
 #[test]
 fn a_snapshot_that_the_disk_refuses_is_asked_for_again_later() {
     let mut driven = Driven::fed_follower();
-    let offer = || Frame::Offer(Box::new(about(50, 2, &[1; 100])));
+    let offer = || SnapshotFrame::Offer(Box::new(about(50, 2, &[1; 100])));
     driven.hand(2, offer());
     driven.transferred(2);
     let error = crate::snapshot::SnapshotError::Received { expected: 1, found: 2 };
@@ -200,14 +205,14 @@ fn a_snapshot_that_the_disk_refuses_is_asked_for_again_later() {
 #[test]
 fn offers_that_are_of_no_use_are_not_taken() {
     let mut driven = Driven::fed_follower();
-    driven.hand(2, Frame::Offer(Box::new(about(3, 2, &[1; 100]))));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(3, 2, &[1; 100]))));
     let foreign = About { cluster_id: "x".repeat(32), ..about(50, 2, &[1; 100]) };
-    driven.hand(2, Frame::Offer(Box::new(foreign)));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(foreign)));
     let unreadable = About { members: Bytes::from_static(b"?"), ..about(50, 2, &[1; 100]) };
-    driven.hand(2, Frame::Offer(Box::new(unreadable)));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(unreadable)));
     assert!(driven.transferred(2).is_empty() && driven.jobs().is_empty());
     let mut leader = Driven::leader_of_three();
-    leader.hand(2, Frame::Offer(Box::new(about(50, 2, &[1; 100]))));
+    leader.hand(2, SnapshotFrame::Offer(Box::new(about(50, 2, &[1; 100]))));
     assert!(leader.jobs().is_empty(), "a leader holds all that is committed");
 }
 
@@ -231,13 +236,16 @@ fn a_leader_offers_its_snapshot_until_the_peer_has_it_and_reads_no_more_than_a_w
     );
     driven.turn();
     let offers = driven.transferred(3);
-    assert!(matches!(&offers[..], [Frame::Offer(offered)] if **offered == about(3, 2, rdb)), "{offers:?}");
+    assert!(
+        matches!(&offers[..], [SnapshotFrame::Offer(offered)] if **offered == about(3, 2, rdb)),
+        "{offers:?}"
+    );
     driven.world.now_us += 200_000;
     driven.turn();
-    assert!(matches!(driven.transferred(3)[..], [Frame::Offer(_)]), "again");
+    assert!(matches!(driven.transferred(3)[..], [SnapshotFrame::Offer(_)]), "again");
     let id = about(3, 2, rdb).id;
     for _ in 0..MAX_SNAPSHOT_PARTS + 40 {
-        driven.hand(3, Frame::Want { id, offset: 0, bytes: u32::MAX });
+        driven.hand(3, SnapshotFrame::Want { id, offset: 0, bytes: u32::MAX });
     }
     let mut reads = driven.jobs();
     reads.retain(|job| matches!(job, Job::Read { .. }));
@@ -249,7 +257,7 @@ fn a_leader_offers_its_snapshot_until_the_peer_has_it_and_reads_no_more_than_a_w
     assert!(matches!(reads[0], Job::Read { reader: 3, bytes: 67_108_864, .. }), "{:?}", reads[0]);
     let result = Ok(Bytes::from_static(rdb));
     driven.done(Done::Read { reader: 3, id, offset: 0, result });
-    assert!(matches!(driven.transferred(3)[..], [Frame::Part { offset: 0, .. }]));
+    assert!(matches!(driven.transferred(3)[..], [SnapshotFrame::Part { offset: 0, .. }]));
     assert_eq!(
         driven.node.needed_by_peers(driven.world.now_us),
         3,
@@ -262,12 +270,11 @@ fn a_leader_offers_its_snapshot_until_the_peer_has_it_and_reads_no_more_than_a_w
 
 /// The damaged entry `index` is asked for and given by nobody: what was purged there is offered as a snapshot of `by`.
 fn refuse_everywhere(driven: &mut Driven, index: u64, term: u64) {
-    use crate::node::fetch;
     let wanted = Position { index, term };
     for _ in 0..3 {
         driven.turn();
         for peer in [2, 3] {
-            let frame = fetch::encode(&fetch::Frame::Fetched(wanted, None));
+            let frame = Frame::Entry(EntryFrame::Fetched(wanted, None)).encode();
             let payload = Bytes::from(frame.payloads.concat());
             driven.node.on_peer_frame(&mut driven.world, peer, frame.kind, &frame.header, &payload).unwrap();
             driven.turn();
@@ -369,7 +376,8 @@ fn what_nobody_gives_is_not_kept_for_a_peer_that_needs_it() {
         driven.acknowledge(2);
     }
     assert_eq!((driven.node.raft.role(), driven.node.raft.base().index), (Role::Leader, lacked));
-    let offers = |frames: Vec<Frame>| frames.iter().any(|frame| matches!(frame, Frame::Offer(_)));
+    let offers =
+        |frames: Vec<SnapshotFrame>| frames.iter().any(|frame| matches!(frame, SnapshotFrame::Offer(_)));
     driven.transferred(3);
     let refused = Body::Refused { prev: lacked, conflict: Position::default(), last: lacked - 1, round: 0 };
     driven.receive(3, 2, refused, &[]);
@@ -400,12 +408,12 @@ fn stuck_follower() -> Driven {
 fn what_all_peers_have_purged_comes_as_a_snapshot_and_the_entries_behind_it_stay() {
     let mut driven = stuck_follower();
     let rdb = vec![7; 100_000];
-    driven.hand(3, Frame::Offer(Box::new(about(5, 2, &rdb))));
+    driven.hand(3, SnapshotFrame::Offer(Box::new(about(5, 2, &rdb))));
     assert!(driven.transferred(3).is_empty(), "somebody may have the entry still");
     refuse_everywhere(&mut driven, 5, 2);
-    driven.hand(3, Frame::Offer(Box::new(about(4, 2, &rdb))));
+    driven.hand(3, SnapshotFrame::Offer(Box::new(about(4, 2, &rdb))));
     assert!(driven.transferred(3).is_empty(), "that one does not hold it");
-    driven.hand(3, Frame::Offer(Box::new(about(5, 2, &rdb))));
+    driven.hand(3, SnapshotFrame::Offer(Box::new(about(5, 2, &rdb))));
     assert!(serve(&mut driven, 3, &rdb) > 0);
     assert!(driven.world.replaced.is_empty(), "acknowledged entries are behind it");
     assert_eq!(
@@ -425,7 +433,7 @@ fn what_all_peers_have_purged_comes_as_a_snapshot_and_the_entries_behind_it_stay
 fn an_entry_that_came_back_makes_the_snapshot_needless() {
     let mut driven = stuck_follower();
     refuse_everywhere(&mut driven, 5, 2);
-    driven.hand(3, Frame::Offer(Box::new(about(5, 2, &[1; 100]))));
+    driven.hand(3, SnapshotFrame::Offer(Box::new(about(5, 2, &[1; 100]))));
     assert!(driven.node.is_installing());
     driven.world.heal(5);
     driven.turn();
@@ -436,10 +444,10 @@ fn an_entry_that_came_back_makes_the_snapshot_needless() {
 #[test]
 fn a_peer_that_asks_for_what_was_purged_is_offered_the_snapshot() {
     let mut driven = restarted(b"REDIS0010");
-    let frame = crate::node::fetch::encode(&crate::node::fetch::Frame::Fetch(Position { index: 4, term: 2 }));
+    let frame = Frame::Entry(EntryFrame::Fetch(Position { index: 4, term: 2 })).encode();
     driven.node.on_peer_frame(&mut driven.world, 3, frame.kind, &frame.header, &Bytes::new()).unwrap();
-    assert!(matches!(&driven.transferred(3)[..], [Frame::Offer(offered)] if offered.id.index == 5));
-    let frame = crate::node::fetch::encode(&crate::node::fetch::Frame::Fetch(Position { index: 6, term: 1 }));
+    assert!(matches!(&driven.transferred(3)[..], [SnapshotFrame::Offer(offered)] if offered.id.index == 5));
+    let frame = Frame::Entry(EntryFrame::Fetch(Position { index: 6, term: 1 })).encode();
     driven.node.on_peer_frame(&mut driven.world, 3, frame.kind, &frame.header, &Bytes::new()).unwrap();
     assert!(driven.transferred(3).is_empty(), "not purged");
 }
@@ -449,10 +457,10 @@ fn a_dump_that_is_older_than_what_is_being_received_does_not_take_its_place() {
     let mut driven = Driven::fed_follower();
     driven.compact(false);
     let rdb = vec![7; 100];
-    driven.hand(2, Frame::Offer(Box::new(about(50, 2, &rdb))));
+    driven.hand(2, SnapshotFrame::Offer(Box::new(about(50, 2, &rdb))));
     for want in driven.transferred(2) {
-        let Frame::Want { id, offset, .. } = want else { panic!("{want:?}") };
-        driven.hand(2, Frame::Part { id, offset, bytes: Bytes::copy_from_slice(&rdb) });
+        let SnapshotFrame::Want { id, offset, .. } = want else { panic!("{want:?}") };
+        driven.hand(2, SnapshotFrame::Part { id, offset, bytes: Bytes::copy_from_slice(&rdb) });
     }
     let parts = driven.jobs();
     driven.saved(1);
@@ -496,7 +504,7 @@ fn a_snapshot_is_not_checked_while_the_local_server_reads_it() {
     driven.psync("?", 0);
     let id = about(5, 2, b"REDIS0010").id;
     for _ in 0..2 {
-        driven.hand(3, Frame::Want { id, offset: 0, bytes: 4 });
+        driven.hand(3, SnapshotFrame::Want { id, offset: 0, bytes: 4 });
     }
     assert_eq!(checks(&mut driven), 0, "the server would have to wait");
 }
@@ -511,26 +519,26 @@ fn a_snapshot_that_arrives_damaged_is_checked_and_another_is_made() {
     driven.turn();
     let id = about(5, 2, b"REDIS0010").id;
     for offset in [0, 4] {
-        driven.hand(3, Frame::Want { id, offset, bytes: 4 });
+        driven.hand(3, SnapshotFrame::Want { id, offset, bytes: 4 });
     }
     assert_eq!(checks(&mut driven), 0);
-    driven.hand(3, Frame::Want { id, offset: 0, bytes: 4 });
+    driven.hand(3, SnapshotFrame::Want { id, offset: 0, bytes: 4 });
     assert_eq!(checks(&mut driven), 1, "it begins anew: something was wrong with what it got");
-    driven.hand(3, Frame::Want { id, offset: 0, bytes: 4 });
+    driven.hand(3, SnapshotFrame::Want { id, offset: 0, bytes: 4 });
     assert_eq!(checks(&mut driven), 0, "that is under way");
     driven.world.now_us += 100_000;
     driven.done(Done::Checked { id, result: Ok(()) });
     driven.world.now_us += 900_000;
-    driven.hand(3, Frame::Want { id, offset: 0, bytes: 4 });
+    driven.hand(3, SnapshotFrame::Want { id, offset: 0, bytes: 4 });
     assert_eq!(checks(&mut driven), 0, "it was sound a moment ago, and that took its time");
     driven.world.now_us += 100_000;
-    driven.hand(3, Frame::Want { id, offset: 0, bytes: 4 });
+    driven.hand(3, SnapshotFrame::Want { id, offset: 0, bytes: 4 });
     assert_eq!(checks(&mut driven), 1, "it may have rotted since");
     driven.world.fed.clear();
-    let wanted = crate::node::fetch::Frame::Fetch(Position { index: 4, term: 2 });
-    let frame = crate::node::fetch::encode(&wanted);
+    let wanted = EntryFrame::Fetch(Position { index: 4, term: 2 });
+    let frame = Frame::Entry(wanted).encode();
     driven.node.on_peer_frame(&mut driven.world, 3, frame.kind, &frame.header, &Bytes::new()).unwrap();
-    assert!(matches!(driven.transferred(3)[..], [Frame::Offer(_)]), "it is intact");
+    assert!(matches!(driven.transferred(3)[..], [SnapshotFrame::Offer(_)]), "it is intact");
     let error = crate::snapshot::SnapshotError::Received { expected: 1, found: 2 };
     driven.done(Done::Checked { id, result: Err(error) });
     driven.node.on_peer_frame(&mut driven.world, 3, frame.kind, &frame.header, &Bytes::new()).unwrap();
@@ -559,7 +567,7 @@ fn leader_with_all_in_its_snapshot() -> (Driven, About) {
 #[test]
 fn a_snapshot_that_cannot_be_read_is_checked_and_sent_to_nobody() {
     let (mut driven, kept) = leader_with_all_in_its_snapshot();
-    driven.hand(3, Frame::Want { id: kept.id, offset: 0, bytes: 4 });
+    driven.hand(3, SnapshotFrame::Want { id: kept.id, offset: 0, bytes: 4 });
     driven.jobs();
     let source = std::io::Error::from_raw_os_error(nix::libc::EIO);
     let unreadable = crate::snapshot::SnapshotError::Io { operation: "read", file: "a.rdb".into(), source };
@@ -604,7 +612,7 @@ fn a_log_that_has_grown_is_compacted_once() {
 #[test]
 fn two_new_snapshots_do_not_overtake_one_that_is_being_sent() {
     let (mut driven, first) = leader_with_all_in_its_snapshot();
-    let ask = |driven: &mut Driven| driven.hand(3, Frame::Want { id: first.id, offset: 4, bytes: 4 });
+    let ask = |driven: &mut Driven| driven.hand(3, SnapshotFrame::Want { id: first.id, offset: 4, bytes: 4 });
     ask(&mut driven);
     outgrow(&mut driven, 2);
     assert!(begins_a_snapshot(&mut driven), "that one leaves the first to its reader");
@@ -631,7 +639,7 @@ fn two_new_snapshots_do_not_overtake_one_that_is_being_sent() {
 #[test]
 fn what_is_sent_a_snapshot_does_not_let_the_log_grow_without_end() {
     let (mut driven, first) = leader_with_all_in_its_snapshot();
-    driven.hand(3, Frame::Want { id: first.id, offset: 4, bytes: 4 });
+    driven.hand(3, SnapshotFrame::Want { id: first.id, offset: 4, bytes: 4 });
     outgrow(&mut driven, 2);
     assert!(begins_a_snapshot(&mut driven));
     finish_snapshot(&mut driven, 3, 2);
@@ -645,7 +653,7 @@ fn what_is_sent_a_snapshot_does_not_let_the_log_grow_without_end() {
 #[test]
 fn who_asks_for_a_snapshot_has_it_made_while_another_is_sent() {
     let (mut driven, first) = leader_with_all_in_its_snapshot();
-    driven.hand(3, Frame::Want { id: first.id, offset: 4, bytes: 4 });
+    driven.hand(3, SnapshotFrame::Want { id: first.id, offset: 4, bytes: 4 });
     outgrow(&mut driven, 2);
     assert!(begins_a_snapshot(&mut driven));
     finish_snapshot(&mut driven, 3, 2);
@@ -716,7 +724,7 @@ fn a_leader_with_a_damaged_snapshot_that_voters_wait_for_hands_over_what_it_cann
 fn a_second_snapshot_may_come_before_anything_is_written_to_the_log_of_the_first() {
     let mut driven = Driven::fed_follower();
     for index in [50, 80] {
-        driven.hand(2, Frame::Offer(Box::new(about(index, 2, b"REDIS0010"))));
+        driven.hand(2, SnapshotFrame::Offer(Box::new(about(index, 2, b"REDIS0010"))));
         serve(&mut driven, 2, b"REDIS0010");
         assert_eq!(driven.world.replaced.last(), Some(&Position { index, term: 2 }));
     }

@@ -2,13 +2,12 @@
 
 use super::changing::{notice, notices};
 use super::{effects, members, membership_entry, Driven, PaperWorld, OWN};
-use crate::node::notices::Notice;
-use crate::node::peers::facts::Facts;
+use crate::node::frames::{Facts, MembershipFrame};
 
 /// The facts that `peer` was told since the last call.
 fn told(driven: &mut Driven, peer: u64) -> Vec<Facts> {
     let about = |notice| match notice {
-        Notice::About(facts) => Some(facts),
+        MembershipFrame::Facts(facts) => Some(facts),
         _ => None,
     };
     notices(driven, peer).into_iter().filter_map(about).collect()
@@ -82,7 +81,7 @@ fn the_newest_facts_of_each_peer_are_kept_and_those_of_strangers_are_not() {
     let mut leader = Driven::leader_of_three();
     let facts = |applied| Facts { applied, ..Facts::default() };
     for (from, applied) in [(2, 7), (2, 9), (3, 4), (77, 1)] {
-        notice(&mut leader, from, &Notice::About(facts(applied)));
+        notice(&mut leader, from, &MembershipFrame::Facts(facts(applied)));
     }
     let known = |id| leader.node.facts_of(id).map(|facts| facts.applied);
     assert_eq!((known(2), known(3), known(77)), (Some(9), Some(4), None));

@@ -2,16 +2,16 @@
 
 use super::changing::notice;
 use super::{Driven, Fed};
-use crate::node::notices::Notice;
-use crate::node::peers::facts::Facts;
+use crate::node::address::Addresses;
+use crate::node::frames::{Facts, MembershipFrame};
 
 const LEARNER: u64 = 9;
 
 /// A leader of three, and a learner whose log is complete.
 fn with_learner() -> Driven {
     let mut leader = Driven::leader_of_three();
-    let (address, peer_address) = ("host:5009".to_string(), "host:15009".to_string());
-    leader.node.on_add_node(&mut leader.world, 77, LEARNER, address, peer_address);
+    let addresses = Addresses::new("host:5009".to_string(), "host:15009".to_string());
+    leader.node.on_add_node(&mut leader.world, 77, LEARNER, addresses);
     leader.turn();
     leader.persist();
     leader.acknowledge(2);
@@ -30,7 +30,7 @@ fn votes(leader: &mut Driven) -> bool {
 
 fn tell(leader: &mut Driven, applied: u64, trouble: &str) {
     let trouble = trouble.to_string();
-    notice(leader, LEARNER, &Notice::About(Facts { applied, trouble, ..Facts::default() }));
+    notice(leader, LEARNER, &MembershipFrame::Facts(Facts { applied, trouble, ..Facts::default() }));
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_learner_of_a_former_release_votes_when_its_log_is_complete() {
 fn a_learner_that_is_to_go_gets_no_vote_before() {
     let mut leader = with_learner();
     let end = leader.node.raft().commit();
-    leader.node.on_add_node(&mut leader.world, 78, 10, "host:5010".into(), "host:15010".into());
+    leader.node.on_add_node(&mut leader.world, 78, 10, Addresses::new("host:5010", "host:15010"));
     leader.turn();
     leader.node.on_remove_node(&mut leader.world, 79, LEARNER);
     tell(&mut leader, end, "");

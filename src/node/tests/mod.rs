@@ -21,11 +21,12 @@ mod standing_still;
 mod whereabouts;
 mod world;
 
+use super::address::Addresses;
 use super::bridge::{Epoch, ToMain, FINAL_SEQUENCE};
+use super::frames::{entry_meta, Encoded, Frame};
 use super::members::{Member, Members};
-use super::server::follower_reads;
 use super::settings::Settings;
-use super::{comparison_frames, fetch, notices, wire, Node, Start};
+use super::{Node, Start};
 use crate::consensus::{Body, Message, NodeId, Position};
 use crate::log::{Entry, HardState, Kind};
 use crate::resp;
@@ -101,10 +102,9 @@ impl Driven {
             trusted,
             base: Position::default(),
             snapshot: None,
-            entries: world.entries.iter().map(|entry| wire::meta(entry).unwrap()).collect(),
+            entries: world.entries.iter().map(|entry| entry_meta(entry).unwrap()).collect(),
             members: vec![(0, Members::default()), (1, all)],
-            address: format!("host:{}", 5000 + OWN),
-            peer_address: format!("host:{}", 15000 + OWN),
+            addresses: Addresses::new(format!("host:{}", 5000 + OWN), format!("host:{}", 15000 + OWN)),
             feed_token: b"token".to_vec(),
         };
         let node = Node::new(start, &mut world);
@@ -148,16 +148,34 @@ impl Driven {
         self.turn();
     }
 
-    fn receive(&mut self, from: NodeId, term: u64, body: Body, entries: &[Entry]) {
-        let frame = wire::encode(&Message { term, body }, entries);
+    /// A frame arrives from a peer, and the node takes its turn.
+    fn deliver(&mut self, from: NodeId, frame: Frame) {
+        let frame = frame.encode();
         let payload = Bytes::from(frame.payloads.concat());
         self.node.on_peer_frame(&mut self.world, from, frame.kind, &frame.header, &payload).unwrap();
         self.turn();
     }
 
+    /// Removes the sent frames that `pick` wants, and returns what it made of them.
+    fn take_sent<T>(&mut self, pick: impl Fn(NodeId, Frame) -> Option<T>) -> Vec<T> {
+        let mut taken = Vec::new();
+        self.world.sent.retain(|(to, Encoded { kind, header, payloads })| {
+            let frame = match Frame::decode(*kind, header, &Bytes::from(payloads.concat())) {
+                Err(_) if self.world.former.contains(to) => return true, // in the plain dialect
+                frame => frame.unwrap(),
+            };
+            pick(*to, frame).map(|picked| taken.push(picked)).is_none()
+        });
+        taken
+    }
+
+    fn receive(&mut self, from: NodeId, term: u64, body: Body, entries: &[Entry]) {
+        self.deliver(from, Frame::Raft(Message { term, body }, entries.to_vec()));
+    }
+
     /// AppendEntries from the leader `from`.
     fn append(&mut self, from: NodeId, term: u64, prev: (u64, u64), entries: &[Entry], commit: u64) {
-        let metas = entries.iter().map(|entry| wire::meta(entry).unwrap()).collect();
+        let metas = entries.iter().map(|entry| entry_meta(entry).unwrap()).collect();
         let prev = Position { index: prev.0, term: prev.1 };
         self.receive(
             from,
@@ -169,21 +187,10 @@ impl Driven {
 
     /// The messages to `peer` since the last call.
     fn sent(&mut self, peer: NodeId) -> Vec<Message> {
-        let is_message = |frame: &wire::Encoded| {
-            let kind = frame.kind;
-            !fetch::is_kind(kind)
-                && !notices::is_kind(kind)
-                && !follower_reads::is_kind(kind)
-                && !comparison_frames::is_kind(kind)
-        };
-        let wanted = |(to, frame): &(NodeId, wire::Encoded)| *to == peer && is_message(frame);
-        let (to_peer, others) = std::mem::take(&mut self.world.sent).into_iter().partition(wanted);
-        self.world.sent = others;
-        let to_peer: Vec<(NodeId, wire::Encoded)> = to_peer;
-        let message = |frame: wire::Encoded| {
-            wire::decode(frame.kind, &frame.header, &Bytes::from(frame.payloads.concat())).unwrap().0
-        };
-        to_peer.into_iter().map(|(_, frame)| message(frame)).collect()
+        self.take_sent(|to, frame| match frame {
+            Frame::Raft(message, _) if to == peer => Some(message),
+            _ => None,
+        })
     }
 
     /// `peer` answers every AppendEntries that it is sent: all of it is on its disk.

@@ -2,7 +2,7 @@
 
 use super::{effects, stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::{Body, NodeId};
-use crate::node::server::follower_reads::{decode, encode, is_kind, Frame, Request};
+use crate::node::frames::{Frame, ReadFrame, ReadRequest};
 use bytes::Bytes;
 
 /// A follower of node 2 in term 1, whose local Redis holds the log up to entry 2.
@@ -19,25 +19,22 @@ fn follower() -> Driven {
 }
 
 /// The frames of follower reads that `peer` was sent since the last call.
-fn frames(driven: &mut Driven, peer: NodeId) -> Vec<Frame> {
-    let sent = std::mem::take(&mut driven.world.sent);
-    let (frames, others) = sent.into_iter().partition(|(to, frame)| *to == peer && is_kind(frame.kind));
-    driven.world.sent = others;
-    let frames: Vec<(NodeId, crate::node::wire::Encoded)> = frames;
-    frames.into_iter().map(|(_, frame)| decode(frame.kind, &frame.header, &Bytes::new()).unwrap()).collect()
+fn frames(driven: &mut Driven, peer: NodeId) -> Vec<ReadFrame> {
+    driven.take_sent(|to, frame| match frame {
+        Frame::Read(frame) if to == peer => Some(frame),
+        _ => None,
+    })
 }
 
-fn asked(driven: &mut Driven, peer: NodeId) -> Request {
+fn asked(driven: &mut Driven, peer: NodeId) -> ReadRequest {
     match frames(driven, peer)[..] {
-        [Frame::Ask(request)] => request,
+        [ReadFrame::Ask(request)] => request,
         ref other => panic!("{other:?}"),
     }
 }
 
-fn receive(driven: &mut Driven, from: NodeId, frame: &Frame) {
-    let frame = encode(frame);
-    driven.node.on_peer_frame(&mut driven.world, from, frame.kind, &frame.header, &Bytes::new()).unwrap();
-    driven.turn();
+fn receive(driven: &mut Driven, from: NodeId, frame: &ReadFrame) {
+    driven.deliver(from, Frame::Read(*frame));
 }
 
 fn wants(driven: &mut Driven, through: u64) {
@@ -64,7 +61,7 @@ fn reads_are_executed_behind_the_index_that_the_leader_names() {
     let mut node = follower();
     wants(&mut node, 3);
     let request = asked(&mut node, 2);
-    receive(&mut node, 2, &Frame::Index { request, index: 4 });
+    receive(&mut node, 2, &ReadFrame::Index { request, index: 4 });
     assert_eq!(fed(&mut node), "", "entries 3 and 4 are not here");
     node.append(2, 1, (2, 1), &[effects(3, 1, "SET b 1"), effects(4, 1, "SET c 1")], 3);
     assert!(!fed(&mut node).contains("RAFT.READ"), "entry 4 is not known to be committed");
@@ -82,13 +79,13 @@ fn reads_that_come_meanwhile_share_the_next_request() {
     wants(&mut node, 2);
     wants(&mut node, 5);
     assert_eq!(frames(&mut node, 2), []);
-    receive(&mut node, 2, &Frame::Index { request: first, index: 2 });
+    receive(&mut node, 2, &ReadFrame::Index { request: first, index: 2 });
     assert_eq!(fed(&mut node), read(1), "2 to 5 are younger than the request");
     let second = asked(&mut node, 2);
     assert_ne!(first, second);
-    receive(&mut node, 2, &Frame::Index { request: first, index: 2 });
+    receive(&mut node, 2, &ReadFrame::Index { request: first, index: 2 });
     assert_eq!(fed(&mut node), "", "the answer to the first one, again");
-    receive(&mut node, 2, &Frame::Index { request: second, index: 2 });
+    receive(&mut node, 2, &ReadFrame::Index { request: second, index: 2 });
     assert_eq!(fed(&mut node), read(5));
 }
 
@@ -107,7 +104,7 @@ fn a_request_that_is_lost_is_repeated_and_goes_to_whoever_leads() {
     node.append(3, 2, (2, 1), &[], 2);
     assert_eq!((frames(&mut node, 2), asked(&mut node, 3)), (vec![], request));
     // A late answer of the former leader is as good: it confirmed itself after the reads had come.
-    receive(&mut node, 2, &Frame::Index { request, index: 2 });
+    receive(&mut node, 2, &ReadFrame::Index { request, index: 2 });
     assert_eq!(
         fed(&mut node),
         read(1),
@@ -143,7 +140,7 @@ fn nothing_is_read_while_the_dataset_is_ahead_of_what_is_committed() {
     node.world.fed.clear();
     wants(&mut node, 1);
     let request = asked(&mut node, 2);
-    receive(&mut node, 2, &Frame::Index { request, index: 2 });
+    receive(&mut node, 2, &ReadFrame::Index { request, index: 2 });
     assert!(!fed(&mut node).contains("RAFT.READ"), "entry 3 was executed here, and may be taken back");
     node.append(2, 3, (3, 2), &[], 3);
     assert!(fed(&mut node).ends_with(&read(1)));
@@ -154,7 +151,7 @@ fn a_stream_that_is_replaced_gets_the_reads_again() {
     let mut node = follower();
     wants(&mut node, 1);
     let request = asked(&mut node, 2);
-    receive(&mut node, 2, &Frame::Index { request, index: 2 });
+    receive(&mut node, 2, &ReadFrame::Index { request, index: 2 });
     assert_eq!(fed(&mut node), read(1));
     node.node.on_feed_lost();
     node.node.on_feed_psync(&mut node.world, "?", -1);
@@ -168,26 +165,26 @@ fn a_leader_answers_when_it_has_confirmed_itself() {
     let mut leader = Driven::leader_of_three();
     leader.acknowledge(2);
     leader.acknowledge(3);
-    let request = Request { nonce: 9, number: 4 };
-    receive(&mut leader, 3, &Frame::Ask(request));
+    let request = ReadRequest { nonce: 9, number: 4 };
+    receive(&mut leader, 3, &ReadFrame::Ask(request));
     assert_eq!(frames(&mut leader, 3), [], "nobody has confirmed it");
-    receive(&mut leader, 3, &Frame::Ask(request));
+    receive(&mut leader, 3, &ReadFrame::Ask(request));
     leader.acknowledge_only(2, 2);
-    assert_eq!(frames(&mut leader, 3), [Frame::Index { request, index: 2 }], "once");
+    assert_eq!(frames(&mut leader, 3), [ReadFrame::Index { request, index: 2 }], "once");
     let told = leader.sent(3);
     assert!(told.iter().any(|m| matches!(m.body, Body::Append { commit: 2, .. })), "{told:?}");
     // As reads of its own do, the next one needs a round of its own.
-    receive(&mut leader, 3, &Frame::Ask(Request { nonce: 9, number: 5 }));
+    receive(&mut leader, 3, &ReadFrame::Ask(ReadRequest { nonce: 9, number: 5 }));
     assert_eq!(frames(&mut leader, 3), []);
 }
 
 #[test]
 fn whoever_does_not_lead_answers_nothing() {
     let mut node = follower();
-    receive(&mut node, 3, &Frame::Ask(Request { nonce: 9, number: 4 }));
+    receive(&mut node, 3, &ReadFrame::Ask(ReadRequest { nonce: 9, number: 4 }));
     assert_eq!(frames(&mut node, 3), []);
     let mut leader = Driven::leader_of_three();
-    receive(&mut leader, 3, &Frame::Ask(Request { nonce: 9, number: 4 }));
+    receive(&mut leader, 3, &ReadFrame::Ask(ReadRequest { nonce: 9, number: 4 }));
     leader.depose();
     assert_eq!(frames(&mut leader, 3), []);
 }

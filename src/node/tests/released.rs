@@ -2,10 +2,9 @@
 //! and what this node says to such a peer has the same bytes.
 
 use super::Driven;
-use crate::link::{Frame, FrameParser, OutFrame};
-use crate::node::kinds::{DENIED, FAREWELL, HERE, LEAVE, THERE};
-use crate::node::server::follower_reads;
-use crate::node::{fetch, kinds, notices, transfer, wire};
+use crate::link::{self, FrameParser, OutFrame};
+use crate::node::frames::kinds::{ADDRESS_OF, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
+use crate::node::frames::{kinds, Encoded, Frame, MembershipFrame};
 use bytes::BytesMut;
 use std::collections::BTreeSet;
 
@@ -13,39 +12,26 @@ const FIRST: &[u8] = include_bytes!("../../../tests/fixtures/released/1903a46/fr
 const SECOND: &[u8] = include_bytes!("../../../tests/fixtures/released/7d78648/frames");
 
 /// The frames of a recording, each with its bytes on the wire.
-fn frames(recording: &'static [u8]) -> Vec<(Frame, &'static [u8])> {
+fn frames(recording: &'static [u8]) -> Vec<(link::Frame, &'static [u8])> {
     let (mut input, mut parser, mut found) = (BytesMut::from(recording), FrameParser::default(), Vec::new());
     while let Some(frame) = parser.next(&mut input).expect("frames") {
-        let from = found.iter().map(|(_, bytes): &(Frame, &[u8])| bytes.len()).sum();
+        let from = found.iter().map(|(_, bytes): &(link::Frame, &[u8])| bytes.len()).sum();
         found.push((frame, &recording[from..recording.len() - input.len()]));
     }
     assert!(input.is_empty(), "half a frame at the end");
     found
 }
 
-fn to_wire(frame: wire::Encoded) -> Vec<u8> {
-    let wire::Encoded { kind, header, payloads } = frame;
+fn to_wire(frame: Encoded) -> Vec<u8> {
+    let Encoded { kind, header, payloads } = frame;
     OutFrame { kind, header, payloads }.to_wire()
 }
 
-/// Reads a frame that is no notice, and writes it again.
-fn written_again(Frame { kind, header, payload, .. }: &Frame) -> Result<wire::Encoded, wire::WireError> {
-    if fetch::is_kind(*kind) {
-        fetch::decode(*kind, header, payload).map(|frame| fetch::encode(&frame))
-    } else if transfer::is_kind(*kind) {
-        transfer::decode(*kind, header, payload).map(|frame| transfer::encode(&frame))
-    } else if follower_reads::is_kind(*kind) {
-        follower_reads::decode(*kind, header, payload).map(|frame| follower_reads::encode(&frame))
-    } else {
-        wire::decode(*kind, header, payload).map(|(message, entries)| wire::encode(&message, &entries))
-    }
-}
-
 /// What node 1 says to node 3, a peer of a former release, that has shown its dialect by `here`.
-fn said_to_peer_of(here: &Frame, notice: &notices::Notice) -> Vec<Vec<u8>> {
+fn said_to_peer_of(here: &link::Frame, notice: &MembershipFrame) -> Vec<Vec<u8>> {
     let mut node = Driven::start(&[1, 2, 3]);
     node.world.former.insert(3);
-    node.node.on_peer_frame(&mut node.world, 3, HERE, &here.header, &here.payload).unwrap();
+    node.node.on_peer_frame(&mut node.world, 3, MY_ADDRESS, &here.header, &here.payload).unwrap();
     assert_eq!(node.node.reports.bad_frames, 0);
     node.world.sent.clear();
     node.node.notify(&mut node.world, 3, notice);
@@ -53,27 +39,32 @@ fn said_to_peer_of(here: &Frame, notice: &notices::Notice) -> Vec<Vec<u8>> {
 }
 
 /// The notice in a recorded frame, which was sent to node `receiver`.
-fn notice_in(frame: &Frame, receiver: u64) -> notices::Notice {
+fn notice_in(frame: &link::Frame, receiver: u64) -> MembershipFrame {
     let header = match frame.header.ends_with(b"\n") {
         true => frame.header.to_vec(),
         false => crate::node::peers::dialects::from_plain(receiver, frame.kind, &frame.header),
     };
-    notices::decode(frame.kind, &header, &frame.payload).expect("a notice")
+    match Frame::decode(frame.kind, &header, &frame.payload) {
+        Ok(Frame::Membership(notice)) => notice,
+        other => panic!("{other:?}"),
+    }
 }
 
 fn check(recording: &'static [u8], kinds: &[u8]) {
     let frames = frames(recording);
     let recorded: BTreeSet<u8> = frames.iter().map(|(frame, _)| frame.kind).collect();
     assert_eq!(recorded, kinds.iter().copied().collect());
-    let here = frames.iter().map(|(frame, _)| frame).find(|frame| frame.kind == HERE).expect("HERE");
+    let here =
+        frames.iter().map(|(frame, _)| frame).find(|frame| frame.kind == MY_ADDRESS).expect("MY_ADDRESS");
     for (frame, bytes) in &frames {
         assert!(kinds::since(frame.kind) <= 1, "kind {}", frame.kind);
-        if notices::is_kind(frame.kind) {
+        if (MY_ADDRESS..=ADDRESS_OF).contains(&frame.kind) {
             let said = said_to_peer_of(here, &notice_in(frame, 3));
             assert_eq!(said, [bytes.to_vec()], "kind {}", frame.kind);
         } else {
-            let again = written_again(frame).unwrap_or_else(|error| panic!("kind {}: {error}", frame.kind));
-            assert_eq!(to_wire(again), *bytes, "kind {}", frame.kind);
+            let again = Frame::decode(frame.kind, &frame.header, &frame.payload)
+                .unwrap_or_else(|error| panic!("kind {}: {error}", frame.kind));
+            assert_eq!(to_wire(again.encode()), *bytes, "kind {}", frame.kind);
         }
     }
 }
@@ -83,10 +74,14 @@ const EVER: [u8; 17] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 32, 33, 64, 65, 66, 80, 8
 
 #[test]
 fn frames_of_the_first_release_are_understood_and_spoken() {
-    check(FIRST, &[&EVER[..], &[HERE, LEAVE, FAREWELL]].concat());
+    check(FIRST, &[&EVER[..], &[MY_ADDRESS, REMOVE_ME, YOU_WERE_REMOVED]].concat());
 }
 
 #[test]
 fn frames_of_the_second_release_are_understood_and_spoken() {
-    check(SECOND, &[&EVER[..], &[kinds::MISSING, HERE, LEAVE, DENIED, FAREWELL, THERE]].concat());
+    check(
+        SECOND,
+        &[&EVER[..], &[kinds::MISSING, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED, ADDRESS_OF]]
+            .concat(),
+    );
 }

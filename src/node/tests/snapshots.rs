@@ -1,10 +1,10 @@
 //! Snapshots as the driver makes and loads them.
 
 use super::*;
+use crate::node::address::Addresses;
 use crate::node::bridge::Answer;
+use crate::node::frames::{Frame, SnapshotFrame};
 use crate::node::server::feed::EMPTY_RDB;
-use crate::node::transfer;
-use crate::node::transfer::Frame;
 use crate::snapshot::{About, Done, Draft, Id, Job, SnapshotError};
 use std::path::PathBuf;
 
@@ -72,16 +72,17 @@ impl Driven {
         driven
     }
 
-    pub(super) fn transferred(&mut self, peer: NodeId) -> Vec<Frame> {
-        let sent = std::mem::take(&mut self.world.sent);
-        let frames = sent.into_iter().filter(|(to, frame)| *to == peer && transfer::is_kind(frame.kind));
+    pub(super) fn transferred(&mut self, peer: NodeId) -> Vec<SnapshotFrame> {
+        let frames = self.take_sent(|to, frame| match frame {
+            Frame::Snapshot(frame) if to == peer => Some(frame),
+            _ => None,
+        });
+        self.world.sent.clear();
         frames
-            .map(|(_, f)| transfer::decode(f.kind, &f.header, &Bytes::from(f.payloads.concat())).unwrap())
-            .collect()
     }
 
-    pub(super) fn hand(&mut self, from: NodeId, frame: Frame) {
-        let frame = transfer::encode(&frame);
+    pub(super) fn hand(&mut self, from: NodeId, frame: SnapshotFrame) {
+        let frame = Frame::Snapshot(frame).encode();
         let payload = Bytes::from(frame.payloads.concat());
         self.node.on_peer_frame(&mut self.world, from, frame.kind, &frame.header, &payload).unwrap();
         self.turn();
@@ -300,7 +301,7 @@ pub(super) fn restarted(rdb: &[u8]) -> Driven {
 /// The same, but the log was not purged of all that the snapshot holds.
 fn restarted_with_log_from(first: u64, rdb: &[u8]) -> Driven {
     let held: Vec<Entry> = (first..=6).map(|index| effects(index, 2, "SET f 1")).collect();
-    let entries = held.iter().map(|entry| wire::meta(entry).unwrap()).collect();
+    let entries = held.iter().map(|entry| entry_meta(entry).unwrap()).collect();
     let mut world = PaperWorld::new(held);
     world.begins_behind = first - 1;
     let start = Start {
@@ -316,8 +317,7 @@ fn restarted_with_log_from(first: u64, rdb: &[u8]) -> Driven {
         entries,
         snapshot: Some(about(5, 2, rdb)),
         members: vec![(first - 1, members(&[1, 2, 3]))],
-        address: format!("host:{}", 5000 + OWN),
-        peer_address: format!("host:{}", 15000 + OWN),
+        addresses: Addresses::new(format!("host:{}", 5000 + OWN), format!("host:{}", 15000 + OWN)),
         feed_token: b"token".to_vec(),
     };
     let node = Node::new(start, &mut world);
@@ -436,7 +436,7 @@ fn an_id_that_only_the_snapshot_remembers_is_not_given_out_again() {
     driven.persist();
     driven.acknowledge(2);
     driven.told();
-    driven.node.on_add_node(&mut driven.world, 77, 9, "host:1".to_string(), "host:2".to_string());
+    driven.node.on_add_node(&mut driven.world, 77, 9, Addresses::new("host:1", "host:2"));
     let answers = driven.answers();
     assert!(matches!(&answers[..], [Answer::Refused(text)] if text.contains("used once")), "{answers:?}");
 }

@@ -3,6 +3,7 @@
 use super::{stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::{Body, NodeId, Role};
 use crate::node::bridge::ToMain;
+use crate::node::frames::Encoded;
 
 const WRITE: [&str; 2] = ["SET a 1", "RAFT.MARK 1 1"];
 
@@ -11,7 +12,7 @@ pub(super) fn pass_until_told(leader: &mut Driven, half_seconds: u64) -> Option<
     for _ in 0..half_seconds {
         leader.world.now_us += 500_000;
         leader.turn();
-        let told = |(peer, frame): &(NodeId, crate::node::wire::Encoded)| (frame.kind == 8).then_some(*peer);
+        let told = |(peer, frame): &(NodeId, Encoded)| (frame.kind == 8).then_some(*peer);
         if let Some(peer) = leader.world.sent.iter().find_map(told) {
             return Some(peer);
         }

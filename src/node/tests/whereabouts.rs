@@ -2,11 +2,12 @@
 
 use super::changing::{here, notice, notices};
 use super::{Driven, OWN};
-use crate::node::notices::Notice;
+use crate::node::address::Addresses;
+use crate::node::frames::MembershipFrame;
 
-fn there(id: u64, port: u16) -> Notice {
-    let (peer_address, address) = (format!("host:{port}"), format!("host:{}", port - 10_000));
-    Notice::There { id, peer_address, address }
+fn there(id: u64, port: u16) -> MembershipFrame {
+    let addresses = Addresses::new(format!("host:{}", port - 10_000), format!("host:{port}"));
+    MembershipFrame::AddressOf { id, addresses }
 }
 
 /// Longer than an election timeout.

@@ -1,12 +1,13 @@
 //! The world of paper.
 
-use crate::consensus::{Body, NodeId, Position};
+use crate::consensus::{NodeId, Position};
 use crate::link::{FIRST_VERSION, PROTOCOL_VERSION};
 use crate::log::{Entry, Hole, LogError, WriteRequest};
 use crate::node::bridge::Bridge;
+use crate::node::frames::{kinds, Encoded};
 use crate::node::report::{LogReport, PeerReport};
 use crate::node::server::Server;
-use crate::node::{kinds, wire, Damage, World};
+use crate::node::{Damage, World};
 use crate::snapshot::Job;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -26,7 +27,7 @@ pub struct PaperWorld {
     pub now_us: u64,
     pub bridge: Bridge,
     replids: u64,
-    pub sent: Vec<(NodeId, wire::Encoded)>,
+    pub sent: Vec<(NodeId, Encoded)>,
     pub dialled: Vec<NodeId>,
     pub entries: Vec<Entry>,
     /// Entries that cannot be read; those with `true` are filled, and durable when the test says so.
@@ -174,14 +175,13 @@ impl World for PaperWorld {
         }
     }
 
-    fn send(&mut self, to: NodeId, frame: wire::Encoded) {
+    fn send_encoded(&mut self, to: NodeId, frame: Encoded) {
         assert!(
             kinds::since(frame.kind) <= self.peer_version(to),
             "node {to} does not know kind {}",
             frame.kind
         );
-        let hands_over = wire::decode(frame.kind, &frame.header, &Bytes::new())
-            .is_ok_and(|(message, _)| message.body == Body::TimeoutNow);
+        let hands_over = frame.kind == kinds::TIMEOUT_NOW;
         assert!(!hands_over || self.bridge.lease_until_us() == 0, "a successor is called under a lease");
         self.sent.push((to, frame));
     }

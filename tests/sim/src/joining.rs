@@ -6,7 +6,6 @@ use crate::machine::disk_error;
 use crate::network::Host;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::NodeId;
-use redisraft::node::address::Addresses;
 use redisraft::node::bridge::{Answer, ToNode};
 use redisraft::node::members::Members;
 use redisraft::node::Fatal;
@@ -36,7 +35,7 @@ impl Simulation {
         let (Some((unable, _)), Some(leader)) = (self.plan.unable, self.leader()) else { return };
         let process = self.machines[leader].process.as_ref().expect("it leads");
         let learners = &process.node.as_ref().expect("it leads").raft().membership().learners;
-        let peer_address = &self.machines[unable].names.peer_address;
+        let peer_address = &self.machines[unable].addresses.peers;
         let is_there = |(id, address): &&(NodeId, String)| learners.contains(id) && address == peer_address;
         let Some((id, _)) = process.world.peers.iter().find(is_there) else { return };
         let id = *id;
@@ -69,12 +68,13 @@ impl Simulation {
     /// `RAFT.NODE INVITE` reaches a server.
     pub fn invite(&mut self, to: Host, joiner: Host, life: u64) {
         self.send_away(joiner);
-        let (names, in_memory) = (self.machines[joiner].names.clone(), self.machines[joiner].in_memory);
+        let (addresses, in_memory) =
+            (self.machines[joiner].addresses.clone(), self.machines[joiner].in_memory);
         let machine = &mut self.machines[to];
         let Some(process) = machine.process.as_mut().filter(|process| process.node.is_some()) else { return };
         let ticket = process.server.new_ticket();
         machine.tickets.insert(ticket, (joiner, life));
-        let addresses = Addresses { clients: names.address, peers: names.peer_address };
+
         process.world.bridge.tell_raft(match in_memory {
             true => ToNode::AddInMemory { ticket, addresses },
             false => ToNode::AddNode { ticket, id: 0, addresses },
@@ -111,14 +111,14 @@ impl Simulation {
             }
         };
         let local_us = machine.clock.local_us(now_us);
-        let names = machine.names.clone();
+        let addresses = machine.addresses.clone();
         (machine.promise, machine.snapshot_index, machine.last_id) = (None, 0, id);
         let process = machine.process_of(life).expect("checked above");
         process.world.store = Some(store);
         process.world.replacing = None;
         process.world.snapshots = Some(snapshots);
         process.world.now_us = local_us;
-        process.start_node(id, &names).expect("an empty log");
+        process.start_node(id, &addresses).expect("an empty log");
         let members = Members::decode(&members).expect("made by a node");
         process.node.as_mut().expect("just started").set_known_members(&mut process.world, members);
         if process.world.is_dead() {

@@ -81,7 +81,7 @@ impl Simulation {
             left.into_iter().filter(|bundle| !self.history.is_audited(*bundle, self.audit_from_us)).collect();
         let Some(bundle) = self.to_audit.first().copied() else { return };
         if self.clients[auditor].connection.is_none() {
-            let address = self.leader().map(|host| self.machines[host].names.address.clone());
+            let address = self.leader().map(|host| self.machines[host].addresses.clients.clone());
             if !self.connect(auditor, address.as_deref()) {
                 return;
             }
@@ -104,7 +104,7 @@ impl Simulation {
         let process = self.machines[leader].process.as_ref().expect("it leads");
         let address = process.world.peers.iter().find(|(peer, _)| *peer == id).map(|(_, address)| address);
         self.machines.iter().all(|machine| {
-            machine.last_id != id && address.is_some_and(|address| machine.names.peer_address != *address)
+            machine.last_id != id && address.is_some_and(|address| machine.addresses.peers != *address)
         })
     }
 

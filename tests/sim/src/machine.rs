@@ -5,7 +5,7 @@ use crate::coverage;
 use crate::disk::{was_injected, Content, Crash, SimDisk};
 use crate::network::Host;
 use crate::plan::Plan;
-use crate::process::{Names, Process, RaftEvent};
+use crate::process::{Process, RaftEvent};
 use crate::random::Random;
 use crate::redis::{Dataset, Server};
 use crate::simulation::{Event, Simulation};
@@ -17,6 +17,7 @@ use redisraft::consensus::{Membership, NodeId};
 use redisraft::link::{FIRST_VERSION, PROTOCOL_VERSION};
 use redisraft::log::{Entry, HardState, Identity, Kind, LogError, Options, Recovery, WriteRequest};
 use redisraft::node;
+use redisraft::node::address::Addresses;
 use redisraft::node::bridge::Ticket;
 use redisraft::node::members::{Member, Members};
 use redisraft::node::settings::Settings;
@@ -29,7 +30,7 @@ use std::sync::Arc;
 
 pub struct Machine {
     host: Host,
-    pub names: Names,
+    pub addresses: Addresses,
     pub disk: SimDisk,
     pub clock: Clock,
     /// What the wall clock shows more than the true time.
@@ -110,7 +111,7 @@ impl Machine {
         let id = if host < plan.founders { host as u64 + 1 } else { 0 };
         Machine {
             host,
-            names: Names { address: format!("n{host}:5000"), peer_address: format!("n{host}:15000") },
+            addresses: Addresses { clients: format!("n{host}:5000"), peers: format!("n{host}:15000") },
             disk: SimDisk::new(Random::new(seed, 200 + host as u64)),
             clock: Clock::new(random.below(1 << 40), rate_ppm),
             wall_skew_ms: random.below(2_000),
@@ -176,8 +177,8 @@ impl Machine {
     fn member(&self) -> Member {
         Member {
             voting: true,
-            address: self.names.address.clone(),
-            peer_address: self.names.peer_address.clone(),
+            address: self.addresses.clients.clone(),
+            peer_address: self.addresses.peers.clone(),
             in_memory: self.in_memory,
         }
     }
@@ -382,7 +383,7 @@ impl Simulation {
         process.world.snapshots = snapshots;
         let seed = machine.random.draw();
         if has_log {
-            if let Err(fatal) = process.start_node(seed, &machine.names) {
+            if let Err(fatal) = process.start_node(seed, &machine.addresses) {
                 drop(process);
                 return self.start_failed(host, &fatal);
             }

@@ -28,8 +28,8 @@ impl Simulation {
             let machine = &mut self.machines[host];
             machine.moves += 1;
             let moves = machine.moves;
-            machine.names.address = format!("n{host}-{moves}:5000");
-            machine.names.peer_address = format!("n{host}-{moves}:15000");
+            machine.addresses.clients = format!("n{host}-{moves}:5000");
+            machine.addresses.peers = format!("n{host}-{moves}:15000");
             coverage::mark("machine moved");
         }
     }

@@ -12,6 +12,7 @@ use crate::wire::Wire;
 use crate::world::SimWorld;
 use bytes::Bytes;
 use redisraft::consensus::{NodeId, Position};
+use redisraft::node::address::Addresses;
 use redisraft::node::bridge::{ToMain, ToRaft, ToRuntime};
 use redisraft::node::requests::without_node;
 use redisraft::node::settings::Settings;
@@ -33,13 +34,6 @@ pub enum RaftEvent {
     FeedPsync { replid: String, offset: i64 },
     FeedAck { offset: u64 },
     FeedLost,
-}
-
-/// Who this process tells others that it is.
-#[derive(Clone, Debug)]
-pub struct Names {
-    pub address: String,
-    pub peer_address: String,
 }
 
 pub struct Process {
@@ -97,7 +91,7 @@ impl Process {
     }
 
     /// Starts the node that the log describes, and tells the server to follow it.
-    pub fn start_node(&mut self, seed: u64, names: &Names) -> Result<(), Fatal> {
+    pub fn start_node(&mut self, seed: u64, addresses: &Addresses) -> Result<(), Fatal> {
         // Memory is not a disk that is read too seldom (`src/node/runtime/world.rs`).
         let scrub_bytes_per_s = if self.settings.persist { self.settings.log_scrub_bytes_per_s } else { 0 };
         self.world.scrub_bytes_per_s = scrub_bytes_per_s;
@@ -124,8 +118,7 @@ impl Process {
             entries,
             snapshot,
             members,
-            address: names.address.clone(),
-            peer_address: names.peer_address.clone(),
+            addresses: addresses.clone(),
             feed_token: self.feed_token.clone(),
         };
         (self.durable_told, self.judged) = (0, 0);

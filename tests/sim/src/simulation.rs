@@ -19,7 +19,8 @@ use crate::worst::Worst;
 use redisraft::consensus::{NodeId, Role};
 use redisraft::link::OutFrame;
 use redisraft::node::bridge::Answer;
-use redisraft::node::{kinds, Fatal};
+use redisraft::node::frames::kinds;
+use redisraft::node::Fatal;
 use std::collections::BTreeMap;
 
 /// What a write takes where it goes to memory.
@@ -399,7 +400,7 @@ impl Simulation {
     /// The machine of a node, if it is at this address.
     pub fn found_at(&self, id: NodeId, peer_address: &str) -> Option<Host> {
         let is_there =
-            |machine: &Machine| machine.node_id() == Some(id) && machine.names.peer_address == peer_address;
+            |machine: &Machine| machine.node_id() == Some(id) && machine.addresses.peers == peer_address;
         self.machines.iter().position(is_there)
     }
 

@@ -27,7 +27,7 @@ impl Simulation {
         let now_us = self.now_us();
         let anybody = self.asking.index(self.machines.len());
         let host = address
-            .and_then(|address| self.machines.iter().position(|machine| machine.names.address == address))
+            .and_then(|address| self.machines.iter().position(|machine| machine.addresses.clients == address))
             .unwrap_or(anybody);
         // A write that waits there would hold all reads back.
         let shunned = now_us < self.machines[host].node_stalled_until_us;

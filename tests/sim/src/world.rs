@@ -10,9 +10,10 @@ use redisraft::consensus::{NodeId, Position};
 use redisraft::link::FIRST_VERSION;
 use redisraft::log::{self, Entry, Hole, LogError, WriteRequest};
 use redisraft::node::bridge::Bridge;
+use redisraft::node::frames::{kinds, Encoded};
 use redisraft::node::report::{LogReport, PeerReport};
 use redisraft::node::server::Server;
-use redisraft::node::{kinds, wire, Damage, World};
+use redisraft::node::{Damage, World};
 use redisraft::snapshot::Job;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -65,7 +66,7 @@ pub struct SimWorld {
     pub crash_replacing_per_mille: u64,
     pub links: Links,
     /// Frames of this turn.
-    pub sent: Vec<(NodeId, wire::Encoded)>,
+    pub sent: Vec<(NodeId, Encoded)>,
     pub peers: Vec<(NodeId, String)>,
     /// Those of them whose link takes frames.
     pub connected: Vec<NodeId>,
@@ -160,7 +161,7 @@ impl World for SimWorld {
         self.versions.get(&peer).copied().unwrap_or(FIRST_VERSION)
     }
 
-    fn send(&mut self, to: NodeId, frame: wire::Encoded) {
+    fn send_encoded(&mut self, to: NodeId, frame: Encoded) {
         if self.lives() {
             let version = self.peer_version(to);
             assert!(

@@ -1,13 +1,14 @@
 //! The frames by which nodes compare their datasets, see `comparison`.
 
+use super::fields::Fields;
 use super::kinds::{COMPARE, DIFFERS, DIGEST, RENEW};
-use super::server::{Digest, DIGEST_BYTES};
-use super::wire::{Encoded, Fields, WireError};
+use super::{Encoded, WireError};
 use crate::consensus::{Index, Position};
+use crate::node::server::{Digest, DIGEST_BYTES};
 use bytes::Bytes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Frame {
+pub enum ComparisonFrame {
     /// The leader asks for the digest of the dataset that holds the entries up to `at`, and no others.
     Compare { at: Position },
     /// The answer. `None`: the dataset was past that entry, or the server could not compute it.
@@ -18,40 +19,35 @@ pub enum Frame {
     Renew { through: Index },
 }
 
-/// Whether a frame of this kind is one of these.
-pub fn is_kind(kind: u8) -> bool {
-    matches!(kind, COMPARE | DIGEST | DIFFERS | RENEW)
-}
-
-pub fn encode(frame: &Frame) -> Encoded {
+pub(super) fn encode(frame: &ComparisonFrame) -> Encoded {
     let position = |at: &Position| [at.index.to_le_bytes(), at.term.to_le_bytes()].concat();
     let (kind, header) = match frame {
-        Frame::Compare { at } => (COMPARE, position(at)),
-        Frame::Digest { at, digest } => {
+        ComparisonFrame::Compare { at } => (COMPARE, position(at)),
+        ComparisonFrame::Digest { at, digest } => {
             (DIGEST, [position(at), digest.map_or(Vec::new(), Vec::from)].concat())
         }
-        Frame::Differs { at } => (DIFFERS, position(at)),
-        Frame::Renew { through } => (RENEW, through.to_le_bytes().to_vec()),
+        ComparisonFrame::Differs { at } => (DIFFERS, position(at)),
+        ComparisonFrame::Renew { through } => (RENEW, through.to_le_bytes().to_vec()),
     };
     Encoded { kind, header, payloads: Vec::new() }
 }
 
 /// # Errors
 /// What has another form than [`encode`] gives it.
-pub fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Frame, WireError> {
+pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<ComparisonFrame, WireError> {
     let mut fields = Fields::new(kind, header);
     let frame = match kind {
-        COMPARE => Frame::Compare { at: fields.position()? },
+        COMPARE => ComparisonFrame::Compare { at: fields.position()? },
         DIGEST => {
             let at = fields.position()?;
             let digest = match fields.is_empty() {
                 true => None,
                 false => Some(fields.take(DIGEST_BYTES)?.try_into().expect("as many bytes as were taken")),
             };
-            Frame::Digest { at, digest }
+            ComparisonFrame::Digest { at, digest }
         }
-        DIFFERS => Frame::Differs { at: fields.position()? },
-        RENEW => Frame::Renew { through: fields.u64()? },
+        DIFFERS => ComparisonFrame::Differs { at: fields.position()? },
+        RENEW => ComparisonFrame::Renew { through: fields.u64()? },
         kind => return Err(WireError::UnknownKind { kind }),
     };
     fields.end()?;
@@ -69,14 +65,13 @@ mod tests {
     fn frames_come_back_and_nothing_else_does() {
         let at = Position { index: 7, term: 3 };
         for frame in [
-            Frame::Compare { at },
-            Frame::Digest { at, digest: None },
-            Frame::Digest { at, digest: Some([9; DIGEST_BYTES]) },
-            Frame::Differs { at },
-            Frame::Renew { through: u64::MAX },
+            ComparisonFrame::Compare { at },
+            ComparisonFrame::Digest { at, digest: None },
+            ComparisonFrame::Digest { at, digest: Some([9; DIGEST_BYTES]) },
+            ComparisonFrame::Differs { at },
+            ComparisonFrame::Renew { through: u64::MAX },
         ] {
             let Encoded { kind, mut header, .. } = encode(&frame);
-            assert!(is_kind(kind));
             assert_eq!(decode(kind, &header, &Bytes::new()), Ok(frame));
             assert!(decode(kind, &header, &Bytes::from_static(b"x")).is_err());
             assert!(

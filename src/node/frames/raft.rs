@@ -4,70 +4,16 @@
 //! bytes one after the other. Whatever arrives is untrusted until this file has read it to the end: a frame
 //! that is short, long, or whose payload fails its checksum is an error, and the core never sees it.
 
+use super::fields::{decode_entries, put_entries, Fields, ENTRY_HEADER_BYTES};
 use super::kinds::*;
-use super::members::Members;
-use crate::consensus::{Body, EntryKind, EntryMeta, Message, Position};
-use crate::limits::{MAX_ENTRIES_PER_MESSAGE, MAX_ENTRY_BYTES};
+use super::{Encoded, Payload, WireError};
+use crate::consensus::{Body, EntryKind, EntryMeta, Message};
 use crate::log::{Entry, Kind};
-use byteorder::{ByteOrder, LittleEndian};
-use bytes::Bytes;
+use crate::node::members::Members;
 use std::sync::Arc;
-use thiserror::Error;
-
-/// Header bytes of one entry in an AppendEntries: term, kind, length, checksum.
-const ENTRY_HEADER_BYTES: usize = 8 + 1 + 4 + 4;
-
-#[derive(Debug, Error, PartialEq, Eq)]
-pub enum WireError {
-    #[error("peer frame of kind {kind}: unknown")]
-    UnknownKind { kind: u8 },
-    #[error("peer frame of kind {kind}: header of {length} bytes is too short or too long")]
-    Length { kind: u8, length: usize },
-    #[error("peer frame of kind {kind}: byte {value} where 0 or 1 is allowed")]
-    NotABool { kind: u8, value: u8 },
-    #[error("peer frame with {count} entries; at most {MAX_ENTRIES_PER_MESSAGE} are allowed")]
-    TooManyEntries { count: usize },
-    #[error("peer frame: entry {index} has unknown kind {kind}")]
-    EntryKind { index: u64, kind: u8 },
-    #[error("peer frame: entry {index} says {says} bytes, the frame holds {holds}")]
-    EntryLength { index: u64, says: usize, holds: usize },
-    #[error("peer frame: entry {index} fails its checksum (expected {expected:#010x}, found {found:#010x})")]
-    EntryChecksum { index: u64, expected: u32, found: u32 },
-    #[error("offer of a snapshot: {error}")]
-    Offer { error: String },
-    #[error(
-        "part of a snapshot at byte {offset} fails its checksum (expected {expected:08x}, found {found:08x})"
-    )]
-    PartChecksum { offset: u64, expected: u32, found: u32 },
-    #[error("peer frame: entry {index}: {error}")]
-    Membership { index: u64, error: super::members::MembersError },
-    #[error("peer frame: not the one entry {index} of term {term} that it names")]
-    NotTheEntry { index: u64, term: u64 },
-}
-
-/// A message ready for a link: the payload's parts are sent one after the other.
-pub struct Encoded {
-    pub kind: u8,
-    pub header: Vec<u8>,
-    pub payloads: Vec<Bytes>,
-}
-
-/// The payload of a frame that has come.
-#[derive(Clone, Copy)]
-pub struct Payload<'a> {
-    pub bytes: &'a Bytes,
-    /// Of all of it, if that was made while it came.
-    pub crc: Option<u32>,
-}
-
-impl<'a> From<&'a Bytes> for Payload<'a> {
-    fn from(bytes: &'a Bytes) -> Payload<'a> {
-        Payload { bytes, crc: None }
-    }
-}
 
 /// `entries`: for an Append, its entries with payloads, in order; empty otherwise.
-pub fn encode(message: &Message, entries: &[Entry]) -> Encoded {
+pub(super) fn encode(message: &Message, entries: &[Entry]) -> Encoded {
     let mut header = Vec::with_capacity(48 + entries.len() * ENTRY_HEADER_BYTES);
     let mut put = |value: u64| header.extend_from_slice(&value.to_le_bytes());
     put(message.term);
@@ -129,72 +75,8 @@ pub fn encode(message: &Message, entries: &[Entry]) -> Encoded {
     Encoded { kind, header, payloads: entries.iter().map(|e| e.payload.clone()).collect() }
 }
 
-pub(super) fn put_entries(header: &mut Vec<u8>, entries: &[Entry]) {
-    header.extend_from_slice(&(entries.len() as u32).to_le_bytes());
-    for entry in entries {
-        header.extend_from_slice(&entry.term.to_le_bytes());
-        header.push(entry.kind as u8);
-        header.extend_from_slice(&(entry.payload.len() as u32).to_le_bytes());
-        header.extend_from_slice(&entry.payload_crc.to_le_bytes());
-    }
-}
-
-/// Takes the header apart; every read is checked.
-pub(super) struct Fields<'a> {
-    kind: u8,
-    whole: usize,
-    rest: &'a [u8],
-}
-
-impl<'a> Fields<'a> {
-    pub fn new(kind: u8, header: &'a [u8]) -> Fields<'a> {
-        Fields { kind, whole: header.len(), rest: header }
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.rest.is_empty()
-    }
-
-    /// Nothing may be left over.
-    pub fn end(&self) -> Result<(), WireError> {
-        match self.rest.is_empty() {
-            true => Ok(()),
-            false => Err(WireError::Length { kind: self.kind, length: self.whole }),
-        }
-    }
-
-    pub fn take(&mut self, count: usize) -> Result<&'a [u8], WireError> {
-        if self.rest.len() < count {
-            return Err(WireError::Length { kind: self.kind, length: self.whole });
-        }
-        let (head, tail) = self.rest.split_at(count);
-        self.rest = tail;
-        Ok(head)
-    }
-
-    pub fn u64(&mut self) -> Result<u64, WireError> {
-        Ok(LittleEndian::read_u64(self.take(8)?))
-    }
-
-    pub fn u32(&mut self) -> Result<u32, WireError> {
-        Ok(LittleEndian::read_u32(self.take(4)?))
-    }
-
-    fn bool(&mut self) -> Result<bool, WireError> {
-        match self.take(1)?[0] {
-            0 => Ok(false),
-            1 => Ok(true),
-            value => Err(WireError::NotABool { kind: self.kind, value }),
-        }
-    }
-
-    pub fn position(&mut self) -> Result<Position, WireError> {
-        Ok(Position { index: self.u64()?, term: self.u64()? })
-    }
-}
-
 /// A message and, for an Append, its entries with payloads (slices of `payload`), checked.
-pub fn decode<'a>(
+pub(super) fn decode<'a>(
     kind: u8,
     header: &[u8],
     payload: impl Into<Payload<'a>>,
@@ -212,7 +94,7 @@ pub fn decode<'a>(
             let prev = fields.position()?;
             let (commit, round) = (fields.u64()?, fields.u64()?);
             entries = decode_entries(&mut fields, prev.index, payload)?;
-            let metas = entries.iter().map(meta).collect::<Result<_, _>>()?;
+            let metas = entries.iter().map(entry_meta).collect::<Result<_, _>>()?;
             let lease_us = if fields.is_empty() { 0 } else { fields.u64()? };
             Body::Append { prev, entries: metas, commit, round, lease_us }
         }
@@ -236,48 +118,8 @@ pub fn decode<'a>(
     Ok((Message { term, body }, entries))
 }
 
-/// The entries that `fields` describe and whose payloads are all of `payload`; the first comes after `prev_index`.
-pub(super) fn decode_entries(
-    fields: &mut Fields,
-    prev_index: u64,
-    Payload { bytes: payload, crc }: Payload,
-) -> Result<Vec<Entry>, WireError> {
-    let count = fields.u32()? as usize;
-    if count > MAX_ENTRIES_PER_MESSAGE {
-        return Err(WireError::TooManyEntries { count });
-    }
-    // Nothing is made room for that is not there.
-    let mut entries = Vec::with_capacity(count.min(fields.rest.len() / ENTRY_HEADER_BYTES));
-    let mut at = 0;
-    for i in 0..count {
-        let index = prev_index.saturating_add(1 + i as u64);
-        let term = fields.u64()?;
-        let kind = fields.take(1)?[0];
-        let kind = kind_of(kind).ok_or(WireError::EntryKind { index, kind })?;
-        let (length, payload_crc) = (fields.u32()? as usize, fields.u32()?);
-        if length > MAX_ENTRY_BYTES || length > payload.len() - at {
-            return Err(WireError::EntryLength { index, says: length, holds: payload.len() - at });
-        }
-        let bytes = payload.slice(at..at + length);
-        at += length;
-        let found = crc.filter(|_| length == payload.len()).unwrap_or_else(|| crc32fast::hash(&bytes));
-        if found != payload_crc {
-            return Err(WireError::EntryChecksum { index, expected: payload_crc, found });
-        }
-        entries.push(Entry { index, term, kind, payload: bytes, payload_crc });
-    }
-    match at == payload.len() {
-        true => Ok(entries),
-        false => Err(WireError::EntryLength { index: prev_index, says: at, holds: payload.len() }),
-    }
-}
-
-fn kind_of(byte: u8) -> Option<Kind> {
-    [Kind::Normal, Kind::NoOp, Kind::Membership].into_iter().find(|kind| *kind as u8 == byte)
-}
-
 /// What the core must know of an entry.
-pub fn meta(entry: &Entry) -> Result<EntryMeta, WireError> {
+pub fn entry_meta(entry: &Entry) -> Result<EntryMeta, WireError> {
     let kind = match entry.kind {
         Kind::Normal => EntryKind::Normal,
         Kind::NoOp => EntryKind::NoOp,
@@ -293,6 +135,8 @@ pub fn meta(entry: &Entry) -> Result<EntryMeta, WireError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consensus::Position;
+    use bytes::Bytes;
 
     fn entry(index: u64, payload: &'static [u8]) -> Entry {
         let payload_crc = crc32fast::hash(payload);
@@ -301,7 +145,7 @@ mod tests {
 
     fn append() -> (Message, Vec<Entry>) {
         let entries = vec![entry(8, b"one"), entry(9, b""), entry(10, b"three")];
-        let metas = entries.iter().map(|e| meta(e).unwrap()).collect();
+        let metas = entries.iter().map(|e| entry_meta(e).unwrap()).collect();
         let prev = Position { index: 7, term: 2 };
         let body = Body::Append { prev, entries: metas, commit: 6, round: 11, lease_us: 0 };
         (Message { term: 4, body }, entries)

@@ -7,14 +7,15 @@
 //!           -- Part id, offset, bytes -->
 //! ```
 
+use super::fields::Fields;
 use super::kinds::{OFFER, PART, WANT};
-use super::wire::{Encoded, Fields, WireError};
+use super::{Encoded, WireError};
 use crate::snapshot::{About, Id};
 use bytes::Bytes;
 use std::path::Path;
 
-#[derive(Debug, PartialEq, Eq)]
-pub enum Frame {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SnapshotFrame {
     /// A snapshot that the receiver needs; repeated until it has it.
     Offer(Box<About>),
     /// The part from `offset` on, at most `bytes` long.
@@ -30,30 +31,25 @@ pub enum Frame {
     },
 }
 
-/// Whether a frame of this kind is one of these.
-pub fn is_kind(kind: u8) -> bool {
-    matches!(kind, OFFER | WANT | PART)
-}
-
 fn put_id(header: &mut Vec<u8>, id: Id, offset: u64) {
     for value in [id.index, id.term, id.bytes, u64::from(id.crc), offset] {
         header.extend_from_slice(&value.to_le_bytes());
     }
 }
 
-pub fn encode(frame: &Frame) -> Encoded {
+pub(super) fn encode(frame: &SnapshotFrame) -> Encoded {
     let mut header = Vec::with_capacity(48);
     let (kind, payloads) = match frame {
-        Frame::Offer(about) => {
+        SnapshotFrame::Offer(about) => {
             header = about.encode();
             (OFFER, Vec::new())
         }
-        Frame::Want { id, offset, bytes } => {
+        SnapshotFrame::Want { id, offset, bytes } => {
             put_id(&mut header, *id, *offset);
             header.extend_from_slice(&bytes.to_le_bytes());
             (WANT, Vec::new())
         }
-        Frame::Part { id, offset, bytes } => {
+        SnapshotFrame::Part { id, offset, bytes } => {
             put_id(&mut header, *id, *offset);
             header.extend_from_slice(&crc32fast::hash(bytes).to_le_bytes());
             (PART, vec![bytes.clone()])
@@ -70,18 +66,18 @@ fn id_and_offset(fields: &mut Fields) -> Result<(Id, u64), WireError> {
 
 /// # Errors
 /// What is not whole, has something left over, or fails its checksum.
-pub fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Frame, WireError> {
+pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<SnapshotFrame, WireError> {
     let mut fields = Fields::new(kind, header);
     let frame = match kind {
         OFFER if payload.is_empty() => {
             let about = About::decode(header, Path::new("a peer's offer"));
             return about
-                .map(|about| Frame::Offer(Box::new(about)))
+                .map(|about| SnapshotFrame::Offer(Box::new(about)))
                 .map_err(|error| WireError::Offer { error: error.to_string() });
         }
         WANT if payload.is_empty() => {
             let (id, offset) = id_and_offset(&mut fields)?;
-            Frame::Want { id, offset, bytes: fields.u32()? }
+            SnapshotFrame::Want { id, offset, bytes: fields.u32()? }
         }
         PART => {
             let (id, offset) = id_and_offset(&mut fields)?;
@@ -89,7 +85,7 @@ pub fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Frame, WireErr
             if expected != found {
                 return Err(WireError::PartChecksum { offset, expected, found });
             }
-            Frame::Part { id, offset, bytes: payload.clone() }
+            SnapshotFrame::Part { id, offset, bytes: payload.clone() }
         }
         kind => return Err(WireError::UnknownKind { kind }),
     };
@@ -110,12 +106,12 @@ mod tests {
         }
     }
 
-    fn frames() -> [Frame; 3] {
+    fn frames() -> [SnapshotFrame; 3] {
         let id = about().id;
         [
-            Frame::Offer(Box::new(about())),
-            Frame::Want { id, offset: 5, bytes: 64 },
-            Frame::Part { id, offset: 5, bytes: Bytes::from_static(b"part") },
+            SnapshotFrame::Offer(Box::new(about())),
+            SnapshotFrame::Want { id, offset: 5, bytes: 64 },
+            SnapshotFrame::Part { id, offset: 5, bytes: Bytes::from_static(b"part") },
         ]
     }
 
@@ -123,7 +119,6 @@ mod tests {
     fn frames_come_back_as_they_were() {
         for frame in frames() {
             let encoded = encode(&frame);
-            assert!(is_kind(encoded.kind));
             let decoded = decode(encoded.kind, &encoded.header, &Bytes::from(encoded.payloads.concat()));
             assert_eq!(decoded, Ok(frame));
         }

@@ -1,0 +1,89 @@
+//! The facts that a node reports about itself, and their form in a frame.
+//!
+//! The text has one `key=value` per line. Unknown keys are ignored, so a new fact needs no new protocol version.
+
+use crate::consensus::Index;
+use crate::node::server::Server;
+
+/// Longest `trouble`, in bytes.
+const MAX_TROUBLE_BYTES: usize = 1024;
+
+/// What one node says of itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Facts {
+    /// `None`: it runs a server that this node does not know.
+    pub server: Option<Server>,
+    /// Version of the module.
+    pub module: String,
+    /// The last entry whose effects its server holds.
+    pub applied: Index,
+    /// Why its server cannot work, in one line; empty: nothing is known against it.
+    pub trouble: String,
+    /// It does not stand for election: its disk or its server stands still, or its dataset is wrong.
+    pub abstains: bool,
+}
+
+impl Facts {
+    pub(super) fn to_text(&self) -> String {
+        let server = self.server.map_or(String::new(), |server| server.to_string());
+        let trouble = shortened(&self.trouble).replace(char::is_control, " ");
+        let abstains = if self.abstains { "yes" } else { "no" };
+        let Facts { module, applied, .. } = self;
+        format!("server={server}\nmodule={module}\napplied={applied}\ntrouble={trouble}\nabstains={abstains}")
+    }
+
+    /// `None`: a line that is none, or a number that is none.
+    pub(super) fn from_text(text: &str) -> Option<Facts> {
+        let mut facts = Facts::default();
+        for line in text.split('\n') {
+            let (key, value) = line.split_once('=')?;
+            if value.contains(char::is_control) {
+                return None;
+            }
+            match key {
+                "server" => facts.server = value.parse().ok(),
+                "module" => facts.module = value.to_string(),
+                "applied" => facts.applied = value.parse().ok()?,
+                "trouble" => facts.trouble = shortened(value).to_string(),
+                "abstains" => facts.abstains = value == "yes",
+                _ => {}
+            }
+        }
+        Some(facts)
+    }
+}
+
+/// As much of `trouble` as is told, cut between two characters.
+fn shortened(trouble: &str) -> &str {
+    let end = (0..=MAX_TROUBLE_BYTES.min(trouble.len())).rev().find(|at| trouble.is_char_boundary(*at));
+    &trouble[..end.unwrap_or(0)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn facts_come_back_as_they_were() {
+        let server = Some("valkey 8.1.1".parse().expect("a server"));
+        let trouble = "DB index is out of range: set databases 32 – as the others have".to_string();
+        let facts = Facts { server, module: "0.1.0".into(), applied: u64::MAX, trouble, abstains: true };
+        assert_eq!(Facts::from_text(&facts.to_text()), Some(facts.clone()));
+        assert_eq!(Facts::from_text(&Facts::default().to_text()), Some(Facts::default()));
+        let long = Facts { trouble: "é\n".repeat(MAX_TROUBLE_BYTES), ..facts };
+        let read = Facts::from_text(&long.to_text()).expect("one line, of a limited length");
+        assert!(read.trouble.starts_with("é é ") && read.trouble.len() <= MAX_TROUBLE_BYTES);
+    }
+
+    #[test]
+    fn facts_of_a_newer_release_are_ignored_and_those_of_an_older_one_missed() {
+        let facts = Facts::from_text("colour=a=b\napplied=7\nserver=memcached 1.6.9").expect("facts");
+        assert_eq!(facts, Facts { applied: 7, ..Facts::default() });
+        let long =
+            Facts::from_text(&format!("trouble={}", "x".repeat(2 * MAX_TROUBLE_BYTES))).expect("facts");
+        assert_eq!(long.trouble.len(), MAX_TROUBLE_BYTES, "whatever a peer says");
+        for text in ["", "applied", "applied=", "applied=-1", "applied=7\n", "trouble=a\rb"] {
+            assert_eq!(Facts::from_text(text), None, "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The first byte of each frame: its kind.
+//!
+//! Each family of frames owns a range of kinds. A released kind never changes its number or its form.
+
+use crate::link::FIRST_VERSION;
+
+// Frame::Raft: 1 to 31.
+pub const PRE_VOTE: u8 = 1;
+pub const PRE_VOTE_REPLY: u8 = 2;
+pub const VOTE: u8 = 3;
+pub const VOTE_REPLY: u8 = 4;
+pub const APPEND: u8 = 5;
+pub const APPENDED: u8 = 6;
+pub const REFUSED: u8 = 7;
+pub const TIMEOUT_NOW: u8 = 8;
+pub const FORGOT: u8 = 9;
+pub const REMEMBER: u8 = 10;
+pub const MISSING: u8 = 11;
+
+// Frame::Entry: 32 to 47.
+pub const FETCH: u8 = 32;
+pub const FETCHED: u8 = 33;
+
+// Frame::Membership: 48 to 63.
+pub const MY_ADDRESS: u8 = 48;
+pub const REMOVE_ME: u8 = 49;
+pub const REMOVE_REFUSED: u8 = 50;
+pub const YOU_WERE_REMOVED: u8 = 51;
+pub const ADDRESS_OF: u8 = 52;
+pub const FACTS: u8 = 53;
+
+// Frame::Snapshot: 64 to 79.
+pub const OFFER: u8 = 64;
+pub const WANT: u8 = 65;
+pub const PART: u8 = 66;
+
+// Frame::Read: 80 to 95.
+pub const READ_ASK: u8 = 80;
+pub const READ_INDEX: u8 = 81;
+
+// Frame::Comparison: 96 to 111.
+pub const COMPARE: u8 = 96;
+pub const DIGEST: u8 = 97;
+pub const DIFFERS: u8 = 98;
+pub const RENEW: u8 = 99;
+
+/// The version of the peer protocol that brought this kind: nodes that speak a lower one are not sent it.
+pub fn since(kind: u8) -> u32 {
+    match kind {
+        FACTS | COMPARE | DIGEST | DIFFERS | RENEW => 2,
+        _ => FIRST_VERSION,
+    }
+}

@@ -1,0 +1,169 @@
+//! What nodes tell each other about themselves and membership, outside of consensus: where they are, what they run, that they
+//! want to leave, that they have been taken out. All of it is only ever a hint or a request; the log alone decides who is a member.
+
+use super::kinds::{ADDRESS_OF, FACTS, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
+use super::{Encoded, Facts, WireError};
+use crate::consensus::NodeId;
+use crate::node::address::{Addresses, HostPort};
+use bytes::Bytes;
+
+/// Longest reason that is sent, in bytes.
+const MAX_REASON_BYTES: usize = 1024;
+/// Ends every notice: the beginning of an address is an address, too, and a member would be looked for there.
+pub(crate) const END: &str = "\n";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MembershipFrame {
+    /// "Peers find me at this address, clients at that one." Said to each peer when a link to it is up.
+    MyAddress(Addresses),
+    /// To the leader: "node `id`, a member, has told me that it is at another place than the log says".
+    AddressOf { id: NodeId, addresses: Addresses },
+    /// To the leader: "take me out of the membership".
+    RemoveMe,
+    /// Answer to `RemoveMe`: it is not done.
+    RemoveRefused { reason: String },
+    /// "A committed membership has taken node `id` out", to that node.
+    YouWereRemoved { id: NodeId },
+    /// What this node runs, and how far it is. Not to nodes of version 1.
+    Facts(Facts),
+}
+
+pub(super) fn encode(notice: &MembershipFrame) -> Encoded {
+    let (kind, header) = match notice {
+        MembershipFrame::MyAddress(addresses) => {
+            (MY_ADDRESS, format!("{} {}", addresses.peers, addresses.clients))
+        }
+        MembershipFrame::AddressOf { id, addresses } => {
+            (ADDRESS_OF, format!("{id} {} {}", addresses.peers, addresses.clients))
+        }
+        MembershipFrame::RemoveMe => (REMOVE_ME, String::new()),
+        MembershipFrame::YouWereRemoved { id } => (YOU_WERE_REMOVED, id.to_string()),
+        MembershipFrame::Facts(facts) => (FACTS, facts.to_text()),
+        MembershipFrame::RemoveRefused { reason } => {
+            let end = (0..=MAX_REASON_BYTES.min(reason.len())).rev().find(|at| reason.is_char_boundary(*at));
+            (REMOVE_REFUSED, reason[..end.unwrap_or(0)].to_string())
+        }
+    };
+    Encoded { kind, header: (header + END).into_bytes(), payloads: Vec::new() }
+}
+
+/// # Errors
+/// What has another form than [`encode`] gives it.
+pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<MembershipFrame, WireError> {
+    let error = WireError::Length { kind, length: header.len() + payload.len() };
+    let text = std::str::from_utf8(header).ok().and_then(|text| text.strip_suffix(END));
+    let Some(text) = text.filter(|_| payload.is_empty()) else { return Err(error) };
+    match kind {
+        MY_ADDRESS => parse_addresses(text).map(MembershipFrame::MyAddress).ok_or(error),
+        ADDRESS_OF => {
+            let named =
+                text.split_once(' ').and_then(|(id, rest)| Some((node_id(id)?, parse_addresses(rest)?)));
+            let (id, addresses) = named.ok_or(error)?;
+            Ok(MembershipFrame::AddressOf { id, addresses })
+        }
+        REMOVE_ME if text.is_empty() => Ok(MembershipFrame::RemoveMe),
+        YOU_WERE_REMOVED => node_id(text).map(|id| MembershipFrame::YouWereRemoved { id }).ok_or(error),
+        REMOVE_REFUSED if text.len() <= MAX_REASON_BYTES && !text.contains(char::is_control) => {
+            Ok(MembershipFrame::RemoveRefused { reason: text.to_string() })
+        }
+        FACTS => Facts::from_text(text).map(MembershipFrame::Facts).ok_or(error),
+        REMOVE_ME | REMOVE_REFUSED => Err(error),
+        kind => Err(WireError::UnknownKind { kind }),
+    }
+}
+
+/// The address for peers, and the one for clients.
+fn parse_addresses(text: &str) -> Option<Addresses> {
+    let (peer_address, address) = text.split_once(' ')?;
+    let both = HostPort::parse(peer_address).is_ok() && HostPort::parse(address).is_ok();
+    both.then(|| Addresses::new(address, peer_address))
+}
+
+/// One spelling: no sign, no leading zeros.
+fn node_id(text: &str) -> Option<NodeId> {
+    text.parse().ok().filter(|id: &NodeId| text == id.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn here(peer_address: &str, address: &str) -> MembershipFrame {
+        MembershipFrame::MyAddress(Addresses { clients: address.into(), peers: peer_address.into() })
+    }
+
+    #[test]
+    fn every_notice_comes_back_as_it_was() {
+        let denied = MembershipFrame::RemoveRefused { reason: "node 7 is the last voter – no".into() };
+        let there = MembershipFrame::AddressOf { id: 3, addresses: Addresses::new("host:2", "host:1") };
+        for notice in [
+            here("[::1]:15000", "host.example:5000"),
+            there,
+            MembershipFrame::RemoveMe,
+            MembershipFrame::YouWereRemoved { id: 7 },
+            denied,
+            MembershipFrame::Facts(Facts { applied: 7, ..Facts::default() }),
+        ] {
+            let frame = encode(&notice);
+            assert_eq!(decode(frame.kind, &frame.header, &Bytes::new()), Ok(notice));
+        }
+    }
+
+    #[test]
+    fn what_is_no_notice_is_refused() {
+        for (kind, header) in [
+            (MY_ADDRESS, &b"host:1"[..]),
+            (MY_ADDRESS, b"host:1 nowhere"),
+            (MY_ADDRESS, b"nowhere host:1"),
+            (MY_ADDRESS, b"host:1 host:2 host:3"),
+            (MY_ADDRESS, b"\xff:1 host:2"),
+            (ADDRESS_OF, b"host:1 host:2"),
+            (ADDRESS_OF, b"3 host:1"),
+            (ADDRESS_OF, b"-3 host:1 host:2"),
+            (ADDRESS_OF, b"3 host:1 host:2 host:3"),
+            (REMOVE_ME, b"x"),
+            (YOU_WERE_REMOVED, b"x"),
+            (YOU_WERE_REMOVED, b""),
+            (YOU_WERE_REMOVED, b"+7"),
+            (YOU_WERE_REMOVED, b"07"),
+            (YOU_WERE_REMOVED, b"99999999999999999999"),
+            (REMOVE_REFUSED, b"two\r\nlines"),
+            (REMOVE_REFUSED, &[b'x'; MAX_REASON_BYTES + 1]),
+            (99, b""),
+        ] {
+            let ended = [header, END.as_bytes()].concat();
+            assert!(decode(kind, &ended, &Bytes::new()).is_err(), "{kind} {header:?}");
+        }
+        assert!(decode(REMOVE_ME, END.as_bytes(), &Bytes::from_static(b"x")).is_err());
+    }
+
+    #[test]
+    fn a_notice_that_is_cut_short_or_drawn_out_is_refused() {
+        let there =
+            MembershipFrame::AddressOf { id: 3, addresses: Addresses::new("host:5000", "host:15000") };
+        let denied = MembershipFrame::RemoveRefused { reason: "no".into() };
+        for notice in [
+            here("host:15000", "host:5000"),
+            there,
+            MembershipFrame::RemoveMe,
+            MembershipFrame::YouWereRemoved { id: 77 },
+            denied,
+        ] {
+            let Encoded { kind, header, .. } = encode(&notice);
+            for end in 0..header.len() {
+                assert!(decode(kind, &header[..end], &Bytes::new()).is_err(), "{notice:?} up to {end}");
+            }
+            for more in 0..=u8::MAX {
+                let longer = [&header[..], &[more]].concat();
+                assert!(decode(kind, &longer, &Bytes::new()).is_err(), "{notice:?} and {more}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_long_reason_is_cut_between_characters() {
+        let frame = encode(&MembershipFrame::RemoveRefused { reason: "é".repeat(MAX_REASON_BYTES) });
+        assert!(frame.header.len() <= MAX_REASON_BYTES + END.len());
+        assert!(decode(frame.kind, &frame.header, &Bytes::new()).is_ok());
+    }
+}

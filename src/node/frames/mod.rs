@@ -1,0 +1,125 @@
+//! Everything that nodes send each other, as one [`Frame`] with one encoder and one decoder.
+//!
+//! On the wire a frame is a kind, a header and a payload. Received bytes are untrusted: a frame that is too short, is too
+//! long or fails its checksum is a [`WireError`], and no handler sees any part of it.
+
+mod comparison;
+mod entry;
+mod facts;
+mod fields;
+pub mod kinds;
+mod membership;
+mod raft;
+mod read;
+mod snapshot;
+
+use super::members::MembersError;
+use crate::consensus::Message;
+use crate::limits::MAX_ENTRIES_PER_MESSAGE;
+use crate::log::Entry;
+use bytes::Bytes;
+pub use comparison::ComparisonFrame;
+pub use entry::EntryFrame;
+pub use facts::Facts;
+pub use membership::MembershipFrame;
+pub(super) use membership::END;
+pub use raft::entry_meta;
+pub use read::{ReadFrame, ReadRequest};
+pub use snapshot::SnapshotFrame;
+use thiserror::Error;
+
+/// A message between two nodes, by family.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Frame {
+    /// A message of the consensus core and, for an `Append`, its entries with their payloads.
+    Raft(Message, Vec<Entry>),
+    /// The repair of a damaged log entry.
+    Entry(EntryFrame),
+    /// Addresses, removals, and a node's facts about itself.
+    Membership(MembershipFrame),
+    /// The transfer of a snapshot.
+    Snapshot(SnapshotFrame),
+    /// A read on a follower.
+    Read(ReadFrame),
+    /// The comparison of datasets.
+    Comparison(ComparisonFrame),
+}
+
+impl Frame {
+    pub fn encode(&self) -> Encoded {
+        match self {
+            Frame::Raft(message, entries) => raft::encode(message, entries),
+            Frame::Entry(frame) => entry::encode(frame),
+            Frame::Membership(frame) => membership::encode(frame),
+            Frame::Snapshot(frame) => snapshot::encode(frame),
+            Frame::Read(frame) => read::encode(frame),
+            Frame::Comparison(frame) => comparison::encode(frame),
+        }
+    }
+
+    /// # Errors
+    /// The kind is unknown, or the bytes are not a whole and intact frame of that kind.
+    pub fn decode<'a>(kind: u8, header: &[u8], payload: impl Into<Payload<'a>>) -> Result<Frame, WireError> {
+        let payload = payload.into();
+        match kind {
+            1..=31 => {
+                raft::decode(kind, header, payload).map(|(message, entries)| Frame::Raft(message, entries))
+            }
+            32..=47 => entry::decode(kind, header, payload).map(Frame::Entry),
+            48..=63 => membership::decode(kind, header, payload.bytes).map(Frame::Membership),
+            64..=79 => snapshot::decode(kind, header, payload.bytes).map(Frame::Snapshot),
+            80..=95 => read::decode(kind, header, payload.bytes).map(Frame::Read),
+            96..=111 => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
+            _ => Err(WireError::UnknownKind { kind }),
+        }
+    }
+}
+
+/// A message ready for a link: the payload's parts are sent one after the other.
+pub struct Encoded {
+    pub kind: u8,
+    pub header: Vec<u8>,
+    pub payloads: Vec<Bytes>,
+}
+
+/// The payload of a frame that has come.
+#[derive(Clone, Copy)]
+pub struct Payload<'a> {
+    pub bytes: &'a Bytes,
+    /// Of all of it, if that was made while it came.
+    pub crc: Option<u32>,
+}
+
+impl<'a> From<&'a Bytes> for Payload<'a> {
+    fn from(bytes: &'a Bytes) -> Payload<'a> {
+        Payload { bytes, crc: None }
+    }
+}
+
+#[derive(Debug, Error, PartialEq, Eq)]
+pub enum WireError {
+    #[error("peer frame of kind {kind}: unknown")]
+    UnknownKind { kind: u8 },
+    #[error("peer frame of kind {kind}: header of {length} bytes is too short or too long")]
+    Length { kind: u8, length: usize },
+    #[error("peer frame of kind {kind}: byte {value} where 0 or 1 is allowed")]
+    NotABool { kind: u8, value: u8 },
+    #[error("peer frame with {count} entries; at most {MAX_ENTRIES_PER_MESSAGE} are allowed")]
+    TooManyEntries { count: usize },
+    #[error("peer frame: entry {index} has unknown kind {kind}")]
+    EntryKind { index: u64, kind: u8 },
+    #[error("peer frame: entry {index} says {says} bytes, the frame holds {holds}")]
+    EntryLength { index: u64, says: usize, holds: usize },
+    #[error("peer frame: entry {index} fails its checksum (expected {expected:#010x}, found {found:#010x})")]
+    EntryChecksum { index: u64, expected: u32, found: u32 },
+    #[error("offer of a snapshot: {error}")]
+    Offer { error: String },
+    #[error(
+        "part of a snapshot at byte {offset} fails its checksum (expected {expected:08x}, found {found:08x})"
+    )]
+    PartChecksum { offset: u64, expected: u32, found: u32 },
+    #[error("peer frame: entry {index}: {error}")]
+    Membership { index: u64, error: MembersError },
+    #[error("peer frame: not the one entry {index} of term {term} that it names")]
+    NotTheEntry { index: u64, term: u64 },
+}

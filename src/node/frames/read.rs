@@ -1,0 +1,71 @@
+//! The frames with which a follower asks its leader for a read index.
+
+use super::fields::Fields;
+use super::kinds::{READ_ASK, READ_INDEX};
+use super::{Encoded, WireError};
+use crate::consensus::Index;
+use bytes::Bytes;
+
+/// A request, by who sent it: the nonce names the process, so that an answer to one before it is not mistaken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadRequest {
+    pub nonce: u64,
+    pub number: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadFrame {
+    /// To the leader: what is committed, now that you know that you lead?
+    Ask(ReadRequest),
+    Index {
+        request: ReadRequest,
+        index: Index,
+    },
+}
+
+pub(super) fn encode(frame: &ReadFrame) -> Encoded {
+    let (kind, numbers) = match frame {
+        ReadFrame::Ask(request) => (READ_ASK, vec![request.nonce, request.number]),
+        ReadFrame::Index { request, index } => (READ_INDEX, vec![request.nonce, request.number, *index]),
+    };
+    let header = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
+    Encoded { kind, header, payloads: Vec::new() }
+}
+
+/// # Errors
+/// What has another form than [`encode`] gives it.
+pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<ReadFrame, WireError> {
+    let mut fields = Fields::new(kind, header);
+    let request = ReadRequest { nonce: fields.u64()?, number: fields.u64()? };
+    let frame = match kind {
+        READ_ASK => ReadFrame::Ask(request),
+        READ_INDEX => ReadFrame::Index { request, index: fields.u64()? },
+        kind => return Err(WireError::UnknownKind { kind }),
+    };
+    fields.end()?;
+    match payload.is_empty() {
+        true => Ok(frame),
+        false => Err(WireError::Length { kind, length: header.len() + payload.len() }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ASK: ReadFrame = ReadFrame::Ask(ReadRequest { nonce: 7, number: 1 });
+
+    #[test]
+    fn frames_come_back_and_nothing_else_does() {
+        let request = ReadRequest { nonce: u64::MAX, number: 3 };
+        for frame in [ASK, ReadFrame::Index { request, index: 12 }] {
+            let Encoded { kind, mut header, .. } = encode(&frame);
+            assert_eq!(decode(kind, &header, &Bytes::new()), Ok(frame));
+            assert!(decode(kind, &header, &Bytes::from_static(b"x")).is_err());
+            header.push(0);
+            assert!(decode(kind, &header, &Bytes::new()).is_err());
+            assert!(decode(kind, &header[..15], &Bytes::new()).is_err());
+            assert!(decode(99, &header[..16], &Bytes::new()).is_err());
+        }
+    }
+}
