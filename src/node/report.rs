@@ -1,6 +1,6 @@
 //! What the node tells of itself: counters, latencies of the stages, and the published [`Status`].
 
-use super::server::role::{Following, Local};
+use super::server::role::{Following, ServerRole};
 use super::status::{
     Connection, HandoverStatus, Latency, LogStatus, MemberStatus, StageLatencies, State, Status,
 };
@@ -159,9 +159,9 @@ impl Reports {
 impl Node {
     /// Last entry whose effects the local Redis holds.
     pub(super) fn applied_index<W: World>(&self, world: &W) -> Index {
-        match &self.local {
+        match &self.server.role {
             // Executed first, logged later: it holds all that is committed, and more that nobody may see yet.
-            Local::Leading(_) => self.raft.commit(),
+            ServerRole::Leading(_) => self.raft.commit(),
             _ => world.bridge().applied().min(self.raft.commit()),
         }
     }
@@ -188,9 +188,9 @@ impl Node {
 
     /// The local Redis is where the role wants it: a leader's is promoted, a follower's is fed.
     fn is_serving(&self) -> bool {
-        match &self.local {
-            Local::Leading(_) => true,
-            Local::Following(Following { feed: Some(_), connected: true, loading: None, .. }) => {
+        match &self.server.role {
+            ServerRole::Leading(_) => true,
+            ServerRole::Following(Following { feed: Some(_), connected: true, loading: None, .. }) => {
                 self.raft.role() != Role::Leader
             }
             _ => false,
@@ -204,16 +204,16 @@ impl Node {
             role: self.raft.role().into(),
             cluster_id: self.cluster_id.clone(),
             node_id: self.id,
-            trouble: self.acquaintance.trouble.clone(),
+            trouble: self.server.trouble.clone(),
             term: self.raft.term(),
             vote: self.raft.vote(),
             leader_id: leader,
-            leader_is_silent: self.failures.leader_is_silent(),
+            leader_is_silent: self.peers.failures.leader_is_silent(),
             leader_addr: leader.and_then(|id| self.members().0.get(&id)).map(|m| m.address.clone()),
             members: self.member_statuses(world),
             log: self.log_status(world),
             snapshot: self.snapshots.status(),
-            comparison: self.comparisons.status(),
+            comparison: self.repair.datasets.status(),
             leader_changes: self.reports.leader_changes,
             handover: self.handover_status(),
             rejected_links: self.rejections(world),
@@ -228,18 +228,18 @@ impl Node {
 
     fn handover_status(&self) -> HandoverStatus {
         HandoverStatus {
-            done: self.handover.done,
-            failed: self.handover.failed,
-            disk_stalls: self.watchdog.disk_stalls,
-            main_stalls: self.watchdog.main_stalls,
-            stalled: self.watchdog.stalls.any(),
+            done: self.leadership.handover.done,
+            failed: self.leadership.handover.failed,
+            disk_stalls: self.leadership.watchdog.disk_stalls,
+            main_stalls: self.leadership.watchdog.main_stalls,
+            stalled: self.leadership.watchdog.stalls.any(),
         }
     }
 
     fn rejections<W: World>(&self, world: &W) -> Vec<(&'static str, u64)> {
         let mut rejected = world.rejected_links();
         rejected.push(("bad_frame", self.reports.bad_frames));
-        rejected.push(("removed", self.partings.refused_frames));
+        rejected.push(("removed", self.membership.removed.refused_frames));
         rejected
     }
 
@@ -261,7 +261,7 @@ impl Node {
             prepare_last_error: report.prepare_last_error.unwrap_or_default(),
             corrupt_entries: damage.found,
             repaired_entries: damage.repaired,
-            first_hole: self.healing.first_hole().to_owned(),
+            first_hole: self.repair.entries.first_hole().to_owned(),
             distrusted: !self.raft.is_trusted(),
         }
     }
@@ -287,7 +287,7 @@ impl Node {
                 peer_addr: member.peer_address.clone(),
                 voting: member.voting,
                 connection,
-                failed: self.failures.has_failed(*id),
+                failed: self.peers.failures.has_failed(*id),
                 last_conn_secs: if *id == self.id {
                     Some(0)
                 } else {
@@ -301,9 +301,11 @@ impl Node {
                 rtt_us: progress.and_then(|known| known.rtt_us),
                 executed_index: match *id == self.id {
                     true => Some(self.applied_index(world)),
-                    false => {
-                        self.facts_of(*id).filter(|_| leads && !member.voting).map(|facts| facts.applied)
-                    }
+                    false => self
+                        .peers
+                        .facts_of(*id)
+                        .filter(|_| leads && !member.voting)
+                        .map(|facts| facts.applied),
                 },
                 trouble: leads.then(|| self.trouble_of(world, *id)).flatten().unwrap_or_default(),
             }

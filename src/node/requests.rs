@@ -14,21 +14,21 @@ impl Node {
             ToNode::RemoveNode { ticket, id } => self.on_remove_node(world, ticket, id),
             ToNode::Transfer { ticket, target } => self.on_transfer(world, ticket, target),
             ToNode::Sealed { attempt, offset } => self.on_sealed(attempt, offset),
-            ToNode::ReadBarrier { epoch, sequence } => self.on_read_barrier(epoch, sequence),
-            ToNode::HeldReads { epoch, offset, reads } => self.on_held_reads(epoch, offset, reads),
+            ToNode::ReadBarrier { epoch, sequence } => self.server.on_read_barrier(epoch, sequence),
+            ToNode::HeldReads { epoch, offset, reads } => self.server.on_held_reads(epoch, offset, reads),
             ToNode::Promoted { epoch, replid, offset } => self.on_promoted(world, epoch, replid, offset),
-            ToNode::PromotionFailed { reason, .. } => return Err(self.on_promotion_failed(reason)),
+            ToNode::PromotionFailed { reason, .. } => return Err(Fatal::Promotion(reason)),
             ToNode::NotExecuted { through } => self.on_not_executed(world, through),
             ToNode::Emptied { load } => self.on_emptied(world, load),
             ToNode::Compact { ticket, wait } => self.on_compact(world, ticket, wait),
             ToNode::Compare { ticket } => self.on_compare(world, ticket),
             ToNode::Digested { attempt, digest } => self.on_digest(world, attempt, digest),
-            ToNode::SnapshotForked { attempt } => self.on_snapshot_forked(attempt),
+            ToNode::SnapshotForked { attempt } => self.snapshots.on_snapshot_forked(attempt),
             // Of the node that this process was before it was removed.
             ToNode::SnapshotSaved { file, .. } if !self.is_own_dump(&file) => {
                 world.snapshot(Job::Discard { file })
             }
-            ToNode::SnapshotSaved { attempt, file } => self.on_snapshot_saved(world, attempt, file),
+            ToNode::SnapshotSaved { attempt, file } => self.snapshots.on_snapshot_saved(world, attempt, file),
             ToNode::SnapshotFailed { attempt, reason } => self.on_snapshot_failed(world, attempt, &reason),
         }
         Ok(())

@@ -22,9 +22,10 @@
 //! (N5, see the room: when Redis does not answer, "all that was executed" is what was read of it.)
 
 use super::watchdog::Stalls;
+use super::Leadership;
 use crate::consensus::{Index, Input, NodeId, PeerProgress, Role, Term};
 use crate::node::bridge::{Answer, Ticket, ToMain, LEADS_ON};
-use crate::node::server::role::Local;
+use crate::node::server::role::ServerRole;
 use crate::node::{Fatal, Node, World};
 
 /// A target that takes this long at most from one end of the log to the next is near enough: what is left then keeps
@@ -112,6 +113,31 @@ impl Handover {
     }
 }
 
+impl Leadership {
+    pub fn is_handing_over(&self) -> bool {
+        self.handover.current.is_some()
+    }
+
+    /// Leadership is lost. True: it was handed over with nothing left behind, and the main thread waits, sealed, for
+    /// the successor to be known.
+    pub fn handed_over<W: World>(&mut self, world: &W, sealed: bool) -> bool {
+        let now_us = world.now_us();
+        let Some(attempt) = self.handover.current.as_mut().filter(|attempt| !attempt.lost) else {
+            return false;
+        };
+        attempt.lost = true;
+        attempt.deadline_us = now_us + SUCCESSOR_PATIENCE_US;
+        let (transferred, target) = (attempt.phase == Phase::Transferring, attempt.target);
+        if transferred && attempt.cause == Cause::MainStalled {
+            self.watchdog.backoff.handed_over(now_us);
+        }
+        if transferred {
+            self.not_ready.relieved(target, now_us);
+        }
+        transferred && sealed
+    }
+}
+
 impl Node {
     /// `RAFT.TRANSFER_LEADER`, or a shutdown.
     pub fn on_transfer<W: World>(&mut self, world: &mut W, ticket: Ticket, target: Option<NodeId>) {
@@ -119,22 +145,18 @@ impl Node {
             let answer = self.not_leader();
             return world.bridge().answer(ticket, answer);
         }
-        let begun = match &self.handover.current {
+        let begun = match &self.leadership.handover.current {
             Some(attempt) if target.is_none_or(|id| id == attempt.target) => Ok(()),
             Some(attempt) => {
                 Err(format!("leadership is being handed over to node {} already", attempt.target))
             }
             None => self.begin_handover(world, target),
         };
-        match (begun, &mut self.handover.current) {
+        match (begun, &mut self.leadership.handover.current) {
             (Ok(()), Some(attempt)) => attempt.tickets.push(ticket),
             (Err(reason), _) => world.bridge().answer(ticket, Answer::Refused(reason)),
             (Ok(()), None) => unreachable!("it was just begun"),
         }
-    }
-
-    pub(crate) fn is_handing_over(&self) -> bool {
-        self.handover.current.is_some()
     }
 
     /// There must not be one under way.
@@ -155,15 +177,15 @@ impl Node {
     /// `any`: this node has chosen the target.
     fn hand_over_to(&mut self, target: NodeId, any: bool, now_us: u64) {
         log::info!("handing leadership over to node {target}");
-        self.handover.attempts += 1;
-        self.handover.current = Some(Attempt {
-            number: self.handover.attempts,
+        self.leadership.handover.attempts += 1;
+        self.leadership.handover.current = Some(Attempt {
+            number: self.leadership.handover.attempts,
             tickets: Vec::new(),
             target,
             any,
             cause: match () {
                 _ if self.is_stuck(now_us) => Cause::Stuck,
-                _ if self.watchdog.stalls.main => Cause::MainStalled,
+                _ if self.leadership.watchdog.stalls.main => Cause::MainStalled,
                 _ => Cause::Asked,
             },
             term: self.raft.term(),
@@ -190,7 +212,7 @@ impl Node {
 
     /// The voter with the longest log among those that answer, if possible another one than the last time.
     fn best_target(&self, now_us: u64) -> Option<NodeId> {
-        let failed = self.handover.failed_target;
+        let failed = self.leadership.handover.failed_target;
         let voters =
             self.raft.progress().filter(|(_, peer)| !peer.learner && self.is_reachable(peer, now_us));
         voters.max_by_key(|(id, peer)| (Some(*id) != failed, peer.matched, peer.heard_us)).map(|(id, _)| id)
@@ -204,9 +226,9 @@ impl Node {
     /// Looks after disk and main thread; a leader that stands still, or serves nobody, offers its leadership.
     pub(crate) fn watch<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
-        self.watchdog.disk_progressed(world.disk_progress(), now_us);
-        if self.watchdog.look(now_us, world.bridge().answered(), &self.settings) {
-            let stalls = self.watchdog.stalls;
+        self.leadership.watchdog.disk_progressed(world.disk_progress(), now_us);
+        if self.leadership.watchdog.look(now_us, world.bridge().answered(), &self.settings) {
+            let stalls = self.leadership.watchdog.stalls;
             match (stalls.disk, stalls.main) {
                 (false, false) => log::info!("disk and main thread go on"),
                 (disk, main) => log::warn!(
@@ -218,34 +240,34 @@ impl Node {
                     }
                 ),
             }
-            self.handover.next_offer_us = now_us;
+            self.leadership.handover.next_offer_us = now_us;
             self.abstain(world)?;
             self.report_now(world);
         }
-        if let Some(ping) = self.watchdog.ping(now_us) {
+        if let Some(ping) = self.leadership.watchdog.ping(now_us) {
             world.bridge().ping(ping);
         }
-        let relief = self.relief(world);
+        let replacement = self.successor_if_not_ready(world);
         let leads = self.raft.role() == Role::Leader;
         // Where no majority can write, nobody can take over.
-        let Stalls { disk, main } = self.watchdog.stalls;
-        let should_go = relief.is_some()
+        let Stalls { disk, main } = self.leadership.watchdog.stalls;
+        let should_go = replacement.is_some()
             || main
-            || (disk && !self.outage.refuses_writes())
-            || self.comparisons.differs()
+            || (disk && !self.server.outage.refuses_writes())
+            || self.repair.datasets.differs()
             || self.is_stuck(now_us);
-        let offers = leads && should_go && self.handover.current.is_none();
-        if offers && now_us >= self.handover.next_offer_us {
-            self.handover.next_offer_us = now_us + RETRY_US;
-            if let Some(successor) = relief {
+        let offers = leads && should_go && self.leadership.handover.current.is_none();
+        if offers && now_us >= self.leadership.handover.next_offer_us {
+            self.leadership.handover.next_offer_us = now_us + RETRY_US;
+            if let Some(successor) = replacement {
                 log::warn!("the local server does not get ready: another node is to lead");
                 self.hand_over_to(successor, true, now_us);
             } else if let Err(reason) = self.begin_handover(world, None) {
                 log::warn!("leadership cannot be handed over: {reason}");
             }
         }
-        if self.handover.current.is_none() {
-            if let Some(successor) = self.better_followed(world) {
+        if self.leadership.handover.current.is_none() {
+            if let Some(successor) = self.more_compatible_successor(world) {
                 self.hand_over_to(successor, true, now_us);
             }
         }
@@ -254,12 +276,14 @@ impl Node {
 
     /// The main thread executes nothing any more; its stream ends at `offset`.
     pub fn on_sealed(&mut self, number: u64, offset: u64) {
-        if let Local::Leading(leading) | Local::Draining(leading) = &mut self.local {
+        if let ServerRole::Leading(leading) | ServerRole::Draining(leading) = &mut self.server.role {
             if leading.sealing == Some(number) {
                 leading.sealed = Some(offset);
             }
         }
-        if let Some(attempt) = self.handover.current.as_mut().filter(|attempt| attempt.number == number) {
+        if let Some(attempt) =
+            self.leadership.handover.current.as_mut().filter(|attempt| attempt.number == number)
+        {
             if attempt.phase == Phase::Sealing {
                 attempt.phase = Phase::Draining { offset: Some(offset) };
             }
@@ -270,7 +294,7 @@ impl Node {
     pub(crate) fn pump_handover<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.settle(world);
         let now_us = world.now_us();
-        let Some(attempt) = &mut self.handover.current else { return Ok(()) };
+        let Some(attempt) = &mut self.leadership.handover.current else { return Ok(()) };
         if self.raft.role() != Role::Leader || attempt.phase == Phase::Transferring {
             return Ok(());
         }
@@ -282,12 +306,12 @@ impl Node {
             self.fail_handover(world, reason);
             return Ok(());
         }
-        if attempt.cause == Cause::MainStalled && !self.watchdog.stalls.main {
+        if attempt.cause == Cause::MainStalled && !self.leadership.watchdog.stalls.main {
             self.fail_handover(world, "the main thread has come back");
             return Ok(());
         }
         let stops_redis = matches!(attempt.phase, Phase::Sealing | Phase::Draining { offset: Some(_) });
-        if stops_redis && !self.local.serves() {
+        if stops_redis && !self.server.role.serves() {
             self.fail_handover(world, "the stream of the local server was lost");
             return Ok(());
         }
@@ -299,7 +323,7 @@ impl Node {
             return Ok(());
         };
         let matched = progress.matched;
-        let Some(attempt) = &mut self.handover.current else { return Ok(()) };
+        let Some(attempt) = &mut self.leadership.handover.current else { return Ok(()) };
         let cause = attempt.cause;
         if let Phase::CatchingUp { goal, since_us } = phase {
             if matched < goal {
@@ -321,34 +345,36 @@ impl Node {
 
     /// Redis is to stop executing, if it can be told and if it executes at all.
     fn seal<W: World>(&mut self, world: &W, now_us: u64) {
-        let Some(attempt) = &mut self.handover.current else { return };
-        match &mut self.local {
+        let Some(attempt) = &mut self.leadership.handover.current else { return };
+        match &mut self.server.role {
             _ if attempt.cause != Cause::Asked => attempt.phase = Phase::Draining { offset: None },
-            Local::Leading(leading) if leading.down_since_us.is_none() => {
+            ServerRole::Leading(leading) if leading.down_since_us.is_none() => {
                 attempt.phase = Phase::Sealing;
                 attempt.deadline_us = attempt.deadline_us.min(now_us + SEALED_US);
                 leading.sealing = Some(attempt.number);
                 world.bridge().tell_main(ToMain::Seal { attempt: attempt.number });
             }
             // The gate has not opened in this leadership, and `maybe_promote` leaves it shut.
-            Local::Following(_) | Local::Draining(_) => attempt.phase = Phase::Draining { offset: None },
+            ServerRole::Following(_) | ServerRole::Draining(_) => {
+                attempt.phase = Phase::Draining { offset: None }
+            }
             // The gate is about to open, or the stream: then it goes on. (The link that reads the stream is a client
             // until it is one; a pause would hold it up, too.)
-            Local::Leading(_) | Local::Promoting { .. } => {}
+            ServerRole::Leading(_) | ServerRole::Promoting { .. } => {}
         }
     }
 
     /// Everything that Redis has executed is in the log, and answered.
     fn is_drained(&self) -> bool {
-        let phase = self.handover.current.as_ref().map(|attempt| attempt.phase);
-        match (phase, &self.local) {
+        let phase = self.leadership.handover.current.as_ref().map(|attempt| attempt.phase);
+        match (phase, &self.server.role) {
             (Some(Phase::Draining { offset: None }), _) => true,
-            (Some(Phase::Draining { offset: Some(offset) }), Local::Leading(leading)) => {
+            (Some(Phase::Draining { offset: Some(offset) }), ServerRole::Leading(leading)) => {
                 leading.capture.offset() >= offset
                     && leading.capture.is_empty()
                     && leading.batches.is_empty()
                     && leading.barriers.is_empty()
-                    && self.outage.is_idle()
+                    && self.server.outage.is_idle()
             }
             _ => false,
         }
@@ -356,7 +382,7 @@ impl Node {
 
     fn transfer<W: World>(&mut self, world: &mut W, target: NodeId) -> Result<(), Fatal> {
         self.refused = None;
-        if let Some(attempt) = &mut self.handover.current {
+        if let Some(attempt) = &mut self.leadership.handover.current {
             attempt.phase = Phase::Transferring;
         }
         self.step(world, Input::Transfer { target: Some(target) }, &[])?;
@@ -373,13 +399,13 @@ impl Node {
 
     /// This node leads on, and so do its clients.
     fn fail_handover<W: World>(&mut self, world: &mut W, reason: &str) {
-        let Some(attempt) = self.handover.current.take() else { return };
+        let Some(attempt) = self.leadership.handover.current.take() else { return };
         let text = format!("leadership was not handed over to node {}: {reason}", attempt.target);
         log::info!("{text}"); // whoever asked for it is told as well
-        self.handover.failed += 1;
-        self.handover.failed_target = Some(attempt.target);
-        self.handover.next_offer_us = world.now_us() + RETRY_US;
-        if let Local::Leading(leading) = &mut self.local {
+        self.leadership.handover.failed += 1;
+        self.leadership.handover.failed_target = Some(attempt.target);
+        self.leadership.handover.next_offer_us = world.now_us() + RETRY_US;
+        if let ServerRole::Leading(leading) = &mut self.server.role {
             if leading.sealing.take().is_some() {
                 leading.sealed = None;
                 world.bridge().tell_main(ToMain::Unseal);
@@ -389,28 +415,9 @@ impl Node {
         answer_all(world, attempt.tickets, Answer::Refused(text + LEADS_ON));
     }
 
-    /// Leadership is lost. True: it was handed over with nothing left behind, and the main thread waits, sealed, for
-    /// the successor to be known.
-    pub(crate) fn handed_over<W: World>(&mut self, world: &W, sealed: bool) -> bool {
-        let now_us = world.now_us();
-        let Some(attempt) = self.handover.current.as_mut().filter(|attempt| !attempt.lost) else {
-            return false;
-        };
-        attempt.lost = true;
-        attempt.deadline_us = now_us + SUCCESSOR_PATIENCE_US;
-        let (transferred, target) = (attempt.phase == Phase::Transferring, attempt.target);
-        if transferred && attempt.cause == Cause::MainStalled {
-            self.watchdog.patience.handed_over(now_us);
-        }
-        if transferred {
-            self.relieved(target, now_us);
-        }
-        transferred && sealed
-    }
-
     /// After leadership was lost: tells whoever asked for it how it went, and lets the local Redis follow.
     fn settle<W: World>(&mut self, world: &mut W) {
-        let Some(attempt) = &self.handover.current else { return };
+        let Some(attempt) = &self.leadership.handover.current else { return };
         let leader = self.raft.leader();
         let (over, same_term) = (world.now_us() >= attempt.deadline_us, self.raft.term() == attempt.term);
         match leader {
@@ -418,9 +425,9 @@ impl Node {
             Some(id) if id == self.id => self.fail_handover(world, "this node was elected again"),
             Some(id) => {
                 let expected = attempt.any || id == attempt.target;
-                let attempt = self.handover.current.take().expect("just seen");
-                self.handover.done += 1;
-                self.handover.failed_target = None;
+                let attempt = self.leadership.handover.current.take().expect("just seen");
+                self.leadership.handover.done += 1;
+                self.leadership.handover.failed_target = None;
                 log::info!("leadership was handed over: node {id} leads");
                 self.report_now(world);
                 let answer = match expected {
@@ -430,14 +437,14 @@ impl Node {
                 answer_all(world, attempt.tickets, answer);
             }
             None if over => {
-                let attempt = self.handover.current.take().expect("just seen");
-                self.handover.failed += 1;
+                let attempt = self.leadership.handover.current.take().expect("just seen");
+                self.leadership.handover.failed += 1;
                 let text = "leadership was given up, and no successor is known yet; see RAFT.INFO";
                 answer_all(world, attempt.tickets, Answer::Refused(text.into()));
             }
             None => return,
         }
-        let waits = matches!(&self.local, Local::Draining(leading) if leading.demote_due);
+        let waits = matches!(&self.server.role, ServerRole::Draining(leading) if leading.demote_due);
         if waits {
             self.follow_again(world);
         }

@@ -8,7 +8,7 @@
 //! Each hand-over leaves fewer voters behind than the last, so that they end. Where nodes know different things of each other, the
 //! pause between two of them grows.
 
-use super::watchdog::Patience;
+use super::backoff::Backoff;
 use crate::consensus::{NodeId, Role};
 use crate::node::frames::Facts;
 use crate::node::server::{Kind, Server};
@@ -38,11 +38,11 @@ pub fn can_follow(follower: Server, leader: Server) -> bool {
 }
 
 #[derive(Default)]
-pub(crate) struct Succession {
+pub(crate) struct MixedVersions {
     look_us: u64,
     /// When leadership was last offered for this reason.
     offered_us: Option<u64>,
-    patience: Patience,
+    backoff: Backoff,
     /// It was said that somebody may not be able to follow.
     has_warned: bool,
 }
@@ -51,7 +51,7 @@ impl Node {
     pub(crate) fn server_of<W: World>(&self, world: &W, id: NodeId) -> Option<Server> {
         match id == self.id {
             true => world.server(),
-            false => self.facts_of(id).and_then(|facts| facts.server),
+            false => self.peers.facts_of(id).and_then(|facts| facts.server),
         }
     }
 
@@ -64,25 +64,25 @@ impl Node {
     }
 
     /// The voter that is to lead in the place of this node, because others may not be able to follow this one's server.
-    pub(crate) fn better_followed<W: World>(&mut self, world: &W) -> Option<NodeId> {
+    pub(super) fn more_compatible_successor<W: World>(&mut self, world: &W) -> Option<NodeId> {
         let now_us = world.now_us();
-        if self.raft.role() != Role::Leader || !self.local.serves() {
-            self.succession.look_us = now_us;
-            self.succession.has_warned = false;
+        if self.raft.role() != Role::Leader || !self.server.role.serves() {
+            self.leadership.mixed_versions.look_us = now_us;
+            self.leadership.mixed_versions.has_warned = false;
             return None;
         }
-        if now_us < self.succession.look_us {
+        if now_us < self.leadership.mixed_versions.look_us {
             return None;
         }
-        self.succession.look_us = now_us + LOOK_US;
+        self.leadership.mixed_versions.look_us = now_us + LOOK_US;
         let left_behind = self.left_behind(world, self.id);
         let Some((behind, server)) = left_behind.first() else {
-            self.succession.has_warned = false;
+            self.leadership.mixed_versions.has_warned = false;
             return None;
         };
         let own = world.server().map_or(String::new(), |server| server.to_string());
         let Some(successor) = self.least_left_behind(world, left_behind.len()) else {
-            if !std::mem::replace(&mut self.succession.has_warned, true) {
+            if !std::mem::replace(&mut self.leadership.mixed_versions.has_warned, true) {
                 log::warn!(
                     "node {behind} runs {server}, and may not know commands that this leader's {own} replicates: its server \
                      would end. No voter with an older server can lead: upgrade node {behind}"
@@ -90,12 +90,13 @@ impl Node {
             }
             return None;
         };
-        let pause_us = self.succession.patience.stretch(PAUSE_US, now_us);
-        if self.succession.offered_us.is_some_and(|offered_us| now_us < offered_us + pause_us) {
+        let pause_us = self.leadership.mixed_versions.backoff.stretch(PAUSE_US, now_us);
+        if self.leadership.mixed_versions.offered_us.is_some_and(|offered_us| now_us < offered_us + pause_us)
+        {
             return None;
         }
-        self.succession.offered_us = Some(now_us);
-        self.succession.patience.handed_over(now_us);
+        self.leadership.mixed_versions.offered_us = Some(now_us);
+        self.leadership.mixed_versions.backoff.handed_over(now_us);
         log::info!(
             "node {behind} runs {server}, and may not be able to follow {own}: node {successor} is to lead"
         );
@@ -107,10 +108,10 @@ impl Node {
         let now_us = world.now_us();
         let may_lead = |facts: &Facts| !facts.abstains && facts.trouble.is_empty() && facts.server.is_some();
         let voters = self.raft.progress().filter(|(id, peer)| {
-            !peer.learner && self.is_reachable(peer, now_us) && self.facts_of(*id).is_some_and(may_lead)
+            !peer.learner && self.is_reachable(peer, now_us) && self.peers.facts_of(*id).is_some_and(may_lead)
         });
         let ranked = voters.map(|(id, peer)| {
-            let has_failed = self.handover.failed_target == Some(id);
+            let has_failed = self.leadership.handover.failed_target == Some(id);
             (self.left_behind(world, id).len(), has_failed, u64::MAX - peer.matched, id)
         });
         ranked.filter(|(behind, ..)| *behind < limit).min().map(|(.., id)| id)

@@ -7,34 +7,44 @@
 //!
 //! Unlike a node that stands still this one goes on standing for election: it may hold the only complete log.
 
-use super::watchdog::Patience;
+use super::backoff::Backoff;
 use crate::consensus::{NodeId, PeerProgress, Role};
-use crate::node::server::role::Local;
+use crate::node::server::role::ServerRole;
 use crate::node::{Node, World};
 
 #[derive(Default)]
-pub(crate) struct Idle {
+pub(crate) struct NotReady {
     /// This node leads, and has served nobody since.
     since_us: Option<u64>,
-    patience: Patience,
+    backoff: Backoff,
     /// Who was given leadership the last time: if it came back, somebody else is asked first.
     relieved_by: Option<NodeId>,
+}
+
+impl NotReady {
+    /// Leadership was handed over to `successor`.
+    pub fn relieved(&mut self, successor: NodeId, now_us: u64) {
+        if self.since_us.take().is_some() {
+            self.backoff.handed_over(now_us);
+            self.relieved_by = Some(successor);
+        }
+    }
 }
 
 impl Node {
     /// The voter that is to lead in the place of this node, if this one has served nobody for too long. While its Redis is
     /// becoming a master there is none: that is a matter of moments.
-    pub(crate) fn relief<W: World>(&mut self, world: &W) -> Option<NodeId> {
+    pub(super) fn successor_if_not_ready<W: World>(&mut self, world: &W) -> Option<NodeId> {
         let now_us = world.now_us();
-        if self.raft.role() != Role::Leader || self.local.serves() {
-            self.idle.since_us = None;
+        if self.raft.role() != Role::Leader || self.server.role.serves() {
+            self.leadership.not_ready.since_us = None;
             return None;
         }
         // Opening the gate takes a few milliseconds after most elections.
-        let idle_us = now_us - *self.idle.since_us.get_or_insert(now_us);
+        let idle_us = now_us - *self.leadership.not_ready.since_us.get_or_insert(now_us);
         let limit_us = self.settings.server_patience_us();
-        let is_over = idle_us >= self.idle.patience.stretch(limit_us, now_us);
-        if !is_over || !matches!(self.local, Local::Following(_) | Local::Draining(_)) {
+        let is_over = idle_us >= self.leadership.not_ready.backoff.stretch(limit_us, now_us);
+        if !is_over || !matches!(self.server.role, ServerRole::Following(_) | ServerRole::Draining(_)) {
             return None;
         }
         let last = self.raft.last().index;
@@ -43,16 +53,12 @@ impl Node {
         let voters = self.raft.progress().filter(|(_, peer)| may_lead(peer));
         let rank = |id: NodeId, heard_us: u64| {
             let is_new = |former: Option<NodeId>| former != Some(id);
-            (is_new(self.handover.failed_target), is_new(self.idle.relieved_by), heard_us)
+            (
+                is_new(self.leadership.handover.failed_target),
+                is_new(self.leadership.not_ready.relieved_by),
+                heard_us,
+            )
         };
         voters.max_by_key(|(id, peer)| rank(*id, peer.heard_us)).map(|(id, _)| id)
-    }
-
-    /// Leadership was handed over to `successor`.
-    pub(crate) fn relieved(&mut self, successor: NodeId, now_us: u64) {
-        if self.idle.since_us.take().is_some() {
-            self.idle.patience.handed_over(now_us);
-            self.idle.relieved_by = Some(successor);
-        }
     }
 }

@@ -11,6 +11,7 @@
 //!
 //! Time in which the raft thread itself did not run (SIGSTOP, a paused machine) proves nothing about the others.
 
+use super::backoff::Backoff;
 use crate::consensus::WriteId;
 use crate::node::settings::Settings;
 use std::collections::VecDeque;
@@ -19,10 +20,6 @@ use std::collections::VecDeque;
 const PING_PERIOD_US: u64 = 500_000;
 /// A raft thread that was not called for this long was stopped itself: it is woken once a ping period at least.
 const OWN_STALL_US: u64 = 2 * PING_PERIOD_US;
-/// A limit doubles up to this many times.
-const MAX_DOUBLINGS: u32 = 3;
-/// After this long without such a hand-over the limit is the configured one again.
-const FORGET_DOUBLINGS_US: u64 = 600_000_000;
 
 /// What stands still.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,34 +31,6 @@ pub(crate) struct Stalls {
 impl Stalls {
     pub fn any(self) -> bool {
         self.disk || self.main
-    }
-}
-
-/// Each time that leadership was handed over because a limit was reached, that limit doubles: what no node can do within
-/// it - a long script that is tried on one leader after the other - is let finish in the end.
-#[derive(Debug, Default)]
-pub(crate) struct Patience {
-    doublings: u32,
-    handed_over_us: u64,
-}
-
-impl Patience {
-    /// The limit as it is now.
-    pub fn stretch(&self, limit: u64, now_us: u64) -> u64 {
-        match self.is_forgotten(now_us) {
-            true => limit,
-            false => limit.saturating_mul(1 << self.doublings),
-        }
-    }
-
-    /// Leadership was handed over because the limit was reached.
-    pub fn handed_over(&mut self, now_us: u64) {
-        self.doublings = if self.is_forgotten(now_us) { 1 } else { (self.doublings + 1).min(MAX_DOUBLINGS) };
-        self.handed_over_us = now_us;
-    }
-
-    fn is_forgotten(&self, now_us: u64) -> bool {
-        now_us.saturating_sub(self.handed_over_us) >= FORGET_DOUBLINGS_US
     }
 }
 
@@ -82,7 +51,7 @@ pub(crate) struct Watchdog {
     answered: u64,
     looked_us: u64,
     /// For the main thread.
-    pub patience: Patience,
+    pub backoff: Backoff,
     pub stalls: Stalls,
     /// Stalls since the start.
     pub disk_stalls: u64,
@@ -136,7 +105,7 @@ impl Watchdog {
         self.asked = self.asked.max(answered);
         let since = |at_us: u64| now_us.saturating_sub(at_us);
         let over = |idle_us: u64, limit_ms: u64| limit_ms > 0 && idle_us >= limit_ms.saturating_mul(1000);
-        let main_limit_ms = self.patience.stretch(settings.main_stall_limit_ms, now_us);
+        let main_limit_ms = self.backoff.stretch(settings.main_stall_limit_ms, now_us);
         let stalls = Stalls {
             disk: self.disk_is_busy() && over(since(self.disk_moved_us), settings.disk_stall_limit_ms),
             main: self.answered < self.asked && over(since(self.asked_us), main_limit_ms),
@@ -236,7 +205,7 @@ mod tests {
     fn a_script_that_goes_from_leader_to_leader_is_given_more_and_more_time() {
         let mut dog = Watchdog::default();
         dog.look(0, 0, &Settings::default());
-        dog.patience.handed_over(0);
+        dog.backoff.handed_over(0);
         watch(&mut dog, 0, 10 * SECOND_US, true);
         assert!(!watch(&mut dog, 10_500_000, 29 * SECOND_US, false).main);
         assert!(watch(&mut dog, 29_500_000, 31 * SECOND_US, false).main);

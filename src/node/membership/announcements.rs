@@ -9,35 +9,18 @@
 use crate::consensus::{NodeId, Role};
 use crate::node::address::Addresses;
 use crate::node::frames::MembershipFrame;
-use crate::node::settings::Settings;
 use crate::node::{Node, World};
 
-/// When the silent ones are told again.
-pub(crate) struct Whereabouts {
-    again_us: u64,
-}
-
-impl Whereabouts {
-    /// The first words come when links are up.
-    pub fn new(now_us: u64, settings: &Settings) -> Whereabouts {
-        Whereabouts { again_us: now_us + settings.election_timeout_ms * 1000 }
-    }
-
-    pub fn deadline_us(&self) -> u64 {
-        self.again_us
-    }
-}
-
 impl Node {
-    pub(crate) fn pump_whereabouts<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_announcements<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
-        if now_us < self.whereabouts.again_us {
+        if now_us < self.membership.announce_at_us {
             return;
         }
         let timeout_us = self.settings.election_timeout_ms * 1000;
-        self.whereabouts.again_us = now_us + timeout_us;
+        self.membership.announce_at_us = now_us + timeout_us;
         for peer in self.silent_peers(now_us, timeout_us) {
-            self.say_where(world, peer);
+            self.announce_to(world, peer);
         }
     }
 
@@ -50,34 +33,37 @@ impl Node {
         }
         match self.raft.leader_silence_us(now_us).is_some_and(|silent_us| silent_us <= timeout_us) {
             true => Vec::new(),
-            false => self.addresses().into_keys().filter(|id| !self.was_removed(*id)).collect(),
+            false => self
+                .membership
+                .peer_addresses(self.committed)
+                .into_keys()
+                .filter(|id| !self.was_removed(*id))
+                .collect(),
         }
     }
 
-    pub(crate) fn say_where<W: World>(&self, world: &mut W, peer: NodeId) {
-        let addresses = self.own_addresses.clone();
-        self.notify(world, peer, &MembershipFrame::MyAddress(addresses));
+    pub(crate) fn announce_to<W: World>(&self, world: &mut W, peer: NodeId) {
+        let addresses = self.membership.own_addresses.clone();
+        self.peers.notify(world, peer, &MembershipFrame::MyAddress(addresses));
     }
 
     /// `id` says where it is, or another node says it of `id`.
-    pub(crate) fn on_whereabouts<W: World>(
+    pub(super) fn on_announcement<W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,
         id: NodeId,
         addresses: Addresses,
     ) {
-        let is_member = self.members_at(self.committed).0.contains_key(&id);
+        let is_member = self.membership.history.at(self.committed).0.contains_key(&id);
         // After a restart nothing is known to be committed yet, and members may need each other to get on.
         let in_log = self.members().0.get(&id);
         let is_elsewhere = in_log.is_some_and(|member| !member.is_at(&addresses));
         if id == from && is_elsewhere {
-            self.pass_on(world, id, addresses.clone());
+            self.relay_announcement(world, id, addresses.clone());
         }
-        let mut callers = std::mem::take(&mut self.callers);
-        let is_new = callers.heard(id, addresses.clone(), self.current_members());
-        self.callers = callers;
-        if is_new {
+        let log = self.membership.history.current(self.committed);
+        if self.membership.address_book.heard(id, addresses.clone(), log) {
             match is_member {
                 true => log::info!("node {id} has moved to {}", addresses.peers),
                 false => log::debug!("node {id} at {} is not in the log yet", addresses.peers),
@@ -87,22 +73,22 @@ impl Node {
     }
 
     /// To the leader; while there is none, to all: those that have moved may need each other's votes.
-    fn pass_on<W: World>(&self, world: &mut W, id: NodeId, addresses: Addresses) {
+    fn relay_announcement<W: World>(&self, world: &mut W, id: NodeId, addresses: Addresses) {
         let notice = MembershipFrame::AddressOf { id, addresses };
         match self.raft.leader() {
             Some(leader) if leader == self.id || leader == id => {}
-            Some(leader) => self.notify(world, leader, &notice),
+            Some(leader) => self.peers.notify(world, leader, &notice),
             None => {
-                let others = self.addresses().into_keys();
+                let others = self.membership.peer_addresses(self.committed).into_keys();
                 others
                     .filter(|to| *to != id && !self.was_removed(*to))
-                    .for_each(|to| self.notify(world, to, &notice))
+                    .for_each(|to| self.peers.notify(world, to, &notice))
             }
         }
     }
 
     /// Node `from` has heard that the member `id` is elsewhere than the log says.
-    pub(crate) fn on_hearsay<W: World>(
+    pub(super) fn on_relayed_announcement<W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,
@@ -112,7 +98,7 @@ impl Node {
         let is_member = self.members().0.contains_key(&id);
         let listens = self.raft.leader().is_none_or(|leader| leader == self.id);
         if is_member && id != self.id && listens {
-            self.on_whereabouts(world, from, id, addresses);
+            self.on_announcement(world, from, id, addresses);
         }
     }
 }

@@ -4,6 +4,8 @@
 //! node with any majority after. The core takes the next only when the last is committed, and none before an entry of
 //! the leader's own term is.
 
+use super::moves::Move;
+use super::ClusterMembership;
 use crate::consensus::{Input, NodeId, Refusal, Role};
 use crate::log::{Entry, Kind};
 use crate::node::address::Addresses;
@@ -23,14 +25,14 @@ pub(crate) enum Change {
         ticket: Ticket,
         id: NodeId,
         member: Member,
-        patience_until_us: u64,
+        wait_until_us: u64,
     },
     Promote {
         id: NodeId,
     },
     Remove(Removal),
     /// One, or several that have gone to each other's places.
-    Move(Vec<Place>),
+    Move(Vec<Move>),
 }
 
 /// One line for the server's log.
@@ -42,21 +44,14 @@ impl fmt::Display for Change {
             }
             Change::Promote { id } => write!(f, "node {id} has caught up, and votes"),
             Change::Remove(Removal { id, .. }) => write!(f, "node {id} is removed"),
-            Change::Move(places) => {
-                let moves = places.iter().map(|Place { id, addresses: Addresses { clients, peers } }| {
+            Change::Move(moves) => {
+                let lines = moves.iter().map(|Move { id, addresses: Addresses { clients, peers } }| {
                     format!("node {id} moves to {clients}, for the other nodes {peers}")
                 });
-                f.write_str(&moves.collect::<Vec<_>>().join("; "))
+                f.write_str(&lines.collect::<Vec<_>>().join("; "))
             }
         }
     }
-}
-
-/// Where a member says that it is.
-#[derive(Clone, Debug)]
-pub(crate) struct Place {
-    id: NodeId,
-    addresses: Addresses,
 }
 
 /// A node is to go.
@@ -64,7 +59,7 @@ pub(crate) struct Removal {
     pub id: NodeId,
     pub asked_by: AskedBy,
     /// Until then it may wait for the voters that it needs.
-    pub patience_until_us: u64,
+    pub wait_until_us: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +84,7 @@ pub(crate) struct Changes {
     queue: VecDeque<Change>,
     in_flight: Option<InFlight>,
     /// Another member has this node's own new address: said once.
-    own_address_refused: bool,
+    pub(super) own_address_refused: bool,
 }
 
 impl Changes {
@@ -139,6 +134,47 @@ enum Next {
     Refuse(String),
 }
 
+impl ClusterMembership {
+    fn used_before(&self, id: NodeId) -> Option<String> {
+        let used = id != 0 && self.id_is_used(id);
+        used.then(|| format!("node id {id} was used already; an id is used once, ever (0 = choose one)"))
+    }
+
+    /// The member, other than `id`, that has one of these addresses.
+    fn others_address(&self, id: NodeId, addresses: &Addresses) -> Option<NodeId> {
+        let claimed = |member: &Member| member.addresses().overlap(addresses);
+        self.history
+            .latest()
+            .0
+            .iter()
+            .find(|(other, member)| **other != id && claimed(member))
+            .map(|(other, _)| *other)
+    }
+
+    /// The member that had its log in memory at an address of a node that joins: its process has ended, and with it what it
+    /// had promised. The other address may have changed with the new process.
+    fn former(&self, joiner: &Member) -> Option<NodeId> {
+        let same = |member: &Member| member.in_memory && member.addresses().overlap(&joiner.addresses());
+        let mut members = self.history.latest().0.iter().filter(|(id, _)| **id != self.own_id);
+        members.find(|(_, member)| same(member)).map(|(id, _)| *id)
+    }
+
+    fn id_is_used(&self, id: NodeId) -> bool {
+        let queued =
+            self.changes.queue.iter().any(|c| matches!(c, Change::Add { id: other, .. } if *other == id));
+        queued || self.history.has_named(id)
+    }
+
+    fn unused_id<W: World>(&self, world: &mut W) -> NodeId {
+        loop {
+            let id = random_id(world);
+            if !self.id_is_used(id) {
+                return id;
+            }
+        }
+    }
+}
+
 impl Node {
     /// A node asks to become a learner; `id` 0: it is given one.
     pub fn on_add_node<W: World>(&mut self, world: &mut W, ticket: Ticket, id: NodeId, addresses: Addresses) {
@@ -159,15 +195,15 @@ impl Node {
         }
         let again = id != 0 && self.members().0.get(&id) == Some(&member);
         let refusal = match () {
-            _ if !self.changes.have_room() => Some(too_many()),
+            _ if !self.membership.changes.have_room() => Some(too_many()),
             _ if again => None, // it has not got its invitation, and asks once more
-            _ => self.used_before(id),
+            _ => self.membership.used_before(id),
         };
         match refusal {
             Some(reason) => world.bridge().answer(ticket, Answer::Refused(reason)),
             None => {
-                let patience_until_us = self.patience_until_us(world.now_us());
-                self.changes.push(Change::Add { ticket, id, member, patience_until_us });
+                let wait_until_us = self.wait_until_us(world.now_us());
+                self.membership.changes.push(Change::Add { ticket, id, member, wait_until_us });
             }
         }
     }
@@ -179,7 +215,8 @@ impl Node {
             return None;
         }
         let same = |(known, member): &(&NodeId, &Member)| *member == joiner && (id == 0 || id == **known);
-        let committed = self.member_history.iter().rev().find(|(index, _)| *index <= self.committed)?;
+        let committed =
+            self.membership.history.entries.iter().rev().find(|(index, _)| *index <= self.committed)?;
         let known = *committed.1 .0.iter().find(same)?.0;
         self.raft.progress().any(|(peer, progress)| peer == known && progress.matched == 0).then_some(known)
     }
@@ -194,67 +231,29 @@ impl Node {
         leader.map_or(Answer::NoLeader, |leader| Answer::Moved { address: leader.address.clone() })
     }
 
-    fn used_before(&self, id: NodeId) -> Option<String> {
-        let used = id != 0 && self.id_is_used(id);
-        used.then(|| format!("node id {id} was used already; an id is used once, ever (0 = choose one)"))
-    }
-
-    /// The member, other than `id`, that has one of these addresses.
-    fn others_address(&self, id: NodeId, addresses: &Addresses) -> Option<NodeId> {
-        let claimed = |member: &Member| member.addresses().overlap(addresses);
-        self.members()
-            .0
-            .iter()
-            .find(|(other, member)| **other != id && claimed(member))
-            .map(|(other, _)| *other)
-    }
-
-    /// The member that had its log in memory at an address of a node that joins: its process has ended, and with it what it
-    /// had promised. The other address may have changed with the new process.
-    fn former(&self, joiner: &Member) -> Option<NodeId> {
-        let same = |member: &Member| member.in_memory && member.addresses().overlap(&joiner.addresses());
-        let mut members = self.members().0.iter().filter(|(id, _)| **id != self.id);
-        members.find(|(_, member)| same(member)).map(|(id, _)| *id)
-    }
-
-    fn id_is_used(&self, id: NodeId) -> bool {
-        let queued =
-            self.changes.queue.iter().any(|c| matches!(c, Change::Add { id: other, .. } if *other == id));
-        queued
-            || self.snapshots.used_ids.contains(&id)
-            || self.member_history.iter().any(|(_, members)| members.0.contains_key(&id))
-    }
-
-    fn unused_id<W: World>(&self, world: &mut W) -> NodeId {
-        loop {
-            let id = random_id(world);
-            if !self.id_is_used(id) {
-                return id;
-            }
-        }
-    }
-
     /// Proposes the next change once the one before is committed.
     pub(crate) fn pump_changes<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let waits = self.changes.in_flight.is_some() || self.handover.holds_clients();
+        let waits = self.membership.changes.in_flight.is_some() || self.leadership.handover.holds_clients();
         if waits || !self.raft.own_term_committed() {
             return Ok(());
         }
-        let Some(mut change) = self.changes.queue.pop_front().or_else(|| self.next_move()) else {
+        let Some(mut change) =
+            self.membership.changes.queue.pop_front().or_else(|| self.membership.next_move())
+        else {
             return Ok(());
         };
         if let Change::Add { id: id @ 0, member, .. } = &mut change {
-            *id = self.invited_before(0, member).unwrap_or_else(|| self.unused_id(world));
+            *id = self.invited_before(0, member).unwrap_or_else(|| self.membership.unused_id(world));
         }
         match self.next_members(world, &change) {
             Next::Propose(members) => self.propose_change(world, change, &members)?,
-            Next::Wait => self.changes.queue.push_front(change),
+            Next::Wait => self.membership.changes.queue.push_front(change),
             Next::Replace(former) => {
                 if let Change::Add { ticket, .. } = &change {
-                    let (asked_by, patience_until_us) = (AskedBy::Successor(*ticket), world.now_us());
-                    let removal = Removal { id: former, asked_by, patience_until_us };
-                    self.changes.queue.push_front(change);
-                    self.changes.queue.push_front(Change::Remove(removal));
+                    let (asked_by, wait_until_us) = (AskedBy::Successor(*ticket), world.now_us());
+                    let removal = Removal { id: former, asked_by, wait_until_us };
+                    self.membership.changes.queue.push_front(change);
+                    self.membership.changes.queue.push_front(Change::Remove(removal));
                     return self.pump_changes(world);
                 }
             }
@@ -276,25 +275,25 @@ impl Node {
     fn next_members<W: World>(&self, world: &W, change: &Change) -> Next {
         let mut members = self.members().clone();
         match change {
-            Change::Add { id, member, patience_until_us, .. } => {
+            Change::Add { id, member, wait_until_us, .. } => {
                 if let Some(known) = self.invited_before(*id, member) {
                     return Next::Invite(known);
                 }
                 let addresses = member.addresses();
-                if let Some(former) = self.former(member) {
+                if let Some(former) = self.membership.former(member) {
                     let now_us = world.now_us();
                     let is_up = self.may_be_up(former, now_us);
                     let may_go_later = || self.check_removal(former, now_us).is_err_and(|it| !it.lasting);
                     return match is_up {
-                        _ if now_us < *patience_until_us && (is_up || may_go_later()) => Next::Wait,
+                        _ if now_us < *wait_until_us && (is_up || may_go_later()) => Next::Wait,
                         false => Next::Replace(former),
                         true => {
                             Next::Refuse(format!("{addresses} is the address of node {former}, which is up"))
                         }
                     };
                 }
-                let refusal = self.used_before(*id).or_else(|| {
-                    let other = self.others_address(*id, &addresses)?;
+                let refusal = self.membership.used_before(*id).or_else(|| {
+                    let other = self.membership.others_address(*id, &addresses)?;
                     Some(format!("{addresses} is the address of node {other} already"))
                 });
                 if let Some(reason) = refusal {
@@ -312,13 +311,13 @@ impl Node {
                     return Next::Done;
                 }
                 if let Err(obstacle) = self.check_removal(removal.id, world.now_us()) {
-                    let waits = !obstacle.lasting && world.now_us() < removal.patience_until_us;
+                    let waits = !obstacle.lasting && world.now_us() < removal.wait_until_us;
                     return if waits { Next::Wait } else { Next::Refuse(obstacle.reason) };
                 }
                 members.0.remove(&removal.id);
             }
-            Change::Move(places) => {
-                for Place { id, addresses } in places {
+            Change::Move(moves) => {
+                for Move { id, addresses } in moves {
                     let Some(member) = members.0.get_mut(id) else { return Next::Done };
                     (member.address, member.peer_address) =
                         (addresses.clients.clone(), addresses.peers.clone());
@@ -326,64 +325,6 @@ impl Node {
             }
         }
         Next::Propose(members)
-    }
-
-    /// Members that are not where the log says, this node included.
-    fn next_move(&mut self) -> Option<Change> {
-        if let Some(place) = self.place(self.id) {
-            let addresses = place.addresses.clone();
-            match self.moves_with(place) {
-                Ok(places) => return Some(Change::Move(places)),
-                Err(other) if !self.changes.own_address_refused => {
-                    self.changes.own_address_refused = true;
-                    log::error!("{addresses} is the address of node {other}: set raft.addr");
-                }
-                Err(_) => {}
-            }
-        }
-        let (id, _) = self.callers.moved(self.members())?;
-        let place = self.place(id)?;
-        let addresses = place.addresses.clone();
-        match self.moves_with(place) {
-            Ok(places) => Some(Change::Move(places)),
-            Err(other) => {
-                log::error!("node {id} says that it is at {addresses}: there is node {other}");
-                self.callers.refuse(id);
-                None
-            }
-        }
-    }
-
-    /// Where a member says that it is, if the log says something else.
-    fn place(&self, id: NodeId) -> Option<Place> {
-        let addresses = match self.callers.iter().find(|(caller, _)| *caller == id) {
-            _ if id == self.id => &self.own_addresses,
-            Some((_, caller)) => &caller.addresses,
-            None => return None,
-        };
-        let is_elsewhere = !self.members().0.get(&id)?.is_at(addresses);
-        is_elsewhere.then(|| Place { id, addresses: addresses.clone() })
-    }
-
-    /// Two members cannot have one address: whoever the log has at a place that another says is its own goes to its new one
-    /// with the same entry. `Err`: a member that says it is there as well.
-    fn moves_with(&self, first: Place) -> Result<Vec<Place>, NodeId> {
-        let mut places = vec![first];
-        let mut looked_at = 0;
-        while let Some(place) = places.get(looked_at).cloned() {
-            looked_at += 1;
-            for (other, member) in self.members().0.iter().filter(|(other, _)| **other != place.id) {
-                let moves = places.iter().find(|place| place.id == *other);
-                match moves {
-                    Some(moves) if moves.addresses.overlap(&place.addresses) => return Err(*other),
-                    None if place.addresses.overlap(&member.addresses()) => {
-                        places.push(self.place(*other).ok_or(*other)?);
-                    }
-                    _ => {}
-                }
-            }
-        }
-        Ok(places)
     }
 
     fn propose_change<W: World>(
@@ -401,13 +342,14 @@ impl Node {
                         (*id, Some((*ticket, false)))
                     }
                     Change::Promote { id } | Change::Remove(Removal { id, .. }) => (*id, None),
-                    Change::Move(places) => (places[0].id, None),
+                    Change::Move(moves) => (moves[0].id, None),
                 };
                 log::info!("{change} (entry {})", self.raft.last().index);
-                self.changes.in_flight = Some(InFlight { index: self.raft.last().index, id, waiting });
+                self.membership.changes.in_flight =
+                    Some(InFlight { index: self.raft.last().index, id, waiting });
             }
             Some(Refusal::ChangeInProgress | Refusal::TermNotCommitted) => {
-                self.changes.queue.push_front(change)
+                self.membership.changes.queue.push_front(change)
             }
             Some(reason) => self.refuse_change(world, &change, format!("the change was not made: {reason}")),
         }
@@ -422,10 +364,10 @@ impl Node {
                 AskedBy::Successor(ticket) => {
                     let waits =
                         |c: &Change| matches!(c, Change::Add { ticket: other, .. } if other == ticket);
-                    self.changes.queue.retain(|change| !waits(change));
+                    self.membership.changes.queue.retain(|change| !waits(change));
                     world.bridge().answer(*ticket, Answer::Refused(reason));
                 }
-                AskedBy::Itself => self.deny(world, *id, reason),
+                AskedBy::Itself => self.refuse_removal(world, *id, reason),
             },
             Change::Promote { .. } | Change::Move(_) => log::warn!("not done yet: {change}: {reason}"),
         }
@@ -443,7 +385,9 @@ impl Node {
     }
 
     pub(crate) fn changes_committed<W: World>(&mut self, world: &mut W, commit: u64) {
-        let Some(done) = self.changes.in_flight.take_if(|change| change.index <= commit) else { return };
+        let Some(done) = self.membership.changes.in_flight.take_if(|change| change.index <= commit) else {
+            return;
+        };
         match done.waiting {
             Some((ticket, true)) => world.bridge().answer(ticket, self.added(done.id)),
             Some((ticket, false)) => world.bridge().answer(ticket, Answer::Ok),
@@ -454,7 +398,7 @@ impl Node {
     /// Not the leader any more: what waits is sent there, what is under way has an unknown outcome.
     pub(crate) fn changes_lost<W: World>(&mut self, world: &mut W) {
         let elsewhere = self.not_leader();
-        for change in self.changes.queue.drain(..) {
+        for change in self.membership.changes.queue.drain(..) {
             match change {
                 Change::Add { ticket, .. }
                 | Change::Remove(Removal { asked_by: AskedBy::Administrator(ticket), .. }) => {
@@ -463,14 +407,14 @@ impl Node {
                 Change::Remove(_) | Change::Promote { .. } | Change::Move(_) => {}
             }
         }
-        let lost = self.changes.in_flight.take();
+        let lost = self.membership.changes.in_flight.take();
         if let Some((id, (ticket, _))) = lost.and_then(|change| Some((change.id, change.waiting?))) {
             world.bridge().answer(ticket, Answer::Unknown { id });
         }
     }
 }
 
-pub(crate) fn too_many() -> String {
+pub(super) fn too_many() -> String {
     format!("{MAX_QUEUED} membership changes are waiting already; try again later")
 }
 

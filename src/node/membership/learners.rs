@@ -25,8 +25,8 @@ impl Learners {
 impl Node {
     /// The core says that a learner's log has caught up; it says so again until the learner votes.
     pub(crate) fn learner_ready<W: World>(&mut self, world: &W, id: NodeId) {
-        if self.changes.may_promote(id) && self.has_executed(world, id) {
-            self.changes.push(Change::Promote { id });
+        if self.membership.changes.may_promote(id) && self.has_executed(world, id) {
+            self.membership.changes.push(Change::Promote { id });
         }
     }
 
@@ -35,7 +35,7 @@ impl Node {
         if world.peer_version(id) < kinds::since(kinds::FACTS) {
             return true;
         }
-        let goal = *self.learners.goals.entry(id).or_insert(self.committed);
-        self.facts_of(id).is_some_and(|facts| facts.applied >= goal && facts.trouble.is_empty())
+        let goal = *self.membership.learners.goals.entry(id).or_insert(self.committed);
+        self.peers.facts_of(id).is_some_and(|facts| facts.applied >= goal && facts.trouble.is_empty())
     }
 }

@@ -1,8 +1,120 @@
-//! Who belongs to the cluster, where each node is, and how that changes.
+//! The members of the cluster, their addresses, and how both change.
 
-pub(super) mod address_book;
-pub(super) mod announcements;
-pub(super) mod changes;
-pub(super) mod learners;
-pub(super) mod removal;
-pub(super) mod removed;
+mod address_book;
+mod announcements;
+mod changes;
+mod history;
+mod learners;
+mod moves;
+mod removal;
+mod removed;
+
+use super::address::Addresses;
+use super::frames::MembershipFrame;
+use super::members::{Member, Members};
+use super::settings::Settings;
+use super::{Node, World};
+use crate::consensus::{Index, NodeId};
+use address_book::AddressBook;
+pub(super) use changes::random_id;
+use changes::Changes;
+use history::History;
+use learners::Learners;
+use removal::Leaving;
+use removed::RemovedNodes;
+use std::collections::BTreeMap;
+
+/// This node's view of who belongs to the cluster, and the changes that are in progress.
+pub(super) struct ClusterMembership {
+    own_id: NodeId,
+    /// The addresses that this node announces. The leader writes them to the log if it holds others.
+    pub own_addresses: Addresses,
+    pub history: History,
+    pub address_book: AddressBook,
+    /// When silent peers are next sent `own_addresses`.
+    announce_at_us: u64,
+    pub removed: RemovedNodes,
+    changes: Changes,
+    pub learners: Learners,
+    leaving: Option<Leaving>,
+}
+
+impl ClusterMembership {
+    pub fn new(
+        own_id: NodeId,
+        own_addresses: Addresses,
+        history: Vec<(Index, Members)>,
+    ) -> ClusterMembership {
+        ClusterMembership {
+            own_id,
+            own_addresses,
+            history: History::new(history),
+            address_book: AddressBook::default(),
+            announce_at_us: 0,
+            removed: RemovedNodes::default(),
+            changes: Changes::default(),
+            learners: Learners::default(),
+            leaving: None,
+        }
+    }
+
+    /// Schedules the next repeated announcement one election timeout from now.
+    pub fn announce_later(&mut self, now_us: u64, settings: &Settings) {
+        self.announce_at_us = now_us + settings.election_timeout_ms * 1000;
+    }
+
+    pub fn deadline_us(&self) -> u64 {
+        let leaving_us = self.leaving.as_ref().map_or(u64::MAX, Leaving::deadline_us);
+        self.announce_at_us.min(self.removed.deadline_us()).min(leaving_us)
+    }
+
+    /// Where each of them is dialled.
+    pub fn peer_addresses(&self, committed: Index) -> BTreeMap<NodeId, String> {
+        let mut peers = self.address_book.invited.clone();
+        peers.extend(self.removed.addresses().map(|(id, address)| (id, address.clone())));
+        for (_, members) in self.history.current(committed) {
+            peers.extend(members.0.iter().map(|(id, member)| (*id, member.peer_address.clone())));
+        }
+        peers.extend(self.address_book.iter().map(|(id, announced)| (id, announced.addresses.peers.clone())));
+        peers.remove(&self.own_id);
+        peers
+    }
+}
+
+impl Node {
+    /// What a joiner was told of the members; in force until the log says more.
+    pub fn set_known_members<W: World>(&mut self, world: &mut W, members: Members) {
+        let address = |(id, member): (&NodeId, &Member)| (*id, member.peer_address.clone());
+        self.membership.address_book.invited = members.0.iter().map(address).collect();
+        self.membership.history.entries[0].1 = members;
+        self.dial(world);
+    }
+
+    pub(crate) fn on_membership_frame<W: World>(
+        &mut self,
+        world: &mut W,
+        from: NodeId,
+        notice: MembershipFrame,
+    ) {
+        match notice {
+            MembershipFrame::MyAddress(addresses) => self.on_announcement(world, from, from, addresses),
+            MembershipFrame::AddressOf { id, addresses } => {
+                self.on_relayed_announcement(world, from, id, addresses)
+            }
+            MembershipFrame::RemoveMe => self.on_remove_me(world, from),
+            MembershipFrame::RemoveRefused { reason } => self.membership.leaving_failed(world, &reason),
+            // Whoever runs at the place of a removed node is not meant.
+            MembershipFrame::YouWereRemoved { id } if id != self.id => {}
+            MembershipFrame::YouWereRemoved { .. } => self.membership.removed.told_by(from),
+            MembershipFrame::Facts(facts) => self.on_facts(from, facts),
+        }
+    }
+
+    /// Dials whoever is a member, was one by the last decided membership, says that it is one, or must be told that it is
+    /// none. The first entries that a joiner is sent hold old memberships, without those who came since, perhaps the
+    /// leader: without a link to it the joiner could not answer, and would be sent no more. So whom it was told of is
+    /// dialled until the log knows it.
+    pub(crate) fn dial<W: World>(&self, world: &mut W) {
+        world.set_peers(&self.membership.peer_addresses(self.committed).into_iter().collect::<Vec<_>>());
+    }
+}

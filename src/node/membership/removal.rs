@@ -10,6 +10,7 @@
 //! that commit and the successor's first one whoever was held would be closed with an unknown outcome.
 
 use super::changes::{too_many, AskedBy, Change, Removal};
+use super::ClusterMembership;
 use crate::consensus::{NodeId, PeerProgress, Role};
 use crate::node::bridge::{Answer, Ticket};
 use crate::node::frames::MembershipFrame;
@@ -27,7 +28,7 @@ pub(crate) struct Obstacle {
 
 /// How likely a voter is to acknowledge the next entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum Health {
     /// Its process is not there.
     Gone,
     /// It has not been heard for a moment, or not yet, or lacks what others have: that may change.
@@ -40,7 +41,7 @@ pub(crate) struct Leaving {
     tickets: Vec<Ticket>,
     until_us: u64,
     /// As for any [`Removal`].
-    patience_until_us: u64,
+    wait_until_us: u64,
     /// Leadership is being handed over, or is gone. Before, changes that were asked for earlier are waited for.
     begun: bool,
     /// When the new leader is asked again; `None`: it was not asked yet.
@@ -50,6 +51,23 @@ pub(crate) struct Leaving {
 impl Leaving {
     pub fn deadline_us(&self) -> u64 {
         self.until_us.min(self.ask_again_us.unwrap_or(u64::MAX))
+    }
+}
+
+impl ClusterMembership {
+    pub fn leaving_failed<W: World>(&mut self, world: &mut W, reason: &str) {
+        if let Some(leaving) = self.leaving.take() {
+            log::warn!("this node was not removed: {reason}");
+            let answer = Answer::Refused(reason.to_string());
+            leaving.tickets.into_iter().for_each(|ticket| world.bridge().answer(ticket, answer.clone()));
+        }
+    }
+
+    /// This node is out.
+    pub fn has_left<W: World>(&mut self, world: &mut W) {
+        for ticket in self.leaving.take().into_iter().flat_map(|leaving| leaving.tickets) {
+            world.bridge().answer(ticket, Answer::Ok);
+        }
     }
 }
 
@@ -66,7 +84,7 @@ impl Node {
             _ if !self.members().0.contains_key(&id) => {
                 Some(format!("node {id} is not a member, see RAFT.INFO"))
             }
-            _ if !self.changes.have_room() => Some(too_many()),
+            _ if !self.membership.changes.have_room() => Some(too_many()),
             _ if id == self.id => {
                 self.want_to_leave(ticket, now_us);
                 None
@@ -83,42 +101,41 @@ impl Node {
     }
 
     fn push_removal(&mut self, id: NodeId, asked_by: AskedBy, now_us: u64) {
-        let patience_until_us = self.patience_until_us(now_us);
-        self.changes.keep_from_voting(id);
-        self.changes.push(Change::Remove(Removal { id, asked_by, patience_until_us }));
+        let wait_until_us = self.wait_until_us(now_us);
+        self.membership.changes.keep_from_voting(id);
+        self.membership.changes.push(Change::Remove(Removal { id, asked_by, wait_until_us }));
     }
 
     /// How long a change may wait for what others are about to show.
-    pub(crate) fn patience_until_us(&self, now_us: u64) -> u64 {
+    pub(super) fn wait_until_us(&self, now_us: u64) -> u64 {
         now_us + self.settings.server_patience_us()
     }
 
     /// Whether the members without `id` can go on: a majority of their voters is up, and of the present ones.
-    pub(crate) fn check_removal(&self, id: NodeId, now_us: u64) -> Result<(), Obstacle> {
+    pub(super) fn check_removal(&self, id: NodeId, now_us: u64) -> Result<(), Obstacle> {
         let voters: Vec<NodeId> = self.members().membership().voters.into_iter().collect();
         let left: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != id).collect();
         if left.is_empty() {
             let reason = format!("node {id} is the last voter: without it there is no cluster");
             return Err(Obstacle { reason, lasting: true });
         }
-        let count = |of: &[NodeId], is: Standing| {
-            of.iter().filter(|voter| self.standing(**voter, now_us) >= is).count()
-        };
+        let count =
+            |of: &[NodeId], is: Health| of.iter().filter(|voter| self.health(**voter, now_us) >= is).count();
         let suffices = |is| count(&left, is) > left.len() / 2 && count(&voters, is) > voters.len() / 2;
-        if left.len() == voters.len() || suffices(Standing::Up) {
+        if left.len() == voters.len() || suffices(Health::Up) {
             return Ok(());
         }
-        let is_down = |voter: &&NodeId| self.standing(**voter, now_us) < Standing::Up;
+        let is_down = |voter: &&NodeId| self.health(**voter, now_us) < Health::Up;
         let down: Vec<String> = left.iter().filter(is_down).map(NodeId::to_string).collect();
         let reason = format!(
             "without node {id} there are {} voters left, of which {} must be up and hold the log, and only {} do: the \
              cluster would stop. Start node {} first, or let it catch up, or remove it if it is gone for good",
             left.len(),
             left.len() / 2 + 1,
-            count(&left, Standing::Up),
+            count(&left, Health::Up),
             down.join(", ")
         );
-        Err(Obstacle { reason, lasting: !suffices(Standing::Behind) })
+        Err(Obstacle { reason, lasting: !suffices(Health::Behind) })
     }
 
     /// Whether a node was heard a moment ago, and its process has not ended since. One that could not be heard yet, for this
@@ -127,32 +144,32 @@ impl Node {
         self.raft.progress().any(|(peer, progress)| peer == id && self.is_reachable(&progress, now_us))
     }
 
-    fn standing(&self, voter: NodeId, now_us: u64) -> Standing {
+    fn health(&self, voter: NodeId, now_us: u64) -> Health {
         let progress = self.raft.progress().find(|(peer, _)| *peer == voter).map(|(_, progress)| progress);
         // An election timeout: a commit that takes longer holds up clients for longer than the loss of a leader does.
         let current_since_us = now_us.saturating_sub(self.settings.election_timeout_ms * 1000);
         let is_current =
             |progress: &PeerProgress| progress.current_us.is_some_and(|at| at >= current_since_us);
         match progress {
-            _ if voter == self.id => Standing::Up,
-            Some(progress) if self.is_reachable(&progress, now_us) && is_current(&progress) => Standing::Up,
-            Some(progress) if progress.reachable => Standing::Behind,
-            _ => Standing::Gone,
+            _ if voter == self.id => Health::Up,
+            Some(progress) if self.is_reachable(&progress, now_us) && is_current(&progress) => Health::Up,
+            Some(progress) if progress.reachable => Health::Behind,
+            _ => Health::Gone,
         }
     }
 
     /// The leader itself is to go.
     fn want_to_leave(&mut self, ticket: Ticket, now_us: u64) {
         let until_us = now_us + LEAVING_US;
-        let patience_until_us = self.patience_until_us(now_us);
+        let wait_until_us = self.wait_until_us(now_us);
         let leaving =
-            Leaving { tickets: Vec::new(), until_us, patience_until_us, begun: false, ask_again_us: None };
-        self.leaving.get_or_insert(leaving).tickets.push(ticket);
+            Leaving { tickets: Vec::new(), until_us, wait_until_us, begun: false, ask_again_us: None };
+        self.membership.leaving.get_or_insert(leaving).tickets.push(ticket);
     }
 
     /// Hands over, and asks whoever leads then to take this node out.
     pub(crate) fn pump_leaving<W: World>(&mut self, world: &mut W) {
-        let Some(Leaving { until_us, patience_until_us, begun, .. }) = self.leaving else { return };
+        let Some(Leaving { until_us, wait_until_us, begun, .. }) = self.membership.leaving else { return };
         let now_us = world.now_us();
         if now_us >= until_us {
             let reason = match begun {
@@ -161,28 +178,28 @@ impl Node {
                 }
                 false => "other changes of the membership take too long: try again later",
             };
-            return self.leaving_failed(world, reason);
+            return self.membership.leaving_failed(world, reason);
         }
         if self.raft.role() == Role::Leader {
             let outcome = match begun {
-                true if self.is_handing_over() => Ok(()),
+                true if self.leadership.is_handing_over() => Ok(()),
                 true => {
                     Err("leadership could not be handed over, see the server's log; this node leads on"
                         .into())
                 }
-                false if self.changes.are_idle() => match self.check_removal(self.id, now_us) {
+                false if self.membership.changes.are_idle() => match self.check_removal(self.id, now_us) {
                     Ok(()) => self.begin_leaving(world, now_us),
-                    Err(obstacle) if !obstacle.lasting && now_us < patience_until_us => Ok(()),
+                    Err(obstacle) if !obstacle.lasting && now_us < wait_until_us => Ok(()),
                     Err(obstacle) => Err(obstacle.reason),
                 },
                 false => Ok(()),
             };
             if let Err(reason) = outcome {
-                self.leaving_failed(world, &reason);
+                self.membership.leaving_failed(world, &reason);
             }
             return;
         }
-        let Some(leaving) = &mut self.leaving else { return };
+        let Some(leaving) = &mut self.membership.leaving else { return };
         leaving.begun = true; // however it came about
         if leaving.ask_again_us.is_some_and(|at| now_us < at) {
             return;
@@ -191,50 +208,35 @@ impl Node {
         let leader = self.raft.leader();
         leaving.ask_again_us = leader.map(|_| now_us + self.settings.request_timeout_ms * 1000);
         if let Some(leader) = leader {
-            self.notify(world, leader, &MembershipFrame::RemoveMe);
+            self.peers.notify(world, leader, &MembershipFrame::RemoveMe);
         }
     }
 
     fn begin_leaving<W: World>(&mut self, world: &mut W, now_us: u64) -> Result<(), String> {
-        if !self.is_handing_over() {
+        if !self.leadership.is_handing_over() {
             self.begin_handover(world, None)?;
         }
-        if let Some(leaving) = &mut self.leaving {
+        if let Some(leaving) = &mut self.membership.leaving {
             leaving.begun = true;
             leaving.until_us = now_us + self.settings.transfer_timeout_ms * 1000 + LEAVING_US;
         }
         Ok(())
     }
 
-    pub(crate) fn leaving_failed<W: World>(&mut self, world: &mut W, reason: &str) {
-        if let Some(leaving) = self.leaving.take() {
-            log::warn!("this node was not removed: {reason}");
-            let answer = Answer::Refused(reason.to_string());
-            leaving.tickets.into_iter().for_each(|ticket| world.bridge().answer(ticket, answer.clone()));
-        }
-    }
-
-    /// This node is out.
-    pub(crate) fn has_left<W: World>(&mut self, world: &mut W) {
-        for ticket in self.leaving.take().into_iter().flat_map(|leaving| leaving.tickets) {
-            world.bridge().answer(ticket, Answer::Ok);
-        }
-    }
-
     /// A member asks to be taken out; it repeats that.
-    pub(crate) fn on_leave<W: World>(&mut self, world: &mut W, from: NodeId) {
+    pub(super) fn on_remove_me<W: World>(&mut self, world: &mut W, from: NodeId) {
         let leads = self.raft.role() == Role::Leader && self.members().0.contains_key(&from);
-        if !leads || self.changes.lets_go(from) {
+        if !leads || self.membership.changes.lets_go(from) {
             return;
         }
-        match self.changes.have_room() {
+        match self.membership.changes.have_room() {
             true => self.push_removal(from, AskedBy::Itself, world.now_us()),
-            false => self.deny(world, from, too_many()),
+            false => self.refuse_removal(world, from, too_many()),
         }
     }
 
     /// Answers `RemoveMe`.
-    pub(crate) fn deny<W: World>(&self, world: &mut W, id: NodeId, reason: String) {
-        self.notify(world, id, &MembershipFrame::RemoveRefused { reason });
+    pub(crate) fn refuse_removal<W: World>(&self, world: &mut W, id: NodeId, reason: String) {
+        self.peers.notify(world, id, &MembershipFrame::RemoveRefused { reason });
     }
 }

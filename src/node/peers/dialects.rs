@@ -13,6 +13,7 @@
 //! it is sent no `MY_ADDRESS`; what cannot wait is sent in both forms, of which it drops one, with a line in its log. Who has once
 //! ended a notice ends them all: one without an end is spoiled then.
 
+use super::Peers;
 use crate::consensus::NodeId;
 use crate::link::FIRST_VERSION;
 use crate::node::frames::kinds::{MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
@@ -57,9 +58,9 @@ fn to_plain(kind: u8, header: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-impl Node {
+impl Peers {
     /// Sends a notice in the form that `to` understands.
-    pub(crate) fn notify<W: World>(&self, world: &mut W, to: NodeId, notice: &MembershipFrame) {
+    pub fn notify<W: World>(&self, world: &mut W, to: NodeId, notice: &MembershipFrame) {
         let frame = Frame::Membership(notice.clone()).encode();
         let version = world.peer_version(to);
         let dialect = match version {
@@ -80,15 +81,17 @@ impl Node {
     }
 
     /// Whether `to` may know `MISSING`.
-    pub(crate) fn may_miss(&self, to: NodeId) -> bool {
+    pub fn understands_missing(&self, to: NodeId) -> bool {
         self.dialects.0.get(&to) != Some(&Dialect::Plain)
     }
 
     /// `peer` speaks version 1 and has not shown yet in which dialect.
-    pub(crate) fn has_unknown_dialect<W: World>(&self, world: &W, peer: NodeId) -> bool {
+    pub fn has_unknown_dialect<W: World>(&self, world: &W, peer: NodeId) -> bool {
         world.peer_version(peer) == FIRST_VERSION && !self.dialects.0.contains_key(&peer)
     }
+}
 
+impl Node {
     /// Learns the dialect of `from` by what it sends, and gives the header of the frame in the form of today.
     pub(crate) fn in_todays_form<'h, W: World>(
         &mut self,
@@ -98,14 +101,14 @@ impl Node {
         header: &'h [u8],
     ) -> Cow<'h, [u8]> {
         let version = world.peer_version(from);
-        let before = self.dialects.0.get(&from).copied();
+        let before = self.peers.dialects.0.get(&from).copied();
         let shown = dialect_of(kind, header).filter(|_| version == FIRST_VERSION);
         let Some(dialect) = shown.filter(|_| before != Some(Dialect::Ended)) else {
             return Cow::Borrowed(header);
         };
-        self.dialects.0.insert(from, dialect);
+        self.peers.dialects.0.insert(from, dialect);
         if before != Some(dialect) && !self.was_removed(from) {
-            self.say_where(world, from);
+            self.announce_to(world, from);
         }
         match dialect {
             Dialect::Plain => Cow::Owned(from_plain(self.id, kind, header)),

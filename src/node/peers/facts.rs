@@ -6,6 +6,7 @@
 //! again every now and then, as a frame may be lost. Nodes that speak version 1 of the protocol do not know these frames,
 //! and are not sent any.
 
+use super::Peers;
 use crate::consensus::{Index, NodeId};
 use crate::node::frames::{Facts, MembershipFrame};
 use crate::node::{Node, World};
@@ -17,10 +18,9 @@ const REPEAT_US: u64 = 1_000_000;
 
 /// The newest that each peer has said, and what this node has told of itself.
 #[derive(Default)]
-pub(crate) struct Acquaintance {
+pub(crate) struct PeerFacts {
     of_peers: BTreeMap<NodeId, Facts>,
-    /// See [`Facts::trouble`].
-    pub trouble: String,
+
     told_trouble: String,
     told_abstains: bool,
     /// As a learner: which leader was told of which entry, when, and when it is to be told again.
@@ -29,31 +29,33 @@ pub(crate) struct Acquaintance {
     due_us: Option<u64>,
 }
 
-impl Acquaintance {
+impl PeerFacts {
     pub fn deadline_us(&self) -> u64 {
         self.due_us.unwrap_or(u64::MAX)
     }
 }
 
-impl Node {
+impl Peers {
     /// The newest that `peer` has said of itself; `None`: nothing, as a node of an older release.
     pub fn facts_of(&self, peer: NodeId) -> Option<&Facts> {
-        self.acquaintance.of_peers.get(&peer)
+        self.facts.of_peers.get(&peer)
     }
+}
 
+impl Node {
     fn own_facts<W: World>(&self, world: &W) -> Facts {
         Facts {
             server: world.server(),
             module: env!("CARGO_PKG_VERSION").to_string(),
             applied: self.applied_index(world),
-            trouble: self.acquaintance.trouble.clone(),
+            trouble: self.server.trouble.clone(),
             abstains: self.abstains(),
         }
     }
 
     pub(crate) fn on_facts(&mut self, from: NodeId, facts: Facts) {
-        let peers = self.addresses();
-        let of_peers = &mut self.acquaintance.of_peers;
+        let peers = self.membership.peer_addresses(self.committed);
+        let of_peers = &mut self.peers.facts.of_peers;
         of_peers.retain(|id, _| peers.contains_key(id));
         if peers.contains_key(&from) && of_peers.insert(from, facts.clone()).as_ref() != Some(&facts) {
             self.reports.touch();
@@ -61,20 +63,23 @@ impl Node {
     }
 
     /// Says to `peer` what this node runs and how far it is.
-    pub(crate) fn introduce_to<W: World>(&self, world: &mut W, peer: NodeId) {
+    pub(crate) fn send_facts<W: World>(&self, world: &mut W, peer: NodeId) {
         let facts = self.own_facts(world);
-        self.notify(world, peer, &MembershipFrame::Facts(facts));
+        self.peers.notify(world, peer, &MembershipFrame::Facts(facts));
     }
 
     pub(crate) fn pump_facts<W: World>(&mut self, world: &mut W) {
-        let Acquaintance { trouble, told_trouble, told_abstains, .. } = &self.acquaintance;
+        let PeerFacts { told_trouble, told_abstains, .. } = &self.peers.facts;
         let abstains = self.abstains();
-        if (trouble, &abstains) != (told_trouble, told_abstains) {
-            self.acquaintance.told_trouble = self.acquaintance.trouble.clone();
-            self.acquaintance.told_abstains = abstains;
-            self.addresses().into_keys().for_each(|peer| self.introduce_to(world, peer));
+        if (&self.server.trouble, &abstains) != (told_trouble, told_abstains) {
+            self.peers.facts.told_trouble = self.server.trouble.clone();
+            self.peers.facts.told_abstains = abstains;
+            self.membership
+                .peer_addresses(self.committed)
+                .into_keys()
+                .for_each(|peer| self.send_facts(world, peer));
         }
-        self.acquaintance.due_us = None;
+        self.peers.facts.due_us = None;
         let is_learner = self.members().0.get(&self.id).is_some_and(|member| !member.voting);
         if let Some(leader) = self.raft.leader().filter(|leader| is_learner && *leader != self.id) {
             self.tell_progress(world, leader);
@@ -83,15 +88,15 @@ impl Node {
 
     fn tell_progress<W: World>(&mut self, world: &mut W, leader: NodeId) {
         let progress = Some((leader, self.applied_index(world)));
-        let pause_us = if progress == self.acquaintance.told_progress { REPEAT_US } else { PROGRESS_US };
+        let pause_us = if progress == self.peers.facts.told_progress { REPEAT_US } else { PROGRESS_US };
         let now_us = world.now_us();
-        let mut due_us = self.acquaintance.told_us + pause_us;
+        let mut due_us = self.peers.facts.told_us + pause_us;
         if now_us >= due_us {
-            self.introduce_to(world, leader);
-            self.acquaintance.told_progress = progress;
-            self.acquaintance.told_us = now_us;
+            self.send_facts(world, leader);
+            self.peers.facts.told_progress = progress;
+            self.peers.facts.told_us = now_us;
             due_us = now_us + REPEAT_US;
         }
-        self.acquaintance.due_us = Some(due_us);
+        self.peers.facts.due_us = Some(due_us);
     }
 }

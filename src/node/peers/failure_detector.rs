@@ -96,13 +96,13 @@ impl Node {
     pub(crate) fn pump_failure_detector<W: World>(&mut self, world: &mut W) {
         self.listen_to_leader(world);
         let now_us = world.now_us();
-        if now_us < self.failures.look_us {
+        if now_us < self.peers.failures.look_us {
             return;
         }
         let timeout_us = self.settings.election_timeout_ms * 1000;
-        self.failures.look_us = now_us + (timeout_us / 4).max(MIN_LOOK_US);
+        self.peers.failures.look_us = now_us + (timeout_us / 4).max(MIN_LOOK_US);
         let others: Vec<NodeId> = self.members().0.keys().copied().filter(|id| *id != self.id).collect();
-        let (asked, has_changed) = self.failures.look(others.into_iter(), now_us, timeout_us);
+        let (asked, has_changed) = self.peers.failures.look(others.into_iter(), now_us, timeout_us);
         asked.into_iter().for_each(|id| world.send(id, Frame::Entry(EntryFrame::Fetch(NO_ENTRY))));
         if has_changed {
             self.report_now(world);
@@ -114,11 +114,11 @@ impl Node {
         let patience_us = leader_patience_us(&self.settings);
         let silent_us = self.raft.leader_silence_us(now_us);
         let is_silent = silent_us.is_some_and(|silent_us| silent_us >= patience_us);
-        self.failures.silence_us = match silent_us {
+        self.peers.failures.silence_us = match silent_us {
             Some(silent_us) if !is_silent => now_us + patience_us - silent_us,
             _ => u64::MAX,
         };
-        if is_silent != std::mem::replace(&mut self.failures.leader_is_silent, is_silent) {
+        if is_silent != std::mem::replace(&mut self.peers.failures.leader_is_silent, is_silent) {
             self.report_now(world);
             world.bridge().tell_main(bridge::ToMain::LeaderChanged);
         }

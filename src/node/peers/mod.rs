@@ -1,6 +1,26 @@
 //! What this node knows about its peers outside of consensus.
 
 pub(super) mod dialects;
-pub mod facts;
+mod facts;
 pub(super) mod failure_detector;
-pub(super) mod warnings;
+mod warnings;
+
+use dialects::Dialects;
+use facts::PeerFacts;
+use failure_detector::FailureDetector;
+use warnings::Warnings;
+
+/// The reported facts, dialect and liveness of each peer.
+#[derive(Default)]
+pub(super) struct Peers {
+    pub facts: PeerFacts,
+    dialects: Dialects,
+    pub failures: FailureDetector,
+    warnings: Warnings,
+}
+
+impl Peers {
+    pub fn deadline_us(&self) -> u64 {
+        self.facts.deadline_us().min(self.failures.deadline_us())
+    }
+}

@@ -12,72 +12,71 @@ const LOOK_US: u64 = 1_000_000;
 const FIRST_PAUSE_US: u64 = 10_000_000;
 const LONGEST_PAUSE_US: u64 = 640_000_000;
 
-struct Absence {
+struct Problem {
     since_us: u64,
     warn_at_us: u64,
     pause_us: u64,
 }
 
 #[derive(Default)]
-pub(crate) struct Absences {
+pub(crate) struct Warnings {
     look_at_us: u64,
-    absent: BTreeMap<NodeId, Absence>,
+    problems: BTreeMap<NodeId, Problem>,
 }
 
-impl Absences {
+impl Warnings {
     /// Notes that a member is absent, or not. Returns for how long it has been, if that is to be said now.
-    fn note(&mut self, id: NodeId, is_absent: bool, now_us: u64) -> Option<u64> {
-        if !is_absent {
-            let absence = self.absent.remove(&id)?;
-            if absence.pause_us > FIRST_PAUSE_US {
-                log::info!("node {id} is well again after {} s", (now_us - absence.since_us) / 1_000_000);
+    fn note(&mut self, id: NodeId, has_problem: bool, now_us: u64) -> Option<u64> {
+        if !has_problem {
+            let problem = self.problems.remove(&id)?;
+            if problem.pause_us > FIRST_PAUSE_US {
+                log::info!("node {id} is well again after {} s", (now_us - problem.since_us) / 1_000_000);
             }
             return None;
         }
         let (since_us, pause_us) = (now_us, FIRST_PAUSE_US);
-        let absence =
-            self.absent.entry(id).or_insert(Absence { since_us, warn_at_us: now_us + pause_us, pause_us });
-        if now_us < absence.warn_at_us {
+        let problem =
+            self.problems.entry(id).or_insert(Problem { since_us, warn_at_us: now_us + pause_us, pause_us });
+        if now_us < problem.warn_at_us {
             return None;
         }
-        absence.pause_us = (2 * absence.pause_us).min(LONGEST_PAUSE_US);
-        absence.warn_at_us = now_us + absence.pause_us;
-        Some(now_us - absence.since_us)
+        problem.pause_us = (2 * problem.pause_us).min(LONGEST_PAUSE_US);
+        problem.warn_at_us = now_us + problem.pause_us;
+        Some(now_us - problem.since_us)
     }
 }
 
 impl Node {
     /// No deadline of its own: a node turns each second to report.
-    pub(crate) fn pump_absences<W: World>(&mut self, world: &mut W) {
+    pub(crate) fn pump_warnings<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         if self.raft.role() != Role::Leader {
-            self.absences.absent.clear();
+            self.peers.warnings.problems.clear();
             return;
         }
-        if now_us < self.absences.look_at_us {
+        if now_us < self.peers.warnings.look_at_us {
             return;
         }
-        self.absences.look_at_us = now_us + LOOK_US;
-        let mut absences = std::mem::take(&mut self.absences);
-        absences.absent.retain(|id, _| self.members().0.contains_key(id));
-        for (id, member) in self.members().0.iter().filter(|(id, _)| **id != self.id) {
+        self.peers.warnings.look_at_us = now_us + LOOK_US;
+        let members = self.membership.history.latest();
+        self.peers.warnings.problems.retain(|id, _| members.0.contains_key(id));
+        for (id, member) in members.0.iter().filter(|(id, _)| **id != self.id) {
             let trouble = self.trouble_of(world, *id);
-            if let Some(absent_us) = absences.note(*id, trouble.is_some(), now_us) {
-                let (kind, seconds) = (if member.voting { "node" } else { "learner" }, absent_us / 1_000_000);
+            if let Some(lasted_us) = self.peers.warnings.note(*id, trouble.is_some(), now_us) {
+                let (kind, seconds) = (if member.voting { "node" } else { "learner" }, lasted_us / 1_000_000);
                 log::warn!(
                     "for {seconds} s now, {kind} {id} {}. If that is to stay so: RAFT.NODE REMOVE {id}",
                     trouble.unwrap_or_default()
                 );
             }
         }
-        self.absences = absences;
     }
 
     /// What keeps a member from doing its part, as this node, which leads, sees it: a predicate to its name.
     pub(crate) fn trouble_of<W: World>(&self, world: &mut W, id: NodeId) -> Option<String> {
         let Member { peer_address, .. } = self.members().0.get(&id).filter(|_| id != self.id)?;
         let link = world.peer_report(id);
-        let facts = self.facts_of(id);
+        let facts = self.peers.facts_of(id);
         let last_known = || match facts {
             Some(facts) if !facts.trouble.is_empty() => format!("; it had said: {}", facts.trouble),
             Some(facts) => {
@@ -96,7 +95,7 @@ impl Node {
         if !self.may_be_up(id, world.now_us()) {
             return Some(format!(
                 "is reached at {peer_address} and does not answer: it must reach this node at {}{}",
-                self.own_addresses.peers,
+                self.membership.own_addresses.peers,
                 last_known()
             ));
         }
@@ -110,12 +109,12 @@ mod tests {
 
     #[test]
     fn an_absence_is_told_at_growing_intervals_until_it_ends() {
-        let mut absences = Absences::default();
+        let mut warnings = Warnings::default();
         let told: Vec<u64> =
-            (0..3600).filter(|second| absences.note(7, true, second * 1_000_000).is_some()).collect();
+            (0..3600).filter(|second| warnings.note(7, true, second * 1_000_000).is_some()).collect();
         assert_eq!(told, [10, 30, 70, 150, 310, 630, 1270, 1910, 2550, 3190]);
-        assert_eq!(absences.note(7, false, 3_600_000_000), None);
-        assert!((3600..3610).all(|second| absences.note(7, true, second * 1_000_000).is_none()));
-        assert_eq!(absences.note(7, true, 3_610_000_000), Some(10_000_000));
+        assert_eq!(warnings.note(7, false, 3_600_000_000), None);
+        assert!((3600..3610).all(|second| warnings.note(7, true, second * 1_000_000).is_none()));
+        assert_eq!(warnings.note(7, true, 3_610_000_000), Some(10_000_000));
     }
 }

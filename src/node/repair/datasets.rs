@@ -20,7 +20,7 @@
 use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::node::bridge::{Answer, Ticket, ToMain};
 use crate::node::frames::{kinds, ComparisonFrame, Frame};
-use crate::node::server::role::{Following, Local};
+use crate::node::server::role::{Following, ServerRole};
 use crate::node::server::{Digest, Server};
 use crate::node::status::ComparisonStatus;
 use crate::node::{Fatal, Node, World};
@@ -121,6 +121,29 @@ impl Comparisons {
     pub fn status(&self) -> ComparisonStatus {
         ComparisonStatus { differs: self.differs(), ..self.last }
     }
+
+    fn take_digest(&mut self, from: NodeId, at: Position, digest: Option<Digest>) {
+        if let Some(comparison) = self.current.as_mut().filter(|c| c.at == Some(at)) {
+            comparison.digests.insert(from, digest);
+        }
+    }
+
+    fn answer_comparison<W: World>(&mut self, world: &W, answer: Answer) {
+        for ticket in std::mem::take(&mut self.waiting) {
+            world.bridge().answer(ticket, answer.clone());
+        }
+    }
+
+    /// Leadership is lost: its marks are read no more.
+    pub fn abandon_comparison<W: World>(&mut self, world: &W, own_id: NodeId) {
+        self.current = None;
+        self.next_us = None;
+        self.own.take_if(|own| own.asked_by == own_id);
+        self.answer_comparison(
+            world,
+            Answer::Refused("this node does not lead any more: ask the leader".into()),
+        );
+    }
 }
 
 impl Node {
@@ -130,8 +153,8 @@ impl Node {
             let answer = self.not_leader();
             return world.bridge().answer(ticket, answer);
         }
-        self.comparisons.waiting.push(ticket);
-        self.comparisons.next_us = Some(0);
+        self.repair.datasets.waiting.push(ticket);
+        self.repair.datasets.next_us = Some(0);
     }
 
     /// Begins a comparison when one is due, ends the one that is under way, and asks for another dataset if this one is wrong.
@@ -142,7 +165,7 @@ impl Node {
             return Ok(());
         }
         let members = self.members().0.len();
-        let is_over = self.comparisons.current.as_ref().is_some_and(|comparison| {
+        let is_over = self.repair.datasets.current.as_ref().is_some_and(|comparison| {
             comparison.at.is_some() && comparison.digests.len() == members
                 || comparison.until_us.is_some_and(|until_us| now_us >= until_us)
         });
@@ -150,33 +173,33 @@ impl Node {
             self.judge(world)?;
         }
         let period_us = self.settings.digest_interval_secs * 1_000_000;
-        let is_asked = !self.comparisons.waiting.is_empty();
+        let is_asked = !self.repair.datasets.waiting.is_empty();
         if period_us == 0 && !is_asked {
-            self.comparisons.next_us = None;
+            self.repair.datasets.next_us = None;
             return Ok(());
         }
-        let next_us = *self.comparisons.next_us.get_or_insert(now_us + period_us);
-        let epoch = match &self.local {
+        let next_us = *self.repair.datasets.next_us.get_or_insert(now_us + period_us);
+        let epoch = match &self.server.role {
             _ if now_us < next_us => return Ok(()),
-            Local::Leading(leading) => leading.epoch,
+            ServerRole::Leading(leading) => leading.epoch,
             _ => {
                 // The server is not ready yet, and may take long.
-                self.comparisons.next_us = Some(now_us + RENEW_US);
+                self.repair.datasets.next_us = Some(now_us + RENEW_US);
                 return Ok(());
             }
         };
-        let is_free = self.comparisons.current.is_none() && self.comparisons.own.is_none();
-        if !is_free || self.snapshots.is_making() || self.is_installing() {
+        let is_free = self.repair.datasets.current.is_none() && self.repair.datasets.own.is_none();
+        if !is_free || self.snapshots.is_making() || self.snapshots.transfers.is_installing() {
             // Looked at again when that is over, which is a turn of its own, or after a moment.
-            self.comparisons.next_us = Some(now_us + RENEW_US);
+            self.repair.datasets.next_us = Some(now_us + RENEW_US);
             return Ok(());
         }
-        self.comparisons.next_us = (period_us > 0).then_some(now_us + period_us);
+        self.repair.datasets.next_us = (period_us > 0).then_some(now_us + period_us);
         let attempt = self.snapshots.next_attempt();
         let digests = BTreeMap::new();
-        self.comparisons.current =
+        self.repair.datasets.current =
             Some(Comparison { attempt, began_us: now_us, at: None, digests, until_us: None });
-        self.comparisons.own = Some(Own { attempt, at: None, asked_by: self.id, told: true });
+        self.repair.datasets.own = Some(Own { attempt, at: None, asked_by: self.id, told: true });
         world.bridge().tell_main(ToMain::Digest { epoch, attempt });
         Ok(())
     }
@@ -184,21 +207,21 @@ impl Node {
     /// The mark of attempt `attempt` was read in the stream of this leader: its dataset was that of `at`. The digest of a small
     /// one may be there already.
     pub(crate) fn digest_marked<W: World>(&mut self, world: &mut W, attempt: u64, at: Position) {
-        let current = self.comparisons.current.as_mut();
+        let current = self.repair.datasets.current.as_mut();
         let Some(comparison) = current.filter(|comparison| comparison.attempt == attempt) else { return };
         comparison.at = Some(at);
         for peer in self.members().0.keys().copied().filter(|id| *id != self.id).collect::<Vec<_>>() {
             match world.peer_version(peer) >= kinds::since(kinds::COMPARE) {
                 true => world.send(peer, Frame::Comparison(ComparisonFrame::Compare { at })),
-                false => self.take_digest(peer, at, None),
+                false => self.repair.datasets.take_digest(peer, at, None),
             }
         }
     }
 
     /// The server has computed the digest of its dataset, or could not.
     pub fn on_digest<W: World>(&mut self, world: &mut W, attempt: u64, digest: Result<Digest, String>) {
-        let Some(own) = self.comparisons.own.take_if(|own| own.attempt == attempt) else { return };
-        self.comparisons.own_load = self.loads;
+        let Some(own) = self.repair.datasets.own.take_if(|own| own.attempt == attempt) else { return };
+        self.repair.datasets.own_load = self.server.loads;
         if own.asked_by != self.id {
             let at = own.at.expect("a follower is asked for the digest of an entry");
             return world
@@ -207,15 +230,16 @@ impl Node {
         let now_us = world.now_us();
         match digest {
             Ok(digest) => {
-                let Some(comparison) = &mut self.comparisons.current else { return };
+                let Some(comparison) = &mut self.repair.datasets.current else { return };
                 comparison.digests.insert(self.id, Some(digest));
                 let took_us = now_us - comparison.began_us;
                 comparison.until_us = Some(now_us + PATIENCE_US + PATIENCE_FACTOR * took_us);
             }
             Err(reason) => {
-                self.comparisons.current = None;
-                self.comparisons.next_us = self.comparisons.next_us.map(|at| at.min(now_us + RETRY_US));
-                self.answer_comparison(
+                self.repair.datasets.current = None;
+                self.repair.datasets.next_us =
+                    self.repair.datasets.next_us.map(|at| at.min(now_us + RETRY_US));
+                self.repair.datasets.answer_comparison(
                     world,
                     Answer::Refused(format!("datasets were not compared: {reason}")),
                 );
@@ -231,14 +255,14 @@ impl Node {
     ) -> Result<(), Fatal> {
         match frame {
             ComparisonFrame::Compare { at } => self.digest_wanted(world, from, at),
-            ComparisonFrame::Digest { at, digest } => self.take_digest(from, at, digest),
+            ComparisonFrame::Digest { at, digest } => self.repair.datasets.take_digest(from, at, digest),
             // Another dataset may have been loaded since.
-            ComparisonFrame::Differs { at } if self.comparisons.own_load == self.loads => {
+            ComparisonFrame::Differs { at } if self.repair.datasets.own_load == self.server.loads => {
                 return self.dataset_differs(world, at.index)
             }
             ComparisonFrame::Differs { .. } => {}
             ComparisonFrame::Renew { through }
-                if self.raft.role() == Role::Leader && !self.comparisons.differs() =>
+                if self.raft.role() == Role::Leader && !self.repair.datasets.differs() =>
             {
                 match self.snapshots.newest_index() >= through {
                     true => self.offer(world, from),
@@ -252,31 +276,25 @@ impl Node {
 
     /// The feed stops behind entry `at`, if it is not past it yet.
     fn digest_wanted<W: World>(&mut self, world: &mut W, from: NodeId, at: Position) {
-        let can_stop = match &self.local {
-            Local::Following(Following { feed: Some(feed), connected: true, loading: None, .. }) => {
+        let can_stop = match &self.server.role {
+            ServerRole::Following(Following { feed: Some(feed), connected: true, loading: None, .. }) => {
                 feed.next() <= at.index + 1
             }
             _ => false,
         };
-        if !can_stop || self.comparisons.is_computing() || self.snapshots.is_making() {
+        if !can_stop || self.repair.datasets.is_computing() || self.snapshots.is_making() {
             return world.send(from, Frame::Comparison(ComparisonFrame::Digest { at, digest: None }));
         }
         let attempt = self.snapshots.next_attempt();
-        self.comparisons.own = Some(Own { attempt, at: Some(at), asked_by: from, told: false });
-    }
-
-    fn take_digest(&mut self, from: NodeId, at: Position, digest: Option<Digest>) {
-        if let Some(comparison) = self.comparisons.current.as_mut().filter(|c| c.at == Some(at)) {
-            comparison.digests.insert(from, digest);
-        }
+        self.repair.datasets.own = Some(Own { attempt, at: Some(at), asked_by: from, told: false });
     }
 
     /// All that could be heard of this comparison was.
     fn judge<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let Some(Comparison { at, digests, .. }) = self.comparisons.current.take() else { return Ok(()) };
+        let Some(Comparison { at, digests, .. }) = self.repair.datasets.current.take() else { return Ok(()) };
         let Some(at) = at else {
             let text = "datasets were not compared: the stream of the local server has stopped";
-            self.answer_comparison(world, Answer::Refused(text.into()));
+            self.repair.datasets.answer_comparison(world, Answer::Refused(text.into()));
             return Ok(());
         };
         let known: Vec<Known> = self
@@ -288,14 +306,15 @@ impl Node {
                 voting: member.voting,
                 server: match *id == self.id {
                     true => world.server(),
-                    false => self.facts_of(*id).and_then(|facts| facts.server),
+                    false => self.peers.facts_of(*id).and_then(|facts| facts.server),
                 },
                 digest: digests.get(id).copied().flatten(),
             })
             .collect();
         let verdict = judge(&known);
         let (equal, different) = (verdict.equal as u64, verdict.different.len() as u64);
-        self.comparisons.last = ComparisonStatus { index: Some(at.index), equal, different, differs: false };
+        self.repair.datasets.last =
+            ComparisonStatus { index: Some(at.index), equal, different, differs: false };
         self.reports.touch();
         let answer = match (verdict.is_decided, &verdict.different[..]) {
             (true, []) => Answer::Text(format!("{equal} of {} nodes agree at entry {}", known.len(), at.index)),
@@ -316,7 +335,7 @@ impl Node {
                 Answer::Refused(text)
             }
         };
-        self.answer_comparison(world, answer);
+        self.repair.datasets.answer_comparison(world, answer);
         if verdict.is_decided {
             for id in verdict.different {
                 match id == self.id {
@@ -328,30 +347,13 @@ impl Node {
         Ok(())
     }
 
-    fn answer_comparison<W: World>(&mut self, world: &W, answer: Answer) {
-        for ticket in std::mem::take(&mut self.comparisons.waiting) {
-            world.bridge().answer(ticket, answer.clone());
-        }
-    }
-
-    /// Leadership is lost: its marks are read no more.
-    pub(crate) fn comparison_lost<W: World>(&mut self, world: &W) {
-        self.comparisons.current = None;
-        self.comparisons.next_us = None;
-        self.comparisons.own.take_if(|own| own.asked_by == self.id);
-        self.answer_comparison(
-            world,
-            Answer::Refused("this node does not lead any more: ask the leader".into()),
-        );
-    }
-
     /// This node's dataset is wrong: nobody may see it, and nothing may come of it.
     fn dataset_differs<W: World>(&mut self, world: &mut W, index: Index) -> Result<(), Fatal> {
         log::error!(
             "the dataset of this node is not that of the majority at entry {index}: it answers no reads and does not lead \
              until it has loaded a snapshot of another node"
         );
-        self.comparisons.difference = Some(Difference { index, ask_again_us: 0 });
+        self.repair.datasets.difference = Some(Difference { index, ask_again_us: 0 });
         self.snapshots.abandon();
         self.abstain(world)?;
         self.report_now(world);
@@ -360,7 +362,7 @@ impl Node {
 
     fn ask_for_dataset<W: World>(&mut self, world: &mut W, now_us: u64) {
         let leader = self.raft.leader().filter(|leader| *leader != self.id);
-        let Some(difference) = &mut self.comparisons.difference else { return };
+        let Some(difference) = &mut self.repair.datasets.difference else { return };
         if now_us < difference.ask_again_us {
             return;
         }
@@ -372,7 +374,7 @@ impl Node {
 
     /// The server is given the snapshot of entry `index` in place of its dataset.
     pub(crate) fn dataset_renewed<W: World>(&mut self, world: &mut W, index: Index) -> Result<(), Fatal> {
-        match self.comparisons.difference.take_if(|difference| difference.index <= index) {
+        match self.repair.datasets.difference.take_if(|difference| difference.index <= index) {
             Some(_) => {
                 log::info!("the dataset of this node is that of the others again, from entry {index} on");
                 self.abstain(world)
@@ -387,7 +389,7 @@ impl Node {
     }
 
     pub(crate) fn abstains(&self) -> bool {
-        self.watchdog.stalls.any() || self.comparisons.differs()
+        self.leadership.watchdog.stalls.any() || self.repair.datasets.differs()
     }
 }
 

@@ -23,7 +23,7 @@ use crate::consensus::{Index, Input, NodeId, Position, Role, Term};
 use crate::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::log::{Entry, Hole, LogError};
 use crate::node::frames::{EntryFrame, Frame};
-use crate::node::{Fatal, Node, World};
+use crate::node::{Damage, Fatal, Node, World};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a peer may take for an answer, and how much longer for each byte that it must send: at least 10 MB/s.
@@ -40,15 +40,6 @@ const PATIENCE_US: u64 = 5_000_000;
 const REMINDER_US: u64 = 60_000_000;
 /// Most new holes that are named in the log one by one.
 const MAX_NAMED: usize = 10;
-
-/// What the log has met so far in this process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Damage {
-    /// Entries that were found damaged.
-    pub found: u64,
-    /// Those of them that were made good.
-    pub repaired: u64,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
@@ -89,7 +80,7 @@ struct Missing {
     asked: BTreeSet<NodeId>,
 }
 
-pub(crate) struct Healing {
+pub(crate) struct EntryRepair {
     missing: BTreeMap<Index, Missing>,
     /// The same by [`State::until_us`].
     agenda: BTreeSet<(u64, Index)>,
@@ -112,9 +103,9 @@ pub(crate) struct Healing {
     starved: BTreeSet<NodeId>,
 }
 
-impl Default for Healing {
-    fn default() -> Healing {
-        Healing {
+impl Default for EntryRepair {
+    fn default() -> EntryRepair {
+        EntryRepair {
             missing: BTreeMap::new(),
             agenda: BTreeSet::new(),
             refused: BTreeSet::new(),
@@ -130,7 +121,7 @@ impl Default for Healing {
     }
 }
 
-impl Healing {
+impl EntryRepair {
     pub fn deadline_us(&self) -> u64 {
         if self.look_again || self.next_to_ask().is_some() {
             return 0;
@@ -293,25 +284,34 @@ impl Healing {
             self.set(index, State::Open);
         }
     }
+
+    /// A peer can be reached: perhaps it has what nobody else had.
+    pub fn peer_up(&mut self) {
+        let is_paused = |missing: &Missing| matches!(missing.state, State::Paused { .. });
+        let missing = self.missing.iter().filter(|(_, missing)| is_paused(missing));
+        let paused: Vec<Index> = missing.map(|(index, _)| *index).collect();
+        paused.into_iter().for_each(|index| self.set(index, State::Open));
+    }
 }
 
 impl Node {
     /// Looks for new holes, and goes on with those that are known.
-    pub(crate) fn pump_healing<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+    pub(crate) fn pump_repair<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
-        if self.healing.is_list_due(world.damage(), now_us) {
+        if self.repair.entries.is_list_due(world.damage(), now_us) {
             self.look_at_holes(world)?;
         }
-        self.healing.expire(now_us);
+        self.repair.entries.expire(now_us);
         self.fetch(world);
         Ok(())
     }
 
     fn look_at_holes<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let holes = world.holes();
-        let is_new = |hole: &&Hole| self.healing.missing.get(&hole.index).is_none_or(|m| m.term != hole.term);
+        let is_new =
+            |hole: &&Hole| self.repair.entries.missing.get(&hole.index).is_none_or(|m| m.term != hole.term);
         let new: Vec<Hole> = holes.iter().filter(is_new).cloned().collect();
-        if new.is_empty() && holes.len() == self.healing.missing.len() {
+        if new.is_empty() && holes.len() == self.repair.entries.missing.len() {
             return Ok(());
         }
         for hole in new.iter().take(MAX_NAMED) {
@@ -327,10 +327,10 @@ impl Node {
         if holes.is_empty() {
             log::info!(
                 "no entry of the log is damaged any more: {} were made good",
-                self.healing.seen.repaired
+                self.repair.entries.seen.repaired
             );
         }
-        self.healing.take(&holes, world.now_us());
+        self.repair.entries.take(&holes, world.now_us());
         self.reports.touch();
         let indexes = holes.iter().map(|hole| hole.index).collect();
         self.step(world, Input::Impaired { holes: indexes }, &[])?;
@@ -342,16 +342,19 @@ impl Node {
         }
         // What a snapshot holds need not be fetched.
         let newest = self.snapshots.newest_index();
-        match self.healing.last_hole_up_to(newest) {
+        match self.repair.entries.last_hole_up_to(newest) {
             Some(_) => self.compact_log(world),
             None => Ok(()),
         }
     }
 
     /// Whether the snapshot of entry `index` holds what nobody gives, and this node's dataset has not got.
-    pub(crate) fn is_healed_by(&self, index: Index) -> bool {
+    pub(crate) fn replaces_lost_entry(&self, index: Index) -> bool {
         // What the dataset does not hold of the earlier ones, it does not of the last.
-        self.healing.last_refused_up_to(index).is_some_and(|hole| !self.dataset_holds(hole))
+        self.repair
+            .entries
+            .last_refused_up_to(index)
+            .is_some_and(|hole| !self.server.role.dataset_holds(hole))
     }
 
     fn remedy(&self) -> &'static str {
@@ -365,15 +368,15 @@ impl Node {
 
     /// Asks for entries as far as the window goes, each from the next peer that was not asked for it yet.
     fn fetch<W: World>(&mut self, world: &mut W) {
-        if self.healing.next_to_ask().is_none() {
+        if self.repair.entries.next_to_ask().is_none() {
             return;
         }
         let now_us = world.now_us();
         let members = self.members().0.keys().copied().filter(|id| *id != self.id);
         let peers: Vec<NodeId> = members.filter(|id| world.peer_report(*id).connected).collect();
         let mut exhausted = None;
-        while let Some(index) = self.healing.next_to_ask() {
-            match self.healing.ask(index, &peers, now_us) {
+        while let Some(index) = self.repair.entries.next_to_ask() {
+            match self.repair.entries.ask(index, &peers, now_us) {
                 Some((peer, wanted)) => world.send(peer, Frame::Entry(EntryFrame::Fetch(wanted))),
                 None => exhausted = exhausted.or(Some(index)),
             }
@@ -381,7 +384,10 @@ impl Node {
         if let Some(first) = exhausted {
             self.remind(now_us);
             // Only what is committed is ever in a snapshot.
-            if first <= self.committed && self.dataset_holds(first) && !self.snapshots.is_expected() {
+            if first <= self.committed
+                && self.server.role.dataset_holds(first)
+                && !self.snapshots.is_expected()
+            {
                 log::info!("no node gives entry {first}: a snapshot that holds it is made here");
                 self.snapshots.asked = true;
             }
@@ -389,12 +395,12 @@ impl Node {
     }
 
     fn remind(&mut self, now_us: u64) {
-        if now_us >= self.healing.remind_at_us && self.members().0.len() > 1 {
-            self.healing.remind_at_us = now_us + REMINDER_US;
+        if now_us >= self.repair.entries.remind_at_us && self.members().0.len() > 1 {
+            self.repair.entries.remind_at_us = now_us + REMINDER_US;
             log::warn!(
                 "no node that can be reached has what is damaged here: {} entries, the first is {}; trying on",
-                self.healing.missing.len(),
-                self.healing.first
+                self.repair.entries.missing.len(),
+                self.repair.entries.first
             );
         }
     }
@@ -417,12 +423,12 @@ impl Node {
                 Ok(())
             }
             EntryFrame::Fetched(wanted, None) => {
-                self.healing.refused(wanted.index, from);
+                self.repair.entries.refused(wanted.index, from);
                 Ok(())
             }
             EntryFrame::Fetched(wanted, Some(entry)) => {
-                if self.healing.lacks(wanted.index, wanted.term) && !self.fill(world, entry)? {
-                    self.healing.refused(wanted.index, from);
+                if self.repair.entries.lacks(wanted.index, wanted.term) && !self.fill(world, entry)? {
+                    self.repair.entries.refused(wanted.index, from);
                 }
                 Ok(())
             }
@@ -446,11 +452,11 @@ impl Node {
 
     /// Entries that came for another reason: those that are lost here are put back.
     pub(crate) fn take_lost<W: World>(&mut self, world: &mut W, entries: &[Entry]) -> Result<(), Fatal> {
-        if self.healing.missing.is_empty() {
+        if self.repair.entries.missing.is_empty() {
             return Ok(());
         }
         for entry in entries {
-            if self.healing.lacks(entry.index, entry.term) {
+            if self.repair.entries.lacks(entry.index, entry.term) {
                 self.fill(world, entry.clone())?;
             }
         }
@@ -463,10 +469,10 @@ impl Node {
         match world.fill(entry) {
             Ok(true) => {
                 let until_us = world.now_us() + WRITE_PATIENCE_US;
-                self.healing.set(index, State::Filled { until_us });
+                self.repair.entries.set(index, State::Filled { until_us });
                 self.feed_starved(world)?;
             }
-            Ok(false) => self.healing.look_again = true,
+            Ok(false) => self.repair.entries.look_again = true,
             Err(error) => {
                 log::warn!("a copy of entry {index} is not the entry that was lost: {error}");
                 return Ok(false);
@@ -477,19 +483,11 @@ impl Node {
 
     /// Peers that waited for an entry get what can be read now.
     fn feed_starved<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        for peer in std::mem::take(&mut self.healing.starved) {
+        for peer in std::mem::take(&mut self.repair.entries.starved) {
             if self.raft.role() == Role::Leader {
                 self.step(world, Input::PeerReachable { peer }, &[])?;
             }
         }
         Ok(())
-    }
-
-    /// A peer can be reached: perhaps it has what nobody else had.
-    pub(crate) fn healing_peer_up(&mut self) {
-        let is_paused = |missing: &Missing| matches!(missing.state, State::Paused { .. });
-        let missing = self.healing.missing.iter().filter(|(_, missing)| is_paused(missing));
-        let paused: Vec<Index> = missing.map(|(index, _)| *index).collect();
-        paused.into_iter().for_each(|index| self.healing.set(index, State::Open));
     }
 }

@@ -1,4 +1,20 @@
 //! Repair from other nodes: of damaged log entries, and of a dataset that differs.
 
-pub(super) mod datasets;
-pub(super) mod entries;
+mod datasets;
+mod entries;
+
+use datasets::Comparisons;
+use entries::EntryRepair;
+
+/// The repairs in progress.
+#[derive(Default)]
+pub(super) struct Repair {
+    pub entries: EntryRepair,
+    pub datasets: Comparisons,
+}
+
+impl Repair {
+    pub fn deadline_us(&self) -> u64 {
+        self.entries.deadline_us().min(self.datasets.deadline_us())
+    }
+}

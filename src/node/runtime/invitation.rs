@@ -37,11 +37,11 @@ pub(super) struct Joiner {
 /// Pause before the addresses are asked once more.
 const PAUSE: Duration = Duration::from_millis(200);
 /// A port that is open answers within a round trip, however busy its process is: the kernel does it.
-pub(super) const PORT_PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How servers of the cluster are spoken to.
 #[derive(Clone)]
-pub(super) struct Speech {
+pub(super) struct JoinClient {
     /// In TLS, if this says how.
     pub tls: Option<Tls>,
     /// User and password.
@@ -50,8 +50,8 @@ pub(super) struct Speech {
     pub timeout: Duration,
 }
 
-impl Speech {
-    fn say(&self, address: &str, words: &[&str]) -> Result<(String, Reply), JoinError> {
+impl JoinClient {
+    fn call(&self, address: &str, words: &[&str]) -> Result<(String, Reply), JoinError> {
         let credentials =
             self.credentials.as_ref().map(|(user, password)| (user.as_str(), password.as_str()));
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
@@ -63,15 +63,15 @@ impl Speech {
 #[derive(Clone, PartialEq, Eq)]
 enum Obstacle {
     /// It may be over the next time: nobody there, no leader yet.
-    Passing(String),
+    Temporary(String),
     /// The answer would be the same again.
-    Lasting(String),
+    Permanent(String),
 }
 
 impl Obstacle {
     fn text(&self) -> &str {
         match self {
-            Obstacle::Passing(text) | Obstacle::Lasting(text) => text,
+            Obstacle::Temporary(text) | Obstacle::Permanent(text) => text,
         }
     }
 }
@@ -79,19 +79,19 @@ impl Obstacle {
 /// Asks one address after the other until one invites; again while one of them may come to, and `whole` lasts.
 ///
 /// Errors: what each address said last.
-pub(super) fn ask(addresses: &[String], speech: &Speech, joiner: &Joiner, whole: Duration) -> JoinResult {
+pub(super) fn ask(addresses: &[String], client: &JoinClient, joiner: &Joiner, whole: Duration) -> JoinResult {
     let until = Instant::now() + whole;
     let mut obstacles: Vec<Option<Obstacle>> = vec![None; addresses.len()];
     loop {
         for (address, obstacle) in addresses.iter().zip(&mut obstacles) {
-            let timeout = speech.timeout.min(until.saturating_duration_since(Instant::now()));
+            let timeout = client.timeout.min(until.saturating_duration_since(Instant::now()));
             if timeout.is_zero() && obstacle.is_some() {
                 break; // what it said before says more than that there is no time left
             }
-            match ask_one(address, &Speech { timeout, ..speech.clone() }, joiner) {
+            match ask_one(address, &JoinClient { timeout, ..client.clone() }, joiner) {
                 Ok(invitation) => return Ok(invitation),
                 Err(found) if obstacle.as_ref() != Some(&found) => {
-                    let is_passing = matches!(found, Obstacle::Passing(_));
+                    let is_passing = matches!(found, Obstacle::Temporary(_));
                     let level = if is_passing { log::Level::Info } else { log::Level::Warn };
                     log::log!(level, "no invitation into a cluster yet: {}", found.text());
                     *obstacle = Some(found);
@@ -101,7 +101,7 @@ pub(super) fn ask(addresses: &[String], speech: &Speech, joiner: &Joiner, whole:
         }
         let reasons: Vec<&str> = obstacles.iter().flatten().map(Obstacle::text).collect();
         let reasons = reasons.join("; ");
-        if obstacles.iter().flatten().all(|obstacle| matches!(obstacle, Obstacle::Lasting(_))) {
+        if obstacles.iter().flatten().all(|obstacle| matches!(obstacle, Obstacle::Permanent(_))) {
             return Err(reasons);
         }
         if Instant::now() + PAUSE >= until {
@@ -111,26 +111,26 @@ pub(super) fn ask(addresses: &[String], speech: &Speech, joiner: &Joiner, whole:
     }
 }
 
-fn ask_one(address: &str, speech: &Speech, joiner: &Joiner) -> Result<Invitation, Obstacle> {
+fn ask_one(address: &str, client: &JoinClient, joiner: &Joiner) -> Result<Invitation, Obstacle> {
     if let Some(own) = &joiner.capabilities {
-        compare(address, speech, own)?;
+        compare(address, client, own)?;
     }
     let id = joiner.id.to_string();
     let words = ["RAFT.NODE", "INVITE", &id, &joiner.addresses.clients, &joiner.addresses.peers, "MEMORY"];
-    match speech.say(address, if joiner.in_memory { &words } else { &words[..5] }) {
+    match client.call(address, if joiner.in_memory { &words } else { &words[..5] }) {
         Ok((address, Reply::Error(error))) => {
             // Who has no leader, and who still loads its data, knows more in a moment.
             let passing = error.starts_with("CLUSTERDOWN") || error.starts_with("LOADING");
             let missing = error.starts_with("NOAUTH") || error.starts_with("NOPERM");
             let hint = if missing { "; set raft.cluster-user and raft.cluster-password" } else { "" };
             let text = format!("{address} refused: {error}{hint}");
-            Err(if passing { Obstacle::Passing(text) } else { Obstacle::Lasting(text) })
+            Err(if passing { Obstacle::Temporary(text) } else { Obstacle::Permanent(text) })
         }
         Ok((address, reply)) => {
             let no_invitation =
-                || Obstacle::Lasting(format!("{address} gave an answer that is no invitation"));
+                || Obstacle::Permanent(format!("{address} gave an answer that is no invitation"));
             let invitation = decode(reply).ok_or_else(no_invitation)?;
-            try_way_back(&address, speech, &invitation, joiner.id)?;
+            check_inviters_port(&address, client, &invitation, joiner.id)?;
             Ok(invitation)
         }
         Err(error) => Err(obstacle(&error)),
@@ -140,20 +140,20 @@ fn ask_one(address: &str, speech: &Speech, joiner: &Joiner) -> Result<Invitation
 fn obstacle(error: &JoinError) -> Obstacle {
     let text = error.to_string();
     if error.is_passing() {
-        Obstacle::Passing(text)
+        Obstacle::Temporary(text)
     } else {
-        Obstacle::Lasting(text)
+        Obstacle::Permanent(text)
     }
 }
 
 /// Whether this server can hold what the one at `address` does, as far as that one tells.
-fn compare(address: &str, speech: &Speech, own: &Capabilities) -> Result<(), Obstacle> {
+fn compare(address: &str, client: &JoinClient, own: &Capabilities) -> Result<(), Obstacle> {
     let mut failure = None;
     let mut ask = |words: &[&str]| {
         if failure.is_some() {
             return None;
         }
-        match speech.say(address, words) {
+        match client.call(address, words) {
             Ok((_, Reply::Error(_))) => None, // it may not say, or cannot now
             Ok((_, reply)) => Some(reply),
             Err(error) => {
@@ -167,7 +167,7 @@ fn compare(address: &str, speech: &Speech, own: &Capabilities) -> Result<(), Obs
     match (failure, own.shortcoming(&theirs, begins_late)) {
         (Some(failure), _) => Err(failure),
         (None, Some(shortcoming)) => {
-            Err(Obstacle::Lasting(format!("not asking {address}: {shortcoming}. FORCE joins all the same")))
+            Err(Obstacle::Permanent(format!("not asking {address}: {shortcoming}. FORCE joins all the same")))
         }
         (None, None) => Ok(()),
     }
@@ -185,19 +185,19 @@ fn log_begins_late(info: &Reply) -> bool {
 }
 
 /// Whether this machine reaches the port for peers of the node that has invited it. If not, the invitation is given back.
-fn try_way_back(
+fn check_inviters_port(
     address: &str,
-    speech: &Speech,
+    client: &JoinClient,
     invitation: &Invitation,
     wished: NodeId,
 ) -> Result<(), Obstacle> {
     // Under another name of its host it is not found among the members; then the links themselves will tell.
     let host = invitation.members.0.values().find(|member| member.address == address);
-    let Some(Err(error)) = host.map(|member| try_port(&member.peer_address, PORT_PATIENCE)) else {
+    let Some(Err(error)) = host.map(|member| try_port(&member.peer_address, PORT_TIMEOUT)) else {
         return Ok(());
     };
     let reason = format!("{error}: it is the port for peers of {address}. {OPEN_IT}{}", used_up(wished));
-    Err(Obstacle::Lasting(withdraw(&[address.to_string()], speech, invitation.id, reason)))
+    Err(Obstacle::Permanent(withdraw(&[address.to_string()], client, invitation.id, reason)))
 }
 
 /// What to do about a port for peers that cannot be reached.
@@ -213,11 +213,11 @@ pub(super) fn used_up(id: NodeId) -> &'static str {
 }
 
 /// Takes a node out that has not begun to work. Returns `reason`, and if that fails what is left to be done.
-pub(super) fn withdraw(addresses: &[String], speech: &Speech, id: NodeId, reason: String) -> String {
+pub(super) fn withdraw(addresses: &[String], client: &JoinClient, id: NodeId, reason: String) -> String {
     let id = id.to_string();
     let mut failure = String::new();
     for address in addresses {
-        match speech.say(address, &["RAFT.NODE", "REMOVE", &id]) {
+        match client.call(address, &["RAFT.NODE", "REMOVE", &id]) {
             Ok((_, Reply::Status(_))) => return reason,
             Ok((_, Reply::Error(error))) => failure = error,
             Ok(_) => failure = format!("{address} gave an answer that is none"),
@@ -260,14 +260,14 @@ mod tests {
 
     /// A port that no program of today listens on.
     const NOBODY: &str = "127.0.0.1:1";
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     fn joiner() -> Joiner {
         Joiner { id: 0, addresses: Addresses::new("h:1", "h:2"), in_memory: false, capabilities: None }
     }
 
-    fn speech() -> Speech {
-        Speech { tls: None, credentials: None, timeout: PATIENCE }
+    fn client() -> JoinClient {
+        JoinClient { tls: None, credentials: None, timeout: TIMEOUT }
     }
 
     /// Gives these answers, one on each connection, and then is not there any more. Returns its address.
@@ -300,7 +300,7 @@ mod tests {
     }
 
     fn ask_these(addresses: &[String]) -> JoinResult {
-        ask(addresses, &speech(), &joiner(), PATIENCE)
+        ask(addresses, &client(), &joiner(), TIMEOUT)
     }
 
     #[test]
@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn what_is_not_there_is_given_up_when_the_patience_ends() {
         let patience = Duration::from_millis(1);
-        let reason = ask(&[NOBODY.to_string()], &speech(), &joiner(), patience).expect_err("no invitation");
+        let reason = ask(&[NOBODY.to_string()], &client(), &joiner(), patience).expect_err("no invitation");
         assert!(reason.starts_with("gave up after 1 ms: ") && reason.contains(NOBODY), "{reason}");
     }
 }

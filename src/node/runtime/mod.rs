@@ -3,7 +3,7 @@
 //! Before `INIT` or `JOIN` there is no log and no node, only the bridge and the sockets. From then on each
 //! turn collects what the sockets, the disk and the main thread have, gives it to the [`Node`], and flushes.
 
-mod arrival;
+mod first_contact;
 mod invitation;
 mod leftovers;
 mod retire;
@@ -24,7 +24,7 @@ use crate::halt::AtWork;
 use crate::link::{Event, Links};
 use crate::log::disk::Disk;
 use crate::log::Log;
-use arrival::Arrival;
+use first_contact::FirstContact;
 #[cfg(fuzzing)]
 pub use invitation::invitation_of;
 use invitation::JoinResult;
@@ -93,7 +93,7 @@ pub struct Runtime {
     /// JOIN asks for an invitation, on its own thread.
     joining: Option<Joining>,
     /// It has one, and is not answered yet.
-    arrival: Option<Arrival>,
+    first_contact: Option<FirstContact>,
     joins: (Sender<JoinResult>, Receiver<JoinResult>),
     /// The last write id that was reported durable to the node.
     durable: u64,
@@ -125,7 +125,7 @@ impl Runtime {
             founding: None,
             without_cluster,
             joining: None,
-            arrival: None,
+            first_contact: None,
             joins: channel(),
             durable: 0,
             stop: false,
@@ -154,7 +154,7 @@ impl Runtime {
             }
             self.on_joined()?;
             self.turn()?;
-            self.pump_arrival();
+            self.pump_first_contact();
             self.retire_if_removed();
             self.world.flush();
             let under_way = self.node.as_ref().is_some_and(Node::read_round_is_under_way);
@@ -166,8 +166,9 @@ impl Runtime {
     fn timeout(&self) -> Option<Duration> {
         let deadline_us = self.node.as_ref()?.deadline_us();
         let timeout = Duration::from_micros(deadline_us.saturating_sub(self.world.now_us()));
-        let arrival = self.arrival_deadline().map(|at| at.saturating_duration_since(Instant::now()));
-        Some(arrival.map_or(timeout, |arrival| arrival.min(timeout)))
+        let first_contact =
+            self.first_contact_deadline().map(|at| at.saturating_duration_since(Instant::now()));
+        Some(first_contact.map_or(timeout, |first_contact| first_contact.min(timeout)))
     }
 
     fn turn(&mut self) -> Result<(), Fatal> {
@@ -266,7 +267,7 @@ impl Runtime {
             (Some(node), ToRuntime::Invite { ticket, peer_address, request })
                 if node.raft().role() == Role::Leader =>
             {
-                arrival::try_before(bridge, ticket, peer_address, request)
+                first_contact::check_port_first(bridge, ticket, peer_address, request)
             }
             (_, ToRuntime::Invite { request, .. }) => self.tell_node(request)?,
             (node, ToRuntime::Configure(settings)) => {

@@ -20,7 +20,8 @@ pub(super) fn was_removed(directory: &Path) -> bool {
 impl Runtime {
     /// Nothing of the log is deleted; its directory gets another name, so that no later start takes it for a member's.
     pub(super) fn retire_if_removed(&mut self) {
-        let Some(node) = self.node.as_mut().filter(|node| node.is_removed() && self.arrival.is_none()) else {
+        let Some(node) = self.node.as_mut().filter(|node| node.is_removed() && self.first_contact.is_none())
+        else {
             return;
         };
         let (id, cluster_id) = (node.id(), node.cluster_id().to_string());

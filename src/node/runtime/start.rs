@@ -1,7 +1,7 @@
 //! How a node comes to be: from a log that is there, by INIT, or by JOIN.
 
-use super::arrival::Arrival;
-use super::invitation::{ask, Invitation, Joiner, Speech};
+use super::first_contact::FirstContact;
+use super::invitation::{ask, Invitation, JoinClient, Joiner};
 use super::leftovers::half_written_dumps;
 use super::snapshots::{OnDisk, Worker};
 use super::world::random_hex;
@@ -14,7 +14,7 @@ use crate::log::{Entry, HardState, Hole, Identity, Kind, Log, LogError, Options,
 use crate::node::bridge::{Answer, Ticket, ToMain};
 use crate::node::frames::entry_meta;
 use crate::node::members::{Member, Members};
-use crate::node::membership::changes;
+use crate::node::membership::random_id;
 use crate::node::server::capabilities::Capabilities;
 use crate::node::snapshots::dump_name;
 use crate::node::status::State;
@@ -31,7 +31,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub(super) struct Joining {
     ticket: Ticket,
     addresses: Vec<String>,
-    speech: Speech,
+    client: JoinClient,
 }
 
 /// A cluster that waits for the dump of the server's data.
@@ -204,7 +204,8 @@ impl Runtime {
         self.durable = 0;
         let mut node = Node::new(start, &mut self.world);
         node.report_now(&mut self.world); // before anybody is told that there is a cluster
-                                          // A dump that was finished while the process was being killed.
+
+        // A dump that was finished while the process was being killed.
         if let Ok(directory) = std::env::current_dir() {
             self.world
                 .snapshot(Job::Discard { file: directory.join(dump_name(node.cluster_id(), node.id())) });
@@ -308,7 +309,7 @@ impl Runtime {
 
     fn own_id(&mut self) -> NodeId {
         match self.setup.settings.id {
-            0 => changes::random_id(&mut self.world),
+            0 => random_id(&mut self.world),
             id => id,
         }
     }
@@ -348,8 +349,8 @@ impl Runtime {
         let credentials = (!settings.cluster_password.is_empty())
             .then(|| (settings.cluster_user.clone(), settings.cluster_password.clone()));
         let timeout = Duration::from_millis(settings.connection_timeout_ms + settings.response_timeout_ms);
-        let speech = Speech { tls: self.world.links.required_tls(), credentials, timeout };
-        self.joining = Some(Joining { ticket, addresses: addresses.clone(), speech: speech.clone() });
+        let client = JoinClient { tls: self.world.links.required_tls(), credentials, timeout };
+        self.joining = Some(Joining { ticket, addresses: addresses.clone(), client: client.clone() });
         self.publish(State::Joining);
         let (sender, waker) = (self.joins.0.clone(), self.world.links.waker());
         // An id is used once: the one that was taken out does not come back.
@@ -363,7 +364,7 @@ impl Runtime {
         };
         let whole = Duration::from_millis(settings.join_timeout_ms);
         let work = move || {
-            let result = ask(&addresses, &speech, &own, whole);
+            let result = ask(&addresses, &client, &own, whole);
             // The receiver lives as long as the process; a node that is stopping needs no answer.
             let _ = sender.send(result);
             let _ = waker.wake();
@@ -397,8 +398,8 @@ impl Runtime {
                 self.start_node(on_disk)?;
                 let node = self.node.as_mut().expect("just started");
                 node.set_known_members(&mut self.world, members);
-                let Joining { ticket, addresses, speech } = self.joining.take().expect("it was asked for");
-                self.arrival = Some(Arrival::new(ticket, addresses, speech));
+                let Joining { ticket, addresses, client } = self.joining.take().expect("it was asked for");
+                self.first_contact = Some(FirstContact::new(ticket, addresses, client));
             }
             Err(error) => self.join_failed(error.to_string()),
         }

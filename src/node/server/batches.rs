@@ -52,10 +52,6 @@ impl Batches {
         (self.next > before).then_some(self.next - 1)
     }
 
-    pub fn len(&self) -> usize {
-        self.waiting.len()
-    }
-
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }

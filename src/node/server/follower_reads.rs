@@ -14,7 +14,8 @@
 //! that come meanwhile share the next one. An index stays true for ever, whoever leads; only the reads must be older than
 //! the request.
 
-use super::role::{Following, Local};
+use super::role::{Following, ServerRole};
+use super::LocalServer;
 use crate::consensus::{Index, Input, NodeId, Role};
 use crate::node::frames::{Frame, ReadFrame, ReadRequest};
 use crate::node::{Fatal, Node, World};
@@ -122,6 +123,25 @@ impl FollowerReads {
     }
 }
 
+impl LocalServer {
+    /// Puts the reads into the feed, at a position of the log that is committed and not before their index (N6).
+    fn grant<W: World>(&mut self, world: &mut W, commit: Index) {
+        let ServerRole::Following(Following { feed: Some(feed), connected: true, loading: None, .. }) =
+            &mut self.role
+        else {
+            return;
+        };
+        // After a leadership, the dataset may be ahead of what is committed.
+        let may_read = feed.is_between_chunks() && feed.next() <= commit + 1;
+        let fits = |grant: &mut Grant| may_read && grant.index < feed.next();
+        if let Some(grant) = self.follower_reads.due.take_if(fits) {
+            self.follower_reads.given = Some(grant);
+            let bytes = feed.read(grant.through);
+            world.feed_write(bytes);
+        }
+    }
+}
+
 impl Node {
     pub(crate) fn on_read_frame<W: World>(
         &mut self,
@@ -133,37 +153,38 @@ impl Node {
             // Whoever does not lead says nothing: it is asked because the other does not know yet, and will.
             ReadFrame::Ask(_) if self.raft.role() != Role::Leader => Ok(()),
             ReadFrame::Ask(request) => {
-                if self.follower_reads.askers.get(&from).is_some_and(|asker| asker.request == request) {
+                if self.server.follower_reads.askers.get(&from).is_some_and(|asker| asker.request == request)
+                {
                     return Ok(()); // a round for it is under way
                 }
-                self.last_read += 1;
-                let read = self.last_read;
-                self.follower_reads.askers.insert(from, Asker { read, request });
+                self.server.last_read += 1;
+                let read = self.server.last_read;
+                self.server.follower_reads.askers.insert(from, Asker { read, request });
                 self.step(world, Input::Read { id: read }, &[])
             }
             ReadFrame::Index { request, index } => {
-                self.follower_reads.answered(request, index);
+                self.server.follower_reads.answered(request, index);
                 Ok(())
             }
         }
     }
 
     pub(crate) fn pump_follower_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        for (to, request, index) in std::mem::take(&mut self.follower_reads.ready) {
+        for (to, request, index) in std::mem::take(&mut self.server.follower_reads.ready) {
             world.send(to, Frame::Read(ReadFrame::Index { request, index }));
             self.step(world, Input::Inform { peer: to }, &[])?;
         }
-        if self.comparisons.differs() {
+        if self.repair.datasets.differs() {
             return Ok(()); // they wait for the right dataset
         }
         self.ask_leader(world);
-        self.grant(world);
+        self.server.grant(world, self.raft.commit());
         Ok(())
     }
 
     fn ask_leader<W: World>(&mut self, world: &mut W) {
         let through = world.bridge().reads_wanted();
-        let reads = &mut self.follower_reads;
+        let reads = &mut self.server.follower_reads;
         let leader = self.raft.leader().filter(|leader| *leader != self.id && through > reads.answered);
         let Some(leader) = leader else {
             reads.asked = None;
@@ -182,24 +203,6 @@ impl Node {
         let again_at_us = now_us + self.settings.request_timeout_ms * 1000;
         reads.asked = Some(Asked { leader, number, through, again_at_us });
         world.send(leader, Frame::Read(ReadFrame::Ask(ReadRequest { nonce: reads.nonce, number })));
-    }
-
-    /// Puts the reads into the feed, at a position of the log that is committed and not before their index (N6).
-    fn grant<W: World>(&mut self, world: &mut W) {
-        let commit = self.raft.commit();
-        let Local::Following(Following { feed: Some(feed), connected: true, loading: None, .. }) =
-            &mut self.local
-        else {
-            return;
-        };
-        // After a leadership, the dataset may be ahead of what is committed.
-        let may_read = feed.is_between_chunks() && feed.next() <= commit + 1;
-        let fits = |grant: &mut Grant| may_read && grant.index < feed.next();
-        if let Some(grant) = self.follower_reads.due.take_if(fits) {
-            self.follower_reads.given = Some(grant);
-            let bytes = feed.read(grant.through);
-            world.feed_write(bytes);
-        }
     }
 }
 

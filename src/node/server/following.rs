@@ -1,8 +1,8 @@
 //! Following: the local Redis is fed committed entries, and nothing else (N1).
 
 use super::feed::{Feed, CHUNK_BYTES, WINDOW_BYTES};
-use super::role::{Following, Local};
-use crate::consensus::{Index, Role};
+use super::role::{Following, ServerRole};
+use crate::consensus::Role;
 use crate::log::{Kind, LogError};
 use crate::node::{Fatal, Node, World};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ const PING_PERIOD_US: u64 = 500_000;
 impl Node {
     /// The local Redis asks to go on at byte `offset` of stream `replid` (`?` and -1: it has none).
     pub fn on_feed_psync<W: World>(&mut self, world: &mut W, replid: &str, offset: i64) {
-        let Local::Following(following) = &mut self.local else {
+        let ServerRole::Following(following) = &mut self.server.role else {
             world.feed_close(); // it is about to become a master, or comes from before that
             return;
         };
@@ -40,18 +40,18 @@ impl Node {
                 log::debug!("local server goes on after entry {}", holds.index);
                 world.feed_continue(&fresh);
                 world.bridge().reset_applied(holds.index);
-                let feed = Feed::new(self.feed_token.clone(), fresh, holds.offset, holds.index + 1);
+                let feed = Feed::new(self.server.feed_token.clone(), fresh, holds.offset, holds.index + 1);
                 following.feed = Some(feed);
                 self.snapshots.feed_replaced();
-                self.comparisons.feed_replaced();
-                self.follower_reads.feed_replaced();
+                self.repair.datasets.feed_replaced();
+                self.server.follower_reads.feed_replaced();
             }
             (None, _) => self.load_when_due(world),
         }
     }
 
     pub fn on_feed_acknowledged(&mut self, offset: u64) {
-        if let Local::Following(Following { feed: Some(feed), attempts, .. }) = &mut self.local {
+        if let ServerRole::Following(Following { feed: Some(feed), attempts, .. }) = &mut self.server.role {
             feed.acknowledged(offset);
             // A server says so only when it has loaded.
             if attempts.succeeded() {
@@ -61,7 +61,7 @@ impl Node {
     }
 
     pub fn on_feed_lost(&mut self) {
-        if let Local::Following(following) = &mut self.local {
+        if let ServerRole::Following(following) = &mut self.server.role {
             following.connected = false;
         }
     }
@@ -70,10 +70,10 @@ impl Node {
     pub(crate) fn pump_feed<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let commit = self.raft.commit();
         // Somebody waits for it: for its own gate to open, or for an answer.
-        let at_once = self.raft.role() == Role::Leader || self.follower_reads.are_due();
-        let digest_at = self.comparisons.feed_stop().map(|at| at.index);
+        let at_once = self.raft.role() == Role::Leader || self.server.follower_reads.are_due();
+        let digest_at = self.repair.datasets.feed_stop().map(|at| at.index);
         let end = digest_at.map_or(commit, |at| at.min(commit));
-        let Local::Following(following) = &mut self.local else { return Ok(()) };
+        let ServerRole::Following(following) = &mut self.server.role else { return Ok(()) };
         let Following {
             feed: Some(feed),
             connected: true,
@@ -90,7 +90,7 @@ impl Node {
         let now_us = world.now_us();
         feed.applied(world.bridge().applied());
         if world.bridge().applied() > 0 && attempts.succeeded() {
-            self.acquaintance.trouble.clear();
+            self.server.trouble.clear();
             self.reports.touch();
         }
         // What a full window or socket holds back is sent when they say so: only this wait needs a deadline.
@@ -107,7 +107,7 @@ impl Node {
                 }
                 let (payloads, last, damaged) = gather(world, feed.next(), feed.chunk_end(end))?;
                 if damaged {
-                    self.healing.met(last + 1);
+                    self.repair.entries.met(last + 1);
                 }
                 if last < feed.next() {
                     break; // the next entry is damaged, or long: on when it is healed, or read
@@ -127,7 +127,7 @@ impl Node {
             }
         }
         if feed.is_between_chunks() && digest_at.is_some_and(|at| feed.next() == at + 1) {
-            let bytes = feed.digest(self.comparisons.tell());
+            let bytes = feed.digest(self.repair.datasets.tell());
             world.feed_write(bytes);
             *chunk_due = feed.next() <= commit; // what follows is for the next chunk
         }
@@ -143,8 +143,8 @@ impl Node {
 
     /// The log lost entries that the local Redis may have executed: roll back (N4).
     pub(crate) fn executed_truncated<W: World>(&mut self, world: &mut W, from: u64) {
-        match &mut self.local {
-            Local::Following(following) => {
+        match &mut self.server.role {
+            ServerRole::Following(following) => {
                 if following.holds.as_ref().is_some_and(|holds| holds.index >= from) {
                     following.holds = None;
                 }
@@ -158,34 +158,17 @@ impl Node {
                     feed.truncated(from);
                 }
             }
-            Local::Leading(leading) | Local::Draining(leading) if leading.executed >= from => {
+            ServerRole::Leading(leading) | ServerRole::Draining(leading) if leading.executed >= from => {
                 leading.dirty = true;
             }
-            Local::Leading(_) | Local::Draining(_) | Local::Promoting { .. } => {}
-        }
-    }
-
-    /// Up to here the log may be purged for the sake of the local Redis: it is fed what follows.
-    pub(crate) fn needed_here(&self) -> Index {
-        match &self.local {
-            Local::Following(Following { feed: Some(feed), .. }) => feed.next() - 1,
-            _ => Index::MAX,
-        }
-    }
-
-    /// Whether the local Redis has been given entry `index`, so that a dump made by it from now on holds it.
-    pub(crate) fn dataset_holds(&self, index: Index) -> bool {
-        match &self.local {
-            Local::Following(Following { feed: Some(feed), loading: None, .. }) => feed.next() > index,
-            Local::Following(_) => false,
-            Local::Promoting { .. } | Local::Leading(_) | Local::Draining(_) => true,
+            ServerRole::Leading(_) | ServerRole::Draining(_) | ServerRole::Promoting { .. } => {}
         }
     }
 
     /// The local Redis is given the newest snapshot: the log does not lead from what it holds to what comes next.
     pub(crate) fn load_anew<W: World>(&mut self, world: &mut W) {
-        match &mut self.local {
-            Local::Following(following) => {
+        match &mut self.server.role {
+            ServerRole::Following(following) => {
                 following.holds = None;
                 let waits = std::mem::take(&mut following.attempts).load_at_us.is_some();
                 if following.feed.take().is_some() || waits {
@@ -197,8 +180,8 @@ impl Node {
                     self.set_trouble(String::new()); // with another snapshot it may go better
                 }
             }
-            Local::Leading(leading) | Local::Draining(leading) => leading.dirty = true,
-            Local::Promoting { .. } => {}
+            ServerRole::Leading(leading) | ServerRole::Draining(leading) => leading.dirty = true,
+            ServerRole::Promoting { .. } => {}
         }
     }
 

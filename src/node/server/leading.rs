@@ -2,7 +2,8 @@
 
 use super::batches::{Batches, Need};
 use super::capture::{Capture, CaptureError, Effects, Mark, Piece};
-use super::role::{Following, Holds, Leading, Local};
+use super::role::{DatasetPosition, Following, Leading, ServerRole};
+use super::LocalServer;
 use crate::consensus::{Input, Role};
 use crate::limits::MAX_ENTRY_BYTES;
 use crate::log::{Entry, Kind};
@@ -15,15 +16,38 @@ const ACKNOWLEDGE_PERIOD_US: u64 = 1_000_000;
 const REOPEN_PAUSE_US: u64 = 10_000;
 const MAX_REOPEN_PAUSE_US: u64 = 640_000;
 
+impl LocalServer {
+    pub fn on_read_barrier(&mut self, epoch: Epoch, sequence: u64) {
+        if let Some(leading) = self.role.leading().filter(|leading| leading.epoch == epoch) {
+            leading.barriers.push(sequence);
+        }
+    }
+
+    /// Opens the link again that broke, and says now and then that this end of it is alive.
+    fn keep_capture_open<W: World>(&mut self, world: &mut W) {
+        let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) = &mut self.role else { return };
+        let now_us = world.now_us();
+        if leading.reopen_at_us.is_some_and(|at| now_us >= at) {
+            leading.reopen_at_us = None;
+            world.capture_start(&leading.replid, leading.capture.offset() + 1);
+        }
+        if now_us >= leading.acknowledge_at_us {
+            leading.acknowledge_at_us = now_us + ACKNOWLEDGE_PERIOD_US;
+            world.capture_acknowledge(leading.capture.offset());
+        }
+    }
+}
+
 impl Node {
     /// Makes the local Redis a master as soon as it holds the whole log, in a term that is this node's own.
     pub(crate) fn maybe_promote<W: World>(&mut self, world: &mut W) {
-        let Local::Following(Following { feed: Some(feed), connected: true, .. }) = &self.local else {
+        let ServerRole::Following(Following { feed: Some(feed), connected: true, .. }) = &self.server.role
+        else {
             return;
         };
         let last = self.raft.last().index;
         let settled = self.raft.commit() == last && feed.next() == last + 1;
-        let leads = self.raft.role() == Role::Leader && !self.handover.holds_clients();
+        let leads = self.raft.role() == Role::Leader && !self.leadership.handover.holds_clients();
         if !leads || !self.raft.own_term_committed() || !settled {
             return;
         }
@@ -32,21 +56,21 @@ impl Node {
             return;
         }
         assert_eq!(world.bridge().applied(), last, "N2: the dataset is ahead of the log");
-        self.epochs += 1;
-        world.bridge().start_epoch(self.epochs);
-        world.bridge().tell_main(ToMain::Promote { epoch: self.epochs });
-        self.local = Local::Promoting { epoch: self.epochs, lost: false };
+        self.server.epochs += 1;
+        world.bridge().start_epoch(self.server.epochs);
+        world.bridge().tell_main(ToMain::Promote { epoch: self.server.epochs });
+        self.server.role = ServerRole::Promoting { epoch: self.server.epochs, lost: false };
     }
 
     /// The local Redis is a master; its effects start after `offset`.
     pub fn on_promoted<W: World>(&mut self, world: &mut W, epoch: Epoch, replid: String, offset: u64) {
-        let Local::Promoting { epoch: expected, lost } = self.local else {
+        let ServerRole::Promoting { epoch: expected, lost } = self.server.role else {
             panic!("promoted without having been asked to");
         };
         assert_eq!(epoch, expected, "promotions are answered in order");
         // What was in the feed and was not run by now never will be.
         self.snapshots.feed_replaced();
-        self.comparisons.feed_replaced();
+        self.repair.datasets.feed_replaced();
         world.capture_start(&replid, offset + 1);
         let leading = Leading {
             epoch,
@@ -64,22 +88,12 @@ impl Node {
             sealed: None,
             demote_due: false,
         };
-        self.local = if lost { Local::Draining(leading) } else { Local::Leading(leading) };
-    }
-
-    pub fn on_promotion_failed(&self, reason: String) -> Fatal {
-        Fatal::Promotion(reason)
-    }
-
-    pub fn on_read_barrier(&mut self, epoch: Epoch, sequence: u64) {
-        if let Some(leading) = self.local.leading().filter(|leading| leading.epoch == epoch) {
-            leading.barriers.push(sequence);
-        }
+        self.server.role = if lost { ServerRole::Draining(leading) } else { ServerRole::Leading(leading) };
     }
 
     /// The capture link is open: the local server sends its stream.
     pub fn on_capture_up(&mut self) {
-        if let Local::Leading(leading) | Local::Draining(leading) = &mut self.local {
+        if let ServerRole::Leading(leading) | ServerRole::Draining(leading) = &mut self.server.role {
             leading.down_since_us = None;
         }
     }
@@ -89,65 +103,55 @@ impl Node {
         log::warn!("lost the replication stream of the local server: {reason}");
         let now_us = world.now_us();
         let resumable = resumable && !self.capture_is_kept_out(now_us);
-        if let Local::Leading(leading) | Local::Draining(leading) = &mut self.local {
+        if let ServerRole::Leading(leading) | ServerRole::Draining(leading) = &mut self.server.role {
             leading.down_since_us.get_or_insert(now_us);
         }
-        match &mut self.local {
-            Local::Leading(leading) | Local::Draining(leading) if resumable => {
+        match &mut self.server.role {
+            ServerRole::Leading(leading) | ServerRole::Draining(leading) if resumable => {
                 leading.reopen_at_us = Some(now_us + leading.reopen_pause_us);
                 leading.reopen_pause_us = (leading.reopen_pause_us * 2).min(MAX_REOPEN_PAUSE_US);
             }
-            Local::Leading(leading) => {
+            ServerRole::Leading(leading) => {
                 world.bridge().tell_main(ToMain::Demote { epoch: leading.epoch });
                 leading.dirty = true;
-                self.answer_before_role_change(world);
+                self.snapshots.answer_before_role_change(world);
                 self.follow_again(world);
             }
-            Local::Draining(leading) => {
+            ServerRole::Draining(leading) => {
                 leading.dirty = true;
                 self.follow_again(world);
             }
-            Local::Following(_) | Local::Promoting { .. } => {}
+            ServerRole::Following(_) | ServerRole::Promoting { .. } => {}
         }
     }
 
     /// The local server, though it is not busy, has not let the link in for so long that it never may: `maxclients` can be
     /// used up by clients that are held until this link brings what they wrote. Closing them makes room.
     fn capture_is_kept_out(&self, now_us: u64) -> bool {
-        let (Local::Leading(leading) | Local::Draining(leading)) = &self.local else { return false };
+        let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) = &self.server.role else {
+            return false;
+        };
         let limit_us = self.settings.server_patience_us();
         leading.down_since_us.is_some_and(|since_us| now_us - since_us >= limit_us)
-            && self.watchdog.main_answers(now_us)
-    }
-
-    /// Opens the link again that broke, and says now and then that this end of it is alive.
-    fn keep_capture_open<W: World>(&mut self, world: &mut W) {
-        let (Local::Leading(leading) | Local::Draining(leading)) = &mut self.local else { return };
-        let now_us = world.now_us();
-        if leading.reopen_at_us.is_some_and(|at| now_us >= at) {
-            leading.reopen_at_us = None;
-            world.capture_start(&leading.replid, leading.capture.offset() + 1);
-        }
-        if now_us >= leading.acknowledge_at_us {
-            leading.acknowledge_at_us = now_us + ACKNOWLEDGE_PERIOD_US;
-            world.capture_acknowledge(leading.capture.offset());
-        }
+            && self.leadership.watchdog.main_answers(now_us)
     }
 
     /// Reads the stream of effects: entries are proposed, marks become needs.
     pub(crate) fn pump_capture<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        self.keep_capture_open(world);
-        if self.handover.is_transferring() && matches!(self.local, Local::Leading(_)) {
+        self.server.keep_capture_open(world);
+        if self.leadership.handover.is_transferring() && matches!(self.server.role, ServerRole::Leading(_)) {
             return Ok(()); // the core would not take it; it is read when the transfer has failed or succeeded
         }
         // Once it is sealed nothing more is executed, and who hands over must have read all.
-        let is_behind = matches!(&self.local, Local::Leading(leading) if leading.sealed.is_none())
-            && self.watchdog.unwritten_bytes() > world.max_unwritten_bytes();
+        let is_behind = matches!(&self.server.role, ServerRole::Leading(leading) if leading.sealed.is_none())
+            && self.leadership.watchdog.unwritten_bytes() > world.max_unwritten_bytes();
         world.bridge().set_behind(is_behind);
-        if is_behind && !self.outage.refuses_writes() {
+        if is_behind && !self.server.outage.refuses_writes() {
             return Ok(()); // the next turn comes with the disk's answer
         }
-        let (Local::Leading(leading) | Local::Draining(leading)) = &mut self.local else { return Ok(()) };
+        let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) = &mut self.server.role else {
+            return Ok(());
+        };
         let mut pieces = Vec::new();
         let mut result: Result<usize, CaptureError> = Ok(0);
         world.capture_read(&mut |bytes| {
@@ -163,8 +167,8 @@ impl Node {
         if result? > 0 {
             leading.reopen_pause_us = REOPEN_PAUSE_US;
         }
-        match &self.local {
-            Local::Leading(_) => self.propose(world, pieces),
+        match &self.server.role {
+            ServerRole::Leading(_) => self.propose(world, pieces),
             _ => {
                 self.drain(world, pieces);
                 Ok(())
@@ -194,7 +198,9 @@ impl Node {
             self.refused = None;
             self.step(world, Input::Propose { bytes }, &entries)?;
             let last = self.raft.last().index;
-            let (Local::Leading(leading) | Local::Draining(leading)) = &mut self.local else { return Ok(()) };
+            let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) = &mut self.server.role else {
+                return Ok(());
+            };
             match self.refused.take() {
                 None => leading.executed = last,
                 Some(reason) => {
@@ -214,7 +220,7 @@ impl Node {
             }
         }
         let mut proposed = false;
-        let Local::Leading(leading) = &mut self.local else { return Ok(()) };
+        let ServerRole::Leading(leading) = &mut self.server.role else { return Ok(()) };
         for piece in pieces {
             match piece {
                 Piece::Snapshot { .. } => {}
@@ -234,7 +240,7 @@ impl Node {
     /// Leadership is lost: nothing is proposed any more; whatever still comes makes the dataset dirty. The stream ends
     /// with the last mark, or where it was sealed.
     fn drain<W: World>(&mut self, world: &mut W, pieces: Vec<Piece>) {
-        let Local::Draining(leading) = &mut self.local else { return };
+        let ServerRole::Draining(leading) = &mut self.server.role else { return };
         let last = Mark { epoch: leading.epoch, sequence: FINAL_SEQUENCE };
         leading.dirty |= pieces.iter().any(|piece| effects(piece).is_some());
         let sealed_end = leading.sealed.is_some_and(|offset| leading.capture.offset() >= offset);
@@ -246,11 +252,11 @@ impl Node {
     /// One read for all barriers of this turn (dissertation 6.4, amortised).
     pub(crate) fn confirm_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let commit = self.raft.last().index;
-        let Some(leading) = self.local.leading().filter(|leading| !leading.barriers.is_empty()) else {
+        let Some(leading) = self.server.role.leading().filter(|leading| !leading.barriers.is_empty()) else {
             return Ok(());
         };
-        self.last_read += 1;
-        let (id, need) = (self.last_read, Need { commit, read: self.last_read });
+        self.server.last_read += 1;
+        let (id, need) = (self.server.last_read, Need { commit, read: self.server.last_read });
         for sequence in leading.barriers.drain(..) {
             leading.batches.add(sequence, need);
         }
@@ -258,7 +264,7 @@ impl Node {
         match self.settings.quorum_reads {
             true => self.step(world, Input::Read { id }, &[]),
             false => {
-                self.confirmed_read = id;
+                self.server.confirmed_read = id;
                 Ok(())
             }
         }
@@ -267,17 +273,17 @@ impl Node {
     /// Until when the main thread may answer reads of this leadership by itself; 0: it may not. The local Redis must be
     /// the leader's in this very leadership: what one has read in an earlier one may lack what others wrote since.
     pub(crate) fn lease_until_us(&self) -> u64 {
-        match self.local {
-            Local::Leading(_) => self.raft.lease_until_us(),
+        match self.server.role {
+            ServerRole::Leading(_) => self.raft.lease_until_us(),
             _ => 0,
         }
     }
 
     /// Lets go, in order, what is committed and confirmed (N3).
     pub(crate) fn release<W: World>(&mut self, world: &mut W) {
-        let (commit, confirmed) = (self.raft.commit(), self.confirmed_read);
+        let (commit, confirmed) = (self.raft.commit(), self.server.confirmed_read);
         self.reports.read_confirmed(confirmed, world.now_us());
-        let Some(leading) = self.local.leading() else { return };
+        let Some(leading) = self.server.role.leading() else { return };
         if let Some(sequence) = leading.batches.release(commit, confirmed) {
             world.bridge().release(sequence);
         }
@@ -288,48 +294,49 @@ impl Node {
     fn give_up<W: World>(&mut self, world: &mut W, reason: &str) {
         log::error!("closing held clients and rolling back: {reason}");
         self.leadership_lost(world);
-        if let Local::Draining(leading) = &mut self.local {
+        if let ServerRole::Draining(leading) = &mut self.server.role {
             leading.dirty = true;
         }
     }
 
     /// Answers to a round of reads are awaited: later reads need not wake this thread.
     pub fn read_round_is_under_way(&self) -> bool {
-        matches!(self.local, Local::Leading(_)) && self.confirmed_read < self.last_read
+        matches!(self.server.role, ServerRole::Leading(_))
+            && self.server.confirmed_read < self.server.last_read
     }
 
     pub(crate) fn leadership_lost<W: World>(&mut self, world: &mut W) {
-        if matches!(self.local, Local::Leading(_) | Local::Promoting { .. }) {
-            self.answer_before_role_change(world);
+        if matches!(self.server.role, ServerRole::Leading(_) | ServerRole::Promoting { .. }) {
+            self.snapshots.answer_before_role_change(world);
         }
         world.bridge().set_lease(0);
         self.snapshots.leadership_lost();
-        self.comparison_lost(world);
-        self.confirmed_read = self.last_read; // whoever waited for a confirmation is failed
-        match std::mem::replace(&mut self.local, Local::fresh()) {
-            Local::Leading(mut leading) => {
-                leading.demote_due = self.handed_over(world, leading.sealed.is_some());
+        self.repair.datasets.abandon_comparison(world, self.id);
+        self.server.confirmed_read = self.server.last_read; // whoever waited for a confirmation is failed
+        match std::mem::replace(&mut self.server.role, ServerRole::fresh()) {
+            ServerRole::Leading(mut leading) => {
+                leading.demote_due = self.leadership.handed_over(world, leading.sealed.is_some());
                 if !leading.demote_due {
                     world.bridge().tell_main(ToMain::Demote { epoch: leading.epoch });
                 }
-                self.local = Local::Draining(leading);
+                self.server.role = ServerRole::Draining(leading);
             }
-            Local::Promoting { epoch, lost: false } => {
-                self.handed_over(world, false);
+            ServerRole::Promoting { epoch, lost: false } => {
+                self.leadership.handed_over(world, false);
                 world.bridge().tell_main(ToMain::Demote { epoch });
-                self.local = Local::Promoting { epoch, lost: true };
+                self.server.role = ServerRole::Promoting { epoch, lost: true };
             }
             other => {
-                self.handed_over(world, false);
-                self.local = other;
+                self.leadership.handed_over(world, false);
+                self.server.role = other;
             }
         }
     }
 
     /// The leadership's stream is read to its end, or lost: the local Redis becomes a replica again.
     pub(crate) fn follow_again<W: World>(&mut self, world: &mut W) {
-        let (Local::Leading(leading) | Local::Draining(leading)) =
-            std::mem::replace(&mut self.local, Local::fresh())
+        let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) =
+            std::mem::replace(&mut self.server.role, ServerRole::fresh())
         else {
             unreachable!("only a leadership ends")
         };
@@ -339,7 +346,7 @@ impl Node {
             world.bridge().tell_main(ToMain::Demote { epoch: leading.epoch });
         }
         let clean = !leading.dirty && leading.capture.is_empty();
-        let holds = clean.then(|| Holds {
+        let holds = clean.then(|| DatasetPosition {
             replid: leading.replid.clone(),
             index: leading.executed,
             offset: leading.capture.offset(),
@@ -348,7 +355,7 @@ impl Node {
         if !clean {
             log::info!("rolling back what this node has executed and the other nodes do not have");
         }
-        self.local = Local::Following(Following { holds, ..Following::default() });
+        self.server.role = ServerRole::Following(Following { holds, ..Following::default() });
         let port = world.feed_port();
         world.bridge().tell_main(ToMain::Follow { port });
     }

@@ -7,7 +7,8 @@
 //! once. It gets no answer before a pause is over that doubles with each attempt.
 
 use super::feed::{Feed, EMPTY_RDB};
-use super::role::{Following, Local};
+use super::role::{Following, ServerRole};
+use super::LocalServer;
 use crate::consensus::Index;
 use crate::node::bridge::ToMain;
 use crate::node::{Fatal, Node, World};
@@ -75,11 +76,25 @@ pub struct Loading {
     crc: crc32fast::Hasher,
 }
 
+impl LocalServer {
+    /// The dump ends here: the stream begins in database 0, whatever the dump says, and tells what the dataset holds.
+    fn loaded<W: World>(&mut self, world: &mut W, index: Index) {
+        let ServerRole::Following(Following { feed: Some(feed), loading, .. }) = &mut self.role else {
+            return;
+        };
+        *loading = None;
+        let bytes = feed.begin(index);
+        world.feed_write(bytes);
+    }
+}
+
 impl Node {
     /// The local Redis asks for the whole dataset: it is answered when the pause after the last attempt is over.
-    pub(crate) fn load_when_due<W: World>(&mut self, world: &mut W) {
+    pub(super) fn load_when_due<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
-        let Local::Following(following) = &mut self.local else { unreachable!("only a replica is fed") };
+        let ServerRole::Following(following) = &mut self.server.role else {
+            unreachable!("only a replica is fed")
+        };
         following.feed = None;
         let attempts = &mut following.attempts;
         let pause_us = attempts.pause_us();
@@ -97,8 +112,8 @@ impl Node {
     }
 
     fn load_if_due<W: World>(&mut self, world: &mut W) {
-        let Local::Following(Following { feed: None, connected: true, attempts, ping_at_us, .. }) =
-            &mut self.local
+        let ServerRole::Following(Following { feed: None, connected: true, attempts, ping_at_us, .. }) =
+            &mut self.server.role
         else {
             return;
         };
@@ -116,7 +131,7 @@ impl Node {
     /// The local Redis has met an error in the entries up to `through`: its dataset is not the log's. Nothing but a start with
     /// other settings, modules or another version helps, so it is given nothing more.
     pub fn on_not_executed<W: World>(&mut self, world: &mut W, through: Index) {
-        let Local::Following(following) = &mut self.local else { return };
+        let ServerRole::Following(following) = &mut self.server.role else { return };
         let refused = format!(
             "the server cannot execute what the log holds up to entry {through}: its own log names the command behind \
              'sending an error'. Start it with the settings, modules and version of the others"
@@ -127,20 +142,20 @@ impl Node {
         following.connected = false;
         world.feed_close();
         self.snapshots.feed_replaced();
-        self.comparisons.feed_replaced();
-        self.follower_reads.feed_replaced();
+        self.repair.datasets.feed_replaced();
+        self.server.follower_reads.feed_replaced();
         self.set_trouble(refused);
     }
 
     /// Why the server does not hold what the log does; empty: there is no reason any more.
-    pub(crate) fn set_trouble(&mut self, trouble: String) {
-        self.acquaintance.trouble = trouble;
+    pub(super) fn set_trouble(&mut self, trouble: String) {
+        self.server.trouble = trouble;
         self.reports.touch();
     }
 
     /// Why the local Redis does not hold the log, if it was given a dataset in vain several times.
     fn load_trouble(&self) -> Option<String> {
-        let Local::Following(Following { attempts, .. }) = &self.local else { return None };
+        let ServerRole::Following(Following { attempts, .. }) = &self.server.role else { return None };
         let failed = attempts.begun;
         let what = match attempts.format.as_str() {
             "" => "the log from its beginning".to_string(),
@@ -151,28 +166,31 @@ impl Node {
     }
 
     /// The local Redis needs the whole dataset. What it has now goes first.
-    pub(crate) fn full_resync<W: World>(&mut self, world: &mut W) {
+    pub(super) fn full_resync<W: World>(&mut self, world: &mut W) {
         let unknown = self.first_index() > 1; // a snapshot has come that waits for the log
         let is_long = self.snapshots.newest.as_ref().map_or(unknown, |about| about.id.bytes > SILENT_BYTES);
         self.snapshots.feed_replaced();
-        self.comparisons.feed_replaced();
-        self.follower_reads.feed_replaced();
-        self.loads += 1;
+        self.repair.datasets.feed_replaced();
+        self.server.follower_reads.feed_replaced();
+        self.server.loads += 1;
         world.bridge().reset_applied(0);
-        world.bridge().tell_main(ToMain::Empty { load: self.loads, is_long });
-        let Local::Following(following) = &mut self.local else { unreachable!("only a replica is fed") };
+        world.bridge().tell_main(ToMain::Empty { load: self.server.loads, is_long });
+        let ServerRole::Following(following) = &mut self.server.role else {
+            unreachable!("only a replica is fed")
+        };
         following.feed = None;
     }
 
     /// Answers the PSYNC with the newest snapshot, or with nothing. What the dataset holds is known when it says so.
     pub fn on_emptied<W: World>(&mut self, world: &mut W, load: u64) {
-        match &self.local {
-            Local::Following(Following { connected: true, feed: None, .. }) if load == self.loads => {}
+        match &self.server.role {
+            ServerRole::Following(Following { connected: true, feed: None, .. })
+                if load == self.server.loads => {}
             _ => return, // the link was lost meanwhile: it asks again
         }
         if self.snapshots.newest.is_none() && self.first_index() > 1 {
             // A snapshot has come and waits for the log, which has lost its beginning for that: the server asks again.
-            let Local::Following(following) = &mut self.local else { unreachable!("just seen") };
+            let ServerRole::Following(following) = &mut self.server.role else { unreachable!("just seen") };
             following.connected = false;
             return world.feed_close();
         }
@@ -187,30 +205,25 @@ impl Node {
             }
             Some(about) => {
                 world.feed_full_resync(&fresh, 0, about.id.bytes);
-                let (reader, crc) = (LOCAL_READER | self.loads, crc32fast::Hasher::new());
+                let (reader, crc) = (LOCAL_READER | self.server.loads, crc32fast::Hasher::new());
                 Some(Loading { id: about.id, reader, asked: 0, sent: 0, crc })
             }
         };
         let known = self.raft.last().index;
-        let Local::Following(following) = &mut self.local else { unreachable!("only a replica is fed") };
-        following.feed = Some(Feed::anew(self.feed_token.clone(), fresh, index + 1, known));
+        let ServerRole::Following(following) = &mut self.server.role else {
+            unreachable!("only a replica is fed")
+        };
+        following.feed = Some(Feed::anew(self.server.feed_token.clone(), fresh, index + 1, known));
         following.loading = loading;
         following.attempts.begin();
-    }
-
-    /// The dump ends here: the stream begins in database 0, whatever the dump says, and tells what the dataset holds.
-    fn loaded<W: World>(&mut self, world: &mut W, index: Index) {
-        let Local::Following(Following { feed: Some(feed), loading, .. }) = &mut self.local else { return };
-        *loading = None;
-        let bytes = feed.begin(index);
-        world.feed_write(bytes);
     }
 
     /// Reads ahead as the socket takes it.
     pub(crate) fn pump_load<W: World>(&mut self, world: &mut W) {
         self.load_if_due(world);
-        let newer_is_there = self.transfers.is_kept();
-        let Local::Following(Following { loading: Some(loading), connected: true, .. }) = &mut self.local
+        let newer_is_there = self.snapshots.transfers.is_kept();
+        let ServerRole::Following(Following { loading: Some(loading), connected: true, .. }) =
+            &mut self.server.role
         else {
             return;
         };
@@ -241,7 +254,8 @@ impl Node {
             self.send_part(world, reader, id, offset, result);
             return Ok(());
         }
-        let Local::Following(Following { loading: Some(loading), attempts, .. }) = &mut self.local else {
+        let ServerRole::Following(Following { loading: Some(loading), attempts, .. }) = &mut self.server.role
+        else {
             return Ok(());
         };
         if loading.reader != reader {
@@ -275,7 +289,7 @@ impl Node {
         if complete {
             world.snapshot(Job::Proven);
             self.snapshots.proven();
-            self.loaded(world, id.index);
+            self.server.loaded(world, id.index);
         }
         Ok(())
     }

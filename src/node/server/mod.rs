@@ -1,20 +1,70 @@
 //! The local server as the driver sees it: its role, the stream that it sends while it leads, and the feed while it follows.
 
-pub mod batches;
+mod batches;
 pub mod capabilities;
 pub mod capture;
 pub mod feed;
-pub mod follower_reads;
+mod follower_reads;
 mod following;
 mod leading;
-pub(super) mod load_snapshot;
+mod load_snapshot;
 pub mod outage;
-pub mod role;
+pub(super) mod role;
 mod translator;
 mod version;
 
+use crate::consensus::Index;
+use follower_reads::FollowerReads;
+use outage::Outage;
+use role::ServerRole;
 pub use version::{Kind, Server};
 
 pub const DIGEST_BYTES: usize = 20;
 /// The digest of a whole dataset, as the server computes it.
 pub type Digest = [u8; DIGEST_BYTES];
+
+/// The state of the server that this node runs in.
+pub(super) struct LocalServer {
+    pub role: ServerRole,
+    /// Why the server cannot hold the dataset of the log; empty if there is no problem.
+    pub trouble: String,
+    /// The first word of every fed command.
+    feed_token: Vec<u8>,
+    /// How often the server has been promoted in this process.
+    epochs: u64,
+    /// How often the server has been given a whole dataset in this process.
+    pub loads: u64,
+    /// The id of the last read given to the core.
+    last_read: u64,
+    /// The id of the last read that the core has confirmed.
+    confirmed_read: u64,
+    pub follower_reads: FollowerReads,
+    pub outage: Outage,
+}
+
+impl LocalServer {
+    /// `nonce` tells this process's read requests from those of an earlier one.
+    pub fn new(feed_token: Vec<u8>, nonce: u64) -> LocalServer {
+        LocalServer {
+            role: ServerRole::fresh(),
+            trouble: String::new(),
+            feed_token,
+            epochs: 0,
+            loads: 0,
+            last_read: 0,
+            confirmed_read: 0,
+            follower_reads: FollowerReads::new(nonce),
+            outage: Outage::default(),
+        }
+    }
+
+    /// The core has confirmed leadership for all reads up to `id`, at commit index `index`.
+    pub fn read_confirmed(&mut self, id: u64, index: Index) {
+        self.confirmed_read = self.confirmed_read.max(id);
+        self.follower_reads.confirmed(id, index);
+    }
+
+    pub fn deadline_us(&self) -> u64 {
+        self.role.deadline_us().min(self.follower_reads.deadline_us()).min(self.outage.deadline_us())
+    }
+}

@@ -15,7 +15,8 @@
 //! of all commands, and before those that are not committed; whatever was answered before it came is committed, too. One
 //! whose key is named waits for that entry.
 
-use super::role::Local;
+use super::role::ServerRole;
+use super::LocalServer;
 use crate::consensus::{Index, Input};
 use crate::log::{Entry, Kind, LogError};
 use crate::node::bridge::{Epoch, ToMain};
@@ -178,27 +179,29 @@ fn concerns_all(name: &[u8]) -> bool {
     [&b"FLUSHALL"[..], b"FLUSHDB", b"SWAPDB"].iter().any(|all| name.eq_ignore_ascii_case(all))
 }
 
-impl Node {
+impl LocalServer {
     /// These clients have only read, by the time that the stream stood at `offset`.
-    pub(crate) fn on_held_reads(&mut self, epoch: Epoch, offset: u64, reads: Vec<HeldRead>) {
-        if self.local.leading().is_some_and(|leading| leading.epoch == epoch) {
+    pub fn on_held_reads(&mut self, epoch: Epoch, offset: u64, reads: Vec<HeldRead>) {
+        if self.role.leading().is_some_and(|leading| leading.epoch == epoch) {
             let waiting = reads.into_iter().map(|read| Waiting { read, offset, round: None });
             self.outage.waiting.extend(waiting);
         }
     }
+}
 
+impl Node {
     /// Notices that nothing is committed any more, or that it is again, and answers reads meanwhile.
     pub(crate) fn pump_outage<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let Some(leading) = self.local.leading() else {
-            self.outage = Outage::default();
+        let Some(leading) = self.server.role.leading() else {
+            self.server.outage = Outage::default();
             return Ok(());
         };
         let (epoch, executed) = (leading.epoch, leading.executed);
         self.look_for_outage(world, epoch, executed);
-        if self.outage.waiting.is_empty() {
-            self.outage.is_busy = false;
-            if self.outage.stage == Stage::None {
-                self.outage.touched = Touched::default();
+        if self.server.outage.waiting.is_empty() {
+            self.server.outage.is_busy = false;
+            if self.server.outage.stage == Stage::None {
+                self.server.outage.touched = Touched::default();
             }
             return Ok(());
         }
@@ -208,8 +211,8 @@ impl Node {
 
     fn look_for_outage<W: World>(&mut self, world: &W, epoch: Epoch, executed: Index) {
         let now_us = world.now_us();
-        let own_us = now_us.saturating_sub(std::mem::replace(&mut self.outage.looked_us, now_us));
-        let (committed, since_us) = &mut self.outage.committed;
+        let own_us = now_us.saturating_sub(std::mem::replace(&mut self.server.outage.looked_us, now_us));
+        let (committed, since_us) = &mut self.server.outage.committed;
         if *committed != self.committed || self.committed >= executed {
             (*committed, *since_us) = (self.committed, now_us);
         } else if own_us > OWN_STALL_US {
@@ -224,7 +227,7 @@ impl Node {
             _ if self.settings.disk_stall_limit_ms > 0 && waited_us >= limit_us => Stage::WritesRefused,
             _ => Stage::ReadsApart,
         };
-        let former = std::mem::replace(&mut self.outage.stage, stage);
+        let former = std::mem::replace(&mut self.server.outage.stage, stage);
         if former == stage {
             return;
         }
@@ -242,26 +245,27 @@ impl Node {
 
     /// One round for all that have come since the last one.
     fn confirm_held_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let id = self.last_read + 1;
-        let mut new = self.outage.waiting.iter_mut().filter(|waiting| waiting.round.is_none()).peekable();
+        let id = self.server.last_read + 1;
+        let mut new =
+            self.server.outage.waiting.iter_mut().filter(|waiting| waiting.round.is_none()).peekable();
         if new.peek().is_none() {
             return Ok(());
         }
         new.for_each(|waiting| waiting.round = Some(id));
-        self.last_read = id;
+        self.server.last_read = id;
         match self.settings.quorum_reads {
             true => self.step(world, Input::Read { id }, &[]),
             false => {
-                self.confirmed_read = id;
+                self.server.confirmed_read = id;
                 Ok(())
             }
         }
     }
 
     fn release_held_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let (commit, last, confirmed) = (self.committed, self.raft.last().index, self.confirmed_read);
-        let Local::Leading(leading) = &self.local else { return Ok(()) };
-        let Outage { waiting, touched, is_busy, .. } = &mut self.outage;
+        let (commit, last, confirmed) = (self.committed, self.raft.last().index, self.server.confirmed_read);
+        let ServerRole::Leading(leading) = &self.server.role else { return Ok(()) };
+        let Outage { waiting, touched, is_busy, .. } = &mut self.server.outage;
         let looked = touched.follow(world, commit, last)?;
         *is_busy = looked == Looked::Partly;
         if looked != Looked::Through || !leading.capture.is_empty() {

@@ -17,7 +17,7 @@ use crate::node::bridge::Epoch;
 
 /// What the local Redis' dataset is, when that is known exactly.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holds {
+pub struct DatasetPosition {
     /// Replication id of the server at that point.
     pub replid: String,
     /// Last entry of the log whose effects the dataset holds, with all before it.
@@ -26,7 +26,7 @@ pub struct Holds {
     pub offset: u64,
 }
 
-impl Holds {
+impl DatasetPosition {
     /// Redis asks for the byte after it: not one was executed later.
     pub fn is_at(&self, replid: &str, wanted: i64) -> bool {
         self.replid == replid && i64::try_from(self.offset + 1) == Ok(wanted)
@@ -42,7 +42,7 @@ pub struct Following {
     pub connected: bool,
     pub attempts: Attempts,
     /// Known when Redis comes from a leadership that left nothing behind which the log does not hold.
-    pub holds: Option<Holds>,
+    pub holds: Option<DatasetPosition>,
     /// When the link must be given a PING.
     pub ping_at_us: u64,
     /// Committed entries wait for `chunk_at_us`.
@@ -78,7 +78,7 @@ pub struct Leading {
     pub demote_due: bool,
 }
 
-pub enum Local {
+pub enum ServerRole {
     Following(Following),
     /// `lost`: leadership went before Redis had answered.
     Promoting {
@@ -90,27 +90,27 @@ pub enum Local {
     Draining(Leading),
 }
 
-impl Local {
+impl ServerRole {
     /// Nothing is known of the dataset: Redis will be given all of it.
-    pub fn fresh() -> Local {
-        Local::Following(Following::default())
+    pub fn fresh() -> ServerRole {
+        ServerRole::Following(Following::default())
     }
 
     pub fn leading(&mut self) -> Option<&mut Leading> {
         match self {
-            Local::Leading(leading) => Some(leading),
+            ServerRole::Leading(leading) => Some(leading),
             _ => None,
         }
     }
 
     /// Clients are answered: Redis is a master, and its effects are read.
     pub fn serves(&self) -> bool {
-        matches!(self, Local::Leading(leading) if leading.down_since_us.is_none())
+        matches!(self, ServerRole::Leading(leading) if leading.down_since_us.is_none())
     }
 
     pub fn deadline_us(&self) -> u64 {
         match self {
-            Local::Following(following)
+            ServerRole::Following(following)
                 if following.feed.is_some() && following.connected && following.loading.is_none() =>
             {
                 match following.chunk_due {
@@ -118,13 +118,40 @@ impl Local {
                     false => following.ping_at_us,
                 }
             }
-            Local::Following(Following { feed: None, connected: true, attempts, ping_at_us, .. }) => {
-                attempts.load_at_us.map_or(u64::MAX, |at| at.min(*ping_at_us))
-            }
-            Local::Leading(leading) | Local::Draining(leading) => {
+            ServerRole::Following(Following {
+                feed: None, connected: true, attempts, ping_at_us, ..
+            }) => attempts.load_at_us.map_or(u64::MAX, |at| at.min(*ping_at_us)),
+            ServerRole::Leading(leading) | ServerRole::Draining(leading) => {
                 leading.acknowledge_at_us.min(leading.reopen_at_us.unwrap_or(u64::MAX))
             }
             _ => u64::MAX,
+        }
+    }
+
+    /// Up to here the log may be purged for the sake of the local Redis: it is fed what follows.
+    pub fn purge_limit(&self) -> Index {
+        match self {
+            ServerRole::Following(Following { feed: Some(feed), .. }) => feed.next() - 1,
+            _ => Index::MAX,
+        }
+    }
+
+    /// Whether the local Redis has been given entry `index`, so that a dump made by it from now on holds it.
+    pub fn dataset_holds(&self, index: Index) -> bool {
+        match self {
+            ServerRole::Following(Following { feed: Some(feed), loading: None, .. }) => feed.next() > index,
+            ServerRole::Following(_) => false,
+            ServerRole::Promoting { .. } | ServerRole::Leading(_) | ServerRole::Draining(_) => true,
+        }
+    }
+
+    /// The local server is to become a replica, or may have to: it cannot while a client waits, and no snapshot is made before.
+    pub fn is_to_follow(&self) -> bool {
+        match self {
+            ServerRole::Following(following) => !following.connected,
+            ServerRole::Promoting { lost, .. } => *lost,
+            ServerRole::Leading(_) => false,
+            ServerRole::Draining(_) => true,
         }
     }
 }

@@ -5,11 +5,12 @@
 //! is right. Only then is the log replaced, and the local Redis loads it like any other. Nothing of this holds up
 //! consensus: heartbeats, votes and reads go on.
 
-use crate::consensus::{Index, Input, NodeId, PeerProgress, Position, Role};
+use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::limits::{MAX_PEER_QUEUE_BYTES, MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
 use crate::node::frames::{Frame, SnapshotFrame};
 use crate::node::members::Members;
-use crate::node::server::role::{Following, Local};
+use crate::node::server::role::{Following, ServerRole};
+use crate::node::settings::Settings;
 use crate::node::{Fatal, Node, World};
 use crate::snapshot::{About, Id, Job, SnapshotError};
 use bytes::Bytes;
@@ -19,10 +20,6 @@ use std::collections::BTreeMap;
 const STALL_US: u64 = 1_000_000;
 /// A peer that has asked for nothing for this long does not keep the log from being purged.
 const FORGOTTEN_US: u64 = 10_000_000;
-/// For the sake of a slow peer the log may hold this many times `raft.log-max-file-size`, and as much as a snapshot.
-const KEPT_FOR_PEERS: u64 = 2;
-/// Nor more than so many entries: each takes 30 bytes of memory.
-const MOST_ENTRIES: u64 = 16_000_000;
 /// Longer parts may take longer than [`STALL_US`] each, and would be asked for again and again.
 const LONGEST_PART_BYTES: u64 = 4 << 20;
 /// Pause after the disk refused a snapshot.
@@ -62,7 +59,7 @@ struct Incoming {
 }
 
 #[derive(Default)]
-pub(crate) struct Transfers {
+pub(crate) struct SnapshotTransfers {
     outgoing: BTreeMap<NodeId, Outgoing>,
     offer_at_us: Option<u64>,
     /// A snapshot was offered, in this process.
@@ -77,7 +74,7 @@ pub(crate) struct Transfers {
     check_began_us: u64,
 }
 
-impl Transfers {
+impl SnapshotTransfers {
     pub fn deadline_us(&self) -> u64 {
         self.offer_at_us.unwrap_or(u64::MAX)
     }
@@ -86,125 +83,108 @@ impl Transfers {
     pub fn is_kept(&self) -> bool {
         self.incoming.as_ref().is_some_and(|incoming| incoming.kept)
     }
+
+    /// A snapshot of a peer is being received: none is made meanwhile.
+    pub fn is_installing(&self) -> bool {
+        self.incoming.is_some()
+    }
+
+    /// The snapshots that peers are asking for.
+    pub(super) fn being_sent(&self, now_us: u64) -> impl Iterator<Item = Id> + '_ {
+        let outgoing = self.outgoing.values();
+        outgoing.filter(move |outgoing| is_recent(outgoing.wanted_us, now_us)).map(|outgoing| outgoing.id)
+    }
+
+    /// The core says that a peer has begun to need a snapshot.
+    pub fn snapshot_needed(&mut self, to: NodeId) {
+        log::info!("node {to} needs entries that are not in the log any more: offering a snapshot");
+        self.offer_at_us = Some(0);
+    }
+
+    /// The file of a snapshot was looked at.
+    pub fn check_done(&mut self, now_us: u64) {
+        let took_us = now_us - self.check_began_us;
+        self.check_at_us = now_us + (CHECK_PAUSE_FACTOR * took_us).min(LONGEST_CHECK_PAUSE_US);
+    }
+
+    /// Asks for parts as far as the window reaches.
+    fn ask_for_parts<W: World>(&mut self, world: &mut W, settings: &Settings) {
+        let Some(incoming) = &mut self.incoming else { return };
+        let part_bytes = settings.snapshot_req_max_bytes.min(LONGEST_PART_BYTES);
+        let window = (settings.snapshot_req_max_count * part_bytes).min(MAX_PEER_QUEUE_BYTES as u64 / 2);
+        let id = incoming.about.id;
+        while incoming.asked < id.bytes
+            && incoming.asked - incoming.got < window
+            && incoming.got - incoming.written < UNWRITTEN_BYTES
+        {
+            let (offset, bytes) = (incoming.asked, part_bytes.min(id.bytes - incoming.asked));
+            world.send(
+                incoming.from,
+                Frame::Snapshot(SnapshotFrame::Want { id, offset, bytes: bytes as u32 }),
+            );
+            incoming.asked += bytes;
+        }
+    }
 }
 
 /// A peer that did something at that time may be at it still.
-fn is_recent(at_us: u64, now_us: u64) -> bool {
+pub(super) fn is_recent(at_us: u64, now_us: u64) -> bool {
     now_us.saturating_sub(at_us) < FORGOTTEN_US
 }
 
 impl Node {
-    /// A snapshot of a peer is being received: none is made meanwhile.
-    pub(crate) fn is_installing(&self) -> bool {
-        self.transfers.incoming.is_some()
-    }
-
     /// A leader has reached this node, and has heard its answer: without one it sends neither entries nor an offer.
     pub fn is_reached(&self) -> bool {
-        self.raft.last().index > 0 || self.transfers.offered
-    }
-
-    /// Up to here the log may be purged for the sake of peers. What follows the snapshot that a peer is being sent is what
-    /// it needs next; and who follows, however slowly, is not to be sent a snapshot, unless the log would grow too long
-    /// for its sake. Without this a slow follower could go in circles: each snapshot old before it is there.
-    pub(crate) fn needed_by_peers(&self, now_us: u64) -> Index {
-        let follows =
-            |peer: &PeerProgress| is_recent(peer.heard_us, now_us) && peer.reachable && !peer.needs_snapshot;
-        let following = self.raft.progress().filter(|(_, peer)| follows(peer));
-        let (most_bytes, last) = (self.most_bytes_for_peers(), self.raft.last().index);
-        let matched = following.map(|(_, peer)| peer.matched);
-        let within_reach = matched.filter(|matched| self.raft.bytes_after(*matched) <= most_bytes);
-        let needed = self.being_sent(now_us).map(|id| id.index).chain(within_reach);
-        // A new leader does not know yet what the others have: that they need what there is at most.
-        let first = self.raft.base().index;
-        needed
-            .filter(|index| last.saturating_sub(first.max(*index)) <= MOST_ENTRIES)
-            .min()
-            .unwrap_or(Index::MAX)
-    }
-
-    /// So many bytes of log are kept for a peer at most. Whoever is sent a snapshot faster than others write has less than
-    /// that to catch up with when it is there: less than the snapshot has, and what lay behind it before. Who is slower
-    /// would never catch up.
-    fn most_bytes_for_peers(&self) -> u64 {
-        let snapshot_bytes = self.snapshots.newest.as_ref().map_or(0, |about| about.id.bytes);
-        self.settings.log_max_file_bytes.saturating_mul(KEPT_FOR_PEERS).saturating_add(snapshot_bytes)
-    }
-
-    /// The snapshots that peers are asking for.
-    fn being_sent(&self, now_us: u64) -> impl Iterator<Item = Id> + '_ {
-        let outgoing = self.transfers.outgoing.values();
-        outgoing.filter(move |outgoing| is_recent(outgoing.wanted_us, now_us)).map(|outgoing| outgoing.id)
-    }
-
-    /// Whether the log has grown by enough since the newest snapshot for another one. The store keeps the newest one and the
-    /// one before: a peer that reads that would have to begin anew, with no better prospects. And a dataset that takes long
-    /// to be dumped is not dumped all the time.
-    pub(crate) fn is_log_long(&self, bytes_since: u64, now_us: u64) -> bool {
-        let newest = self.snapshots.newest.as_ref().map(|about| about.id);
-        let may_wait =
-            now_us < self.snapshots.rests_until_us || self.being_sent(now_us).any(|id| Some(id) != newest);
-        let most_bytes = match may_wait {
-            true => self.most_bytes_for_peers(),
-            false => self.settings.log_max_file_bytes,
-        };
-        let entries = self.raft.last().index - self.snapshots.newest_index().max(self.raft.base().index);
-        bytes_since > most_bytes || entries > MOST_ENTRIES
+        self.raft.last().index > 0 || self.snapshots.transfers.offered
     }
 
     /// Whether the snapshot of entry `index` is of use though the log holds that entry: for what is damaged in the log, or for
     /// a dataset that is wrong.
-    fn is_mended_by(&self, index: Index) -> bool {
+    fn is_repaired_by(&self, index: Index) -> bool {
         let is_follower = self.raft.role() != Role::Leader;
-        self.is_healed_by(index) || (is_follower && self.comparisons.wants_snapshot(index))
+        self.replaces_lost_entry(index) || (is_follower && self.repair.datasets.wants_snapshot(index))
     }
 
     /// Offers the newest snapshot to whoever needs one, now and then.
     pub(crate) fn pump_offers<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
-        if self.transfers.offer_at_us.is_none_or(|at| now_us < at) {
+        if self.snapshots.transfers.offer_at_us.is_none_or(|at| now_us < at) {
             return;
         }
         let needing: Vec<_> =
             self.raft.progress().filter(|(_, p)| p.needs_snapshot).map(|(id, _)| id).collect();
-        self.transfers.outgoing.retain(|_, outgoing| now_us - outgoing.wanted_us < FORGOTTEN_US);
+        self.snapshots.transfers.outgoing.retain(|_, outgoing| now_us - outgoing.wanted_us < FORGOTTEN_US);
         for to in &needing {
             self.offer(world, *to);
         }
         let period_us = self.settings.request_timeout_ms * 1000;
-        self.transfers.offer_at_us = (!needing.is_empty()).then_some(now_us + period_us);
+        self.snapshots.transfers.offer_at_us = (!needing.is_empty()).then_some(now_us + period_us);
     }
 
     /// A snapshot that is not needed any more, or that nobody sends any more, must not keep this node from making its own.
     /// One that is here may have had to wait for the log.
     pub(crate) fn pump_incoming<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
-        let Some(incoming) = &self.transfers.incoming else { return Ok(()) };
+        let Some(incoming) = &self.snapshots.transfers.incoming else { return Ok(()) };
         if incoming.kept {
             return self.install(world);
         }
         let received = incoming.got == incoming.about.id.bytes;
         let needed = incoming.about.id.index > self.committed && self.raft.role() != Role::Leader;
-        let useless = !needed && !self.is_mended_by(incoming.about.id.index);
+        let useless = !needed && !self.is_repaired_by(incoming.about.id.index);
         if !received && (useless || now_us - incoming.heard_us >= FORGOTTEN_US) {
             log::info!(
                 "not waiting for the rest of the snapshot of entry {} any more",
                 incoming.about.id.index
             );
-            self.transfers.incoming = None;
+            self.snapshots.transfers.incoming = None;
             world.snapshot(Job::StopReceiving);
         }
         Ok(())
     }
 
-    /// The core says that a peer has begun to need a snapshot.
-    pub(crate) fn snapshot_needed(&mut self, to: NodeId) {
-        log::info!("node {to} needs entries that are not in the log any more: offering a snapshot");
-        self.transfers.offer_at_us = Some(0);
-    }
-
     pub(crate) fn offer<W: World>(&self, world: &mut W, to: NodeId) {
-        if self.comparisons.differs() {
+        if self.repair.datasets.differs() {
             return; // it may have been made of the wrong dataset
         }
         match self.snapshots.to_offer() {
@@ -227,7 +207,7 @@ impl Node {
 
     fn on_want<W: World>(&mut self, world: &mut W, from: NodeId, id: Id, offset: u64, bytes: u32) {
         let now_us = world.now_us();
-        let entry = self.transfers.outgoing.entry(from);
+        let entry = self.snapshots.transfers.outgoing.entry(from);
         let outgoing = entry.or_insert(Outgoing { id, wanted_us: now_us, reading: 0, begun: false });
         if outgoing.id != id {
             *outgoing = Outgoing { id, wanted_us: now_us, reading: outgoing.reading, begun: false };
@@ -246,12 +226,6 @@ impl Node {
         }
     }
 
-    /// The file of a snapshot was looked at.
-    pub(crate) fn check_done(&mut self, now_us: u64) {
-        let took_us = now_us - self.transfers.check_began_us;
-        self.transfers.check_at_us = now_us + (CHECK_PAUSE_FACTOR * took_us).min(LONGEST_CHECK_PAUSE_US);
-    }
-
     /// A part was read for a peer.
     pub(crate) fn send_part<W: World>(
         &mut self,
@@ -261,13 +235,13 @@ impl Node {
         offset: u64,
         result: Result<Bytes, SnapshotError>,
     ) {
-        if let Some(outgoing) = self.transfers.outgoing.get_mut(&to) {
+        if let Some(outgoing) = self.snapshots.transfers.outgoing.get_mut(&to) {
             outgoing.reading = outgoing.reading.saturating_sub(1);
         }
         match result {
             Ok(bytes) => world.send(to, Frame::Snapshot(SnapshotFrame::Part { id, offset, bytes })),
             Err(SnapshotError::Gone { .. }) => {
-                self.transfers.outgoing.remove(&to);
+                self.snapshots.transfers.outgoing.remove(&to);
                 self.offer(world, to);
             }
             Err(error) => {
@@ -280,29 +254,30 @@ impl Node {
     /// Looks whether what is being sent is still what it was. Not while the local server reads it, which would have to wait and
     /// finds the same.
     fn check_newest<W: World>(&mut self, world: &mut W, id: Id) {
-        if matches!(&self.local, Local::Following(Following { loading: Some(_), .. })) {
+        if matches!(&self.server.role, ServerRole::Following(Following { loading: Some(_), .. })) {
             return;
         }
-        if world.now_us() >= self.transfers.check_at_us {
-            (self.transfers.check_at_us, self.transfers.check_began_us) = (u64::MAX, world.now_us());
+        if world.now_us() >= self.snapshots.transfers.check_at_us {
+            (self.snapshots.transfers.check_at_us, self.snapshots.transfers.check_began_us) =
+                (u64::MAX, world.now_us());
             world.snapshot(Job::Check { id });
         }
     }
 
     fn on_offer<W: World>(&mut self, world: &mut W, from: NodeId, about: Box<About>) {
-        self.transfers.offered = true;
+        self.snapshots.transfers.offered = true;
         let now_us = world.now_us();
         let position = Position { index: about.id.index, term: about.id.term };
         let holds = self.raft.holds(position);
         let needed = position.index > self.committed && !holds && self.raft.role() != Role::Leader;
-        let useful = needed || (holds && self.is_mended_by(position.index));
-        if !useful || now_us < self.transfers.not_before_us {
+        let useful = needed || (holds && self.is_repaired_by(position.index));
+        if !useful || now_us < self.snapshots.transfers.not_before_us {
             return;
         }
         if about.cluster_id != self.cluster_id {
             return log::error!("node {from} offers a snapshot of cluster {}", about.cluster_id);
         }
-        if let Some(incoming) = self.transfers.incoming.as_mut() {
+        if let Some(incoming) = self.snapshots.transfers.incoming.as_mut() {
             if incoming.got == incoming.about.id.bytes {
                 return; // about to be the newest one of the store
             }
@@ -313,7 +288,7 @@ impl Node {
                     log::info!("asking node {from} for the snapshot again, from byte {} on", incoming.got);
                     (incoming.from, incoming.asked, incoming.heard_us) = (from, incoming.got, now_us);
                 }
-                return self.ask(world);
+                return self.snapshots.transfers.ask_for_parts(world, &self.settings);
             }
             if !stalled {
                 return; // the one under way is as good
@@ -331,36 +306,19 @@ impl Node {
             about.id.bytes
         );
         world.snapshot(Job::Receive { about: about.clone() });
-        self.transfers.receptions += 1;
-        let reception = self.transfers.receptions;
+        self.snapshots.transfers.receptions += 1;
+        let reception = self.snapshots.transfers.receptions;
         let (asked, got, written, heard_us, kept) = (0, 0, 0, now_us, false);
-        self.transfers.incoming =
+        self.snapshots.transfers.incoming =
             Some(Incoming { reception, about, members, from, asked, got, written, heard_us, kept });
-        self.ask(world);
-    }
-
-    /// Asks for parts as far as the window reaches.
-    fn ask<W: World>(&mut self, world: &mut W) {
-        let Some(incoming) = &mut self.transfers.incoming else { return };
-        let part_bytes = self.settings.snapshot_req_max_bytes.min(LONGEST_PART_BYTES);
-        let window = (self.settings.snapshot_req_max_count * part_bytes).min(MAX_PEER_QUEUE_BYTES as u64 / 2);
-        let id = incoming.about.id;
-        while incoming.asked < id.bytes
-            && incoming.asked - incoming.got < window
-            && incoming.got - incoming.written < UNWRITTEN_BYTES
-        {
-            let (offset, bytes) = (incoming.asked, part_bytes.min(id.bytes - incoming.asked));
-            world.send(
-                incoming.from,
-                Frame::Snapshot(SnapshotFrame::Want { id, offset, bytes: bytes as u32 }),
-            );
-            incoming.asked += bytes;
-        }
+        self.snapshots.transfers.ask_for_parts(world, &self.settings);
     }
 
     fn on_part<W: World>(&mut self, world: &mut W, id: Id, offset: u64, bytes: Bytes) {
         let now_us = world.now_us();
-        let Some(incoming) = self.transfers.incoming.as_mut().filter(|i| i.about.id == id) else { return };
+        let Some(incoming) = self.snapshots.transfers.incoming.as_mut().filter(|i| i.about.id == id) else {
+            return;
+        };
         let end = offset.saturating_add(bytes.len() as u64);
         if offset != incoming.got || end > id.bytes || bytes.is_empty() {
             return; // came before, or what is between was lost
@@ -369,11 +327,11 @@ impl Node {
         incoming.got = end;
         incoming.asked = incoming.asked.max(end);
         world.snapshot(Job::Part { reception: incoming.reception, id, offset, bytes });
-        self.ask(world);
+        self.snapshots.transfers.ask_for_parts(world, &self.settings);
     }
 
     /// A part is on the disk, or could not be put there.
-    pub(crate) fn on_part_written<W: World>(
+    pub(super) fn on_part_written<W: World>(
         &mut self,
         world: &mut W,
         reception: u64,
@@ -381,7 +339,8 @@ impl Node {
         through: u64,
         result: Result<bool, SnapshotError>,
     ) -> Result<(), Fatal> {
-        let Some(incoming) = self.transfers.incoming.as_mut().filter(|i| i.reception == reception) else {
+        let Some(incoming) = self.snapshots.transfers.incoming.as_mut().filter(|i| i.reception == reception)
+        else {
             assert!(
                 !matches!(result, Ok(true)),
                 "I1: the snapshot of entry {} took its place unseen",
@@ -392,7 +351,7 @@ impl Node {
         match result {
             Ok(false) => {
                 incoming.written = incoming.written.max(through);
-                self.ask(world);
+                self.snapshots.transfers.ask_for_parts(world, &self.settings);
                 Ok(())
             }
             Ok(true) => {
@@ -402,8 +361,8 @@ impl Node {
             }
             Err(error) => {
                 log::error!("the snapshot of entry {} was not taken over: {error}", id.index);
-                self.transfers.incoming = None;
-                self.transfers.not_before_us = world.now_us() + REFUSED_PAUSE_US;
+                self.snapshots.transfers.incoming = None;
+                self.snapshots.transfers.not_before_us = world.now_us() + REFUSED_PAUSE_US;
                 Ok(())
             }
         }
@@ -416,15 +375,16 @@ impl Node {
     /// A log is not replaced while it writes: term and vote may be among that. This does not wait for it, since a full disk
     /// may hold it up for hours: a later turn comes here again.
     fn install<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let incoming = self.transfers.incoming.as_ref().expect("what was received was being received");
+        let incoming =
+            self.snapshots.transfers.incoming.as_ref().expect("what was received was being received");
         let position = Position { index: incoming.about.id.index, term: incoming.about.id.term };
         let replaces = !self.raft.holds(position) && self.raft.role() != Role::Leader;
-        if replaces && self.watchdog.disk_is_busy() {
+        if replaces && self.leadership.watchdog.disk_is_busy() {
             // What it waits for may be the space of the log itself, and the snapshot holds all that is in it.
             let settled = self.committed.min(self.raft.durable());
-            return self.purge(world, settled.min(self.needed_here()));
+            return self.purge(world, settled.min(self.server.role.purge_limit()));
         }
-        let Incoming { about, members, .. } = self.transfers.incoming.take().expect("just seen");
+        let Incoming { about, members, .. } = self.snapshots.transfers.incoming.take().expect("just seen");
         self.snapshots.received += 1;
         let membership = members.membership();
         if replaces {
@@ -433,22 +393,21 @@ impl Node {
                 "entry {position:?} is committed, and the log does not hold it"
             );
             self.snapshots.abandon();
-            self.snapshots.used_ids.extend(self.used_ids(self.committed));
             self.load_anew(world);
             world.replace_log(position)?;
-            self.member_history = vec![(position.index, members)];
-            self.healing.look_again();
-            self.has_snapshot(*about);
+            self.membership.history.replaced(self.committed, position.index, members);
+            self.repair.entries.look_again();
+            self.adopt_snapshot(*about);
             self.step(world, Input::InstalledSnapshot { position, membership }, &[])?;
             self.dial(world);
         } else {
-            self.has_snapshot(*about);
+            self.adopt_snapshot(*about);
             if self.raft.role() != Role::Leader {
                 self.step(world, Input::InstalledSnapshot { position, membership }, &[])?;
             }
-            let hole = self.healing.last_hole_up_to(position.index);
-            let is_wrong = self.comparisons.wants_snapshot(position.index);
-            if is_wrong || hole.is_some_and(|hole| !self.dataset_holds(hole)) {
+            let hole = self.repair.entries.last_hole_up_to(position.index);
+            let is_wrong = self.repair.datasets.wants_snapshot(position.index);
+            if is_wrong || hole.is_some_and(|hole| !self.server.role.dataset_holds(hole)) {
                 self.load_anew(world);
             }
             self.compact_log(world)?;

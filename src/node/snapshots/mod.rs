@@ -11,21 +11,20 @@
 //!                                                                        newest; the log is purged  <-----------'
 //! ```
 //!
-//! * N5 A dump is kept as that of an entry only when this entry is committed, of the very term, and durable here.
-//! * N6 The log is purged only of what a durable snapshot holds.
+//! * N7 A dump is kept as that of an entry only when this entry is committed, of the very term, and durable here.
+//! * N8 The log is purged only of what a durable snapshot holds.
 
-pub(super) mod exchange;
+mod compaction;
+mod exchange;
 
 use super::bridge::{Answer, Ticket, ToMain};
-use super::members::Members;
-use super::server::role::{Following, Local};
+use super::server::role::{Following, ServerRole};
 use super::status::SnapshotStatus;
 use super::{Fatal, Node, World};
-use crate::consensus::{Index, Input, NodeId, PeerProgress, Position, Role};
-use crate::limits::MAX_USED_IDS;
+use crate::consensus::{Index, NodeId, PeerProgress, Position, Role};
 use crate::snapshot::{About, Done, Draft, Id, Job, SnapshotError};
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use exchange::SnapshotTransfers;
 use std::path::{Path, PathBuf};
 
 /// No snapshot is begun while an entry of this length is on its way to the dataset, or to a majority, nor soon after: the server's
@@ -38,13 +37,8 @@ const RETRY_PAUSE_US: u64 = 1_000_000;
 const MAX_RETRY_PAUSE_US: u64 = 60_000_000;
 /// A snapshot is followed by a rest that is this many times as long as it took.
 const RESTS: u64 = 3;
-/// How often it is looked whether what keeps the log from being purged is still there.
-const PURGE_PAUSE_US: u64 = 1_000_000;
 /// What the log holds of an entry besides its payload, about.
 const ENTRY_OVERHEAD_BYTES: u64 = 40;
-/// Of `raft.log-max-file-size`, this part is kept in the log behind a snapshot for followers that are close; but not
-/// more than the snapshot itself has bytes: then it is as cheap to send.
-const KEPT_PART: u64 = 8;
 
 /// Name of a dump in the server's directory, which several servers may share.
 pub fn dump_name(cluster_id: &str, id: NodeId) -> String {
@@ -70,8 +64,7 @@ struct Making {
 pub(super) struct Snapshots {
     /// Durable, with its sidecar.
     pub newest: Option<About>,
-    /// All node ids that were given out by decided entries, as far as the log does not tell any more.
-    pub used_ids: BTreeSet<NodeId>,
+    pub transfers: SnapshotTransfers,
     making: Option<Making>,
     /// How often the server was to fork so far in this process, for a dump or for a digest.
     attempts: u64,
@@ -88,7 +81,7 @@ pub(super) struct Snapshots {
     /// The log may hold part of what the newest snapshot holds: from this time on it is tried to purge that.
     purge_again_us: Option<u64>,
     /// The file of the newest one is damaged. It is sent to nobody; another is made as soon as there is more to put in it.
-    rotten: bool,
+    is_damaged: bool,
     /// Up to where and since when nothing more was committed.
     standstill: (Index, u64),
     /// Until then the next one is not made for the log's length alone, unless that is more than it should ever be.
@@ -102,10 +95,9 @@ pub(super) struct Snapshots {
 
 impl Snapshots {
     pub fn new(newest: Option<About>) -> Snapshots {
-        let used_ids = newest.iter().flat_map(|about| about.used_ids.iter().copied()).collect();
         Snapshots {
             newest,
-            used_ids,
+            transfers: SnapshotTransfers::default(),
             making: None,
             attempts: 0,
             retry_at_us: 0,
@@ -115,7 +107,7 @@ impl Snapshots {
             waiting: Vec::new(),
             asked: false,
             purge_again_us: None,
-            rotten: false,
+            is_damaged: false,
             standstill: (0, 0),
             rests_until_us: 0,
             bytes_since: 0,
@@ -127,7 +119,7 @@ impl Snapshots {
 
     /// What may be sent to others.
     pub fn to_offer(&self) -> Option<&About> {
-        self.newest.as_ref().filter(|_| !self.rotten)
+        self.newest.as_ref().filter(|_| !self.is_damaged)
     }
 
     pub fn newest_index(&self) -> Index {
@@ -191,7 +183,7 @@ impl Snapshots {
     /// When the next attempt may be made, if one is wanted and had to be put off.
     pub fn deadline_us(&self) -> u64 {
         let retry_at_us = if self.put_off { self.retry_at_us } else { u64::MAX };
-        retry_at_us.min(self.purge_again_us.unwrap_or(u64::MAX))
+        retry_at_us.min(self.purge_again_us.unwrap_or(u64::MAX)).min(self.transfers.deadline_us())
     }
 
     pub fn status(&self) -> SnapshotStatus {
@@ -207,35 +199,66 @@ impl Snapshots {
             in_progress: self.making.is_some(),
         }
     }
+
+    /// Whoever waits for a snapshot is told before the role changes: that would end blocked clients without a word.
+    pub(super) fn answer_before_role_change<W: World>(&mut self, world: &mut W) {
+        let text = "this node does not lead any more, and may be making the snapshot still: ask again";
+        self.answer_waiting(world, Index::MAX, Answer::Refused(text.to_string()));
+    }
+
+    /// Those are answered who asked when no more than `through` was committed; the others wait for one more.
+    fn answer_waiting<W: World>(&mut self, world: &mut W, through: Index, answer: Answer) {
+        self.waiting.retain(|(ticket, committed)| {
+            let is_answered = *committed <= through;
+            if is_answered {
+                world.bridge().answer(*ticket, answer.clone());
+            }
+            !is_answered
+        });
+    }
+
+    pub fn on_snapshot_forked(&mut self, attempt: u64) {
+        if let Some(making) = self.making.as_mut().filter(|making| making.attempt == attempt) {
+            making.forked = true;
+        }
+    }
+
+    /// The server has written the dump.
+    pub fn on_snapshot_saved<W: World>(&mut self, world: &mut W, attempt: u64, file: PathBuf) {
+        match self.making.as_mut().filter(|making| making.attempt == attempt) {
+            Some(making) => making.file = Some(file),
+            None => world.snapshot(Job::Discard { file }),
+        }
+    }
+
+    fn snapshot_checked(&mut self, id: Id, result: Result<(), SnapshotError>) {
+        let is_newest = self.newest.as_ref().is_some_and(|about| about.id == id);
+        if let Err(error) = result {
+            if is_newest {
+                log::error!("{error}. It is sent to nobody any more: this node makes another one");
+                self.is_damaged = true;
+            }
+        }
+    }
 }
 
 impl Node {
     /// `RAFT.DEBUG COMPACT`. `wait`: it is answered when the snapshot is there; one that was under way before may lack
     /// what the administrator has just seen written.
     pub fn on_compact<W: World>(&mut self, world: &mut W, ticket: Ticket, wait: bool) {
-        if wait && self.is_to_follow() {
+        if wait && self.server.role.is_to_follow() {
             let text =
                 "no snapshot can be made before this node follows the leader again: ask again in a moment";
             return world.bridge().answer(ticket, Answer::Refused(text.to_string()));
         }
-        if !self.acquaintance.trouble.is_empty() {
-            return world.bridge().answer(ticket, Answer::Refused(self.acquaintance.trouble.clone()));
+        if !self.server.trouble.is_empty() {
+            return world.bridge().answer(ticket, Answer::Refused(self.server.trouble.clone()));
         }
         self.snapshots.asked = true;
         self.snapshots.retry_at_us = 0;
         match wait {
             true => self.snapshots.waiting.push((ticket, self.raft.commit())),
             false => world.bridge().answer(ticket, Answer::Ok),
-        }
-    }
-
-    /// The local server is to become a replica, or may have to: it cannot while a client waits, and no snapshot is made before.
-    fn is_to_follow(&self) -> bool {
-        match &self.local {
-            Local::Following(following) => !following.connected,
-            Local::Promoting { lost, .. } => *lost,
-            Local::Leading(_) => false,
-            Local::Draining(_) => true,
         }
     }
 
@@ -255,7 +278,7 @@ impl Node {
             self.snapshots.standstill = (self.committed, world.now_us());
         }
         // What is being received may be complete on the disk already: an older one must not take its place.
-        if self.is_installing() {
+        if self.snapshots.transfers.is_installing() {
             return Ok(());
         }
         let now_us = world.now_us();
@@ -274,12 +297,12 @@ impl Node {
     /// server that has just taken a long entry holds it several times over, and the snapshot would be of what was before. On a disk that
     /// stands still a snapshot may be what makes space.
     fn waits_for_long_entry(&mut self, now_us: u64) -> bool {
-        let held = match &self.local {
-            Local::Following(Following { feed: Some(feed), .. }) => feed.next() - 1,
+        let held = match &self.server.role {
+            ServerRole::Following(Following { feed: Some(feed), .. }) => feed.next() - 1,
             _ => self.committed,
         };
         let next_bytes = self.raft.bytes_after(held) - self.raft.bytes_after(held + 1);
-        if self.watchdog.stalls.disk || self.outage.refuses_writes() {
+        if self.leadership.watchdog.stalls.disk || self.server.outage.refuses_writes() {
             self.snapshots.long_us = None;
         } else if next_bytes >= LONG_BYTES {
             self.snapshots.long_us.get_or_insert((now_us, now_us)).1 = now_us;
@@ -295,9 +318,9 @@ impl Node {
 
     /// Whether there is a reason for another snapshot, asked for or not.
     fn is_snapshot_due(&self, now_us: u64) -> bool {
-        let Snapshots { bytes_since, rotten, waiting, .. } = &self.snapshots;
+        let Snapshots { bytes_since, is_damaged, waiting, .. } = &self.snapshots;
         self.is_log_long(*bytes_since, now_us)
-            || (*rotten && self.committed > self.snapshots.newest_index())
+            || (*is_damaged && self.committed > self.snapshots.newest_index())
             || !waiting.is_empty()
     }
 
@@ -305,7 +328,7 @@ impl Node {
     /// more.
     fn make_room_for_another<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let holds_all = self.raft.last().index == self.snapshots.newest_index();
-        if !self.snapshots.rotten || !holds_all || self.raft.role() != Role::Leader {
+        if !self.snapshots.is_damaged || !holds_all || self.raft.role() != Role::Leader {
             return Ok(());
         }
         if !self.snapshots.waiting.is_empty() || self.raft.progress().any(|(_, peer)| peer.needs_snapshot) {
@@ -319,7 +342,7 @@ impl Node {
     pub(super) fn is_stuck(&self, now_us: u64) -> bool {
         let waits = |peer: &PeerProgress| peer.needs_snapshot && !peer.learner;
         let since_us = self.snapshots.standstill.1;
-        self.snapshots.rotten
+        self.snapshots.is_damaged
             && self.raft.role() == Role::Leader
             && self.committed < self.raft.last().index
             && now_us.saturating_sub(since_us) >= self.settings.server_patience_us()
@@ -328,14 +351,14 @@ impl Node {
 
     fn begin_snapshot<W: World>(&mut self, world: &mut W, now_us: u64) {
         let file = dump_name(&self.cluster_id, self.id);
-        if self.comparisons.is_computing() || self.comparisons.differs() {
+        if self.repair.datasets.is_computing() || self.repair.datasets.differs() {
             return; // the server forks for one thing at a time; a wrong dataset is worth no snapshot
         }
         let attempt = self.snapshots.attempts + 1;
         let newest = self.snapshots.newest_index();
         let leads = self.raft.role() == Role::Leader;
-        let position = match &mut self.local {
-            Local::Following(Following { feed: Some(feed), connected: true, loading: None, .. })
+        let position = match &mut self.server.role {
+            ServerRole::Following(Following { feed: Some(feed), connected: true, loading: None, .. })
                 if !leads && feed.is_between_chunks() =>
             {
                 let index = feed.next() - 1;
@@ -347,7 +370,7 @@ impl Node {
                 world.feed_write(bytes);
                 Some(Position { index, term })
             }
-            Local::Leading(leading) => {
+            ServerRole::Leading(leading) => {
                 if self.raft.last().index <= newest {
                     return self.nothing_to_do(world, newest);
                 }
@@ -377,24 +400,7 @@ impl Node {
             return; // the dataset is on its way there
         }
         self.snapshots.asked = false;
-        self.answer_waiting(world, Index::MAX, Answer::Ok);
-    }
-
-    /// Whoever waits for a snapshot is told before the role changes: that would end blocked clients without a word.
-    pub(super) fn answer_before_role_change<W: World>(&mut self, world: &mut W) {
-        let text = "this node does not lead any more, and may be making the snapshot still: ask again";
-        self.answer_waiting(world, Index::MAX, Answer::Refused(text.to_string()));
-    }
-
-    /// Those are answered who asked when no more than `through` was committed; the others wait for one more.
-    fn answer_waiting<W: World>(&mut self, world: &mut W, through: Index, answer: Answer) {
-        self.snapshots.waiting.retain(|(ticket, committed)| {
-            let is_answered = *committed <= through;
-            if is_answered {
-                world.bridge().answer(*ticket, answer.clone());
-            }
-            !is_answered
-        });
+        self.snapshots.answer_waiting(world, Index::MAX, Answer::Ok);
     }
 
     /// The mark of attempt `attempt` was read in the stream: all before it is in the log up to `index`.
@@ -404,20 +410,6 @@ impl Node {
         match self.snapshots.making.as_mut().filter(|making| making.attempt == attempt) {
             Some(making) => making.position = Some(position),
             None => self.digest_marked(world, attempt, position),
-        }
-    }
-
-    pub fn on_snapshot_forked(&mut self, attempt: u64) {
-        if let Some(making) = self.snapshots.making.as_mut().filter(|making| making.attempt == attempt) {
-            making.forked = true;
-        }
-    }
-
-    /// The server has written the dump.
-    pub fn on_snapshot_saved<W: World>(&mut self, world: &mut W, attempt: u64, file: PathBuf) {
-        match self.snapshots.making.as_mut().filter(|making| making.attempt == attempt) {
-            Some(making) => making.file = Some(file),
-            None => world.snapshot(Job::Discard { file }),
         }
     }
 
@@ -438,11 +430,11 @@ impl Node {
         self.snapshots.retry_pause_us = (pause_us * 2).min(MAX_RETRY_PAUSE_US);
         self.snapshots.retry_at_us = world.now_us() + pause_us;
         let refused = Answer::Refused(format!("no snapshot was made: {reason}"));
-        self.answer_waiting(world, Index::MAX, refused);
+        self.snapshots.answer_waiting(world, Index::MAX, refused);
         self.report_now(world);
     }
 
-    /// The dump is there: it is kept as soon as its entry is decided and durable (N5).
+    /// The dump is there: it is kept as soon as its entry is decided and durable (N7).
     fn keep_dump<W: World>(&mut self, world: &mut W) {
         let Some(making) = self.snapshots.making.as_mut().filter(|making| !making.keeping) else { return };
         let Some(file) = making.file.clone() else { return };
@@ -464,37 +456,16 @@ impl Node {
         assert_eq!(
             self.raft.term_at(position.index),
             Some(position.term),
-            "N5: entry {position:?} was decided, and is another one"
+            "N7: entry {position:?} was decided, and is another one"
         );
         making.keeping = true;
         let draft = Draft {
             index: position.index,
             term: position.term,
-            members: Bytes::from(self.members_at(position.index).encode()),
-            used_ids: self.used_ids(position.index),
+            members: Bytes::from(self.membership.history.at(position.index).encode()),
+            used_ids: self.membership.history.used_ids(position.index),
         };
         world.snapshot(Job::Keep { source: file, draft });
-    }
-
-    /// The members in force at `index`, which is not before the log.
-    pub(super) fn members_at(&self, index: Index) -> &Members {
-        let known = self.member_history.iter().rev().find(|(at, _)| *at <= index);
-        &known.expect("the history begins at or before the log").1
-    }
-
-    /// The members of the last committed change, and of those behind it.
-    pub(super) fn current_members(&self) -> &[(Index, Members)] {
-        let decided = self.member_history.iter().rposition(|(at, _)| *at <= self.committed);
-        &self.member_history[decided.unwrap_or(0)..]
-    }
-
-    /// All ids given out up to entry `index`, which is decided. Not one more: who is in here and no member at `index`
-    /// was removed.
-    pub(super) fn used_ids(&self, index: Index) -> Vec<NodeId> {
-        let decided = self.member_history.iter().filter(|(at, _)| *at > 0 && *at <= index);
-        let mut ids = self.snapshots.used_ids.clone();
-        ids.extend(decided.flat_map(|(_, members)| members.0.keys().copied()));
-        ids.into_iter().take(MAX_USED_IDS).collect()
     }
 
     /// The store has done a job.
@@ -503,22 +474,12 @@ impl Node {
             Done::Kept { result } => self.dump_kept(world, result),
             Done::Read { reader, id, offset, result } => self.on_part_read(world, reader, id, offset, result),
             Done::Checked { id, result } => {
-                self.check_done(world.now_us());
-                self.snapshot_checked(id, result);
+                self.snapshots.transfers.check_done(world.now_us());
+                self.snapshots.snapshot_checked(id, result);
                 Ok(())
             }
             Done::Parted { reception, id, through, result } => {
                 self.on_part_written(world, reception, id, through, result)
-            }
-        }
-    }
-
-    fn snapshot_checked(&mut self, id: Id, result: Result<(), SnapshotError>) {
-        let is_newest = self.snapshots.newest.as_ref().is_some_and(|about| about.id == id);
-        if let Err(error) = result {
-            if is_newest {
-                log::error!("{error}. It is sent to nobody any more: this node makes another one");
-                self.snapshots.rotten = true;
             }
         }
     }
@@ -542,57 +503,22 @@ impl Node {
                 self.snapshots.rests_until_us = world.now_us() + RESTS * took_us;
                 self.snapshots.created += 1;
                 self.snapshots.retry_pause_us = RETRY_PAUSE_US;
-                self.has_snapshot(about);
+                self.adopt_snapshot(about);
                 self.compact_log(world)?;
                 self.report_now(world); // before whoever asked looks
-                self.answer_waiting(world, id.index, Answer::Ok);
+                self.snapshots.answer_waiting(world, id.index, Answer::Ok);
                 Ok(())
             }
         }
     }
 
     /// A snapshot is durable.
-    pub(super) fn has_snapshot(&mut self, about: About) {
+    pub(super) fn adopt_snapshot(&mut self, about: About) {
         let index = about.id.index;
-        self.snapshots.used_ids.extend(about.used_ids.iter().copied());
+        self.membership.history.snapshot_kept(&about);
         self.snapshots.newest = Some(about);
-        self.snapshots.rotten = false;
+        self.snapshots.is_damaged = false;
         let entries = self.raft.last().index.saturating_sub(index);
         self.snapshots.bytes_since = self.raft.bytes_after(index) + entries * ENTRY_OVERHEAD_BYTES;
-    }
-
-    /// The log loses what the newest snapshot holds, but for a part that spares close followers a snapshot (N6).
-    pub(super) fn compact_log<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let Some(id) = self.snapshots.newest.as_ref().map(|about| about.id) else { return Ok(()) };
-        let kept_bytes = (self.settings.log_max_file_bytes / KEPT_PART).min(id.bytes);
-        let settled = self.committed.min(self.raft.durable());
-        // A hole goes in any case: nobody may be able to fill it any more.
-        let wanted =
-            self.raft.leaving(id.index, kept_bytes).max(self.healing.last_hole_up_to(id.index).unwrap_or(0));
-        let now_us = world.now_us();
-        // Nor does keeping what nobody gives help a peer that needs it: it is brought the snapshot.
-        let lost = self.healing.last_refused_up_to(id.index).unwrap_or(0);
-        let needed = self.needed_by_peers(now_us).max(lost).min(self.needed_here()).min(settled);
-        let through = wanted.min(needed);
-        self.snapshots.purge_again_us =
-            (through < wanted && wanted > self.raft.base().index).then_some(now_us + PURGE_PAUSE_US);
-        assert!(through <= id.index, "N6: entry {through} is in no snapshot");
-        self.purge(world, through)
-    }
-
-    /// The log loses its entries up to `through`, or fewer. They are committed and durable, and a durable snapshot holds them.
-    pub(super) fn purge<W: World>(&mut self, world: &mut W, through: Index) -> Result<(), Fatal> {
-        if through <= self.raft.base().index {
-            return Ok(());
-        }
-        let base = world.purge(through);
-        if base <= self.raft.base().index {
-            return Ok(()); // whole segments go, or nothing
-        }
-        let known = self.member_history.iter().rposition(|(at, _)| *at <= base);
-        self.snapshots.used_ids.extend(self.used_ids(base));
-        self.member_history.drain(..known.expect("the history begins at or before the log"));
-        self.healing.look_again();
-        self.step(world, Input::Compacted { through: base }, &[])
     }
 }

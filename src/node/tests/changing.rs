@@ -69,7 +69,7 @@ fn what_a_joiner_was_told_is_in_force_until_the_log_says_more() {
     let mut node = Driven::start(&[1, 2]);
     node.node.set_known_members(&mut node.world, super::members(&[1, 2, 3]));
     assert_eq!(node.node.members().0.len(), 2, "the log says more already");
-    node.node.member_history.truncate(1);
+    node.node.membership.history.entries.truncate(1);
     node.node.set_known_members(&mut node.world, super::members(&[1, 2, 3]));
     assert_eq!(node.world.dialled, [2, 3]);
     assert!(node.node.members().0.contains_key(&OWN));
@@ -79,7 +79,7 @@ fn what_a_joiner_was_told_is_in_force_until_the_log_says_more() {
 #[test]
 fn a_joiner_dials_whom_it_was_told_of_until_its_log_knows_them() {
     let mut node = Driven::start(&[1, 2]);
-    node.node.member_history.truncate(1);
+    node.node.membership.history.entries.truncate(1);
     node.node.set_known_members(&mut node.world, super::members(&[1, 2, 9]));
     assert_eq!(node.world.dialled, [2, 9]);
     // Already at the address that it was told: there is nothing to keep.
@@ -90,7 +90,7 @@ fn a_joiner_dials_whom_it_was_told_of_until_its_log_knows_them() {
     let now = super::membership_entry(3, 2, &super::members(&[1, 2, 9]));
     node.append(9, 2, (2, 2), &[now], 3);
     assert_eq!(node.world.dialled, [2, 9]);
-    assert!(node.node.told.is_empty(), "from now on the log says where it is");
+    assert!(node.node.membership.address_book.invited.is_empty(), "from now on the log says where it is");
 }
 
 pub(super) fn notice(driven: &mut Driven, from: u64, notice: &MembershipFrame) {
@@ -205,7 +205,7 @@ fn a_node_that_is_told_farewell_retires() {
 #[test]
 fn a_joiner_is_not_removed_by_entries_from_before_its_time() {
     let mut joiner = Driven::start(&[2]);
-    joiner.node.member_history.insert(0, (0, super::members(&[1, 2, 3])));
+    joiner.node.membership.history.entries.insert(0, (0, super::members(&[1, 2, 3])));
     joiner.append(2, 1, (1, 1), &[], 1);
     assert_eq!(joiner.node.raft().commit(), 1);
     assert!(!joiner.node.is_removed());
@@ -298,10 +298,10 @@ fn a_new_leader_waits_for_an_answer_of_those_it_leaves_behind() {
         leader.elect();
         leader.acknowledge(2);
         remove(&mut leader, 77, OWN);
-        assert_eq!((answers(&mut leader), leader.node.is_handing_over()), (vec![], false));
+        assert_eq!((answers(&mut leader), leader.node.leadership.is_handing_over()), (vec![], false));
         if answers_in_time {
             leader.acknowledge(3);
-            assert!(leader.node.is_handing_over());
+            assert!(leader.node.leadership.is_handing_over());
         } else {
             pass_without_3(&mut leader, 6);
             assert!(matches!(answers(&mut leader)[..], [(77, Answer::Refused(_))]));
@@ -585,7 +585,7 @@ fn a_removal_that_is_refused_is_told_to_the_successor() {
     let (mut leader, former) = with_one_in_memory();
     let mut members = leader.node.members().clone();
     members.0.get_mut(&former).expect("a member").voting = true;
-    leader.node.member_history.last_mut().expect("a membership").1 = members;
+    leader.node.membership.history.entries.last_mut().expect("a membership").1 = members;
     // Nobody is heard for a moment: without this voter there would be no majority of the others either.
     leader.world.now_us += 700_000;
     add_in_memory(&mut leader, 78, 4);

@@ -135,7 +135,7 @@ fn a_leader_with_another_dataset_than_the_majority_gives_leadership_away() {
     for peer in [2, 3] {
         driven.compare(peer, ComparisonFrame::Digest { at: AT, digest: Some(RIGHT) });
     }
-    assert!(driven.node.is_handing_over());
+    assert!(driven.node.leadership.is_handing_over());
 }
 
 #[test]

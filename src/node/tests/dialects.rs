@@ -66,7 +66,12 @@ fn an_upgraded_peer_changes_its_dialect_and_is_believed_no_half_notice_after() {
     assert_eq!(sent(&mut driven, 3).last(), Some(&(MY_ADDRESS, "host:15001 host:5001\n".to_string())));
     notice(&mut driven, 3, MY_ADDRESS, &ENDED[..ENDED.len() - 2]);
     assert_eq!(driven.node.reports.bad_frames, 1);
-    let believed = driven.node.callers.iter().all(|(_, caller)| caller.addresses.clients == "host:5003");
+    let believed = driven
+        .node
+        .membership
+        .address_book
+        .iter()
+        .all(|(_, announced)| announced.addresses.clients == "host:5003");
     assert!(believed, "half of an address is an address, too");
 }
 
@@ -75,11 +80,11 @@ fn a_plain_node_that_was_removed_hears_it() {
     let mut driven = beside_former();
     notice(&mut driven, 3, MY_ADDRESS, PLAIN);
     sent(&mut driven, 3);
-    driven.node.deny(&mut driven.world, 3, "no".into());
-    driven.node.notify(&mut driven.world, 3, &MembershipFrame::YouWereRemoved { id: 3 });
-    driven.node.notify(&mut driven.world, 3, &MembershipFrame::RemoveMe);
+    driven.node.refuse_removal(&mut driven.world, 3, "no".into());
+    driven.node.peers.notify(&mut driven.world, 3, &MembershipFrame::YouWereRemoved { id: 3 });
+    driven.node.peers.notify(&mut driven.world, 3, &MembershipFrame::RemoveMe);
     let there = MembershipFrame::AddressOf { id: 2, addresses: Addresses::new("host:2", "host:1") };
-    driven.node.notify(&mut driven.world, 3, &there);
+    driven.node.peers.notify(&mut driven.world, 3, &there);
     let expected = [(REMOVE_REFUSED, "no"), (YOU_WERE_REMOVED, ""), (REMOVE_ME, "")]
         .map(|(kind, text)| (kind, text.to_string()));
     assert_eq!(sent(&mut driven, 3), expected, "and nothing of ADDRESS_OF, {ADDRESS_OF}");
@@ -89,5 +94,5 @@ fn a_plain_node_that_was_removed_hears_it() {
 fn a_plain_farewell_is_meant_for_who_hears_it() {
     let mut driven = beside_former();
     notice(&mut driven, 3, YOU_WERE_REMOVED, b"");
-    assert!(driven.node.partings.is_own(), "node {OWN} is no member any more");
+    assert!(driven.node.membership.removed.is_own(), "node {OWN} is no member any more");
 }

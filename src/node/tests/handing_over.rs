@@ -68,7 +68,7 @@ fn the_dataset_is_kept_and_clients_are_let_go_when_the_successor_is_known() {
     assert_eq!(leader.told(), [done(), ToMain::Demote { epoch: 1 }, ToMain::Follow { port: 7777 }]);
     let fed = leader.psync(REPLID, OFFSET + 1);
     assert!(matches!(fed[0], Fed::Continue(_)), "{fed:?}");
-    assert_eq!((leader.node.handover.done, leader.node.handover.failed), (1, 0));
+    assert_eq!((leader.node.leadership.handover.done, leader.node.leadership.handover.failed), (1, 0));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn what_was_executed_is_committed_and_answered_before_anybody_is_told_to_stand()
     assert_eq!(leader.released(), 2, "committed on two of three");
     assert!(!told_to_stand(&mut leader, 2), "the target lacks entry 4");
     assert!(
-        !leader.node.handover.is_transferring(),
+        !leader.node.leadership.handover.is_transferring(),
         "nor is the core asked: it would take no more proposals"
     );
     leader.receive(2, 2, Body::Appended { matched: 4, round: 0 }, &[]);
@@ -107,7 +107,7 @@ fn what_was_executed_is_committed_and_answered_before_anybody_is_told_to_stand()
 #[test]
 fn a_read_that_is_not_confirmed_is_waited_for() {
     let mut leader = Driven::leader_of_three();
-    leader.node.on_read_barrier(1, 1);
+    leader.node.server.on_read_barrier(1, 1);
     leader.turn();
     ask(&mut leader, Some(2));
     sealed(&mut leader, 1, OFFSET);
@@ -147,7 +147,7 @@ fn a_target_that_does_not_catch_up_costs_nobody_anything() {
     }
     let told = leader.told();
     assert!(refusal(&told).contains("did not catch up") && told.len() == 1, "{told:?}");
-    assert_eq!((leader.node.handover.done, leader.node.handover.failed), (0, 1));
+    assert_eq!((leader.node.leadership.handover.done, leader.node.leadership.handover.failed), (0, 1));
 }
 
 #[test]

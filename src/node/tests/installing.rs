@@ -50,7 +50,7 @@ fn a_snapshot_is_asked_for_part_by_part_and_replaces_the_log() {
     let raft = &driven.node.raft;
     assert_eq!((raft.base().index, raft.last().index, raft.commit()), (50, 50, 50));
     assert!(driven.world.fed.contains(&Fed::Close), "the dataset is loaded anew");
-    assert_eq!(driven.node.members_at(50), &members(&[1, 2, 3]));
+    assert_eq!(driven.node.membership.history.at(50), &members(&[1, 2, 3]));
     let fed = driven.psync("old", 5);
     assert!(matches!(fed[..], [Fed::FullResync(_, 0)]), "{fed:?}");
     driven.append(2, 2, (50, 2), &[effects(51, 2, "SET z 1")], 51);
@@ -136,7 +136,7 @@ fn a_snapshot_waits_for_what_the_log_writes_and_the_node_does_not() {
     driven.world.now_us += 60_000_000;
     driven.hand(3, SnapshotFrame::Offer(Box::new(about(60, 2, &[2; 100]))));
     assert!(driven.transferred(3).is_empty() && driven.jobs().is_empty(), "nothing else is begun");
-    assert!(driven.node.is_installing());
+    assert!(driven.node.snapshots.transfers.is_installing());
     driven.persist();
     assert_eq!(driven.world.replaced, [Position { index: 50, term: 2 }]);
     assert_eq!(driven.node.raft.base().index, 50);
@@ -146,15 +146,15 @@ fn a_snapshot_waits_for_what_the_log_writes_and_the_node_does_not() {
 fn a_snapshot_that_is_not_needed_any_more_keeps_nobody_from_making_one() {
     let mut driven = Driven::fed_follower();
     driven.hand(2, SnapshotFrame::Offer(Box::new(about(4, 2, &[1; 100]))));
-    assert!(driven.node.is_installing());
+    assert!(driven.node.snapshots.transfers.is_installing());
     driven.append(2, 2, (3, 2), &[effects(4, 2, "SET c 1")], 4);
-    assert!(!driven.node.is_installing(), "the entries came after all");
+    assert!(!driven.node.snapshots.transfers.is_installing(), "the entries came after all");
     assert!(driven.jobs().iter().any(|job| matches!(job, Job::StopReceiving)));
     driven.hand(2, SnapshotFrame::Offer(Box::new(about(50, 2, &[1; 100]))));
-    assert!(driven.node.is_installing());
+    assert!(driven.node.snapshots.transfers.is_installing());
     driven.world.now_us += 10_000_000;
     driven.turn();
-    assert!(!driven.node.is_installing(), "nobody sends it");
+    assert!(!driven.node.snapshots.transfers.is_installing(), "nobody sends it");
 }
 
 /// The disk has hung: what it says of the first attempt comes when the second has begun.
@@ -172,7 +172,7 @@ fn parts_of_an_attempt_that_was_given_up_do_not_count_for_the_next_one() {
     let hanging = driven.jobs();
     driven.world.now_us += 11_000_000;
     driven.turn();
-    assert!(!driven.node.is_installing());
+    assert!(!driven.node.snapshots.transfers.is_installing());
     driven.transferred(2);
     driven.jobs();
     driven.hand(2, offer());
@@ -397,7 +397,11 @@ fn stuck_follower() -> Driven {
     driven.world.now_us += 10_000;
     driven.turn();
     assert_eq!(
-        (driven.node.committed, driven.node.dataset_holds(4), driven.node.dataset_holds(5)),
+        (
+            driven.node.committed,
+            driven.node.server.role.dataset_holds(4),
+            driven.node.server.role.dataset_holds(5)
+        ),
         (6, true, false)
     );
     driven.world.fed.clear();
@@ -434,10 +438,10 @@ fn an_entry_that_came_back_makes_the_snapshot_needless() {
     let mut driven = stuck_follower();
     refuse_everywhere(&mut driven, 5, 2);
     driven.hand(3, SnapshotFrame::Offer(Box::new(about(5, 2, &[1; 100]))));
-    assert!(driven.node.is_installing());
+    assert!(driven.node.snapshots.transfers.is_installing());
     driven.world.heal(5);
     driven.turn();
-    assert!(!driven.node.is_installing());
+    assert!(!driven.node.snapshots.transfers.is_installing());
     assert!(driven.jobs().iter().any(|job| matches!(job, Job::StopReceiving)));
 }
 
@@ -476,7 +480,7 @@ fn a_dump_that_is_older_than_what_is_being_received_does_not_take_its_place() {
 fn what_the_local_redis_must_still_be_fed_is_not_purged() {
     let mut driven = Driven::fed_follower();
     driven.compact(false);
-    driven.node.on_snapshot_forked(1);
+    driven.node.snapshots.on_snapshot_forked(1);
     // Redis has lost all while its child writes: it is fed from the beginning.
     driven.node.on_feed_lost();
     driven.world.unsent = 1 << 30;

@@ -20,7 +20,7 @@ fn learner() -> Driven {
     let mut world = PaperWorld::new(vec![membership_entry(1, 1, &all)]);
     world.server = Some("redis 7.0.15".parse().expect("a server"));
     let mut learner = Driven::start_in(world, &[1, 2, 3], true);
-    learner.node.member_history[1].1 = all;
+    learner.node.membership.history.entries[1].1 = all;
     learner.append(2, 1, (1, 1), &[], 1);
     learner
 }
@@ -36,7 +36,7 @@ fn a_peer_is_told_when_its_link_is_up_and_when_something_changes() {
     let facts =
         Facts { server: node.world.server, module: env!("CARGO_PKG_VERSION").into(), ..Facts::default() };
     assert_eq!(told(&mut node, 2), vec![facts.clone()]);
-    node.node.acquaintance.trouble = "no such database".into();
+    node.node.server.trouble = "no such database".into();
     node.turn();
     node.turn();
     assert_eq!(told(&mut node, 2), [Facts { trouble: "no such database".into(), ..facts }], "once");
@@ -58,7 +58,7 @@ fn a_learner_tells_its_leader_how_far_its_server_is() {
     }
     assert!((3..=7).contains(&progress.len()), "not at each entry: {progress:?}");
     for _ in 0..2 {
-        learner.world.now_us = learner.world.now_us.max(learner.node.acquaintance.deadline_us());
+        learner.world.now_us = learner.world.now_us.max(learner.node.peers.facts.deadline_us());
         learner.turn();
         let last = told(&mut learner, 2).pop().map(|facts| facts.applied);
         assert_eq!(last, Some(30), "a frame may be lost");
@@ -83,6 +83,6 @@ fn the_newest_facts_of_each_peer_are_kept_and_those_of_strangers_are_not() {
     for (from, applied) in [(2, 7), (2, 9), (3, 4), (77, 1)] {
         notice(&mut leader, from, &MembershipFrame::Facts(facts(applied)));
     }
-    let known = |id| leader.node.facts_of(id).map(|facts| facts.applied);
+    let known = |id| leader.node.peers.facts_of(id).map(|facts| facts.applied);
     assert_eq!((known(2), known(3), known(77)), (Some(9), Some(4), None));
 }

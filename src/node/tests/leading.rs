@@ -18,7 +18,7 @@ fn a_write_is_released_when_its_entry_is_committed() {
 #[test]
 fn a_read_is_released_when_a_majority_confirms_the_leader_after_it() {
     let mut leader = Driven::leader_of_three();
-    leader.node.on_read_barrier(1, 1);
+    leader.node.server.on_read_barrier(1, 1);
     leader.turn();
     assert_eq!(leader.released(), 0, "nobody has confirmed it");
     assert!(leader.node.read_round_is_under_way());
@@ -30,10 +30,10 @@ fn a_read_is_released_when_a_majority_confirms_the_leader_after_it() {
 #[test]
 fn a_confirmation_that_is_older_than_the_read_does_not_release_it() {
     let mut leader = Driven::leader_of_three();
-    leader.node.on_read_barrier(1, 1);
+    leader.node.server.on_read_barrier(1, 1);
     leader.turn();
     let before = std::mem::take(&mut leader.world.sent);
-    leader.node.on_read_barrier(1, 2);
+    leader.node.server.on_read_barrier(1, 2);
     leader.turn();
     leader.world.sent = before;
     leader.acknowledge_only(2, 2);
@@ -56,7 +56,7 @@ fn a_mark_without_effects_is_confirmed_as_a_read() {
 fn a_read_waits_for_the_effects_before_it_to_be_committed() {
     let mut leader = Driven::leader_of_three();
     leader.world.captured.extend(stream(&["DEL expired"]));
-    leader.node.on_read_barrier(1, 1);
+    leader.node.server.on_read_barrier(1, 1);
     leader.turn();
     leader.persist();
     leader.acknowledge_only(2, 2);
@@ -68,7 +68,7 @@ fn a_read_waits_for_the_effects_before_it_to_be_committed() {
 #[test]
 fn batches_are_released_in_order_whatever_comes_first() {
     let mut leader = Driven::leader_of_three();
-    leader.node.on_read_barrier(1, 2);
+    leader.node.server.on_read_barrier(1, 2);
     leader.turn();
     leader.acknowledge(2);
     assert_eq!(leader.released(), 0, "batch 1 is still on its way through the stream");
@@ -99,7 +99,7 @@ fn clients_wait_for_a_leader_whose_disk_is_far_behind() {
 #[test]
 fn what_belongs_to_another_leadership_is_not_counted() {
     let mut leader = Driven::leader_of_three();
-    leader.node.on_read_barrier(9, 1);
+    leader.node.server.on_read_barrier(9, 1);
     leader.turn();
     leader.acknowledge(2);
     assert_eq!(leader.released(), 0);
@@ -189,7 +189,7 @@ fn a_second_leadership_begins_anew() {
     node.execute(&["SET a 1", "RAFT.MARK 1 1"]);
     node.persist();
     node.acknowledge(2);
-    node.node.on_read_barrier(1, 2);
+    node.node.server.on_read_barrier(1, 2);
     node.turn();
     assert_eq!((node.released(), node.node.read_round_is_under_way()), (1, true));
     node.depose();
@@ -210,7 +210,7 @@ fn a_second_leadership_begins_anew() {
     node.turn();
     assert_eq!(node.world.bridge.released(2), 0);
     assert!(!node.node.read_round_is_under_way(), "nobody waits for a round of the leadership before");
-    node.node.on_read_barrier(2, 1);
+    node.node.server.on_read_barrier(2, 1);
     node.turn();
     node.acknowledge(2);
     assert_eq!(node.world.bridge.released(2), 1);

@@ -86,7 +86,7 @@ fn a_server_that_cannot_load_is_given_its_dataset_at_growing_intervals() {
     let mut node = Driven::start(&[1, 2, 3]);
     ask(&mut node);
     ask(&mut node);
-    assert_eq!((loads(&mut node), node.node.acquaintance.trouble.as_str()), (2, ""), "a link may be cut");
+    assert_eq!((loads(&mut node), node.node.server.trouble.as_str()), (2, ""), "a link may be cut");
     let mut attempts = 0;
     for _ in 0..3600 {
         ask(&mut node);
@@ -95,12 +95,12 @@ fn a_server_that_cannot_load_is_given_its_dataset_at_growing_intervals() {
         attempts += loads(&mut node);
     }
     assert!((12..25).contains(&attempts), "{attempts} in an hour");
-    assert!(node.node.acquaintance.trouble.contains("attempts"), "{}", node.node.acquaintance.trouble);
+    assert!(node.node.server.trouble.contains("attempts"), "{}", node.node.server.trouble);
     node.world.now_us += 700_000_000;
     node.turn();
     assert_eq!(loads(&mut node), 1);
     node.node.on_feed_acknowledged(0);
-    assert_eq!(node.node.acquaintance.trouble, "", "it has loaded this time");
+    assert_eq!(node.node.server.trouble, "", "it has loaded this time");
     ask(&mut node);
     assert_eq!(loads(&mut node), 1, "at once");
 }
@@ -112,7 +112,7 @@ fn a_server_that_cannot_execute_the_log_is_fed_no_more() {
     loads(&mut node);
     node.node.on_not_executed(&mut node.world, 7);
     node.turn();
-    assert!(node.node.acquaintance.trouble.contains("entry 7"));
+    assert!(node.node.server.trouble.contains("entry 7"));
     for _ in 0..100 {
         ask(&mut node);
         node.world.now_us += 60_000_000;

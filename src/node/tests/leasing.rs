@@ -42,11 +42,11 @@ fn a_lease_is_renewed_by_each_heartbeat_and_ends_with_the_setting() {
 #[test]
 fn a_read_under_a_lease_is_released_in_the_same_turn_and_not_before_what_it_saw() {
     let mut leader = leaseholder();
-    leader.node.on_read_barrier(1, 1);
+    leader.node.server.on_read_barrier(1, 1);
     leader.turn();
     assert_eq!(leader.released(), 1);
     leader.execute(&["SET a 1", "RAFT.MARK 1 2"]);
-    leader.node.on_read_barrier(1, 3);
+    leader.node.server.on_read_barrier(1, 3);
     leader.turn();
     assert_eq!(leader.released(), 1, "entry 3 is on no disk");
     leader.persist();
@@ -60,7 +60,7 @@ fn a_lease_that_ran_out_leaves_reads_to_a_round() {
     leader.sent(2);
     leader.sent(3);
     leader.world.now_us += 800_000;
-    leader.node.on_read_barrier(1, 1);
+    leader.node.server.on_read_barrier(1, 1);
     leader.turn();
     assert_eq!(leader.released(), 0);
     leader.acknowledge(2);

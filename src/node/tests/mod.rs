@@ -1,24 +1,24 @@
 //! The driver in a world of paper: a log in memory, links that are lists, a local Redis whose part the test plays.
 
+mod addresses;
 mod changing;
 mod comparing;
-mod compatibility;
 mod dialects;
 mod following;
 mod handing_over;
 mod healing;
-mod idling;
 mod installing;
 mod introducing;
 mod leading;
 mod learning;
 mod leasing;
+mod mixed_versions;
+mod not_ready;
 mod outage;
 mod reading;
 mod released;
 mod snapshots;
 mod standing_still;
-mod whereabouts;
 mod world;
 
 use super::address::Addresses;

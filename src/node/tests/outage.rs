@@ -114,5 +114,5 @@ fn who_is_held_when_leadership_ends_is_not_answered() {
     leader.depose();
     assert_eq!(leader.answered(), [0; 0]);
     leader.hold_reads(OFFSET, &["b"]);
-    assert_eq!((leader.answered(), leader.node.outage.is_idle()), (vec![], true));
+    assert_eq!((leader.answered(), leader.node.server.outage.is_idle()), (vec![], true));
 }

@@ -34,7 +34,7 @@ fn said_to_peer_of(here: &link::Frame, notice: &MembershipFrame) -> Vec<Vec<u8>>
     node.node.on_peer_frame(&mut node.world, 3, MY_ADDRESS, &here.header, &here.payload).unwrap();
     assert_eq!(node.node.reports.bad_frames, 0);
     node.world.sent.clear();
-    node.node.notify(&mut node.world, 3, notice);
+    node.node.peers.notify(&mut node.world, 3, notice);
     std::mem::take(&mut node.world.sent).into_iter().map(|(_, frame)| to_wire(frame)).collect()
 }
 

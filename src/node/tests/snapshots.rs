@@ -36,8 +36,8 @@ impl Driven {
 
     /// The server has written the dump of attempt `attempt`.
     pub(super) fn saved(&mut self, attempt: u64) {
-        self.node.on_snapshot_forked(attempt);
-        self.node.on_snapshot_saved(&mut self.world, attempt, PathBuf::from("dump"));
+        self.node.snapshots.on_snapshot_forked(attempt);
+        self.node.snapshots.on_snapshot_saved(&mut self.world, attempt, PathBuf::from("dump"));
         self.turn();
     }
 

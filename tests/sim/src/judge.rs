@@ -181,11 +181,11 @@ impl Judge {
         !present && decided().any(|members| members.0.contains_key(&id))
     }
 
-    /// A snapshot is durable: it is of a decided entry (N5), and holds what all nodes hold there.
+    /// A snapshot is durable: it is of a decided entry (N7), and holds what all nodes hold there.
     pub fn snapshot(&self, about: &About, dump: &[u8], may_be_damaged: bool) {
         let (index, term) = (about.id.index, about.id.term);
         let decided = index.checked_sub(1).and_then(|at| self.decided.get(at as usize));
-        assert_eq!(decided.map(|decided| decided.term), Some(term), "N5: a snapshot of entry {index}");
+        assert_eq!(decided.map(|decided| decided.term), Some(term), "N7: a snapshot of entry {index}");
         let (_, members) = self.members.range(..=index).next_back().expect("the first entry has members");
         let kept = Members::decode(&about.members).expect("members in a snapshot");
         assert_eq!(kept, *members, "members in the snapshot of entry {index}");

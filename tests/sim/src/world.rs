@@ -228,7 +228,7 @@ impl World for SimWorld {
     fn purge(&mut self, through: u64) -> u64 {
         self.lives();
         let durable = self.snapshots.as_ref().and_then(Worker::durable).map_or(0, |about| about.id.index);
-        assert!(through <= durable, "N6: purged up to {through}, the newest snapshot is of entry {durable}");
+        assert!(through <= durable, "N8: purged up to {through}, the newest snapshot is of entry {durable}");
         let store = self.store.as_mut().expect("a node has a log");
         let before = store.base().0;
         let base = store.purge(through);

@@ -38,7 +38,7 @@ fn look(leader: &mut Driven) {
 
 /// To whom leadership is being handed.
 fn successor(leader: &Driven) -> Option<NodeId> {
-    leader.node.handover.target()
+    leader.node.leadership.handover.target()
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn who_has_not_taken_over_is_not_asked_again_at_once() {
     leader.acknowledge(2);
     leader.acknowledge(3);
     leader.pass(5);
-    assert!(!leader.node.is_handing_over(), "it does not stand");
+    assert!(!leader.node.leadership.is_handing_over(), "it does not stand");
     let (_, second) = kept_for(&mut leader);
     assert_ne!(first, second);
 }
@@ -73,7 +73,7 @@ fn it_keeps_leadership_when_nobody_else_has_everything() {
         leader.world.now_us += 500_000;
         leader.turn();
         let told = leader.world.sent.iter().any(|(_, frame)| frame.kind == 8);
-        assert!(!told && !leader.node.is_handing_over(), "entry {no_op} is here and on node 3");
+        assert!(!told && !leader.node.leadership.is_handing_over(), "entry {no_op} is here and on node 3");
         leader.acknowledge_only(2, no_op - 1);
     }
 }

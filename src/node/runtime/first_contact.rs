@@ -3,7 +3,7 @@
 //! Until then its server is left as it was. If they do not in time, the node is taken out of the cluster again and the
 //! administrator is told which port to open; the server's data is still there.
 
-use super::invitation::{used_up, withdraw, Speech, OPEN_IT, PORT_PATIENCE};
+use super::invitation::{used_up, withdraw, JoinClient, OPEN_IT, PORT_TIMEOUT};
 use super::{start, Runtime};
 use crate::consensus::NodeId;
 use crate::link::join::try_port;
@@ -14,59 +14,62 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Nodes that reach each other do so within a second; on a machine that is busy with other things it may take longer.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(super) struct Arrival {
+pub(super) struct FirstContact {
     pub ticket: Ticket,
     /// Who was asked for the invitation, and how.
     pub addresses: Vec<String>,
-    pub speech: Speech,
+    pub client: JoinClient,
     until: Instant,
     /// It is being taken out again; the answer is what the administrator is told.
     leaving: Option<Receiver<String>>,
 }
 
-impl Arrival {
-    pub fn new(ticket: Ticket, addresses: Vec<String>, speech: Speech) -> Arrival {
-        Arrival { ticket, addresses, speech, until: Instant::now() + PATIENCE, leaving: None }
+impl FirstContact {
+    pub fn new(ticket: Ticket, addresses: Vec<String>, client: JoinClient) -> FirstContact {
+        FirstContact { ticket, addresses, client, until: Instant::now() + TIMEOUT, leaving: None }
     }
 }
 
 impl Runtime {
     /// When the arrival must be looked at again, though nothing comes.
-    pub(super) fn arrival_deadline(&self) -> Option<Instant> {
-        self.arrival.as_ref().filter(|arrival| arrival.leaving.is_none()).map(|arrival| arrival.until)
+    pub(super) fn first_contact_deadline(&self) -> Option<Instant> {
+        self.first_contact
+            .as_ref()
+            .filter(|first_contact| first_contact.leaving.is_none())
+            .map(|first_contact| first_contact.until)
     }
 
-    pub(super) fn pump_arrival(&mut self) {
-        let Some(arrival) = &mut self.arrival else { return };
+    pub(super) fn pump_first_contact(&mut self) {
+        let Some(first_contact) = &mut self.first_contact else { return };
         let node = self.node.as_ref().expect("it does not retire before it has arrived");
-        if let Some(leaving) = &arrival.leaving {
+        if let Some(leaving) = &first_contact.leaving {
             if let Ok(reason) = leaving.try_recv() {
-                self.give_up_arrival(reason);
+                self.give_up_first_contact(reason);
             }
             return;
         }
         if node.is_removed() {
-            return self.give_up_arrival("this node was removed while it joined".into());
+            return self.give_up_first_contact("this node was removed while it joined".into());
         }
         if node.is_reached() {
-            let Arrival { ticket, .. } = self.arrival.take().expect("just seen");
+            let FirstContact { ticket, .. } = self.first_contact.take().expect("just seen");
             // Answered after `Follow` is told: the main thread then lets no other client wait meanwhile.
             let port = self.world.links.feed_port();
             self.world.bridge.tell_main(ToMain::Follow { port });
             return self.world.bridge.answer(ticket, Answer::Ok);
         }
-        if Instant::now() >= arrival.until {
+        if Instant::now() >= first_contact.until {
             let reason = why_unreached(node, &mut self.world) + used_up(self.setup.settings.id);
             log::error!("this node does not join: {reason}");
-            arrival.leaving = Some(leave(arrival, node.id(), reason, self.world.links.waker()));
+            first_contact.leaving = Some(leave(first_contact, node.id(), reason, self.world.links.waker()));
         }
     }
 
     /// The node has promised nothing and was given nothing: it is as if it had never been.
-    fn give_up_arrival(&mut self, reason: String) {
-        let Some(Arrival { ticket, .. }) = self.arrival.take() else { return };
+    fn give_up_first_contact(&mut self, reason: String) {
+        let Some(FirstContact { ticket, .. }) = self.first_contact.take() else { return };
         self.drop_node();
         if let Err(error) = start::set_aside(&self.setup) {
             log::error!("{error}");
@@ -77,13 +80,18 @@ impl Runtime {
 }
 
 /// Asks those who have invited this node to take it out again, on a thread of its own.
-fn leave(arrival: &Arrival, id: NodeId, reason: String, waker: Arc<mio::Waker>) -> Receiver<String> {
+fn leave(
+    first_contact: &FirstContact,
+    id: NodeId,
+    reason: String,
+    waker: Arc<mio::Waker>,
+) -> Receiver<String> {
     let (sender, receiver) = channel();
-    let (addresses, speech) = (arrival.addresses.clone(), arrival.speech.clone());
+    let (addresses, client) = (first_contact.addresses.clone(), first_contact.client.clone());
     let fallback = (sender.clone(), reason.clone());
     let work = move || {
         // The receiver lives as long as the process; a node that is stopping needs no answer.
-        let _ = sender.send(withdraw(&addresses, &speech, id, reason));
+        let _ = sender.send(withdraw(&addresses, &client, id, reason));
         let _ = waker.wake();
     };
     if let Err(error) = std::thread::Builder::new().name("raft-join".into()).spawn(work) {
@@ -107,7 +115,7 @@ fn why_unreached<W: World>(node: &Node, world: &mut W) -> String {
         true => {
             format!(
                 "no leader has reached this node at {}, its port for peers. {OPEN_IT}",
-                node.own_addresses.peers
+                node.membership.own_addresses.peers
             )
         }
         false => format!(
@@ -119,7 +127,7 @@ fn why_unreached<W: World>(node: &Node, world: &mut W) -> String {
 
 /// Before a node becomes a member: a connection to its port for peers is tried, on a thread of its own. `request` is handed
 /// in again when that has succeeded.
-pub(super) fn try_before(bridge: &Arc<Bridge>, ticket: Ticket, peer_address: String, request: ToNode) {
+pub(super) fn check_port_first(bridge: &Arc<Bridge>, ticket: Ticket, peer_address: String, request: ToNode) {
     let answer = {
         let bridge = bridge.clone();
         move |result: Result<ToNode, String>| match result {
@@ -129,7 +137,7 @@ pub(super) fn try_before(bridge: &Arc<Bridge>, ticket: Ticket, peer_address: Str
     };
     let failed = answer.clone();
     let work = move || {
-        let tried = try_port(&peer_address, PORT_PATIENCE);
+        let tried = try_port(&peer_address, PORT_TIMEOUT);
         answer(tried.map(|()| request).map_err(|error| {
             format!("{error}: it is the new node's port for peers, and the leader must reach it. {OPEN_IT}")
         }));

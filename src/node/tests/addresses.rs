@@ -65,15 +65,19 @@ fn a_leader_dials_a_member_where_others_have_heard_of_it_and_puts_it_into_the_lo
     let mut leader = Driven::leader_of_three();
     for (id, why) in [(OWN, "itself"), (9, "no member")] {
         notice(&mut leader, 2, &there(id, 15033));
-        assert_eq!(leader.node.addresses().get(&id), None, "{why}");
+        assert_eq!(leader.node.membership.peer_addresses(leader.node.committed).get(&id), None, "{why}");
     }
     notice(&mut leader, 2, &there(3, 15033));
-    assert_eq!(leader.node.addresses()[&3], "host:15033");
+    assert_eq!(leader.node.membership.peer_addresses(leader.node.committed)[&3], "host:15033");
     assert_eq!(leader.node.members().0[&3].peer_address, "host:15033");
     let mut follower = Driven::start(&[1, 2, 3]);
     follower.append(2, 1, (1, 1), &[], 1);
     notice(&mut follower, 2, &there(3, 15033));
-    assert_eq!(follower.node.addresses()[&3], "host:15003", "its leader looks after that");
+    assert_eq!(
+        follower.node.membership.peer_addresses(follower.node.committed)[&3],
+        "host:15003",
+        "its leader looks after that"
+    );
 }
 
 /// Two of five are gone, two have moved: these need the fifth to find each other, which cannot lead itself.
@@ -86,6 +90,6 @@ fn while_nobody_leads_all_are_told_of_a_member_that_has_moved() {
     }
     assert_eq!(notices(&mut node, 3), []);
     notice(&mut node, 2, &there(4, 15044));
-    assert_eq!(node.node.addresses()[&4], "host:15044");
+    assert_eq!(node.node.membership.peer_addresses(node.node.committed)[&4], "host:15044");
     assert_eq!(notices(&mut node, 5), [], "what others have heard goes no further");
 }

@@ -1,0 +1,73 @@
+//! Members whose announced addresses differ from those in the log.
+
+use super::changes::Change;
+use super::ClusterMembership;
+use crate::consensus::NodeId;
+use crate::node::address::Addresses;
+
+/// Where a member says that it is.
+#[derive(Clone, Debug)]
+pub(crate) struct Move {
+    pub id: NodeId,
+    pub addresses: Addresses,
+}
+
+impl ClusterMembership {
+    /// Members that are not where the log says, this node included.
+    pub(super) fn next_move(&mut self) -> Option<Change> {
+        if let Some(one) = self.move_of(self.own_id) {
+            let addresses = one.addresses.clone();
+            match self.moves_with(one) {
+                Ok(moves) => return Some(Change::Move(moves)),
+                Err(other) if !self.changes.own_address_refused => {
+                    self.changes.own_address_refused = true;
+                    log::error!("{addresses} is the address of node {other}: set raft.addr");
+                }
+                Err(_) => {}
+            }
+        }
+        let (id, _) = self.address_book.moved(self.history.latest())?;
+        let one = self.move_of(id)?;
+        let addresses = one.addresses.clone();
+        match self.moves_with(one) {
+            Ok(moves) => Some(Change::Move(moves)),
+            Err(other) => {
+                log::error!("node {id} says that it is at {addresses}: there is node {other}");
+                self.address_book.refuse(id);
+                None
+            }
+        }
+    }
+
+    /// Where a member says that it is, if the log says something else.
+    fn move_of(&self, id: NodeId) -> Option<Move> {
+        let addresses = match self.address_book.iter().find(|(announced, _)| *announced == id) {
+            _ if id == self.own_id => &self.own_addresses,
+            Some((_, announced)) => &announced.addresses,
+            None => return None,
+        };
+        let is_elsewhere = !self.history.latest().0.get(&id)?.is_at(addresses);
+        is_elsewhere.then(|| Move { id, addresses: addresses.clone() })
+    }
+
+    /// Two members cannot have one address: whoever the log has at a place that another says is its own goes to its new one
+    /// with the same entry. `Err`: a member that says it is there as well.
+    fn moves_with(&self, first: Move) -> Result<Vec<Move>, NodeId> {
+        let mut moves = vec![first];
+        let mut looked_at = 0;
+        while let Some(one) = moves.get(looked_at).cloned() {
+            looked_at += 1;
+            for (other, member) in self.history.latest().0.iter().filter(|(other, _)| **other != one.id) {
+                let planned = moves.iter().find(|one| one.id == *other);
+                match planned {
+                    Some(planned) if planned.addresses.overlap(&one.addresses) => return Err(*other),
+                    None if one.addresses.overlap(&member.addresses()) => {
+                        moves.push(self.move_of(*other).ok_or(*other)?);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(moves)
+    }
+}

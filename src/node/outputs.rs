@@ -1,0 +1,157 @@
+//! Steps the consensus core and carries out its outputs.
+
+use super::frames::Frame;
+use super::members::Members;
+use super::{bridge, Fatal, Node, World};
+use crate::consensus::{Body, EntryMeta, Input, Message, NodeId, Output, Role, Source, Write};
+use crate::log::{Entry, HardState, Kind, LogError, WriteRequest};
+use bytes::Bytes;
+
+impl Node {
+    /// One step of the core. `entries`: payloads of the message or proposal being stepped.
+    pub(super) fn step<W: World>(
+        &mut self,
+        world: &mut W,
+        input: Input,
+        entries: &[Entry],
+    ) -> Result<(), Fatal> {
+        let mut outputs = std::mem::take(&mut self.outputs);
+        self.raft.step(world.now_us(), input, &mut outputs);
+        // Before anything leaves that may end it.
+        world.bridge().set_lease(self.lease_until_us());
+        let result = outputs.drain(..).try_for_each(|output| self.execute(world, output, entries));
+        self.outputs = outputs;
+        result
+    }
+
+    fn execute<W: World>(&mut self, world: &mut W, output: Output, entries: &[Entry]) -> Result<(), Fatal> {
+        match output {
+            Output::Send { to, message } => self.send(world, to, message)?,
+            Output::Persist(write) => self.persist(world, write, entries)?,
+            Output::Commit { index } => {
+                let before = std::mem::replace(&mut self.committed, index);
+                self.reports.committed(index, world.now_us());
+                self.members_committed(world, before);
+                self.changes_committed(world, index);
+            }
+            Output::ReadReady { id, index } => self.server.read_confirmed(id, index),
+            Output::ReadFailed { .. } => {} // the leadership that the reads belong to is over: see `Changed`
+            Output::Changed { role, term, leader } => self.on_changed(world, role, term, leader),
+            Output::MembershipChanged { .. } => {
+                self.dial(world);
+                self.report_now(world);
+            }
+            Output::SnapshotNeeded { to } => self.snapshots.transfers.snapshot_needed(to),
+            Output::LearnerReady { id } => self.learner_ready(world, id),
+            Output::ProposalRefused { reason } => self.refused = Some(reason),
+            Output::TransferFailed => self.transfer_failed(world),
+        }
+        Ok(())
+    }
+
+    fn send<W: World>(&mut self, world: &mut W, to: NodeId, mut message: Message) -> Result<(), Fatal> {
+        if matches!(message.body, Body::Missing { .. }) && !self.peers.understands_missing(to) {
+            return Ok(());
+        }
+        let mut payloads = Vec::new();
+        if let Body::Append { prev, entries, .. } = &mut message.body {
+            for index in (prev.index + 1..).take(entries.len()) {
+                match world.read_soon(index) {
+                    Ok(Some(entry)) => payloads.push(entry),
+                    Ok(None) => break,
+                    Err(LogError::Damaged(_)) => {
+                        self.repair.entries.starves(to, index);
+                        break;
+                    }
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            if payloads.len() < entries.len() {
+                // What lies before it may go. An empty message must not: its answer would ask for the next
+                // one at once, and so on without end. The core sends again when the peer says that it lacks this one.
+                entries.truncate(payloads.len());
+                if payloads.is_empty() {
+                    return Ok(());
+                }
+            }
+        }
+        log::trace!("to node {to}: {message:?}");
+        world.send(to, Frame::Raft(message, payloads));
+        Ok(())
+    }
+
+    fn persist<W: World>(&mut self, world: &mut W, write: Write, input: &[Entry]) -> Result<(), Fatal> {
+        if let Some(from) = write.truncate_from {
+            self.truncated(world, from);
+        }
+        let entries = write.append.map_or(Vec::new(), |append| to_write(&append, input));
+        for entry in entries.iter().filter(|entry| entry.kind == Kind::Membership) {
+            let members = Members::decode(&entry.payload).expect("decoded once when it came in");
+            self.membership.history.appended(entry.index, members);
+        }
+        entries.iter().for_each(|entry| self.snapshots.grew(entry.payload.len()));
+        let bytes = entries.iter().map(|entry| entry.payload.len() as u64).sum();
+        self.leadership.watchdog.submitted(write.id, bytes, world.now_us());
+        if write.trusted == Some(false) {
+            log::error!(
+                "this log is older than what this node has acknowledged, as its leader says: it ends at entry {}. Was its \
+                 directory put back from a backup? The node does not vote until it has caught up",
+                self.raft.last().index
+            );
+            self.reports.touch();
+        }
+        let hard_state = write.hard_state.map(|(term, vote)| HardState { term, vote });
+        let truncate_from = write.truncate_from;
+        world.submit(WriteRequest {
+            id: write.id,
+            hard_state,
+            promise_us: write.promise_us,
+            truncate_from,
+            entries,
+            trusted: write.trusted,
+        });
+        Ok(())
+    }
+
+    /// The log loses `from` and all after it.
+    fn truncated<W: World>(&mut self, world: &mut W, from: u64) {
+        assert!(from > self.committed, "entry {from} is committed and cannot be truncated");
+        self.membership.history.truncated(from);
+        self.repair.entries.look_again();
+        self.snapshots.truncated(from);
+        self.repair.datasets.truncated(from);
+        self.executed_truncated(world, from);
+    }
+
+    fn on_changed<W: World>(&mut self, world: &mut W, role: Role, term: u64, leader: Option<NodeId>) {
+        self.reports.role_changed(role, term, leader);
+        if role != Role::Leader {
+            self.server.follower_reads.leadership_lost();
+            self.leadership_lost(world);
+            self.changes_lost(world);
+            self.membership.learners.forget();
+        }
+        self.report_now(world);
+        world.bridge().tell_main(bridge::ToMain::LeaderChanged);
+    }
+}
+
+/// The entries of an append, with their payloads.
+fn to_write(append: &crate::consensus::Append, input: &[Entry]) -> Vec<Entry> {
+    let skip = match append.source {
+        Source::Message { skip } => skip,
+        Source::Proposal | Source::NoOp => 0,
+    };
+    let entry = |(i, meta): (usize, &EntryMeta)| {
+        let index = append.first + i as u64;
+        match append.source {
+            Source::NoOp => Entry::new(index, meta.term, Kind::NoOp, Bytes::new()),
+            Source::Message { .. } | Source::Proposal => {
+                let entry = &input[skip + i];
+                assert_eq!(entry.payload.len() as u32, meta.bytes, "entry {index}: payload of another entry");
+                Entry { index, term: meta.term, ..entry.clone() }
+            }
+        }
+    };
+    append.entries.iter().enumerate().map(entry).collect()
+}
