@@ -1,4 +1,4 @@
-//! What the module keeps on the server's main thread.
+//! The module's state on the server's main thread.
 
 use super::acl::users::Users;
 use super::acl::Access;
@@ -41,15 +41,15 @@ pub struct Words {
     pub acl: OwnedText,
     pub topology: OwnedText,
     pub nothread: OwnedText,
-    /// The id of no client.
+    /// An id that no client has.
     pub nobody: OwnedText,
     pub shutdown: OwnedText,
-    /// Does nothing.
+    /// Replaces a command that must have no effect.
     pub ping: OwnedText,
 }
 
 pub struct MainThread {
-    /// For callbacks that are given none.
+    /// A context for callbacks that receive none.
     pub context: Context,
     pub bridge: Arc<Bridge>,
     pub gate: Gate,
@@ -74,48 +74,48 @@ pub struct MainThread {
     pub process: u32,
     pub words: Words,
     pub build: Build,
-    /// First word of what the feed sends; taken off by the filter.
+    /// The first word of every command from the feed. The filter removes it.
     pub feed_token: Vec<u8>,
-    /// What the capture link proves itself with.
+    /// Authenticates the capture link.
     pub capture_secret: Vec<u8>,
     pub capture_user: *mut redis_module::raw::RedisModuleUser,
-    /// The raft thread has something for this one.
+    /// The raft thread has woken the main thread, so messages may be waiting.
     pub woken: Cell<bool>,
-    /// A data command is being executed inside the module. While a slow script is, the server serves other clients inside of it.
+    /// A data command is running inside the module. If it is a slow script, the server serves other clients meanwhile.
     pub executing: Cell<bool>,
-    /// A script that may write is being executed, and none of its commands is being mended. True until the turn ends if the server
-    /// executes it as it came.
+    /// A script that may write is running, and is not inside `RAFT.EFFECT`. After a native script this stays true until
+    /// the turn ends.
     pub in_script: Cell<bool>,
-    /// When the last script of this turn began that the server executes as it came; 0: there was none.
+    /// The start time of the last native script in this turn, or 0 if there was none.
     pub script_began_us: Cell<u64>,
-    /// Who has called it.
+    /// The client that called that script.
     pub script_caller: Cell<u64>,
-    /// The command that the first filter has let through as a plain one, by its address; 0: none.
+    /// The address of the plain command that `filter::run` has just let through, or 0.
     pub passed: Cell<usize>,
     /// Fields of hashes may expire.
     pub has_field_expiry: Cell<bool>,
     pub quirks: Quirks,
-    /// Clients to which the server tells when a key changes that they have read, by `CLIENT TRACKING`.
+    /// Clients that have `CLIENT TRACKING` on for the keys they read.
     pub trackers: RefCell<HashSet<u64>>,
     pub shutdown: Shutdown,
-    /// What `raft.tls-enabled` was when links were last told.
+    /// The value of `raft.tls-enabled` that was last sent to the links.
     pub tls_enabled: Cell<bool>,
     /// The thread that runs the node, until it is joined at shutdown.
     pub raft_thread: RefCell<Option<std::thread::JoinHandle<()>>>,
 }
 
-/// No script is slow before: the least value of `busy-reply-threshold` but 0, which means never.
+/// No script counts as slow before this time: the smallest `busy-reply-threshold` other than 0, which means never.
 const MIN_BUSY_US: u64 = 1000;
 
 impl MainThread {
-    /// The server executes a script as it came.
+    /// Records that the server is about to run a script natively.
     pub fn script_begins(&self, caller: u64, may_write: bool) {
         self.script_caller.set(caller);
         self.in_script.set(may_write);
         self.script_began_us.set(clock::now_us());
     }
 
-    /// Nothing is being executed.
+    /// Resets the state of the previous turn. No command is running at this point.
     pub fn turn_begins(&self) {
         self.in_script.set(false);
         self.script_began_us.set(0);
@@ -130,8 +130,9 @@ impl MainThread {
         self.gate.protect_all();
     }
 
-    /// While a slow script runs the server protects its caller itself, and lets it go at the end. To be called before it could write to
-    /// it: before other commands of this turn, which may be slow as well, and at its end.
+    /// Protects a slow script's caller again, because the server unprotects it when the script ends. Call this before
+    /// the server could write to that client: before later commands of the turn, which may also be slow, and at the end
+    /// of the turn.
     pub fn hold_script_caller(&self) {
         let (caller, began_us) = (self.script_caller.get(), self.script_began_us.get());
         if began_us > 0 && clock::now_us() >= began_us + MIN_BUSY_US && self.gate.holds(caller) {
@@ -139,18 +140,19 @@ impl MainThread {
         }
     }
 
-    /// Whether the server is in the middle of a script that it executes as it came.
+    /// Whether a native script is running.
     pub fn runs_script(&self) -> bool {
         let is_running = || ffi::context_flags(self.context) & raw::REDISMODULE_CTX_FLAGS_LUA != 0;
         self.script_began_us.get() > 0 && is_running()
     }
 
-    /// Whether what another client sends comes in the middle of a command.
+    /// Whether a command is running, so that another client's command would arrive in the middle of it.
     pub fn is_in_command(&self) -> bool {
         self.executing.get() || self.runs_script()
     }
 
-    /// A key that a command of this client reads inside the module is not tracked: it would never hear of a change.
+    /// Whether the client uses `CLIENT TRACKING`. It would get no invalidations for keys that it reads inside the
+    /// module.
     pub fn tracks(&self, client: u64) -> bool {
         self.trackers.borrow().contains(&client)
     }
