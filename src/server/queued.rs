@@ -3,41 +3,41 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-/// What the server has queued for a client as it came, so that no filter sees it run.
+/// A summary of the commands that the server has queued natively for a client. No filter sees them run.
 #[derive(Debug, Default)]
 pub struct Transaction {
     /// The database that a queued `SELECT` has chosen.
     database: Option<i32>,
-    /// There is a data command.
+    /// At least one data command is queued.
     pub has_data: bool,
     pub writes: bool,
     pub has_script: bool,
     pub has_writing_script: bool,
-    /// The names of the keys that its reads have named.
+    /// The hashes of the keys that the queued reads name.
     keys_read: Vec<u64>,
     reads_anything: bool,
 }
 
 impl Transaction {
-    /// The keys that it reads, by name; `None`: it may read anything.
+    /// The hashes of the keys that the transaction reads, or `None` if it may read any key.
     pub fn keys_read(self) -> Option<Vec<u64>> {
         (!self.reads_anything).then_some(self.keys_read)
     }
 }
 
-/// It may hold clients that are in no transaction, if the server has refused their `MULTI`; it lacks none that is in one.
+/// Contains every client that is in a transaction, and possibly clients whose `MULTI` the server has refused.
 #[derive(Default)]
 pub struct Queued {
     clients: RefCell<HashMap<u64, Transaction>>,
 }
 
 impl Queued {
-    /// The server has got the client's `MULTI`.
+    /// Records the client's `MULTI`.
     pub fn begin(&self, client: u64) {
         self.clients.borrow_mut().entry(client).or_default();
     }
 
-    /// The transaction was executed or discarded, or the client is gone.
+    /// Removes and returns the transaction when it is executed or discarded, or the client disconnects.
     pub fn end(&self, client: u64) -> Option<Transaction> {
         self.clients.borrow_mut().remove(&client)
     }
@@ -47,7 +47,8 @@ impl Queued {
         self.clients.borrow().contains_key(&client)
     }
 
-    /// The client that `sender` finds, if its commands are queued. It is not asked for while nobody is in a transaction.
+    /// Returns the client that `sender` finds, if it may be in a transaction. Skips `sender` while no transaction is
+    /// open.
     pub fn client(&self, sender: impl Fn() -> Option<u64>) -> Option<u64> {
         let clients = self.clients.borrow();
         if clients.is_empty() {
@@ -56,7 +57,7 @@ impl Queued {
         sender().filter(|client| clients.contains_key(client))
     }
 
-    /// A command that may write was queued as it came.
+    /// Records a natively queued command that may write.
     pub fn add_write(&self, client: u64) {
         self.change(client, |transaction| {
             transaction.has_data = true;
@@ -64,7 +65,7 @@ impl Queued {
         });
     }
 
-    /// A command that only reads was queued as it came: `keys`, by name; `None`: it may read anything.
+    /// Records a natively queued read with the hashes of its keys. `None` means that it may read any key.
     pub fn add_read(&self, client: u64, keys: Option<Vec<u64>>) {
         self.change(client, |transaction| {
             transaction.has_data = true;
@@ -73,7 +74,7 @@ impl Queued {
         });
     }
 
-    /// The command that was queued last runs a script.
+    /// Records that the last queued command runs a script.
     pub fn add_script(&self, client: u64, may_write: bool) {
         self.change(client, |transaction| {
             transaction.has_script = true;
@@ -92,7 +93,7 @@ impl Queued {
         }
     }
 
-    /// The database in which the client's next queued command will work; `None`: in the one that the client has selected.
+    /// The database of the last queued `SELECT`, or `None` if the client's current database applies.
     pub fn database(&self, client: u64) -> Option<i32> {
         self.clients.borrow().get(&client)?.database
     }
