@@ -32,7 +32,7 @@ use std::time::Duration;
 
 const MODULE_VERSION: c_int = 1;
 
-/// Called by the server.
+/// The module's entry point, called by the server.
 ///
 /// # Safety
 /// The arguments are those that the server passes to a module's load function.
@@ -60,9 +60,9 @@ pub unsafe extern "C" fn RedisModule_OnLoad(ctx: Context, argv: *mut Text, argc:
     }
 }
 
-/// The module is there already. `CONFIG REWRITE` writes a `loadmodule` into the main file also when that of an included file or
-/// of the command line counts: with an error, the server would end at its next start. So what is loaded a second time is a
-/// module of another name that does nothing.
+/// Handles a second load of the module. `CONFIG REWRITE` writes `loadmodule` to the main file even if it came from an
+/// included file or the command line, so failing here would stop the next startup. During startup the duplicate is
+/// therefore registered as an empty module under another name.
 unsafe fn load_again(ctx: Context) -> c_int {
     let is_starting = existing_data::is_starting(ctx);
     let names = [c"raft-again", c"raft-again-2", c"raft-again-3"].into_iter().filter(|_| is_starting);
@@ -81,8 +81,7 @@ unsafe fn load_again(ctx: Context) -> c_int {
     ffi::ERR
 }
 
-/// Called by the server for `MODULE UNLOAD`, which this refuses: the server would go on answering, and nobody else had what
-/// it has written.
+/// Refuses `MODULE UNLOAD`: the server would keep accepting writes without replicating them.
 #[no_mangle]
 pub extern "C" fn RedisModule_OnUnload(_: Context) -> c_int {
     ffi::log_line(
@@ -129,7 +128,7 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
     start(ctx, setup, links, found, table)
 }
 
-/// What the node is called and where it lives.
+/// Determines the node's addresses, log directory and local secrets.
 fn setup(ctx: Context, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup, String> {
     let (plain, in_tls) =
         (server_port(ctx, "port"), server_port(ctx, "tls-port").filter(|_| settings.tls_enabled));
@@ -137,7 +136,7 @@ fn setup(ctx: Context, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup,
     if settings.tls_enabled && in_tls.is_none() {
         log::warn!("raft.tls-enabled is yes, but tls-port is 0: no other node can join through this one");
     }
-    // Whoever asks this node to join, or is sent to it, must find TLS there.
+    // Joining nodes and redirected clients must find TLS at the announced port.
     let announced = in_tls.unwrap_or(port);
     let address = addresses::announced(binds, settings, announced)?;
     let parsed = HostPort::parse(&address).map_err(|error| format!("addr '{address}': {error}"))?;
@@ -181,7 +180,7 @@ const NO_PORT: &str =
     "port is 0: raft reads the server's replication stream over a port of its own; set port, or tls-port \
                        with raft.tls-enabled yes";
 
-/// Where the server listens by this setting. `None`: nowhere, or it does not know the setting.
+/// The port in `setting`, or `None` if it is 0 or the server has no such setting.
 fn server_port(ctx: Context, setting: &str) -> Option<u16> {
     ffi::config_get(ctx, setting).ok()?.parse().ok().filter(|port| *port != 0)
 }
@@ -192,7 +191,7 @@ fn random_hex() -> Result<String, String> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// The log's directory can be made and written to.
+/// Checks that the log's directory can be created and written to.
 fn check_directory(directory: &Path) -> Result<(), String> {
     let parent = if directory.exists() { directory } else { directory.parent().unwrap_or(Path::new("/")) };
     let probe = parent.join(format!(".raft-probe-{}", std::process::id()));
@@ -247,7 +246,7 @@ fn register_commands(ctx: Context) -> Result<(), String> {
     ffi::create_command(ctx, c"RAFT.CAPTURE", capture_command, no_auth)
 }
 
-/// `RAFT.CAPTURE <secret>`: this connection is the module's own capture link and may do anything.
+/// `RAFT.CAPTURE <secret>`: authenticates the module's own capture link, with all rights.
 unsafe extern "C" fn capture_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     let state = main_thread::get();
     let words = ffi::arguments(argv, argc);
@@ -268,7 +267,7 @@ unsafe extern "C" fn capture_command(ctx: Context, argv: *mut Text, argc: c_int)
     }
 }
 
-/// Everything was checked: from here on nothing is expected to fail.
+/// Starts the module after all checks have passed. Nothing here is expected to fail.
 fn start(
     ctx: Context,
     setup: Setup,
@@ -288,7 +287,7 @@ fn start(
     ));
     let capture_user = capture_user()?;
     if found.is_some() {
-        // Before the first client can wait for anything: becoming a replica ends whoever waits.
+        // Follow before any client can block, because becoming a replica fails all blocked clients.
         bridge.tell_main(ToMain::Follow { port: links.feed_port() });
     }
     main_thread::set(MainThread {
@@ -369,11 +368,11 @@ fn start(
     started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
 }
 
-/// The raft thread. A node that cannot trust its state stops the server: it starts again from what is on disk.
+/// The main function of the raft thread. A fatal error stops the server, which recovers from disk at its next start.
 fn run(runtime: Runtime) {
     if let Err(fatal) = runtime.run() {
         log::error!("stopping the server: {fatal}");
-        // At once, as a crash would: nothing may be done with a state that is not trusted, not even cleaning up.
+        // Exit without cleanup, as in a crash, because the state can no longer be trusted.
         // SAFETY: ends the process.
         unsafe { libc::_exit(1) };
     }
@@ -464,7 +463,7 @@ fn subscribe(ctx: Context, wake_fd: c_int) -> Result<(), String> {
     }
 }
 
-/// Another module was loaded or unloaded: it brings or takes commands.
+/// Rebuilds the command table after another module was loaded or unloaded.
 unsafe extern "C" fn on_module_change(ctx: Context, _: raw::RedisModuleEvent, _: u64, _: *mut c_void) {
     match command_table(ctx, &module_settings::current()) {
         Ok(table) => *main_thread::get().table.borrow_mut() = table,
@@ -490,7 +489,7 @@ fn look_for_others(ctx: Context) {
 
 fn on_settings(settings: &Settings) -> Result<(), String> {
     let state = main_thread::get();
-    // Only then: what else is changed has nothing to do with the certificates as they are now.
+    // Load the certificates only if `tls-enabled` has changed: bad files must not fail an unrelated change.
     let encryption = match settings.tls_enabled == state.tls_enabled.get() {
         true => None,
         false => Some(tls::encryption(state.context, settings)?),
@@ -501,7 +500,7 @@ fn on_settings(settings: &Settings) -> Result<(), String> {
         Err(error) => log::error!("cannot read the server's commands again: {error}"),
     }
     if settings.follower_proxy && state.roles.is_member() {
-        // Not from within `CONFIG SET`, as it may set something itself.
+        // Deferred, because `reserve` may itself call `CONFIG SET`.
         state.timers.after(state.context, Duration::ZERO, descriptors::reserve);
     }
     if let Some(encryption) = encryption {
