@@ -1,8 +1,7 @@
-//! The few calls of the module API that the rest of this room needs, with Rust types.
+//! Wrappers with Rust types for the calls of the module API that this module needs.
 //!
-//! Every function here runs on the server's main thread, inside a callback that was given the context it passes
-//! on; that is what makes the calls sound. Functions that the module API has had since 7.0 are taken for granted
-//! (the load fails without them).
+//! The calls are sound because they run on the server's main thread, inside the callback that received their context.
+//! Functions that the module API has had since Redis 7.0 are assumed to exist; the load fails without them.
 
 use crate::resp::{parse_reply, Reply};
 use crate::server::commands::Tree;
@@ -45,7 +44,7 @@ pub fn arguments<'a>(argv: *mut Text, argc: c_int) -> &'a [Text] {
     unsafe { std::slice::from_raw_parts(argv, argc as usize) }
 }
 
-/// The argument as UTF-8; what is not UTF-8 is shown as replacement characters.
+/// The argument as a `String`, with replacement characters for invalid UTF-8.
 pub fn lossy(text: Text) -> String {
     String::from_utf8_lossy(bytes(text)).into_owned()
 }
@@ -61,7 +60,7 @@ impl OwnedText {
         })
     }
 
-    /// Another reference to the same string, to be given away.
+    /// Returns a new reference to the string, which the receiver must free.
     pub fn share(&self) -> Text {
         // SAFETY: the string is alive; retaining without a context adds a reference that the receiver drops.
         unsafe { api!(RedisModule_RetainString)(null_mut(), self.0) };
@@ -82,19 +81,19 @@ pub type Answered = unsafe extern "C" fn(Context, *mut raw::RedisModuleCallReply
 pub struct CallReply(*mut raw::RedisModuleCallReply);
 
 impl CallReply {
-    /// `reply`: the caller's to free.
+    /// Takes ownership of `reply`.
     pub fn own(reply: *mut raw::RedisModuleCallReply) -> CallReply {
         CallReply(reply)
     }
 
-    /// The command has blocked the client that it was called for, and will be answered later.
+    /// Whether the command has blocked, so that its real reply comes later.
     pub fn is_promise(&self) -> bool {
         self.kind() == raw::REDISMODULE_REPLY_PROMISE as c_int
     }
 
-    /// `answered` will be called with the reply, its to free, and `data`. Only for a promise.
+    /// Registers `answered` on a promise. It is called with `data` and the reply, which it must free.
     pub fn then(&self, answered: Answered, data: *mut c_void) {
-        // SAFETY: a promise, which servers that have this function give.
+        // SAFETY: the reply is a promise, and every server that returns promises has this function.
         unsafe { api!(RedisModule_CallReplyPromiseSetUnblockHandler)(self.0, Some(answered), data) };
     }
 
@@ -126,7 +125,7 @@ impl CallReply {
         parse_reply(bytes).ok().flatten().map(|(reply, _)| reply)
     }
 
-    /// Whether it is an array in which something is nil.
+    /// Whether the reply is an array with a nil element.
     pub fn has_null(&self) -> bool {
         if self.kind() as isize != raw::REDISMODULE_REPLY_ARRAY {
             return false;
@@ -141,7 +140,7 @@ impl CallReply {
         }
     }
 
-    /// Zero, or `false` where the client speaks RESP3.
+    /// Whether the reply is 0, or `false` in RESP3.
     pub fn is_no(&self) -> bool {
         // SAFETY: the reply is alive, and of the type that is asked for.
         match self.kind() as isize {
@@ -210,14 +209,14 @@ impl Drop for CallReply {
     }
 }
 
-/// Runs `name` with `args` as `format` says (the format must end in `v`).
-/// `None`: the server refused the call itself, and `errno` says why.
+/// Runs the command `name` with the flags in `format`, which must end in `v`. Returns `None` and sets `errno` if the
+/// server refuses the call itself.
 pub fn call_vector(ctx: Context, name: &CStr, format: &CStr, args: &[Text]) -> Option<CallReply> {
     // SAFETY: the format's only variadic part is `v`: a pointer to live strings and their number as size_t.
     let reply = unsafe {
         api!(RedisModule_Call)(ctx, name.as_ptr(), format.as_ptr(), args.as_ptr() as *mut Text, args.len())
     };
-    // Not `then_some`: a reply that is null would be made, and freed.
+    // `then_some` would construct a null `CallReply`, and free it on drop.
     (!reply.is_null()).then(|| CallReply(reply))
 }
 
@@ -258,13 +257,13 @@ pub fn reply_status(ctx: Context, message: &str) -> c_int {
     unsafe { api!(RedisModule_ReplyWithSimpleString)(ctx, message.as_ptr()) }
 }
 
-/// This argument of the command that runs is shown to nobody. One that is not there is no matter.
+/// Hides an argument of the running command from `MONITOR` and the slow log. A position out of range is ignored.
 pub fn redact(ctx: Context, position: usize) {
     // SAFETY: plain call.
     unsafe { api!(RedisModule_RedactClientCommandArgument)(ctx, position as c_int) };
 }
 
-/// Of RESP2; of RESP3 it is the one null.
+/// Replies with a null array in RESP2, or with null in RESP3.
 pub fn reply_null_array(ctx: Context) -> c_int {
     // SAFETY: plain call.
     unsafe { api!(RedisModule_ReplyWithNullArray)(ctx) }
@@ -280,13 +279,13 @@ pub fn reply_bulk(ctx: Context, content: &[u8]) -> c_int {
     unsafe { api!(RedisModule_ReplyWithStringBuffer)(ctx, content.as_ptr().cast(), content.len()) }
 }
 
-/// `length` replies must follow.
+/// Begins an array. `length` replies must follow.
 pub fn reply_array(ctx: Context, length: usize) -> c_int {
     // SAFETY: plain values.
     unsafe { api!(RedisModule_ReplyWithArray)(ctx, length as _) }
 }
 
-/// `pairs` times two replies must follow.
+/// Begins a map. Two replies must follow for each of the `pairs`.
 pub fn reply_map(ctx: Context, pairs: usize) -> c_int {
     // SAFETY: plain values.
     unsafe { api!(RedisModule_ReplyWithMap)(ctx, pairs as _) }
@@ -302,13 +301,13 @@ pub fn client_id(ctx: Context) -> u64 {
     unsafe { api!(RedisModule_GetClientId)(ctx) }
 }
 
-/// Whether what the client says, and hears, cannot be read on its way.
+/// Whether the calling client is connected over TLS.
 pub fn client_talks_tls(ctx: Context) -> bool {
     let flag = u64::from(raw::REDISMODULE_CLIENTINFO_FLAG_SSL);
     client_info(client_id(ctx)).is_some_and(|info| info.flags & flag != 0)
 }
 
-/// Whether the server queues what the client sends.
+/// Whether a connected client is between `MULTI` and `EXEC`.
 pub fn is_in_transaction(client: u64) -> bool {
     has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_MULTI)
 }
@@ -357,12 +356,12 @@ pub fn keys(ctx: Context, command: &[Text]) -> Vec<Text> {
     }
 }
 
-/// By the key specifications of the server's table. For streams the module API asks an older function of the server, and that finds
-/// none where a newer option stands before them (Redis 8.4 to 8.8, `XREADGROUP .. CLAIM`).
+/// Finds the keys of a stream read by `COMMAND GETKEYS`. The module API uses an older parser for these commands, which
+/// finds no keys after a newer option (Redis 8.4 to 8.8, `XREADGROUP .. CLAIM`).
 fn keys_by_table(ctx: Context, command: &[Text]) -> Vec<Text> {
     let reads = |name: &[u8]| command.first().is_some_and(|word| bytes(*word).eq_ignore_ascii_case(name));
     if !reads(b"xreadgroup") && !reads(b"xread") {
-        return Vec::new(); // it has none, and the server would count an error
+        return Vec::new(); // the command has no keys, and the server would count an error
     }
     let get_keys = OwnedText::new(b"GETKEYS");
     let reply = call_vector(ctx, c"COMMAND", c"Ev", &[&[get_keys.0], command].concat());
@@ -380,13 +379,13 @@ pub fn selected_database(ctx: Context) -> c_int {
     unsafe { api!(RedisModule_GetSelectedDb)(ctx) }
 }
 
-/// Whether the server has a database of this number. `ctx`: a lasting one.
+/// Whether the server has a database of this number. `ctx` must come from [`lasting_context`].
 pub fn has_database(ctx: Context, database: c_int) -> bool {
     let selected = selected_database(ctx);
     select_database(ctx, database) && select_database(ctx, selected)
 }
 
-/// Works on this database from now on, and so does the client whose command runs. False: there is none.
+/// Selects `database` for the context and its client. Returns `false` if it does not exist.
 pub fn select_database(ctx: Context, database: c_int) -> bool {
     // SAFETY: plain values; the server checks the number.
     unsafe { api!(RedisModule_SelectDb)(ctx, database) == OK }
@@ -397,10 +396,10 @@ pub fn is_stream(ctx: Context, database: c_int, key: Text) -> bool {
     kind_of(ctx, database, key) == raw::REDISMODULE_KEYTYPE_STREAM as c_int
 }
 
-/// The server tries again whoever is blocked on `key` in `database`.
+/// Makes the server retry the clients that are blocked on `key` in `database`.
 pub fn signal_ready(ctx: Context, database: c_int, key: Text) {
     let selected = selected_database(ctx);
-    // SAFETY: the key is alive; a client has selected the database, and the context's own comes back.
+    // SAFETY: the key is alive, a client has selected `database` before, and the context's database is restored.
     unsafe {
         api!(RedisModule_SelectDb)(ctx, database);
         api!(RedisModule_SignalKeyAsReady)(ctx, key);
@@ -408,11 +407,11 @@ pub fn signal_ready(ctx: Context, database: c_int, key: Text) {
     }
 }
 
-/// `REDISMODULE_KEYTYPE_*` of `key` in `database`. If its time is over it is deleted by that.
+/// The `REDISMODULE_KEYTYPE_*` of `key` in `database`. The lookup deletes the key if it has expired.
 pub fn kind_of(ctx: Context, database: c_int, key: Text) -> c_int {
     let selected = selected_database(ctx);
-    // SAFETY: the key is alive, and what is opened is closed; both databases are such that a client has selected them, and the
-    // context's own comes back.
+    // SAFETY: the key is alive, its handle is closed, the server checks the database number, and the context's database
+    // is restored.
     unsafe {
         api!(RedisModule_SelectDb)(ctx, database);
         let opened = api!(RedisModule_OpenKey)(ctx, key, raw::REDISMODULE_READ as c_int);
@@ -442,7 +441,7 @@ pub fn replicate(ctx: Context, name: &CStr, words: &[&CStr]) {
     replicate_texts(ctx, name, &args);
 }
 
-/// The same with the server's own strings.
+/// Like [`replicate`], with server strings as arguments.
 pub fn replicate_texts(ctx: Context, name: &CStr, args: &[Text]) {
     // SAFETY: the format's only variadic part is `v`: a pointer to live strings and their number as size_t.
     let result =
@@ -465,7 +464,7 @@ pub fn next_turn(callback: unsafe extern "C" fn(*mut c_void)) {
     assert_eq!(result, OK, "adding a one-shot callback only fails without a callback");
 }
 
-/// Writes a line to the server's log; any thread may.
+/// Writes a line to the server's log. May be called from any thread.
 pub fn log_line(level: &CStr, message: &str) {
     let message: String = message.chars().map(|c| if c == '\0' { ' ' } else { c }).collect();
     let message = CString::new(message).expect("zeros were replaced");
@@ -501,13 +500,13 @@ pub fn is_before(major: c_int, minor: c_int, patch: c_int) -> bool {
     unsafe { api!(RedisModule_GetServerVersion)() < (major << 16 | minor << 8 | patch) }
 }
 
-/// Whether the server is Redis 7.2 or newer, as every Valkey is: it lets modules say which ACL categories their commands are in.
+/// Whether the server is Redis 7.2 or newer, or Valkey. Detected by an API function that 7.2 introduced.
 pub fn is_since_7_2() -> bool {
     // SAFETY: set while the module is loaded, and never after.
     unsafe { raw::RedisModule_SetCommandACLCategories }.is_some()
 }
 
-/// Puts a command of the module into ACL categories, where the server has that.
+/// Puts a command of the module into ACL categories, if the server supports that.
 pub fn categorize(ctx: Context, name: &CStr, categories: &CStr) -> Result<(), String> {
     // SAFETY: as above; the command is the module's own, and the module is being loaded.
     let result = unsafe {
