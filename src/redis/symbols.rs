@@ -1,16 +1,15 @@
-//! The only use of anything outside the module API: functions that every supported server exports.
+//! Calls to functions that the supported servers export outside the module API.
 //!
-//! Holding a reply means that the server goes on executing what a client has sent, but neither reads from nor
-//! writes to its socket. `RedisModule_BlockClient` cannot do that: it stops the client's pipeline after each
-//! command and is not allowed inside EXEC. The server's own `protectClient` does exactly that, and has done so
-//! since Redis 4; it is what keeps a client in place while a slow script or DEBUG RELOAD runs.
+//! To hold a reply, the server must keep executing the commands it has received, but neither read from nor write to the
+//! socket. `RedisModule_BlockClient` cannot do that: it stops a pipeline after each command, and is not allowed inside
+//! `EXEC`. The server's own `protectClient` has done exactly that since Redis 4, for slow scripts and `DEBUG RELOAD`.
 //!
-//! A snapshot must not land in the user's `dbfilename`, and neither `BGSAVE` takes a name nor may the setting be changed
-//! (it is protected since 7.0). The server's own `rdbSaveBackground` takes one.
+//! A snapshot must not overwrite the user's `dbfilename`. `BGSAVE` takes no file name, and the setting is protected
+//! since 7.0, so the module calls `rdbSaveBackground`, which takes one.
 //!
-//! A `MULTI` or `WATCH` that has waited for a leader comes back in a callback of this module, where no command can begin a transaction
-//! of the client: `multiCommand`, `initClientMultiState` and `watchForKey` are what the server's own commands call. And an `EXEC` that
-//! must not be executed has to end the transaction all the same: `discardTransaction`.
+//! A `MULTI` or `WATCH` that has waited for a leader resumes in a module callback, where no command can begin a
+//! transaction for the client. So the module calls `multiCommand`, `initClientMultiState` and `watchForKey`, as the
+//! server's own commands do. `discardTransaction` ends a transaction whose `EXEC` must not run.
 
 use super::ffi::Text;
 use std::ffi::{c_char, c_int, c_void, CStr, CString};
@@ -23,8 +22,8 @@ type Ask = unsafe extern "C" fn(*mut c_void) -> c_int;
 type Write = unsafe extern "C" fn(*mut c_void, c_int) -> c_int;
 type Unblock = unsafe extern "C" fn(*mut c_void, *const c_char);
 type Watch = unsafe extern "C" fn(*mut c_void, Text);
-/// Requirements (0: everything), file name in the server's directory, replication position to note (none), flags (0).
-/// 7.0 knows three of the four; by the C calling convention the last one is then ignored.
+/// The arguments are the requirements (0 for everything), a file name in the server's directory, replication
+/// information (null) and flags (0). Redis 7.0 takes only three, and ignores the last by the C calling convention.
 type Save = unsafe extern "C" fn(c_int, *const c_char, *mut c_void, c_int) -> c_int;
 
 struct Symbols {
@@ -70,7 +69,7 @@ pub fn find() -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a function is the server's own, not that of a library or of another module; to be asked after [`find`].
+/// Whether `function` belongs to the server's executable rather than a library or module. Call this after [`find`].
 pub fn is_of_server(function: usize) -> bool {
     // SAFETY: looks addresses up among what is loaded, and writes into a structure of this function.
     let program = |address: *const c_void| unsafe {
@@ -81,7 +80,7 @@ pub fn is_of_server(function: usize) -> bool {
     known.is_some() && known == program(function as *const c_void)
 }
 
-/// Where the running program has this function or variable.
+/// The address of a function or variable in the running program.
 pub(super) fn symbol(name: &CStr) -> Result<*mut c_void, String> {
     // SAFETY: a lookup by a C string among the symbols of the running program.
     let found = unsafe { libc::dlsym(libc::RTLD_DEFAULT, name.as_ptr()) };
@@ -94,7 +93,7 @@ pub(super) fn symbol(name: &CStr) -> Result<*mut c_void, String> {
     }
 }
 
-/// The server's own client of this id; null if none is connected, as those of scripts and modules are not.
+/// The connected client with this id, or null. The internal clients of scripts and modules are not found.
 pub(super) fn client(id: u64) -> *const c_void {
     let symbols = SYMBOLS.get().expect("found at load");
     // SAFETY: the server's main thread.
@@ -114,26 +113,27 @@ fn with_client(id: u64, act: impl FnOnce(&Symbols) -> Act) -> bool {
     true
 }
 
-/// Forks a child that writes the dataset, as it is now, into the file. False: another child runs, or there is no fork.
+/// Forks a child that dumps the current dataset to `file`. Returns `false` if another child runs or the fork fails.
 pub fn save_in_background(file: &CStr) -> bool {
     let symbols = SYMBOLS.get().expect("found at load");
     // SAFETY: the server's main thread; the name is copied by the fork, the null position is allowed.
     unsafe { (symbols.save)(0, file.as_ptr(), std::ptr::null_mut(), 0) == 0 }
 }
 
-/// Nothing is read from or written to the client until [`unprotect`]. False: it is gone.
+/// Stops reading from and writing to the client until [`unprotect`]. Returns `false` if the client is gone.
 pub fn protect(id: u64) -> bool {
     with_client(id, |symbols| symbols.protect)
 }
 
-/// `protectClient` sets a bit in the client, which keeps the server from writing to it, and tells the kernel not to report what it sends.
-/// The bit alone costs a small part of that. Which one it is depends on the build, so it is found out with the first client that is
-/// protected: among its first words exactly one has one more bit then.
+/// The word offset and mask of the flag by which `protectClient` stops writes to a client. Setting only the flag is
+/// much cheaper than the function, which also removes the socket from the event loop. The position depends on the
+/// build, so it is learned from the first client that is silenced: `protectClient` sets exactly one bit in its first
+/// words.
 static SILENCING: OnceLock<(usize, u64)> = OnceLock::new();
-/// A client is larger than that in every server.
+/// The client structure is larger than this in every server.
 const SEARCHED_WORDS: usize = 16;
 
-/// Nothing is written to the client until [`unprotect`]. It has no replies that were not written before.
+/// Stops writing to the client until [`unprotect`]. The client must have no unsent replies from earlier turns.
 pub fn silence(id: u64) {
     let symbols = SYMBOLS.get().expect("found at load");
     // SAFETY: the server's main thread, which alone changes its clients as long as `io-threads` is 1; the client is looked up by id,
@@ -225,33 +225,33 @@ pub fn unblock_with_error(id: u64, error: &str) {
     }
 }
 
-/// `MULTI` of this client, which is in no transaction; the server answers it. False: it is gone.
+/// Runs `MULTI`, including its reply, for a client that is in no transaction. Returns `false` if the client is gone.
 pub fn begin_transaction(id: u64) -> bool {
     with_client(id, |symbols| symbols.multi)
 }
 
-/// What the server has queued for this client is not executed. False: it is gone.
+/// Discards the client's transaction. Returns `false` if the client is gone.
 pub fn discard_transaction(id: u64) -> bool {
     with_client(id, |symbols| symbols.discard)
 }
 
-/// The next transaction of this client, which is in none, fails if this key has changed by then.
+/// Watches `key`, as `WATCH` does, for a client that is in no transaction.
 pub fn watch(id: u64, key: Text) {
     let symbols = SYMBOLS.get().expect("found at load");
     // SAFETY: the server's main thread; the client is looked up by id, and the server takes a reference of its own to the key.
     unsafe {
         let client = (symbols.lookup)(id);
         if !client.is_null() {
-            // Since Valkey 8.1 a client has no place for its keys before this. What it has is kept, but for the count of the
-            // commands in a transaction, which is 0.
+            // Since Valkey 8.1 this call allocates the list of watched keys. It keeps existing state, except for the
+            // count of queued commands, which is 0 anyway.
             (symbols.make_watching)(client);
             (symbols.watch)(client, key);
         }
     }
 }
 
-/// Makes it 1970 for the commands of the running callback, so that nothing has expired. Only for a forked child of Valkey: the server
-/// reads the time of commands from the outermost *execution unit*, which is the callback's.
+/// Sets the time for this callback's commands to 1970, so that nothing counts as expired. Use it only in a forked child
+/// of Valkey, which takes that time from the outermost *execution unit*, here the callback's.
 pub fn turn_clock_back() -> Result<(), String> {
     type Exit = unsafe extern "C" fn();
     type Enter = unsafe extern "C" fn(sets_time: c_int, time_us: i64);
