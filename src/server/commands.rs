@@ -1,14 +1,14 @@
-//! What a command is to the module, by the server's own command table (`COMMAND`), not by a list of our own.
+//! Classifies commands by the server's own command table (`COMMAND`), so that the module needs no list of them.
 //!
-//! The rule: `write` in the flags makes a write, `readonly` a read, both with `blocking` a blocking command, anything
-//! else is local: it touches the connection or this server, not the dataset. What the flags do not say is listed in
-//! [`exception`], with the reason. Classifying is done for every command of every client: it takes one hash lookup
-//! (two for commands with subcommands) and no allocation.
+//! The flag `write` makes a command a write, `readonly` a read, and either with `blocking` a blocking command. Any
+//! other command is local: it affects the connection or this server, not the dataset. [`exception`] lists the commands
+//! whose flags are not enough, with reasons. Every command of every client is classified, so this takes one hash lookup
+//! (two with a subcommand) and no allocation.
 
 use super::scripts;
 use rustc_hash::FxHashMap;
 
-/// A reply of the server, in neutral form.
+/// A reply of the server, independent of the module API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tree {
     Array(Vec<Tree>),
@@ -17,7 +17,7 @@ pub enum Tree {
     Nil,
 }
 
-/// What is to be done with a command.
+/// How the module handles a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Class {
     /// The server itself will refuse it: unknown, unknown subcommand, or wrong number of arguments. Leave it alone.
@@ -28,15 +28,15 @@ pub enum Class {
     Write,
     /// `PUBLISH`, `SPUBLISH`: replicated, but messages are not part of the dataset: delivered at once, as in Redis.
     Publish,
-    /// May wait for a key when [`blocks`] says so; else a write or a read, as `write` says.
+    /// May wait for a key if [`CommandTable::blocks`] says so. `write` tells whether it is a write or a read.
     Blocking {
         write: bool,
     },
     /// `MULTI` and `WATCH`: redirected on a node that does not lead, native on a leader.
     Transaction,
-    /// Would change who replicates from whom: refused.
+    /// Would change the replication topology, and is refused.
     Replication,
-    /// `REPLCONF`: refused, except on the module's own capture link.
+    /// `REPLCONF`: left to the server, because the module's own replication links use it.
     ReplConf,
     /// `CLUSTER`: answered by the module.
     Cluster,
@@ -68,18 +68,18 @@ const MAX_NAME_BYTES: usize = 64;
 const NEEDED: &[&str] =
     &["bgsave", "client", "config", "exec", "info", "mset", "multi", "psync", "replconf", "replicaof"];
 
-/// What the table says of a command.
+/// The properties of a command in the table.
 #[derive(Clone, Copy, Debug)]
 pub struct Known {
     pub class: Class,
-    /// The server refuses it when the memory is full, also at the `EXEC` of a transaction with it.
+    /// The server refuses the command when memory is full, and also the `EXEC` of a transaction that contains it.
     pub denies_oom: bool,
-    /// A module brings it.
+    /// The command belongs to a module.
     pub is_foreign: bool,
-    /// A read or a write of which the filter need not know more than that.
+    /// An ordinary read or write, which can take the filter's fast path.
     pub is_plain: bool,
-    /// Position of its first key, position of its last one (from the end, if negative), and their distance. `None`: it has none, or
-    /// they stand where its options say.
+    /// The positions of the first and last key (from the end, if negative), and the step between keys. `None` if the
+    /// command has no keys, or their positions depend on its options.
     keys: Option<(usize, i64, usize)>,
 }
 
@@ -87,7 +87,8 @@ const UNKNOWN: Known =
     Known { class: Class::Unknown, denies_oom: false, is_foreign: false, is_plain: false, keys: None };
 
 impl Known {
-    /// Positions of the keys among `count` words, the name included. `None`: the table does not say.
+    /// The positions of the keys among `count` words, including the name. Returns `None` if the table does not give
+    /// them.
     pub fn keys(&self, count: usize) -> Option<impl Iterator<Item = usize>> {
         let (first, last, step) = self.keys?;
         let last = if last < 0 { count.checked_add_signed(last as isize)? } else { last as usize };
@@ -95,15 +96,15 @@ impl Known {
     }
 }
 
-/// Whether a command may give the fields of a hash a time to live, or bring a hash that has such fields.
+/// Whether a command may give hash fields a time to live, or restore a hash with such fields.
 pub fn lets_fields_expire(name: &[u8]) -> bool {
     [&b"hexpire"[..], b"hpexpire", b"hexpireat", b"hpexpireat", b"hsetex", b"hgetex", b"restore"]
         .iter()
         .any(|known| name.eq_ignore_ascii_case(known))
 }
 
-/// Whether the filter looks for a command by its name: scripts and what brings them, commands that let fields expire, those that
-/// single servers replicate wrongly, and the flushes, which block their client since Redis 7.4.
+/// Whether the command needs the filter's slow path: commands that run or load scripts, let fields expire, or are
+/// replicated wrongly by some servers, and the flushes, which block their client since Redis 7.4.
 fn is_looked_for(name: &str) -> bool {
     let bytes = name.as_bytes();
     let is_replicated_wrongly = matches!(name, "hmget" | "hincrbyfloat" | "move" | "copy" | "vadd");
@@ -112,24 +113,24 @@ fn is_looked_for(name: &str) -> bool {
 }
 
 struct Entry {
-    /// As in `COMMAND`: exact when positive, the least when negative; the name counts.
+    /// The number of words including the name, as in `COMMAND`: exact if positive, a minimum if negative.
     arity: i64,
     known: Known,
-    /// By the word after the command, in lower case. `None` for a command that takes none.
+    /// The subcommands by their lower-case name, or `None` if the command has none.
     subcommands: Option<Names>,
 }
 
-/// Clients choose what is looked up but not what is stored, so that collisions cannot be piled up.
+/// A fast hash is safe here: clients cannot insert names, so they cannot pile up collisions.
 type Names = FxHashMap<Box<[u8]>, Entry>;
 
-/// What the server knows of its commands.
+/// The server's commands and their properties.
 pub struct CommandTable {
     entries: Names,
-    /// The options of `XREAD` and `XREADGROUP`, in lower case, and how many words each takes with its own.
+    /// The lower-case options of `XREAD` and `XREADGROUP`, each with its number of words including its name.
     stream_options: Vec<(Box<[u8]>, usize)>,
 }
 
-/// Those that every server has.
+/// The stream options that every supported server has.
 const STREAM_OPTIONS: [(&str, usize); 4] = [("block", 2), ("count", 2), ("group", 3), ("noack", 1)];
 
 impl CommandTable {
@@ -158,7 +159,7 @@ impl CommandTable {
         Ok(CommandTable { entries, stream_options })
     }
 
-    /// Adds the options that the reply of `COMMAND DOCS XREAD XREADGROUP` tells of.
+    /// Adds the options listed in the reply of `COMMAND DOCS XREAD XREADGROUP`.
     pub fn learn_options(&mut self, docs: &Tree) {
         for name in ["xread", "xreadgroup"] {
             let arguments = field(docs, name).and_then(|command| field(command, "arguments"));
@@ -171,8 +172,8 @@ impl CommandTable {
         }
     }
 
-    /// Whether a command of class [`Class::Blocking`] may wait. `XREAD` and `XREADGROUP` do only with `BLOCK`, which
-    /// stands among the options before `STREAMS`; the others always may.
+    /// Whether a command of class [`Class::Blocking`] may wait. `XREAD` and `XREADGROUP` need the option `BLOCK` before
+    /// `STREAMS`; all others may always wait.
     pub fn blocks<A: AsRef<[u8]>>(&self, arguments: &[A]) -> bool {
         let Some(name) = arguments.first() else { return false };
         let name = name.as_ref();
@@ -180,22 +181,23 @@ impl CommandTable {
         !reads_streams || self.stream_timeout(arguments).is_some()
     }
 
-    /// Where the timeout of an `XREAD` or `XREADGROUP` stands. A group may be called `block`.
+    /// The position of the timeout in an `XREAD` or `XREADGROUP`. The options are parsed, because a group may be named
+    /// `block`.
     pub fn stream_timeout<A: AsRef<[u8]>>(&self, arguments: &[A]) -> Option<usize> {
         let mut options = self.given_options(arguments);
         let position = options.find(|(_, name)| name.eq_ignore_ascii_case(b"block"))?.0;
         Some(position + 1).filter(|timeout| *timeout < arguments.len())
     }
 
-    /// Whether an `XREAD` or `XREADGROUP` that waits may be served although nothing is written: `CLAIM` takes what another
-    /// consumer has had for long enough. An option that this program has never heard of may do the like.
+    /// Whether a blocked `XREAD` or `XREADGROUP` can succeed without a write. `CLAIM` can, as it takes entries that
+    /// another consumer has left idle. Any other newer option is assumed to do the same.
     pub fn is_served_by_time<A: AsRef<[u8]>>(&self, arguments: &[A]) -> bool {
         let is_known =
             |name: &[u8]| STREAM_OPTIONS.iter().any(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
         self.given_options(arguments).any(|(_, name)| !is_known(name))
     }
 
-    /// The options of an `XREAD` or `XREADGROUP` with their positions, up to `STREAMS` or what the server will refuse.
+    /// The options of an `XREAD` or `XREADGROUP` with their positions, up to `STREAMS` or the first unknown word.
     fn given_options<'a, A: AsRef<[u8]>>(
         &'a self,
         arguments: &'a [A],
@@ -215,7 +217,7 @@ impl CommandTable {
         self.look_up(name, || second, argc).class
     }
 
-    /// The same, and all else that is known of it. `second` is asked for if it matters.
+    /// Like [`Self::classify`], but returns all properties. Calls `second` only if the command has subcommands.
     pub fn look_up<'w>(&self, name: &[u8], second: impl FnOnce() -> Option<&'w [u8]>, argc: usize) -> Known {
         let Some(mut entry) = lookup(&self.entries, name) else { return UNKNOWN };
         if let Some(subcommands) = &entry.subcommands {
@@ -236,7 +238,7 @@ impl CommandTable {
         }
     }
 
-    /// Whether a module brings it.
+    /// Whether the command belongs to a module.
     pub fn is_foreign(&self, name: &[u8], second: Option<&[u8]>) -> bool {
         self.find(name, second).is_some_and(|entry| entry.known.is_foreign)
     }
@@ -247,7 +249,7 @@ impl CommandTable {
         Some(subcommand.unwrap_or(entry))
     }
 
-    /// Whether the server finds `name` by the word behind it, too.
+    /// Whether the server also uses the second word to look this command up.
     pub fn has_subcommands(&self, name: &[u8]) -> bool {
         lookup(&self.entries, name).is_some_and(|entry| entry.subcommands.is_some())
     }
@@ -274,15 +276,15 @@ pub fn renamed(names: &[String], info: &Tree) -> Result<Vec<String>, TableError>
     }
 }
 
-/// The value behind `name` in a map, which is an array of names and values in turn.
+/// The value of `name` in a map, which is an array of alternating names and values.
 fn field<'a>(map: &'a Tree, name: &str) -> Option<&'a Tree> {
     let Tree::Array(parts) = map else { return None };
     let is_it = |pair: &&[Tree]| matches!(&pair[0], Tree::Text(text) if text == name);
     parts.chunks_exact(2).find(is_it).map(|pair| &pair[1])
 }
 
-/// The words by which an argument in the reply of `COMMAND DOCS` begins, and how many it has in all: one option, or one of
-/// several. `STREAMS` is none: it ends them.
+/// The token and word count of an argument in the reply of `COMMAND DOCS`, or of each of its alternatives. `STREAMS` is
+/// left out, because it ends the options.
 fn options(argument: &Tree) -> Vec<(Box<[u8]>, usize)> {
     let alternatives = match (field(argument, "type"), field(argument, "arguments")) {
         (Some(Tree::Text(kind)), Some(Tree::Array(alternatives))) if kind == "oneof" => alternatives,
@@ -363,7 +365,7 @@ fn is_ignored(name: &str, ignored: &[String]) -> bool {
 }
 
 fn class_by_flags(has_flag: impl Fn(&str) -> bool) -> Class {
-    // 7.0 keeps "may_replicate" to itself; where it is listed, it is as good as "write".
+    // Redis 7.0 does not list "may_replicate". Where it is listed, it counts as "write".
     let write = has_flag("write") || has_flag("may_replicate");
     let read = has_flag("readonly");
     if has_flag("blocking") && (write || read) {
@@ -377,9 +379,9 @@ fn class_by_flags(has_flag: impl Fn(&str) -> bool) -> Class {
     }
 }
 
-/// The commands whose class the flags do not tell. Subcommands are named in full.
+/// The class of a command whose flags are not enough to classify it. Subcommands are named in full.
 fn exception(name: &str) -> Option<Class> {
-    // They carry no flag, but tell of what FUNCTION LOAD wrote.
+    // These have no flag, but reveal the data that `FUNCTION LOAD` wrote.
     if matches!(name, "function|list" | "function|dump") {
         return Some(Class::Read);
     }
@@ -393,20 +395,20 @@ fn exception(name: &str) -> Option<Class> {
         "debug" => Class::Debug,
         "wait" | "waitaof" => Class::Wait,
         "shutdown" => Class::Shutdown,
-        // They carry no flag, since it depends on the script; the `_ro` forms are flagged as reads.
+        // These have no flag, because their access depends on the script. The `_ro` forms are flagged as reads.
         "eval" | "evalsha" | "fcall" => Class::Write,
         // Flagged as a read, but it writes the cached cardinality into the key and replicates that.
         "pfcount" => Class::Write,
         "publish" | "spublish" => Class::Publish,
         // Only "may replicate" on some servers; the script cache is each node's own, as in Redis.
         "script" => Class::Local,
-        // Flagged as a read, but it reads no key: the version, drawn.
+        // Flagged as a read, but it only prints the version and a picture.
         "lolwut" => Class::Local,
         _ => return None,
     })
 }
 
-/// The reply of `COMMAND` that the lines of `tests/fixtures/command-*.txt` tell of.
+/// Builds a reply of `COMMAND` from the lines of `tests/fixtures/command-*.txt`.
 #[cfg(any(test, fuzzing))]
 pub fn tree_of(fixture: &str) -> Tree {
     let mut commands: Vec<Vec<Tree>> = Vec::new();
@@ -584,7 +586,7 @@ mod tests {
         assert!(!table().blocks::<&[u8]>(&[]));
     }
 
-    /// As Redis 8.4 has them, and one that there is not yet.
+    /// The options of Redis 8.4, and an invented one.
     #[test]
     fn options_are_learned_from_the_server() {
         let text = |text: &str| Tree::Text(text.to_owned());
