@@ -1,4 +1,5 @@
-//! Ours beside plain servers, in one run on one machine: `redis-benchmark`, 16-byte values, medians of three.
+//! Compares the module with plain servers in one run on one machine: `redis-benchmark`, 16-byte values, medians of
+//! three.
 //!
 //! Run by `scripts/benchmark.sh`. Prints two tables in Markdown. Beside the throughput of each row stand the CPU time of
 //! all server processes per operation and the memory per node; the second table has that time for each thread. Where each

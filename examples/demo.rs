@@ -1,4 +1,4 @@
-//! What the module promises, before your eyes: three servers, writing clients, a dead leader, nothing lost.
+//! A demonstration: clients write to three servers, the leader is killed, and no acknowledged write is lost.
 //!
 //! Run by `scripts/demo.sh`. Everything happens on loopback, in temporary directories, on free ports.
 

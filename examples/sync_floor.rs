@@ -1,4 +1,4 @@
-//! The floor under every durable write on this machine: one 4 KiB `pwrite` and one `fdatasync`, over and over.
+//! Measures the minimum cost of a durable write on this machine: one 4 KiB `pwrite` and one `fdatasync`, repeated.
 //!
 //! Usage: `sync_floor [directory]` (default: the directory for temporary files, where the benchmark runs its servers).
 

@@ -1,4 +1,4 @@
-//! Commands that are forwarded to another node's server, which is played by the test.
+//! Forwarding of commands to another node's server, which the test simulates.
 
 mod link_support;
 

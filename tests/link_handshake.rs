@@ -1,4 +1,4 @@
-//! What strangers, damaged peers and peers of other clusters meet on the peer port.
+//! How the peer port treats unauthenticated connections, faulty peers and peers of other clusters.
 
 mod link_support;
 

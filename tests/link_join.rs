@@ -1,4 +1,4 @@
-//! The blocking request client, against servers that are played by threads.
+//! The blocking request client, against servers simulated by threads.
 
 mod link_support;
 

@@ -1,4 +1,4 @@
-//! A peer's process is killed: how soon the others know that it cannot be reached.
+//! How quickly the other nodes detect that a peer's process was killed.
 
 mod link_support;
 

@@ -1,4 +1,4 @@
-//! The two local links, against a server that is played by the test.
+//! The capture and feed links, against a server that the test simulates.
 
 mod link_support;
 

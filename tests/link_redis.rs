@@ -1,7 +1,7 @@
 //! Both local links against a real `redis-server`, through one change of roles and back.
 //!
-//! The feed takes connections of its own process only, and the stock server knows no `RAFT.PSYNC`: a relay in this
-//! process stands between them, which is what the module is in production.
+//! The feed accepts connections only from its own process, and a stock server has no `RAFT.PSYNC`. So a relay in this
+//! process takes the module's place between them.
 
 mod link_support;
 

@@ -1,4 +1,4 @@
-//! Links between nodes in TLS: who gets through, and who does not.
+//! TLS between nodes: which connections are accepted, and which are refused.
 
 mod certificates;
 mod link_support;

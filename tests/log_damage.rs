@@ -1,5 +1,5 @@
-//! One damage anywhere in a log: found clean, torn (only what nobody was promised is gone) or corrupt (named) -
-//! never a lost acknowledged entry, never a panic, never a false entry.
+//! A log with one damaged spot opens as clean, torn (only unacknowledged entries are lost) or corrupt (the damage is
+//! reported). It never silently loses an acknowledged entry, returns a wrong one, or panics.
 
 mod log_support;
 

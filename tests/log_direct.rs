@@ -1,4 +1,4 @@
-//! Writing past the page cache: who reads through it sees every byte as soon as it is acknowledged.
+//! Direct I/O: a reader that uses the page cache sees every byte as soon as it is acknowledged.
 
 mod log_support;
 

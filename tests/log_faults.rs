@@ -1,5 +1,5 @@
-//! Every system call fails once, and a crash comes before every one: what was acknowledged is there afterwards,
-//! nothing is acknowledged after a failure, and the vote is never forgotten.
+//! Fails each system call once, and crashes before each one. Acknowledged entries and the vote must survive, and
+//! nothing may be acknowledged after a failure.
 
 mod log_support;
 

@@ -1,4 +1,4 @@
-//! Parsing of records, headers, index lines and META: what was encoded comes back, anything else is refused.
+//! Parsing of records, headers, index lines and META: valid encodings round-trip, and everything else is refused.
 
 mod log_support;
 

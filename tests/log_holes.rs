@@ -1,4 +1,5 @@
-//! Acknowledged entries that cannot be read: named, filled with the right entry and no other, and whole again after.
+//! Holes, which are acknowledged entries that cannot be read: the log reports them, and accepts only the right entry as
+//! a repair.
 
 mod log_support;
 

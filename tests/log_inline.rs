@@ -1,4 +1,4 @@
-//! The log in one thread: nothing happens but in `run_once`, and the same calls are made each time.
+//! The single-threaded log: all work happens in `run_once`, with the same calls in every run.
 
 mod log_support;
 

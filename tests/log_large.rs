@@ -1,4 +1,5 @@
-//! Entries larger than a segment: written and read in bounded memory. In a process of their own, because it is measured.
+//! Entries larger than a segment are written and read in bounded memory. These tests have their own process, because
+//! they measure its memory.
 
 mod log_support;
 

@@ -1,4 +1,4 @@
-//! The log and the snapshots on a disk that is memory: the same code, and nothing on the system's disk.
+//! The log and snapshots on the in-memory disk: the same code runs, and writes nothing to the real disk.
 
 mod log_support;
 

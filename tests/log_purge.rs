@@ -1,4 +1,4 @@
-//! Giving up the beginning of a log, the pool of purged segments, and what the helper fails at.
+//! Purging the start of a log, the pool of purged segments, and failures of the helper thread.
 
 mod log_support;
 

@@ -1,4 +1,4 @@
-//! A log that is replaced by an empty one behind a snapshot's entry: whole or not at all, whatever fails.
+//! Replacing a log by an empty one that starts after a snapshot is atomic, whichever call fails.
 
 mod log_support;
 

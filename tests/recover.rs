@@ -1,5 +1,5 @@
-//! Recovery of a cluster from the log of one node: what is taken over, what is said of it, and that whatever call fails
-//! and wherever a crash comes, the old log is there or the new one.
+//! Recovery of a cluster from one node's log: the data that is kept and the report on it. After any failed call or
+//! crash, either the old or the new log exists.
 
 mod log_support;
 

@@ -1,4 +1,4 @@
-//! Servers whose time of day jumps: neither a change of roles nor anybody's patience goes by it. The clock is set by the shim of `tests/chaos`.
+//! Jumps of the wall clock affect neither role changes nor timeouts. The shim of `tests/chaos` sets the clock.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,4 +1,4 @@
-//! What a client sees: native transactions, scripts and databases, and the errors of INTERFACE in their places.
+//! Commands as a client sees them: transactions, scripts, databases and error replies.
 #![cfg(feature = "redis")]
 
 mod cluster;

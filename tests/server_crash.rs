@@ -1,5 +1,5 @@
-//! Servers that crash while clients write, in every way that a server can: their nodes do nothing more from then on, the
-//! others go on as after `kill -9`, and each log is whole.
+//! Servers crash in every possible way while clients write. The crashed node stops at once, the others continue as
+//! after `kill -9`, and every log stays intact.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,4 +1,4 @@
-//! Acknowledged entries that a disk has lost: they come back from the other nodes, and nobody is told a lie meanwhile.
+//! Acknowledged entries that a disk has lost are restored from other nodes, and no client gets a wrong reply meanwhile.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,4 +1,4 @@
-//! Commands whose result is not in their words: every node must end with the same dataset, for ever.
+//! Non-deterministic commands must leave every node with the same dataset.
 #![cfg(feature = "redis")]
 
 mod cluster;

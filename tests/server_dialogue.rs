@@ -1,10 +1,14 @@
-//! What an administrator says and hears: `tests/dialogues/*.txt` are played on real servers and compared, line by line.
+//! Administrators' sessions: runs `tests/dialogues/*.txt` on real servers and compares the replies line by line.
 //!
-//! `UPDATE=1 cargo test --test server_dialogue` writes what was really answered into the files; read the difference before
-//! you commit it. `2> COMMAND` is said to server 2; the indented lines below it are its answer; `wait 1,3: 2 voters` waits
-//! until these servers count so many, `wait 2: removed` until it says that of itself, `kill 2` and `start 2` are what they
-//! say; all else is prose. Servers 1, 2, 3 .. are started as they are first named. `{port 2}`, `{id 2}` and `{cluster}`
-//! stand for what changes from run to run.
+//! `UPDATE=1 cargo test --test server_dialogue` writes the actual replies into the files; review the diff before you
+//! commit it.
+//!
+//! * `2> COMMAND` is sent to server 2. The indented lines below it are the reply.
+//! * `wait 1,3: 2 voters` waits until servers 1 and 3 count two voters.
+//! * `wait 2: removed` waits until server 2 reports that state.
+//! * `kill 2` and `start 2` kill and restart server 2. A server first starts when it is first named.
+//! * `{port 2}`, `{id 2}` and `{cluster}` stand for values that change from run to run.
+//! * All other lines are prose.
 #![cfg(feature = "redis")]
 
 mod cluster;

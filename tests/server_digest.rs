@@ -1,4 +1,4 @@
-//! Nodes compare their datasets, and one that has another than the majority takes theirs.
+//! Nodes compare their datasets, and a node that differs loads the majority's dataset.
 #![cfg(feature = "redis")]
 
 mod cluster;

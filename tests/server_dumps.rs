@@ -1,5 +1,5 @@
-//! What a forked child of the server writes is the dataset and nothing else, wherever the server's log lines go; and it holds
-//! nothing of the server that others wait for.
+//! A forked child's dump contains only the dataset, wherever the server logs to. The child keeps none of the server's
+//! connections or locks.
 #![cfg(feature = "redis")]
 
 mod cluster;

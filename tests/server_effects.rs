@@ -1,5 +1,5 @@
-//! Every command that writes, as the server's own table has them, must do to the other nodes what it does to the leader: alone, in a
-//! transaction, in a script and in a function. And clients must get the replies of a plain server.
+//! Every write command in the server's table must have the same effect on followers as on the leader: alone, in a
+//! transaction, in a script and in a function. Clients must get the same replies as from a plain server.
 #![cfg(feature = "redis")]
 
 #[path = "effects/arguments.rs"]

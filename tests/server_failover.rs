@@ -1,4 +1,4 @@
-//! Leaders that die, stand still, and come back: nothing that was answered is lost, doubled or contradicted.
+//! Leaders die, stall and return. No acknowledged write is lost, duplicated or contradicted.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,4 +1,4 @@
-//! What the gate and the filter keep from clients: effects that are not decided, and words that are the module's own.
+//! The gate hides uncommitted effects from clients, and the filter keeps the module's internal commands from them.
 #![cfg(feature = "redis")]
 
 mod cluster;

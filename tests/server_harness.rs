@@ -1,4 +1,4 @@
-//! The harness itself, on plain servers: what it reports must be true before it may judge the module.
+//! Checks the test harness itself against plain servers, so that its verdicts on the module can be trusted.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,4 +1,5 @@
-//! Nodes that join: killed while their snapshot arrives, through nodes that do not lead, with addresses that do not help.
+//! Joining a cluster: through a follower, with unusable addresses, and when the node is killed while it receives a
+//! snapshot.
 #![cfg(feature = "redis")]
 
 mod cluster;

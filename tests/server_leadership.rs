@@ -1,4 +1,4 @@
-//! Leadership that is handed over: on request, before a shutdown, and by a leader that stands still.
+//! Leadership transfer: on request, before a shutdown, and when the leader stalls.
 #![cfg(feature = "redis")]
 
 mod cluster;

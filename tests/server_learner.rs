@@ -1,4 +1,5 @@
-//! Nodes whose server cannot do its part: they get no vote, say why, hold nobody up, and go when they are told to.
+//! Learners whose server cannot apply the log are not promoted, report why, do not delay the cluster, and can be
+//! removed.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,4 +1,4 @@
-//! Nodes that come, go, move, and are replaced, under clients that take no error.
+//! Nodes join, leave, move and are replaced while clients run that tolerate no errors.
 #![cfg(feature = "redis")]
 
 mod cluster;

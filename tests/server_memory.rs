@@ -1,5 +1,5 @@
-//! Nodes that keep their log in memory (`raft.persist no`), on real servers: they answer while a majority lives, leave
-//! nothing on the disk, and come back as other nodes.
+//! Real servers with the log in memory (`raft.persist no`): they answer while a majority is alive, write nothing to
+//! disk, and rejoin under new ids after a restart.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,4 +1,4 @@
-//! Moving in and out: a server that has data, users and a configuration already, and what a server without the module finds later.
+//! Adding the module to a server that has data, users and a configuration, and running that server without it again.
 #![cfg(feature = "redis")]
 
 mod cluster;

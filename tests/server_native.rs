@@ -1,4 +1,4 @@
-//! Commands run on the leader as on a plain server, and all that tells of their effects waits until these are committed.
+//! Commands run on the leader as on a plain server, and any output that reveals their effects waits for the commit.
 #![cfg(feature = "redis")]
 
 mod cluster;

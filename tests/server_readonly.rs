@@ -1,4 +1,4 @@
-//! Linearizable reads on nodes that do not lead, for connections that said `READONLY`.
+//! Linearizable reads on followers, for connections that have sent `READONLY`.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,4 +1,4 @@
-//! Reads without a round: by the leader's lease, and by an operator's wish.
+//! Reads without a round trip to the followers: under the leader's lease, and with `raft.quorum-reads no`.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,5 +1,5 @@
-//! A quorum that is lost for good, on real servers: one node goes on with what it has, others join it or begin beside it,
-//! and the old cluster is another one from then on.
+//! Recovery from a permanent loss of quorum, on real servers. One node starts a new cluster from its data, others join
+//! or are recovered with it, and the old cluster stays separate.
 #![cfg(feature = "redis")]
 
 mod cluster;

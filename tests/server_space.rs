@@ -1,4 +1,4 @@
-//! Disks without space: while no majority of the nodes can write, clients read on, and are told that they cannot write.
+//! Full disks: while no majority can write, reads continue and writes are refused.
 #![cfg(feature = "redis")]
 
 mod cluster;

@@ -1,5 +1,5 @@
-//! A rolling upgrade from a released version, node by node, under clients that take no error. `scripts/upgrade.sh` builds that
-//! version and runs this; without it the test is skipped.
+//! A rolling upgrade from a released version while clients run that tolerate no errors. `scripts/upgrade.sh` builds
+//! that version and runs this test, which is skipped otherwise.
 #![cfg(feature = "redis")]
 
 mod cluster;

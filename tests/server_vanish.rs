@@ -1,4 +1,4 @@
-//! Hosts that vanish without a word: a pulled cable, lost packets, a process that stands still. No connection breaks.
+//! Hosts that vanish without closing their connections: a pulled cable, lost packets, a stopped process.
 //!
 //! `scripts/vanish.sh` runs the measurements, which are ignored otherwise.
 #![cfg(feature = "redis")]

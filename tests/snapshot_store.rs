@@ -1,4 +1,4 @@
-//! Snapshots on disk: kept, received, read in parts; and what crashes, failing calls and damage leave.
+//! Storing, receiving and reading snapshots, including after crashes, failed calls and damage.
 
 mod log_support;
 

@@ -1,4 +1,4 @@
-//! RESP commands: one parser for peers, strangers and the local server.
+//! RESP commands: one parser for peers, unauthenticated connections and the local server.
 
 use crate::input::Input;
 use crate::memory::within;

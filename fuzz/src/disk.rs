@@ -1,4 +1,4 @@
-//! A disk that is memory: the same calls give the same files, and thousands of logs a second can be opened.
+//! An in-memory disk that is deterministic, and fast enough to open thousands of logs a second.
 
 use redisraft::log::disk::{Disk, DiskFile, FileHandle, Guard, Mode};
 use redisraft::log::window::Window;

@@ -1,4 +1,4 @@
-//! What the local server says while it follows: PING, REPLCONF, PSYNC, acknowledgements.
+//! The commands that a following server sends to the feed: `PING`, `REPLCONF`, `PSYNC` and acknowledgements.
 
 use crate::input::{pieces, Input};
 use crate::memory::within;

@@ -1,4 +1,4 @@
-//! The handshake between peers, from both sides, and what comes behind it.
+//! Both sides of the handshake between peers, and the data that follows it.
 
 use crate::input::{flip, pieces, Input};
 use crate::memory::within;

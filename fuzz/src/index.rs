@@ -1,4 +1,4 @@
-//! Index files: what is named comes back, what is damaged is left out, and records are compared with it.
+//! Index files: valid lines round-trip, damaged ones are skipped, and records are checked against them.
 
 use crate::input::{flip, Input};
 use crate::memory::within;

@@ -1,4 +1,4 @@
-//! Takes the input of a target apart. Where bytes are missing there are zeros, so that every input is one.
+//! Splits a target's input into values. Missing bytes read as zeros, so every input is valid.
 
 /// The rest of an input.
 #[derive(Clone, Copy)]

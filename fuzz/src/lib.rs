@@ -1,8 +1,8 @@
-//! What the fuzz targets check. A target reads any bytes, and asserts what must be true of them: values that come back
-//! as they were, bounds, models. Nothing may panic, and memory follows the bytes that are there, never a length that
-//! they claim.
+//! The checks of the fuzz targets. Each takes arbitrary bytes and asserts round trips, bounds or agreement with a
+//! model. Nothing may panic, and memory use must depend on the actual input size, never on a length that the input
+//! claims.
 //!
-//! `fuzz_targets/` has a door for each module here; `examples/corpus.rs` writes the corpus from real encodings.
+//! `fuzz_targets/` has an entry point for each target here. `examples/corpus.rs` writes the corpus from real encodings.
 
 pub mod capture;
 pub mod client;

@@ -1,4 +1,4 @@
-//! Records of a segment: in order, and without their neighbours.
+//! Records of a segment, read in sequence and individually.
 
 use crate::disk::window;
 use crate::input::{flip, Input};

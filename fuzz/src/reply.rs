@@ -1,5 +1,4 @@
-//! RESP replies, as the handshakes and requests of a node's own get them: their form, and what a node that wants to join makes
-//! of them.
+//! RESP replies to a node's own handshakes and requests: parsing them, and interpreting them during a join.
 
 use crate::memory::within;
 use crate::Seeds;

@@ -1,5 +1,4 @@
-//! Snapshots: the sidecar, a damaged directory of them, parts that a peer sends in any order, and what is said to be a
-//! dump of the server.
+//! Snapshots: the sidecar, a damaged directory, parts that a peer sends in any order, and arbitrary bytes as a dump.
 
 use crate::disk::{Files, MemoryDisk};
 use crate::input::{flip, Input};
