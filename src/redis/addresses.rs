@@ -132,7 +132,7 @@ fn find_announced(binds: &Binds, settings: &Settings, port: u16) -> Result<Strin
         let host = binds.announced(&own);
         if resolve(&host, port).is_ok_and(|address| address.ip().is_loopback()) {
             log::info!(
-                "this node calls itself {host}, which other machines cannot reach: if there are any, set raft.addr, and bind to \
+                "this node calls itself {host}, which other machines cannot reach: for a cluster of several machines, set raft.addr, and bind to \
                  that address"
             );
         }
@@ -171,7 +171,7 @@ pub fn warn_if_protected(ctx: Context) {
         |field: &Tree| matches!(field, Tree::Array(flags) if flags.contains(&Tree::Text("nopass".into())));
     if fields.iter().any(needs_none) {
         log::warn!(
-            "protected-mode refuses clients and nodes of other machines, and who is sent to {}: set a password (requirepass), or \
+            "protected-mode refuses clients and nodes of other machines, and clients that are redirected to {}: set a password (requirepass), or \
              protected-mode no",
             ANNOUNCED.get().map_or("", String::as_str)
         );

@@ -261,7 +261,7 @@ fn join_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
     if let Err(reason) = has_no_data(ctx).or_else(|reason| if force { Ok(()) } else { Err(reason) }) {
         return ffi::reply_error(
             ctx,
-            &format!("ERR {reason}, which joining replaces; add FORCE if that is meant"),
+            &format!("ERR {reason}, which joining replaces; add FORCE to discard it"),
         );
     }
     let timeout_ms = super::module_settings::current().join_timeout_ms + GRACE_MS;
@@ -310,8 +310,9 @@ pub unsafe extern "C" fn node_command(ctx: Context, argv: *mut Text, argc: c_int
         _ => return ffi::wrong_arity(ctx),
     };
     if matches!(form, Form::Invitation) && state.tls_enabled.get() && !ffi::client_talks_tls(ctx) {
-        let text = "ERR TLS only: this node has raft.tls-enabled yes, and gives the cluster's secret to who asks it on its \
-                    tls-port, with raft.tls-enabled yes as well";
+        let text =
+            "ERR TLS only: this node has raft.tls-enabled yes, and gives the cluster's secret only on its \
+                    tls-port, to a node that has raft.tls-enabled yes as well";
         return ffi::reply_error(ctx, text);
     }
     match parse_node(&id, &address, peer) {

@@ -98,7 +98,7 @@ pub fn all_settings_are_known() {
 extern "C" fn explain() {
     if STARTING.load(Ordering::Relaxed) == std::process::id() {
         let names: Vec<_> = SETTINGS.iter().map(|setting| format!("raft.{}", setting.name)).collect();
-        let text = "the server ends before it has served anybody. If `Module Configuration detected` is the reason, a setting of its \
+        let text = "the server is exiting during startup. If `Module Configuration detected` is the reason, a setting of its \
                     command line is misspelt; there are";
         ffi::log_line(c"warning", &format!("{text} {}", names.join(", ")));
     }

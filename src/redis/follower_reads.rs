@@ -200,7 +200,7 @@ fn answer(read: &Pending) {
             };
         }
         None => {
-            ffi::reply_error(ctx, "NOPERM this user is gone");
+            ffi::reply_error(ctx, "NOPERM this user has been deleted");
         }
     }
     // SAFETY: made above, freed once; the global lock was never taken or given up.

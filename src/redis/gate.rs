@@ -120,7 +120,9 @@ impl Gate {
         self.protect_all();
         match position() {
             Ok(offset) => bridge.tell_raft(self.gate.borrow_mut().tell_reads(offset)),
-            Err(error) => log::error!("reads wait for all that was written: {error}"),
+            Err(error) => {
+                log::error!("cannot find the end of the stream, so reads wait for all writes: {error}")
+            }
         }
     }
 

@@ -39,7 +39,7 @@ pub fn save(ctx: Context, command: &[Text]) -> std::ffi::c_int {
         let rules = path.map(|path| fs::read(path).map_or(Default::default(), |text| own_rules(&text)));
         if let Some(rules) = rules.filter(|rules| !rules.is_empty()) {
             log::info!(
-                "users that were written have rights to commands of this module: before a server reads them without it, take out {}",
+                "the saved users have rights to commands of this module: before a server reads them without it, take out {}",
                 Vec::from_iter(rules).join(" ")
             );
         }

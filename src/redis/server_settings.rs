@@ -17,31 +17,31 @@ const LIMIT: &str = "client-output-buffer-limit";
 
 /// Name, value, reason. See docs/reference.md.
 const OWNED: &[(&str, &str, &str)] = &[
-    ("save", "", "snapshots are the module's; an RDB of a moment that is not an entry's is of no use"),
+    ("save", "", "the module makes its own snapshots, at exact positions of the log"),
     ("repl-backlog-ttl", "0", "the backlog stays while there is no link"),
     (LIMIT, "replica 0 0 0", "the capture link is bounded by the clients that are held"),
     (
         "maxmemory-clients",
         "0",
-        "a client that is held goes later, and the server would close all others in its place",
+        "a held client cannot be evicted at once, so the server would evict all others",
     ),
     ("repl-diskless-load", "on-empty-db", "no second copy of a snapshot on disk"),
-    (PING_PERIOD, NO_PINGS, "the raft thread sends its own"),
-    ("repl-timeout", "60", "both local links are spoken to each second"),
-    ("shutdown-timeout", "0", "the capture link needs no waiting for, and the wait would pause writes"),
+    (PING_PERIOD, NO_PINGS, "the raft thread sends its own pings"),
+    ("repl-timeout", "60", "both local links have traffic every second"),
+    ("shutdown-timeout", "0", "waiting for the capture link is needless, and would pause writes"),
     ("min-replicas-to-write", "0", "Raft counts replicas, not the server"),
     ("replica-read-only", "yes", "nothing but the feed writes on a follower"),
     (
         ERRORS,
         "panic-on-replicas",
-        "a server that left out what it cannot execute would go on with another dataset than the others",
+        "a server that skipped a failing command would have a different dataset from the others",
     ),
     ("replica-serve-stale-data", "yes", "the module itself decides what a follower answers"),
     ("replica-ignore-maxmemory", "yes", "evictions come from the leader"),
-    ("import-mode", "no", "followers would show what the leader hides"),
+    ("import-mode", "no", "followers would show expired keys that the leader hides"),
     ("tls-replication", "no", "the feed is a plain port of this machine"),
     ("appendonly", "no", "the raft log takes its place"),
-    ("io-threads", "1", "the writes of others would pass by the gate that holds replies"),
+    ("io-threads", "1", "I/O threads would bypass the gate that holds replies"),
 ];
 
 /// The settings that the module controls from its load on, even outside a cluster.
@@ -137,7 +137,7 @@ pub fn watch(ctx: Context) {
     let result = unsafe { ffi::api!(RedisModule_SubscribeToServerEvent)(ctx, event, Some(on_config_change)) };
     if result != ffi::OK {
         log::warn!(
-            "the server does not tell of changes of its settings: {BACKLOG} does not follow maxmemory, and what the module needs is not kept"
+            "the server does not report changes of its settings: {BACKLOG} does not follow maxmemory, and the settings that the module needs are not enforced"
         );
     }
     KEEPS.store(true, Ordering::Relaxed);
@@ -226,7 +226,7 @@ pub fn check(ctx: Context) -> Result<(), String> {
     let threads = ffi::config_get(ctx, "io-threads")?;
     if threads != "1" {
         return Err(format!(
-            "io-threads is {threads}: their writes would pass by the gate that holds replies; set io-threads 1"
+            "io-threads is {threads}: I/O threads would bypass the gate that holds replies; set io-threads 1"
         ));
     }
     let mut listening =

@@ -120,7 +120,7 @@ pub unsafe extern "C" fn snapshot_command(ctx: Context, argv: *mut Text, argc: c
         (Some(attempt), Some(file)) if super::data::is_from_feed(ctx) => {
             let state = main_thread::get();
             let forked = match state.feed_errors.are_met() {
-                true => Err("the dataset is not that of the log".into()),
+                true => Err("the dataset does not match the log".into()),
                 false => state.saver.fork(ctx, &state.bridge, attempt, &ffi::lossy(*file)),
             };
             if let Err(reason) = forked {

@@ -72,7 +72,7 @@ pub fn encryption(ctx: Context, settings: &Settings) -> Result<Encryption, Strin
         Ok(tls) => now.encryption(tls),
         Err(reason) if settings.tls_enabled => return Err(format!("raft.tls-enabled is yes, but {reason}")),
         Err(reason) => {
-            log::info!("no TLS between nodes, also for those that ask for it: {reason}");
+            log::info!("no TLS between nodes, even with peers that request it: {reason}");
             Encryption::None
         }
     };

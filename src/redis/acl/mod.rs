@@ -52,7 +52,7 @@ impl Access {
 
 fn grant(ctx: Context) {
     if let Err(error) = try_to_grant(ctx) {
-        log::error!("users without all rights cannot run data commands: {error}");
+        log::error!("cannot grant +raft, so restricted users cannot run data commands: {error}");
     }
 }
 
