@@ -1,4 +1,4 @@
-//! `verify --deep`: what entries carry, beyond their checksums.
+//! `verify --deep`: checks the contents of entries, beyond their checksums.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use crate::effects::Walk;
 /// Findings that are kept; more are counted only.
 const MAX_FINDINGS: usize = 100;
 
-/// Something that is not as it must be.
+/// One problem that the deep check found.
 #[derive(Serialize)]
 pub struct Finding {
     pub file: String,
@@ -24,7 +24,7 @@ pub struct Finding {
     pub advice: &'static str,
 }
 
-/// What was found so far.
+/// The findings so far.
 #[derive(Default)]
 pub struct Findings {
     pub kept: Vec<Finding>,
@@ -45,7 +45,7 @@ impl Findings {
         }
     }
 
-    /// Looks at what a record carries.
+    /// Checks the payload of a record.
     pub fn record(&mut self, read: &ReadRecord) {
         let payload = read.record.payload;
         let wrong = match read.record.record_type {
@@ -84,10 +84,10 @@ impl Findings {
     }
 }
 
-/// What is wrong: offset in the payload, expected, found.
+/// A problem in a payload: offset, expected, found.
 type Wrong = (usize, &'static str, String);
 
-/// Whole commands, `MULTI` and `EXEC` in pairs, in the end database 0.
+/// Checks for whole commands, paired `MULTI` and `EXEC`, and database 0 at the end.
 fn effects(payload: &[u8]) -> Option<Wrong> {
     let mut walk = Walk::new(payload);
     let mut transaction = None;

@@ -21,14 +21,14 @@ use crate::text::{self, Output};
 const LOT: usize = 4096;
 const LOTS: usize = 4;
 
-/// What tells entries apart.
+/// The fields by which entries are compared.
 #[derive(Clone, Copy)]
 struct Summary {
     index: u64,
     term: u64,
     type_name: TypeName,
     length: u32,
-    /// `None` of a damaged entry: the rest tells.
+    /// `None` for a damaged entry, which is compared by the other fields.
     payload_crc: Option<u32>,
 }
 
@@ -45,11 +45,11 @@ impl Summary {
 #[serde(rename_all = "kebab-case")]
 enum Verdict {
     Equal,
-    /// One goes on where the other ends.
+    /// One log is a prefix of the other.
     Prefix,
-    /// They differ where their terms do: at least one holds what was never committed.
+    /// The terms differ, so at least one log holds entries that were never committed.
     Differ,
-    /// One index, one term, two entries.
+    /// The logs hold different entries with the same index and term.
     Contradict,
     /// No entry is in both.
     Apart,
@@ -120,7 +120,7 @@ fn compare(left: &mut Source, right: &mut Source, first: u64) -> Result<End, Fai
     })
 }
 
-/// Sends what is in a log, in lots. Damage ends it like the end of the log: it is told behind the comparison.
+/// Sends the summaries of a log's entries, in lots. Damage ends the stream, and is reported after the comparison.
 fn summarize(source: &mut Source, first: u64, sender: &SyncSender<Result<Vec<Summary>, Failure>>) {
     let mut lot = Vec::with_capacity(LOT);
     let read = source.read_entries("comparing", &mut |read| {

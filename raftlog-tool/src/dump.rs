@@ -60,7 +60,7 @@ fn check(arguments: &DumpArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The choice. `--last` counts what is chosen by all else.
+/// Builds the filter. `--last` counts the entries that the other options select.
 fn filter(arguments: &DumpArguments, source: &mut Source) -> Result<Counted, Failure> {
     let mut filter = Filter::new(&arguments.selection, arguments.key.as_deref(), arguments.headers);
     let mut skip = 0;
@@ -80,7 +80,7 @@ fn filter(arguments: &DumpArguments, source: &mut Source) -> Result<Counted, Fai
     Ok(Counted { filter, skip })
 }
 
-/// A choice of which the first `skip` are left out.
+/// A filter that leaves out its first `skip` matches.
 struct Counted {
     filter: Filter,
     skip: u64,
@@ -158,7 +158,7 @@ impl Printer {
         }
     }
 
-    /// Prints a record that was just written. Nobody knows yet whether it stays: a truncation is told.
+    /// Prints a record that was just written. It may still be truncated, so truncations are printed too.
     pub fn print_live(&mut self, item: &Item, output: &mut Output) -> io::Result<()> {
         let record = &item.read.record;
         if record.record_type != RecordType::Truncate || self.headers {
@@ -242,7 +242,7 @@ impl Printer {
     }
 }
 
-/// Line of a record: where it stands and what it says.
+/// One line with the position and the header of a record.
 pub fn header_line(item: &Item) -> String {
     let Record { record_type, offset, header, payload, .. } = item.read.record;
     let file = text::file_name(item.read.file);

@@ -1,7 +1,7 @@
-//! What an entry carries: commands, each in a database, and the keys that a command writes.
+//! The commands of an entry, with their databases and the keys that they write.
 //!
-//! The payload of a normal entry is a piece of a replication stream: commands as RESP arrays of bulk strings, which
-//! start and end in database 0. They are taken apart by the parser that feeds them to Redis.
+//! The payload of a normal entry is a piece of a replication stream: RESP arrays of bulk strings, starting and ending
+//! in database 0. It is parsed by the same code that feeds it to Redis.
 
 use std::ops::Range;
 
@@ -29,7 +29,7 @@ pub struct Effect<'p, 'w> {
 /// Why the rest of a payload is no command.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// In the payload.
+    /// The offset in the payload.
     pub offset: usize,
     pub reason: String,
 }

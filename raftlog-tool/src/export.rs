@@ -65,7 +65,7 @@ fn range(arguments: &ExportArguments, source: &Source) -> Result<(u64, u64), Fai
     if from < first {
         return Err(Failure::Usage(begins_late(source, arguments.to)));
     }
-    // Damage that ends the log is an error of an export of all.
+    // With `--all`, damage that ends the log is an error.
     let to = arguments.to.unwrap_or(u64::MAX);
     if arguments.to.is_some() && to > last {
         if let Some(failure) = outline.failure() {
@@ -81,7 +81,7 @@ fn range(arguments: &ExportArguments, source: &Source) -> Result<(u64, u64), Fai
     Ok((from, to))
 }
 
-/// Why there is no export from the first entry on, and how the dataset comes about all the same.
+/// Explains why an export cannot start at the first entry, and how to rebuild the dataset instead.
 fn begins_late(source: &Source, to: Option<u64>) -> String {
     let (directory, first) = (source.directory.display(), source.outline.first_index);
     let begins = format!("{directory} begins at entry {first}: what was before was purged");

@@ -25,11 +25,11 @@ pub enum Failure {
     Snapshot(Box<SnapshotError>),
     /// Stdout could not be written.
     Output(io::Error),
-    /// Asked for something that cannot be done to this log.
+    /// The request cannot be applied to this log.
     Usage(String),
-    /// What an entry carries is not what it must be.
+    /// An entry has an invalid payload.
     Damage(String),
-    /// A file of the tool's own.
+    /// An I/O error in one of the tool's own file operations.
     File {
         verb: &'static str,
         path: PathBuf,
@@ -44,7 +44,7 @@ impl Failure {
             Failure::Recover(error) => exit_code_of_recovery(error),
             Failure::Snapshot(error) if matches!(**error, SnapshotError::Io { .. }) => INPUT_OUTPUT,
             Failure::Snapshot(_) => DAMAGE,
-            // Whoever reads has enough: `| head` is no failure.
+            // The reader has closed the pipe, as `| head` does. That is not a failure.
             Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => CLEAN,
             Failure::Output(_) | Failure::File { .. } => INPUT_OUTPUT,
             Failure::Usage(_) => USAGE,
@@ -52,12 +52,12 @@ impl Failure {
         }
     }
 
-    /// Whether the log is to blame, so that what could be read of it counts.
+    /// Whether the log itself is at fault, so that the readable part is still worth printing.
     pub fn is_of_the_log(&self) -> bool {
         matches!(self.exit_code(), DAMAGE | NEWER)
     }
 
-    /// Whether there is nothing to say about it.
+    /// Whether the failure needs no message.
     pub fn is_silent(&self) -> bool {
         self.exit_code() == CLEAN
     }
@@ -97,7 +97,7 @@ fn exit_code_of_recovery(error: &RecoverError) -> u8 {
     }
 }
 
-/// Leaves damage aside: it is told later, behind what can be read.
+/// Ignores damage, which is reported later, after the readable data.
 pub fn despite_damage(result: Result<(), Failure>) -> Result<(), Failure> {
     match result {
         Err(failure) if failure.is_of_the_log() => Ok(()),

@@ -17,10 +17,10 @@ use crate::failure::Failure;
 use crate::source::{EntryState, Item, Source};
 use crate::text::Output;
 
-/// How often a log that stands still is looked at.
+/// How often an idle log is polled.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Prints what comes behind the records that `source` has read; ends only by an error.
+/// Prints the records after those that `source` has read. Ends only with an error.
 pub fn run(source: Source, printer: &mut Printer, output: &mut Output) -> Result<(), Failure> {
     let end = catch_up(&source, printer, output)?;
     let mut tail = Tail::behind(&source, &end)?;
@@ -50,7 +50,7 @@ fn catch_up(source: &Source, printer: &mut Printer, output: &mut Output) -> Resu
     failure.map_or(Ok(end), |error| Err(error.into()))
 }
 
-/// Nobody knows yet whether it stays.
+/// Wraps a record that was just written, and may still be truncated.
 fn just_written(read: ReadRecord<'_>) -> Item<'_> {
     let state = read.record.record_type.entry_kind().map(|_| EntryState::Live);
     Item { read, state }
@@ -92,7 +92,7 @@ impl Tail {
         Ok(Tail { directory, segment, sequence, prev_crc: last.prev_crc })
     }
 
-    /// Prints the next record; `false`: there is none yet.
+    /// Prints the next record. Returns `false` if there is none yet.
     fn advance(&mut self, printer: &mut Printer, output: &mut Output) -> Result<bool, Failure> {
         let Some(segment) = &mut self.segment else {
             self.segment = self.begin_segment()?;
@@ -139,9 +139,9 @@ impl Tail {
 }
 
 impl Segment {
-    /// A file that was purged, or cut by a repair, will never go on.
+    /// Fails if the file was purged or cut by a repair, because it will then never grow.
     fn check_life(&mut self) -> Result<(), Failure> {
-        // What was read before is old.
+        // The buffered bytes may be stale.
         self.window.forget();
         if self.path.exists() && header(&mut self.window)?.is_some_and(|header| header.salt == self.salt) {
             self.window.forget();

@@ -1,4 +1,4 @@
-//! Whether a server holds the log, without taking its lock: a probe that locks could turn a starting server away.
+//! Finds the server that holds a log without taking its lock, which could turn a starting server away.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Where the keys of a command stand: by `keys.txt`, which has it from the `COMMAND` of the servers. A log has no server to ask.
+//! Finds the keys of a command. The tool has no server to ask, so it uses `keys.txt`, which is generated from the
+//! servers' `COMMAND`.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -41,7 +42,7 @@ enum Begin {
         word: &'static str,
         from: usize,
     },
-    /// The server has a function of its own for them. It is `SORT` alone: behind `STORE`.
+    /// The server finds these keys with a special function. Only `SORT` needs that: its key follows `STORE`.
     Unknown,
 }
 
@@ -71,7 +72,7 @@ impl Spec {
         Some(Spec { begin, find })
     }
 
-    /// `arguments`: of the command, its name included.
+    /// `length` counts the command's arguments, including its name.
     fn positions<'p>(&self, length: usize, argument: impl Fn(usize) -> &'p [u8]) -> Vec<usize> {
         let is = |at: &usize, word: &str| argument(*at).eq_ignore_ascii_case(word.as_bytes());
         let begin = match self.begin {
@@ -99,8 +100,8 @@ impl Spec {
     }
 }
 
-/// Positions of the keys among a command's arguments, of which there are `length`. A command that no server brings, but a module,
-/// has its key first, as nearly all have.
+/// The positions of the keys among a command's `length` arguments. An unknown command, such as a module's, is assumed
+/// to have its key first.
 pub fn positions<'p>(length: usize, argument: impl Fn(usize) -> &'p [u8] + Copy) -> Vec<usize> {
     if length < 2 || argument(0).is_empty() {
         return Vec::new();

@@ -19,7 +19,7 @@ const LOCK_NAME: &str = "LOCK";
 /// Holds the lock until dropped; `None` if there is no file that anyone could hold.
 pub type Lock = Option<Box<dyn Send + Sync>>;
 
-/// Takes the lock of a directory that holds a META as a server does. `quietly`: without noting this process in it, so that no byte changes.
+/// Locks a log's directory as a server does. With `quietly` the process id is not written, so that no byte changes.
 pub fn take(directory: &Path, quietly: bool) -> Result<Lock, Failure> {
     let path = directory.join(LOCK_NAME);
     let in_use = || {

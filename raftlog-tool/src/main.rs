@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     match result.and_then(|code| output.flush().map(|()| code).map_err(Failure::Output)) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
-            // What was printed before stands before the complaint, where both go to one place.
+            // Flush first, so that the data precedes the error where both go to one place.
             let flushed = output.flush();
             if !failure.is_silent() && !is_broken_pipe(&flushed) {
                 let style = text::BAD;

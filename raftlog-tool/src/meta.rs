@@ -16,7 +16,7 @@ use crate::object::SCHEMA;
 use crate::snapshots::{SnapshotObject, Snapshots};
 use crate::text::{self, Output};
 
-/// What META says. The secret of the cluster is never shown.
+/// The contents of META. The secret of the cluster is never shown.
 #[derive(Serialize)]
 struct Report {
     schema: u64,
@@ -25,7 +25,7 @@ struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     meta: Option<MetaObject>,
     copies: Vec<Copy>,
-    /// The newest one, by its sidecar.
+    /// The newest snapshot, according to its sidecar.
     snapshot: Option<SnapshotObject>,
     #[serde(skip_serializing_if = "Option::is_none")]
     damage: Option<String>,

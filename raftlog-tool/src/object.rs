@@ -39,12 +39,12 @@ pub struct RecordObject<'r> {
     damage: Option<DamageObject<'r>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     commands: Option<Vec<CommandObject<'r>>>,
-    /// What stands behind the last command and is none.
+    /// Bytes after the last command that are not a command.
     #[serde(skip_serializing_if = "Option::is_none")]
     no_command: Option<JsonBytes<'r>>,
 }
 
-/// What stood where a record should be.
+/// The damage found in place of a record.
 #[derive(Serialize)]
 pub struct DamageObject<'r> {
     expected: &'r str,
@@ -65,7 +65,7 @@ impl<'r> CommandObject<'r> {
 }
 
 impl<'r> RecordObject<'r> {
-    /// `takes`: which of the commands.
+    /// `takes` selects the commands.
     pub fn of(item: &Item<'r>, with_payload: bool, takes: &dyn Fn(&Effect) -> bool) -> RecordObject<'r> {
         let Record { record_type, offset, header, payload, payload_crc } = item.read.record;
         let mark = Mark::decode(payload).filter(|_| record_type == RecordType::Mark);

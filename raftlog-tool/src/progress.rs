@@ -20,24 +20,24 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Of reading the log in `directory`, while nothing is printed.
+    /// A bar for reading the log in `directory` while nothing is printed.
     pub fn new(directory: &Path) -> Progress {
         Progress::shown_if(directory, stderr().is_terminal())
     }
 
-    /// The same, while data is printed: on one terminal both would mix.
+    /// A bar for use while data is printed. It is hidden if both would mix on one terminal.
     pub fn beside_data(directory: &Path) -> Progress {
         Progress::shown_if(directory, stderr().is_terminal() && !stdout().is_terminal())
     }
 
-    /// None.
+    /// A bar that is never shown.
     pub fn hidden(directory: &Path) -> Progress {
         Progress::shown_if(directory, false)
     }
 
     fn shown_if(directory: &Path, shown: bool) -> Progress {
         let mut lengths = BTreeMap::new();
-        // What cannot be listed here is reported by whoever reads it.
+        // Errors are ignored here, because the reader of the log reports them.
         for item in std::fs::read_dir(directory).into_iter().flatten().flatten() {
             if let FileName::Segment(sequence) = parse_file_name(&item.file_name().to_string_lossy()) {
                 lengths.insert(sequence, item.metadata().map_or(0, |metadata| metadata.len()));

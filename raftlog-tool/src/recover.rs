@@ -1,5 +1,5 @@
-//! `recover`: of the log of one node, a new cluster. What it does is in `redisraft::recover`; here are the arguments, the
-//! lock, and what the operator is told.
+//! `recover`: starts a new cluster from one node's log. `redisraft::recover` does the work; this file has the
+//! arguments, the lock and the report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -19,7 +19,7 @@ use crate::lock;
 use crate::object::SCHEMA;
 use crate::text::{self, Output};
 
-/// What is said in the end.
+/// The final report.
 #[derive(Serialize)]
 struct Report {
     schema: u64,
@@ -34,12 +34,12 @@ struct Report {
     snapshot_index: Option<u64>,
     /// Entries up to this one are known to have been committed.
     committed_index: u64,
-    /// What should be known of what was found.
+    /// Findings that the operator should know about.
     notes: Vec<String>,
     /// `cluster_id`: null in a dry run that would make one at random.
     after: Cluster,
     term: u64,
-    /// The log as it was.
+    /// Where the old log is kept.
     kept_in: Option<PathBuf>,
     /// Directories for the other members.
     others: Vec<Other>,
@@ -120,7 +120,7 @@ pub fn run(arguments: &RecoverArguments, output: &mut Output) -> Result<u8, Fail
     Ok(report.exit_code)
 }
 
-/// The path without links and dots: other directories are made beside it. It need not be there.
+/// The canonical path, because other directories are made beside it. The directory need not exist.
 fn whole(directory: &Path) -> Result<PathBuf, Failure> {
     if let Ok(whole) = directory.canonicalize() {
         return Ok(whole);

@@ -1,4 +1,4 @@
-//! Which entries and commands are meant.
+//! Selects entries and commands.
 
 use std::ops::RangeInclusive;
 
@@ -29,7 +29,7 @@ pub struct Selection {
     pub db: Option<u64>,
 }
 
-/// What a record is, by the name that the tool prints.
+/// The type of a record, by the name that the tool prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum TypeName {
     /// Effects of commands
@@ -74,14 +74,14 @@ impl TypeName {
     }
 }
 
-/// The choice, made ready to be asked.
+/// A selection, prepared for matching.
 pub struct Filter {
     indexes: RangeInclusive<u64>,
     term: Option<u64>,
     types: Vec<TypeName>,
     db: Option<u64>,
     key: Option<Glob>,
-    /// Records that are no entries, and entries that were truncated or purged.
+    /// Also select records that are not entries, and entries that were truncated or purged.
     all_records: bool,
 }
 
@@ -107,12 +107,12 @@ impl Filter {
         &self.indexes
     }
 
-    /// Whether it chooses by anything else than the index.
+    /// Whether the filter looks at more than the index.
     pub fn looks_inside(&self) -> bool {
         self.term.is_some() || !self.types.is_empty() || self.by_command()
     }
 
-    /// Whether it chooses single commands.
+    /// Whether the filter selects single commands.
     pub fn by_command(&self) -> bool {
         self.key.is_some() || self.db.is_some()
     }
@@ -149,8 +149,8 @@ impl Filter {
         false
     }
 
-    /// Whether a command is chosen. What belongs to no key is left out where keys are chosen; `SELECT`, `MULTI` and
-    /// `EXEC` where databases are.
+    /// Whether a command is selected. A filter on keys leaves out commands without keys. A filter on databases leaves
+    /// out `SELECT`, `MULTI` and `EXEC`.
     pub fn takes_command(&self, effect: &Effect) -> bool {
         if !self.by_command() {
             return true;

@@ -1,4 +1,4 @@
-//! The snapshots beside a log: what the log begins behind, and whether both meet.
+//! The snapshots beside a log, and whether the newest one reaches the log's beginning.
 
 use std::path::Path;
 
@@ -12,12 +12,12 @@ use serde_json::{json, Value};
 use crate::failure::Failure;
 use crate::text::size;
 
-/// What a start would find.
+/// The snapshots as a start would find them.
 #[derive(Default)]
 pub struct Snapshots {
     /// The newest intact one.
     pub newest: Option<About>,
-    /// What is wrong with others.
+    /// The errors of the other snapshots.
     pub damaged: Vec<SnapshotError>,
 }
 
@@ -29,7 +29,7 @@ pub enum Meeting {
     Meet,
     /// The snapshot is of an entry that the log does not reach: an installation was interrupted.
     Ahead,
-    /// Entries are in neither: why, and what to do.
+    /// Some entries are in neither. The text says why, and what to do.
     Gap(String),
 }
 
@@ -44,7 +44,7 @@ pub struct SnapshotObject {
     used_ids: usize,
 }
 
-/// How closely the next start looks at them.
+/// How thoroughly the next start checks the snapshots.
 pub fn next_depth(directory: &Path, meta: &Meta) -> Result<Depth, Failure> {
     Depth::of_next_start(&SystemDisk, directory, meta.base_index)
         .map_err(|error| Failure::Snapshot(Box::new(error)))
@@ -66,7 +66,7 @@ impl Snapshots {
         Ok(snapshots)
     }
 
-    /// Of the newest; 0 without one.
+    /// The index of the newest snapshot, or 0 without one.
     pub fn index(&self) -> u64 {
         self.newest.as_ref().map_or(0, |about| about.id.index)
     }

@@ -15,7 +15,7 @@ use crate::holder;
 use crate::progress::Progress;
 use crate::snapshots::Snapshots;
 
-/// Where a record stands: segment and offset. In order of the log.
+/// The segment and offset of a record, which sort in log order.
 pub type Place = (u32, u64);
 
 /// A log to be read.
@@ -29,7 +29,7 @@ pub struct Source {
     pub progress: Progress,
 }
 
-/// What must be known of the whole log before its first entry can be judged.
+/// The result of the first pass: the facts about the whole log that are needed to judge any entry.
 #[derive(Default)]
 pub struct Outline {
     pub first_index: u64,
@@ -38,12 +38,12 @@ pub struct Outline {
     pub last_term: u64,
     /// (place of the record, smallest index that it or a later truncation drops), in order.
     truncations: Vec<(Place, u64)>,
-    /// Of the last record.
+    /// The position of the last record.
     end: Place,
     pub torn: Option<Torn>,
     /// Entries that were acknowledged and cannot be read.
     pub holes: Vec<Hole>,
-    /// What ended the reading.
+    /// The error that ended the reading.
     pub damage: Option<LogError>,
 }
 
@@ -58,11 +58,11 @@ pub struct Item<'r> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EntryState {
-    /// A start would load it.
+    /// A start would load the entry.
     Live,
     /// A later record drops it.
     Truncated,
-    /// It stands in the first segment that was kept, before the entry that the log begins with.
+    /// The entry is in the first kept segment, but before the beginning of the log.
     Purged,
 }
 
@@ -72,18 +72,18 @@ impl Item<'_> {
     }
 }
 
-/// What to do about an entry that is known but for its payload.
+/// The advice for an entry whose payload is lost.
 pub const HOLE_ADVICE: &str =
     "if this node is not the only voter, it fetches the entry from the others when it is started";
 
-/// How often reading begins anew behind what it has read because a running node purged it meanwhile.
+/// How often reading resumes after a running node has purged the segment being read.
 const PURGE_RETRIES: usize = 16;
 
 impl Source {
     /// Opens the log and makes the first pass. Damage is no error yet: [`Source::read`] meets it after all
     /// that can be read.
     pub fn open(directory: &Path, mut progress: Progress) -> Result<Source, Failure> {
-        // Asked before reading: a server that starts meanwhile is none that wrote what is read first.
+        // Checked before reading, because a server that starts later has not written the data that is read first.
         let writer = holder::find(directory);
         let mut reader = Reader::open(directory)?;
         let outline = Outline::of(&mut reader, directory, &mut progress)?;
@@ -91,8 +91,8 @@ impl Source {
         Ok(Source { directory: directory.to_path_buf(), reader, writer, outline, snapshots, progress })
     }
 
-    /// Hands out all records in order, up to the end that the first pass saw, and says then what damage was met, if any -
-    /// unless the visitor had enough before.
+    /// Visits all records in order, up to the end that the first pass saw. Then returns any damage, unless the visitor
+    /// stopped early.
     pub fn read(
         &mut self,
         what: &'static str,
@@ -174,7 +174,7 @@ impl Source {
         }
     }
 
-    /// Tells what the log begins behind, if it was compacted.
+    /// Prints a note about where the log begins, if it was compacted.
     pub fn note_beginning(&self) {
         let base = self.outline.first_index - 1;
         if base > 0 {
@@ -186,7 +186,7 @@ impl Source {
         }
     }
 
-    /// Tells of a torn tail, which is no damage.
+    /// Prints a note about a torn tail, which is not damage.
     pub fn note_torn(&self) {
         if let Some(Torn { file, offset, bytes, .. }) = &self.outline.torn {
             let file = file.display();
@@ -260,7 +260,7 @@ impl Outline {
         Ok(outline)
     }
 
-    /// Damage outside these entries is none of the caller's business.
+    /// Forgets damage outside the `wanted` entries.
     pub fn narrow(&mut self, wanted: &RangeInclusive<u64>) {
         self.holes.retain(|hole| wanted.contains(&hole.index));
         self.damage.take_if(|_| *wanted.end() <= self.last_index);

@@ -251,7 +251,7 @@ pub fn run(arguments: &StatArguments, output: &mut Output) -> Result<u8, Failure
         count.take(&item);
         Ok(ControlFlow::Continue(()))
     });
-    // What was read is summed up; the damage is told behind it.
+    // The readable part is summed up, and the damage is reported after it.
     if read.as_ref().is_err_and(|failure| !failure.is_of_the_log()) {
         return read.map(|()| CLEAN);
     }

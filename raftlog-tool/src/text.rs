@@ -19,7 +19,7 @@ pub const GOOD: Style = AnsiColor::Green.on_default().bold();
 pub const WARNING: Style = AnsiColor::Yellow.on_default().bold();
 pub const BAD: Style = AnsiColor::Red.on_default().bold();
 
-/// Where data goes, and whether colours may.
+/// The destination of data, and whether it takes colours.
 pub struct Output<'o> {
     pub writer: &'o mut dyn Write,
     pub colour: bool,

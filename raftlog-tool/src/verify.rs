@@ -20,7 +20,7 @@ use crate::source::{scan_on, HOLE_ADVICE};
 use crate::text::{self, grouped, Output};
 
 pub fn run(arguments: &VerifyArguments, output: &mut Output) -> Result<u8, Failure> {
-    // Asked before reading: a server that starts meanwhile is none that wrote what is read first.
+    // Checked before reading, because a server that starts later has not written the data that is read first.
     let writer = holder::find(&arguments.directory);
     let mut findings = Findings::default();
     let mut progress = Progress::new(&arguments.directory);
@@ -94,8 +94,8 @@ fn snapshots_beside(
     }
 }
 
-/// Index files that do not agree with their segments, of complete segments: that of the last may be behind. `live`: a
-/// segment may have been completed after its index was read, so it is looked at again.
+/// Lists the index files that disagree with their sealed segments; that of the last segment may lag. With `live` they
+/// are checked twice, as a segment may have been sealed after its index was read.
 fn wrong_indexes(directory: &Path, end: &ScanEnd, live: bool) -> Result<Vec<PathBuf>, Failure> {
     let wrong = |end: &ScanEnd| -> Vec<PathBuf> {
         let segments = end.segments.iter().filter(|segment| segment.sealed && !segment.index_intact);
@@ -203,7 +203,7 @@ impl Report<'_> {
         Ok(())
     }
 
-    /// Entries that are known but for their payload, and bytes that are known in spite of their damage.
+    /// Prints the holes, and the damage that can be reconstructed.
     fn print_damage(&self, output: &mut Output) -> std::io::Result<()> {
         for error in &self.snapshots.damaged {
             output.styled(text::BAD, "damage")?;

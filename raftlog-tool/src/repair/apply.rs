@@ -1,13 +1,13 @@
-//! Carrying a plan out.
+//! Carries out a plan.
 //!
-//! What a cut does, in this order, so that a crash between any two steps leaves a log that is refused or good, never
-//! one that passes for more than it is:
+//! A cut takes these steps. A crash between any two leaves a log that is either refused or correct, never one that
+//! hides its loss.
 //!
 //! 1. META, the segment and its index file are copied aside.
-//! 2. META: what was durable ends at the cut, and the node is distrusted: from here on it does not vote.
-//! 3. The files of later segments are moved aside, the latest first: there is never a gap.
+//! 2. META is written: the durable data ends at the cut, and the node is distrusted, so it no longer votes.
+//! 3. The files of later segments are moved aside, the latest first, so that there is never a gap.
 //! 4. The index file is replaced by one that ends at the cut.
-//! 5. The segment becomes zeros behind the cut.
+//! 5. The segment is zeroed from the cut on.
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,7 @@ use super::files;
 use super::plan::{index_of, Action, Cut};
 use crate::failure::Failure;
 
-/// Does what was planned; gives the directory that what was there before was put into.
+/// Carries out the planned actions. Returns the directory with the original files.
 pub fn carry_out(
     directory: &Path,
     reader: &Reader,
@@ -109,12 +109,13 @@ fn write_meta(directory: &Path, mut meta: Meta) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The node is the only member there ever was: nobody else has what is gone from its log, so it may go on alone.
+/// Marks a node as trusted that has always been the only member. No other node has its lost entries, so it may continue
+/// alone.
 pub fn trust(directory: &Path, reader: &Reader) -> Result<(), Failure> {
     write_meta(directory, Meta { distrusted: false, ..reader.meta().clone() })
 }
 
-/// Reads the log again: it must be what was wanted. Gives its last index.
+/// Reads the repaired log again as a check, and returns its last index.
 pub fn check(directory: &Path) -> Result<u64, LogError> {
     let reader = Reader::open(directory)?;
     let end = reader.scan_past_damage(&mut |_| std::ops::ControlFlow::Continue(()))?;

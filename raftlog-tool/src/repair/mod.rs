@@ -1,7 +1,7 @@
 //! `repair`: the one command that changes a log, and only with `--apply`.
 //!
-//! `plan.rs` decides without changing anything, `apply.rs` carries out, `files.rs` makes each step durable. What goes
-//! is copied or moved aside first, never deleted.
+//! `plan.rs` decides without changing anything, `apply.rs` carries the plan out, and `files.rs` makes each step
+//! durable. Files are copied or moved aside first, never deleted.
 
 mod apply;
 mod files;
@@ -20,7 +20,7 @@ use crate::object::SCHEMA;
 use crate::text::{self, file_name, Output};
 use plan::{Action, Assessment};
 
-/// What is said in the end.
+/// The final report.
 #[derive(Serialize)]
 struct Report {
     schema: u64,
@@ -28,27 +28,27 @@ struct Report {
     type_name: &'static str,
     /// Whether anything was changed.
     applied: bool,
-    /// What was found before.
+    /// The damage found before the repair.
     damage: Option<String>,
-    /// It is that entries are in neither log nor snapshot.
+    /// Whether the damage is a gap between the snapshot and the log.
     snapshot_gap: bool,
     /// Highest index that can be read.
     last_index: u64,
-    /// Of the entries that cannot be read; one behind the last if there is none.
+    /// The first entry that cannot be read, or the last index plus one.
     first_damaged_index: u64,
-    /// How what can be read is taken elsewhere.
+    /// Instructions for exporting the readable data.
     #[serde(skip)]
     way_out: String,
     actions: Vec<Action>,
     damaged_meta_copies: usize,
-    /// Where what was there before is kept.
+    /// The directory with the original files.
     kept_in: Option<PathBuf>,
     exit_code: u8,
 }
 
 pub fn run(arguments: &RepairArguments, output: &mut Output) -> Result<u8, Failure> {
     let directory = &arguments.directory;
-    // What is no log has no lock either: nothing is made there.
+    // Fail before locking, so that no lock file is created in a directory without a log.
     if !directory.join(redisraft::log::meta::META_NAME).exists() {
         Reader::open(directory)?;
     }
@@ -98,7 +98,7 @@ pub fn run(arguments: &RepairArguments, output: &mut Output) -> Result<u8, Failu
     finish(arguments, &report, output)
 }
 
-/// Who the members are could not be read before the segments had their length.
+/// Restores the trust of a sole member. The members could not be read before the segments had their length back.
 fn trust_if_alone(directory: &Path, actions: &mut [Action]) -> Result<(), Failure> {
     let mended = Assessment::of(directory, None)?;
     for action in actions {

@@ -1,4 +1,4 @@
-//! What would be done to a log, decided without changing it.
+//! Plans a repair without changing the log.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -20,23 +20,23 @@ use crate::failure::Failure;
 use crate::snapshots::{next_depth, Meeting, Snapshots};
 use crate::source::{Place, HOLE_ADVICE};
 
-/// What was found.
+/// The state in which the log was found.
 pub struct Assessment {
     pub reader: Reader,
     pub found: Result<ScanEnd, LogError>,
     pub snapshots: Snapshots,
-    /// Of what can be read, truncations taken into account.
+    /// The last index that can be read, after truncations.
     pub last_index: u64,
     /// Where the last live record of the entry to cut at stands.
     cut_record: Option<Place>,
-    /// Behind the last record that can be read.
+    /// The end of the last record that can be read.
     end: Option<Place>,
     members: MembersSeen,
-    /// What comes before all else: behind a segment that was cut short nothing can be read.
+    /// These actions come first, because nothing can be read after a segment that was cut short.
     lengthen: Vec<Action>,
 }
 
-/// Who the cluster is, as far as the log says.
+/// The members of the cluster, as far as the log shows them.
 #[derive(Default)]
 struct MembersSeen {
     /// Before the cut: whether this node is the only member; `None` without a membership.
@@ -49,7 +49,7 @@ struct MembersSeen {
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "action", rename_all = "kebab-case")]
 pub enum Action {
-    /// Damaged bytes that are known all the same are written anew, as a start would do.
+    /// Damaged bytes that can be reconstructed are rewritten, as a start would do.
     Rewrite {
         file: PathBuf,
         offset: u64,
@@ -61,34 +61,35 @@ pub enum Action {
     },
     /// A torn tail becomes zeros, as a start would do.
     ZeroTorn { file: PathBuf, offset: u64, bytes: u64, reason: String },
-    /// A segment that was cut short gets its length back: a start refuses it, and what is behind the cut reads as zeros.
-    /// `distrusted`: it is the last one, so that nothing tells whether acknowledged entries were there; the node does not
-    /// vote until it has caught up. Not where it is the only member: that is known when the segment can be read again.
+    /// A segment that was cut short, which a start refuses, is padded with zeros to its length.
+    ///
+    /// `distrusted` is set for the last segment, where nothing shows whether acknowledged entries were cut off. The
+    /// node then does not vote until it has caught up. A sole member is trusted again once the segment can be read.
     Lengthen { file: PathBuf, from: u64, to: u64, distrusted: bool },
     /// An index file is made anew from its segment.
     RebuildIndex { file: PathBuf, segment: u32 },
-    /// An entry and all after it go.
+    /// An entry and all after it are dropped.
     Truncate(Cut),
 }
 
 /// Where a log is cut.
 #[derive(Clone, Debug, Serialize)]
 pub struct Cut {
-    /// The first entry that goes.
+    /// The first entry that is dropped.
     pub index: u64,
     pub segment: u32,
     pub file: PathBuf,
-    /// 0: the whole segment goes.
+    /// 0 if the whole segment is dropped.
     pub offset: u64,
-    /// The node does not vote until it has caught up. False where it is the only member that ever was: nobody else can
-    /// have what is gone, or be told otherwise.
+    /// Whether the node must not vote until it has caught up. `false` if it has always been the only member, since no
+    /// other node can have the dropped entries.
     pub distrusted: bool,
     /// Files of later segments.
     pub moved: Vec<PathBuf>,
 }
 
 impl Assessment {
-    /// Reads the log; `truncate_at`: and looks for that entry.
+    /// Reads the log, and looks for the entry `truncate_at` if one is given.
     pub fn of(directory: &Path, truncate_at: Option<u64>) -> Result<Assessment, Failure> {
         let reader = Reader::open(directory)?;
         let mut last_index = reader.meta().base_index;
@@ -132,7 +133,7 @@ impl Assessment {
         }
     }
 
-    /// The damage that is not made good by writing what is known, if there is any.
+    /// Any damage that cannot be reconstructed.
     pub fn damage(&self) -> Option<String> {
         match &self.found {
             Err(error) => Some(error.to_string()),
@@ -151,7 +152,7 @@ impl Assessment {
         hole.map_or(self.last_index + 1, |hole| hole.index)
     }
 
-    /// How what can be read is brought to an empty server; empty if nothing can.
+    /// Instructions for loading the readable data into an empty server. Empty if nothing is readable.
     pub fn way_out(&self, directory: &Path) -> String {
         let (shown, first_damaged) = (directory.display(), self.first_damaged());
         let mut next = self.reader.meta().base_index + 1;
@@ -172,7 +173,7 @@ impl Assessment {
         steps.join(", then ")
     }
 
-    /// What the arguments ask for, as far as it is needed. Without a choice: all that loses nothing.
+    /// Plans the requested actions that are needed. By default these are all that lose nothing.
     pub fn plan(&self, arguments: &RepairArguments) -> Result<Vec<Action>, Failure> {
         let directory = &arguments.directory;
         if !self.lengthen.is_empty() && arguments.truncate_at.is_none() {
@@ -224,8 +225,8 @@ impl Assessment {
                 meta.base_index
             )));
         }
-        // A cut before the snapshot would not bring its entries out of the dataset; it is of use only where nothing behind
-        // can be read: a start begins the log anew at the snapshot then.
+        // A cut before the snapshot would not remove its entries from the dataset. It helps only if nothing after the
+        // snapshot can be read: a start then begins a new log there.
         let held = self.snapshots.index();
         if index <= held && held < highest {
             return Err(Failure::Usage(format!(
@@ -261,14 +262,15 @@ impl Assessment {
         self.found.is_ok() && !self.members.changed && alone()
     }
 
-    /// The same of a log whose end reads as zeros: it is one if the index file, which names more, was there all the time.
+    /// Like `is_alone`, for a log whose end reads as zeros. That is certain only if the index file, which lists later
+    /// records, was there all the time.
     pub fn is_alone_for_certain(&self) -> bool {
         let segments = self.found.as_ref().map_or(&[][..], |found| &found.segments);
         let last = segments.iter().rfind(|segment| segment.header.is_some());
         self.is_alone() && last.is_some_and(|last| last.index_intact)
     }
 
-    /// The log does not say who the members are: by the snapshot that it begins behind there was never another one.
+    /// Whether the snapshot shows that there never was another member, for a log without a membership entry.
     fn is_alone_in_snapshot(&self) -> bool {
         let node_id = self.reader.meta().owner.node_id;
         self.snapshots.newest.as_ref().is_some_and(|about| {
@@ -277,7 +279,7 @@ impl Assessment {
         })
     }
 
-    /// Where what can be read ends.
+    /// The position at which the readable data ends.
     fn damaged_place(&self, damage: &LogError) -> Result<Place, Failure> {
         let (file, offset) = match damage {
             LogError::Corrupt { file, offset, .. } => (file, *offset),
@@ -360,8 +362,8 @@ fn header(path: &Path) -> Result<HeaderState, Failure> {
     Ok(SegmentHeader::decode(&block))
 }
 
-/// The index file of a segment, from its records before `end`; `None` without a valid header. What the old one says of
-/// records that cannot be read is kept: it tells what they were.
+/// Builds a segment's index file from its records before `end`, or returns `None` without a valid header. The old index
+/// entries of unreadable records are kept, because they identify them.
 pub fn index_of(reader: &Reader, file: &Path, segment: u32, end: u64) -> Result<Option<Vec<u8>>, Failure> {
     let HeaderState::Valid(SegmentHeader { salt, .. }) = header(file)? else { return Ok(None) };
     let old = files::read_start(&file.with_extension("idx"), usize::MAX)?;
@@ -385,7 +387,7 @@ pub fn index_of(reader: &Reader, file: &Path, segment: u32, end: u64) -> Result<
             let lost = found.lost.iter().filter(|lost| lost.sequence == segment && lost.end() <= end);
             lost.filter_map(|lost| lost.index_entry()).for_each(&mut add);
         }
-        // What is damaged lies behind the cut.
+        // The damage lies after the cut.
         Err(LogError::Corrupt { .. } | LogError::Foreign { .. }) => {}
         Err(error) => return Err(error.into()),
     }

@@ -217,7 +217,7 @@ fn only_voters_stand() {
     }
 }
 
-/// Its log may be the longest: then it alone can bring the change, or its end, to the others.
+/// A removed node may have the longest log. Then only it can bring the change to the others.
 #[test]
 fn who_was_removed_stands_until_that_is_committed() {
     let mut bench = Bench::new(3, members(&[1, 2, 3], &[]), 1, &[1]);
@@ -332,7 +332,7 @@ fn a_false_alarm_is_taken_back() {
     }
 }
 
-/// The leader has given the transfer up, and leads on: what it sent before is found in the mail after a pause.
+/// The leader has abandoned the transfer, and the target reads its earlier messages only after a pause.
 #[test]
 fn a_leader_that_speaks_again_takes_the_transfer_back() {
     let mut bench = follower();

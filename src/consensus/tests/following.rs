@@ -188,7 +188,7 @@ fn nonsense_is_dropped() {
     assert_eq!(bench.raft.term(), 2);
 }
 
-/// An entry that took longer than an election timeout to arrive deposed its leader, each time that it was tried.
+/// Otherwise an entry that takes longer than an election timeout to arrive would depose every leader that sends it.
 #[test]
 fn while_a_long_message_arrives_its_sender_is_followed_and_hears_so() {
     let mut bench = follower(1, &[1]);

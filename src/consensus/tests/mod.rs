@@ -52,7 +52,7 @@ pub(super) fn settings(id: NodeId) -> Settings {
     }
 }
 
-/// What was sent to `peer`.
+/// The messages sent to `peer`.
 pub(super) fn sent(outputs: &[Output], peer: NodeId) -> Vec<Message> {
     let message = |output: &Output| match output {
         Output::Send { to, message } if *to == peer => Some(message.clone()),

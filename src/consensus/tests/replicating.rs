@@ -92,7 +92,7 @@ fn a_peer_is_asked_for_what_is_long_in_flight_and_sent_again_what_it_lacks() {
     assert_eq!(ranges(&bench.acknowledge(2, 3, 0), 2), [(4, 4)]);
 }
 
-/// Each answer took longer than some heartbeats, and the window was sent again behind the one that was still queued.
+/// Each answer takes several heartbeats. The window must not be sent again while it is still queued.
 #[test]
 fn a_slow_link_and_a_slow_disk_are_sent_nothing_twice() {
     let mut bench = Bench::leader(&[1, 2, 3], &[]);
@@ -101,7 +101,7 @@ fn a_slow_link_and_a_slow_disk_are_sent_nothing_twice() {
         bench.pass_to(beat * HEARTBEAT_US);
         bench.acknowledge(3, 41, 0);
         entries.extend(ranges(&bench.give(Input::Tick), 2));
-        // Two entries arrive in ten heartbeats. What it is asked for it holds, and its disk does not yet.
+        // Two entries arrive in ten heartbeats. The peer holds the entries that it is asked about, but not yet durably.
         let durable = 1 + beat / 10 * 2;
         entries.extend(ranges(&bench.acknowledge(2, durable, 0), 2));
     }
