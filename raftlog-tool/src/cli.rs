@@ -8,8 +8,8 @@ use crate::select::Selection;
 
 pub const EXIT_CODES: &str = "\
 Exit codes:
-  0  clean (a torn tail is no damage: it was never acknowledged)
-  1  damage: what was acknowledged cannot be read, or is of another log; of `diff`: they differ
+  0  clean (a torn tail is not damage: it was never acknowledged)
+  1  damage: acknowledged data is unreadable or belongs to another log; for `diff`: the logs differ
   2  wrong usage, or no log in DIR
   3  a file could not be read or written
   4  the log is in use, and the command needs its lock (`repair`, `recover`)
@@ -17,7 +17,7 @@ Exit codes:
   6  repaired or recovered, but acknowledged entries may be gone";
 
 const ABOUT: &str = "\
-Looks into the Raft log of a redis-raft node: shows, checks, compares, exports and mends it.
+Looks into the Raft log of a redis-raft node: shows, checks, compares, exports and repairs it.
 
 DIR is the directory that raft.log-filename names, below the server's dir. All commands but `repair` and `recover` only read, take \
 no lock, and work beside a running server. Data goes to stdout, diagnostics to stderr.";
@@ -86,12 +86,12 @@ Examples:
   raftlog-tool dump --last 10 raftlog
   raftlog-tool dump --from 100 --to 200 --format jsonl raftlog | jq .commands
   raftlog-tool dump --key 'user:*' --db 0 --values raftlog
-  raftlog-tool dump --type membership raftlog   who belonged to the cluster, and since when
-  raftlog-tool dump --headers raftlog   every record as it stands in the files
+  raftlog-tool dump --type membership raftlog   the history of the members
+  raftlog-tool dump --headers raftlog   every record with its file and offset
   raftlog-tool dump --format hex --headers --last 1 raftlog
-  raftlog-tool dump --last 0 --follow raftlog   what a running node writes, as it writes it
+  raftlog-tool dump --last 0 --follow raftlog   new entries of a running node
 
-What is printed is in the log of this node. Whether it is committed is not in the log: the last entries of a node may \
+The log does not record which entries are committed: the last entries of a node may \
 be truncated when another node leads. See raft_commit_index in INFO raft of a running node.";
 
 /// Print the entries of a log, with the commands they carry
@@ -103,13 +103,13 @@ pub struct DumpArguments {
     /// Only commands that write a key like PATTERN: *, ?, [a-z], [^a-z], \ as in KEYS, \xff for a byte
     #[arg(long, value_name = "PATTERN", help_heading = "Which entries")]
     pub key: Option<String>,
-    /// Only the last COUNT of them
+    /// Only the last COUNT entries
     #[arg(long, value_name = "COUNT", help_heading = "Which entries")]
     pub last: Option<u64>,
-    /// How: text, json, jsonl (one object per line), hex or resp
+    /// Output format: text, json, jsonl (one object per line), hex or resp
     ///
-    /// JSON carries "schema", the version of its fields; it grows when a field changes its meaning or goes away. What
-    /// is not UTF-8 stands in it as {"hex": ".."}. json, jsonl, hex and resp are always complete; text shortens.
+    /// JSON carries "schema", the version of its fields; it grows when a field changes its meaning or goes away. Bytes
+    /// that are not UTF-8 appear as {"hex": ".."}. json, jsonl, hex and resp are always complete; text shortens.
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: DumpFormat,
     /// Show long values whole (text only: the other formats always do)
@@ -119,7 +119,7 @@ pub struct DumpArguments {
     /// commands
     #[arg(long)]
     pub headers: bool,
-    /// Go on: print what a running node writes, until interrupted
+    /// Keep printing the entries that a running node writes, until interrupted
     ///
     /// Entries are printed when they are written, which may be before they are durable, and before they are
     /// committed. Where a later record drops entries again, a line says so.
@@ -134,21 +134,21 @@ const VERIFY_EXAMPLES: &str = "\
 Examples:
   raftlog-tool verify raftlog
   raftlog-tool verify --deep --format json raftlog
-  raftlog-tool verify raftlog >/dev/null; test $? -eq 0 || echo 'see to this node'
+  raftlog-tool verify raftlog >/dev/null; test $? -eq 0 || echo 'check this node'
 
-The decision between clean, torn and damaged is the one that a start of the node makes, by the same code.";
+The verdict (clean, torn or damaged) comes from the code that a node runs at its start.";
 
 /// Read the whole log and check every checksum, chain and identity
 #[derive(Args)]
 #[command(after_help = EXIT_CODES, after_long_help = [VERIFY_EXAMPLES, "\n\n", EXIT_CODES].concat())]
 pub struct VerifyArguments {
-    /// Check what the entries carry, too
+    /// Also check the contents of the entries
     ///
     /// Every entry must be whole commands, with MULTI and EXEC in pairs, ending in database 0; memberships must
     /// decode; the index file of a segment that is complete must agree with it.
     #[arg(long)]
     pub deep: bool,
-    /// How: text or json
+    /// Output format: text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: ReportFormat,
     /// The directory of the log (raft.log-filename)
@@ -178,13 +178,13 @@ pub struct StatArguments {
     /// Most rows of a table
     #[arg(long, value_name = "COUNT", default_value = "20")]
     pub top: usize,
-    /// What ends a part of a key
+    /// The separator between the parts of a key
     #[arg(long, value_name = "TEXT", default_value = ":")]
     pub delimiter: String,
-    /// Parts that make a prefix
+    /// The number of parts in a prefix
     #[arg(long, value_name = "COUNT", default_value = "1")]
     pub depth: usize,
-    /// How: text or json
+    /// Output format: text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: ReportFormat,
     /// The directory of the log (raft.log-filename)
@@ -204,7 +204,7 @@ pub enum StatTable {
 
 const FIND_EXAMPLES: &str = "\
 Examples:
-  raftlog-tool find --key user:17 raftlog   the life of one key, also FLUSHALL and the like
+  raftlog-tool find --key user:17 raftlog   every write to one key, also FLUSHALL and the like
   raftlog-tool find --key 'session:*' --last 5 --values raftlog
   raftlog-tool find --key '\\xff\\x00*' --format jsonl raftlog";
 
@@ -220,7 +220,7 @@ pub struct FindArguments {
     /// Only the last COUNT commands
     #[arg(long, value_name = "COUNT", help_heading = "Which entries")]
     pub last: Option<u64>,
-    /// How: text or jsonl (one object per line)
+    /// Output format: text or jsonl (one object per line)
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: ListFormat,
     /// Show long values whole
@@ -243,7 +243,7 @@ different entries of one index and one term, one of them was changed, or damaged
 #[derive(Args)]
 #[command(after_help = EXIT_CODES, after_long_help = [DIFF_EXAMPLES, "\n\n", EXIT_CODES].concat())]
 pub struct DiffArguments {
-    /// How: text or json
+    /// Output format: text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: ReportFormat,
     /// Show long values whole
@@ -268,7 +268,7 @@ The secret of the cluster, which META holds too, is never shown.";
 #[derive(Args)]
 #[command(after_long_help = META_EXAMPLES)]
 pub struct MetaArguments {
-    /// How: text or json
+    /// Output format: text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: ReportFormat,
     /// The directory of the log (raft.log-filename)
@@ -282,12 +282,12 @@ Examples:
   raftlog-tool export --to 123456 raftlog > data/appendonly.aof
   redis-server --port 7000 --appendonly yes --dir data
 
---to is yours to give, because the log does not say what is committed: ask a running node for raft_commit_index in \
+You must give --to, because the log does not record which entries are committed: ask a running node for raft_commit_index in \
 INFO raft, or find the entry with `find` or `dump`. --all takes the log to its end, with entries at the end that the \
 cluster may never have committed.
 
-The second way, loading the export as an append only file, is exact at any time. By the first, Redis runs the \
-commands as those of a client: a key whose time to live is over is gone at once, and a later command that would have \
+Loading the export as an append only file is always exact. With --pipe, Redis runs the commands as a client's: a key \
+whose time to live is over is gone at once, and a later command that would have \
 changed it finds nothing. A note on stderr says whether the export holds such keys.";
 
 /// Print entries as plain RESP, which rebuilds the dataset as it was at any point in time
@@ -304,7 +304,7 @@ pub struct ExportArguments {
     /// Up to the last entry of the log, committed or not
     #[arg(long)]
     pub all: bool,
-    /// How: resp is the only one
+    /// Output format: resp is the only one
     #[arg(long, value_name = "FORMAT", default_value = "resp")]
     pub format: ExportFormat,
     /// The directory of the log (raft.log-filename)
@@ -329,36 +329,36 @@ Examples:
 A damaged entry of a node whose cluster is up needs no repair by hand: start the node, and it fetches the entry from \
 the others. Cutting a log is for a node that is alone, or for a cluster that has lost its majority.
 
-Without --apply nothing is changed. With it, what is changed is kept first, as whole files, in a directory \
-cut-<seconds since 1970> in DIR, or in the one that --backup names: putting these files back undoes all. A node whose \
+Without --apply nothing is changed. With it, the affected files are first copied to a directory \
+cut-<seconds since 1970> in DIR, or below --backup. Putting them back undoes the repair. A node whose \
 log was cut by --truncate-at does not vote until it has caught up with the others.
 
 The lock of the log is taken, also for the dry run; there is no way around it.";
 
-/// Mend a log, or show how: a dry run unless --apply is given
+/// Repair a log, or show how: a dry run unless --apply is given
 #[derive(Args)]
 #[command(after_help = EXIT_CODES, after_long_help = [REPAIR_EXAMPLES, "\n\n", EXIT_CODES].concat())]
 pub struct RepairArguments {
-    /// Do it; without this only say what would be done
+    /// Make the changes; without this flag, only show them
     #[arg(long)]
     pub apply: bool,
-    /// Keep what was there before in a new directory below PATH, not in DIR
+    /// Keep the original files in a new directory below PATH, not in DIR
     #[arg(long, value_name = "PATH")]
     pub backup: Option<PathBuf>,
-    /// Make incomplete or damaged index files anew from their segments
+    /// Rebuild incomplete or damaged index files from their segments
     #[arg(long)]
     pub rebuild_index: bool,
-    /// Zero what the last write left half-done, if nothing proves that it was acknowledged
+    /// Zero the remains of an incomplete last write, if nothing proves that it was acknowledged
     #[arg(long)]
     pub truncate_torn: bool,
     /// Drop this entry and all after it, acknowledged or not
     #[arg(long, value_name = "INDEX", requires = "accept_data_loss")]
     #[arg(conflicts_with_all = ["rebuild_index", "truncate_torn"])]
     pub truncate_at: Option<u64>,
-    /// Yes, answered writes may be lost by --truncate-at
+    /// Confirm that --truncate-at may lose answered writes
     #[arg(long, requires = "truncate_at")]
     pub accept_data_loss: bool,
-    /// How: text or json
+    /// Output format: text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: ReportFormat,
     /// The directory of the log (raft.log-filename)
@@ -368,7 +368,7 @@ pub struct RepairArguments {
 
 const RECOVER_EXAMPLES: &str = "\
 Examples:
-  raftlog-tool recover --single raftlog   what is there, what is known of it, what would be made
+  raftlog-tool recover --single raftlog   dry run: show the log's state and the plan
   raftlog-tool recover --single --new-cluster-id --apply raftlog
   raftlog-tool recover --members members.txt --apply --backup /var/lib/redis/aside raftlog
 
@@ -378,17 +378,18 @@ The file of members has a line for each voter of the new cluster; empty lines an
   new    10.0.0.4:6379        10.0.0.4:16379
 One of them is the node whose log this is, under its own id; the others have ids that were never given out, or `new`.
 
-What is recovered: all entries and the snapshot of this one log. What only the lost nodes had is gone, acknowledged or not, \
-and a log cannot say what that is; of several nodes that are left, recover the one whose last entry has the highest term \
+All entries and the snapshot of this one log are recovered. Writes that only the lost nodes had are gone, even \
+acknowledged ones, and the log cannot show which they are. If several nodes are left, recover the one whose last \
+entry has the highest term \
 and, in that, the highest index. Entries at the end of this log that were never committed are kept, too.
 
 The new cluster always has a new id and a new secret: no node of the old one can speak with it. Nodes of the old one that \
-come back all the same must not be started, or clients that know them would be served by two clusters.
+come back must not be started, or clients that know them would be served by two clusters.
 
 With --single, start this node and let the others join it, each with an empty directory. With --members, directories for the \
 other members are made in DIR.recovered: move each to its machine, start all of them, and start none of them twice.
 
-Without --apply nothing is changed. With it, the log as it was is kept in DIR.before-recovery-<seconds since 1970>. The lock \
+Without --apply nothing is changed. With it, the old log is kept in DIR.before-recovery-<seconds since 1970>. The lock \
 of the log is taken, also for the dry run; there is no way around it.";
 
 /// Begin a new cluster with the log of one node, when the others are lost for good: a dry run unless --apply is given
@@ -402,16 +403,16 @@ pub struct RecoverArguments {
     /// The voters are those that FILE names; a directory is made for each
     #[arg(long, value_name = "FILE")]
     pub members: Option<PathBuf>,
-    /// Id of the new cluster: 32 letters, digits or other visible ASCII characters. It is made at random without this, or without ID
+    /// Id of the new cluster: 32 letters, digits or other visible ASCII characters. The default is a random one
     #[arg(long, value_name = "ID", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub new_cluster_id: Option<String>,
-    /// Do it; without this only say what would be done
+    /// Make the changes; without this flag, only show them
     #[arg(long)]
     pub apply: bool,
-    /// Keep the log as it was below PATH, on the same disk, not beside DIR
+    /// Keep the old log below PATH, on the same disk, not beside DIR
     #[arg(long, value_name = "PATH")]
     pub backup: Option<PathBuf>,
-    /// How: text or json
+    /// Output format: text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: ReportFormat,
     /// The directory of the log (raft.log-filename)

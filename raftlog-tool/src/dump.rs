@@ -43,19 +43,19 @@ pub fn run(arguments: &DumpArguments, output: &mut Output) -> Result<u8, Failure
 fn check(arguments: &DumpArguments) -> Result<(), Failure> {
     let refuse = |text: &str| Err(Failure::Usage(text.to_string()));
     if arguments.follow && arguments.format == DumpFormat::Json {
-        return refuse("--follow never ends, and a JSON document must: use --format jsonl");
+        return refuse("--follow never ends, so it cannot print one JSON document: use --format jsonl");
     }
     if arguments.headers && arguments.format == DumpFormat::Resp {
-        return refuse("--headers shows records, and RESP has none: leave one of them out");
+        return refuse("--headers cannot be used with --format resp: leave one of them out");
     }
     if arguments.follow && arguments.selection.to.is_some() {
-        return refuse("--follow never ends, and --to does: leave one of them out");
+        return refuse("--follow cannot be used with --to: leave one of them out");
     }
     let of_entries = |name: &TypeName| {
         matches!(name, TypeName::Normal | TypeName::NoOp | TypeName::Membership) || arguments.headers
     };
     if !arguments.selection.types.iter().all(of_entries) {
-        return refuse("records of that type are no entries: add --headers to see them");
+        return refuse("records of that type are not entries: add --headers to see them");
     }
     Ok(())
 }

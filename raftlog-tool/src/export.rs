@@ -76,7 +76,7 @@ fn range(arguments: &ExportArguments, source: &Source) -> Result<(u64, u64), Fai
         )));
     }
     if from > to.saturating_add(1) {
-        return Err(Failure::Usage(format!("--from {from} is behind --to {to}")));
+        return Err(Failure::Usage(format!("--from {from} is greater than --to {to}")));
     }
     Ok((from, to))
 }
@@ -110,8 +110,8 @@ fn note(stream: &RespStream, entries: u64, expired: u64, (from, to): (u64, u64))
     eprintln!("raftlog-tool: {commands} commands of {} entries in {from}..={to}", grouped(entries));
     if expired > 0 {
         eprintln!(
-            "raftlog-tool: {} commands set a time to live that is over now: run as a client's commands they remove the \
-             key at once, and what came later finds none; load the export as an append only file for the exact \
+            "raftlog-tool: {} commands set a time to live that is over now: sent by a client, they remove the key at \
+             once, and later commands do not find it; load the export as an append only file for the exact \
              dataset (see `raftlog-tool help export`)",
             grouped(expired)
         );

@@ -140,7 +140,7 @@ fn check_cluster_id(chosen: Option<&str>, old: &str) -> Result<(), Failure> {
     if id == old {
         return Err(Failure::Usage(format!(
             "--new-cluster-id={id} is the id of the old cluster: its nodes, should they come back, could not be told from \
-             those of the new one; give another, or none, and one is made"
+             those of the new one; give another id, or none for a random one"
         )));
     }
     Ok(())

@@ -15,7 +15,7 @@ pub enum LinkError {
     FeedListen(std::io::Error),
     #[error("cannot set up event polling: {0}")]
     Poll(std::io::Error),
-    #[error("the system gives no random numbers: {0}")]
+    #[error("cannot get random numbers from the system: {0}")]
     Random(getrandom::Error),
 }
 

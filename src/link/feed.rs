@@ -245,7 +245,7 @@ fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
 fn is_own(stream: &TcpStream, remote: SocketAddr) -> bool {
     let own = stream.local_addr().and_then(|local| own_process::is_own_socket(remote, local));
     own.unwrap_or_else(|error| {
-        log::warn!("cannot tell whose connection {remote} is: {error}");
+        log::warn!("cannot tell which process owns connection {remote}: {error}");
         false
     })
 }

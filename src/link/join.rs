@@ -30,7 +30,7 @@ pub enum JoinError {
     Protocol { address: String, source: RespError },
     #[error("{address} refused the credentials: {error}; check raft.cluster-user and raft.cluster-password")]
     Credentials { address: String, error: String },
-    #[error("{address} is redirecting without end, or to nowhere: {error}")]
+    #[error("{address} is redirecting in a loop, or to an invalid address: {error}")]
     Redirect { address: String, error: String },
 }
 

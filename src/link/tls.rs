@@ -132,8 +132,10 @@ impl Tls {
         let of_called = check_called.verify_server_cert(&called[0], &called[1..], &name, &[], now).err();
         let of_caller = check_caller.verify_client_cert(&caller[0], &caller[1..], now).err();
         let doubt = of_called
-            .map(|error| format!("{}, of who is called: {error}", called_path.display()))
-            .or_else(|| of_caller.map(|error| format!("{}, of who calls: {error}", caller_path.display())));
+            .map(|error| format!("{}, as a server certificate: {error}", called_path.display()))
+            .or_else(|| {
+                of_caller.map(|error| format!("{}, as a client certificate: {error}", caller_path.display()))
+            });
 
         let versions: &[&SupportedProtocolVersion] = match files.newest_only {
             true => &[&rustls::version::TLS13],

@@ -60,8 +60,8 @@ pub enum LogError {
     #[error("{} already holds a log; open it, or choose another raft.log-filename", .directory.display())]
     AlreadyExists { directory: PathBuf },
     #[error(
-        "{} is a segment of a log but there is no META beside it; restore META from where it went, or move the \
-         directory away to start anew",
+        "{} is a segment of a log but there is no META beside it; restore META, or move the directory away to start \
+         with an empty log",
         .file.display()
     )]
     MetaMissing { file: PathBuf },
@@ -79,7 +79,7 @@ pub enum LogError {
     #[error("{0}; waiting for a copy from another node")]
     Damaged(Box<Hole>),
     #[error(
-        "{} at offset {offset}: entry {index} was lost and is not filled with another one: expected {expected}, found \
+        "{} at offset {offset}: entry {index} was lost and the copy that was offered does not match: expected {expected}, found \
          {found}; ask another node for it",
         .file.display()
     )]

@@ -54,7 +54,10 @@ impl ReadFiles {
         let mut bytes = vec![0; HEADER_BYTES + length as usize];
         if let Err(source) = file.read_at(&mut bytes, offset) {
             if is_unreadable(&source) {
-                return Ok(Err(("a record".to_string(), format!("what the disk cannot read ({source})"))));
+                return Ok(Err((
+                    "a record".to_string(),
+                    format!("a block that the disk cannot read ({source})"),
+                )));
             }
             return Err(LogError::io("read", &view.path, offset, source));
         }

@@ -26,14 +26,13 @@ pub enum RecoverError {
     Members { file: PathBuf, index: u64, source: MembersError },
     #[error(
         "{}: the newest membership in this log ({members}) does not name this node, {id}: it was removed, or never \
-         learnt that it was a member. Recover another node; or, if there is none, say where this one is to be reached \
-         by --members",
+         learnt that it was a member. Recover another node; or, if there is none, give this node's addresses with --members",
         .directory.display()
     )]
     NotAMember { directory: PathBuf, id: NodeId, members: String },
     #[error("{0}")]
     MembersFile(#[from] MembersFileError),
-    #[error("{} has no name beside which another directory could be made: name the directory itself", .directory.display())]
+    #[error("{} does not end in a directory name: give the full path of the log directory", .directory.display())]
     NoName { directory: PathBuf },
     #[error("{} is there already, from an earlier recovery: move it away first", .path.display())]
     InTheWay { path: PathBuf },
@@ -47,7 +46,7 @@ pub enum RecoverError {
     #[error("{} is not on the disk of {}: name a directory there, as the log is moved and not copied", .backup.display(), .directory.display())]
     OtherDisk { directory: PathBuf, backup: PathBuf },
     #[error(
-        "{reason}. The log as it was is in {}, what was made of it in {}, or in {} already. If there is no {}, run the \
+        "{reason}. The old log is in {}, the new one in {} or already in {}. If there is no {}, run the \
          command again to finish, or rename the log back",
         .kept.display(), .made.display(), .directory.display(), .directory.display()
     )]

@@ -66,7 +66,7 @@ pub fn parse(
         );
     }
     let Ok(text) = std::str::from_utf8(text) else {
-        return wrong(None, "a text", "bytes that are no UTF-8".into());
+        return wrong(None, "a text", "bytes that are not UTF-8".into());
     };
     let mut lines: Vec<Line> = Vec::new();
     for (number, line) in text.lines().enumerate() {

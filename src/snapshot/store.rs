@@ -293,7 +293,7 @@ impl Store {
         self.close_idle_files();
         self.proven();
         if let Err(error) = self.remove_others(about.id) {
-            log::warn!("an older snapshot stays: {error}");
+            log::warn!("cannot remove an older snapshot: {error}");
         }
         Ok(about)
     }

@@ -86,7 +86,7 @@ pub(super) fn read_pair(
     }
     let rdb = directory.join(about.file_name());
     if !disk.exists(&rdb) {
-        return Err(SnapshotError::damaged(&rdb, 0, "the file that its sidecar tells of", "no file"));
+        return Err(SnapshotError::damaged(&rdb, 0, "the file that its sidecar describes", "no file"));
     }
     let file = disk.open(&rdb, Mode::Read).map_err(SnapshotError::io("open", &rdb))?;
     compare(&file, &rdb, about.id, depth)?;
