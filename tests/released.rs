@@ -1,5 +1,7 @@
 //! Logs and snapshots that servers of released versions have left (`tests/fixtures/released/`) open whole, and go on.
 
+mod released_api;
+
 use bytes::Bytes;
 use redisraft::log::disk::SystemDisk;
 use redisraft::log::{Entry, Kind, Log, Options, WriteRequest};
