@@ -7,7 +7,7 @@ use redisraft::log::ReadRecord;
 use redisraft::node::members::Members;
 use serde::Serialize;
 
-use crate::effects::Walk;
+use crate::effects::EffectWalk;
 
 /// Findings that are kept; more are counted only.
 const MAX_FINDINGS: usize = 100;
@@ -89,7 +89,7 @@ type Wrong = (usize, &'static str, String);
 
 /// Checks for whole commands, paired `MULTI` and `EXEC`, and database 0 at the end.
 fn effects(payload: &[u8]) -> Option<Wrong> {
-    let mut walk = Walk::new(payload);
+    let mut walk = EffectWalk::new(payload);
     let mut transaction = None;
     let mut at = 0;
     while let Some(effect) = walk.step() {

@@ -9,7 +9,7 @@ use redisraft::log::Hole;
 use serde::Serialize;
 
 use crate::cli::{DiffArguments, ReportFormat};
-use crate::effects::Walk;
+use crate::effects::EffectWalk;
 use crate::failure::{despite_damage, Failure, CLEAN, DAMAGE};
 use crate::object::{RecordObject, SCHEMA};
 use crate::progress::Progress;
@@ -278,7 +278,7 @@ fn print_entry(name: &str, item: &Item, values: bool, output: &mut Output) -> Re
     if let Some(Hole { expected, found, .. }) = item.read.hole {
         return Ok(writeln!(output, "    (damaged) expected {expected}, found {found}")?);
     }
-    let mut walk = Walk::new(record.payload);
+    let mut walk = EffectWalk::new(record.payload);
     while let Some(effect) = walk.step() {
         output.write_all(b"    ")?;
         output.command(&effect, values)?;

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::ops::ControlFlow;
 
 use crate::cli::{DumpArguments, DumpFormat};
-use crate::effects::Walk;
+use crate::effects::EffectWalk;
 use crate::failure::{despite_damage, Failure, CLEAN};
 use crate::follow;
 use crate::object::{RecordObject, SCHEMA};
@@ -193,7 +193,7 @@ impl Printer {
         if item.read.record.record_type != RecordType::Normal {
             return Ok(());
         }
-        let mut walk = Walk::new(item.read.record.payload);
+        let mut walk = EffectWalk::new(item.read.record.payload);
         while let Some(effect) = walk.step() {
             if self.chosen.filter.takes_command(&effect) {
                 self.resp.write(&effect, output)?;
@@ -216,7 +216,7 @@ impl Printer {
             return Ok(());
         }
         // Effects are commands, and so are the members: `MEMBER <id> voter|learner <address> <peer address>`.
-        let mut walk = Walk::new(payload);
+        let mut walk = EffectWalk::new(payload);
         let mut left_out = 0;
         while let Some(effect) = walk.step() {
             if !self.chosen.filter.takes_command(&effect) {

@@ -10,7 +10,7 @@ use redisraft::resp::{parse_command, Limits, RespError};
 use super::keys;
 
 /// Goes through the commands of one payload.
-pub struct Walk<'p> {
+pub struct EffectWalk<'p> {
     payload: &'p [u8],
     position: usize,
     database: u64,
@@ -34,9 +34,9 @@ pub struct Broken {
     pub reason: String,
 }
 
-impl<'p> Walk<'p> {
-    pub fn new(payload: &'p [u8]) -> Walk<'p> {
-        Walk { payload, position: 0, database: 0, arguments: Vec::new() }
+impl<'p> EffectWalk<'p> {
+    pub fn new(payload: &'p [u8]) -> EffectWalk<'p> {
+        EffectWalk { payload, position: 0, database: 0, arguments: Vec::new() }
     }
 
     /// Steps over the next command; `None` at the end, or where the rest is no command.
@@ -61,7 +61,7 @@ impl<'p> Walk<'p> {
         self.database
     }
 
-    /// Why [`Walk::step`] gave none; `None` if all bytes are commands.
+    /// Why [`EffectWalk::step`] gave none; `None` if all bytes are commands.
     pub fn broken(&mut self) -> Option<Broken> {
         let rest = self.rest();
         if rest.is_empty() {
@@ -165,7 +165,7 @@ pub mod tests {
 
     fn keys(command: &str) -> String {
         let payload = payload(&[command]);
-        let mut walk = Walk::new(&payload);
+        let mut walk = EffectWalk::new(&payload);
         let effect = walk.step().expect("a command");
         effect.keys().map(|key| String::from_utf8_lossy(key).into_owned()).collect::<Vec<_>>().join(" ")
     }
@@ -173,7 +173,7 @@ pub mod tests {
     #[test]
     fn commands_are_walked_through_and_the_rest_is_kept() {
         let bytes = [payload(&["SELECT 3", "SET k v", "SELECT 0"]), b"junk".to_vec()].concat();
-        let mut walk = Walk::new(&bytes);
+        let mut walk = EffectWalk::new(&bytes);
         let mut seen = Vec::new();
         while let Some(effect) = walk.step() {
             seen.push((effect.database, effect.name().to_vec(), effect.len()));
@@ -193,11 +193,11 @@ pub mod tests {
             b"junk",
             b"*99999999999\r\n",
         ] {
-            let mut walk = Walk::new(broken);
+            let mut walk = EffectWalk::new(broken);
             assert!(walk.step().is_none());
             assert_eq!((walk.rest(), walk.broken().map(|broken| broken.offset)), (broken, Some(0)));
         }
-        assert_eq!(Walk::new(b"").broken(), None);
+        assert_eq!(EffectWalk::new(b"").broken(), None);
     }
 
     #[test]
@@ -252,7 +252,11 @@ pub mod tests {
             ("APPEND k v", None),
         ] {
             let payload = payload(&[command]);
-            assert_eq!(Walk::new(&payload).step().expect("a command").expires_at_ms(), expected, "{command}");
+            assert_eq!(
+                EffectWalk::new(&payload).step().expect("a command").expires_at_ms(),
+                expected,
+                "{command}"
+            );
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use redisraft::log::record::RecordType;
 
 use crate::cli::ExportArguments;
-use crate::effects::Walk;
+use crate::effects::EffectWalk;
 use crate::failure::{Failure, CLEAN};
 use crate::progress::Progress;
 use crate::resp_stream::RespStream;
@@ -31,7 +31,7 @@ pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failu
             let last = header.index - 1;
             return Err(Failure::Damage(format!("{hole}; {HOLE_ADVICE}; or export up to --to {last}")));
         }
-        let mut walk = Walk::new(read.record.payload);
+        let mut walk = EffectWalk::new(read.record.payload);
         while let Some(effect) = walk.step() {
             expired += u64::from(effect.expires_at_ms().is_some_and(|at| at <= now_ms));
             stream.write(&effect, output)?;

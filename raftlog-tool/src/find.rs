@@ -7,7 +7,7 @@ use redisraft::log::record::RecordType;
 use serde::Serialize;
 
 use crate::cli::{FindArguments, ListFormat};
-use crate::effects::{Effect, Walk};
+use crate::effects::{Effect, EffectWalk};
 use crate::failure::{despite_damage, Failure, CLEAN};
 use crate::object::{CommandObject, SCHEMA};
 use crate::progress::Progress;
@@ -17,7 +17,7 @@ use crate::text::{self, Output};
 
 /// A command that was found. The key is in `command`, unless it concerns all keys.
 #[derive(Serialize)]
-struct Found<'r> {
+struct FoundCommand<'r> {
     schema: u64,
     #[serde(rename = "type")]
     type_name: &'static str,
@@ -73,7 +73,7 @@ fn each(
     if !filter.takes_record(item) || item.read.record.record_type != RecordType::Normal {
         return Ok(ControlFlow::Continue(()));
     }
-    let mut walk = Walk::new(item.read.record.payload);
+    let mut walk = EffectWalk::new(item.read.record.payload);
     let mut position = 0;
     while let Some(effect) = walk.step() {
         position += 1;
@@ -95,7 +95,7 @@ fn print(
     if arguments.format == ListFormat::Jsonl {
         let command = CommandObject::of(effect);
         let (index, term) = (header.index, header.term);
-        let found = Found { schema: SCHEMA, type_name: "find", index, term, position, command };
+        let found = FoundCommand { schema: SCHEMA, type_name: "find", index, term, position, command };
         serde_json::to_writer(&mut *output.writer, &found)?;
     } else {
         output.styled(text::INDEX, &header.index.to_string())?;

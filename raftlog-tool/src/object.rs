@@ -5,7 +5,7 @@ use redisraft::log::scan::Record;
 use redisraft::log::Hole;
 use serde::Serialize;
 
-use crate::effects::{Effect, Walk};
+use crate::effects::{Effect, EffectWalk};
 use crate::select::TypeName;
 use crate::source::{EntryState, Item};
 use crate::text::{file_name, JsonBytes};
@@ -96,7 +96,7 @@ impl<'r> RecordObject<'r> {
         }
         object.payload_crc = Some(format!("{payload_crc:08x}"));
         if with_payload && record_type != RecordType::NoOp {
-            let mut walk = Walk::new(payload);
+            let mut walk = EffectWalk::new(payload);
             let mut commands = Vec::new();
             while let Some(effect) = walk.step() {
                 if takes(&effect) {

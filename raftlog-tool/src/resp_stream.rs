@@ -43,7 +43,7 @@ impl RespStream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::effects::Walk;
+    use crate::effects::EffectWalk;
 
     #[test]
     fn the_database_is_selected_only_where_it_changes() {
@@ -57,7 +57,7 @@ mod tests {
         let entry = [&select[..], &set, &back].concat();
         let (mut stream, mut out) = (RespStream::default(), Vec::new());
         for payload in [&set, &entry, &entry, &set, &entry] {
-            let mut walk = Walk::new(payload);
+            let mut walk = EffectWalk::new(payload);
             while let Some(effect) = walk.step() {
                 stream.write(&effect, &mut out).expect("written");
             }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use clap::{Args, ValueEnum};
 use redisraft::log::record::RecordType;
 
-use crate::effects::{Effect, Walk};
+use crate::effects::{Effect, EffectWalk};
 use crate::glob::Glob;
 use crate::source::{Item, Outline};
 
@@ -140,7 +140,7 @@ impl Filter {
     }
 
     fn takes_one_of(&self, payload: &[u8]) -> bool {
-        let mut walk = Walk::new(payload);
+        let mut walk = EffectWalk::new(payload);
         while let Some(effect) = walk.step() {
             if self.takes_command(&effect) {
                 return true;

@@ -16,7 +16,7 @@ use crate::progress::Progress;
 use crate::snapshots::Snapshots;
 
 /// The segment and offset of a record, which sort in log order.
-pub type Place = (u32, u64);
+pub type SegmentOffset = (u32, u64);
 
 /// A log to be read.
 pub struct Source {
@@ -37,9 +37,9 @@ pub struct Outline {
     pub last_index: u64,
     pub last_term: u64,
     /// (place of the record, smallest index that it or a later truncation drops), in order.
-    truncations: Vec<(Place, u64)>,
+    truncations: Vec<(SegmentOffset, u64)>,
     /// The position of the last record.
-    end: Place,
+    end: SegmentOffset,
     pub torn: Option<Torn>,
     /// Entries that were acknowledged and cannot be read.
     pub holes: Vec<Hole>,
@@ -135,7 +135,7 @@ impl Source {
     }
 
     /// Whether a record was there in the first pass.
-    pub fn has_read(&self, place: Place) -> bool {
+    pub fn has_read(&self, place: SegmentOffset) -> bool {
         place <= self.outline.end
     }
 
@@ -279,7 +279,7 @@ impl Outline {
         Some(Failure::Damage(format!("{first}{more}; {HOLE_ADVICE}")))
     }
 
-    fn take(&mut self, place: Place, record: &Record) {
+    fn take(&mut self, place: SegmentOffset, record: &Record) {
         let header = record.header;
         if record.record_type.entry_kind().is_some() {
             (self.last_index, self.last_term) = (header.index, header.term);
@@ -290,7 +290,7 @@ impl Outline {
         self.end = place;
     }
 
-    fn state(&self, place: Place, record: &Record) -> Option<EntryState> {
+    fn state(&self, place: SegmentOffset, record: &Record) -> Option<EntryState> {
         record.record_type.entry_kind()?;
         let index = record.header.index;
         let later = self.truncations.partition_point(|truncation| truncation.0 <= place);

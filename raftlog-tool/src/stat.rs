@@ -9,7 +9,7 @@ use redisraft::log::record::{record_bytes, RecordType};
 use serde::Serialize;
 
 use crate::cli::{ReportFormat, StatArguments, StatTable};
-use crate::effects::Walk;
+use crate::effects::EffectWalk;
 use crate::failure::{Failure, CLEAN};
 use crate::object::SCHEMA;
 use crate::progress::Progress;
@@ -215,7 +215,7 @@ impl Count {
     }
 
     fn effects(&mut self, payload: &[u8], index: u64) {
-        let mut walk = Walk::new(payload);
+        let mut walk = EffectWalk::new(payload);
         let mut name = Vec::new();
         while let Some(effect) = walk.step() {
             if !self.filter.takes_command(&effect) {

@@ -7,7 +7,7 @@ use super::message::{Index, Message, NodeId, Term, WriteId};
 
 /// The disk as the core sees it: writes are numbered, become durable in order, and may be several at once.
 #[derive(Debug)]
-pub(super) struct Disk {
+pub(super) struct Durability {
     /// The last write handed out. Invariant: `persisted <= issued`.
     issued: WriteId,
     persisted: WriteId,
@@ -21,10 +21,10 @@ pub(super) struct Disk {
     held: VecDeque<(WriteId, NodeId, Message)>,
 }
 
-impl Disk {
+impl Durability {
     /// Everything up to `durable` was read back from the disk.
-    pub fn new(durable: Index) -> Disk {
-        Disk {
+    pub fn new(durable: Index) -> Durability {
+        Durability {
             issued: 0,
             persisted: 0,
             hard_write: 0,
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn durable_follows_the_answers_in_order() {
-        let mut disk = Disk::new(4);
+        let mut disk = Durability::new(4);
         let first = disk.issue(false, None, 6);
         let second = disk.issue(false, None, 9);
         assert_eq!(disk.durable(), 4);
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_truncation_takes_durability_back_at_once() {
-        let mut disk = Disk::new(4);
+        let mut disk = Durability::new(4);
         let first = disk.issue(false, None, 9);
         let second = disk.issue(false, Some(3), 3);
         assert_eq!(disk.durable(), 2);
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn held_messages_wait_and_old_terms_are_dropped() {
-        let mut disk = Disk::new(0);
+        let mut disk = Durability::new(0);
         let mut outputs = Vec::new();
         let reply = |term| Message { term, body: Body::VoteReply { granted: true } };
         let first = disk.issue(true, None, 0);
@@ -158,6 +158,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "only 0 were issued")]
     fn an_answer_to_no_write_is_refused() {
-        Disk::new(0).persisted(1);
+        Durability::new(0).persisted(1);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::disk::Disk;
+use super::disk::Durability;
 use super::election::{Candidate, PreCandidate};
 use super::follower::Follower;
 use super::invariants::Checkpoint;
@@ -41,7 +41,7 @@ pub(super) struct Core {
     shortened: bool,
     pub promise: Promise,
     pub log: LogView,
-    pub disk: Disk,
+    pub disk: Durability,
     /// Entries whose payload cannot be read. Invariant: they rise, and lie within the log.
     pub holes: Vec<Index>,
     pub trust: Trust,
@@ -287,7 +287,7 @@ impl Raft {
             unsaved: false,
             shortened: false,
             promise: Promise::restored(promise_us, now_us),
-            disk: Disk::new(log.last_index()),
+            disk: Durability::new(log.last_index()),
             log,
             commit: base.index.max(committed),
             holes,

@@ -8,7 +8,7 @@ use super::message::Index;
 
 /// The round under way.
 #[derive(Clone, Copy, Debug)]
-struct InFlight {
+struct OpenRound {
     /// The last read id that it answers.
     id: u64,
     /// The commit index when it began.
@@ -21,7 +21,7 @@ struct InFlight {
 pub(super) struct Reads {
     /// Number carried by every message sent from now on; a new round increments it.
     round: u64,
-    in_flight: Option<InFlight>,
+    in_flight: Option<OpenRound>,
     /// The last read id that came after the round under way had begun.
     waiting: Option<u64>,
 }
@@ -49,7 +49,7 @@ impl Reads {
         }
         let Some(id) = self.waiting.take() else { return false };
         self.round += 1;
-        self.in_flight = Some(InFlight { id, commit, round: self.round });
+        self.in_flight = Some(OpenRound { id, commit, round: self.round });
         true
     }
 

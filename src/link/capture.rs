@@ -40,14 +40,14 @@ impl std::fmt::Debug for CaptureRequest {
 }
 
 pub(super) struct Capture {
-    session: Option<Session>,
+    session: Option<CaptureSession>,
     pub buffer: CaptureBuffer,
     /// The buffer is full: the socket is not read until the caller has consumed.
     paused: bool,
     pub connect_timeout: Duration,
 }
 
-struct Session {
+struct CaptureSession {
     socket: Socket,
     greeting: Greeting,
     deadline: Instant,
@@ -56,12 +56,12 @@ struct Session {
 /// The handshake, separate from its socket.
 pub(super) struct Greeting {
     request: CaptureRequest,
-    step: Step,
+    step: GreetingStep,
 }
 
 /// The reply that the handshake awaits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum GreetingStep {
     Connection,
     Authenticated,
     Capabilities,
@@ -70,14 +70,14 @@ enum Step {
     Up,
 }
 
-pub(super) struct Lost {
+pub(super) struct CaptureError {
     pub reason: String,
     pub resumable: bool,
 }
 
-impl From<io::Error> for Lost {
-    fn from(error: io::Error) -> Lost {
-        Lost { reason: error.to_string(), resumable: true }
+impl From<io::Error> for CaptureError {
+    fn from(error: io::Error) -> CaptureError {
+        CaptureError { reason: error.to_string(), resumable: true }
     }
 }
 
@@ -98,7 +98,7 @@ impl Capture {
         let deadline = now + self.connect_timeout;
         match open(&request, reactor) {
             Ok(socket) => {
-                self.session = Some(Session { socket, greeting: Greeting::new(request), deadline });
+                self.session = Some(CaptureSession { socket, greeting: Greeting::new(request), deadline });
             }
             Err(error) => {
                 let reason = format!("{}: {error}", request.address);
@@ -157,7 +157,7 @@ impl Capture {
     pub fn expire(&mut self, reactor: &mut Reactor, now: Instant) {
         if self.next_deadline().is_some_and(|deadline| deadline <= now) {
             let reason = format!("the server did not answer within {} s", self.connect_timeout.as_secs_f32());
-            self.lost(Lost { reason, resumable: true }, reactor);
+            self.lost(CaptureError { reason, resumable: true }, reactor);
         }
     }
 
@@ -166,7 +166,7 @@ impl Capture {
     }
 
     /// Moves the arrived bytes into the buffer.
-    fn receive(&mut self, reactor: &mut Reactor) -> Result<(), Lost> {
+    fn receive(&mut self, reactor: &mut Reactor) -> Result<(), CaptureError> {
         let Some(session) = self.session.as_mut().filter(|session| session.greeting.is_up()) else {
             return Ok(());
         };
@@ -182,7 +182,7 @@ impl Capture {
             reactor.events.push(Event::CaptureData);
         }
         match filled? {
-            Filled::Closed => Err(Lost { reason: "closed by the server".into(), resumable: true }),
+            Filled::Closed => Err(CaptureError { reason: "closed by the server".into(), resumable: true }),
             Filled::Drained | Filled::Budget => Ok(()),
         }
     }
@@ -194,7 +194,7 @@ impl Capture {
         }
     }
 
-    fn lost(&mut self, Lost { reason, resumable }: Lost, reactor: &mut Reactor) {
+    fn lost(&mut self, CaptureError { reason, resumable }: CaptureError, reactor: &mut Reactor) {
         self.close(reactor);
         reactor.events.push(Event::CaptureLost { reason, resumable });
     }
@@ -208,10 +208,10 @@ fn open(request: &CaptureRequest, reactor: &mut Reactor) -> io::Result<Socket> {
     Ok(socket)
 }
 
-impl Session {
+impl CaptureSession {
     /// Takes the handshake as far as the answers allow.
-    fn greet(&mut self, reactor: &mut Reactor) -> Result<(), Lost> {
-        if self.greeting.step == Step::Connection && !self.connected()? {
+    fn greet(&mut self, reactor: &mut Reactor) -> Result<(), CaptureError> {
+        if self.greeting.step == GreetingStep::Connection && !self.connected()? {
             return Ok(());
         }
         let filled = self.socket.fill(reactor)?;
@@ -221,12 +221,12 @@ impl Session {
         // Once the link is up, bytes that arrived before the close are still wanted. The stream's reader sees the close
         // again.
         if filled == Filled::Closed && !self.greeting.is_up() {
-            return Err(Lost { reason: "closed by the server".into(), resumable: true });
+            return Err(CaptureError { reason: "closed by the server".into(), resumable: true });
         }
         Ok(())
     }
 
-    fn connected(&mut self) -> Result<bool, Lost> {
+    fn connected(&mut self) -> Result<bool, CaptureError> {
         if !self.socket.is_connected()? {
             return Ok(false);
         }
@@ -238,18 +238,18 @@ impl Session {
 
 impl Greeting {
     pub fn new(request: CaptureRequest) -> Greeting {
-        Greeting { request, step: Step::Connection }
+        Greeting { request, step: GreetingStep::Connection }
     }
 
     /// Whether the handshake is over and the stream flows.
     pub fn is_up(&self) -> bool {
-        self.step == Step::Up
+        self.step == GreetingStep::Up
     }
 
     /// Call once the connection is established.
     pub fn begin(&mut self, output: &mut SendQueue) {
         send(output, &[b"RAFT.CAPTURE", self.request.secret.as_bytes()]);
-        self.step = Step::Authenticated;
+        self.step = GreetingStep::Authenticated;
     }
 
     /// Advances the handshake by the answers in the input. Bytes after the last answer belong to the stream.
@@ -258,14 +258,16 @@ impl Greeting {
         input: &mut BytesMut,
         output: &mut SendQueue,
         events: &mut Vec<Event>,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), CaptureError> {
         while !self.is_up() {
             // A busy master sends empty lines to show that it lives.
             while input.first() == Some(&b'\n') {
                 input.advance(1);
             }
-            let parsed = parse_reply(input)
-                .map_err(|error| Lost { reason: format!("invalid answer: {error}"), resumable: false })?;
+            let parsed = parse_reply(input).map_err(|error| CaptureError {
+                reason: format!("invalid answer: {error}"),
+                resumable: false,
+            })?;
             let Some((reply, length)) = parsed else { break };
             input.advance(length);
             self.answer(reply, output, events)?;
@@ -273,32 +275,37 @@ impl Greeting {
         Ok(())
     }
 
-    fn answer(&mut self, reply: Reply, output: &mut SendQueue, events: &mut Vec<Event>) -> Result<(), Lost> {
+    fn answer(
+        &mut self,
+        reply: Reply,
+        output: &mut SendQueue,
+        events: &mut Vec<Event>,
+    ) -> Result<(), CaptureError> {
         match (self.step, reply) {
-            (Step::Authenticated, Reply::Status(text)) if text == "OK" => {
+            (GreetingStep::Authenticated, Reply::Status(text)) if text == "OK" => {
                 send(output, &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]);
-                self.step = Step::Capabilities;
+                self.step = GreetingStep::Capabilities;
             }
-            (Step::Capabilities, Reply::Status(text)) if text == "OK" => {
+            (GreetingStep::Capabilities, Reply::Status(text)) if text == "OK" => {
                 let CaptureRequest { secret, replid, next_offset, .. } = self.request.clone();
                 let offset = next_offset.to_string();
                 send(output, &[b"RAFT.PSYNC", secret.as_bytes(), replid.as_bytes(), offset.as_bytes()]);
-                self.step = Step::Continue;
+                self.step = GreetingStep::Continue;
             }
-            (Step::Continue, Reply::Status(text)) if is_continue(&text) => {
-                self.step = Step::Up;
+            (GreetingStep::Continue, Reply::Status(text)) if is_continue(&text) => {
+                self.step = GreetingStep::Up;
                 acknowledge(output, &(self.request.next_offset - 1).to_string());
                 events.push(Event::CaptureUp);
             }
             (_, Reply::Error(text)) => {
                 // A full server turns us away before it reads the request. That, BUSY and LOADING are transient. Every
                 // other error refuses the request itself.
-                let turned_away = matches!(self.step, Step::Authenticated);
+                let turned_away = matches!(self.step, GreetingStep::Authenticated);
                 let resumable = turned_away || text.starts_with("BUSY") || text.starts_with("LOADING");
-                return Err(Lost { reason: text, resumable });
+                return Err(CaptureError { reason: text, resumable });
             }
             (step, reply) => {
-                return Err(Lost { reason: format!("{reply:?} in step {step:?}"), resumable: false });
+                return Err(CaptureError { reason: format!("{reply:?} in step {step:?}"), resumable: false });
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The outgoing links to all peers.
 
 use super::handshake::PeerIdentity;
-use super::peer::{Context, Peer};
+use super::peer::{DialContext, Peer};
 use super::reactor::{Reactor, Readiness};
 use super::resolve::Resolver;
 use super::{Event, OutFrame};
@@ -159,7 +159,7 @@ impl Dialler {
         &mut self,
         reactor: &mut Reactor,
         now: Instant,
-        mut act: impl FnMut(&mut Peer, &mut Context),
+        mut act: impl FnMut(&mut Peer, &mut DialContext),
     ) {
         if let Some((peers, mut context)) = self.split(reactor, now) {
             peers.values_mut().for_each(|peer| act(peer, &mut context));
@@ -171,7 +171,7 @@ impl Dialler {
         id: u64,
         reactor: &mut Reactor,
         now: Instant,
-        act: impl FnOnce(&mut Peer, &mut Context),
+        act: impl FnOnce(&mut Peer, &mut DialContext),
     ) {
         if let Some((peers, mut context)) = self.split(reactor, now) {
             if let Some(peer) = peers.get_mut(&id) {
@@ -185,8 +185,8 @@ impl Dialler {
         &'a mut self,
         reactor: &'a mut Reactor,
         now: Instant,
-    ) -> Option<(&'a mut BTreeMap<u64, Peer>, Context<'a>)> {
-        let context = Context {
+    ) -> Option<(&'a mut BTreeMap<u64, Peer>, DialContext<'a>)> {
+        let context = DialContext {
             reactor,
             resolver: &mut self.resolver,
             identity: self.identity.as_ref()?,

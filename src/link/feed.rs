@@ -29,23 +29,23 @@ const LIMITS: Limits = Limits {
 
 pub(super) struct Feed {
     pub listener: Listener,
-    session: Option<Session>,
+    session: Option<FeedSession>,
 }
 
-struct Session {
+struct FeedSession {
     socket: Socket,
-    dialogue: Dialogue,
+    dialogue: FeedDialogue,
 }
 
 /// The server's side of the feed protocol, separate from its socket.
 #[derive(Default)]
-pub(super) struct Dialogue {
-    stage: Stage,
+pub(super) struct FeedDialogue {
+    stage: FeedStage,
     parser: CommandParser,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum FeedStage {
     #[default]
     Handshake,
     /// PSYNC was reported: the caller decides.
@@ -54,7 +54,7 @@ enum Stage {
 }
 
 /// The link is to be closed, for this reason.
-pub(super) struct Lost(pub String);
+pub(super) struct FeedError(pub String);
 
 impl Feed {
     pub fn new(listener: Listener) -> Feed {
@@ -79,7 +79,7 @@ impl Feed {
             match socket {
                 Ok(socket) => {
                     self.lost("replaced by a newer connection", reactor);
-                    self.session = Some(Session { socket, dialogue: Dialogue::default() });
+                    self.session = Some(FeedSession { socket, dialogue: FeedDialogue::default() });
                 }
                 Err(error) => log::warn!("feed connection dropped: {error}"),
             }
@@ -96,7 +96,7 @@ impl Feed {
         let worked = session.dialogue.work(input, output, &mut reactor.events);
         let flushed = session.socket.flush(reactor);
         match (worked, filled, flushed) {
-            (Err(Lost(reason)), ..) => self.lost(&reason, reactor),
+            (Err(FeedError(reason)), ..) => self.lost(&reason, reactor),
             (_, Ok(Filled::Closed), _) => self.lost("closed by the server", reactor),
             (_, Err(error), _) | (_, _, Err(error)) => self.lost(&error.to_string(), reactor),
             (Ok(()), Ok(_), Ok(())) => (),
@@ -105,7 +105,7 @@ impl Feed {
 
     /// Sends an empty line, which keeps the server waiting for the answer to its PSYNC.
     pub fn ask_to_wait(&mut self) {
-        if let Some(session) = self.session.as_mut().filter(|s| s.dialogue.stage == Stage::AwaitCaller) {
+        if let Some(session) = self.session.as_mut().filter(|s| s.dialogue.stage == FeedStage::AwaitCaller) {
             session.socket.output.push_slice(b"\n");
         }
     }
@@ -124,9 +124,9 @@ impl Feed {
 
     fn answer(&mut self, write: impl FnOnce(&mut Socket)) -> bool {
         match &mut self.session {
-            Some(session) if session.dialogue.stage == Stage::AwaitCaller => {
+            Some(session) if session.dialogue.stage == FeedStage::AwaitCaller => {
                 write(&mut session.socket);
-                session.dialogue.stage = Stage::Streaming;
+                session.dialogue.stage = FeedStage::Streaming;
                 true
             }
             _ => false,
@@ -135,7 +135,7 @@ impl Feed {
 
     /// Queues stream bytes. False, and nothing queued, when no feed is streaming.
     pub fn write(&mut self, bytes: Bytes, reactor: &mut Reactor) -> bool {
-        let Some(session) = self.session.as_mut().filter(|s| s.dialogue.stage == Stage::Streaming) else {
+        let Some(session) = self.session.as_mut().filter(|s| s.dialogue.stage == FeedStage::Streaming) else {
             return false;
         };
         if session.socket.output.len().saturating_add(bytes.len()) > MAX_FEED_QUEUE_BYTES {
@@ -173,33 +173,33 @@ impl Feed {
     }
 }
 
-impl Dialogue {
+impl FeedDialogue {
     /// Works through the input.
     pub fn work(
         &mut self,
         input: &mut BytesMut,
         output: &mut SendQueue,
         events: &mut Vec<Event>,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), FeedError> {
         loop {
             let length = match self.parser.parse(input, &LIMITS) {
                 Ok(Some(length)) => length,
                 Ok(None) if input.len() > LIMITS.max_frame_bytes => {
-                    return Err(Lost("command too long".into()))
+                    return Err(FeedError("command too long".into()))
                 }
                 Ok(None) => return Ok(()),
-                Err(error) => return Err(Lost(error.to_string())),
+                Err(error) => return Err(FeedError(error.to_string())),
             };
             let command = input.split_to(length);
             let args: Vec<&[u8]> = self.parser.args().iter().map(|range| &command[range.clone()]).collect();
             if let Some((name, args)) = args.split_first() {
                 let answer = respond(self.stage, &name.to_ascii_uppercase(), args)?;
                 match answer {
-                    Answer::None => (),
-                    Answer::Text(text) => output.push_slice(text),
-                    Answer::Ack { offset } => events.push(Event::FeedAck { offset }),
-                    Answer::Psync { replid, offset } => {
-                        self.stage = Stage::AwaitCaller;
+                    FeedAnswer::None => (),
+                    FeedAnswer::Text(text) => output.push_slice(text),
+                    FeedAnswer::Ack { offset } => events.push(Event::FeedAck { offset }),
+                    FeedAnswer::Psync { replid, offset } => {
+                        self.stage = FeedStage::AwaitCaller;
                         events.push(Event::FeedPsync { replid, offset });
                     }
                 }
@@ -208,7 +208,7 @@ impl Dialogue {
     }
 }
 
-enum Answer {
+enum FeedAnswer {
     None,
     Text(&'static [u8]),
     Ack { offset: u64 },
@@ -216,21 +216,21 @@ enum Answer {
 }
 
 /// Answers one command of the replica as a master would.
-fn respond(stage: Stage, name: &[u8], args: &[&[u8]]) -> Result<Answer, Lost> {
+fn respond(stage: FeedStage, name: &[u8], args: &[&[u8]]) -> Result<FeedAnswer, FeedError> {
     let option = args.first().map(|option| option.to_ascii_uppercase()).unwrap_or_default();
-    let refused = || Lost(format!("{} is not expected here", String::from_utf8_lossy(name)));
+    let refused = || FeedError(format!("{} is not expected here", String::from_utf8_lossy(name)));
     match (name, stage) {
         (b"REPLCONF", _) if option == b"ACK" => {
             let offset = args.get(1).and_then(|offset| parse(offset)).ok_or_else(refused)?;
-            Ok(Answer::Ack { offset })
+            Ok(FeedAnswer::Ack { offset })
         }
-        (b"REPLCONF", _) if option == b"GETACK" => Ok(Answer::None),
-        (b"REPLCONF" | b"AUTH", Stage::Handshake) => Ok(Answer::Text(b"+OK\r\n")),
-        (b"PING", Stage::Handshake) => Ok(Answer::Text(b"+PONG\r\n")),
-        (b"PSYNC", Stage::Handshake) => match args {
+        (b"REPLCONF", _) if option == b"GETACK" => Ok(FeedAnswer::None),
+        (b"REPLCONF" | b"AUTH", FeedStage::Handshake) => Ok(FeedAnswer::Text(b"+OK\r\n")),
+        (b"PING", FeedStage::Handshake) => Ok(FeedAnswer::Text(b"+PONG\r\n")),
+        (b"PSYNC", FeedStage::Handshake) => match args {
             [replid, offset] => {
                 let offset = parse(offset).ok_or_else(refused)?;
-                Ok(Answer::Psync { replid: String::from_utf8_lossy(replid).into_owned(), offset })
+                Ok(FeedAnswer::Psync { replid: String::from_utf8_lossy(replid).into_owned(), offset })
             }
             _ => Err(refused()),
         },

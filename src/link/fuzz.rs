@@ -3,7 +3,7 @@
 
 use super::dialogue::{Dialogue, Fate, Stage};
 use super::handshake::{fresh_nonce, hello, FIRST_VERSION};
-use super::peer::{answer, Answer, Step};
+use super::peer::{answer, HandshakeAnswer, HandshakeStep};
 use super::send_queue::SendQueue;
 use super::{capture, feed, frame, CaptureRequest, Event, Frame, OutFrame, PeerIdentity};
 use bytes::{Bytes, BytesMut};
@@ -74,7 +74,7 @@ impl Accepted {
 pub struct Dialled {
     identity: PeerIdentity,
     target: u64,
-    step: Option<Step>,
+    step: Option<HandshakeStep>,
     ends: Ends,
 }
 
@@ -87,7 +87,7 @@ impl Dialled {
             Dialled {
                 identity,
                 target,
-                step: Some(Step::AwaitProof { nonce, version: FIRST_VERSION }),
+                step: Some(HandshakeStep::AwaitProof { nonce, version: FIRST_VERSION }),
                 ends: Ends::default(),
             },
             hello,
@@ -100,9 +100,9 @@ impl Dialled {
         input.extend_from_slice(bytes);
         while let Some(step) = &self.step {
             match answer(input, output, step, (self.target, &self.identity, None))? {
-                Answer::Incomplete => break,
-                Answer::Next(step) => self.step = Some(step),
-                Answer::Welcome { .. } => self.step = None,
+                HandshakeAnswer::Incomplete => break,
+                HandshakeAnswer::Next(step) => self.step = Some(step),
+                HandshakeAnswer::Welcome { .. } => self.step = None,
             }
         }
         Ok(self.ends.sent())
@@ -114,14 +114,14 @@ impl Dialled {
 
     /// The acceptor has proven that it knows the secret.
     pub fn is_proven(&self) -> bool {
-        !matches!(self.step, Some(Step::AwaitProof { .. }))
+        !matches!(self.step, Some(HandshakeStep::AwaitProof { .. }))
     }
 }
 
 /// The link on which the local server follows.
 #[derive(Default)]
 pub struct Feed {
-    dialogue: feed::Dialogue,
+    dialogue: feed::FeedDialogue,
     ends: Ends,
 }
 
@@ -132,7 +132,7 @@ impl Feed {
         input.extend_from_slice(bytes);
         match self.dialogue.work(input, output, events) {
             Ok(()) => Ok(self.ends.sent()),
-            Err(feed::Lost(reason)) => Err(reason),
+            Err(feed::FeedError(reason)) => Err(reason),
         }
     }
 
@@ -164,7 +164,7 @@ impl Capture {
         input.extend_from_slice(bytes);
         match self.greeting.work(input, output, events) {
             Ok(()) => Ok(self.ends.sent()),
-            Err(capture::Lost { reason, .. }) => Err(reason),
+            Err(capture::CaptureError { reason, .. }) => Err(reason),
         }
     }
 

@@ -58,7 +58,7 @@ pub fn request(
     let mut address = address.to_string();
     let mut redirects = 0;
     loop {
-        let mut connection = Connection::open(&address, tls, deadline, timeout)?;
+        let mut connection = JoinConnection::open(&address, tls, deadline, timeout)?;
         if let Some((user, password)) = credentials {
             let reply = connection.exchange(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
             if let Reply::Error(error) = reply {
@@ -99,30 +99,30 @@ pub fn redirect(error: &str, answered: &str) -> Option<String> {
     moved_to(error, answered)
 }
 
-trait Talk: Read + Write {}
-impl<T: Read + Write> Talk for T {}
+trait JoinStream: Read + Write {}
+impl<T: Read + Write> JoinStream for T {}
 
-struct Connection<'a> {
+struct JoinConnection<'a> {
     /// Kept for setting its timeouts.
     socket: TcpStream,
-    stream: Box<dyn Talk>,
+    stream: Box<dyn JoinStream>,
     address: &'a str,
     deadline: Instant,
     timeout: Duration,
     input: Vec<u8>,
 }
 
-impl<'a> Connection<'a> {
+impl<'a> JoinConnection<'a> {
     fn open(
         address: &'a str,
         tls: Option<&Tls>,
         deadline: Instant,
         timeout: Duration,
-    ) -> Result<Connection<'a>, JoinError> {
+    ) -> Result<JoinConnection<'a>, JoinError> {
         let socket = connect(address, deadline, timeout)?;
         let failed = |source| JoinError::Connection { address: address.into(), source };
         let stream = Box::new(socket.try_clone().map_err(failed)?);
-        let mut connection = Connection { socket, stream, address, deadline, timeout, input: Vec::new() };
+        let mut connection = JoinConnection { socket, stream, address, deadline, timeout, input: Vec::new() };
         tls.map_or(Ok(()), |tls| connection.begin_tls(tls))?;
         Ok(connection)
     }
@@ -208,7 +208,7 @@ fn connect(address: &str, deadline: Instant, timeout: Duration) -> Result<TcpStr
 }
 
 /// Completes the TLS handshake and returns the session.
-fn talk_tls(socket: &TcpStream, tls: &Tls, timeout: Duration) -> io::Result<Box<dyn Talk>> {
+fn talk_tls(socket: &TcpStream, tls: &Tls, timeout: Duration) -> io::Result<Box<dyn JoinStream>> {
     socket.set_read_timeout(Some(timeout))?;
     socket.set_write_timeout(Some(timeout))?;
     let mut stream = socket.try_clone()?;

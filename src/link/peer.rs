@@ -20,7 +20,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// The shared state that a peer needs for a step.
-pub(super) struct Context<'a> {
+pub(super) struct DialContext<'a> {
     pub reactor: &'a mut Reactor,
     pub resolver: &'a mut Resolver,
     pub identity: &'a PeerIdentity,
@@ -70,7 +70,7 @@ enum State {
         address: SocketAddr,
         /// The addresses to try next if the peer does not answer at this one.
         others: VecDeque<SocketAddr>,
-        step: Step,
+        step: HandshakeStep,
         deadline: Instant,
     },
     Up {
@@ -79,7 +79,7 @@ enum State {
     },
 }
 
-pub(super) enum Step {
+pub(super) enum HandshakeStep {
     /// The hello with this nonce is sent, and the acceptor's version and proof are awaited. An acceptor that names no
     /// version speaks the first.
     AwaitProof { nonce: Nonce, version: u32 },
@@ -98,7 +98,7 @@ enum Reachability {
 }
 
 /// Why a connection attempt ended.
-enum Failure {
+enum DialFailure {
     /// No connection, or silence.
     Unreachable(String),
     /// The connection ended silently during the handshake. A dying process leaves such connections in its listener's
@@ -162,7 +162,7 @@ impl Peer {
     }
 
     /// Starts a connection attempt, unless one is under way or the link is up.
-    pub fn dial(&mut self, context: &mut Context) {
+    pub fn dial(&mut self, context: &mut DialContext) {
         if !matches!(self.state, State::Idle | State::Waiting { .. }) {
             return;
         }
@@ -180,7 +180,7 @@ impl Peer {
     }
 
     /// Replaces the connection, whatever its state.
-    pub fn begin_anew(&mut self, context: &mut Context) {
+    pub fn begin_anew(&mut self, context: &mut DialContext) {
         if self.is_up() {
             return self.broke(context);
         }
@@ -190,7 +190,7 @@ impl Peer {
 
     /// Called when the peer has dialled us and so is reachable. Skips the backoff, and gives up an unanswered attempt,
     /// which may be aimed at the peer's old address.
-    pub fn nudge(&mut self, context: &mut Context) {
+    pub fn nudge(&mut self, context: &mut DialContext) {
         if let State::Connecting { deadline, .. } = self.state {
             let left = deadline.saturating_duration_since(context.now);
             if left + context.reconnect_interval <= context.connect_timeout {
@@ -202,22 +202,27 @@ impl Peer {
 
     /// Called when everything that the peer sent has been read. Reports it down again if it is, because buffered frames
     /// of a dead process counted as signs of life.
-    pub fn heard_the_last(&mut self, context: &mut Context) {
+    pub fn heard_the_last(&mut self, context: &mut DialContext) {
         if self.reachability == Reachability::Unreachable {
             context.reactor.events.push(Event::PeerDown { id: self.id, refused: true });
         }
     }
 
     /// Dials the last good address while the name does not resolve. The handshake refuses any other node there.
-    fn dial_last_good(&mut self, reason: String, context: &mut Context) {
+    fn dial_last_good(&mut self, reason: String, context: &mut DialContext) {
         match self.last_good {
             Some(address) => self.connect([address].into(), context),
-            None => self.failed(Failure::Unreachable(reason), context),
+            None => self.failed(DialFailure::Unreachable(reason), context),
         }
     }
 
     /// Takes the answer of the resolver when it is the one waited for.
-    pub fn resolved(&mut self, request: u64, result: &io::Result<Vec<SocketAddr>>, context: &mut Context) {
+    pub fn resolved(
+        &mut self,
+        request: u64,
+        result: &io::Result<Vec<SocketAddr>>,
+        context: &mut DialContext,
+    ) {
         if self.question != Some(request) {
             return;
         }
@@ -250,7 +255,7 @@ impl Peer {
     }
 
     /// Acts on a deadline that has passed.
-    pub fn expire(&mut self, context: &mut Context) {
+    pub fn expire(&mut self, context: &mut DialContext) {
         if self.deadline().is_none_or(|deadline| deadline > context.now) {
             return;
         }
@@ -264,14 +269,14 @@ impl Peer {
             State::Connecting { socket, .. } | State::Greeting { socket, .. } => {
                 socket.close(context.reactor);
                 let seconds = context.connect_timeout.as_secs_f32();
-                self.failed(Failure::Unreachable(format!("no answer within {seconds} s")), context);
+                self.failed(DialFailure::Unreachable(format!("no answer within {seconds} s")), context);
             }
             _ => self.dial(context),
         }
     }
 
     /// Works on what the poll reported, or what the last turn left.
-    pub fn serve(&mut self, readiness: Readiness, context: &mut Context) {
+    pub fn serve(&mut self, readiness: Readiness, context: &mut DialContext) {
         match &mut self.state {
             State::Connecting { socket, .. } => {
                 socket.note(readiness);
@@ -299,7 +304,7 @@ impl Peer {
     }
 
     /// Writes what is queued on the established link.
-    pub fn flush(&mut self, context: &mut Context) {
+    pub fn flush(&mut self, context: &mut DialContext) {
         if let State::Up { socket, .. } = &mut self.state {
             if socket.flush(context.reactor).is_err() {
                 self.broke(context);
@@ -317,7 +322,7 @@ impl Peer {
         }
     }
 
-    fn connect(&mut self, mut addresses: VecDeque<SocketAddr>, context: &mut Context) {
+    fn connect(&mut self, mut addresses: VecDeque<SocketAddr>, context: &mut DialContext) {
         let mut failure = format!("{} has no address", self.address);
         while let Some(address) = addresses.pop_front() {
             match open(address, context.reactor) {
@@ -329,11 +334,11 @@ impl Peer {
                 Err(error) => failure = format!("{address}: {error}"),
             }
         }
-        self.failed(Failure::Unreachable(failure), context);
+        self.failed(DialFailure::Unreachable(failure), context);
     }
 
     /// The connection attempt has ended, one way or the other.
-    fn connected(&mut self, context: &mut Context) {
+    fn connected(&mut self, context: &mut DialContext) {
         let State::Connecting { mut socket, address, others, deadline } =
             std::mem::replace(&mut self.state, State::Idle)
         else {
@@ -350,13 +355,13 @@ impl Peer {
                     }
                     socket.output.push_slice(&handshake::hello(context.identity, self.id, &nonce));
                     socket.flush(context.reactor)?;
-                    Ok(Step::AwaitProof { nonce, version: FIRST_VERSION })
+                    Ok(HandshakeStep::AwaitProof { nonce, version: FIRST_VERSION })
                 });
                 match greeting {
                     Ok(step) => self.state = State::Greeting { socket, address, others, step, deadline },
                     Err(error) => {
                         socket.close(context.reactor);
-                        self.failed(Failure::Ended(format!("{address}: {error}")), context);
+                        self.failed(DialFailure::Ended(format!("{address}: {error}")), context);
                     }
                 }
             }
@@ -364,7 +369,7 @@ impl Peer {
             Err(error) => {
                 socket.close(context.reactor);
                 if others.is_empty() {
-                    self.failed(Failure::Unreachable(format!("{address}: {error}")), context);
+                    self.failed(DialFailure::Unreachable(format!("{address}: {error}")), context);
                 } else {
                     self.connect(others, context);
                 }
@@ -372,7 +377,7 @@ impl Peer {
         }
     }
 
-    fn greet(&mut self, context: &mut Context) {
+    fn greet(&mut self, context: &mut DialContext) {
         let State::Greeting { socket, address, others, step, .. } = &mut self.state else {
             unreachable!("called while greeting");
         };
@@ -381,23 +386,23 @@ impl Peer {
         let binding = socket.binding();
         let progress = loop {
             match answer(&mut socket.input, &mut socket.output, step, (self.id, context.identity, binding)) {
-                Ok(Answer::Incomplete) => break Ok(false),
-                Ok(Answer::Next(next)) => *step = next,
-                Ok(Answer::Welcome { version }) => {
+                Ok(HandshakeAnswer::Incomplete) => break Ok(false),
+                Ok(HandshakeAnswer::Next(next)) => *step = next,
+                Ok(HandshakeAnswer::Welcome { version }) => {
                     self.stats.version = version;
                     break Ok(true);
                 }
-                Err(reason) => break Err(Failure::Rejected(format!("{address}: {reason}"))),
+                Err(reason) => break Err(DialFailure::Rejected(format!("{address}: {reason}"))),
             }
         };
         let flushed = socket.flush(context.reactor);
         let progress = match (progress, outcome, flushed) {
-            (Ok(_), Ok(Filled::Closed), _) => Err(Failure::Ended(format!("{address}: closed"))),
+            (Ok(_), Ok(Filled::Closed), _) => Err(DialFailure::Ended(format!("{address}: closed"))),
             (Ok(_), Err(error), _) if error.kind() == io::ErrorKind::InvalidData => {
-                Err(Failure::Rejected(format!("{address}: {error}")))
+                Err(DialFailure::Rejected(format!("{address}: {error}")))
             }
             (Ok(_), Err(error), _) | (Ok(_), _, Err(error)) => {
-                Err(Failure::Ended(format!("{address}: {error}")))
+                Err(DialFailure::Ended(format!("{address}: {error}")))
             }
             (progress, ..) => progress,
         };
@@ -407,7 +412,7 @@ impl Peer {
             Err(failure) => {
                 let mut others = std::mem::take(others);
                 // A peer that demands TLS is redialled with it at once. If TLS fails, the next attempt goes without it.
-                let asks = matches!(&failure, Failure::Rejected(reason) if reason.contains(TLS_ONLY));
+                let asks = matches!(&failure, DialFailure::Rejected(reason) if reason.contains(TLS_ONLY));
                 self.wants_tls = asks && !self.wants_tls && context.reactor.encryption.tls().is_some();
                 if self.wants_tls {
                     others.push_front(address);
@@ -421,7 +426,7 @@ impl Peer {
         }
     }
 
-    fn went_up(&mut self, context: &mut Context) {
+    fn went_up(&mut self, context: &mut DialContext) {
         let State::Greeting { socket, address, .. } = std::mem::replace(&mut self.state, State::Idle) else {
             unreachable!("called while greeting");
         };
@@ -435,7 +440,7 @@ impl Peer {
     }
 
     /// Handles the loss of the established link. An immediate redial shows whether the peer's process is gone too.
-    fn broke(&mut self, context: &mut Context) {
+    fn broke(&mut self, context: &mut DialContext) {
         let State::Up { since, .. } = self.state else { unreachable!("called while up") };
         self.drop_socket(context);
         self.reachability = Reachability::Broken;
@@ -456,7 +461,7 @@ impl Peer {
     }
 
     /// Handles an error line on an established link. The peer is alive, so an immediate redial would not help.
-    fn refused_when_up(&mut self, context: &mut Context) {
+    fn refused_when_up(&mut self, context: &mut DialContext) {
         if let State::Up { socket, .. } = &self.state {
             let line = socket.input[..].split(|&byte| byte == b'\r').next().unwrap_or_default();
             self.stats.last_error = Some(String::from_utf8_lossy(&line[..line.len().min(256)]).into_owned());
@@ -469,10 +474,10 @@ impl Peer {
     }
 
     /// Schedules the next attempt after a failure: after a pause, or at once if that may tell more.
-    fn failed(&mut self, failure: Failure, context: &mut Context) {
+    fn failed(&mut self, failure: DialFailure, context: &mut DialContext) {
         self.stats.connect_errors += 1;
         let reason = match failure {
-            Failure::Ended(reason) => {
+            DialFailure::Ended(reason) => {
                 if let (Some(address), true) = (self.last_good, self.quick_redials < MAX_QUICK_REDIALS) {
                     self.quick_redials += 1;
                     self.stats.last_error = Some(reason);
@@ -480,11 +485,11 @@ impl Peer {
                 }
                 reason
             }
-            Failure::Rejected(reason) => {
+            DialFailure::Rejected(reason) => {
                 self.stats.rejected += 1;
                 reason
             }
-            Failure::Unreachable(reason) => reason,
+            DialFailure::Unreachable(reason) => reason,
         };
         if self.reachability != Reachability::Unreachable {
             let told = reason.strip_prefix(&format!("{}: ", self.address)).unwrap_or(&reason);
@@ -499,14 +504,14 @@ impl Peer {
     }
 
     /// Waits for the backoff, give or take a fifth, so that nodes do not retry in step.
-    fn pause(&mut self, context: &mut Context) {
+    fn pause(&mut self, context: &mut DialContext) {
         let thousandths = 800 + (next_random(context.jitter) % 401) as u32;
         self.state = State::Waiting { until: context.now + self.backoff * thousandths / 1000 };
         let cap = Duration::from_millis(MAX_RECONNECT_INTERVAL_MS).max(context.reconnect_interval);
         self.backoff = (self.backoff * 2).min(cap);
     }
 
-    fn drop_socket(&mut self, context: &mut Context) {
+    fn drop_socket(&mut self, context: &mut DialContext) {
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Connecting { socket, .. } | State::Greeting { socket, .. } | State::Up { socket, .. } => {
                 socket.close(context.reactor);
@@ -516,9 +521,9 @@ impl Peer {
     }
 }
 
-pub(super) enum Answer {
+pub(super) enum HandshakeAnswer {
     Incomplete,
-    Next(Step),
+    Next(HandshakeStep),
     Welcome { version: u32 },
 }
 
@@ -526,25 +531,25 @@ pub(super) enum Answer {
 pub(super) fn answer(
     input: &mut BytesMut,
     output: &mut SendQueue,
-    step: &Step,
+    step: &HandshakeStep,
     (target, identity, binding): (u64, &PeerIdentity, Option<Binding>),
-) -> Result<Answer, String> {
+) -> Result<HandshakeAnswer, String> {
     if input.len() > MAX_UNAUTHENTICATED_FRAME_BYTES {
         return Err("an answer too long".into());
     }
     let Some((reply, length)) = parse_reply(input).map_err(|error| error.to_string())? else {
-        return Ok(Answer::Incomplete);
+        return Ok(HandshakeAnswer::Incomplete);
     };
     input.advance(length);
     match (step, reply) {
         (_, Reply::Error(text)) => Err(text),
-        (Step::AwaitProof { nonce, .. }, Reply::Status(text)) if text.starts_with("PONG") => {
+        (HandshakeStep::AwaitProof { nonce, .. }, Reply::Status(text)) if text.starts_with("PONG") => {
             let highest =
                 text.strip_prefix("PONG ").map_or(Some(FIRST_VERSION), |version| version.parse().ok());
             let version = handshake::common_version(highest.ok_or("an invalid protocol version")?);
-            Ok(Answer::Next(Step::AwaitProof { nonce: *nonce, version }))
+            Ok(HandshakeAnswer::Next(HandshakeStep::AwaitProof { nonce: *nonce, version }))
         }
-        (Step::AwaitProof { nonce: dialler_nonce, version }, Reply::Array(parts)) => {
+        (HandshakeStep::AwaitProof { nonce: dialler_nonce, version }, Reply::Array(parts)) => {
             let [Reply::Bulk(nonce), Reply::Bulk(proof)] = &parts[..] else {
                 return Err("an unexpected answer to the hello".into());
             };
@@ -565,10 +570,12 @@ pub(super) fn answer(
             encode_command(&mut message, &[handshake::AUTH, own_proof.as_bytes()]);
             output.push_slice(&message);
             // The acceptor knows the secret.
-            Ok(Answer::Next(Step::AwaitWelcome { version: *version }))
+            Ok(HandshakeAnswer::Next(HandshakeStep::AwaitWelcome { version: *version }))
         }
-        (Step::AwaitWelcome { version }, Reply::Status(text)) if text == "OK" && input.is_empty() => {
-            Ok(Answer::Welcome { version: *version })
+        (HandshakeStep::AwaitWelcome { version }, Reply::Status(text))
+            if text == "OK" && input.is_empty() =>
+        {
+            Ok(HandshakeAnswer::Welcome { version: *version })
         }
         _ => Err("an unexpected answer in the handshake".into()),
     }

@@ -32,7 +32,7 @@ pub struct Beginning {
 }
 
 /// The log that is being written.
-struct Copy {
+struct LogCopy {
     log: Log,
     writer: InlineWriter,
     requests: u64,
@@ -55,7 +55,7 @@ pub fn build(
     assert!(members.0.contains_key(&identity.node_id), "a directory is made for a member");
     let options = Options { wait_for_space: false, ..options.clone() };
     let (log, writer) = Log::create_behind(disk.clone(), to, identity.clone(), found.base, options)?;
-    let mut copy = Copy { log, writer, requests: 0, batch: Vec::new(), batch_bytes: 0 };
+    let mut copy = LogCopy { log, writer, requests: 0, batch: Vec::new(), batch_bytes: 0 };
     let reader = Reader::open_on(disk.clone(), from)?;
     let mut failure = None;
     let scan = reader.scan(&mut |read| match copy.take(found, &read) {
@@ -79,7 +79,7 @@ pub fn build(
     check(disk, to, (found.last.0 + 1, *term))
 }
 
-impl Copy {
+impl LogCopy {
     fn take(&mut self, found: &Found, read: &ReadRecord) -> Result<(), LogError> {
         let record = &read.record;
         let place = (read.segment_sequence, record.offset);
@@ -115,7 +115,7 @@ impl Copy {
     }
 
     fn close(self) {
-        let Copy { log, mut writer, .. } = self;
+        let LogCopy { log, mut writer, .. } = self;
         drop(log);
         while writer.run_once() {}
     }

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The segment and offset of a record, which sort in log order.
-pub(super) type Place = (u32, u64);
+pub(super) type RecordPosition = (u32, u64);
 
 /// The findings of [`examine`].
 #[derive(Debug)]
@@ -42,11 +42,11 @@ pub struct Found {
     pub used_ids: BTreeSet<NodeId>,
     pub torn: Option<Torn>,
     /// (place of the record, smallest index that it or a later truncation drops), in order.
-    truncations: Vec<(Place, u64)>,
+    truncations: Vec<(RecordPosition, u64)>,
 }
 
 /// A run of entries of one term.
-struct Run {
+struct TermRun {
     term: u64,
     first: u64,
     /// The entry after `first`, if there is one. A leader appends it only when it knows that `first` is committed.
@@ -57,8 +57,8 @@ struct Run {
 struct Gathered {
     base: (u64, u64),
     last_index: u64,
-    runs: Vec<Run>,
-    truncations: Vec<(Place, u64)>,
+    runs: Vec<TermRun>,
+    truncations: Vec<(RecordPosition, u64)>,
     /// The index and members of each membership entry, in order.
     memberships: Vec<(u64, Members)>,
     seen: BTreeSet<NodeId>,
@@ -142,7 +142,7 @@ pub(super) fn damaged(directory: &Path, error: LogError) -> RecoverError {
 }
 
 /// For each truncation the smallest index that it or a later one drops.
-fn smallest_to_come(mut truncations: Vec<(Place, u64)>) -> Vec<(Place, u64)> {
+fn smallest_to_come(mut truncations: Vec<(RecordPosition, u64)>) -> Vec<(RecordPosition, u64)> {
     let mut smallest = u64::MAX;
     for truncation in truncations.iter_mut().rev() {
         smallest = smallest.min(truncation.1);
@@ -153,7 +153,7 @@ fn smallest_to_come(mut truncations: Vec<(Place, u64)>) -> Vec<(Place, u64)> {
 
 impl Found {
     /// Whether the entry of a record is one of those that are recovered.
-    pub(super) fn is_live(&self, place: Place, index: u64) -> bool {
+    pub(super) fn is_live(&self, place: RecordPosition, index: u64) -> bool {
         let later = self.truncations.partition_point(|truncation| truncation.0 <= place);
         let dropped = self.truncations.get(later).is_some_and(|truncation| truncation.1 <= index);
         !dropped && !self.snapshot_alone && index > self.base.0
@@ -171,7 +171,7 @@ impl Gathered {
             base,
             last_index: base.0,
             // Where the log begins in the middle of a term, this term began before it.
-            runs: vec![Run { term: base.1, first: base.0, served: None }],
+            runs: vec![TermRun { term: base.1, first: base.0, served: None }],
             truncations: Vec::new(),
             memberships: Vec::new(),
             seen: BTreeSet::new(),
@@ -218,7 +218,7 @@ impl Gathered {
     fn count(&mut self, index: u64, term: u64) {
         match self.runs.last_mut().filter(|run| run.term == term) {
             Some(run) => drop(run.served.get_or_insert(index)),
-            None => self.runs.push(Run { term, first: index, served: None }),
+            None => self.runs.push(TermRun { term, first: index, served: None }),
         }
     }
 

@@ -53,20 +53,20 @@ pub fn parse_command(
     args: &mut Vec<Range<usize>>,
 ) -> Result<Option<usize>, RespError> {
     args.clear();
-    parse_from(buf, limits, &mut Progress::default(), args)
+    parse_from(buf, limits, &mut ParseProgress::default(), args)
 }
 
 /// Parses a command that arrives in pieces without looking at any argument twice.
 #[derive(Debug, Default)]
 pub struct CommandParser {
-    progress: Progress,
+    progress: ParseProgress,
     args: Vec<Range<usize>>,
 }
 
 /// How far a command has been parsed. Invariant: `args` parsed so far + `missing` = the count announced,
 /// and `position` is where the next argument's header starts.
 #[derive(Debug, Default)]
-struct Progress {
+struct ParseProgress {
     position: usize,
     missing: usize,
 }
@@ -79,7 +79,7 @@ impl CommandParser {
         }
         let outcome = parse_from(buf, limits, &mut self.progress, &mut self.args);
         if !matches!(outcome, Ok(None)) {
-            self.progress = Progress::default();
+            self.progress = ParseProgress::default();
         }
         outcome
     }
@@ -99,7 +99,7 @@ impl CommandParser {
 
     /// Discards a partly parsed command, because the next bytes come from another connection.
     pub fn reset(&mut self) {
-        self.progress = Progress::default();
+        self.progress = ParseProgress::default();
         self.args.clear();
     }
 }
@@ -108,7 +108,7 @@ impl CommandParser {
 fn parse_from(
     buf: &[u8],
     limits: &Limits,
-    progress: &mut Progress,
+    progress: &mut ParseProgress,
     args: &mut Vec<Range<usize>>,
 ) -> Result<Option<usize>, RespError> {
     if progress.position == 0 {
@@ -122,7 +122,7 @@ fn parse_from(
         if count > limits.max_args as u64 {
             return Err(RespError::TooMany { found: count, limit: limits.max_args });
         }
-        *progress = Progress { position, missing: count as usize };
+        *progress = ParseProgress { position, missing: count as usize };
     }
     while progress.missing > 0 {
         let Some(range) = bulk(buf, progress.position, limits)? else { return Ok(None) };

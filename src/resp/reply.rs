@@ -18,7 +18,7 @@ pub enum Reply {
 /// Parses the reply at the start of `buf`: the reply and its length, or `None` while it is incomplete.
 /// Bounded by `MAX_REPLY_BYTES`, `MAX_REPLY_ELEMENTS` and `MAX_REPLY_DEPTH`.
 pub fn parse_reply(buf: &[u8]) -> Result<Option<(Reply, usize)>, RespError> {
-    let mut reader = Reader { buf, position: 0, elements_left: MAX_REPLY_ELEMENTS };
+    let mut reader = ReplyReader { buf, position: 0, elements_left: MAX_REPLY_ELEMENTS };
     let outcome = reader.reply(0)?;
     if reader.position > MAX_REPLY_BYTES || (outcome.is_none() && buf.len() >= MAX_REPLY_BYTES) {
         return Err(RespError::TooLong { found: buf.len() as u64, limit: MAX_REPLY_BYTES });
@@ -26,13 +26,13 @@ pub fn parse_reply(buf: &[u8]) -> Result<Option<(Reply, usize)>, RespError> {
     Ok(outcome.map(|reply| (reply, reader.position)))
 }
 
-struct Reader<'a> {
+struct ReplyReader<'a> {
     buf: &'a [u8],
     position: usize,
     elements_left: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ReplyReader<'a> {
     /// Recursion is bounded by `MAX_REPLY_DEPTH`.
     fn reply(&mut self, depth: usize) -> Result<Option<Reply>, RespError> {
         let offset = self.position;

@@ -18,7 +18,7 @@ use super::files;
 use crate::cli::RepairArguments;
 use crate::failure::Failure;
 use crate::snapshots::{next_depth, Meeting, Snapshots};
-use crate::source::{Place, HOLE_ADVICE};
+use crate::source::{SegmentOffset, HOLE_ADVICE};
 
 /// The state in which the log was found.
 pub struct Assessment {
@@ -28,9 +28,9 @@ pub struct Assessment {
     /// The last index that can be read, after truncations.
     pub last_index: u64,
     /// Where the last live record of the entry to cut at stands.
-    cut_record: Option<Place>,
+    cut_record: Option<SegmentOffset>,
     /// The end of the last record that can be read.
-    end: Option<Place>,
+    end: Option<SegmentOffset>,
     members: MembersSeen,
     /// These actions come first, because nothing can be read after a segment that was cut short.
     lengthen: Vec<Action>,
@@ -280,7 +280,7 @@ impl Assessment {
     }
 
     /// The position at which the readable data ends.
-    fn damaged_place(&self, damage: &LogError) -> Result<Place, Failure> {
+    fn damaged_place(&self, damage: &LogError) -> Result<SegmentOffset, Failure> {
         let (file, offset) = match damage {
             LogError::Corrupt { file, offset, .. } => (file, *offset),
             LogError::Foreign { file, .. } => (file, 0),
