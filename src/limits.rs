@@ -46,12 +46,6 @@ pub const HEAL_WINDOW_BYTES: u64 = 2 << 20;
 /// Longest inline command line, in bytes.
 pub const MAX_INLINE_BYTES: usize = 1024;
 
-/// Connections for clients whose commands are forwarded that are being opened at the same time; others wait. Each may take a TLS
-/// handshake, on the thread that sends heartbeats.
-pub const MAX_FORWARDS_OPENING: usize = 32;
-/// Bytes of replies to them that are taken in one turn.
-pub const MAX_FORWARDED_BYTES_PER_TURN: u64 = 8 << 20;
-
 /// Most accepted connections on the peer port that have not proven who they are.
 pub const MAX_UNAUTHENTICATED_LINKS: usize = 256;
 /// Most bytes queued to one peer. A single frame may exceed it when nothing else is queued.

@@ -3,16 +3,21 @@
 mod link_support;
 
 use link_support::*;
-use redisraft::limits::MAX_FORWARDS_OPENING;
+use redisraft::link::limits::MAX_FORWARDS_OPENING;
 use redisraft::link::{Event, Forward, Guise, LinkConfig, Links, Outcome};
 use std::net::{SocketAddr, TcpListener};
 
 const NONCE: &str = "0123456789abcdef0123456789abcdef";
+const GREETING: &str = "*2\r\n$12\r\nRAFT.FORWARD\r\n$8\r\nPIPELINE\r\n";
+
+fn reply(text: &'static str) -> Outcome {
+    Outcome::Replies(vec![text.into()])
+}
 
 fn request(client: u64, number: u64, address: &str) -> Forward {
     let guise = Guise { user: b"alice".to_vec(), database: 0, resp3: false };
-    let command = command(&["SET", "k", "v"]).into();
-    Forward { client, number, node: 2, address: address.into(), guise, command, continues: false }
+    let commands = vec![command(&["SET", "k", "v"]).into()];
+    Forward { client, number, node: 2, address: address.into(), guise, commands, continues: false }
 }
 
 fn listen() -> (TcpListener, String) {
@@ -38,7 +43,11 @@ fn outcome(node: &mut Node, number: u64) -> Outcome {
 /// Takes a connection as far as the proof, which is not looked at.
 fn admit(listener: &TcpListener, node: &mut Node) -> Raw {
     let mut server = accept_from(listener, node);
-    server.expect(node, "*1\r\n$12\r\nRAFT.FORWARD\r\n");
+    server.expect(node, GREETING);
+    challenge(server, node)
+}
+
+fn challenge(mut server: Raw, node: &mut Node) -> Raw {
     server.send(format!("${}\r\n{NONCE}\r\n", NONCE.len()).as_bytes());
     let proof = server.until(node, |input| input.ends_with(b"\r\n") && input.len() > 64);
     assert!(proof.starts_with(b"*4\r\n$12\r\nRAFT.FORWARD\r\n$5\r\nalice\r\n$1\r\n0\r\n$64\r\n"));
@@ -58,16 +67,11 @@ fn one_connection_carries_the_commands_of_a_client() {
     node.links.forward(request(7, 1, &address));
     let mut server = admit(&listener, &mut node);
     answer(&mut node, &mut server, "+OK\r\n");
-    assert_eq!(outcome(&mut node, 1), Outcome::Reply("+OK\r\n".into()));
+    assert_eq!(outcome(&mut node, 1), reply("+OK\r\n"));
     // A script may say what the module says, but does not know the nonce.
-    for (number, reply, expected) in [
-        (2, "-MOVED 0 h:1\r\n".to_string(), Outcome::Reply("-MOVED 0 h:1\r\n".into())),
-        (3, format!("-MOVED 0 h:1 {NONCE}\r\n"), Outcome::Elsewhere),
-    ] {
-        node.links.forward(request(7, number, &address));
-        answer(&mut node, &mut server, &reply);
-        assert_eq!(outcome(&mut node, number), expected);
-    }
+    node.links.forward(request(7, 2, &address));
+    answer(&mut node, &mut server, "-MOVED 0 h:1\r\n");
+    assert_eq!(outcome(&mut node, 2), reply("-MOVED 0 h:1\r\n"));
     // Another database, another protocol.
     let guise = Guise { user: b"alice".to_vec(), database: 5, resp3: true };
     node.links.forward(Forward { guise, ..request(7, 4, &address) });
@@ -77,7 +81,40 @@ fn one_connection_carries_the_commands_of_a_client() {
     server.expect(&mut node, "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n");
     server.send(b"%1\r\n$5\r\nproto\r\n:3\r\n");
     answer(&mut node, &mut server, "_\r\n");
-    assert_eq!(outcome(&mut node, 4), Outcome::Reply("_\r\n".into()));
+    assert_eq!(outcome(&mut node, 4), reply("_\r\n"));
+}
+
+fn three_commands(address: &str) -> Forward {
+    let one = request(1, 1, address);
+    Forward { commands: vec![one.commands[0].clone(); 3], ..one }
+}
+
+#[test]
+fn a_batch_is_sent_at_once_and_ends_at_its_first_redirection() {
+    let (mut node, (listener, address)) = (Node::new(1), listen());
+    node.links.forward(three_commands(&address));
+    let mut server = admit(&listener, &mut node);
+    server.until(&mut node, |input| input == command(&["SET", "k", "v"]).repeat(3));
+    server.send(b"+OK\r\n");
+    assert_eq!(outcome(&mut node, 1), reply("+OK\r\n"));
+    server.send(format!("-MOVED 0 h:1 7-1 {NONCE}\r\n").as_bytes());
+    assert_eq!(outcome(&mut node, 1), Outcome::Elsewhere { stream_ids: vec!["7-1".into()] });
+}
+
+#[test]
+fn a_server_of_the_first_release_is_sent_one_command_at_a_time() {
+    let (mut node, (listener, address)) = (Node::new(1), listen());
+    node.links.forward(three_commands(&address));
+    let mut server = accept_from(&listener, &mut node);
+    server.expect(&mut node, GREETING);
+    server.send(b"-ERR wrong number of arguments for 'RAFT.FORWARD' command\r\n");
+    server.expect(&mut node, "*1\r\n$12\r\nRAFT.FORWARD\r\n");
+    let mut server = challenge(server, &mut node);
+    for _ in 0..3 {
+        assert_eq!(server.until(&mut node, |input| input.ends_with(b"v\r\n")), command(&["SET", "k", "v"]));
+        server.send(b"+OK\r\n");
+        assert_eq!(outcome(&mut node, 1), reply("+OK\r\n"));
+    }
 }
 
 #[test]
@@ -97,7 +134,7 @@ fn only_what_may_have_been_executed_is_of_unknown_outcome() {
     assert!(matches!(outcome(&mut node, 2), Outcome::Unknown(_)), "it had the whole command");
 
     let long = command(&["SET", "k", &"v".repeat(64 << 20)]).into();
-    node.links.forward(Forward { command: long, ..request(3, 3, &address) });
+    node.links.forward(Forward { commands: vec![long], ..request(3, 3, &address) });
     let mut server = admit(&listener, &mut node);
     server.until(&mut node, |input| input.len() > 1000);
     drop(server);
@@ -126,7 +163,7 @@ fn a_connection_that_was_closed_meanwhile_is_made_anew_unless_the_server_kept_so
         } else {
             let mut server = admit(&listener, &mut node);
             answer(&mut node, &mut server, ":1\r\n");
-            assert_eq!(outcome(&mut node, 2), Outcome::Reply(":1\r\n".into()));
+            assert_eq!(outcome(&mut node, 2), reply(":1\r\n"));
         }
     }
 }
@@ -194,14 +231,13 @@ fn few_connections_are_opened_at_the_same_time_and_all_have_their_turn() {
     }
     assert_eq!(opened.len(), MAX_FORWARDS_OPENING);
     let mut servers: Vec<Raw> = opened.into_iter().map(|(stream, _)| Raw::from(stream)).collect();
-    let is_answered =
-        |event: &Event| matches!(event, Event::Forwarded(f) if f.outcome == Outcome::Reply("+OK\r\n".into()));
+    let is_answered = |event: &Event| matches!(event, Event::Forwarded(f) if f.outcome == reply("+OK\r\n"));
     run(&mut [&mut node], |nodes| {
         servers.extend(std::iter::from_fn(|| listener.accept().ok()).map(|(stream, _)| Raw::from(stream)));
         for server in &mut servers {
             server.receive();
             let said = std::mem::take(&mut server.input);
-            if said == b"*1\r\n$12\r\nRAFT.FORWARD\r\n" {
+            if said == GREETING.as_bytes() {
                 server.send(format!("${}\r\n{NONCE}\r\n", NONCE.len()).as_bytes());
             } else if !said.is_empty() {
                 server.send(b"+OK\r\n");

@@ -5,11 +5,36 @@ mod cluster;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::Arc;
 use std::thread::sleep;
 
 use cluster::{encode, holds_within, millis, seconds, serial, wait_for, Cluster, Connection, Options, Value};
+use redisraft::link::{proof, Guise, PeerIdentity};
+
+fn transfer(cluster: &mut Cluster, to: usize) {
+    let request = format!("RAFT.TRANSFER_LEADER {}", cluster.id(to));
+    wait_for("a transfer", seconds(60), || {
+        let leader = cluster.leader();
+        leader == to || cluster.connect(leader).run(&request).is_ok()
+    });
+}
+
+/// Sends the commands in one piece.
+fn send_all(connection: &mut Connection, lines: &[impl AsRef<str>]) {
+    let encoded = lines.iter().flat_map(|line| encode(&line.as_ref().split(' ').collect::<Vec<_>>()));
+    connection.send_raw(&encoded.collect::<Vec<u8>>()).unwrap();
+}
+
+fn receive_all(connection: &mut Connection, count: usize) -> Vec<String> {
+    (0..count).map(|_| connection.receive().unwrap().text()).collect()
+}
+
+fn wait_outstanding(cluster: &Cluster, node: usize, count: i64) {
+    wait_for("forwarded commands", seconds(60), || {
+        cluster.number(node, "raft_proxy_outstanding_reqs") == count
+    });
+}
 
 fn start(further: &[&str]) -> Cluster {
     let arguments = ["follower-proxy=yes", "leader-wait-ms=30000"].iter().chain(further);
@@ -19,7 +44,7 @@ fn start(further: &[&str]) -> Cluster {
 
 /// Nodes whose leader stays the same, however busy the machine is.
 fn steady() -> Cluster {
-    start(&["election-timeout=10000", "disk-stall-limit=0"])
+    start(&["election-timeout=10000", "transfer-timeout=20000", "disk-stall-limit=0"])
 }
 
 /// All that a server sends for these commands, one after the other on one connection, in RESP3 or RESP2.
@@ -414,4 +439,288 @@ fn a_leader_that_stands_still_keeps_nobody_waiting() {
     // It may close a connection or two before it knows that another node leads.
     let read = || cluster.connect(leader).call(&["GET", "k"]);
     assert!(holds_within(seconds(60), || read().is_ok_and(|value| value.text() == "3")));
+}
+
+#[test]
+fn a_message_reaches_all_subscribers_from_any_node_with_default_settings() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(3);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut subscribers: Vec<Connection> = (0..3).map(|node| cluster.connect(node)).collect();
+    for subscriber in &mut subscribers {
+        subscriber.run("SUBSCRIBE c");
+        subscriber.run("SSUBSCRIBE c");
+    }
+    let mut publishers: Vec<Connection> = (0..3).map(|node| cluster.connect(node)).collect();
+    for next in [follower, leader] {
+        for publisher in &mut publishers {
+            send_all(publisher, &["PUBLISH c one", "PING", "SPUBLISH c two"]);
+            assert_eq!(receive_all(publisher, 3), ["1", "PONG", "1"]);
+            for subscriber in &mut subscribers {
+                assert_eq!(receive_all(subscriber, 2), ["message c one", "smessage c two"]);
+            }
+        }
+        transfer(&mut cluster, next);
+    }
+    assert!(publishers[follower].run("SET k v").is_error("MOVED"));
+    // This client does not wait for its replies.
+    send_all(&mut cluster.connect(follower), &["PUBLISH c one", "SET k v", "PUBLISH c two"]);
+    assert_eq!(receive_all(&mut subscribers[leader], 2), ["message c one", "message c two"]);
+    assert_eq!(publishers[leader].run("GET k"), Value::Nil);
+    // The node that is asked checks the rights. The leader need not know the user.
+    let mut admin = cluster.connect(leader);
+    assert!(admin.run("CONFIG SET requirepass secret").is_ok());
+    let alice = &mut publishers[follower];
+    assert!(alice.run("ACL SETUSER alice on >secret resetchannels &c +publish").is_ok());
+    assert!(alice.run("AUTH alice secret").is_ok());
+    assert!(alice.run("PUBLISH other x").is_error("NOPERM"));
+    assert_eq!(alice.run("PUBLISH c x").integer(), 1);
+    let mut crowd: Vec<Connection> = (0..50).map(|_| cluster.connect(follower)).collect();
+    crowd.iter_mut().for_each(|publisher| send_all(publisher, &["PUBLISH c x"]));
+    crowd.iter_mut().for_each(|publisher| assert_eq!(publisher.receive().unwrap().integer(), 1));
+    let shared = admin.run("CLIENT LIST").text().matches("user=raft-publisher").count();
+    assert!((1..=16).contains(&shared), "{shared} connections");
+}
+
+#[test]
+fn the_secret_gives_only_the_right_to_publish_with_default_settings() {
+    let _serial = serial(seconds(120));
+    let cluster = Cluster::start(1);
+    let secret = redisraft::log::Reader::open(&cluster.log_directory(0)).unwrap().meta().secret;
+    let identity = PeerIdentity { cluster_id: cluster.field(0, "raft_dbid"), node_id: cluster.id(0), secret };
+    assert!(cluster.connect(0).run("CONFIG SET requirepass secret").is_ok());
+    let mut node = cluster.connect(0);
+    let nonce = node.run("RAFT.FORWARD PIPELINE").text();
+    let mut admit = |guise: Guise| {
+        let proof = proof(&identity, identity.node_id, nonce.as_bytes(), &guise);
+        node.call(&[b"RAFT.FORWARD", &guise.user[..], b"0", proof.as_bytes()]).unwrap()
+    };
+    assert!(
+        admit(Guise { user: b"default".to_vec(), ..Guise::publisher() }).is_error("ERR this node takes no")
+    );
+    assert!(admit(Guise::publisher()).is_ok());
+    assert_eq!(node.run("PUBLISH c x").integer(), 0);
+    for line in
+        ["GET k", "SET k v", "RAFT SET k v", "RAFT MULTI", "EVAL return 0", "SUBSCRIBE c", "CONFIG GET *"]
+    {
+        assert!(node.run(line).is_error("NOPERM"), "{line}");
+    }
+}
+
+#[test]
+fn the_setting_on_a_follower_alone_falls_back_to_redirections() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(3);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let (mut subscriber, mut connection) = (cluster.connect(leader), cluster.connect(follower));
+    subscriber.run("SUBSCRIBE c");
+    let moved = connection.run("SET k v").text();
+    assert!(moved.starts_with("MOVED 7629 "), "{moved}");
+    assert!(connection.run("CONFIG SET raft.follower-proxy yes").is_ok());
+    send_all(&mut connection, &["MULTI", "SET k v", "EXEC", "PUBLISH c x", "WATCH k", "BLPOP k 0"]);
+    let aborted = "EXECABORT Transaction discarded because of previous errors.";
+    assert_eq!(receive_all(&mut connection, 6), ["OK", &moved, aborted, "1", &moved, &moved]);
+    assert!(cluster.connect(leader).run("CONFIG SET raft.follower-proxy yes").is_ok());
+    wait_for("forwarding", seconds(60), || connection.run("SET k v").is_ok());
+}
+
+#[test]
+fn a_pipeline_is_taken_up_to_its_window_and_answered_in_order() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let [mut mixed, mut long, mut killed, mut admin] = [follower; 4].map(|node| cluster.connect(node));
+    let large = "x".repeat(100_000);
+    assert!(mixed.call(&["SET", "large", &large]).unwrap().is_ok());
+    let killed_id = killed.run("CLIENT ID").integer();
+    cluster.wait_converged();
+    cluster.server(leader).pause();
+    let (lines, replies): (Vec<&str>, Vec<&str>) = [
+        ("INCR n", "1"),
+        ("PING", "PONG"),
+        ("RAFT.DEBUG EXEC GET large", &large),
+        ("INCR n", "2"),
+        ("SELECT 1", "OK"),
+        ("MULTI", "OK"),
+        ("INCR n", "QUEUED"),
+        ("EXEC", "1"),
+        ("READONLY", "OK"),
+        ("GET n", "1"),
+        ("QUIT", "OK"),
+    ]
+    .into_iter()
+    .unzip();
+    send_all(&mut mixed, &lines);
+    send_all(&mut killed, &["GET n"]);
+    // Short enough for the server to read more than a window at once.
+    long.send_raw(&b"INCR l\r\n".repeat(5000)).unwrap();
+    wait_outstanding(&cluster, follower, 6 + 1 + 1024);
+    // These commands look into the output of clients, which has placeholders now.
+    for line in
+        ["CLIENT LIST", "INFO everything", "MEMORY STATS", "BGSAVE", &format!("CLIENT KILL ID {killed_id}")]
+    {
+        assert!(!admin.run(line).is_error(""), "{line}");
+    }
+    cluster.server(leader).resume();
+    assert_eq!(receive_all(&mut mixed, lines.len()), replies);
+    (1..=5000).for_each(|number| assert_eq!(long.receive().unwrap().integer(), number));
+    assert!(killed.receive().is_err());
+    send_all(&mut long, &["CLIENT REPLY SKIP", "INCR l", "INCR l"]);
+    assert_eq!(long.receive().unwrap().integer(), 5002);
+}
+
+#[test]
+fn a_node_executes_nothing_behind_a_redirected_command_when_it_begins_to_lead() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    let follower = cluster.follower();
+    let [mut pipelined, mut released] = [follower; 2].map(|node| cluster.connect(node));
+    let nonce = pipelined.run("RAFT.FORWARD PIPELINE").text();
+    released.run("RAFT.FORWARD");
+    assert!(pipelined.run("INCR n").text().ends_with(&nonce));
+    assert!(released.run("INCR n").is_error("MOVED"));
+    transfer(&mut cluster, follower);
+    assert!(cluster.connect(follower).run("SET ready 1").is_ok());
+    for line in ["INCR n", "PUBLISH c x", "MULTI", "EXEC"] {
+        assert!(pipelined.run(line).text().ends_with(&nonce), "{line}");
+    }
+    assert_eq!(released.run("INCR n").integer(), 1, "a node of the first release uses its connection again");
+}
+
+/// A client that appends 1, 2, .. to a list through one node, in pipelines, until it is stopped or disconnected.
+struct Appender {
+    key: String,
+    answered: Arc<AtomicI64>,
+    stop: Arc<AtomicBool>,
+    thread: std::thread::JoinHandle<std::io::Result<()>>,
+}
+
+impl Appender {
+    fn start(cluster: &Cluster, node: usize, key: String, in_transactions: bool) -> Appender {
+        let (answered, stop) = (Arc::new(AtomicI64::new(0)), Arc::new(AtomicBool::new(false)));
+        let (mut connection, list, count, stopped) =
+            (cluster.connect(node), key.clone(), answered.clone(), stop.clone());
+        let thread = std::thread::spawn(move || {
+            while !stopped.load(Ordering::SeqCst) {
+                let first = count.load(Ordering::SeqCst) + 1;
+                let push =
+                    |number: i64| match (encode(&["RPUSH", &list, &number.to_string()]), in_transactions) {
+                        (push, true) => [encode(&["MULTI"]), push, encode(&["EXEC"])].concat(),
+                        (push, false) => push,
+                    };
+                connection.send_raw(&(first..first + 20).flat_map(push).collect::<Vec<u8>>())?;
+                for number in first..first + 20 {
+                    if in_transactions {
+                        assert_eq!(
+                            [connection.receive()?.text(), connection.receive()?.text()],
+                            ["OK", "QUEUED"]
+                        );
+                    }
+                    assert_eq!(connection.receive()?.text(), number.to_string(), "{list}");
+                    count.store(number, Ordering::SeqCst);
+                }
+            }
+            Ok(())
+        });
+        Appender { key, answered, stop, thread }
+    }
+
+    fn wait_for_more(&self) {
+        let wanted = self.answered.load(Ordering::SeqCst) + 60;
+        wait_for("replies", seconds(60), || {
+            self.thread.is_finished() || self.answered.load(Ordering::SeqCst) >= wanted
+        });
+    }
+
+    /// Checks that exactly the answered commands were executed, in order. Returns whether the client was disconnected.
+    fn finish(self, cluster: &Cluster) -> bool {
+        self.stop.store(true, Ordering::SeqCst);
+        let end = self.thread.join().expect("no wrong reply");
+        let (list, answered) = (
+            cluster.client().run(&format!("LRANGE {} 0 -1", self.key)),
+            self.answered.load(Ordering::SeqCst),
+        );
+        assert_eq!(list.array().len() as i64, answered, "{}", self.key);
+        assert!(list.array().iter().zip(1..).all(|(found, number)| found.text() == number.to_string()));
+        end.is_err()
+    }
+}
+
+#[test]
+fn pipelines_and_transactions_on_every_node_pass_changes_of_leader_in_order() {
+    let _serial = serial(seconds(240));
+    let mut cluster = steady();
+    let clients: Vec<_> =
+        (0..6).map(|n| Appender::start(&cluster, n % 3, format!("list:{n}"), n >= 3)).collect();
+    for next in [1, 2, 0, 2, 1, 0] {
+        clients.iter().for_each(Appender::wait_for_more);
+        transfer(&mut cluster, next);
+    }
+    clients.into_iter().for_each(|client| assert!(!client.finish(&cluster), "disconnected"));
+}
+
+#[test]
+fn a_shutdown_executes_no_command_that_it_does_not_answer() {
+    let _serial = serial(seconds(240));
+    let mut cluster = steady();
+    for (round, (leads, by_signal)) in
+        [(false, false), (false, true), (true, false), (true, true)].into_iter().enumerate()
+    {
+        let node = if leads { cluster.leader() } else { cluster.follower() };
+        let clients: Vec<_> =
+            (0..6).map(|n| Appender::start(&cluster, n % 3, format!("{round}:{n}"), n >= 3)).collect();
+        let mut blocked = cluster.connect(node);
+        send_all(&mut blocked, &["BLPOP nothing 0"]);
+        clients.iter().for_each(Appender::wait_for_more);
+        match by_signal {
+            true => cluster.server(node).signal_term(),
+            false => assert!(cluster.connect(node).call(&["SHUTDOWN", "NOSAVE"]).is_err()),
+        }
+        assert_eq!(cluster.server(node).wait_exit(), Some(0));
+        for (number, client) in clients.into_iter().enumerate() {
+            assert_eq!(client.finish(&cluster), number % 3 == node, "round {round}, client {number}");
+        }
+        cluster.restart(node);
+        cluster.wait_converged();
+    }
+}
+
+#[test]
+fn blocked_clients_go_on_waiting_whichever_node_leads() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    let leader = cluster.leader();
+    cluster.client().run("XADD s 1-1 old entry");
+    let wait = |node, lines: &[&str]| {
+        let mut connection = cluster.connect(node);
+        send_all(&mut connection, lines);
+        connection
+    };
+    let mut poppers = [0, 1, 2].map(|node| wait(node, &["BLPOP l 0", "PING", "XLEN s"]));
+    let mut readers = [0, 1, 2].map(|node| wait(node, &["XREAD BLOCK 0 STREAMS s $"]));
+    let leavers = [0, 1, 2].map(|node| wait(node, &["BLPOP left 0"]));
+    // A client that waits through its own node is blocked twice there.
+    let wait_blocked = |cluster: &Cluster, node, count: usize| {
+        wait_for("blocked clients", seconds(60), || {
+            let clients = cluster.connect(node).run("CLIENT LIST").text();
+            clients.matches("flags=b ").count() == count
+        })
+    };
+    wait_blocked(&cluster, leader, 9);
+    for (step, count) in [(1, 12), (2, 12), (3, 9)] {
+        transfer(&mut cluster, (leader + step) % 3);
+        wait_blocked(&cluster, (leader + step) % 3, count);
+    }
+    drop(leavers);
+    wait_blocked(&cluster, leader, 6);
+    // This entry is written before the readers have reached the next leader.
+    let (next, last) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.server(last).pause();
+    let request = format!("RAFT.TRANSFER_LEADER {}", cluster.id(next));
+    assert!(cluster.connect(leader).run(&request).is_ok());
+    assert_eq!(cluster.connect(next).run("XADD s 2-1 new entry").text(), "2-1");
+    cluster.server(last).resume();
+    cluster.connect(next).run("RPUSH l x x x");
+    poppers.iter_mut().for_each(|popper| assert_eq!(receive_all(popper, 3), ["l x", "PONG", "2"]));
+    readers.iter_mut().for_each(|reader| assert_eq!(receive_all(reader, 1), ["s 2-1 new entry"]));
 }

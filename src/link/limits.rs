@@ -34,3 +34,8 @@ pub const MAX_DRAIN_BYTES: usize = 256 << 10;
 pub const MAX_RECONNECT_INTERVAL_MS: u64 = 1000;
 /// Tries without a pause when a fresh connection ends before its handshake did.
 pub const MAX_QUICK_REDIALS: u32 = 3;
+
+/// Connections for forwarding that are opened at the same time. Each may take a TLS handshake, on the thread that sends heartbeats.
+pub const MAX_FORWARDS_OPENING: usize = 32;
+/// Bytes of replies to forwarded commands that are read in one turn.
+pub const MAX_FORWARDED_BYTES_PER_TURN: u64 = 8 << 20;

@@ -53,7 +53,7 @@ pub use capture_buffer::CaptureBuffer;
 pub use dial::PeerStats;
 pub use error::{LinkError, Rejection, Rejections};
 pub use event::Event;
-pub use forwarding::{challenge, is_proven, Forward, Forwarded, Guise, Outcome};
+pub use forwarding::{challenge, is_proven, proof, Forward, Forwarded, Guise, Outcome, DECLINED};
 pub use frame::{Frame, FrameParser, OutFrame};
 pub use handshake::{is_cluster_id, PeerIdentity, FIRST_VERSION, PROTOCOL_VERSION};
 pub use links::{LinkConfig, Links};

@@ -212,9 +212,11 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
     let elsewhere_since = (!state.gate.is_open()).then(Instant::now);
     let outer = state.executing.replace(true);
     let outer_script = state.in_script.replace(scripts::is_writing(name.to_bytes()));
-    let reply = state.quirks.prepare(ctx, command).map(|()| match is_foreign(command) {
-        true => foreign::call(ctx, name, format == CALL_FORMAT, &command[1..]),
-        false => ffi::call_vector(ctx, name, format, &command[1..]),
+    let reply = state.quirks.prepare(ctx, command).map(|()| {
+        match is_foreign(command) {
+            true => foreign::call(ctx, name, format == CALL_FORMAT, &command[1..]),
+            false => ffi::call_vector(ctx, name, format, &command[1..]),
+        }
     });
     state.executing.set(outer);
     state.in_script.set(outer_script);
@@ -339,7 +341,7 @@ pub fn send_here(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
 }
 
 fn redirect(ctx: Context, state: &MainThread, command: &[Text], status: &Status) -> c_int {
-    if let Some(result) = forwarding::redirect(ctx, state) {
+    if let Some(result) = forwarding::redirect(ctx, state, command) {
         return result;
     }
     match &status.leader_addr {

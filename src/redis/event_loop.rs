@@ -59,7 +59,7 @@ fn handle(ctx: Context, state: &MainThread, message: ToMain) {
             if crate::server::routing::leader_elsewhere(&status).is_some() {
                 state.waiters.wake_all();
             }
-            state.forwarding.follower.leader_changed(ctx, state);
+            state.forwarding.follower.leader_changed(state);
         }
         ToMain::Forwarded(forwarded) => state.forwarding.follower.answered(ctx, state, forwarded),
         ToMain::Answer { ticket, answer } => {
@@ -89,6 +89,7 @@ pub unsafe extern "C" fn on_event_loop(
             handle_messages(ctx, state);
             state.roles.end_turn(&mut Host { ctx, state });
             state.timers.turn(ctx);
+            state.forwarding.follower.end_turn(ctx, state);
             state.gate.tell_reads(&state.bridge, || replication_position(ctx).map(|(_, offset)| offset));
             let epoch = state.gate.epoch();
             let forked = state.saver.fork_if_due(ctx, &state.bridge, epoch);

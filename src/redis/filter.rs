@@ -8,7 +8,7 @@
 //! | any other data command | `RAFT <command>`, which executes, waits, or redirects |
 //! | one that the server refuses when the memory is full | `RAFT.DENYOOM <command>`, which it refuses as well |
 //! | `MULTI`, `WATCH` where this node does not lead | `RAFT MULTI`, which redirects |
-//! | `PUBLISH`, `SCRIPT LOAD` where this node does not lead, and what belongs to a transaction there, if it forwards | `RAFT PUBLISH ..` |
+//! | `PUBLISH` where this node does not lead, and what else `forwarding::claim` names | `RAFT PUBLISH ..`, which forwards |
 //! | `REPLICAOF`, `PSYNC`, .. | `RAFT.DENIED REPLICAOF ..` |
 //! | `SHUTDOWN` of a leader | `RAFT.SHUTDOWN SHUTDOWN ..`, which hands leadership over first |
 //! | `ACL SETUSER ..` | the same with the rights to these commands at its end |
@@ -88,7 +88,7 @@ pub unsafe extern "C" fn run(command: Filtered) {
     }
     let second = || (count > 1).then(|| ffi::bytes(argument(command, 1)));
     let known = state.table.borrow().look_up(name, second, count as usize);
-    let forwarding_word = forwarding::claim(state, || sender::of(command), name, second, known.class);
+    let forwarding_word = forwarding::claim(state, command, name, second, known.class);
     if forwarding_word.is_none() && known.is_plain && runs_plainly(state, command, known) {
         return state.passed.set(command as usize);
     }

@@ -51,8 +51,8 @@ impl roles::Host for Host<'_> {
         let Host { ctx, state } = *self;
         state.waiters.wake_all();
         state.follower_reads.wake_all(state);
-        let are_cut = [state.forwarding.follower.cut_all(ctx), state.foreign.cut_all(ctx)];
-        are_cut.contains(&true) || state.waiters.are_waking()
+        state.forwarding.follower.end_waits(ctx, state);
+        state.foreign.cut_all(ctx) || state.waiters.are_waking()
     }
 
     fn administrators_wait(&self) -> bool {
@@ -101,7 +101,6 @@ impl roles::Host for Host<'_> {
         server_settings::size_backlog(ctx, true);
         state.follower_reads.stops_following(state);
         // Commands that come from here on are in the stream behind `position`.
-        state.forwarding.follower.begin_here(state);
         state.transactions.close_all(ctx);
         state.has_field_expiry.set(has_field_expiry(ctx));
         state.gate.open(epoch);

@@ -30,6 +30,7 @@ mod main_thread;
 pub mod module_settings;
 mod native_blocking;
 mod open_files;
+mod placeholder;
 mod quirks;
 mod saved_files;
 mod sender;

@@ -79,7 +79,7 @@ fn shown(command: *mut raw::RedisModuleCommandFilterCtx) -> *const c_void {
     unsafe { command.cast::<*const c_void>().add(CLIENT_WORD).read() }
 }
 
-fn is_known() -> bool {
+pub fn is_known() -> bool {
     ffi::is_since_7_2() || PLACE.get().is_some()
 }
 

@@ -1,5 +1,6 @@
 //! A leader that shuts down hands leadership over first: `SHUTDOWN` and SIGTERM wait for that, for `transfer-timeout`
-//! at most. A node that has nobody to hand over to shuts down at once.
+//! at most. A node that has nobody to hand over to shuts down at once. A node that forwards commands then takes no new
+//! ones, and waits as long again for the replies to the others: their clients would send them a second time.
 //!
 //! ```text
 //!   SHUTDOWN [NOSAVE|SAVE] [FORCE] -.                              successor leads, or cannot:
@@ -20,13 +21,15 @@ use super::{acl, gate, signals, symbols};
 use crate::node::bridge::{Answer, Ticket, ToNode, LEADS_ON};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// From the hand-over to the shutdown: time to follow, and to send waiting clients away.
 const LINGER: Duration = Duration::from_millis(50);
-/// The server looks once per turn of its cron whether to shut down, which is once a second at the slowest. Whoever
-/// lives after this long could not.
+/// The server looks once per turn of its cron whether to shut down, which is once a second at the slowest. A server that
+/// still runs after this long has failed to.
 const FAILED_AFTER: Duration = Duration::from_secs(3);
+/// Between two looks at the forwarded commands.
+const DRAIN_PAUSE: Duration = Duration::from_millis(5);
 const OPTION: &str = "shutdown-on-sigterm";
 
 struct Asked {
@@ -42,7 +45,7 @@ struct Asked {
 #[derive(Default)]
 pub struct Shutdown {
     asked: RefCell<Option<Asked>>,
-    /// What the setting was before, once the signal was given on.
+    /// The former value of `shutdown-on-sigterm`, once the signal was passed to the server.
     former: RefCell<Option<String>>,
     given_on: Cell<bool>,
 }
@@ -52,7 +55,7 @@ fn is(word: &[u8], name: &str) -> bool {
 }
 
 impl Shutdown {
-    /// Whether `SHUTDOWN` with these options is this module's to handle. What the server will refuse is not.
+    /// Whether `SHUTDOWN` with these options is this module's to handle. Invalid options are left to the server.
     pub fn takes(&self, state: &MainThread, options: &[&[u8]]) -> bool {
         if let [word] = options {
             if is(word, "abort") {
@@ -62,10 +65,11 @@ impl Shutdown {
         let has = |name: &str| options.iter().any(|word| is(word, name));
         let known = options.iter().all(|word| ["save", "nosave", "force"].iter().any(|name| is(word, name)));
         let valid = known && !(has("save") && has("nosave"));
-        valid && state.gate.leads() && !state.is_in_command() && !self.given_on.get()
+        let forwards = state.forwarding.follower.outstanding() > 0;
+        valid && (state.gate.leads() || forwards) && !state.is_in_command() && !self.given_on.get()
     }
 
-    /// A signal came while this node leads.
+    /// A signal came while this node leads or forwards.
     pub fn signalled(&self, ctx: Context, state: &MainThread, signal: c_int) {
         if self.asked.borrow().is_none() {
             self.begin(ctx, state, Asked { ticket: 0, signal, options: None, clients: Vec::new() });
@@ -73,15 +77,19 @@ impl Shutdown {
     }
 
     fn begin(&self, ctx: Context, state: &MainThread, asked: Asked) {
-        log::info!("shutting down: handing leadership over first");
         let ticket = state.tickets.number();
         *self.asked.borrow_mut() = Some(Asked { ticket, ..asked });
+        if !state.gate.leads() {
+            return finish_late(ctx, ticket);
+        }
+        log::info!("shutting down: handing leadership over first");
         let timeout = Duration::from_millis(super::module_settings::current().transfer_timeout_ms);
+        // The raft thread ends the transfer first. This second line of defence is for a raft thread that is stuck.
         state.timers.after(ctx, timeout, move |ctx| finish_late(ctx, ticket));
         state.bridge.tell_raft(ToNode::Transfer { ticket, target: None });
     }
 
-    /// True: the answer was to a shutdown.
+    /// Returns whether the answer was to a shutdown.
     pub fn answer(&self, ctx: Context, ticket: Ticket, answer: &Answer) -> bool {
         if self.asked.borrow().as_ref().is_none_or(|asked| asked.ticket != ticket) {
             return false;
@@ -101,7 +109,7 @@ impl Shutdown {
         true
     }
 
-    /// Gives it to the server.
+    /// Passes the shutdown to the server.
     fn finish(&self, ctx: Context) {
         let Some(asked) = self.asked.take() else { return };
         if let Some(options) = &asked.options {
@@ -116,27 +124,36 @@ impl Shutdown {
         main_thread::get().timers.after(ctx, FAILED_AFTER, failed);
     }
 
-    /// Whoever waits to shut down does so now.
+    /// Ends the wait of a shutdown, if there is one.
     pub fn hurry(&self, ctx: Context) {
         if !self.given_on.get() {
             self.finish(ctx);
         }
     }
 
-    /// Nobody shuts down any more. True: somebody did.
+    /// Takes a waiting shutdown back. Returns whether there was one.
     fn abort(&self, ctx: Context) -> bool {
         let Some(asked) = self.asked.take() else { return false };
         signals::forget();
+        main_thread::get().forwarding.follower.resume();
         asked.clients.into_iter().for_each(|client| gate::cut_off(ctx, client));
         true
     }
 }
 
 fn finish_late(ctx: Context, ticket: Ticket) {
-    let shutdown = &main_thread::get().shutdown;
-    let waits = shutdown.asked.borrow().as_ref().is_some_and(|asked| asked.ticket == ticket);
-    if waits {
-        shutdown.hurry(ctx);
+    let timeout = Duration::from_millis(super::module_settings::current().transfer_timeout_ms);
+    finish_when_drained(ctx, ticket, Instant::now() + timeout);
+}
+
+fn finish_when_drained(ctx: Context, ticket: Ticket, deadline: Instant) {
+    let state = main_thread::get();
+    if state.shutdown.asked.borrow().as_ref().is_none_or(|asked| asked.ticket != ticket) {
+        return;
+    }
+    match state.forwarding.follower.drain() || Instant::now() >= deadline {
+        true => state.shutdown.hurry(ctx),
+        false => state.timers.after(ctx, DRAIN_PAUSE, move |ctx| finish_when_drained(ctx, ticket, deadline)),
     }
 }
 
@@ -155,7 +172,7 @@ fn failed(ctx: Context) {
     }
 }
 
-/// `RAFT.SHUTDOWN SHUTDOWN [option ..]`: `SHUTDOWN` of a leader, put there by the filter. As natively, there is no
+/// `RAFT.SHUTDOWN SHUTDOWN [option ..]`: a `SHUTDOWN` that must wait, put there by the filter. As natively, there is no
 /// answer but the end of the connection.
 pub unsafe extern "C" fn shutdown_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     let words = ffi::arguments(argv, argc);

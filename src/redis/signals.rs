@@ -1,4 +1,4 @@
-//! SIGTERM and SIGINT while this node leads: kept back until leadership was handed over, then given to the server's
+//! SIGTERM and SIGINT while this node leads or forwards: kept back until `shutdown.rs` is ready, then given to the server's
 //! own handler.
 //!
 //! The server offers no event before a shutdown begins, only one at its end, when its event loop does not turn any
@@ -6,13 +6,14 @@
 //! writes, and ends the process when a module replicates anything meanwhile (`propagateNow` asserts it), the mark of
 //! the last batch for example.
 //!
-//! While this node does not lead, and for the second signal, the server's handler runs at once, as without the module.
+//! Otherwise, and for the second signal, the server's handler runs at once, as without the module.
 
 use std::ffi::{c_int, c_void};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::OnceLock;
 
 static LEADING: AtomicBool = AtomicBool::new(false);
+static FORWARDING: AtomicBool = AtomicBool::new(false);
 /// The signal that is kept back; 0 = none.
 static KEPT: AtomicI32 = AtomicI32::new(0);
 /// The main thread has not taken the deferred signal yet.
@@ -66,6 +67,11 @@ pub fn set_leading(leading: bool) {
     LEADING.store(leading, Ordering::SeqCst);
 }
 
+/// Whether this node may have forwarded commands that a shutdown must wait for.
+pub fn set_forwarding(forwarding: bool) {
+    FORWARDING.store(forwarding, Ordering::SeqCst);
+}
+
 /// A signal that came since the last call.
 pub fn take() -> Option<c_int> {
     FRESH.swap(false, Ordering::SeqCst).then(|| KEPT.load(Ordering::SeqCst))
@@ -89,7 +95,8 @@ unsafe extern "C" fn on_signal(signal: c_int, info: *mut libc::siginfo_t, contex
     let Some(installed) = INSTALLED.get() else { return };
     // A forked child shares the descriptor, and must not shut its parent down.
     let own = std::process::id() == installed.process;
-    if own && LEADING.load(Ordering::SeqCst) && KEPT.swap(signal, Ordering::SeqCst) == 0 {
+    let must_wait = LEADING.load(Ordering::SeqCst) || FORWARDING.load(Ordering::SeqCst);
+    if own && must_wait && KEPT.swap(signal, Ordering::SeqCst) == 0 {
         FRESH.store(true, Ordering::SeqCst);
         let one = 1u64.to_ne_bytes();
         // A full counter means that the main thread is awake already.

@@ -12,6 +12,7 @@
 //! server's own commands do. `discardTransaction` ends a transaction whose `EXEC` must not run.
 
 use super::ffi::Text;
+use super::placeholder;
 use std::ffi::{c_char, c_int, c_void, CStr, CString};
 use std::sync::OnceLock;
 
@@ -66,7 +67,7 @@ pub fn find() -> Result<(), String> {
         }
     };
     SYMBOLS.get_or_init(|| symbols);
-    Ok(())
+    placeholder::find()
 }
 
 /// Whether `function` belongs to the server's executable rather than a library or module. Call this after [`find`].
@@ -164,9 +165,9 @@ fn the_bit(before: &[u64], after: &[u64]) -> Option<(usize, u64)> {
     (changed.next().is_none() && bit.is_power_of_two() && after & bit != 0).then_some((word, bit))
 }
 
-/// Its replies leave, and it is read from again. False: it is gone.
+/// Lets the server read from the client and write to it again, unless it has a placeholder. Returns `false` if it is gone.
 pub fn unprotect(id: u64) -> bool {
-    with_client(id, |symbols| symbols.unprotect)
+    with_client(id, |symbols| if placeholder::pins(id) { symbols.protect } else { symbols.unprotect })
 }
 
 /// Ends the hold of a client whose replies may leave.
@@ -174,6 +175,9 @@ pub fn unprotect(id: u64) -> bool {
 /// The server goes on reading from a silent client. If that one has closed its sending side (`echo PING | nc -N`), the server has
 /// marked it to be freed and would drop its replies. A plain server answers before it reads the end, so they are written here.
 pub fn release(id: u64) {
+    if placeholder::pins(id) {
+        return;
+    }
     let symbols = SYMBOLS.get().expect("found at load");
     let Some(client) = Client::find(id) else { return };
     // SAFETY: the server's main thread; the client was just found, and none of these functions frees it.

@@ -1,15 +1,14 @@
 //! Commands of clients that another node's server is to execute: on its port for clients, one connection for each client.
 //!
-//! A connection is opened with a client's first command, proves for whom it speaks ([`proof`]), and then carries one
-//! command at a time: the client is blocked until the reply is there. What the server keeps for a connection, a transaction
-//! that is queued or keys that are watched, it so keeps for that client.
+//! A connection is opened with a client's first command, proves for whom it speaks (`proof.rs`), and then carries one batch of
+//! commands at a time. So the server keeps the client's queued transaction and watched keys as those of that connection.
 
 mod proof;
 mod session;
 
-pub use proof::{challenge, is_proven, Guise};
+pub use proof::{challenge, is_proven, proof, Guise};
 
-use crate::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING};
+use crate::link::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING};
 use crate::link::reactor::{Class, Reactor, Readiness};
 use crate::link::resolve::{Lookup, Resolver};
 use crate::link::socket::Socket;
@@ -23,28 +22,31 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// After another node was found to lead, the former leader may still answer for so long. It may also stand still for ever.
+/// The answer of a server without `follower-proxy`, in every release.
+pub const DECLINED: &str = "ERR this node takes no forwarded commands: its raft.follower-proxy is no";
+
+/// A former leader has this long to answer once its successor is known.
 const LAST_WORD: Duration = Duration::from_secs(1);
-/// An address that has failed is not tried again before.
+/// An address that has failed is not tried again for this long.
 const REST: Duration = Duration::from_millis(100);
 
-/// One command of a client.
+/// A batch of commands of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward {
     pub client: u64,
-    /// Of this command; the outcome names it.
+    /// The outcomes of the batch carry this number.
     pub number: u64,
-    /// The node that is to execute it, and `host:port` of its server.
+    /// The node that is to execute the batch, and `host:port` of its server.
     pub node: u64,
     pub address: String,
     pub guise: Guise,
-    /// As RESP.
-    pub command: Bytes,
-    /// It belongs to what this client has said before: another connection would not do.
+    /// At least one, each as RESP.
+    pub commands: Vec<Bytes>,
+    /// The batch continues a transaction, so a new connection cannot carry it.
     pub continues: bool,
 }
 
-/// What became of command `number` of a client.
+/// A report on batch `number` of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
     pub client: u64,
@@ -52,17 +54,20 @@ pub struct Forwarded {
     pub outcome: Outcome,
 }
 
+/// Every outcome but `Replies` is about all unanswered commands of the batch, and ends the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The server's reply, as it came.
-    Reply(Bytes),
-    /// That node does not lead, and has not executed it.
-    Elsewhere,
-    /// The server takes no commands from here, and says why.
+    /// The server's replies to the next commands, as they came.
+    Replies(Vec<Bytes>),
+    /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.
+    Elsewhere { stream_ids: Vec<Bytes> },
+    /// The node's settings or its release do not allow forwarding in this guise.
+    Declined,
+    /// The server has refused the connection with this error.
     Refused(String),
-    /// It was not sent, or not to its end, and why: another server, or the same one later, may take it.
+    /// No command was sent to its end, for this reason.
     NotSent(String),
-    /// The connection ended before the reply came: it was executed, or not.
+    /// The connection ended before the replies came. Any of the commands may have been executed.
     Unknown(String),
 }
 
@@ -73,18 +78,18 @@ pub(super) struct Forwarder {
     identity: Option<PeerIdentity>,
     connections: HashMap<u64, Connection>,
     clients: HashMap<Token, u64>,
-    /// These have deadlines.
+    /// Connections in their handshake, which has a deadline.
     opening: HashSet<u64>,
     /// In order of their deadlines.
     queued: VecDeque<u64>,
-    /// Where the leader's server is, as far as anybody has said.
+    /// The last known address of the leader's server.
     leader: Option<String>,
     /// Connections on which a former leader has a command, in order of the time at which they are given up.
     orphans: VecDeque<(Instant, Token)>,
     resolver: Resolver,
     /// Questions that the resolver has not answered: never a second one for a name, for it may hang.
     questions: HashMap<String, u64>,
-    /// What failed last, and until when it rests.
+    /// The address that failed last, and when it may be tried again.
     resting: Option<(String, Instant)>,
     pub connect_timeout: Duration,
 }
@@ -116,7 +121,7 @@ impl Forwarder {
         }
     }
 
-    /// Connections that were made as somebody else end.
+    /// Ends all connections, as they were proven with the former identity.
     pub fn set_identity(&mut self, identity: Option<PeerIdentity>, reactor: &mut Reactor) {
         for client in self.found(|_| true) {
             self.give_up(client, Failure::Broken("this node is no member any more".into()), reactor);
@@ -124,7 +129,7 @@ impl Forwarder {
         self.identity = identity;
     }
 
-    /// Sends a command. Its client has no other one under way.
+    /// Sends a batch. Its client has no other one under way.
     pub fn send(&mut self, request: Forward, reactor: &mut Reactor, now: Instant) {
         let (client, number) = (request.client, request.number);
         let found = self.connections.get_mut(&client).filter(|found| found.address == request.address);
@@ -141,7 +146,7 @@ impl Forwarder {
         let rests = |(address, until): &(String, Instant)| *address == request.address && *until > now;
         if request.continues || self.resting.as_ref().is_some_and(rests) {
             let outcome = Outcome::NotSent("there is no connection".into());
-            return reactor.events.push(told(client, number, outcome));
+            return reactor.events.push(event(client, number, outcome));
         }
         let connection = Connection {
             address: request.address.clone(),
@@ -155,7 +160,7 @@ impl Forwarder {
         self.open_next(reactor);
     }
 
-    /// The leader's server is there; `None`: there is no leader. Connections to others are of no use any more.
+    /// Notes the address of the leader's server, if there is a leader, and ends the connections to other servers.
     pub fn lead(&mut self, address: Option<&str>, reactor: &mut Reactor, now: Instant) {
         let Some(leader) = address else { return };
         self.leader = Some(leader.to_string());
@@ -167,7 +172,7 @@ impl Forwarder {
         }
     }
 
-    /// Closes what carries no command now.
+    /// Closes the connections without a batch.
     pub fn end_idle(&mut self, reactor: &mut Reactor) {
         for client in self.found(|connection| connection.session.step == Step::Command) {
             self.give_up(client, Failure::Broken("it is idle".into()), reactor);
@@ -204,7 +209,7 @@ impl Forwarder {
         }
         while self.orphans.front().is_some_and(|(until, _)| *until <= now) {
             let (_, token) = self.orphans.pop_front().expect("there is a front");
-            // It may have ended, and its client gone on with another one; or that node leads again.
+            // The connection may have ended meanwhile, or its node may lead again.
             let Some(&client) = self.clients.get(&token) else { continue };
             let connection = &self.connections[&client];
             if connection.session.carrying().is_some() && self.leader.as_ref() != Some(&connection.address) {
@@ -225,7 +230,7 @@ impl Forwarder {
         found.map(|(client, _)| *client).collect()
     }
 
-    /// Goes on with those who wait, as far as there is room.
+    /// Opens queued connections, as far as there is room.
     fn open_next(&mut self, reactor: &mut Reactor) {
         while self.opening.len() < MAX_FORWARDS_OPENING {
             let Some(client) = self.queued.pop_front() else { return };
@@ -280,9 +285,6 @@ impl Forwarder {
             return self.give_up(client, Failure::Broken("this node is no member".into()), reactor);
         };
         let done = step(&mut connection.session, identity, reactor);
-        if let Some((number, outcome)) = connection.session.outcome.take() {
-            reactor.events.push(told(client, number, outcome));
-        }
         match connection.session.step {
             Step::Reply | Step::Command => drop(self.opening.remove(&client)),
             _ => drop(self.opening.insert(client)),
@@ -317,14 +319,14 @@ impl Forwarder {
 
     fn give_up(&mut self, client: u64, failure: Failure, reactor: &mut Reactor) {
         let Some(connection) = self.connections.get_mut(&client) else { return };
-        // Between two commands nobody waits. Who had a transaction hears of it with the next.
+        // An idle connection ends without an event. A lost transaction is noticed with the next batch.
         if let Some((number, outcome)) = connection.session.conclude(failure) {
-            reactor.events.push(told(client, number, outcome));
+            reactor.events.push(event(client, number, outcome));
         }
         self.close(client, reactor);
     }
 
-    /// Without an event.
+    /// Closes a connection without an event.
     pub fn close(&mut self, client: u64, reactor: &mut Reactor) {
         let Some(mut connection) = self.connections.remove(&client) else { return };
         if !self.opening.remove(&client) {
@@ -337,7 +339,7 @@ impl Forwarder {
     }
 }
 
-fn told(client: u64, number: u64, outcome: Outcome) -> Event {
+fn event(client: u64, number: u64, outcome: Outcome) -> Event {
     Event::Forwarded(Forwarded { client, number, outcome })
 }
 

@@ -1,12 +1,12 @@
-//! How a node proves to the server of another one, on the port for clients, that it forwards what a user says.
+//! How a node proves to the server of another one, on the port for clients, that it forwards the commands of a user.
 //!
 //! ```text
-//!   RAFT.FORWARD                                   -> <nonce>, made for this connection
-//!   RAFT.FORWARD <user> <database> <proof>         -> +OK: from here on it is this user in this database
+//!   RAFT.FORWARD [PIPELINE]                        -> <nonce>, made for this connection
+//!   RAFT.FORWARD <user> <database> <proof>         -> +OK: the connection is now this user in this database
 //! ```
 //!
 //! The proof is an HMAC with the cluster's secret over all of that and the id of the node that is asked. It is of no use on another
-//! connection, nor for another node: whoever has taken the place of a dead one cannot pass it on to the next leader.
+//! connection, nor for another node: a process that has taken the port of a dead node cannot pass it on to the next leader.
 
 use crate::link::handshake::{fresh_nonce, from_hex, to_hex};
 use crate::link::PeerIdentity;
@@ -14,7 +14,7 @@ use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use std::io;
 
-/// Whose commands follow, and what they are about. The same on both servers.
+/// The user, database and protocol with which the leader executes forwarded commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guise {
     pub user: Vec<u8>,
@@ -23,7 +23,21 @@ pub struct Guise {
     pub resp3: bool,
 }
 
-/// What the proof must be made for.
+/// No ACL user has a blank in its name.
+const PUBLISHER: &[u8] = b"raft publisher";
+
+impl Guise {
+    /// The guise that may only publish. A leader admits it without `follower-proxy`.
+    pub fn publisher() -> Guise {
+        Guise { user: PUBLISHER.to_vec(), database: 0, resp3: false }
+    }
+
+    pub fn is_publisher(&self) -> bool {
+        self.user == PUBLISHER
+    }
+}
+
+/// Makes the nonce of a connection.
 ///
 /// # Errors
 /// The system gives no random numbers.
@@ -32,7 +46,7 @@ pub fn challenge() -> io::Result<String> {
 }
 
 /// The proof that goes with `guise` on the connection to node `asked` that was given `nonce`.
-pub(super) fn proof(identity: &PeerIdentity, asked: u64, nonce: &[u8], guise: &Guise) -> String {
+pub fn proof(identity: &PeerIdentity, asked: u64, nonce: &[u8], guise: &Guise) -> String {
     to_hex(&mac(identity, asked, nonce, guise).finalize().into_bytes())
 }
 

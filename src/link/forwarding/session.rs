@@ -1,41 +1,46 @@
-//! What is said on one connection for a client whose commands are forwarded.
+//! The protocol on one connection to the leader's server.
 //!
 //! ```text
-//!   RAFT.FORWARD                                -> <nonce>
-//!   RAFT.FORWARD <user> <database> <proof>      -> +OK          (again when one of them is another)
-//!   HELLO <version>                             -> ..           (when it is another)
-//!   <command>                                   -> <reply>
+//!   RAFT.FORWARD PIPELINE                       -> <nonce>
+//!   RAFT.FORWARD <user> <database> <proof>      -> +OK          (again when user or database change)
+//!   HELLO <version>                             -> ..           (when the protocol changes)
+//!   <command> <command> ..                      -> <reply> <reply> ..
 //! ```
+//!
+//! By accepting `PIPELINE` the server promises to execute nothing behind a command that it has redirected. A server of the first
+//! release refuses that word. It is asked again without it, and is sent one command at a time.
 
 use super::proof::{proof, Guise};
+use super::{event, DECLINED};
 use crate::link::reactor::{Reactor, Readiness};
 use crate::link::socket::{Filled, Socket};
 use crate::link::{Forward, Outcome, PeerIdentity};
 use crate::resp::{encode_command, parse_reply, Reply, ReplyEnd, RespError};
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use mio::Token;
 use std::io;
 use std::time::Duration;
 
-/// So long may the server's machine leave our bytes unanswered, or its server not read them: a busy one takes its time. Another
-/// leader is heard of sooner.
+/// How long the server may leave bytes unacknowledged or unread. A busy server takes its time, and a new leader ends the wait sooner.
 const SILENCE: Duration = Duration::from_secs(60);
 
 pub(super) struct Session {
     socket: Option<Socket>,
     pub step: Step,
-    /// What proofs on this connection are made for.
+    /// The server's challenge for this connection.
     nonce: Vec<u8>,
-    /// For whom the server takes it.
+    /// The guise that the server has accepted.
     guise: Option<Guise>,
-    /// The command under way.
+    /// The batch under way.
     pub request: Option<Forward>,
-    /// What became of command `number`.
-    pub outcome: Option<(u64, Outcome)>,
+    /// How many commands of the batch were put into the output, and how many are answered.
+    sent: usize,
+    answered: usize,
+    is_pipelined: bool,
     reply: ReplyEnd,
 }
 
-/// What is awaited.
+/// The next thing that a session waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Connection,
@@ -43,13 +48,14 @@ pub(super) enum Step {
     Admission,
     Protocol,
     Reply,
-    /// The client's next command.
+    /// The client's next batch.
     Command,
 }
 
 /// Why a connection is given up.
 pub(super) enum Failure {
-    Refused(String),
+    /// The server has said that it does not execute the commands.
+    Answered(Outcome),
     Broken(String),
 }
 
@@ -73,7 +79,9 @@ impl Session {
             nonce: Vec::new(),
             guise: None,
             request: Some(request),
-            outcome: None,
+            sent: 0,
+            answered: 0,
+            is_pipelined: true,
             reply: ReplyEnd::default(),
         }
     }
@@ -82,9 +90,9 @@ impl Session {
         self.socket = Some(socket);
     }
 
-    /// Begins from the start, when there is another socket.
+    /// Gives the socket up. The handshake begins anew with the next one.
     pub fn disconnect(&mut self) -> Option<Socket> {
-        (self.step, self.guise) = (Step::Connection, None);
+        (self.step, self.guise, self.is_pipelined) = (Step::Connection, None, true);
         self.socket.take()
     }
 
@@ -97,7 +105,7 @@ impl Session {
         self.socket.as_ref().filter(|_| self.step == Step::Reply).map(|socket| socket.token)
     }
 
-    /// It waits for a command, and the server has not closed it meanwhile.
+    /// Whether the session is idle, and the server has not closed the connection meanwhile.
     pub fn is_usable(&mut self, reactor: &mut Reactor) -> bool {
         if self.step != Step::Command {
             return false;
@@ -107,7 +115,7 @@ impl Session {
         matches!(socket.fill(reactor), Ok(Filled::Drained)) && socket.input.is_empty()
     }
 
-    /// There is a new command, and the connection stands.
+    /// Begins a new batch on a usable connection.
     pub fn begin(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) -> Result<(), Failure> {
         self.go_on(identity);
         Ok(self.socket().flush(reactor)?)
@@ -120,27 +128,28 @@ impl Session {
                 return Ok(());
             }
             socket.set_options(SILENCE)?;
-            self.say(&[b"RAFT.FORWARD"], Step::Nonce);
+            self.say(&[b"RAFT.FORWARD", b"PIPELINE"], Step::Nonce);
         }
         let socket = self.socket();
         let before = socket.received_bytes;
         let filled = socket.fill(reactor);
         reactor.forwarded_bytes += socket.received_bytes - before;
-        // What came before a failure still counts.
-        self.listen(identity)?;
+        // Replies that came before a failure still count.
+        self.listen(identity, reactor)?;
         match filled? {
             Filled::Closed => Err(Failure::Broken("closed by the server".into())),
             Filled::Drained | Filled::Budget => Ok(self.socket().flush(reactor)?),
         }
     }
 
-    /// What this connection's end means for its command, if there is one.
+    /// The outcome of the batch under way, if there is one, when the connection ends.
     pub fn conclude(&mut self, failure: Failure) -> Option<(u64, Outcome)> {
         let request = self.request.take()?;
         // A server does not execute the beginning of a command.
-        let is_sent = self.step == Step::Reply && self.socket().output.is_empty();
+        let is_sent =
+            self.step == Step::Reply && (self.sent - self.answered > 1 || self.socket().output.is_empty());
         let outcome = match failure {
-            Failure::Refused(reason) => Outcome::Refused(reason),
+            Failure::Answered(outcome) => outcome,
             Failure::Broken(reason) if is_sent => Outcome::Unknown(reason),
             Failure::Broken(reason) => Outcome::NotSent(reason),
         };
@@ -159,7 +168,7 @@ impl Session {
     }
 
     /// Goes as far as the answers in the input allow.
-    fn listen(&mut self, identity: &PeerIdentity) -> Result<(), Failure> {
+    fn listen(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) -> Result<(), Failure> {
         loop {
             let step = self.step;
             let input = &mut self.socket.as_mut().expect("it is connected").input;
@@ -167,15 +176,25 @@ impl Session {
                 Step::Command if input.is_empty() => return Ok(()),
                 Step::Command => return Err(Failure::Broken("an answer without a question".into())),
                 Step::Reply => {
-                    let Some(length) = self.reply.find(input)? else { return Ok(()) };
-                    // The buffer goes with the reply: another one may never be as long.
-                    let whole = length == input.len();
-                    let reply = if whole { std::mem::take(input) } else { input.split_to(length) };
-                    self.answered(reply);
+                    let mut replies = Vec::new();
+                    let result = self.take_replies(&mut replies);
+                    if replies.is_empty() {
+                        return result;
+                    }
+                    let request = self.request.as_ref().expect("its replies are awaited");
+                    reactor.events.push(event(request.client, request.number, Outcome::Replies(replies)));
+                    result?;
+                    self.send_commands();
                 }
                 _ => {
                     let Some((reply, length)) = parse_answer(step, input)? else { return Ok(()) };
                     input.advance(length);
+                    let is_unknown =
+                        matches!(&reply, Reply::Error(text) if text.starts_with("ERR wrong number"));
+                    if step == Step::Nonce && is_unknown && std::mem::take(&mut self.is_pipelined) {
+                        self.say(&[b"RAFT.FORWARD"], Step::Nonce);
+                        continue;
+                    }
                     self.greeted(reply)?;
                     self.go_on(identity);
                 }
@@ -183,20 +202,46 @@ impl Session {
         }
     }
 
-    fn answered(&mut self, reply: BytesMut) {
-        let request = self.request.take().expect("its reply is awaited");
-        self.step = Step::Command;
-        let outcome = match is_redirection(&reply, &self.nonce) {
-            true => Outcome::Elsewhere,
-            false => Outcome::Reply(reply.freeze()),
-        };
-        self.outcome = Some((request.number, outcome));
+    fn take_replies(&mut self, replies: &mut Vec<Bytes>) -> Result<(), Failure> {
+        let input = &mut self.socket.as_mut().expect("it is connected").input;
+        while self.answered < self.sent {
+            let Some(length) = self.reply.find(input)? else { break };
+            self.reply = ReplyEnd::default();
+            // The buffer goes with the last reply, so that an idle connection keeps no large one.
+            let reply = if length == input.len() { std::mem::take(input) } else { input.split_to(length) };
+            if let Some(stream_ids) = redirection(&reply, &self.nonce) {
+                return Err(Failure::Answered(Outcome::Elsewhere { stream_ids }));
+            }
+            self.answered += 1;
+            replies.push(reply.freeze());
+        }
+        Ok(())
+    }
+
+    /// Sends as many commands as the server takes at a time, or ends the batch if all are answered.
+    fn send_commands(&mut self) {
+        let commands = &self.request.as_ref().expect("there is a batch").commands;
+        if self.answered == commands.len() {
+            (self.request, self.step, self.sent, self.answered) = (None, Step::Command, 0, 0);
+            return;
+        }
+        let end = if self.is_pipelined { commands.len() } else { self.answered + 1 };
+        let output = &mut self.socket.as_mut().expect("it is connected").output;
+        commands[self.sent..end].iter().for_each(|command| output.push(command.clone()));
+        (self.step, self.sent) = (Step::Reply, end);
     }
 
     fn greeted(&mut self, reply: Reply) -> Result<(), Failure> {
         let wanted = self.request.as_ref().expect("greetings precede a command").guise.clone();
         match (self.step, reply) {
-            (_, Reply::Error(text)) => return Err(Failure::Refused(text)),
+            (_, Reply::Error(text)) => {
+                let is_declined = text == DECLINED || wanted.is_publisher() && !self.is_pipelined;
+                return Err(Failure::Answered(if is_declined {
+                    Outcome::Declined
+                } else {
+                    Outcome::Refused(text)
+                }));
+            }
             (Step::Nonce, Reply::Bulk(nonce)) => self.nonce = nonce,
             // A new user or database changes nothing about the protocol, which is RESP2 at first.
             (Step::Admission, Reply::Status(text)) if text == "OK" => {
@@ -209,17 +254,13 @@ impl Session {
         Ok(())
     }
 
-    /// Says what must be said next so that the command is executed for whom it is.
+    /// Sends the next step of the handshake, or the batch once the server has accepted its guise.
     fn go_on(&mut self, identity: &PeerIdentity) {
         let request = self.request.as_ref().expect("there is a command");
         let wanted = request.guise.clone();
         let is_same = |guise: &Guise| guise.user == wanted.user && guise.database == wanted.database;
         match &self.guise {
-            Some(guise) if *guise == wanted => {
-                let command = request.command.clone();
-                self.socket().output.push(command);
-                (self.step, self.reply) = (Step::Reply, ReplyEnd::default());
-            }
+            Some(guise) if *guise == wanted => self.send_commands(),
             Some(guise) if is_same(guise) => {
                 let version: &[u8] = if wanted.resp3 { b"3" } else { b"2" };
                 self.say(&[b"HELLO", version], Step::Protocol);
@@ -234,13 +275,14 @@ impl Session {
     }
 }
 
-/// `-MOVED <slot> <address> <nonce>`: with the nonce it is the module's own word. A script may say the rest, too.
-fn is_redirection(reply: &[u8], nonce: &[u8]) -> bool {
-    let line = reply.strip_prefix(b"-MOVED ").and_then(|rest| rest.strip_suffix(b"\r\n"));
-    line.and_then(|line| line.strip_suffix(nonce)).is_some_and(|rest| rest.ends_with(b" "))
+/// Returns the ids of `-MOVED <slot> <address> [<id> ..] <nonce>`. Without the nonce the error is a script's own.
+fn redirection(reply: &[u8], nonce: &[u8]) -> Option<Vec<Bytes>> {
+    let words =
+        reply.strip_prefix(b"-MOVED ")?.strip_suffix(b"\r\n")?.strip_suffix(nonce)?.strip_suffix(b" ")?;
+    Some(words.split(|byte| *byte == b' ').skip(2).map(Bytes::copy_from_slice).collect())
 }
 
-/// An answer to what this program says itself. Of that to `HELLO`, which may be RESP3, only an error counts.
+/// Parses a reply of the handshake. Of the reply to `HELLO`, which may be RESP3, only an error counts.
 fn parse_answer(step: Step, input: &[u8]) -> Result<Option<(Reply, usize)>, RespError> {
     if step != Step::Protocol || input.first() == Some(&b'-') {
         return parse_reply(input);

@@ -1,21 +1,24 @@
-//! Forwarding: the leader's server executes commands that clients have sent to another node.
+//! Forwarding: the leader's server executes commands that clients have sent to another node. `PUBLISH` and `SPUBLISH` are always
+//! forwarded, data commands with `raft.follower-proxy yes`.
 //!
-//! The filter asks [`claim`], and `RAFT <command>` asks [`run`].
+//! The filter asks [`claim`], and `RAFT <command>` asks [`run`] first and [`redirect`] before it answers `-MOVED`.
 
+mod client;
 mod follower_side;
 mod leader_side;
-mod replies;
+mod slot;
 
 pub use leader_side::forward_command;
 
 use super::ffi::{self, Context, OwnedText, Text};
 use super::main_thread::MainThread;
-use super::wait::Patience;
-use super::{data, gate};
+use super::wait::{self, Patience};
+use super::{data, gate, module_settings, sender, symbols};
 use crate::server::commands::Class;
 use crate::server::routing::{self, Elsewhere};
-use follower_side::{is_on, is_wanted, takes_local, without_transaction, FollowerSide};
+use follower_side::FollowerSide;
 use leader_side::LeaderSide;
+use redis_module::raw;
 use std::ffi::c_int;
 
 #[derive(Default)]
@@ -32,20 +35,55 @@ impl Forwarding {
     }
 }
 
+/// Whether this node forwards data commands while it does not lead.
+fn is_on(state: &MainThread) -> bool {
+    state.roles.is_member() && module_settings::current().follower_proxy
+}
+
+fn is_data(class: Class) -> bool {
+    use Class::{Blocking, Publish, Read, Transaction, Wait, Write};
+    matches!(class, Read | Write | Publish | Blocking { .. } | Wait | Transaction)
+}
+
+/// Whether the command is about the script cache, which matters on the node that executes the scripts.
+fn is_for_scripts<'w>(name: &[u8], second: impl Fn() -> Option<&'w [u8]>, class: Class) -> bool {
+    let is_one =
+        |word: &[u8]| [&b"load"[..], b"exists", b"flush"].iter().any(|one| word.eq_ignore_ascii_case(one));
+    class == Class::Local && name.eq_ignore_ascii_case(b"script") && second().is_some_and(is_one)
+}
+
+/// Whether the command has been through the filter. Redis 7.0 filters a command again after a pause of clients.
+fn is_wrapped(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"raft") || name.eq_ignore_ascii_case(b"raft.denyoom")
+}
+
 /// The word that the filter must put before this command, if forwarding needs one.
 pub fn claim<'s, 'w>(
     state: &'s MainThread,
-    client: impl Fn() -> Option<u64>,
+    command: *mut raw::RedisModuleCommandFilterCtx,
     name: &[u8],
     second: impl Fn() -> Option<&'w [u8]>,
     class: Class,
 ) -> Option<&'s OwnedText> {
     let Forwarding { follower, leader } = &state.forwarding;
-    if leader.refuses(&client, name, class) {
-        return Some(&state.words.denied);
+    // On Valkey the commands of a script may carry the id of a connected client.
+    let client = || if sender::are_shown() { sender::client(command) } else { sender::of(command) };
+    if let Some(word) = leader.claim(state, client, name, class) {
+        return Some(word);
     }
-    let takes = || follower.takes(&client, name, class) || takes_local(name, second(), class) && is_on(state);
-    (!state.gate.is_open() && takes()).then_some(&state.words.raft)
+    let is_for_scripts = is_for_scripts(name, second, class);
+    if follower.claims(state, client, name, class, is_for_scripts) {
+        return Some(&state.words.raft);
+    }
+    let is_wanted = match class {
+        Class::Publish => !state.gate.is_open() && state.roles.is_member(),
+        // Only a client that the module has blocked can be taken along to the next leader.
+        Class::Blocking { .. } if sender::are_shown() => {
+            client().is_some_and(|client| leader.is_one(client) || is_on(state) && !state.tracks(client))
+        }
+        _ => is_for_scripts && !state.gate.is_open() && is_on(state),
+    };
+    (is_wanted && state.queued.client(client).is_none()).then_some(&state.words.raft)
 }
 
 /// Forwards or answers `command`. Returns `None` if forwarding has nothing to do with it.
@@ -56,42 +94,71 @@ pub fn run(
     class: Class,
     patience: Patience,
 ) -> Option<c_int> {
-    let (follower, name) = (&state.forwarding.follower, ffi::bytes(command[0]));
-    let is_fresh = patience == Patience::Fresh && !state.gate.is_open();
-    if let Some(result) = is_fresh.then(|| follower.go_on(ctx, state, command, class)).flatten() {
+    let Forwarding { follower, leader } = &state.forwarding;
+    if let Some(result) = leader.run(ctx, state, command, class) {
         return Some(result);
     }
-    match class {
-        Class::Local if !takes_local(name, command.get(1).map(|word| ffi::bytes(*word)), class) => {
-            return without_transaction(ctx, name)
-        }
-        Class::Local if state.gate.is_open() => {
-            return Some(data::execute(ctx, state, command, class, patience))
-        }
-        _ if state.gate.is_open() => return None,
-        Class::Read | Class::Write | Class::Publish | Class::Blocking { .. } => {}
-        Class::Wait | Class::Local | Class::Transaction => {}
-        _ => return None,
+    let (client, name) = (ffi::client_id(ctx), ffi::bytes(command[0]));
+    let is_for_scripts = is_for_scripts(name, || command.get(1).map(|word| ffi::bytes(*word)), class);
+    if follower.claims(state, || Some(client), name, class, is_for_scripts)
+        && wait::is_possible(ctx)
+        && !follower.leaves(state, client, class)
+    {
+        return Some(follower.accept(ctx, state, command, class, patience));
     }
-    let status = state.bridge.status();
-    if matches!(routing::elsewhere(&status, false, false), Elsewhere::NoCluster | Elsewhere::Removed) {
+    if state.gate.is_open() {
+        return is_for_scripts.then(|| data::execute(ctx, state, command, class, patience));
+    }
+    if class == Class::Publish && !is_connected(ctx) {
+        // Another module publishes, on each node for itself.
+        let reply = client::publish_here(ctx, command);
+        return Some(reply.map_or_else(|| ffi::wrong_arity(ctx), |reply| reply.forward(ctx)));
+    }
+    let is_wanted = class == Class::Publish || (is_data(class) || is_for_scripts) && is_on(state);
+    if !is_wanted || patience == Patience::Fresh && data::is_read_here(ctx, state, command, class) {
         return None;
     }
-    if !is_wanted(ctx, state) || is_fresh && data::is_read_here(ctx, state, command, class) {
-        return redirect(ctx, state);
+    if patience == Patience::Fresh {
+        sender::learn(client);
     }
-    let result = is_fresh.then(|| follower.ask(ctx, state, command, class)).flatten();
-    if result.is_none() && class == Class::Transaction {
-        // The commands behind it would run outside of a transaction.
-        gate::cut_off(ctx, ffi::client_id(ctx));
+    if is_possible(ctx, state) {
+        return Some(follower.accept(ctx, state, command, class, patience));
+    }
+    if class == Class::Transaction && state.roles.awaits_dataset() {
+        // The commands behind it could be forwarded, and run outside of a transaction.
+        gate::cut_off(ctx, client);
         return Some(ffi::OK);
     }
-    result
+    is_for_scripts.then(|| data::send_here(ctx, state, command))
 }
 
-/// Redirects a forwarding node, with the connection's nonce, which a script cannot imitate. Returns `None` for other clients.
-pub fn redirect(ctx: Context, state: &MainThread) -> Option<c_int> {
-    let nonce = state.forwarding.leader.challenge_of(ffi::client_id(ctx))?;
+/// Takes the place of a `-MOVED` for a forwarding node, and for a blocking command that can go on waiting at the leader.
+pub fn redirect(ctx: Context, state: &MainThread, command: &[Text]) -> Option<c_int> {
+    let Forwarding { follower, leader } = &state.forwarding;
+    leader.redirect(ctx, state, command).or_else(|| {
+        let second = command.get(1).map(|word| ffi::bytes(*word));
+        let class = state.table.borrow().classify(ffi::bytes(*command.first()?), second, command.len());
+        let waits_on = matches!(class, Class::Blocking { .. })
+            && !state.queued.has(ffi::client_id(ctx))
+            && is_on(state)
+            && is_possible(ctx, state);
+        waits_on.then(|| follower.accept(ctx, state, command, class, Patience::Over))
+    })
+}
+
+/// Scripts and modules call commands through clients that have no connection.
+fn is_connected(ctx: Context) -> bool {
+    !symbols::client(ffi::client_id(ctx)).is_null()
+}
+
+/// Whether the calling client can be answered later. No reply is passed on while a large dataset is loaded.
+fn is_possible(ctx: Context, state: &MainThread) -> bool {
     let status = state.bridge.status();
-    Some(ffi::reply_error(ctx, &format!("MOVED 0 {} {nonce}", status.leader_addr.as_deref().unwrap_or("?"))))
+    let is_member =
+        !matches!(routing::elsewhere(&status, false, false), Elsewhere::NoCluster | Elsewhere::Removed);
+    is_member
+        && wait::is_possible(ctx)
+        && is_connected(ctx)
+        && sender::is_known()
+        && !state.roles.awaits_dataset()
 }

@@ -1,0 +1,205 @@
+//! One client with forwarded commands: takes its commands, and gives it their replies.
+
+use super::slot::Slot;
+use crate::link::Guise;
+use crate::redis::acl::{self, users, User};
+use crate::redis::ffi::{self, CallReply, Context, OwnedText, Text};
+use crate::redis::main_thread::MainThread;
+use crate::redis::wait::{self, Patience};
+use crate::redis::{data, module_settings};
+use crate::server::cluster_views::moved;
+use crate::server::commands::{Class, Tree};
+use crate::server::forwarding::{encode, Command, Disconnect, Pipeline, Place, Refusal, Verb};
+use redis_module::raw;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// The pause before a batch is sent again doubles from the first of these to the second: an elected node may not be ready yet.
+pub const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
+
+pub struct Client {
+    pub id: u64,
+    pub pipeline: Pipeline<Slot>,
+    /// The number of the last batch, and the node that it went to.
+    pub batch: (u64, u64),
+    pub sent_at: Instant,
+    /// No batch is sent before this time.
+    pub next_at: Instant,
+    /// Zero until a batch has come back.
+    pause: Duration,
+    /// Commands that no leader has taken by this time are refused. Time spent at a leader does not count.
+    deadline: Instant,
+}
+
+fn leader_wait() -> Duration {
+    Duration::from_millis(module_settings::current().leader_wait_ms)
+}
+
+impl Client {
+    pub fn new(id: u64) -> Client {
+        let (now, pipeline) = (Instant::now(), Pipeline::default());
+        Client {
+            id,
+            pipeline,
+            batch: (0, 0),
+            sent_at: now,
+            next_at: now,
+            pause: Duration::ZERO,
+            deadline: now,
+        }
+    }
+
+    /// Gives the first unanswered command the whole of `leader-wait-ms`.
+    pub fn restart_wait(&mut self) {
+        let now = Instant::now();
+        (self.sent_at, self.next_at, self.pause, self.deadline) =
+            (now, now, Duration::ZERO, now + leader_wait());
+    }
+
+    /// A known leader is asked at least once, however short the wait is.
+    pub fn has_waited_enough(&self, knows_leader: bool, now: Instant) -> bool {
+        self.deadline <= now && !(knows_leader && self.pause.is_zero())
+    }
+
+    /// The rest of the batch was not executed, and is sent again after a pause.
+    pub fn retry(&mut self) -> Result<(), Disconnect> {
+        self.pipeline.take_back();
+        self.pause = (2 * self.pause).clamp(MIN_PAUSE, MAX_PAUSE);
+        self.next_at = Instant::now() + self.pause;
+        match self.pipeline.continues() {
+            true => Err(Disconnect),
+            false => Ok(()),
+        }
+    }
+
+    pub fn discount_time_at_leader(&mut self) {
+        self.deadline += self.sent_at.elapsed();
+    }
+
+    /// Adds the command of the calling client to the pipeline. An error is its reply.
+    pub fn push(
+        &mut self,
+        ctx: Context,
+        state: &MainThread,
+        (command, class): (&[Text], Class),
+        patience: Patience,
+        is_withheld: bool,
+    ) -> Result<(), String> {
+        let user = users::name(ctx);
+        let words: Vec<&[u8]> = command.iter().map(|word| ffi::bytes(*word)).collect();
+        let is_only_message =
+            class == Class::Publish && !self.pipeline.transaction.is_open() && !super::is_on(state);
+        let guise = if is_only_message { Rc::new(Guise::publisher()) } else { self.guise(ctx, &user) };
+        let (mut verb, guise) = match self.pipeline.transaction.place(words[0], class, guise) {
+            Place::Leader(verb, guise) => (verb, guise),
+            Place::Refused(reason) => return Err(reason),
+        };
+        // The leader words the error for an unknown command.
+        let refusal = || {
+            User::named(&user).map_or_else(|| acl::refusal(ctx, command), |user| user.refusal(ctx, command))
+        };
+        if let Some(refusal) = (class != Class::Unknown).then(refusal).flatten() {
+            self.pipeline.transaction.spoil();
+            return Err(refusal);
+        }
+        let may_block = matches!(class, Class::Blocking { .. }) && !self.pipeline.transaction.is_queuing();
+        if may_block && state.table.borrow().blocks(&words) {
+            verb = Verb::Block;
+        }
+        let encoded = if verb == Verb::Abort { encode(&[b"DISCARD"]) } else { encode(&words) };
+        let stops = is_withheld || self.is_parked() || self.pipeline.is_filled_by(encoded.len());
+        let blocks = (stops || verb == Verb::Block) && patience == Patience::Fresh;
+        let slot = match blocks.then(|| wait::block(ctx)).flatten() {
+            Some(blocked) => Slot::Blocked(blocked),
+            None if verb == Verb::Block && !self.is_parked() => Slot::Parked,
+            None => {
+                self.reserve_parked();
+                Slot::reserve(self.id)
+            }
+        };
+        if self.pipeline.unanswered() == 0 {
+            self.restart_wait();
+        }
+        self.pipeline.push(Command { encoded, guise, verb, is_withheld, slot });
+        Ok(())
+    }
+
+    /// The guise of the calling client, shared with its last command if it is the same.
+    fn guise(&mut self, ctx: Context, user: &OwnedText) -> Rc<Guise> {
+        let (user, database) = (ffi::bytes(user.0), ffi::selected_database(ctx));
+        let resp3 = ffi::context_flags(ctx) & raw::REDISMODULE_CTX_FLAGS_RESP3 != 0;
+        match self.pipeline.commands().next_back().map(|last| &last.guise) {
+            Some(last) if (&last.user[..], last.database, last.resp3) == (user, database, resp3) => {
+                last.clone()
+            }
+            _ => Rc::new(Guise { user: user.to_vec(), database, resp3 }),
+        }
+    }
+
+    pub fn last_slot(&mut self) -> Option<&mut Slot> {
+        self.pipeline.commands().next_back().map(|last| &mut last.slot)
+    }
+
+    pub fn is_parked(&mut self) -> bool {
+        matches!(self.last_slot(), Some(Slot::Parked))
+    }
+
+    /// To be called before this node's server answers a command of the client itself.
+    pub fn reserve_parked(&mut self) {
+        if self.is_parked() {
+            let parked = self.pipeline.commands().filter(|command| matches!(command.slot, Slot::Parked));
+            parked.for_each(|command| command.slot = Slot::reserve(self.id));
+        }
+    }
+
+    /// Answers the first command.
+    pub fn answer(&mut self, state: &MainThread, reply: &[u8]) -> Result<(), Disconnect> {
+        let (slot, reply) = self.pipeline.answer(reply)?;
+        slot.fill(state, self.id, reply);
+        Ok(())
+    }
+
+    /// Refuses the first command, which no leader has executed.
+    pub fn refuse(&mut self, ctx: Context, state: &MainThread, refusal: &Refusal) -> Result<(), Disconnect> {
+        let error = match refusal {
+            Refusal::Moved(address) => {
+                moved(self.with_first(|command| data::slot_of(ctx, command)).unwrap_or(0), address)
+            }
+            Refusal::Error(reason) => reason.clone(),
+        };
+        let error = format!("-{error}\r\n");
+        let (slot, reply) = self.pipeline.refuse(refusal, error.as_bytes())?;
+        slot.fill(state, self.id, reply);
+        Ok(())
+    }
+
+    /// The leader at `address` does not take commands in the guise of the first one.
+    pub fn fall_back(&mut self, ctx: Context, state: &MainThread, address: &str) -> Result<(), Disconnect> {
+        let continues = self.pipeline.continues();
+        let first = self.pipeline.commands().next().expect("a command was declined");
+        if first.verb != Verb::Publish || continues {
+            return self.refuse(ctx, state, &Refusal::Moved(address.to_string()));
+        }
+        if !first.guise.is_publisher() {
+            first.guise = Rc::new(Guise::publisher());
+            return Ok(());
+        }
+        // The leader is of a release that takes no messages: only the subscribers of this node get it.
+        match self.with_first(|command| publish_here(ctx, command)).flatten().map(|reply| reply.tree()) {
+            Some(Tree::Integer(receivers)) => self.answer(state, format!(":{receivers}\r\n").as_bytes()),
+            _ => self.refuse(ctx, state, &Refusal::Moved(address.to_string())),
+        }
+    }
+
+    fn with_first<T>(&self, work: impl FnOnce(&[Text]) -> T) -> Option<T> {
+        let words: Vec<OwnedText> = self.pipeline.first()?.words().into_iter().map(OwnedText::new).collect();
+        (!words.is_empty()).then(|| work(&words.iter().map(|word| word.0).collect::<Vec<_>>()))
+    }
+}
+
+/// Executes `PUBLISH` or `SPUBLISH` for the subscribers of this node alone.
+pub fn publish_here(ctx: Context, command: &[Text]) -> Option<CallReply> {
+    let name = if ffi::bytes(command[0]).eq_ignore_ascii_case(b"publish") { c"PUBLISH" } else { c"SPUBLISH" };
+    ffi::call_vector(ctx, name, c"Ev", &command[1..])
+}

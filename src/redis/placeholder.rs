@@ -1,0 +1,97 @@
+//! Places in a client's output for replies that come later, while the server goes on with the client's next commands.
+//!
+//! The module API can only block a client, which stops its pipeline. The server's own commands reserve a place with
+//! `addReplyDeferredLen` when they do not know the length of an array yet, and `setDeferredReply` puts any bytes there. The place is
+//! an empty node in the list of replies. The server expects such nodes everywhere but where it writes to the socket.
+//!
+//! Invariant: a client with a placeholder is protected, so the server neither writes to it nor frees it.
+
+use super::symbols::{self, symbol};
+use rustc_hash::FxHashMap;
+use std::cell::RefCell;
+use std::ffi::c_void;
+use std::sync::OnceLock;
+
+type Reserve = unsafe extern "C" fn(*const c_void) -> *mut c_void;
+type Fill = unsafe extern "C" fn(*const c_void, *mut c_void, *const u8, usize);
+type Append = unsafe extern "C" fn(*const c_void, *const u8, usize);
+
+struct Functions {
+    reserve: Reserve,
+    fill: Fill,
+    append: Append,
+}
+
+static FUNCTIONS: OnceLock<Functions> = OnceLock::new();
+
+thread_local! {
+    /// The number of placeholders of each client that has any.
+    static COUNTS: RefCell<FxHashMap<u64, usize>> = RefCell::default();
+}
+
+/// Finds the server's functions at load.
+pub fn find() -> Result<(), String> {
+    // SAFETY: the functions have these signatures in Redis since 7.0 and in Valkey.
+    let functions = unsafe {
+        Functions {
+            reserve: std::mem::transmute::<*mut c_void, Reserve>(symbol(c"addReplyDeferredLen")?),
+            fill: std::mem::transmute::<*mut c_void, Fill>(symbol(c"setDeferredReply")?),
+            append: std::mem::transmute::<*mut c_void, Append>(symbol(c"addReplyProto")?),
+        }
+    };
+    FUNCTIONS.get_or_init(|| functions);
+    Ok(())
+}
+
+fn functions() -> &'static Functions {
+    FUNCTIONS.get().expect("found at load")
+}
+
+/// Whether the client has a placeholder, and must stay protected.
+pub fn pins(client: u64) -> bool {
+    COUNTS.with_borrow(|counts| !counts.is_empty() && counts.contains_key(&client))
+}
+
+/// Puts an encoded reply at the end of the client's output, unless the client is gone.
+pub fn append_reply(client: u64, reply: &[u8]) {
+    let client = symbols::client(client);
+    if !client.is_null() && !reply.is_empty() {
+        // SAFETY: the server's main thread, a live client, and bytes that the server copies.
+        unsafe { (functions().append)(client, reply.as_ptr(), reply.len()) };
+    }
+}
+
+#[must_use]
+pub struct Placeholder {
+    client: u64,
+    /// Null if the client takes no reply, as after `CLIENT REPLY OFF`.
+    node: *mut c_void,
+}
+
+impl Placeholder {
+    /// Reserves the end of the output of a connected client.
+    pub fn append(client: u64) -> Placeholder {
+        let connected = symbols::client(client);
+        assert!(!connected.is_null(), "client {client} is connected");
+        if !pins(client) {
+            symbols::protect(client);
+        }
+        COUNTS.with_borrow_mut(|counts| *counts.entry(client).or_default() += 1);
+        // SAFETY: the server's main thread, and a live client.
+        Placeholder { client, node: unsafe { (functions().reserve)(connected) } }
+    }
+
+    /// Returns whether this was the client's last placeholder. The caller must then unprotect the client.
+    pub fn fill(self, reply: &[u8]) -> bool {
+        let client = symbols::client(self.client);
+        if !client.is_null() {
+            // SAFETY: the node is null or still in the list of this client, to which nothing was written since.
+            unsafe { (functions().fill)(client, self.node, reply.as_ptr(), reply.len()) };
+        }
+        COUNTS.with_borrow_mut(|counts| {
+            let count = counts.get_mut(&self.client).expect("counted when it was made");
+            *count -= 1;
+            *count == 0 && counts.remove(&self.client).is_some()
+        })
+    }
+}

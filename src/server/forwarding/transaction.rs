@@ -1,0 +1,155 @@
+//! The transaction that the leader keeps for a client of this node, from `MULTI` or `WATCH` on.
+//!
+//! A command that the leader cannot queue is refused here, and `EXEC` then discards the others.
+
+use crate::link::Guise;
+use crate::server::commands::Class;
+use std::rc::Rc;
+
+/// The kinds of command that forwarding tells apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verb {
+    Multi,
+    Watch,
+    Exec,
+    Discard,
+    Unwatch,
+    /// The `EXEC` of a spoiled transaction, which is sent as `DISCARD`.
+    Abort,
+    Publish,
+    /// A command that may wait for a key.
+    Block,
+    Other,
+}
+
+impl Verb {
+    pub fn of(name: &[u8], class: Class) -> Verb {
+        let is = |wanted: &[u8]| name.eq_ignore_ascii_case(wanted);
+        match class {
+            Class::Publish => Verb::Publish,
+            // With a wrong number of arguments `EXEC` still ends a transaction. The others do nothing then.
+            _ if is(b"exec") => Verb::Exec,
+            Class::Unknown => Verb::Other,
+            _ if is(b"multi") => Verb::Multi,
+            _ if is(b"watch") => Verb::Watch,
+            _ if is(b"discard") => Verb::Discard,
+            _ if is(b"unwatch") => Verb::Unwatch,
+            _ => Verb::Other,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    #[default]
+    None,
+    Watching,
+    Queuing,
+}
+
+impl Stage {
+    /// The stage behind a command that succeeds.
+    pub fn after(self, verb: Verb) -> Stage {
+        match (self, verb) {
+            (_, Verb::Multi) => Stage::Queuing,
+            (Stage::None, Verb::Watch) => Stage::Watching,
+            (Stage::Queuing, Verb::Exec | Verb::Discard | Verb::Abort) | (Stage::Watching, Verb::Unwatch) => {
+                Stage::None
+            }
+            _ => self,
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Transaction {
+    stage: Stage,
+    /// The guise of the last `MULTI`.
+    begun_as: Option<Rc<Guise>>,
+    /// This node has refused a command since that `MULTI`.
+    is_spoiled: bool,
+}
+
+/// Where a command goes.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Place {
+    Leader(Verb, Rc<Guise>),
+    Refused(String),
+}
+
+impl Transaction {
+    pub fn is_open(&self) -> bool {
+        self.stage != Stage::None
+    }
+
+    pub fn is_queuing(&self) -> bool {
+        self.stage == Stage::Queuing
+    }
+
+    /// Whether a command that this node's server would execute itself belongs to the transaction.
+    pub fn takes(&self, name: &[u8], class: Class) -> bool {
+        let is_never_queued =
+            || [&b"quit"[..], b"reset", b"auth", b"hello"].iter().any(|word| name.eq_ignore_ascii_case(word));
+        match self.stage {
+            Stage::None => false,
+            Stage::Watching => Verb::of(name, class) != Verb::Other,
+            Stage::Queuing => !is_never_queued(),
+        }
+    }
+
+    pub fn spoil(&mut self) {
+        self.is_spoiled = true;
+    }
+
+    /// Decides on a command of a client that now speaks as `guise`.
+    pub fn place(&mut self, name: &[u8], class: Class, guise: Rc<Guise>) -> Place {
+        let verb = Verb::of(name, class);
+        let Some(begun_as) = self.begun_as.clone().filter(|_| self.is_queuing()) else {
+            return Place::Leader(verb, guise);
+        };
+        let refusal = match verb {
+            Verb::Discard => None,
+            Verb::Exec if self.is_spoiled || guise != begun_as => {
+                return Place::Leader(Verb::Abort, begun_as)
+            }
+            _ if guise != begun_as => {
+                Some("ERR the database cannot change in a transaction that another node executes".to_string())
+            }
+            _ if verb != Verb::Other || can_be_queued(name, class) => None,
+            _ => {
+                let name = String::from_utf8_lossy(name);
+                Some(format!("ERR {name} cannot be in a transaction that another node executes"))
+            }
+        };
+        self.is_spoiled |= refusal.is_some();
+        refusal.map_or(Place::Leader(verb, begun_as), Place::Refused)
+    }
+
+    pub(super) fn note(&mut self, verb: Verb, guise: &Rc<Guise>) {
+        if verb == Verb::Multi && !self.is_queuing() {
+            (self.begun_as, self.is_spoiled) = (Some(guise.clone()), false);
+        }
+        self.stage = self.stage.after(verb);
+    }
+
+    /// All commands are answered, and their replies have led to `stage`.
+    pub(super) fn settle(&mut self, stage: Stage) {
+        self.stage = stage;
+    }
+}
+
+/// Whether the leader can execute the command without changing the state of the connection.
+fn can_be_queued(name: &[u8], class: Class) -> bool {
+    let is_harmless = [&b"ping"[..], b"echo", b"time"].iter().any(|word| name.eq_ignore_ascii_case(word));
+    is_harmless
+        || matches!(
+            class,
+            Class::Read
+                | Class::Write
+                | Class::Blocking { .. }
+                | Class::Wait
+                | Class::Publish
+                | Class::Transaction
+                | Class::Unknown
+        )
+}
