@@ -109,3 +109,41 @@ fn a_cluster_is_upgraded_node_by_node_and_no_client_notices() {
         assert_eq!(unknown, "0", "node {node} was sent what it does not know");
     }
 }
+
+#[test]
+fn nodes_of_both_versions_forward_to_each_other_and_keep_the_table_of_raft_once() {
+    let _serial = serial(seconds(400));
+    let Some(former) = former_module() else { return };
+    let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|word| word.to_string()).collect();
+    let mut cluster =
+        Cluster::start_with(&Options { library: Some(former), module_arguments, ..Options::default() });
+    lead(&mut cluster, 0);
+    upgrade(&mut cluster, 1, false);
+    cluster.wait_converged();
+    let mut connections = [1, 2].map(|node| cluster.connect(node));
+    let mut counts = 1..;
+    for leader in [0, 1, 0, 1] {
+        lead(&mut cluster, leader);
+        for connection in &mut connections {
+            connection.send_raw(&b"INCR n\r\n".repeat(10)).expect("a connection");
+            for count in counts.by_ref().take(10) {
+                assert_eq!(connection.receive().expect("a reply").integer(), count);
+            }
+        }
+        if leader == 1 {
+            assert_eq!(connections[0].run("RAFT.ONCE c 1 INCR once").integer(), 1);
+        }
+    }
+    upgrade(&mut cluster, 2, false);
+    lead(&mut cluster, 2);
+    assert_eq!(cluster.connect(2).run("RAFT.ONCE c 1 INCR once").integer(), 1);
+    cluster.wait_converged();
+    lead(&mut cluster, 0);
+    let mut subscribers = [0, 1].map(|node| cluster.connect(node));
+    for subscriber in &mut subscribers {
+        assert!(subscriber.run("CONFIG SET raft.follower-proxy no").is_ok());
+        subscriber.run("SUBSCRIBE c");
+    }
+    assert_eq!(connections[0].run("PUBLISH c x").integer(), 1);
+    assert_eq!(subscribers[1].receive().expect("a message").text(), "message c x");
+}

@@ -510,6 +510,10 @@ settings! {
     read_lease: bool, "read-lease", switch(false);
     /// `true` = a follower forwards commands to the leader instead of answering `-MOVED`.
     follower_proxy: bool, "follower-proxy", switch(false);
+    /// `RAFT.ONCE` remembers a command at least this long.
+    once_retention_ms: u64, "once-retention-ms", number(600_000, 1, 24 * HOUR_MS);
+    /// `RAFT.ONCE` refuses new commands while the records of one such period, in one database, take this much.
+    once_max_bytes: u64, "once-max-size", bytes(64 * MIB, KIB, 64 * GIB);
     /// How long a data command waits for a leader before `-CLUSTERDOWN`.
     leader_wait_ms: u64, "leader-wait-ms", number(1500, 0, HOUR_MS);
     /// How long handing leadership over may take before this node leads on, or shuts down without.

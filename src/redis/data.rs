@@ -213,7 +213,7 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
     let outer = state.executing.replace(true);
     let outer_script = state.in_script.replace(scripts::is_writing(name.to_bytes()));
     let reply = state.quirks.prepare(ctx, command).map(|()| {
-        match is_foreign(command) {
+        match is_foreign(command) && !super::once::is_named(name.to_bytes()) {
             true => foreign::call(ctx, name, format == CALL_FORMAT, &command[1..]),
             false => ffi::call_vector(ctx, name, format, &command[1..]),
         }

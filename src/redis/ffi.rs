@@ -113,16 +113,20 @@ impl CallReply {
 
     /// As its bytes on the wire say it; `None` if it is longer than a reply that this program takes.
     pub fn reply(&self) -> Option<Reply> {
+        parse_reply(self.encoded()).ok().flatten().map(|(reply, _)| reply)
+    }
+
+    /// The reply as RESP.
+    pub fn encoded(&self) -> &[u8] {
         let mut length = 0;
         // SAFETY: pointer and length describe the reply's own buffer, which is alive until drop.
-        let bytes = unsafe {
+        unsafe {
             let start = api!(RedisModule_CallReplyProto)(self.0, &mut length);
             if start.is_null() {
-                return None;
+                return &[];
             }
             std::slice::from_raw_parts(start.cast(), length)
-        };
-        parse_reply(bytes).ok().flatten().map(|(reply, _)| reply)
+        }
     }
 
     /// Whether the reply is an array with a nil element.
@@ -152,16 +156,20 @@ impl CallReply {
 
     /// Status, error or bulk as text.
     pub fn text(&self) -> String {
+        String::from_utf8_lossy(self.bytes()).into_owned()
+    }
+
+    /// Status, error or bulk as it is.
+    pub fn bytes(&self) -> &[u8] {
         let mut length = 0;
         // SAFETY: pointer and length describe the reply's own buffer; null for other types.
-        let content = unsafe {
+        unsafe {
             let start = api!(RedisModule_CallReplyStringPtr)(self.0, &mut length);
             if start.is_null() {
-                return String::new();
+                return &[];
             }
             std::slice::from_raw_parts(start.cast(), length)
-        };
-        String::from_utf8_lossy(content).into_owned()
+        }
     }
 
     pub fn forward(&self, ctx: Context) -> c_int {

@@ -240,6 +240,7 @@ fn register_commands(ctx: Context) -> Result<(), String> {
     ffi::create_command(ctx, c"RAFT.EFFECT", data::effect_command, c"write")?;
     ffi::create_command(ctx, c"RAFT.GUARDED", foreign::guarded_command, c"allow-stale allow-loading")?;
     privileged::register(ctx)?;
+    super::once::register(ctx)?;
     let no_auth = c"admin no-auth no-monitor no-slowlog allow-stale allow-loading deny-script";
     let no_auth_busy = c"no-auth no-monitor no-slowlog allow-stale allow-loading allow-busy deny-script";
     ffi::create_command(ctx, c"RAFT.FORWARD", forwarding::forward_command, no_auth_busy)?;

@@ -5,6 +5,7 @@ pub mod cluster_views;
 pub mod commands;
 pub mod forwarding;
 pub mod gate;
+pub mod once;
 pub mod options;
 pub mod queued;
 pub mod roles;

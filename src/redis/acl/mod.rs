@@ -18,7 +18,7 @@ use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 /// Rules that every user gets.
-pub const GRANTED: [&str; 7] = [
+pub const GRANTED: [&str; 8] = [
     "+raft",
     "+raft.denyoom",
     "+raft.topology",
@@ -26,6 +26,7 @@ pub const GRANTED: [&str; 7] = [
     "+raft.shutdown",
     "+raft.acl",
     "+raft.effect",
+    "+raft.once",
 ];
 
 pub struct Access {
