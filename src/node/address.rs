@@ -1,4 +1,4 @@
-//! `host:port` as users write it. Host names stay names: they are resolved when a connection is opened.
+//! Addresses in the form `host:port`. Host names are kept as written, and resolved each time a connection is opened.
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ impl fmt::Display for Addresses {
     }
 }
 
-/// A parsed address. The host carries no brackets, also when it is an IPv6 address.
+/// A parsed address. An IPv6 host is stored without its brackets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostPort<'a> {
     pub host: &'a str,
@@ -36,7 +36,7 @@ pub struct HostPort<'a> {
     pub port: u16,
 }
 
-/// Why a text is no address.
+/// Why a text is not a valid address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error("no port: expected host:port")]
@@ -45,7 +45,7 @@ pub enum AddressError {
     InvalidPort,
     #[error("the host must be a name, an IPv4 address, or an IPv6 address in [brackets]")]
     InvalidHost,
-    #[error("it stands for every address of a machine: name one that others can connect to")]
+    #[error("this is a wildcard address: name one that others can connect to")]
     EveryAddress,
 }
 
@@ -75,7 +75,8 @@ impl<'a> HostPort<'a> {
         }
     }
 
-    /// Reads an address that others are told: `0.0.0.0` and `[::]` are there to listen on, not to connect to.
+    /// Parses an address that is announced to others. `0.0.0.0` and `[::]` are refused, because nobody can connect to
+    /// them.
     pub fn parse_announced(text: &'a str) -> Result<Self, AddressError> {
         let address = Self::parse(text)?;
         match address.host.parse::<std::net::IpAddr>() {

@@ -1,5 +1,5 @@
-//! Between the Redis main thread and the raft thread: two queues, a wake-up each way, and the few numbers
-//! that change with every batch, as atomics. Neither side ever waits for the other.
+//! The channel between the server's main thread and the raft thread. Each direction has a queue and a wake-up, and
+//! the few numbers that change with every batch are atomics. Neither thread ever waits for the other.
 
 use super::address::Addresses;
 use super::server::capabilities::Capabilities;
@@ -14,9 +14,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// A leadership of this node: the term in which it leads. 0 = none.
+/// Numbers the periods in which the local server is a master, from 1 in each process; 0 means none. An epoch is not a
+/// Raft term.
 pub type Epoch = u64;
-/// An administrator's request that waits for its answer.
+/// Identifies an administrator's request until it is answered.
 pub type Ticket = u64;
 
 /// A message from the main thread to the raft thread, by addressee. All share one queue, so their order is kept.
@@ -48,12 +49,13 @@ impl From<ToRuntime> for ToRaft {
 /// A message for the [`super::Node`].
 #[derive(Debug)]
 pub enum ToNode {
-    /// The batch `sequence` has only read.
+    /// Batch `sequence` holds only reads, so it has no mark in the stream.
     ReadBarrier {
         epoch: Epoch,
         sequence: u64,
     },
-    /// During an outage, see there: these clients have only read, and their keys are known. The stream stood at `offset`.
+    /// Reads with known keys that were executed during an [outage](super::server::outage), with the stream at
+    /// `offset`.
     HeldReads {
         epoch: Epoch,
         offset: u64,
@@ -66,38 +68,38 @@ pub enum ToNode {
         replid: String,
         offset: u64,
     },
-    /// Could not be promoted; the node must give leadership up.
+    /// The server refused `REPLICAOF NO ONE`. This ends the process.
     PromotionFailed {
         epoch: Epoch,
         reason: String,
     },
 
-    /// A node asks to become a learner. `id` 0: choose one.
+    /// Add a node as a learner. With `id` 0 the leader chooses the id.
     AddNode {
         ticket: Ticket,
         id: NodeId,
         addresses: Addresses,
     },
-    /// The same of one whose log is in memory; it is given an id.
+    /// Add a learner whose log is in memory. The leader chooses the id.
     AddInMemory {
         ticket: Ticket,
         addresses: Addresses,
     },
-    /// A member is to go.
+    /// Remove a member.
     RemoveNode {
         ticket: Ticket,
         id: NodeId,
     },
-    /// A snapshot is wanted. `wait`: the answer is given when it is there.
+    /// Make a snapshot. With `wait`, answer only when it is durable.
     Compact {
         ticket: Ticket,
         wait: bool,
     },
-    /// The datasets of all nodes are to be compared.
+    /// Compare the datasets of all nodes.
     Compare {
         ticket: Ticket,
     },
-    /// The digest of the dataset, as attempt `attempt` has found it.
+    /// The server has computed the digest of its dataset, or has failed to.
     Digested {
         attempt: u64,
         digest: Result<Digest, String>,
@@ -106,7 +108,7 @@ pub enum ToNode {
     SnapshotForked {
         attempt: u64,
     },
-    /// The dump is there.
+    /// The child has finished the dump.
     SnapshotSaved {
         attempt: u64,
         file: PathBuf,
@@ -115,21 +117,21 @@ pub enum ToNode {
         attempt: u64,
         reason: String,
     },
-    /// Hand leadership over, to node `target` or to whom this node chooses.
+    /// Hand leadership over to `target`, or to a voter of this node's choice.
     Transfer {
         ticket: Ticket,
         target: Option<NodeId>,
     },
-    /// Nothing is executed any more until `Unseal` or `Demote`; all that was executed is in the stream up to `offset`.
+    /// The server executes nothing until `Unseal` or `Demote`. Its stream ends at `offset`.
     Sealed {
         attempt: u64,
         offset: u64,
     },
-    /// The server could not execute something in the entries of its feed up to `through`.
+    /// A command in the fed entries up to `through` has failed.
     NotExecuted {
         through: Index,
     },
-    /// The dataset is empty, as `Empty` has asked.
+    /// The reply to `Empty`: the dataset has been dropped.
     Emptied {
         load: u64,
     },
@@ -163,17 +165,17 @@ pub enum ToRuntime {
 /// A message for the connections of the raft thread.
 #[derive(Debug)]
 pub enum ToLinks {
-    /// What links with peers are to be from now on.
+    /// Use this encryption for new connections to peers.
     Encrypt(Encryption),
-    /// A client's command, which another node's server is to execute. It is answered by `Forwarded`.
+    /// Send a client's command to the leader's server. The reply is `Forwarded`.
     Forward(Forward),
-    /// The leader's server is there now; `None`: nobody leads.
+    /// The address of the leader's server, or `None` while there is no leader.
     ForwardTo { address: Option<String> },
-    /// The connection that was made for this client there is needed no more.
+    /// Close the connection to the leader that was opened for this client.
     EndForward { client: u64 },
 }
 
-/// What the raft thread tells the main thread; handled in order.
+/// A message from the raft thread to the main thread. Messages are handled in order.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ToMain {
     /// `REPLICAOF 127.0.0.1 <port>`.
@@ -184,18 +186,18 @@ pub enum ToMain {
     Promote {
         epoch: Epoch,
     },
-    /// Leadership is being handed over: execute nothing any more, then answer `Sealed`.
+    /// A hand-over has begun: stop executing commands, then answer `Sealed`.
     Seal {
         attempt: u64,
     },
-    /// It was not handed over: go on.
+    /// The hand-over has failed: execute commands again.
     Unseal,
-    /// Leadership is lost: close the gate, fail what is held, put `RAFT.MARK <epoch> FINAL_SEQUENCE` into the stream
-    /// unless it was sealed before.
+    /// Leadership is lost: close the gate and fail the held clients. Unless the server is sealed, put `RAFT.MARK
+    /// <epoch> FINAL_SEQUENCE` into the stream.
     Demote {
         epoch: Epoch,
     },
-    /// No majority of the nodes writes, or it does again: what is to be done with reads and writes.
+    /// An outage has begun, reached its next stage, or ended.
     Outage {
         epoch: Epoch,
         stage: Stage,
@@ -205,49 +207,49 @@ pub enum ToMain {
         epoch: Epoch,
         reads: Vec<(u64, u64)>,
     },
-    /// Drop the whole dataset, answer `Emptied`: another one is about to be loaded in its place. Were it not empty, the
-    /// server would write that one to the disk first, under the name of the user's dumps.
+    /// Drop the whole dataset before another one is loaded, then answer `Emptied`. A server that is not empty would
+    /// first write the new dataset to disk, over the user's own dump.
     Empty {
         load: u64,
-        /// It takes so long to load that the server answers meanwhile.
+        /// The load takes long enough for the server to answer clients in between.
         is_long: bool,
     },
-    /// Fork for a dump at the end of this turn, and say so in the stream: `RAFT.MARK <epoch> <sequence> <attempt>`.
-    /// Epoch 0: there is no cluster yet, nobody can write, and no mark is needed.
+    /// Fork for a dump at the end of this turn, and put `RAFT.MARK <epoch> <sequence> <attempt>` into the stream.
+    /// Epoch 0 needs no mark: there is no cluster yet, so no client can write.
     Snapshot {
         epoch: Epoch,
         attempt: u64,
-        /// Name in the server's directory.
+        /// The name of the dump in the server's directory.
         file: String,
     },
-    /// The same for the digest of the dataset, which is answered by `Digested`.
+    /// Like `Snapshot`, but the child computes a digest. The reply is `Digested`.
     Digest {
         epoch: Epoch,
         attempt: u64,
     },
-    /// This node is no member any more: be a server without a cluster again, and without its data.
+    /// This node was removed: drop the data and become a server without a cluster.
     Retire,
-    /// Who leads changed: clients that wait for a leader may go on.
+    /// The leader has changed, so clients that wait for one may continue.
     LeaderChanged,
     Answer {
         ticket: Ticket,
         answer: Answer,
     },
-    /// What became of a client's command.
+    /// The outcome of a forwarded command.
     Forwarded(Forwarded),
 }
 
-/// The last mark of a leadership: all that it executed is before it.
+/// The sequence of an epoch's last mark. All effects of the epoch come before that mark.
 pub const FINAL_SEQUENCE: u64 = u64::MAX;
 
-/// How a refusal to hand leadership over ends.
+/// The suffix of every refusal after which this node is still the leader.
 pub const LEADS_ON: &str = "; this node leads on";
 
 /// Answer to an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Ok,
-    /// Done, and what came of it.
+    /// Success, with a description of the result.
     Text(String),
     Created {
         cluster_id: String,
@@ -258,20 +260,20 @@ pub enum Answer {
         secret: Vec<u8>,
         members: Vec<u8>,
     },
-    /// Ask the leader there.
+    /// The request must go to the leader at `address`.
     Moved {
         address: String,
     },
     NoLeader,
-    /// What was asked for did not happen, and why.
+    /// The request was not carried out, for this reason.
     Refused(String),
-    /// Leadership was lost while node `id` was being added or removed: that may have been done or not.
+    /// Leadership was lost while node `id` was being added or removed, so the outcome is unknown.
     Unknown {
         id: NodeId,
     },
 }
 
-/// A queue with a wake-up that is given once until the other side has taken everything.
+/// A queue that wakes its receiver at most once between two drains.
 struct Mailbox<T> {
     items: Mutex<VecDeque<T>>,
     awake: AtomicBool,
@@ -295,7 +297,7 @@ impl<T> Mailbox<T> {
         !self.awake.swap(true, Ordering::SeqCst)
     }
 
-    /// The receiver is about to look: whoever comes from now on wakes it again.
+    /// Called before the receiver drains the queue, so that any later message wakes it again.
     fn taking(&self) {
         self.awake.store(false, Ordering::SeqCst);
     }
@@ -307,7 +309,7 @@ impl<T> Mailbox<T> {
 
 type Wake = Box<dyn Fn() + Send + Sync>;
 
-/// Shared by the two threads.
+/// The state that the two threads share.
 pub struct Bridge {
     to_raft: Mailbox<ToRaft>,
     to_main: Mailbox<ToMain>,
@@ -316,19 +318,19 @@ pub struct Bridge {
     /// Batches of `released_epoch` up to this sequence may be answered.
     released: AtomicU64,
     released_epoch: AtomicU64,
-    /// The last read that waits for the leader's word, on a node that does not lead.
+    /// The number of the last follower read that waits for a read index.
     reads_wanted: AtomicU64,
     /// See [`Bridge::lease_until_us`].
     lease_until_us: AtomicU64,
-    /// What the local Redis holds, as `RAFT.APPLIED` said.
+    /// The last entry that the local server has executed, as reported by `RAFT.APPLIED`.
     applied: AtomicU64,
     /// See [`Bridge::read_barrier`].
     round_under_way: AtomicBool,
-    /// The disk of this node, which leads, is so far behind that the effects of commands are not read.
+    /// See [`Bridge::is_behind`].
     is_behind: AtomicBool,
-    /// The raft thread wants to know when `applied` gets here.
+    /// The raft thread is woken when `applied` reaches this index.
     applied_wanted: AtomicU64,
-    /// The raft thread wants to know whether the main thread turns: the last ping, and the last one answered.
+    /// The last ping sent to the main thread, and the last one that it answered.
     asked: AtomicU64,
     answered: AtomicU64,
     status: Mutex<Arc<Status>>,
@@ -365,8 +367,8 @@ impl Bridge {
         self.wake_raft();
     }
 
-    /// A batch has only read. While the raft thread waits for the answers to a round of reads it is not woken: the
-    /// next round cannot begin before they come, and they wake it.
+    /// Queues a batch that holds only reads. The raft thread is not woken during a read round: the next round cannot
+    /// start before the peers reply, and their replies wake it.
     pub fn read_barrier(&self, epoch: Epoch, sequence: u64) {
         self.to_raft.push(ToNode::ReadBarrier { epoch, sequence }.into());
         if !self.round_under_way.load(Ordering::SeqCst) {
@@ -374,7 +376,7 @@ impl Bridge {
         }
     }
 
-    /// Reads up to number `through` wait on this node, which does not lead; `RAFT.READ` in the feed executes them.
+    /// Reports that follower reads up to number `through` are waiting. `RAFT.READ` in the feed executes them.
     pub fn want_reads(&self, through: u64) {
         self.reads_wanted.store(through, Ordering::SeqCst);
         self.wake_raft();
@@ -392,7 +394,8 @@ impl Bridge {
         self.answered.store(self.asked.load(Ordering::SeqCst), Ordering::SeqCst);
     }
 
-    /// Whoever fills the replication stream must wait as well, though nothing that it does is promised.
+    /// Whether the leader's disk is so far behind that the replication stream is not being read. Any client that adds
+    /// to the stream must then wait, even if its command needs no commit.
     pub fn is_behind(&self) -> bool {
         self.is_behind.load(Ordering::Relaxed)
     }
@@ -419,13 +422,14 @@ impl Bridge {
         self.status.lock().expect("no holder of this lock can panic").clone()
     }
 
-    /// Who this node is in its cluster, with the secret that its members share.
+    /// This node's id, its cluster's id, and the secret that the members share.
     pub fn identity(&self) -> Option<PeerIdentity> {
         self.identity.lock().expect("no holder of this lock can panic").clone()
     }
 
-    /// Before this time, by `clock::now_us`, no other node leads; 0 = no lease. What was executed before this is asked,
-    /// and has seen nothing that is not committed, needs no round if the clock, read afterwards, is behind it.
+    /// The end of the lease by `clock::now_us`, or 0 without one. No other node leads before then. A read needs no
+    /// round if it ran before this call, saw only committed data, and the clock, read after this call, is still short
+    /// of the result.
     pub fn lease_until_us(&self) -> u64 {
         self.lease_until_us.load(Ordering::SeqCst)
     }
@@ -444,8 +448,8 @@ impl Bridge {
         self.lease_until_us.store(until_us, Ordering::SeqCst);
     }
 
-    /// Says whether answers to a round of reads are awaited. True: something came meanwhile without a wake-up, and
-    /// the raft thread must look again before it sleeps.
+    /// Records whether a read round is in progress. Returns `true` if a message arrived without a wake-up, in which
+    /// case the raft thread must check its queue before it sleeps.
     #[must_use]
     pub fn set_round_under_way(&self, under_way: bool) -> bool {
         let before = self.round_under_way.swap(under_way, Ordering::SeqCst);
@@ -483,7 +487,7 @@ impl Bridge {
         self.answered.load(Ordering::SeqCst)
     }
 
-    /// Sequences count anew from 1 in each epoch. To be called before the main thread hears of the epoch.
+    /// Restarts the sequences at 1. Must be called before the main thread learns of the epoch.
     pub fn start_epoch(&self, epoch: Epoch) {
         self.released.store(0, Ordering::SeqCst);
         self.released_epoch.store(epoch, Ordering::SeqCst);
@@ -499,12 +503,13 @@ impl Bridge {
         self.applied.load(Ordering::SeqCst)
     }
 
-    /// Forget what was applied: a new dataset is on its way.
+    /// Sets the applied index when a new feed begins.
     pub fn reset_applied(&self, index: Index) {
         self.applied.store(index, Ordering::SeqCst);
     }
 
-    /// Wake me when `applied` reaches `index`. It may be there already: look again after this call.
+    /// Asks for a wake-up when `applied` reaches `index`. The caller must read `applied` again afterwards, as it may
+    /// have got there already.
     pub fn want_applied(&self, index: Index) {
         self.applied_wanted.store(index, Ordering::SeqCst);
     }

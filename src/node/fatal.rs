@@ -6,7 +6,7 @@ use crate::log::{Hole, LogError};
 use crate::snapshot::SnapshotError;
 use std::path::PathBuf;
 
-/// What cannot be gone on from: the process must stop, and start again from what is on disk.
+/// An error after which the process must stop, and restart from its files.
 #[derive(Debug, thiserror::Error)]
 pub enum Fatal {
     #[error("{0}")]
@@ -35,10 +35,10 @@ pub enum Fatal {
     )]
     Unhealable { hole: Box<Hole>, reason: &'static str, directory: PathBuf },
     #[error(
-        "the end of the log {} was cut off, and by what is left of it no other voter is there: the part that was cut may \
-         have named some, who go on without this node, so it cannot lead alone. Put back what the cut has kept aside, or \
-         let this node join anew with an empty directory; if there are no others, `raftlog-tool recover --single` makes a new \
-         cluster of this log",
+        "the end of the log {} was cut off, and the rest names no other voter. The lost part may have added \
+         voters that continue without this node, so it cannot lead alone. Restore the files that the cut \
+         set aside, or let this node join anew with an empty directory; if there are no other nodes, \
+         `raftlog-tool recover --single` makes a new cluster of this log",
         .directory.display()
     )]
     CutAlone { directory: PathBuf },

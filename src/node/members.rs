@@ -1,8 +1,7 @@
 //! The members of the cluster with their addresses, as membership entries carry them.
 //!
-//! The payload of a membership entry is a sequence of RESP commands, one for each member, so that any tool
-//! that shows the log shows them as text: `MEMBER <id> voter|learner <client host:port> <peer host:port>`, with
-//! `memory` behind it for a node that keeps its log there.
+//! The payload of a membership entry has one RESP command per member, so any tool that prints the log can show it:
+//! `MEMBER <id> voter|learner <client host:port> <peer host:port> [memory]`.
 
 use super::address::Addresses;
 use crate::consensus::{Membership, NodeId};
@@ -10,7 +9,7 @@ use crate::resp;
 use std::collections::BTreeMap;
 use thiserror::Error;
 
-/// The word behind a member whose log is in memory.
+/// The last word for a member whose log is in memory.
 const IN_MEMORY: &[u8] = b"memory";
 
 /// One node, as the cluster knows it.
@@ -21,7 +20,8 @@ pub struct Member {
     pub address: String,
     /// Where peers connect, `host:port`.
     pub peer_address: String,
-    /// Its log is in memory (`raft.persist no`): a restart makes it another node, which takes the place of this one.
+    /// The member's log is in memory (`raft.persist no`). After a restart it joins as a new node that replaces this
+    /// one.
     pub in_memory: bool,
 }
 

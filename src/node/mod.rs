@@ -7,20 +7,31 @@
 //!   main  ---'                                    '--> main thread (bridge)
 //! ```
 //!
-//! One turn of the raft thread gives each event that was collected to an `on_*` method, then calls
-//! [`Node::turn`]. Nothing here blocks, sleeps, reads a clock or touches a socket: all that is the
-//! [`World`]'s, so that a simulator can stand in its place.
+//! Each turn of the raft thread passes the collected events to the `on_*` methods, then calls [`Node::turn`]. The
+//! node never blocks, sleeps, reads a clock or touches a socket. It leaves that to a [`World`], which a simulator can
+//! replace.
 //!
-//! Numbered invariants, asserted where they are cited:
-//! * N1 What the local Redis is fed is committed.
-//! * N2 The gate opens only on a dataset that equals the log up to its last entry, in a term of which an
-//!   entry is committed.
-//! * N3 A batch is released after every batch before it, after its effects are committed, and after
-//!   leadership was confirmed by a majority later than it was executed.
-//! * N4 A dataset that may hold effects which the log does not is never fed on top of: it is rolled back.
-//! * N5 Leadership is handed over only when the successor's log holds all that was executed here; see `handover`.
-//! * N6 Reads on a node that does not lead are executed on a dataset that equals the log at one position, committed and at
-//!   or behind an index that a leader confirmed after they came.
+//! | folder | component | subject |
+//! |---|---|---|
+//! | `membership/` | `ClusterMembership` | members, their addresses, and changes of both |
+//! | `peers/` | `Peers` | each peer's facts, dialect and liveness |
+//! | `server/` | `LocalServer` | the local server: capture while it leads, the feed while it follows |
+//! | `leadership/` | `Leadership` | the hand-over, and the reasons for one |
+//! | `snapshots/` | `Snapshots` | making and transferring snapshots, and purging the log |
+//! | `repair/` | `Repair` | damaged entries, and datasets that differ |
+//! | `frames/` | | the messages between nodes |
+//! | `runtime/` | | the raft thread and the real [`World`] |
+//!
+//! These invariants are asserted where they are cited. `snapshots/mod.rs` has two more.
+//! * N1 The local server is fed only committed entries.
+//! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
+//! * N3 A batch is released only after all earlier batches, after its effects are committed, and after a majority has
+//!   confirmed leadership since the batch was executed.
+//! * N4 A dataset that may hold effects which the log lacks is rolled back before it is fed again.
+//! * N5 Leadership is handed over only when the successor's log holds everything executed here; see
+//!   `leadership/handover.rs`.
+//! * N6 A follower read runs on a dataset that equals the log at one committed position. That position is at or after
+//!   an index which a leader confirmed after the read arrived.
 
 pub mod address;
 pub mod bridge;
@@ -67,7 +78,7 @@ pub use world::{Damage, World};
 use settings::Settings;
 use std::sync::Arc;
 
-/// What a node is started with.
+/// The identity and stored state with which a node starts.
 pub struct Start {
     pub id: NodeId,
     pub cluster_id: String,
@@ -75,26 +86,26 @@ pub struct Start {
     pub settings: Arc<Settings>,
     pub seed: u64,
     pub hard_state: HardState,
-    /// The longest promise to a leader that may be in force.
+    /// The longest lease promised to a leader that may still be in force.
     pub promise_us: u64,
-    /// False: acknowledged entries may have been cut from the log.
+    /// `false` if acknowledged entries may have been cut from the log.
     pub trusted: bool,
     /// The entry before the first one of the log.
     pub base: Position,
     /// All entries of the log, in order.
     pub entries: Vec<EntryMeta>,
-    /// The newest one; it reaches to the log's base or beyond.
+    /// The newest snapshot. Its index is at least that of `base`.
     pub snapshot: Option<About>,
-    /// What the log's membership entries say, by index. The first is in force until the log says more: what the
-    /// snapshot says, or what a joiner was told.
+    /// The memberships of the log by index. The first one applies before the log, and comes from the snapshot or an
+    /// invitation.
     pub members: Vec<(u64, Members)>,
-    /// Where clients, and where peers, find this node: `host:port`. The log learns of it when it says something else.
+    /// The addresses that this node announces.
     pub addresses: Addresses,
-    /// First word of every command that is fed to the local Redis.
+    /// First word of every command that is fed to the local server.
     pub feed_token: Vec<u8>,
 }
 
-/// One member of a cluster: the consensus core, and one component for each folder of this module.
+/// One member of a cluster: the consensus core, and the components around it.
 ///
 /// A method that needs only one component belongs to that component. A method that needs the core or several components is
 /// in an `impl Node` block in the folder of its subject.
@@ -113,7 +124,7 @@ pub struct Node {
     reports: Reports,
     /// Why the core refused the last proposal, if it did.
     refused: Option<Refusal>,
-    /// As the outputs executed so far say; the core may be ahead by those that are not executed yet.
+    /// The commit index according to the outputs executed so far. The core may be further ahead.
     committed: u64,
     outputs: Vec<Output>,
 }
@@ -165,7 +176,7 @@ impl Node {
         self.id
     }
 
-    /// The core, to be looked at.
+    /// The consensus core, for inspection.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
@@ -220,7 +231,7 @@ impl Node {
         self.step(world, Input::Receive { from, message }, entries)
     }
 
-    /// A part of a long frame of `from` has come, and its end has not.
+    /// Part of a long frame has arrived from `from`, which shows that the peer is alive.
     pub fn on_peer_sending<W: World>(&mut self, world: &mut W, from: NodeId) -> Result<(), Fatal> {
         self.peers.failures.heard(from, world.now_us());
         self.step(world, Input::Sending { from }, &[])
@@ -265,7 +276,8 @@ impl Node {
         self.step(world, Input::Reconfigure { settings: core }, &[])
     }
 
-    /// Acts on all that this turn's events have changed. Call it once after them, and at [`Node::deadline_us`].
+    /// Does the work that this turn's events have made possible. Call it once after them, and at
+    /// [`Node::deadline_us`].
     pub fn turn<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         // Timers come first: they can change this node's role, on which every later step depends.
         if world.now_us() >= self.raft.next_deadline_us() {

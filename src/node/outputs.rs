@@ -8,7 +8,7 @@ use crate::log::{Entry, HardState, Kind, LogError, WriteRequest};
 use bytes::Bytes;
 
 impl Node {
-    /// One step of the core. `entries`: payloads of the message or proposal being stepped.
+    /// Steps the core once. `entries` holds the payloads of the message or proposal in `input`.
     pub(super) fn step<W: World>(
         &mut self,
         world: &mut W,
@@ -17,7 +17,7 @@ impl Node {
     ) -> Result<(), Fatal> {
         let mut outputs = std::mem::take(&mut self.outputs);
         self.raft.step(world.now_us(), input, &mut outputs);
-        // Before anything leaves that may end it.
+        // Publish the lease before sending any message that may end it.
         world.bridge().set_lease(self.lease_until_us());
         let result = outputs.drain(..).try_for_each(|output| self.execute(world, output, entries));
         self.outputs = outputs;
@@ -35,7 +35,7 @@ impl Node {
                 self.changes_committed(world, index);
             }
             Output::ReadReady { id, index } => self.server.read_confirmed(id, index),
-            Output::ReadFailed { .. } => {} // the leadership that the reads belong to is over: see `Changed`
+            Output::ReadFailed { .. } => {} // the leadership of these reads is over, which `Changed` handles
             Output::Changed { role, term, leader } => self.on_changed(world, role, term, leader),
             Output::MembershipChanged { .. } => {
                 self.dial(world);
@@ -67,8 +67,8 @@ impl Node {
                 }
             }
             if payloads.len() < entries.len() {
-                // What lies before it may go. An empty message must not: its answer would ask for the next
-                // one at once, and so on without end. The core sends again when the peer says that it lacks this one.
+                // Send the entries before the unreadable one, but never an empty message: its reply would trigger the
+                // next one at once, in an endless loop. The core retries when the peer reports the gap.
                 entries.truncate(payloads.len());
                 if payloads.is_empty() {
                     return Ok(());
@@ -113,8 +113,9 @@ impl Node {
         Ok(())
     }
 
-    /// The log loses `from` and all after it.
+    /// Tells the components that the log loses entry `from` and all later ones.
     fn truncated<W: World>(&mut self, world: &mut W, from: u64) {
+        // A second line of defence that no test can reach, because the core never asks for this.
         assert!(from > self.committed, "entry {from} is committed and cannot be truncated");
         self.membership.history.truncated(from);
         self.repair.entries.look_again();

@@ -1,4 +1,4 @@
-//! What the node tells of itself: counters, latencies of the stages, and the published [`Status`].
+//! Collects counters and latencies, and publishes them as the node's [`Status`].
 
 use super::server::role::{Following, ServerRole};
 use super::status::{
@@ -10,7 +10,7 @@ use hdrhistogram::Histogram;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Facts of the links to one peer.
+/// The state of the links to one peer.
 #[derive(Clone, Debug, Default)]
 pub struct PeerReport {
     pub connected: bool,
@@ -18,11 +18,11 @@ pub struct PeerReport {
     pub silent_us: Option<u64>,
     pub connects: u64,
     pub errors: u64,
-    /// Why the last try failed, while it is the last.
+    /// The error of the latest connection attempt, if it failed.
     pub last_error: Option<String>,
 }
 
-/// Facts of the log's files.
+/// Statistics of the log's files.
 #[derive(Clone, Debug, Default)]
 pub struct LogReport {
     pub file_bytes: u64,
@@ -38,12 +38,12 @@ pub struct LogReport {
 
 /// A changed status is published this often; a change of role at once.
 const PUBLISH_PERIOD_US: u64 = 20_000;
-/// And everything again this often: links come and go, and are counted, without this thread's doing.
+/// An unchanged status is published this often, because the links update their counters without telling the node.
 const REFRESH_PERIOD_US: u64 = 1_000_000;
-/// Most events of a stage that are being timed at once; more are not timed.
+/// The most events of a stage that are timed at once. Further ones are not timed.
 const MAX_TIMED: usize = 4096;
 
-/// Times from one event to another, matched by a growing number.
+/// Measures the time between two events that share an increasing number.
 struct Stage {
     started: VecDeque<(u64, u64)>,
     times_us: Histogram<u64>,
@@ -95,7 +95,8 @@ pub(super) struct Reports {
     apply: Stage,
     read: Stage,
     published_at_us: u64,
-    /// Numbers of the last published status, and whether it said `up`: publish again when they move.
+    /// The key numbers of the last published status, and whether it said `up`. A change triggers the next
+    /// publication.
     published: (Index, Index, usize, bool),
     changed: bool,
 }
@@ -143,7 +144,7 @@ impl Reports {
         self.read.end(id, now_us);
     }
 
-    /// Something has changed that `numbers` in [`Node::report`] do not show.
+    /// Marks the status as changed in a way that the `numbers` of [`Node::report`] do not show.
     pub fn touch(&mut self) {
         self.changed = true;
     }
@@ -157,10 +158,11 @@ impl Reports {
 }
 
 impl Node {
-    /// Last entry whose effects the local Redis holds.
+    /// Last entry whose effects the local server holds.
     pub(super) fn applied_index<W: World>(&self, world: &W) -> Index {
         match &self.server.role {
-            // Executed first, logged later: it holds all that is committed, and more that nobody may see yet.
+            // A leader's server executes before logging, so it holds all committed entries, and more that clients may
+            // not see yet.
             ServerRole::Leading(_) => self.raft.commit(),
             _ => world.bridge().applied().min(self.raft.commit()),
         }
@@ -186,7 +188,7 @@ impl Node {
         world.bridge().publish(Arc::new(status));
     }
 
-    /// The local Redis is where the role wants it: a leader's is promoted, a follower's is fed.
+    /// Whether the local server matches the Raft role: promoted on a leader, fed on a follower.
     fn is_serving(&self) -> bool {
         match &self.server.role {
             ServerRole::Leading(_) => true,

@@ -1,4 +1,4 @@
-//! What the main thread tells the raft thread, handed to the node: one place for the real runtime and for the simulator.
+//! Dispatches the main thread's messages to the node, for both the runtime and the simulator.
 
 use super::bridge::{Answer, Bridge, ToNode};
 use super::{Fatal, Node, World};
@@ -6,7 +6,7 @@ use crate::snapshot::Job;
 
 impl Node {
     /// # Errors
-    /// What ends the process.
+    /// Any error ends the process.
     pub fn on_request<W: World>(&mut self, world: &mut W, request: ToNode) -> Result<(), Fatal> {
         match request {
             ToNode::AddNode { ticket, id, addresses } => self.on_add_node(world, ticket, id, addresses),
@@ -24,7 +24,7 @@ impl Node {
             ToNode::Compare { ticket } => self.on_compare(world, ticket),
             ToNode::Digested { attempt, digest } => self.on_digest(world, attempt, digest),
             ToNode::SnapshotForked { attempt } => self.snapshots.on_snapshot_forked(attempt),
-            // Of the node that this process was before it was removed.
+            // The dump belongs to a removed node that ran in this process before.
             ToNode::SnapshotSaved { file, .. } if !self.is_own_dump(&file) => {
                 world.snapshot(Job::Discard { file })
             }
@@ -35,7 +35,8 @@ impl Node {
     }
 }
 
-/// There is no node: administrators are told so, and the rest is for one that was removed meanwhile.
+/// Handles a message while there is no node. Administrators get a refusal. Other messages were for a removed node,
+/// and are dropped.
 pub fn without_node(bridge: &Bridge, request: &ToNode) {
     if let ToNode::AddNode { ticket, .. }
     | ToNode::AddInMemory { ticket, .. }

@@ -5,7 +5,7 @@ use super::address::HostPort;
 use crate::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
 use std::fmt;
 
-/// What users may choose for `raft.loglevel`; the names are those of Redis.
+/// The values of `raft.loglevel`, named as in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
     Debug,
@@ -43,7 +43,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// What a setting accepts.
+/// The type, default and bounds of a setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
     Bool {
@@ -60,7 +60,7 @@ pub enum Kind {
         default: &'static str,
         syntax: Syntax,
     },
-    /// `also` names values a second time, by their position in `names`.
+    /// `also` lists aliases, each with the position of its value in `names`.
     Enum {
         default: usize,
         names: &'static [&'static str],
@@ -68,14 +68,14 @@ pub enum Kind {
     },
 }
 
-/// What the text of a setting must look like.
+/// The required form of a text setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Syntax {
     Any,
     NotEmpty,
-    /// `host:port`, or empty for "find out".
+    /// `host:port`, or empty to derive the address.
     OptionalAddress,
-    /// As [`OptionalAddress`](Syntax::OptionalAddress), and one that others can connect to.
+    /// Like [`OptionalAddress`](Syntax::OptionalAddress), but not a wildcard address.
     OptionalAnnounced,
 }
 
@@ -153,8 +153,8 @@ impl Setting {
         (self.read)(settings)
     }
 
-    /// Puts `value` into `settings`; refuses what is out of bounds or of another kind. Says nothing about how it
-    /// goes with the other settings: that is [`Settings::validate`].
+    /// Stores `value` in `settings`, unless it is out of bounds or of the wrong kind. [`Settings::validate`] checks
+    /// it against the other settings.
     pub fn write(&self, settings: &mut Settings, value: Value) -> Result<(), SettingsError> {
         self.check(&value)?;
         let shown = value.to_string();
@@ -165,7 +165,7 @@ impl Setting {
         }
     }
 
-    /// What is allowed, in words: "a number from 1 to 10".
+    /// Describes the allowed values, as in "a number from 1 to 10".
     pub fn expected(&self) -> String {
         match self.kind {
             Kind::Bool { .. } => "yes or no".to_owned(),
@@ -217,7 +217,7 @@ impl Setting {
     }
 }
 
-/// What is echoed of something that a user wrote: it must stay one line of bearable length.
+/// Escapes and shortens a user's text, so that an error can quote it in one line.
 pub fn shortened(text: &str) -> String {
     const MAX_CHARS: usize = 64;
     let mut letters = text.escape_debug();
@@ -229,8 +229,8 @@ pub fn shortened(text: &str) -> String {
 }
 
 impl Settings {
-    /// Where heartbeats are too rare for the default election timeout it is the one of former releases: who has set
-    /// `request-timeout` alone goes on with that.
+    /// Falls back to the election timeout of earlier releases if heartbeats are too rare for the default. A
+    /// configuration that sets only `request-timeout` thus keeps working.
     pub fn adapt_defaults(&mut self) {
         let is_too_short = self.election_timeout_ms <= self.request_timeout_ms.saturating_mul(2);
         if self.election_timeout_ms == ELECTION_TIMEOUT_MS && is_too_short {
@@ -238,13 +238,12 @@ impl Settings {
         }
     }
 
-    /// How long the local server, or a change of the membership, may take for what others wait for: two election timeouts at
-    /// least.
+    /// How long to wait for the local server or for a membership change: at least two election timeouts.
     pub fn server_patience_us(&self) -> u64 {
         (2 * self.election_timeout_ms).max(MIN_SERVER_PATIENCE_MS) * 1000
     }
 
-    /// Whether the values can be used together; each by itself is checked when it is written.
+    /// Checks that the values are valid together.
     pub fn validate(&self) -> Result<(), SettingsError> {
         for setting in SETTINGS {
             setting.check(&setting.read(self))?;
@@ -302,7 +301,7 @@ fn parse_memory(text: &str) -> Option<u64> {
     parse_digits(number)?.checked_mul(factor)
 }
 
-/// How a field's type travels as a [`Value`].
+/// Converts the type of a field to and from a [`Value`].
 trait Field: Sized {
     fn to_value(&self) -> Value;
     fn from_value(value: Value) -> Option<Self>;
@@ -402,7 +401,8 @@ const HOUR_MS: u64 = 3_600_000;
 const ELECTION_TIMEOUT_MS: u64 = 400;
 /// The default of former releases.
 const LONG_ELECTION_TIMEOUT_MS: u64 = 1000;
-/// What a server does within milliseconds may take this long on a busy machine, however soon its leader is to be succeeded.
+/// On a busy machine a server can take this long for a few milliseconds of work, however short the election timeout
+/// is.
 const MIN_SERVER_PATIENCE_MS: u64 = 2000;
 
 /// One line per setting: documentation, field, type, name, what it accepts, flags.
@@ -444,7 +444,7 @@ macro_rules! settings {
     };
 }
 
-/// What a setting is when its line carries no flag.
+/// The flags of a setting whose line names none.
 const PLAIN: Setting = Setting {
     name: "",
     kind: Kind::Bool { default: false },
@@ -461,7 +461,7 @@ fn setting_by_name(name: &str) -> Option<&'static Setting> {
 settings! {
     /// Identity of the node; 0 = choose one at random.
     id: u64, "id", number(0, 0, i64::MAX as u64), immutable;
-    /// What clients and joiners are told; empty = an address of the server's `bind` and its port.
+    /// The address announced to clients and joiners; empty = an address of the server's `bind` and its port.
     addr: String, "addr", text("", Syntax::OptionalAnnounced), immutable;
     /// Where peers connect; empty = the host of `addr`, the server's port + 10000.
     peer_addr: String, "peer-addr", text("", Syntax::OptionalAnnounced), immutable;
@@ -480,7 +480,7 @@ settings! {
     log_segment_bytes: u64, "log-segment-size", bytes(64 * MIB, 64 * KIB, GIB), immutable;
     /// Bytes of the log read and checked in the background each second; 0 = none.
     log_scrub_bytes_per_s: u64, "log-scrub-rate", bytes(4 * MIB, 0, GIB);
-    /// How often the datasets of all nodes are compared, in seconds; 0 = only when somebody asks.
+    /// How often the datasets of all nodes are compared, in seconds; 0 = only on request.
     digest_interval_secs: u64, "digest-interval", number(3600, 0, 31_536_000);
     /// Recent entries kept at hand for followers.
     log_max_cache_bytes: u64, "log-max-cache-size", bytes(64_000_000, 0, i64::MAX as u64);
@@ -492,7 +492,7 @@ settings! {
     connection_timeout_ms: u64, "connection-timeout", number(3000, 1, HOUR_MS);
     /// How long `RAFT.CLUSTER JOIN` goes on trying.
     join_timeout_ms: u64, "join-timeout", number(120_000, 1, 24 * HOUR_MS);
-    /// How long a node that is asked for an invitation may take to answer, beside `connection-timeout`.
+    /// How long a member may take to answer a joiner, in addition to `connection-timeout`.
     response_timeout_ms: u64, "response-timeout", number(1000, 1, HOUR_MS);
     /// Pause between two attempts to reach a peer.
     reconnect_interval_ms: u64, "reconnect-interval", number(100, 1, HOUR_MS);
@@ -516,14 +516,14 @@ settings! {
     once_max_bytes: u64, "once-max-size", bytes(64 * MIB, KIB, 64 * GIB);
     /// How long a data command waits for a leader before `-CLUSTERDOWN`.
     leader_wait_ms: u64, "leader-wait-ms", number(1500, 0, HOUR_MS);
-    /// How long handing leadership over may take before this node leads on, or shuts down without.
+    /// How long a hand-over may take. After that this node stays the leader, or shuts down without one.
     transfer_timeout_ms: u64, "transfer-timeout", number(2000, 100, HOUR_MS);
     /// A leader whose disk finishes nothing for this long hands over; 0 = never.
     disk_stall_limit_ms: u64, "disk-stall-limit", number(3000, 0, HOUR_MS);
-    /// A leader whose main thread does not answer for this long hands over; 0 = never. Twice the server's own idea of
-    /// a script that is too slow (`busy-reply-threshold`).
+    /// A leader whose main thread does not answer for this long hands over; 0 = never. The default is twice that of
+    /// the server's `busy-reply-threshold`.
     main_stall_limit_ms: u64, "main-stall-limit", number(10_000, 0, HOUR_MS);
-    /// `true` = a server goes on without what it cannot execute of the log, with another dataset than the others.
+    /// `true` = the server skips logged commands that it cannot execute, so its dataset differs from the others'.
     skip_failing_commands: bool, "skip-failing-commands", switch(false);
     /// Commands that run locally and are never intercepted, separated by commas or blanks.
     ignored_commands: String, "ignored-commands", text("", Syntax::Any);
@@ -533,14 +533,13 @@ settings! {
     cluster_password: String, "cluster-password", text("", Syntax::Any), hidden;
     /// Whether peers and joiners talk TLS, with the server's own `tls-*` settings.
     tls_enabled: bool, "tls-enabled", switch(false);
-    /// What of the module's own messages reaches the server's log.
+    /// The lowest level of the module's messages that reaches the server's log.
     loglevel: LogLevel, "loglevel", choice(2, &["debug", "verbose", "notice", "warning"], &[]);
     /// Whether every message between nodes is logged.
     trace: Trace, "trace", choice(0, &["off", "on"], &[("no", 0), ("yes", 1)]);
 }
 
-/// Settings of RedisRaft, by its documentation, that mean nothing here: a configuration that has them is taken, and they are named
-/// in the server's log.
+/// Documented settings of RedisRaft that have no effect here. They are accepted, and reported in the server's log.
 pub static FOREIGN: &[&str] = &[
     "external-sharding",
     "interval",
@@ -552,7 +551,7 @@ pub static FOREIGN: &[&str] = &[
     "slot-config",
 ];
 
-/// The line about one in the server's log.
+/// The log line for a setting in [`FOREIGN`].
 pub fn foreign_is_ignored(name: &str) -> String {
     let why = if name.contains("shard") || name.contains("slot") { ": a cluster holds all keys" } else { "" };
     format!("raft.{name} is a setting of RedisRaft that means nothing here{why}; take it out")

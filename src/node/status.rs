@@ -1,11 +1,11 @@
-//! What a node knows of itself, as plain data: published by the raft thread, shown by `INFO raft` and `CLUSTER`.
+//! The state of a node as plain data. The raft thread publishes it, and `INFO raft` and `CLUSTER` show it.
 //!
 //! A fact that cannot be known is `None`; it is shown as `-1`, never guessed.
 
 use super::server::Server;
 use crate::consensus::{self, Index, NodeId, Term};
 
-/// Where the node stands in its life, as `raft_state` shows it.
+/// The stage of the node's life cycle, shown as `raft_state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
     /// Neither `RAFT.CLUSTER INIT` nor `JOIN` has been given.
@@ -13,10 +13,10 @@ pub enum State {
     Uninitialized,
     /// Asked to join, not a member yet.
     Joining,
-    /// The dataset is being brought to where the log stands.
+    /// The dataset is catching up with the log.
     Loading,
     Up,
-    /// The cluster took this node out; it never comes back under this id.
+    /// The cluster has removed this node. It never returns under the same id.
     Removed,
 }
 
@@ -32,7 +32,7 @@ impl State {
     }
 }
 
-/// The node's part in the cluster.
+/// The node's Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
     /// Not a member of any cluster.
@@ -100,13 +100,13 @@ pub struct MemberStatus {
     /// `false` = learner.
     pub voting: bool,
     pub connection: Connection,
-    /// It has not answered for an election timeout, whatever its connection looks like.
+    /// The member has not answered for an election timeout, even if its connection is open.
     pub failed: bool,
     /// Seconds since the link was last up; 0 while it is.
     pub last_conn_secs: Option<u64>,
     pub conn_errors: u64,
     pub conn_oks: u64,
-    /// The server that it runs in, if it has said so.
+    /// The member's server, if it has reported it.
     pub server: Option<Server>,
     /// Known on a leader only.
     pub match_index: Option<Index>,
@@ -114,9 +114,9 @@ pub struct MemberStatus {
     pub lag_entries: Option<u64>,
     /// From a heartbeat to its answer. Known on a leader only.
     pub rtt_us: Option<u64>,
-    /// The last entry that its server has executed, where it tells: a learner does, to its leader.
+    /// The last entry that the member's server has executed. Known for this node and, on a leader, for learners.
     pub executed_index: Option<Index>,
-    /// What keeps it from doing its part, on a leader; empty: nothing is known.
+    /// The member's problem as its leader sees it; empty if none is known.
     pub trouble: String,
 }
 
@@ -127,7 +127,7 @@ pub struct LogStatus {
     /// Last entry of the log.
     pub current_index: Index,
     pub commit_index: Index,
-    /// Last entry that the local Redis holds.
+    /// Last entry that the local server holds.
     pub applied_index: Index,
     pub file_bytes: u64,
     pub cache_bytes: u64,
@@ -135,19 +135,19 @@ pub struct LogStatus {
     pub fsync_count: u64,
     pub fsync_max_us: u64,
     pub fsync_avg_us: u64,
-    /// Segments that could not be made ahead of need, and what the last one failed of; empty when none did.
+    /// The number of segments that could not be prepared in advance, and the last such error.
     pub prepare_failures: u64,
     pub prepare_last_error: String,
-    /// Entries found damaged since the start, and how many of them were fetched anew.
+    /// The number of entries found damaged since the start, and how many of them were repaired.
     pub corrupt_entries: u64,
     pub repaired_entries: u64,
     /// File, offset and index of the first entry that is damaged now; empty when none is.
     pub first_hole: String,
-    /// The node may have lost what it acknowledged: it neither votes nor stands.
+    /// The node may have lost acknowledged entries, so it neither votes nor campaigns.
     pub distrusted: bool,
 }
 
-/// The newest snapshot and what became of snapshots so far.
+/// The newest snapshot, and counters since the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotStatus {
     /// Empty when there is none.
@@ -165,25 +165,25 @@ pub struct SnapshotStatus {
 /// The last comparison of the datasets of all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ComparisonStatus {
-    /// The entry at which they were compared; `None`: they were not, in this leadership.
+    /// The entry at which the datasets were compared, or `None` if this node has not compared them.
     pub index: Option<Index>,
-    /// Nodes that had the same one, and those that had another.
+    /// The number of nodes whose datasets agreed, and of those that differed.
     pub equal: u64,
     pub different: u64,
-    /// This node's own is known to be wrong, and the right one has not come yet.
+    /// This node's dataset is known to be wrong, and has not been replaced yet.
     pub differs: bool,
 }
 
-/// Leadership handed over, and why it might be.
+/// Counters of hand-overs, and of the stalls that cause them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandoverStatus {
-    /// Times that this node handed over, and that it tried in vain, since it started.
+    /// The number of successful and of failed hand-overs since the start.
     pub done: u64,
     pub failed: u64,
-    /// Times that the disk, or the server's main thread, stood still for longer than its limit.
+    /// How often the disk, and the main thread, stalled for longer than the limit.
     pub disk_stalls: u64,
     pub main_stalls: u64,
-    /// One of them does so now.
+    /// The disk or the main thread is stalled now.
     pub stalled: bool,
 }
 
@@ -202,7 +202,7 @@ pub struct StageLatencies {
     pub sync: Option<Latency>,
     /// From appended to committed.
     pub commit: Option<Latency>,
-    /// From committed to held by the local Redis.
+    /// From committed to held by the local server.
     pub apply: Option<Latency>,
     /// From a read barrier taken to its release.
     pub read_barrier: Option<Latency>,
@@ -217,12 +217,12 @@ pub struct Status {
     pub cluster_id: String,
     /// 0 before the node has an id.
     pub node_id: NodeId,
-    /// Why this node's server does not hold what the log does; empty: there is no reason.
+    /// Why this node's server cannot hold the dataset of the log; empty if there is no problem.
     pub trouble: String,
     pub term: Term,
     pub vote: Option<NodeId>,
     pub leader_id: Option<NodeId>,
-    /// It was not heard for more than two heartbeats: nobody is to be sent there.
+    /// The leader has missed more than two heartbeats, so clients are not redirected to it.
     pub leader_is_silent: bool,
     /// The leader's `host:port` for clients.
     pub leader_addr: Option<String>,
@@ -244,7 +244,7 @@ impl Status {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// The leader, when it is heard and a member.
+    /// The leader, if it is a member and not silent.
     pub fn leader(&self) -> Option<&MemberStatus> {
         self.leader_id.filter(|_| !self.leader_is_silent).and_then(|id| self.member(id))
     }
@@ -255,7 +255,7 @@ impl Status {
     }
 }
 
-/// What the main thread counts at the gate.
+/// The main thread's counters of the gate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GateStats {
     /// Clients whose replies are held now.

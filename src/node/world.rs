@@ -10,7 +10,7 @@ use crate::log::{Entry, Hole, LogError, WriteRequest};
 use crate::snapshot::Job;
 use bytes::Bytes;
 
-/// Everything outside the node that it acts upon.
+/// The clock, network, disk and local server of a node.
 pub trait World {
     /// Monotonic microseconds.
     fn now_us(&self) -> u64;
@@ -23,7 +23,7 @@ pub trait World {
         None
     }
 
-    /// Of the peer protocol, as it is spoken with `peer`: the lower one of what both sides know.
+    /// The protocol version spoken with `peer`: the lower of the two nodes' versions.
     fn peer_version(&self, _peer: NodeId) -> u32 {
         PROTOCOL_VERSION
     }
@@ -41,40 +41,41 @@ pub trait World {
     fn peer_report(&mut self, id: NodeId) -> report::PeerReport;
     fn rejected_links(&self) -> Vec<(&'static str, u64)>;
 
-    /// Takes a write in order; it is answered by [`super::Node::on_durable`].
+    /// Queues a write to the log. Writes complete in order, and are reported by [`super::Node::on_durable`].
     fn submit(&mut self, request: WriteRequest);
-    /// An entry of the log. `LogError::Damaged` names a hole, which is in `holes` from then on; all else is final.
+    /// Reads an entry. `LogError::Damaged` reports a hole, which `holes` lists from then on. Any other error is
+    /// fatal.
     fn read(&self, index: u64) -> Result<Entry, LogError>;
-    /// The same; `None`: it is long, and will be there soon. The next turn comes by then.
+    /// Like `read`, but returns `None` while a long entry is read in the background. A turn follows when it is ready.
     fn read_soon(&self, index: u64) -> Result<Option<Entry>, LogError> {
         self.read(index).map(Some)
     }
-    /// Entries that were durable and cannot be read, known by what they were; in order.
+    /// The entries that were durable and can no longer be read, in order.
     fn holes(&self) -> Vec<Hole>;
-    /// How many were met and made good so far. Asked for in each turn.
+    /// The counters of damaged and repaired entries. Called in every turn.
     fn damage(&self) -> Damage;
-    /// Puts a lost entry back: it can be read at once, and leaves `holes` when it is durable. False: nothing is
-    /// lost there any more. An error: it is another entry than the one that was lost.
+    /// Puts a lost entry back. It is readable at once, and leaves `holes` when it is durable. Returns `false` if the
+    /// hole is already filled, and an error if `entry` is not the one that was lost.
     fn fill(&mut self, entry: Entry) -> Result<bool, LogError>;
-    /// Gives entries up to `through` up, at least so many that no hole is left there; says up to where it has.
+    /// Drops entries up to at most `through`, including all holes among them. Returns the new base of the log.
     fn purge(&mut self, through: u64) -> u64;
-    /// The log is an empty one behind `base` from now on, durably. No write is under way.
+    /// Durably replaces the log with an empty one that starts after `base`. No write may be in progress.
     fn replace_log(&mut self, base: Position) -> Result<(), LogError>;
     fn log_report(&self) -> report::LogReport;
-    /// A number that rises while the disk works on a write that is long.
+    /// A counter that rises while the disk works on a long write.
     fn disk_progress(&self) -> u64 {
         0
     }
-    /// How far the disk may be behind a leader.
+    /// How many submitted bytes may wait for the disk before a leader stops reading its server's stream.
     fn max_unwritten_bytes(&self) -> u64 {
         MAX_UNWRITTEN_BYTES
     }
 
-    /// Takes a job in order; its answer, if it has one, is given to [`super::Node::on_snapshot_done`].
+    /// Queues a job for the snapshot store. Jobs run in order, and results go to [`super::Node::on_snapshot_done`].
     fn snapshot(&mut self, job: Job);
 
     fn feed_port(&self) -> u16;
-    /// The local Redis is to go on waiting for an answer to its request.
+    /// Tells the local server to keep waiting for the reply to its `PSYNC`.
     fn feed_wait(&mut self) {}
     fn feed_continue(&mut self, replid: &str);
     /// The next `rdb_bytes` written are the dataset.
@@ -86,17 +87,17 @@ pub trait World {
 
     /// Opens the capture link; the first byte wanted has offset `next_offset`.
     fn capture_start(&mut self, replid: &str, next_offset: u64);
-    /// Gives the bytes received and not consumed yet to `parse`, which says how many it consumed.
+    /// Passes the received and unconsumed bytes to `parse`, which returns how many it consumed.
     fn capture_read(&mut self, parse: &mut dyn FnMut(&[u8]) -> usize);
     fn capture_acknowledge(&mut self, offset: u64);
     fn capture_stop(&mut self);
 }
 
-/// What the log has met so far in this process.
+/// The damage that the log has found in this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Damage {
     /// Entries that were found damaged.
     pub found: u64,
-    /// Those of them that were made good.
+    /// Entries that were repaired.
     pub repaired: u64,
 }

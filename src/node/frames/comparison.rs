@@ -1,4 +1,4 @@
-//! The frames by which nodes compare their datasets, see `comparison`.
+//! The frames with which nodes compare their datasets; see `repair/datasets.rs`.
 
 use super::fields::Fields;
 use super::kinds::{COMPARE, DIFFERS, DIGEST, RENEW};
@@ -9,11 +9,11 @@ use bytes::Bytes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ComparisonFrame {
-    /// The leader asks for the digest of the dataset that holds the entries up to `at`, and no others.
+    /// The leader asks for the digest of the dataset exactly at entry `at`.
     Compare { at: Position },
-    /// The answer. `None`: the dataset was past that entry, or the server could not compute it.
+    /// The reply to `Compare`. The digest is `None` if the dataset was past that entry or the server failed.
     Digest { at: Position, digest: Option<Digest> },
-    /// The leader tells a node that its dataset is not that of the majority.
+    /// The leader tells a node that its dataset differs from the majority's.
     Differs { at: Position },
     /// A node with a wrong dataset asks the leader for a snapshot of entry `through` or a later one.
     Renew { through: Index },
@@ -33,7 +33,7 @@ pub(super) fn encode(frame: &ComparisonFrame) -> Encoded {
 }
 
 /// # Errors
-/// What has another form than [`encode`] gives it.
+/// The bytes are not in the form that [`encode`] writes.
 pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<ComparisonFrame, WireError> {
     let mut fields = Fields::new(kind, header);
     let frame = match kind {

@@ -1,7 +1,6 @@
-//! The two frames of healing: a node asks a peer for an entry that it lost, and the peer gives it or has not got it.
+//! The frames with which a node fetches a copy of a damaged log entry from a peer.
 //!
-//! They go past the consensus: index and term name an entry for ever, whoever leads. As for all frames, nothing is
-//! believed before it was decoded to its end, and a payload not before its checksum was compared.
+//! These frames bypass the consensus core, because an index and a term identify an entry under any leader.
 
 use super::fields::{decode_entries, put_entries, Fields};
 use super::kinds::{FETCH, FETCHED};
@@ -13,7 +12,7 @@ use crate::log::Entry;
 pub enum EntryFrame {
     /// Asks for the entry at this index, if it is of this term.
     Fetch(Position),
-    /// The entry asked for; `None`: not there, or not readable there either.
+    /// The requested entry, or `None` if the peer does not have it or cannot read it.
     Fetched(Position, Option<Entry>),
 }
 
@@ -33,7 +32,7 @@ pub(super) fn encode(frame: &EntryFrame) -> Encoded {
 }
 
 /// # Errors
-/// What is not whole, has something left over, fails its checksum, or is another entry than the one it says.
+/// The frame is too short or too long, fails its checksum, or holds a different entry from the one it names.
 pub(super) fn decode<'a>(
     kind: u8,
     header: &[u8],

@@ -8,18 +8,18 @@ use crate::node::server::Server;
 /// Longest `trouble`, in bytes.
 const MAX_TROUBLE_BYTES: usize = 1024;
 
-/// What one node says of itself.
+/// A node's report about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// `None`: it runs a server that this node does not know.
+    /// `None` if the module does not recognise the server.
     pub server: Option<Server>,
     /// Version of the module.
     pub module: String,
     /// The last entry whose effects its server holds.
     pub applied: Index,
-    /// Why its server cannot work, in one line; empty: nothing is known against it.
+    /// One line that says why the server cannot work; empty if there is no problem.
     pub trouble: String,
-    /// It does not stand for election: its disk or its server stands still, or its dataset is wrong.
+    /// The node does not campaign, because its disk or server is stalled or its dataset is wrong.
     pub abstains: bool,
 }
 
@@ -32,7 +32,7 @@ impl Facts {
         format!("server={server}\nmodule={module}\napplied={applied}\ntrouble={trouble}\nabstains={abstains}")
     }
 
-    /// `None`: a line that is none, or a number that is none.
+    /// Returns `None` if a line or a number is malformed.
     pub(super) fn from_text(text: &str) -> Option<Facts> {
         let mut facts = Facts::default();
         for line in text.split('\n') {
@@ -53,7 +53,7 @@ impl Facts {
     }
 }
 
-/// As much of `trouble` as is told, cut between two characters.
+/// Cuts `trouble` to [`MAX_TROUBLE_BYTES`] at a character boundary.
 fn shortened(trouble: &str) -> &str {
     let end = (0..=MAX_TROUBLE_BYTES.min(trouble.len())).rev().find(|at| trouble.is_char_boundary(*at));
     &trouble[..end.unwrap_or(0)]

@@ -9,7 +9,7 @@ use byteorder::{ByteOrder, LittleEndian};
 /// Header bytes of one entry in an AppendEntries: term, kind, length, checksum.
 pub(super) const ENTRY_HEADER_BYTES: usize = 8 + 1 + 4 + 4;
 
-/// Takes the header apart; every read is checked.
+/// A bounds-checked reader of a frame's header.
 pub(super) struct Fields<'a> {
     kind: u8,
     whole: usize,
@@ -25,7 +25,7 @@ impl<'a> Fields<'a> {
         self.rest.is_empty()
     }
 
-    /// Nothing may be left over.
+    /// Fails if any bytes are left over.
     pub fn end(&self) -> Result<(), WireError> {
         match self.rest.is_empty() {
             true => Ok(()),
@@ -73,7 +73,7 @@ pub(super) fn put_entries(header: &mut Vec<u8>, entries: &[Entry]) {
     }
 }
 
-/// The entries that `fields` describe and whose payloads are all of `payload`; the first comes after `prev_index`.
+/// Decodes a list of entries that starts after `prev_index`. Their payloads must add up to the whole `payload`.
 pub(super) fn decode_entries(
     fields: &mut Fields,
     prev_index: u64,
@@ -83,7 +83,7 @@ pub(super) fn decode_entries(
     if count > MAX_ENTRIES_PER_MESSAGE {
         return Err(WireError::TooManyEntries { count });
     }
-    // Nothing is made room for that is not there.
+    // The allocation is bounded by the bytes received, not by the count that the peer claims.
     let mut entries = Vec::with_capacity(count.min(fields.rest.len() / ENTRY_HEADER_BYTES));
     let mut at = 0;
     for i in 0..count {

@@ -1,4 +1,4 @@
-//! The first byte of each frame: its kind.
+//! The numbers that identify the kinds of frames on the wire.
 //!
 //! Each family of frames owns a range of kinds. A released kind never changes its number or its form.
 
@@ -44,7 +44,7 @@ pub const DIGEST: u8 = 97;
 pub const DIFFERS: u8 = 98;
 pub const RENEW: u8 = 99;
 
-/// The version of the peer protocol that brought this kind: nodes that speak a lower one are not sent it.
+/// The protocol version that introduced this kind. Peers with a lower version are never sent it.
 pub fn since(kind: u8) -> u32 {
     match kind {
         FACTS | COMPARE | DIGEST | DIFFERS | RENEW => 2,

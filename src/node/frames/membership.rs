@@ -1,5 +1,5 @@
-//! What nodes tell each other about themselves and membership, outside of consensus: where they are, what they run, that they
-//! want to leave, that they have been taken out. All of it is only ever a hint or a request; the log alone decides who is a member.
+//! The frames about members, also called notices: addresses, facts and removals. They are text and bypass the
+//! consensus core. Each is only a hint or a request, as the log alone decides who is a member.
 
 use super::kinds::{ADDRESS_OF, FACTS, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
 use super::{Encoded, Facts, WireError};
@@ -9,22 +9,23 @@ use bytes::Bytes;
 
 /// Longest reason that is sent, in bytes.
 const MAX_REASON_BYTES: usize = 1024;
-/// Ends every notice: the beginning of an address is an address, too, and a member would be looked for there.
+/// Terminates every notice. Without it a truncated address would still parse, and a member would be dialled at the
+/// wrong port.
 pub(crate) const END: &str = "\n";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipFrame {
-    /// "Peers find me at this address, clients at that one." Said to each peer when a link to it is up.
+    /// The sender's addresses. Sent to each peer when the link to it comes up.
     MyAddress(Addresses),
-    /// To the leader: "node `id`, a member, has told me that it is at another place than the log says".
+    /// Relays the addresses that member `id` has announced, because they differ from those in the log.
     AddressOf { id: NodeId, addresses: Addresses },
-    /// To the leader: "take me out of the membership".
+    /// Asks the leader to remove the sender.
     RemoveMe,
-    /// Answer to `RemoveMe`: it is not done.
+    /// The leader refuses a `RemoveMe`.
     RemoveRefused { reason: String },
-    /// "A committed membership has taken node `id` out", to that node.
+    /// Tells node `id` that its removal is committed.
     YouWereRemoved { id: NodeId },
-    /// What this node runs, and how far it is. Not to nodes of version 1.
+    /// The sender's facts. Not sent to peers of protocol version 1.
     Facts(Facts),
 }
 
@@ -48,7 +49,7 @@ pub(super) fn encode(notice: &MembershipFrame) -> Encoded {
 }
 
 /// # Errors
-/// What has another form than [`encode`] gives it.
+/// The bytes are not in the form that [`encode`] writes.
 pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<MembershipFrame, WireError> {
     let error = WireError::Length { kind, length: header.len() + payload.len() };
     let text = std::str::from_utf8(header).ok().and_then(|text| text.strip_suffix(END));
@@ -72,14 +73,14 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Members
     }
 }
 
-/// The address for peers, and the one for clients.
+/// Parses the peer address followed by the client address.
 fn parse_addresses(text: &str) -> Option<Addresses> {
     let (peer_address, address) = text.split_once(' ')?;
     let both = HostPort::parse(peer_address).is_ok() && HostPort::parse(address).is_ok();
     both.then(|| Addresses::new(address, peer_address))
 }
 
-/// One spelling: no sign, no leading zeros.
+/// Accepts only the canonical form, without a sign or leading zeros.
 fn node_id(text: &str) -> Option<NodeId> {
     text.parse().ok().filter(|id: &NodeId| text == id.to_string())
 }

@@ -82,11 +82,11 @@ pub struct Encoded {
     pub payloads: Vec<Bytes>,
 }
 
-/// The payload of a frame that has come.
+/// The payload of a received frame.
 #[derive(Clone, Copy)]
 pub struct Payload<'a> {
     pub bytes: &'a Bytes,
-    /// Of all of it, if that was made while it came.
+    /// The checksum of `bytes`, if the link computed it while receiving them.
     pub crc: Option<u32>,
 }
 
@@ -120,6 +120,6 @@ pub enum WireError {
     PartChecksum { offset: u64, expected: u32, found: u32 },
     #[error("peer frame: entry {index}: {error}")]
     Membership { index: u64, error: MembersError },
-    #[error("peer frame: not the one entry {index} of term {term} that it names")]
+    #[error("peer frame: does not hold exactly the entry that it names (index {index}, term {term})")]
     NotTheEntry { index: u64, term: u64 },
 }

@@ -1,8 +1,7 @@
-//! Consensus messages as peer frames, and back.
+//! The wire format of the consensus core's messages.
 //!
-//! A frame is a kind, a fixed little-endian header, and for AppendEntries one payload that holds the entries'
-//! bytes one after the other. Whatever arrives is untrusted until this file has read it to the end: a frame
-//! that is short, long, or whose payload fails its checksum is an error, and the core never sees it.
+//! The header holds little-endian fields. Only AppendEntries has a payload: the bytes of its entries, one after the
+//! other.
 
 use super::fields::{decode_entries, put_entries, Fields, ENTRY_HEADER_BYTES};
 use super::kinds::*;
@@ -12,7 +11,7 @@ use crate::log::{Entry, Kind};
 use crate::node::members::Members;
 use std::sync::Arc;
 
-/// `entries`: for an Append, its entries with payloads, in order; empty otherwise.
+/// `entries` holds the entries of an `Append` in order, and is empty for other messages.
 pub(super) fn encode(message: &Message, entries: &[Entry]) -> Encoded {
     let mut header = Vec::with_capacity(48 + entries.len() * ENTRY_HEADER_BYTES);
     let mut put = |value: u64| header.extend_from_slice(&value.to_le_bytes());
@@ -41,7 +40,8 @@ pub(super) fn encode(message: &Message, entries: &[Entry]) -> Encoded {
             assert_eq!(metas.len(), entries.len(), "an Append leaves with the payloads of its entries");
             [prev.index, prev.term, *commit, *round].into_iter().for_each(&mut put);
             put_entries(&mut header, entries);
-            // Only where there is one: a node that does not know leases refuses the frame, and promises nothing.
+            // The field is left out without a lease. A release that predates leases refuses a frame that has it, and
+            // so promises nothing.
             if *lease_us > 0 {
                 header.extend_from_slice(&lease_us.to_le_bytes());
             }
@@ -75,7 +75,7 @@ pub(super) fn encode(message: &Message, entries: &[Entry]) -> Encoded {
     Encoded { kind, header, payloads: entries.iter().map(|e| e.payload.clone()).collect() }
 }
 
-/// A message and, for an Append, its entries with payloads (slices of `payload`), checked.
+/// Decodes a message and, for an `Append`, its verified entries. Their payloads are slices of `payload`.
 pub(super) fn decode<'a>(
     kind: u8,
     header: &[u8],
@@ -118,7 +118,7 @@ pub(super) fn decode<'a>(
     Ok((Message { term, body }, entries))
 }
 
-/// What the core must know of an entry.
+/// Describes an entry to the core, which never sees payloads.
 pub fn entry_meta(entry: &Entry) -> Result<EntryMeta, WireError> {
     let kind = match entry.kind {
         Kind::Normal => EntryKind::Normal,

@@ -6,7 +6,7 @@ use super::{Encoded, WireError};
 use crate::consensus::Index;
 use bytes::Bytes;
 
-/// A request, by who sent it: the nonce names the process, so that an answer to one before it is not mistaken.
+/// Identifies a request. The nonce differs for each process, so a reply to an earlier process is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
     pub nonce: u64,
@@ -15,7 +15,7 @@ pub struct ReadRequest {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFrame {
-    /// To the leader: what is committed, now that you know that you lead?
+    /// Asks the leader to confirm its leadership and to reply with its commit index.
     Ask(ReadRequest),
     Index {
         request: ReadRequest,
@@ -33,7 +33,7 @@ pub(super) fn encode(frame: &ReadFrame) -> Encoded {
 }
 
 /// # Errors
-/// What has another form than [`encode`] gives it.
+/// The bytes are not in the form that [`encode`] writes.
 pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<ReadFrame, WireError> {
     let mut fields = Fields::new(kind, header);
     let request = ReadRequest { nonce: fields.u64()?, number: fields.u64()? };

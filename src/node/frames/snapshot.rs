@@ -1,5 +1,5 @@
-//! The three frames that bring a snapshot to a peer. It asks; so it alone decides how much is under way, and after a
-//! cut it goes on where it was.
+//! The frames that transfer a snapshot. The receiver requests each part, so it controls how much is in flight and can
+//! resume after a lost connection.
 //!
 //! ```text
 //!   leader  -- Offer: what it is -->            peer
@@ -16,9 +16,9 @@ use std::path::Path;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotFrame {
-    /// A snapshot that the receiver needs; repeated until it has it.
+    /// Describes a snapshot that the receiver needs. Repeated until the receiver has it.
     Offer(Box<About>),
-    /// The part from `offset` on, at most `bytes` long.
+    /// Requests at most `bytes` bytes from `offset` on.
     Want {
         id: Id,
         offset: u64,
@@ -65,7 +65,7 @@ fn id_and_offset(fields: &mut Fields) -> Result<(Id, u64), WireError> {
 }
 
 /// # Errors
-/// What is not whole, has something left over, or fails its checksum.
+/// The frame is too short or too long, or fails its checksum.
 pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<SnapshotFrame, WireError> {
     let mut fields = Fields::new(kind, header);
     let frame = match kind {

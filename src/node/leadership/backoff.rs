@@ -6,8 +6,8 @@ const MAX_DOUBLINGS: u32 = 3;
 /// After this long without such a hand-over the limit is the configured one again.
 const FORGET_DOUBLINGS_US: u64 = 600_000_000;
 
-/// Each time that leadership was handed over because a limit was reached, that limit doubles: what no node can do within
-/// it - a long script that is tried on one leader after the other - is let finish in the end.
+/// Doubles a limit after each hand-over that it caused. Work that no node can do within the limit, such as a long
+/// script that is retried on each new leader, is then allowed to finish eventually.
 #[derive(Debug, Default)]
 pub(crate) struct Backoff {
     doublings: u32,
@@ -15,7 +15,7 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// The limit as it is now.
+    /// Returns `limit` with the current doublings applied.
     pub fn stretch(&self, limit: u64, now_us: u64) -> u64 {
         match self.is_forgotten(now_us) {
             true => limit,

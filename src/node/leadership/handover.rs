@@ -1,25 +1,25 @@
-//! Handing leadership over: because somebody asks for it, because the server shuts down, or because this node's
-//! disk or main thread stands still, or its Redis does not get ready (see `idle`).
+//! The hand-over of leadership. It starts on request, at shutdown, when the disk or main thread stalls (`watchdog`),
+//! when the server does not become ready (`not_ready`), or when servers differ in version (`mixed_versions`).
 //!
-//! Redis executes first and the log comes after, so a leader must stop executing before it stops proposing:
+//! The server executes a command before the log holds it, so a leader must stop executing before it stops proposing:
 //!
 //! ```text
-//!   CatchingUp    Redis executes as ever; the target comes near the end of the log
+//!   CatchingUp    Redis keeps executing; the target comes near the end of the log
 //!   Sealing       main thread: clients are paused, nothing is executed; Sealed { offset }: the stream ends here
 //!   Draining      the stream is read to that offset, proposed, committed, answered; the target holds all of it
-//!   Transferring  the core tells the target to stand; nothing is proposed any more
-//!                    |-- it leads: the local Redis follows with the dataset that it has, clients are sent there
+//!   Transferring  the core tells the target to campaign; nothing is proposed any more
+//!                    |-- it leads: the local server follows with the dataset that it has, clients are sent there
 //!                    '-- it does not, in time: Unseal, clients go on here
 //! ```
 //!
-//! When the main thread stands still there is nothing to seal: what was proposed is committed, and what it executes
-//! later is rolled back, as after any other loss of leadership. Nor is there while the gate has not opened in this
-//! leadership: it stays shut until the hand-over is decided.
+//! Sealing is skipped in two cases. A stalled main thread cannot be sealed: the proposed entries are committed, and
+//! anything it executes later is rolled back. A gate that has not opened in this leadership simply stays shut until
+//! the hand-over ends.
 //!
-//! A leader that can commit nothing, because those that it needs wait for a snapshot and its own is damaged, cannot make
-//! another one either: that would be at a mark that must be committed. Then it is enough that the target holds all.
+//! A leader is stuck if the voters that it needs wait for a snapshot and its own is damaged. It cannot make a new
+//! one, because that needs a committed mark. A stuck leader hands over as soon as the target holds its whole log.
 //!
-//! (N5, see the room: when Redis does not answer, "all that was executed" is what was read of it.)
+//! With a stalled main thread, N5 covers the part of the stream that has been read.
 
 use super::watchdog::Stalls;
 use super::Leadership;
@@ -28,53 +28,53 @@ use crate::node::bridge::{Answer, Ticket, ToMain, LEADS_ON};
 use crate::node::server::role::ServerRole;
 use crate::node::{Fatal, Node, World};
 
-/// A target that takes this long at most from one end of the log to the next is near enough: what is left then keeps
-/// clients waiting about as long.
+/// The target is close enough when one round of catching up takes at most this long. Clients then wait about as long
+/// for the rest.
 const NEAR_US: u64 = 20_000;
 /// Longest time from the seal to the transfer; clients wait meanwhile.
 const SEALED_US: u64 = 1_500_000;
-/// How long clients wait, after leadership has gone, to be sent to the successor instead of nowhere.
+/// How long clients wait for the successor to be known, so that they can be redirected to it.
 const SUCCESSOR_PATIENCE_US: u64 = 500_000;
-/// Pause before leadership is offered again while something stands still.
+/// The pause between two unrequested attempts to hand over.
 const RETRY_US: u64 = 5_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The target is to reach `goal`, where the log ended at `since_us`.
+    /// The target must reach `goal`, which was the end of the log at `since_us`.
     CatchingUp {
         goal: Index,
         since_us: u64,
     },
     Sealing,
-    /// `offset`: where the stream ends; `None` when Redis does not answer, or has executed nothing.
+    /// The stream ends at `offset`, which is `None` if sealing was skipped.
     Draining {
         offset: Option<u64>,
     },
     Transferring,
 }
 
-/// Why leadership is to go, as far as it matters for how.
+/// The reason for a hand-over, as far as it changes the steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// Somebody asked, or the disk stands still: nothing is left behind.
+    /// A request or a stalled disk. All steps are taken, so no command is lost.
     Asked,
-    /// The main thread stands still: it is not asked to stop.
+    /// The main thread is stalled, so sealing is skipped.
     MainStalled,
-    /// Nothing can be committed here: nothing is waited for.
+    /// This leader cannot commit, so it neither seals nor waits for a commit.
     Stuck,
 }
 
 struct Attempt {
     number: u64,
-    /// Who waits for the outcome.
+    /// The requests that wait for the outcome.
     tickets: Vec<Ticket>,
     target: NodeId,
-    /// The target was chosen by this node: whoever leads in the end is right.
+    /// This node chose the target, so any new leader counts as success.
     any: bool,
     cause: Cause,
     term: Term,
-    /// Until it begins to transfer; then the core has its own. After leadership is lost: until nobody waits any more
-    /// for a successor to be known.
+    /// The deadline for starting the transfer, which then has its own timeout in the core. Once leadership is lost,
+    /// the deadline for learning the successor.
     deadline_us: u64,
     lost: bool,
     phase: Phase,
@@ -84,7 +84,7 @@ struct Attempt {
 pub(crate) struct Handover {
     attempts: u64,
     current: Option<Attempt>,
-    /// Who did not take over the last time: somebody else is asked first.
+    /// The target of the last failed attempt. Other voters are preferred next time.
     pub(crate) failed_target: Option<NodeId>,
     next_offer_us: u64,
     pub done: u64,
@@ -92,7 +92,7 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    /// The core takes no proposals.
+    /// Whether the core is transferring leadership, and therefore refuses proposals.
     pub fn is_transferring(&self) -> bool {
         self.current.as_ref().is_some_and(|attempt| attempt.phase == Phase::Transferring)
     }
@@ -102,7 +102,7 @@ impl Handover {
         self.current.as_ref().map(|attempt| attempt.target)
     }
 
-    /// Clients wait for its end: nothing else may be put into the log.
+    /// Whether clients wait for the hand-over to end. Nothing else may be appended meanwhile.
     pub fn holds_clients(&self) -> bool {
         self.current.as_ref().is_some_and(|attempt| !matches!(attempt.phase, Phase::CatchingUp { .. }))
     }
@@ -118,8 +118,8 @@ impl Leadership {
         self.handover.current.is_some()
     }
 
-    /// Leadership is lost. True: it was handed over with nothing left behind, and the main thread waits, sealed, for
-    /// the successor to be known.
+    /// Records the loss of leadership. Returns `true` after a complete hand-over, in which case the main thread stays
+    /// sealed until the successor is known.
     pub fn handed_over<W: World>(&mut self, world: &W, sealed: bool) -> bool {
         let now_us = world.now_us();
         let Some(attempt) = self.handover.current.as_mut().filter(|attempt| !attempt.lost) else {
@@ -159,7 +159,7 @@ impl Node {
         }
     }
 
-    /// There must not be one under way.
+    /// Starts a hand-over. No other one may be in progress.
     pub(crate) fn begin_handover<W: World>(
         &mut self,
         world: &W,
@@ -174,7 +174,7 @@ impl Node {
         Ok(())
     }
 
-    /// `any`: this node has chosen the target.
+    /// `any` is `true` if this node chose the target.
     fn hand_over_to(&mut self, target: NodeId, any: bool, now_us: u64) {
         log::info!("handing leadership over to node {target}");
         self.leadership.handover.attempts += 1;
@@ -210,7 +210,7 @@ impl Node {
         }
     }
 
-    /// The voter with the longest log among those that answer, if possible another one than the last time.
+    /// The reachable voter with the longest log. The target that failed last is chosen only if there is no other.
     fn best_target(&self, now_us: u64) -> Option<NodeId> {
         let failed = self.leadership.handover.failed_target;
         let voters =
@@ -218,19 +218,20 @@ impl Node {
         voters.max_by_key(|(id, peer)| (Some(*id) != failed, peer.matched, peer.heard_us)).map(|(id, _)| id)
     }
 
-    /// Heard within half an election timeout, which is longer than a heartbeat: see the settings.
+    /// Whether the peer was heard within half an election timeout. The settings ensure that this exceeds the
+    /// heartbeat period.
     pub(crate) fn is_reachable(&self, peer: &PeerProgress, now_us: u64) -> bool {
         peer.reachable && now_us.saturating_sub(peer.heard_us) <= self.settings.election_timeout_ms * 500
     }
 
-    /// Looks after disk and main thread; a leader that stands still, or serves nobody, offers its leadership.
+    /// Checks the disk and the main thread, and starts a hand-over if this node should not stay the leader.
     pub(crate) fn watch<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
         self.leadership.watchdog.disk_progressed(world.disk_progress(), now_us);
         if self.leadership.watchdog.look(now_us, world.bridge().answered(), &self.settings) {
             let stalls = self.leadership.watchdog.stalls;
             match (stalls.disk, stalls.main) {
-                (false, false) => log::info!("disk and main thread go on"),
+                (false, false) => log::info!("the disk and the main thread are working again"),
                 (disk, main) => log::warn!(
                     "{} stands still: this node will not lead until it goes on",
                     match (disk, main) {
@@ -249,7 +250,7 @@ impl Node {
         }
         let replacement = self.successor_if_not_ready(world);
         let leads = self.raft.role() == Role::Leader;
-        // Where no majority can write, nobody can take over.
+        // A stalled disk is no reason to hand over while no majority can write: no other node could do better.
         let Stalls { disk, main } = self.leadership.watchdog.stalls;
         let should_go = replacement.is_some()
             || main
@@ -274,7 +275,7 @@ impl Node {
         Ok(())
     }
 
-    /// The main thread executes nothing any more; its stream ends at `offset`.
+    /// The main thread has stopped executing, and its stream ends at `offset`.
     pub fn on_sealed(&mut self, number: u64, offset: u64) {
         if let ServerRole::Leading(leading) | ServerRole::Draining(leading) = &mut self.server.role {
             if leading.sealing == Some(number) {
@@ -290,7 +291,7 @@ impl Node {
         }
     }
 
-    /// Takes the hand-over as far as it goes.
+    /// Advances the hand-over as far as possible.
     pub(crate) fn pump_handover<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.settle(world);
         let now_us = world.now_us();
@@ -301,13 +302,13 @@ impl Node {
         if now_us >= attempt.deadline_us {
             let reason = match attempt.phase {
                 Phase::CatchingUp { .. } => "it did not catch up in time",
-                _ => "what was executed could not be committed in time",
+                _ => "the executed commands could not be committed in time",
             };
             self.fail_handover(world, reason);
             return Ok(());
         }
         if attempt.cause == Cause::MainStalled && !self.leadership.watchdog.stalls.main {
-            self.fail_handover(world, "the main thread has come back");
+            self.fail_handover(world, "the main thread is responding again");
             return Ok(());
         }
         let stops_redis = matches!(attempt.phase, Phase::Sealing | Phase::Draining { offset: Some(_) });
@@ -343,7 +344,7 @@ impl Node {
         Ok(())
     }
 
-    /// Redis is to stop executing, if it can be told and if it executes at all.
+    /// Tells the server to stop executing, unless it is stalled or has not started.
     fn seal<W: World>(&mut self, world: &W, now_us: u64) {
         let Some(attempt) = &mut self.leadership.handover.current else { return };
         match &mut self.server.role {
@@ -358,13 +359,13 @@ impl Node {
             ServerRole::Following(_) | ServerRole::Draining(_) => {
                 attempt.phase = Phase::Draining { offset: None }
             }
-            // The gate is about to open, or the stream: then it goes on. (The link that reads the stream is a client
-            // until it is one; a pause would hold it up, too.)
+            // Wait for the gate and the stream to open. The capture link is an ordinary client until it becomes a
+            // replica, so a pause would block it too.
             ServerRole::Leading(_) | ServerRole::Promoting { .. } => {}
         }
     }
 
-    /// Everything that Redis has executed is in the log, and answered.
+    /// Whether everything that the server has executed is in the log and answered.
     fn is_drained(&self) -> bool {
         let phase = self.leadership.handover.current.as_ref().map(|attempt| attempt.phase);
         match (phase, &self.server.role) {
@@ -387,21 +388,21 @@ impl Node {
         }
         self.step(world, Input::Transfer { target: Some(target) }, &[])?;
         if let Some(reason) = self.refused.take() {
-            self.fail_handover(world, &format!("the transfer was not begun: {reason}"));
+            self.fail_handover(world, &format!("the transfer could not start: {reason}"));
         }
         Ok(())
     }
 
-    /// The core has given it up.
+    /// The core has abandoned the transfer.
     pub(crate) fn transfer_failed<W: World>(&mut self, world: &mut W) {
         self.fail_handover(world, "it did not take over in time");
     }
 
-    /// This node leads on, and so do its clients.
+    /// Ends the attempt. This node stays the leader, and its clients continue.
     fn fail_handover<W: World>(&mut self, world: &mut W, reason: &str) {
         let Some(attempt) = self.leadership.handover.current.take() else { return };
         let text = format!("leadership was not handed over to node {}: {reason}", attempt.target);
-        log::info!("{text}"); // whoever asked for it is told as well
+        log::info!("{text}"); // not a warning, as the requester gets the same text
         self.leadership.handover.failed += 1;
         self.leadership.handover.failed_target = Some(attempt.target);
         self.leadership.handover.next_offer_us = world.now_us() + RETRY_US;
@@ -415,7 +416,7 @@ impl Node {
         answer_all(world, attempt.tickets, Answer::Refused(text + LEADS_ON));
     }
 
-    /// After leadership was lost: tells whoever asked for it how it went, and lets the local Redis follow.
+    /// After leadership is lost, answers the requesters and lets the local server follow.
     fn settle<W: World>(&mut self, world: &mut W) {
         let Some(attempt) = &self.leadership.handover.current else { return };
         let leader = self.raft.leader();

@@ -1,12 +1,12 @@
-//! Servers of several versions in one cluster: which can follow which, and who is to lead then.
+//! The choice of a leader in a cluster whose servers differ in version.
 //!
-//! A leader replicates its commands in the form that its own server gives them. One that a follower's server does not know ends
-//! that server, at each start anew. So a leader that a voter may not be able to follow hands leadership over to one that fewer of
-//! them cannot follow. It does so after it has won and serves: an election is as quick as ever. If there is no such voter it leads
-//! on, and says in one line what that means.
+//! A leader replicates commands in the form that its own server gives them. An unknown command ends a follower's
+//! server, and does so again after each restart. A leader that some voters may be unable to follow therefore hands
+//! over to a voter that more of them can follow. This happens after the leader has begun to serve, so elections are
+//! not delayed. If there is no such voter, the leader stays and logs one warning.
 //!
-//! Each hand-over leaves fewer voters behind than the last, so that they end. Where nodes know different things of each other, the
-//! pause between two of them grows.
+//! Each hand-over leaves fewer voters behind, so the sequence ends. In case nodes hold conflicting facts about each
+//! other, the pause between hand-overs also grows.
 
 use super::backoff::Backoff;
 use crate::consensus::{NodeId, Role};
@@ -14,7 +14,7 @@ use crate::node::frames::Facts;
 use crate::node::server::{Kind, Server};
 use crate::node::{Node, World};
 
-/// Between two looks of a leader.
+/// How often a leader checks the versions.
 const LOOK_US: u64 = 100_000;
 /// Shortest time between two hand-overs for this reason.
 const PAUSE_US: u64 = 5_000_000;
@@ -25,9 +25,9 @@ const PAUSE_US: u64 = 5_000_000;
 /// |---|---|---|
 /// | the same release or a newer one | of the same kind | yes: servers go on executing what older ones replicate |
 /// | an older one | of the same kind | perhaps not: Redis 8.6 replicates `HINCRBYFLOAT` as `HSETEX`, which is unknown below 8.0 |
-/// | Valkey | Redis up to 7.2 | yes: that is what Valkey began as |
+/// | Valkey | Redis up to 7.2 | yes: Valkey is a fork of Redis 7.2 |
 /// | Valkey | Redis since 7.4 | perhaps not: fields of hashes that expire, vector sets |
-/// | Redis | Valkey | perhaps not: each has commands of its own since |
+/// | Redis | Valkey | perhaps not: Valkey has added commands of its own |
 pub fn can_follow(follower: Server, leader: Server) -> bool {
     let release = |server: Server| (server.version[0], server.version[1]);
     match (follower.kind, leader.kind) {
@@ -43,7 +43,7 @@ pub(crate) struct MixedVersions {
     /// When leadership was last offered for this reason.
     offered_us: Option<u64>,
     backoff: Backoff,
-    /// It was said that somebody may not be able to follow.
+    /// The warning about a voter that may be unable to follow has been logged.
     has_warned: bool,
 }
 
@@ -55,7 +55,7 @@ impl Node {
         }
     }
 
-    /// The voters whose servers may not be able to follow that of `leader`. Those of which nothing is known are left out.
+    /// The voters whose servers may be unable to follow the server of `leader`. Unknown servers are left out.
     fn left_behind<W: World>(&self, world: &W, leader: NodeId) -> Vec<(NodeId, Server)> {
         let Some(leading) = self.server_of(world, leader) else { return Vec::new() };
         let voters = self.members().0.iter().filter(|(_, member)| member.voting);
@@ -63,7 +63,7 @@ impl Node {
         known.filter(|(_, server)| !can_follow(*server, leading)).collect()
     }
 
-    /// The voter that is to lead in the place of this node, because others may not be able to follow this one's server.
+    /// The voter that should take over because more voters can follow its server, if there is one.
     pub(super) fn more_compatible_successor<W: World>(&mut self, world: &W) -> Option<NodeId> {
         let now_us = world.now_us();
         if self.raft.role() != Role::Leader || !self.server.role.serves() {

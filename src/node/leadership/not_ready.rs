@@ -1,11 +1,11 @@
-//! A leader that serves nobody, because its own Redis does not get ready: it is loading, far behind, or cannot load what
-//! it is given.
+//! The hand-over by a leader whose server does not become ready: it is loading, far behind, or unable to load its
+//! dataset.
 //!
-//! Elections are won by the longest log, whatever the server beside it does. So such a leader offers its leadership to a
-//! voter that holds everything. Whether that one's server is ready is not known here. If it is not, leadership comes back
-//! after a while; each time it is kept for twice as long, so that servers which all load do so in peace.
+//! Elections consider only the log, so such a node can win one. It then hands over to a voter that holds the whole
+//! log. That voter's server may not be ready either, and leadership comes back. The wait doubles each time, so that
+//! servers which are all loading can finish.
 //!
-//! Unlike a node that stands still this one goes on standing for election: it may hold the only complete log.
+//! Unlike a stalled node, this node keeps campaigning, because it may hold the only complete log.
 
 use super::backoff::Backoff;
 use crate::consensus::{NodeId, PeerProgress, Role};
@@ -14,10 +14,10 @@ use crate::node::{Node, World};
 
 #[derive(Default)]
 pub(crate) struct NotReady {
-    /// This node leads, and has served nobody since.
+    /// Since when this node has led without serving clients.
     since_us: Option<u64>,
     backoff: Backoff,
-    /// Who was given leadership the last time: if it came back, somebody else is asked first.
+    /// The last successor. If leadership comes back, other voters are preferred.
     relieved_by: Option<NodeId>,
 }
 
@@ -32,8 +32,8 @@ impl NotReady {
 }
 
 impl Node {
-    /// The voter that is to lead in the place of this node, if this one has served nobody for too long. While its Redis is
-    /// becoming a master there is none: that is a matter of moments.
+    /// The voter that should take over if this leader has not served for too long. Returns `None` during a promotion,
+    /// which ends within moments.
     pub(super) fn successor_if_not_ready<W: World>(&mut self, world: &W) -> Option<NodeId> {
         let now_us = world.now_us();
         if self.raft.role() != Role::Leader || self.server.role.serves() {

@@ -1,27 +1,28 @@
-//! Notices a disk or a main thread that stands still.
+//! Detects a stalled disk or main thread.
 //!
 //! ```text
 //!   disk:  write 7, 8, 9 handed out | 7 durable |  . . .  nothing for disk-stall-limit  -> stalled
 //!   main:  ping 3 asked             |           |  . . .  no answer for main-stall-limit -> stalled
 //! ```
 //!
-//! A disk that is slow makes progress and is not stalled: what counts is the time since it last finished anything
-//! while something is outstanding. The main thread answers a ping when it takes its messages, once in each turn of
-//! its event loop; a script or KEYS that runs for long lets no turn end.
+//! A slow disk is not stalled: the watchdog measures the time since the disk last made progress while a write is
+//! outstanding. The main thread answers a ping once in each turn of its event loop, so a long script or `KEYS` stalls
+//! it.
 //!
-//! Time in which the raft thread itself did not run (SIGSTOP, a paused machine) proves nothing about the others.
+//! Time in which the raft thread itself did not run (SIGSTOP, a paused machine) is not counted.
 
 use super::backoff::Backoff;
 use crate::consensus::WriteId;
 use crate::node::settings::Settings;
 use std::collections::VecDeque;
 
-/// How often the main thread is asked. It wakes an idle server this often, which costs it nothing to speak of.
+/// How often the main thread is pinged. Waking an idle server at this rate costs almost nothing.
 const PING_PERIOD_US: u64 = 500_000;
-/// A raft thread that was not called for this long was stopped itself: it is woken once a ping period at least.
+/// A gap this long between two checks means that the raft thread itself was stopped, as it wakes at least once per
+/// ping period.
 const OWN_STALL_US: u64 = 2 * PING_PERIOD_US;
 
-/// What stands still.
+/// The parts that are stalled now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stalls {
     pub disk: bool,
@@ -39,18 +40,18 @@ impl Stalls {
 pub(crate) struct Watchdog {
     submitted: WriteId,
     durable: WriteId,
-    /// Writes that are not durable, and their bytes; the sum of these.
+    /// The writes that are not durable yet, with their sizes. `unwritten_bytes` is the sum.
     unwritten: VecDeque<(WriteId, u64)>,
     unwritten_bytes: u64,
     /// See `World::disk_progress`.
     disk_progress: u64,
-    /// When the disk last finished something or showed progress, or was given something after it had nothing to do.
+    /// When the disk last made progress, or received a write while it was idle.
     disk_moved_us: u64,
     asked: u64,
     asked_us: u64,
     answered: u64,
     looked_us: u64,
-    /// For the main thread.
+    /// Stretches the limit for the main thread.
     pub backoff: Backoff,
     pub stalls: Stalls,
     /// Stalls since the start.
@@ -75,24 +76,25 @@ impl Watchdog {
         self.unwritten_bytes -= self.unwritten.drain(..written).map(|(_, bytes)| bytes).sum::<u64>();
     }
 
-    /// The disk has got on with a long write, if `progress` has changed.
+    /// Records progress within a long write, if `progress` has changed.
     pub fn disk_progressed(&mut self, progress: u64, now_us: u64) {
         if std::mem::replace(&mut self.disk_progress, progress) != progress {
             self.disk_moved_us = now_us;
         }
     }
 
-    /// What was handed out and is not durable yet: it is all in memory.
+    /// The submitted bytes that are not durable yet, and therefore occupy memory.
     pub fn unwritten_bytes(&self) -> u64 {
         self.unwritten_bytes
     }
 
-    /// Something was handed out and is not durable yet.
+    /// Whether a submitted write is not durable yet.
     pub fn disk_is_busy(&self) -> bool {
         self.durable < self.submitted
     }
 
-    /// Looks at everything; `answered`: the last ping that the main thread has answered. True: `stalls` has changed.
+    /// Updates `stalls`, and returns whether it changed. `answered` is the last ping that the main thread has
+    /// answered.
     pub fn look(&mut self, now_us: u64, answered: u64, settings: &Settings) -> bool {
         let own_us = now_us.saturating_sub(self.looked_us);
         if own_us > OWN_STALL_US {
@@ -101,7 +103,7 @@ impl Watchdog {
         }
         self.looked_us = now_us;
         self.answered = answered;
-        // The node that was here before, in the same process, has asked as well.
+        // An earlier node in this process may have sent pings too.
         self.asked = self.asked.max(answered);
         let since = |at_us: u64| now_us.saturating_sub(at_us);
         let over = |idle_us: u64, limit_ms: u64| limit_ms > 0 && idle_us >= limit_ms.saturating_mul(1000);
@@ -125,7 +127,7 @@ impl Watchdog {
         })
     }
 
-    /// The main thread takes its messages; it may have begun something long a moment ago.
+    /// Whether the main thread is responsive. A command that it has only just begun is not noticed.
     pub fn main_answers(&self, now_us: u64) -> bool {
         self.answered == self.asked || now_us.saturating_sub(self.asked_us) < PING_PERIOD_US
     }

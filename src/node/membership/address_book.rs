@@ -1,10 +1,10 @@
-//! Where peers say that they are, when the log says something else: they were made members while this node was down,
-//! they are only joining, or they have moved.
+//! The addresses of peers that the log lacks or has wrong. Such a peer is joining, joined while this node was down,
+//! or has moved.
 //!
-//! Frames travel only on a link that their sender has dialled. A leader that came later than the end of this node's log
-//! would never get an answer, and without an answer it sends no entries: so whoever has dialled a peer first says where
-//! it can be dialled itself. Its place in the cluster is decided by the log alone; the leader puts an address that has
-//! changed there.
+//! A frame travels only on a link that its sender has dialled. This node could therefore not answer a leader that its
+//! log does not name yet, and a leader sends no entries without an answer. So a node announces its addresses to each
+//! peer that it dials. An announcement does not change the membership, but the leader writes a member's new addresses
+//! to the log.
 
 use super::history::History;
 use crate::consensus::{Index, NodeId};
@@ -12,19 +12,19 @@ use crate::node::address::Addresses;
 use crate::node::members::Members;
 use std::collections::BTreeMap;
 
-/// Most callers that are kept; more than can join while one node is away.
+/// The limit on announcements from non-members. It exceeds the number of nodes that can join while one is away.
 const MAX_ANNOUNCEMENTS: usize = 32;
 
-/// What a caller said of itself.
+/// The addresses that a peer has announced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Announcement {
     pub addresses: Addresses,
-    /// The leader has said why this address is not taken over.
+    /// The leader has logged why it does not accept these addresses.
     pub refused: bool,
 }
 
 impl Announcement {
-    /// What is committed says the same, and nothing behind it says otherwise: that is where the member is dialled.
+    /// Whether the committed membership holds these addresses, and no later one holds others.
     fn is_known_to(&self, log: &[(Index, Members)], id: NodeId) -> bool {
         let mut places = log.iter().map(|(_, members)| members.0.get(&id));
         places.next().flatten().is_some_and(|member| member.is_at(&self.addresses))
@@ -32,7 +32,7 @@ impl Announcement {
     }
 }
 
-/// Kept until the log says the same, or something newer; or until this node restarts.
+/// An announcement is kept until the log agrees with it, a newer one replaces it, or this node restarts.
 #[derive(Default)]
 pub(crate) struct AddressBook {
     announced: BTreeMap<NodeId, Announcement>,
@@ -41,7 +41,7 @@ pub(crate) struct AddressBook {
 }
 
 impl AddressBook {
-    /// True: there is something new. `log`: the members of the last committed change, and of those after it.
+    /// Records an announcement, and returns whether the book changed. `log` is [`History::current`].
     pub fn heard(&mut self, id: NodeId, addresses: Addresses, log: &[(Index, Members)]) -> bool {
         let announced = Announcement { addresses, refused: false };
         if announced.is_known_to(log, id) {
@@ -67,14 +67,14 @@ impl AddressBook {
         self.invited.retain(|id, _| !present.0.contains_key(id) && !removed(*id));
     }
 
-    /// A change was committed: who is where the log says, or is not a member any more, need not be remembered; and the
-    /// address that kept another from being taken over may be free. `log`: as for `heard`.
+    /// Drops the announcements of removed nodes and those that `log` agrees with. Refused ones get another chance,
+    /// because the conflicting address may be free now.
     fn agree(&mut self, log: &[(Index, Members)], removed: impl Fn(NodeId) -> bool) {
         self.announced.retain(|id, announced| !announced.is_known_to(log, *id) && !removed(*id));
         self.announced.values_mut().for_each(|announced| announced.refused = false);
     }
 
-    /// A member that says that it is elsewhere, and was not refused that.
+    /// A member whose announcement differs from the log and has not been refused.
     pub fn moved(&self, members: &Members) -> Option<(NodeId, &Announcement)> {
         let elsewhere = |(id, announced): &(NodeId, &Announcement)| {
             !announced.refused && members.0.get(id).is_some_and(|member| !member.is_at(&announced.addresses))
@@ -82,7 +82,7 @@ impl AddressBook {
         self.iter().find(elsewhere)
     }
 
-    /// Its address cannot be taken over.
+    /// Marks the announcement of node `id` as refused.
     pub fn refuse(&mut self, id: NodeId) {
         if let Some(announced) = self.announced.get_mut(&id) {
             announced.refused = true;
@@ -104,7 +104,7 @@ mod tests {
         Member { voting: true, address, peer_address: peer_address.into(), in_memory: false }
     }
 
-    /// What the log says of node `id`, committed first: that it is at these places, or nothing.
+    /// A history that has node `id` at these addresses, or not at all. The first membership is the committed one.
     fn log(id: NodeId, places: &[Option<&str>]) -> Vec<(Index, Members)> {
         let members = |place: &Option<&str>| Members(place.iter().map(|place| (id, member(place))).collect());
         places.iter().zip(1..).map(|(place, index)| (index, members(place))).collect()

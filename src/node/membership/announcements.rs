@@ -1,10 +1,10 @@
-//! Peers that do not know where this node is, or where another one is, are told again.
+//! Sending, repeating and relaying the announcements of addresses.
 //!
-//! A node says where it is when a link is up ([`super::notices`]). That can be too early: a joiner still reads old
-//! memberships, or takes a snapshot that is older than what it was told. It can come too late, after something newer.
-//! And it can reach the wrong one: a node that has moved while another was made leader cannot dial that one. So
-//! whoever is not heard for an election timeout is told again, and who hears of a member that the log has elsewhere
-//! passes that on: to its leader, or to all while there is none. What was told wrongly is put right in the same way.
+//! A node announces its addresses when a link comes up, but that is not always enough. A joiner may still be reading
+//! old memberships or an old snapshot. An announcement may arrive after a newer one. A node that has moved may be
+//! unable to dial a new leader. Therefore a peer that has been silent for an election timeout is sent our addresses
+//! again. A node that learns new addresses of a member relays them to the leader, or to all peers while there is
+//! none. The same two rules correct wrong addresses.
 
 use crate::consensus::{NodeId, Role};
 use crate::node::address::Addresses;
@@ -24,7 +24,7 @@ impl Node {
         }
     }
 
-    /// To a leader those that do not answer; to others everybody, as long as no leader is heard.
+    /// On a leader, the peers that do not answer. On any other node, all peers while no leader is heard.
     fn silent_peers(&self, now_us: u64, timeout_us: u64) -> Vec<NodeId> {
         if self.raft.role() == Role::Leader {
             let silent =
@@ -47,7 +47,7 @@ impl Node {
         self.peers.notify(world, peer, &MembershipFrame::MyAddress(addresses));
     }
 
-    /// `id` says where it is, or another node says it of `id`.
+    /// Handles the addresses of node `id`, which `from` has announced or relayed.
     pub(super) fn on_announcement<W: World>(
         &mut self,
         world: &mut W,
@@ -56,7 +56,8 @@ impl Node {
         addresses: Addresses,
     ) {
         let is_member = self.membership.history.at(self.committed).0.contains_key(&id);
-        // After a restart nothing is known to be committed yet, and members may need each other to get on.
+        // Use the latest membership: nothing is known to be committed after a restart, and members may need each
+        // other to make progress.
         let in_log = self.members().0.get(&id);
         let is_elsewhere = in_log.is_some_and(|member| !member.is_at(&addresses));
         if id == from && is_elsewhere {
@@ -72,7 +73,7 @@ impl Node {
         }
     }
 
-    /// To the leader; while there is none, to all: those that have moved may need each other's votes.
+    /// Relays to the leader. Without one it relays to all peers, because moved nodes may need each other's votes.
     fn relay_announcement<W: World>(&self, world: &mut W, id: NodeId, addresses: Addresses) {
         let notice = MembershipFrame::AddressOf { id, addresses };
         match self.raft.leader() {
@@ -87,7 +88,7 @@ impl Node {
         }
     }
 
-    /// Node `from` has heard that the member `id` is elsewhere than the log says.
+    /// Node `from` reports that member `id` is not at the addresses in the log.
     pub(super) fn on_relayed_announcement<W: World>(
         &mut self,
         world: &mut W,

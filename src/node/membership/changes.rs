@@ -1,8 +1,7 @@
 //! Changes of the membership: one at a time, queued while another is under way (dissertation 4.1).
 //!
-//! One node joins, gets its vote, moves to another address, or goes with each entry, so that any majority before shares a
-//! node with any majority after. The core takes the next only when the last is committed, and none before an entry of
-//! the leader's own term is.
+//! Each entry adds, promotes, moves or removes one node, so any majority before it overlaps any majority after it.
+//! The core accepts a change only when the previous one and an entry of the leader's own term are committed.
 
 use super::moves::Move;
 use super::ClusterMembership;
@@ -16,11 +15,11 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::fmt;
 
-/// Most changes that wait; one more is refused.
+/// The most changes that can wait. Further ones are refused.
 const MAX_QUEUED: usize = 64;
 
 pub(crate) enum Change {
-    /// Until `patience_until_us` it may wait for the node whose place it takes to be down.
+    /// Adds a learner. If it replaces a member, it waits until `wait_until_us` for that member to be down.
     Add {
         ticket: Ticket,
         id: NodeId,
@@ -31,7 +30,7 @@ pub(crate) enum Change {
         id: NodeId,
     },
     Remove(Removal),
-    /// One, or several that have gone to each other's places.
+    /// Moves one member, or several that have taken each other's addresses.
     Move(Vec<Move>),
 }
 
@@ -54,20 +53,20 @@ impl fmt::Display for Change {
     }
 }
 
-/// A node is to go.
+/// A request to remove a node.
 pub(crate) struct Removal {
     pub id: NodeId,
     pub asked_by: AskedBy,
-    /// Until then it may wait for the voters that it needs.
+    /// Until when the removal may wait for the remaining voters to be up.
     pub wait_until_us: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AskedBy {
     Administrator(Ticket),
-    /// The node that takes its place, which is added next.
+    /// The node that replaces it, which is added next.
     Successor(Ticket),
-    /// The node itself, which was told so while it led.
+    /// The node itself, which received the request while it was the leader.
     Itself,
 }
 
@@ -75,7 +74,7 @@ pub(crate) enum AskedBy {
 struct InFlight {
     index: u64,
     id: NodeId,
-    /// Who is answered, and whether with an invitation.
+    /// The request to answer, and whether the answer is an invitation.
     waiting: Option<(Ticket, bool)>,
 }
 
@@ -83,22 +82,22 @@ struct InFlight {
 pub(crate) struct Changes {
     queue: VecDeque<Change>,
     in_flight: Option<InFlight>,
-    /// Another member has this node's own new address: said once.
+    /// The conflict between this node's new address and another member's has been logged.
     pub(super) own_address_refused: bool,
 }
 
 impl Changes {
-    /// One more may wait.
+    /// Whether another change can be queued.
     pub fn have_room(&self) -> bool {
         self.queue.len() < MAX_QUEUED
     }
 
-    /// None waits, and none is under way.
+    /// Whether no change is queued or in flight.
     pub fn are_idle(&self) -> bool {
         self.queue.is_empty() && self.in_flight.is_none()
     }
 
-    /// A learner that is to go is not given a vote first, and one promotion waits at a time.
+    /// Whether a promotion of `id` can be queued now. A learner that is being removed is not promoted first.
     pub fn may_promote(&self, id: NodeId) -> bool {
         let waits =
             self.queue.iter().any(|change| matches!(change, Change::Promote { id: other } if *other == id));
@@ -109,27 +108,27 @@ impl Changes {
         self.queue.push_back(change);
     }
 
-    /// A learner that is to go is not given a vote first.
+    /// Drops the queued promotion of a learner that is being removed.
     pub fn keep_from_voting(&mut self, id: NodeId) {
         self.queue.retain(|change| !matches!(change, Change::Promote { id: other } if *other == id));
     }
 
-    /// The node is on its way out already.
+    /// Whether the removal of `id` is queued.
     pub fn lets_go(&self, id: NodeId) -> bool {
         self.queue.iter().any(|change| matches!(change, Change::Remove(removal) if removal.id == id))
     }
 }
 
-/// What is to become of a change whose turn has come.
+/// The action for the change at the head of the queue.
 enum Next {
     Propose(Members),
-    /// There is nothing to be done any more.
+    /// The change is no longer needed.
     Done,
-    /// The learner is a member, and does not know.
+    /// The learner is a member already, but has not received its invitation.
     Invite(NodeId),
-    /// Not now.
+    /// Try again in a later turn.
     Wait,
-    /// This node goes first: its log was in memory, and another one comes from its address.
+    /// Remove this member first: its log was in memory, and the joiner has its address.
     Replace(NodeId),
     Refuse(String),
 }
@@ -151,8 +150,8 @@ impl ClusterMembership {
             .map(|(other, _)| *other)
     }
 
-    /// The member that had its log in memory at an address of a node that joins: its process has ended, and with it what it
-    /// had promised. The other address may have changed with the new process.
+    /// The in-memory member that shares an address with `joiner`. Its process has ended, and its log is lost. One
+    /// address is enough, as the other may have changed with the restart.
     fn former(&self, joiner: &Member) -> Option<NodeId> {
         let same = |member: &Member| member.in_memory && member.addresses().overlap(&joiner.addresses());
         let mut members = self.history.latest().0.iter().filter(|(id, _)| **id != self.own_id);
@@ -176,13 +175,13 @@ impl ClusterMembership {
 }
 
 impl Node {
-    /// A node asks to become a learner; `id` 0: it is given one.
+    /// Adds a node as a learner. With `id` 0 this node chooses the id.
     pub fn on_add_node<W: World>(&mut self, world: &mut W, ticket: Ticket, id: NodeId, addresses: Addresses) {
         let member = Member::learner(addresses, false);
         self.on_add_member(world, ticket, id, member);
     }
 
-    /// The same of a node whose log is in memory. Where a member of that kind was, it takes its place.
+    /// Adds a learner whose log is in memory. It replaces any in-memory member at its address.
     pub fn on_add_in_memory<W: World>(&mut self, world: &mut W, ticket: Ticket, addresses: Addresses) {
         let member = Member::learner(addresses, true);
         self.on_add_member(world, ticket, 0, member);
@@ -196,7 +195,7 @@ impl Node {
         let again = id != 0 && self.members().0.get(&id) == Some(&member);
         let refusal = match () {
             _ if !self.membership.changes.have_room() => Some(too_many()),
-            _ if again => None, // it has not got its invitation, and asks once more
+            _ if again => None, // the joiner missed its invitation and asks again
             _ => self.membership.used_before(id),
         };
         match refusal {
@@ -208,9 +207,9 @@ impl Node {
         }
     }
 
-    /// The learner with these very addresses that never took an entry: its invitation was lost on the way.
+    /// The learner at exactly these addresses that never acknowledged an entry, because its invitation was lost.
     fn invited_before(&self, id: NodeId, joiner: &Member) -> Option<NodeId> {
-        // In another process, and with another memory, it is another node.
+        // A restarted in-memory node is a new node.
         if joiner.in_memory {
             return None;
         }
@@ -233,6 +232,8 @@ impl Node {
 
     /// Proposes the next change once the one before is committed.
     pub(crate) fn pump_changes<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+        // `in_flight` is a second line of defence that no test can reach: the core also refuses a second change,
+        // which is then queued again.
         let waits = self.membership.changes.in_flight.is_some() || self.leadership.handover.holds_clients();
         if waits || !self.raft.own_term_committed() {
             return Ok(());
@@ -302,7 +303,7 @@ impl Node {
                 members.0.insert(*id, member.clone());
             }
             Change::Promote { id } => match members.0.get_mut(id).filter(|member| !member.voting) {
-                Some(_) if !self.may_be_up(*id, world.now_us()) => return Next::Done, // the core says so again
+                Some(_) if !self.may_be_up(*id, world.now_us()) => return Next::Done, // the core reports the learner again
                 Some(member) => member.voting = true,
                 None => return Next::Done, // votes already, or is gone
             },
@@ -369,7 +370,7 @@ impl Node {
                 }
                 AskedBy::Itself => self.refuse_removal(world, *id, reason),
             },
-            Change::Promote { .. } | Change::Move(_) => log::warn!("not done yet: {change}: {reason}"),
+            Change::Promote { .. } | Change::Move(_) => log::warn!("postponed: {change}: {reason}"),
         }
     }
 
@@ -395,7 +396,8 @@ impl Node {
         }
     }
 
-    /// Not the leader any more: what waits is sent there, what is under way has an unknown outcome.
+    /// Leadership is lost. Queued requests are redirected to the new leader, and the one in flight has an unknown
+    /// outcome.
     pub(crate) fn changes_lost<W: World>(&mut self, world: &mut W) {
         let elsewhere = self.not_leader();
         for change in self.membership.changes.queue.drain(..) {

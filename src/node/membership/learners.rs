@@ -1,7 +1,7 @@
 //! Learners get a vote when their server has executed the log.
 //!
-//! A complete log is not enough. A server that cannot load a snapshot, or execute a command of the log, serves nobody; and a
-//! voter that is started again and again takes the majority with it. Until then the cluster is as if nobody had joined.
+//! A complete log is not enough. A server that cannot load the snapshot or execute a logged command serves no
+//! clients, and a voter that keeps restarting endangers the majority. A learner has no effect on the majority.
 
 use super::changes::Change;
 use crate::consensus::{Index, NodeId};
@@ -9,28 +9,29 @@ use crate::node::frames::kinds;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
-/// What each learner's server has to reach: the last committed entry when its log was first seen to be complete.
+/// The entry that each learner's server must reach: the commit index at the time its log first caught up.
 #[derive(Default)]
 pub(crate) struct Learners {
     goals: BTreeMap<NodeId, Index>,
 }
 
 impl Learners {
-    /// Leadership is lost: another leader has its own view.
+    /// Drops all goals when leadership is lost. The next leader sets its own.
     pub fn forget(&mut self) {
         self.goals.clear();
     }
 }
 
 impl Node {
-    /// The core says that a learner's log has caught up; it says so again until the learner votes.
+    /// The core reports that a learner's log has caught up. It repeats this until the learner votes.
     pub(crate) fn learner_ready<W: World>(&mut self, world: &W, id: NodeId) {
         if self.membership.changes.may_promote(id) && self.has_executed(world, id) {
             self.membership.changes.push(Change::Promote { id });
         }
     }
 
-    /// A node of the release before [`kinds::FACTS`] does not tell how far its server is: its log has to do.
+    /// Whether the learner's server has reached its goal. A peer without [`kinds::FACTS`] cannot report that, so its
+    /// log must suffice.
     fn has_executed<W: World>(&mut self, world: &W, id: NodeId) -> bool {
         if world.peer_version(id) < kinds::since(kinds::FACTS) {
             return true;

@@ -68,7 +68,7 @@ impl ClusterMembership {
         self.announce_at_us.min(self.removed.deadline_us()).min(leaving_us)
     }
 
-    /// Where each of them is dialled.
+    /// The peer address of each node that [`Node::dial`] connects to.
     pub fn peer_addresses(&self, committed: Index) -> BTreeMap<NodeId, String> {
         let mut peers = self.address_book.invited.clone();
         peers.extend(self.removed.addresses().map(|(id, address)| (id, address.clone())));
@@ -82,7 +82,7 @@ impl ClusterMembership {
 }
 
 impl Node {
-    /// What a joiner was told of the members; in force until the log says more.
+    /// Sets the members from a joiner's invitation. They apply until the log holds a membership.
     pub fn set_known_members<W: World>(&mut self, world: &mut W, members: Members) {
         let address = |(id, member): (&NodeId, &Member)| (*id, member.peer_address.clone());
         self.membership.address_book.invited = members.0.iter().map(address).collect();
@@ -103,17 +103,16 @@ impl Node {
             }
             MembershipFrame::RemoveMe => self.on_remove_me(world, from),
             MembershipFrame::RemoveRefused { reason } => self.membership.leaving_failed(world, &reason),
-            // Whoever runs at the place of a removed node is not meant.
+            // The frame is for a removed node that used to run at this address.
             MembershipFrame::YouWereRemoved { id } if id != self.id => {}
             MembershipFrame::YouWereRemoved { .. } => self.membership.removed.told_by(from),
             MembershipFrame::Facts(facts) => self.on_facts(from, facts),
         }
     }
 
-    /// Dials whoever is a member, was one by the last decided membership, says that it is one, or must be told that it is
-    /// none. The first entries that a joiner is sent hold old memberships, without those who came since, perhaps the
-    /// leader: without a link to it the joiner could not answer, and would be sent no more. So whom it was told of is
-    /// dialled until the log knows it.
+    /// Connects to the current and the last committed members, to peers that have announced themselves, and to
+    /// recently removed nodes. A joiner also dials the members of its invitation until its log names them. Its first
+    /// entries hold old memberships that may lack the leader, which sends no more entries without an answer.
     pub(crate) fn dial<W: World>(&self, world: &mut W) {
         world.set_peers(&self.membership.peer_addresses(self.committed).into_iter().collect::<Vec<_>>());
     }

@@ -5,7 +5,7 @@ use super::ClusterMembership;
 use crate::consensus::NodeId;
 use crate::node::address::Addresses;
 
-/// Where a member says that it is.
+/// The new addresses of a member.
 #[derive(Clone, Debug)]
 pub(crate) struct Move {
     pub id: NodeId,
@@ -13,7 +13,7 @@ pub(crate) struct Move {
 }
 
 impl ClusterMembership {
-    /// Members that are not where the log says, this node included.
+    /// The next change for members, this node included, that are not at the addresses in the log.
     pub(super) fn next_move(&mut self) -> Option<Change> {
         if let Some(one) = self.move_of(self.own_id) {
             let addresses = one.addresses.clone();
@@ -39,7 +39,7 @@ impl ClusterMembership {
         }
     }
 
-    /// Where a member says that it is, if the log says something else.
+    /// The move of member `id`, if its announced addresses differ from those in the log.
     fn move_of(&self, id: NodeId) -> Option<Move> {
         let addresses = match self.address_book.iter().find(|(announced, _)| *announced == id) {
             _ if id == self.own_id => &self.own_addresses,
@@ -50,8 +50,8 @@ impl ClusterMembership {
         is_elsewhere.then(|| Move { id, addresses: addresses.clone() })
     }
 
-    /// Two members cannot have one address: whoever the log has at a place that another says is its own goes to its new one
-    /// with the same entry. `Err`: a member that says it is there as well.
+    /// Completes `first` with the moves of the members whose addresses it takes, so that no two members share an
+    /// address after the entry. The error is a member that also claims one of the addresses.
     fn moves_with(&self, first: Move) -> Result<Vec<Move>, NodeId> {
         let mut moves = vec![first];
         let mut looked_at = 0;

@@ -1,13 +1,12 @@
-//! Taking a node out: when it may be done, and how a leader goes itself.
+//! The removal of a node: when it is allowed, and how a leader removes itself.
 //!
-//! A removal is refused while it would leave the cluster without a majority that can be reached: its entry could never be
-//! committed. So there is no way to force one: removing a dead node needs only that the others are up. A voter counts when it
-//! has shown, to this leader, that it holds what the log held a moment ago: one that is silent since an earlier
-//! leadership, is being sent a snapshot, or has a full disk, would hold up every commit from then on.
+//! A removal is refused if it would leave no reachable majority, because its entry could never be committed. There is
+//! no way to force one; removing a dead node only needs the others to be up. A voter counts as up once it has shown
+//! this leader that its log is recent. A voter that has been silent since an earlier leadership, is receiving a
+//! snapshot, or has a full disk would block every later commit.
 //!
-//! **A leader hands over first**, in the planned way that no client notices, and then asks its successor to be removed,
-//! like any follower. The other way, to commit its own removal while it leads and to stop then, was not taken: between
-//! that commit and the successor's first one whoever was held would be closed with an unknown outcome.
+//! **A leader hands over first**, which clients do not notice, and then asks its successor to remove it. If it
+//! committed its own removal and stopped, the clients held at that moment would be closed with an unknown outcome.
 
 use super::changes::{too_many, AskedBy, Change, Removal};
 use super::ClusterMembership;
@@ -16,10 +15,10 @@ use crate::node::bridge::{Answer, Ticket};
 use crate::node::frames::MembershipFrame;
 use crate::node::{Node, World};
 
-/// A successor that has not taken this node out for this long after it was asked to hand over.
+/// How long a leaving leader waits for earlier changes, and then again for its successor to remove it.
 const LEAVING_US: u64 = 4_000_000;
 
-/// Why a node cannot go.
+/// Why a node cannot be removed.
 pub(crate) struct Obstacle {
     pub reason: String,
     /// Waiting does not help.
@@ -29,22 +28,22 @@ pub(crate) struct Obstacle {
 /// How likely a voter is to acknowledge the next entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
-    /// Its process is not there.
+    /// The voter's process is not running.
     Gone,
-    /// It has not been heard for a moment, or not yet, or lacks what others have: that may change.
+    /// The voter has not been heard recently, or lacks entries. That may change soon.
     Behind,
     Up,
 }
 
-/// This node, which leads or has led, was told to remove itself.
+/// The state of a leader, or former leader, that was asked to remove itself.
 pub(crate) struct Leaving {
     tickets: Vec<Ticket>,
     until_us: u64,
     /// As for any [`Removal`].
     wait_until_us: u64,
-    /// Leadership is being handed over, or is gone. Before, changes that were asked for earlier are waited for.
+    /// The hand-over has begun or finished. Until then this node waits for earlier changes.
     begun: bool,
-    /// When the new leader is asked again; `None`: it was not asked yet.
+    /// When `RemoveMe` is repeated; `None` before it was first sent.
     ask_again_us: Option<u64>,
 }
 
@@ -63,7 +62,7 @@ impl ClusterMembership {
         }
     }
 
-    /// This node is out.
+    /// Answers the requests for this node's removal, which is now committed.
     pub fn has_left<W: World>(&mut self, world: &mut W) {
         for ticket in self.leaving.take().into_iter().flat_map(|leaving| leaving.tickets) {
             world.bridge().answer(ticket, Answer::Ok);
@@ -106,12 +105,12 @@ impl Node {
         self.membership.changes.push(Change::Remove(Removal { id, asked_by, wait_until_us }));
     }
 
-    /// How long a change may wait for what others are about to show.
+    /// Until when a change that is requested now may wait for other nodes to respond.
     pub(super) fn wait_until_us(&self, now_us: u64) -> u64 {
         now_us + self.settings.server_patience_us()
     }
 
-    /// Whether the members without `id` can go on: a majority of their voters is up, and of the present ones.
+    /// Checks that a majority of the voters is up, both with and without `id`.
     pub(super) fn check_removal(&self, id: NodeId, now_us: u64) -> Result<(), Obstacle> {
         let voters: Vec<NodeId> = self.members().membership().voters.into_iter().collect();
         let left: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != id).collect();
@@ -138,15 +137,15 @@ impl Node {
         Err(Obstacle { reason, lasting: !suffices(Health::Behind) })
     }
 
-    /// Whether a node was heard a moment ago, and its process has not ended since. One that could not be heard yet, for this
-    /// leadership is as young as that, may be.
+    /// Whether a node was heard recently and its process has not ended since. Right after an election, a node that
+    /// has had no time to answer counts too.
     pub(crate) fn may_be_up(&self, id: NodeId, now_us: u64) -> bool {
         self.raft.progress().any(|(peer, progress)| peer == id && self.is_reachable(&progress, now_us))
     }
 
     fn health(&self, voter: NodeId, now_us: u64) -> Health {
         let progress = self.raft.progress().find(|(peer, _)| *peer == voter).map(|(_, progress)| progress);
-        // An election timeout: a commit that takes longer holds up clients for longer than the loss of a leader does.
+        // The limit is one election timeout: a slower commit would delay clients more than the loss of a leader does.
         let current_since_us = now_us.saturating_sub(self.settings.election_timeout_ms * 1000);
         let is_current =
             |progress: &PeerProgress| progress.current_us.is_some_and(|at| at >= current_since_us);
@@ -158,7 +157,7 @@ impl Node {
         }
     }
 
-    /// The leader itself is to go.
+    /// Records a request to remove this leader itself.
     fn want_to_leave(&mut self, ticket: Ticket, now_us: u64) {
         let until_us = now_us + LEAVING_US;
         let wait_until_us = self.wait_until_us(now_us);
@@ -167,14 +166,15 @@ impl Node {
         self.membership.leaving.get_or_insert(leaving).tickets.push(ticket);
     }
 
-    /// Hands over, and asks whoever leads then to take this node out.
+    /// Hands over, and asks the new leader to remove this node.
     pub(crate) fn pump_leaving<W: World>(&mut self, world: &mut W) {
         let Some(Leaving { until_us, wait_until_us, begun, .. }) = self.membership.leaving else { return };
         let now_us = world.now_us();
         if now_us >= until_us {
             let reason = match begun {
                 true => {
-                    "leadership was handed over, but the new leader has not removed this node in time: ask it"
+                    "leadership was handed over, but the new leader has not removed this node in time: \
+                     repeat the command there"
                 }
                 false => "other changes of the membership take too long: try again later",
             };
@@ -200,11 +200,11 @@ impl Node {
             return;
         }
         let Some(leaving) = &mut self.membership.leaving else { return };
-        leaving.begun = true; // however it came about
+        leaving.begun = true; // even if leadership was lost in another way
         if leaving.ask_again_us.is_some_and(|at| now_us < at) {
             return;
         }
-        // Without a leader there is nothing to be woken for: it is asked as soon as there is one.
+        // No timer is needed without a leader: the turn that learns of one asks it.
         let leader = self.raft.leader();
         leaving.ask_again_us = leader.map(|_| now_us + self.settings.request_timeout_ms * 1000);
         if let Some(leader) = leader {
@@ -223,7 +223,7 @@ impl Node {
         Ok(())
     }
 
-    /// A member asks to be taken out; it repeats that.
+    /// A member asks to be removed. It repeats the request, so duplicates are ignored.
     pub(super) fn on_remove_me<W: World>(&mut self, world: &mut W, from: NodeId) {
         let leads = self.raft.role() == Role::Leader && self.members().0.contains_key(&from);
         if !leads || self.membership.changes.lets_go(from) {

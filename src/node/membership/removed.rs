@@ -1,9 +1,8 @@
-//! Nodes that were taken out: how they learn of it, and how others keep them from disturbing.
+//! Removed nodes: how they learn of their removal, and how members keep them from interfering.
 //!
-//! The entry that removes a node is sent to it, too, but it may be down, or cut off, when that is committed. So every
-//! node that knows of it says farewell: at once, and again to a removed node that calls later. Ids are used once, so a
-//! committed membership without a node that was in one before is the last word on it. Nothing else that a removed node
-//! sends is looked at.
+//! A node may be down or cut off when its removal is committed. So every member sends it `YouWereRemoved`, both at
+//! once and whenever the node makes contact later. A committed removal is final, because ids are never reused. Frames
+//! of a removed node have no other effect.
 
 use crate::consensus::NodeId;
 use crate::node::address::Addresses;
@@ -13,9 +12,9 @@ use crate::node::server::role::ServerRole;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
-/// How long a node that was taken out is still dialled, so that it can be told.
+/// How long a removed node is still dialled, so that it can be told.
 const DIAL_REMOVED_US: u64 = 10_000_000;
-/// Most of them at once.
+/// The most removed nodes that are dialled at once.
 const MAX_DIALLED: usize = 32;
 
 struct RemovedNode {
@@ -26,9 +25,9 @@ struct RemovedNode {
 #[derive(Default)]
 pub(crate) struct RemovedNodes {
     others: BTreeMap<NodeId, RemovedNode>,
-    /// This node is no member any more.
+    /// This node has been removed.
     own: bool,
-    /// Frames of removed nodes that were not looked at.
+    /// The number of ignored frames from removed nodes.
     pub refused_frames: u64,
 }
 
@@ -41,7 +40,7 @@ impl RemovedNodes {
     /// Node `from` reports that this node was removed.
     pub fn told_by(&mut self, from: NodeId) {
         if !self.own {
-            log::warn!("node {from} says that this node is no member any more");
+            log::warn!("node {from} reports that this node was removed");
         }
         self.own = true;
     }
@@ -56,17 +55,17 @@ impl RemovedNodes {
 }
 
 impl Node {
-    /// Whether a committed membership has taken this node out. It never comes back under this id.
+    /// Whether the removal of node `id` is committed.
     pub(crate) fn was_removed(&self, id: NodeId) -> bool {
         self.membership.history.was_removed(id, self.committed)
     }
 
-    /// This node was taken out, and its Redis is at rest: it may be put away.
+    /// Whether this node has been removed and its server no longer leads, so that it can retire.
     pub fn is_removed(&self) -> bool {
         self.membership.removed.own && matches!(self.server.role, ServerRole::Following(_))
     }
 
-    /// Entries after `before` were committed: perhaps some of them took nodes out.
+    /// Handles the memberships among the newly committed entries after `before`.
     pub(crate) fn members_committed<W: World>(&mut self, world: &mut W, before: u64) {
         let is_news = |(index, _): &(u64, Members)| *index > before && *index <= self.committed;
         if !self.membership.history.entries.iter().any(is_news) {
@@ -82,7 +81,7 @@ impl Node {
             .map(|(id, member)| (*id, member.peer_address.clone()))
             .collect();
         for (id, peer_address) in left {
-            log::info!("node {id} is no member any more");
+            log::info!("node {id} is no longer a member");
             self.tell_removed(world, id, peer_address);
         }
         self.membership.address_book.committed(&self.membership.history, self.committed);
@@ -90,7 +89,7 @@ impl Node {
         self.report_now(world);
     }
 
-    /// A removed node is told, now and as long as it is dialled.
+    /// Tells a node of its removal, and keeps dialling it for a while.
     fn tell_removed<W: World>(&mut self, world: &mut W, id: NodeId, peer_address: String) {
         let others = &mut self.membership.removed.others;
         if others.len() < MAX_DIALLED || others.contains_key(&id) {
@@ -107,7 +106,7 @@ impl Node {
         }
     }
 
-    /// A frame of a removed node came. It is answered, and not looked at further.
+    /// Answers any frame of a removed node with `YouWereRemoved`.
     pub(crate) fn on_frame_of_removed<W: World>(
         &mut self,
         world: &mut W,
@@ -119,7 +118,7 @@ impl Node {
             Some(Frame::Membership(MembershipFrame::MyAddress(Addresses {
                 peers: peer_address, ..
             }))) => {
-                log::info!("node {from} calls from {peer_address}, and is no member any more");
+                log::info!("node {from} connects from {peer_address}, but is no longer a member");
                 self.tell_removed(world, from, peer_address);
                 self.dial(world);
             }
@@ -128,7 +127,8 @@ impl Node {
         self.reports.touch();
     }
 
-    /// The last words of a removed node: whoever waits for it is answered. The dataset and the log are the caller's.
+    /// Answers all waiting requests of this removed node and closes its links. The caller disposes of the dataset and
+    /// the log.
     pub fn retire<W: World>(&mut self, world: &mut W) {
         assert!(self.is_removed(), "a member does not retire");
         self.membership.has_left(world);
@@ -137,7 +137,7 @@ impl Node {
         world.set_peers(&[]);
     }
 
-    /// Where clients of this node are sent once it is no member any more.
+    /// The address to which clients are redirected after this node's removal.
     pub fn where_to_go(&self) -> Option<String> {
         let others = || self.members().0.iter().filter(|(id, member)| **id != self.id && member.voting);
         let leader = others().find(|(id, _)| self.raft.leader() == Some(**id));

@@ -1,6 +1,7 @@
 //! Two dialects of version 1 of the peer protocol.
 //!
-//! The first releases changed the form of their notices and kept the version, so that the handshake cannot tell them apart:
+//! The first two releases differ in the form of their notices ([`MembershipFrame`]) but share a version, so the
+//! handshake cannot tell them apart:
 //!
 //! | notice | plain (commit 1903a46) | ended (commit 7d78648, and all later versions) |
 //! |---|---|---|
@@ -9,9 +10,9 @@
 //! | `YOU_WERE_REMOVED` | empty | id, `\n` |
 //! | `ADDRESS_OF`, and `MISSING` of consensus | not known | as today |
 //!
-//! A peer of version 1 shows its dialect by the first notice that it sends, which is `MY_ADDRESS`, as soon as it has a link. Until then
-//! it is sent no `MY_ADDRESS`; what cannot wait is sent in both forms, of which it drops one, with a line in its log. Who has once
-//! ended a notice ends them all: one without an end is spoiled then.
+//! A version 1 peer reveals its dialect with its first notice, `MY_ADDRESS`, which it sends when its link comes up.
+//! This node delays its own `MY_ADDRESS` until then. Urgent notices are sent in both forms, and the peer logs and
+//! drops one of them. Once a peer has sent a terminated notice, an unterminated one from it counts as damaged.
 
 use super::Peers;
 use crate::consensus::NodeId;
@@ -28,7 +29,7 @@ pub(crate) enum Dialect {
     Ended,
 }
 
-/// Those of peers that speak version 1, as far as they are known.
+/// The known dialects of the peers that speak version 1.
 #[derive(Default)]
 pub(crate) struct Dialects(BTreeMap<NodeId, Dialect>);
 
@@ -49,7 +50,7 @@ pub(crate) fn from_plain(own: NodeId, kind: u8, header: &[u8]) -> Vec<u8> {
     }
 }
 
-/// A notice in the plain dialect; `None`: there it does not exist.
+/// Converts a notice to the plain dialect. Returns `None` if that dialect lacks this kind.
 fn to_plain(kind: u8, header: &[u8]) -> Option<Vec<u8>> {
     match kind {
         MY_ADDRESS | REMOVE_ME | REMOVE_REFUSED => header.strip_suffix(END.as_bytes()).map(<[u8]>::to_vec),
@@ -85,14 +86,14 @@ impl Peers {
         self.dialects.0.get(&to) != Some(&Dialect::Plain)
     }
 
-    /// `peer` speaks version 1 and has not shown yet in which dialect.
+    /// Whether `peer` speaks version 1 and has not revealed its dialect yet.
     pub fn has_unknown_dialect<W: World>(&self, world: &W, peer: NodeId) -> bool {
         world.peer_version(peer) == FIRST_VERSION && !self.dialects.0.contains_key(&peer)
     }
 }
 
 impl Node {
-    /// Learns the dialect of `from` by what it sends, and gives the header of the frame in the form of today.
+    /// Learns the dialect of `from` from a frame, and returns the header in the current form.
     pub(crate) fn in_todays_form<'h, W: World>(
         &mut self,
         world: &mut W,

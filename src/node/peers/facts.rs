@@ -1,10 +1,9 @@
-//! Facts that nodes tell each other about themselves: the server and the module that they run, how far the server has
-//! executed the log, and why it cannot work, if so.
+//! The exchange of [`Facts`] between nodes.
 //!
-//! Each peer is sent them when a link to it comes up, and when one of them changes. `applied` changes all the time: it goes
-//! to the leader alone, while this node is a learner, which votes when its server has executed the log. A leader is sent it
-//! again every now and then, as a frame may be lost. Nodes that speak version 1 of the protocol do not know these frames,
-//! and are not sent any.
+//! A node sends its facts to a peer when the link comes up and whenever one of them changes. The exception is
+//! `applied`, which changes constantly. Only a learner reports its changes, and only to the leader, which needs them
+//! for the promotion. The learner repeats the report, as frames can be lost. Peers of protocol version 1 are sent no
+//! facts.
 
 use super::Peers;
 use crate::consensus::{Index, NodeId};
@@ -12,18 +11,18 @@ use crate::node::frames::{Facts, MembershipFrame};
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
-/// Shortest time between two frames that tell a leader of a learner's progress, and the longest.
+/// The shortest and the longest time between two progress reports of a learner.
 const PROGRESS_US: u64 = 50_000;
 const REPEAT_US: u64 = 1_000_000;
 
-/// The newest that each peer has said, and what this node has told of itself.
+/// The latest facts of each peer, and those that this node last sent.
 #[derive(Default)]
 pub(crate) struct PeerFacts {
     of_peers: BTreeMap<NodeId, Facts>,
 
     told_trouble: String,
     told_abstains: bool,
-    /// As a learner: which leader was told of which entry, when, and when it is to be told again.
+    /// A learner's last progress report: the leader and the index, then its time and the time of the next one.
     told_progress: Option<(NodeId, Index)>,
     told_us: u64,
     due_us: Option<u64>,
@@ -36,7 +35,7 @@ impl PeerFacts {
 }
 
 impl Peers {
-    /// The newest that `peer` has said of itself; `None`: nothing, as a node of an older release.
+    /// The latest facts of `peer`, or `None` if it has sent none, as with older releases.
     pub fn facts_of(&self, peer: NodeId) -> Option<&Facts> {
         self.facts.of_peers.get(&peer)
     }
@@ -62,7 +61,7 @@ impl Node {
         }
     }
 
-    /// Says to `peer` what this node runs and how far it is.
+    /// Sends this node's facts to `peer`.
     pub(crate) fn send_facts<W: World>(&self, world: &mut W, peer: NodeId) {
         let facts = self.own_facts(world);
         self.peers.notify(world, peer, &MembershipFrame::Facts(facts));

@@ -1,11 +1,11 @@
-//! Which members answer.
+//! Detects members that have stopped answering.
 //!
-//! A connection says nothing of a process that stands still, nor for seconds of a host whose cable is pulled. A leader and its
-//! followers hear each other with each heartbeat; two followers have nothing to say to each other. So a member that was not heard for
-//! half an election timeout is asked something, and one that has not been heard for a whole one, though it was asked, has failed.
-//! That is what `INFO raft` and `CLUSTER` show. Elections do not depend on it.
+//! An open connection proves little: it survives a stopped process, and a pulled cable for several seconds.
+//! Heartbeats cover a leader and its followers, but two followers normally exchange nothing. So a member that is
+//! silent for half an election timeout is probed, and counts as failed if it stays silent for a whole one. `INFO
+//! raft` and `CLUSTER` show the result. Elections do not depend on it.
 //!
-//! The leader's silence matters earlier: while it lasts, clients are not sent there.
+//! A silent leader is noticed sooner, and clients are not redirected to it while the silence lasts.
 
 use crate::consensus::{NodeId, Position};
 use crate::node::frames::{EntryFrame, Frame};
@@ -13,18 +13,18 @@ use crate::node::settings::Settings;
 use crate::node::{bridge, Node, World};
 use std::collections::BTreeMap;
 
-/// The question: an entry that nobody has. Every node answers that it has not got it, those of former releases too.
+/// The probe fetches this entry, which does not exist. Nodes of every release reply to it.
 pub(crate) const NO_ENTRY: Position = Position { index: u64::MAX, term: u64::MAX };
-/// A leader whose heartbeats are more frequent is not silent for less than this.
+/// The shortest silence of a leader that counts, however frequent its heartbeats are.
 const MIN_SILENCE_US: u64 = 100_000;
-/// Shortest time between two looks at all members.
+/// The shortest time between two checks of all members.
 const MIN_LOOK_US: u64 = 10_000;
 
-/// What came of one member.
+/// The signs of life of one member.
 #[derive(Clone, Copy, Debug)]
 struct Signs {
     heard_us: u64,
-    /// The first question since then.
+    /// The time of the first probe since `heard_us`.
     asked_us: Option<u64>,
     has_failed: bool,
 }
@@ -34,15 +34,15 @@ pub(crate) struct FailureDetector {
     members: BTreeMap<NodeId, Signs>,
     look_us: u64,
     leader_is_silent: bool,
-    /// When the leader will have been silent for too long, unless it is heard; `u64::MAX` while it is, or there is none.
+    /// When the leader will count as silent unless it is heard; `u64::MAX` if it is silent already or there is none.
     silence_us: u64,
 }
 
 impl FailureDetector {
-    /// Something has come from `member`.
+    /// Records a frame from `member`.
     pub fn heard(&mut self, member: NodeId, now_us: u64) {
         if let Some(signs) = self.members.get_mut(&member) {
-            // Whether it has failed is looked at later: others are told then.
+            // `has_failed` changes at the next check, which also publishes it.
             (signs.heard_us, signs.asked_us) = (now_us, None);
         }
     }
@@ -51,7 +51,7 @@ impl FailureDetector {
         self.members.get(&member).is_some_and(|signs| signs.has_failed)
     }
 
-    /// A leader is known, and was not heard for longer than it leaves between two heartbeats.
+    /// Whether a leader is known and its heartbeats are overdue.
     pub fn leader_is_silent(&self) -> bool {
         self.leader_is_silent
     }
@@ -60,7 +60,7 @@ impl FailureDetector {
         self.look_us.min(self.silence_us)
     }
 
-    /// Looks at all `members`. Returns those that are to be asked, and whether one has failed or come back.
+    /// Checks all `members`. Returns those to probe, and whether any has failed or recovered.
     fn look(
         &mut self,
         members: impl Iterator<Item = NodeId>,
@@ -76,7 +76,7 @@ impl FailureDetector {
                 signs.asked_us.get_or_insert(now_us);
                 asked.push(*id);
             }
-            // This node may have stood still itself: then nobody was asked.
+            // Silence alone is not enough: if this node was stopped itself, it has sent no probe.
             let is_unanswered =
                 signs.asked_us.is_some_and(|asked_us| now_us.saturating_sub(asked_us) >= timeout_us / 2);
             let has_failed = silent_us >= timeout_us && is_unanswered;
@@ -86,7 +86,8 @@ impl FailureDetector {
     }
 }
 
-/// How long a leader may be silent before clients are not sent there any more: two heartbeats, and half of one for their way.
+/// How long a leader may be silent before redirects to it stop: two heartbeat periods, plus half of one for the
+/// network.
 fn leader_patience_us(settings: &Settings) -> u64 {
     let heartbeats_us = settings.request_timeout_ms * 2500;
     heartbeats_us.max(MIN_SILENCE_US).min(settings.election_timeout_ms * 1000)

@@ -1,4 +1,4 @@
-//! What this node knows about its peers outside of consensus.
+//! This node's knowledge of its peers, outside of consensus.
 
 pub(super) mod dialects;
 mod facts;

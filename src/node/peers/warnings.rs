@@ -1,14 +1,14 @@
-//! Members that a leader does not reach, that do not answer it, or whose server cannot work: its log names them, again and
-//! again with growing pauses.
+//! A leader's warnings about members that are unreachable, do not answer, or have a server that cannot work. Each
+//! warning is repeated at growing intervals.
 
 use crate::consensus::{NodeId, Role};
 use crate::node::members::Member;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
-/// How often the leader looks.
+/// How often the leader checks its members.
 const LOOK_US: u64 = 1_000_000;
-/// From the beginning of an absence to the first warning: a node that is started again is back earlier. The pause doubles.
+/// The delay before the first warning, which is longer than a restart takes. It doubles after each warning.
 const FIRST_PAUSE_US: u64 = 10_000_000;
 const LONGEST_PAUSE_US: u64 = 640_000_000;
 
@@ -25,12 +25,12 @@ pub(crate) struct Warnings {
 }
 
 impl Warnings {
-    /// Notes that a member is absent, or not. Returns for how long it has been, if that is to be said now.
+    /// Records whether a member has a problem. Returns the problem's duration if a warning is due.
     fn note(&mut self, id: NodeId, has_problem: bool, now_us: u64) -> Option<u64> {
         if !has_problem {
             let problem = self.problems.remove(&id)?;
             if problem.pause_us > FIRST_PAUSE_US {
-                log::info!("node {id} is well again after {} s", (now_us - problem.since_us) / 1_000_000);
+                log::info!("node {id} has recovered after {} s", (now_us - problem.since_us) / 1_000_000);
             }
             return None;
         }
@@ -47,7 +47,8 @@ impl Warnings {
 }
 
 impl Node {
-    /// No deadline of its own: a node turns each second to report.
+    /// Logs the warnings that are due. This needs no deadline, because the node takes a turn every second to publish
+    /// its status.
     pub(crate) fn pump_warnings<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         if self.raft.role() != Role::Leader {
@@ -65,20 +66,20 @@ impl Node {
             if let Some(lasted_us) = self.peers.warnings.note(*id, trouble.is_some(), now_us) {
                 let (kind, seconds) = (if member.voting { "node" } else { "learner" }, lasted_us / 1_000_000);
                 log::warn!(
-                    "for {seconds} s now, {kind} {id} {}. If that is to stay so: RAFT.NODE REMOVE {id}",
+                    "for {seconds} s now, {kind} {id} {}. If this is permanent: RAFT.NODE REMOVE {id}",
                     trouble.unwrap_or_default()
                 );
             }
         }
     }
 
-    /// What keeps a member from doing its part, as this node, which leads, sees it: a predicate to its name.
+    /// Describes a member's problem as the leader sees it, in a phrase that can follow "node N".
     pub(crate) fn trouble_of<W: World>(&self, world: &mut W, id: NodeId) -> Option<String> {
         let Member { peer_address, .. } = self.members().0.get(&id).filter(|_| id != self.id)?;
         let link = world.peer_report(id);
         let facts = self.peers.facts_of(id);
         let last_known = || match facts {
-            Some(facts) if !facts.trouble.is_empty() => format!("; it had said: {}", facts.trouble),
+            Some(facts) if !facts.trouble.is_empty() => format!("; it last reported: {}", facts.trouble),
             Some(facts) => {
                 let server = facts.server.map_or("its server".to_string(), |server| server.to_string());
                 format!("; {server} had executed entry {} of {}", facts.applied, self.committed)
@@ -94,7 +95,7 @@ impl Node {
         }
         if !self.may_be_up(id, world.now_us()) {
             return Some(format!(
-                "is reached at {peer_address} and does not answer: it must reach this node at {}{}",
+                "accepts connections at {peer_address} and does not answer: it must reach this node at {}{}",
                 self.membership.own_addresses.peers,
                 last_known()
             ));

@@ -1,4 +1,4 @@
-//! Comparing the datasets of all nodes at one entry of the log, so that a cluster notices by itself when a node has another one.
+//! Compares the datasets of all nodes at one log entry, and replaces a dataset that differs from the majority's.
 //!
 //! ```text
 //!   leader                                            follower
@@ -12,10 +12,11 @@
 //!    a snapshot of entry 900 or a later one ------->  takes the place of its dataset
 //! ```
 //!
-//! `Compare` follows the entry on the same link, and the leader says only later that the entry is committed. So a follower has
-//! not fed it yet, and its feed stops there for the moment that a fork takes.
+//! `Compare` follows the entry on the same link, before the leader announces its commit. The follower has therefore
+//! not fed the entry yet, and can pause its feed there while the server forks.
 //!
-//! Servers of different versions may compute different digests of one dataset: only those of the same release are compared.
+//! Only servers of the same release are compared, because different releases may compute different digests of one
+//! dataset.
 
 use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::node::bridge::{Answer, Ticket, ToMain};
@@ -26,36 +27,37 @@ use crate::node::status::ComparisonStatus;
 use crate::node::{Fatal, Node, World};
 use std::collections::BTreeMap;
 
-/// How long the other nodes may take after the leader has its own digest: so long, and a multiple of what that took.
+/// Once the leader has its own digest, it waits this long for the others, plus a multiple of the time that its own
+/// took.
 const PATIENCE_US: u64 = 30_000_000;
 const PATIENCE_FACTOR: u64 = 3;
-/// A digest that the leader's own server could not compute is tried again after this time.
+/// The pause before another comparison after the leader's own server has failed.
 const RETRY_US: u64 = 60_000_000;
 /// How often a node with a wrong dataset asks for a snapshot.
 const RENEW_US: u64 = 2_000_000;
 
-/// Of all nodes, as the leader sees it.
+/// A comparison in progress, as the leader sees it.
 struct Comparison {
     attempt: u64,
     began_us: u64,
-    /// Known when the mark was read in the stream.
+    /// The compared entry, known once the mark has been read from the stream.
     at: Option<Position>,
-    /// `None`: that node could not tell.
+    /// The replies so far. `None` means that the node could not compute a digest.
     digests: BTreeMap<NodeId, Option<Digest>>,
-    /// Known when the leader has its own digest.
+    /// The deadline for replies, set when the leader has its own digest.
     until_us: Option<u64>,
 }
 
-/// The digest of this node's dataset.
+/// A pending digest of this node's dataset.
 struct Own {
     attempt: u64,
     at: Option<Position>,
     asked_by: NodeId,
-    /// The server was told to compute it, in its feed or by a mark.
+    /// The server has been told to compute the digest.
     told: bool,
 }
 
-/// This node's dataset is not that of the others.
+/// This node's dataset differed from the majority's at `index`.
 struct Difference {
     index: Index,
     ask_again_us: u64,
@@ -65,17 +67,17 @@ struct Difference {
 pub(crate) struct Comparisons {
     current: Option<Comparison>,
     own: Option<Own>,
-    /// The dataset that was last compared: how often one had been loaded by then.
+    /// `LocalServer::loads` at the last digest, which identifies the dataset that was compared.
     own_load: u64,
     difference: Option<Difference>,
-    /// As the leader: when the next one is due.
+    /// On a leader, when the next comparison is due.
     next_us: Option<u64>,
     waiting: Vec<Ticket>,
     last: ComparisonStatus,
 }
 
 impl Comparisons {
-    /// The server computes a digest, or is about to: it can fork for nothing else.
+    /// Whether the server is computing a digest or about to, and so cannot fork for a snapshot.
     pub fn is_computing(&self) -> bool {
         self.own.as_ref().is_some_and(|own| own.told)
     }
@@ -85,24 +87,24 @@ impl Comparisons {
         self.difference.is_some()
     }
 
-    /// A snapshot of entry `index` is to take the place of this node's dataset.
+    /// Whether a snapshot of entry `index` should replace this node's dataset.
     pub fn wants_snapshot(&self, index: Index) -> bool {
         self.difference.as_ref().is_some_and(|difference| difference.index <= index)
     }
 
-    /// The feed stops behind this entry, for the digest.
+    /// The entry after which the feed pauses for a digest.
     pub fn feed_stop(&self) -> Option<Position> {
         self.own.as_ref().filter(|own| !own.told).and_then(|own| own.at)
     }
 
-    /// The command that computes the digest is put into the feed now: its number.
+    /// Records that `RAFT.DIGEST` is being put into the feed, and returns its attempt number.
     pub fn tell(&mut self) -> u64 {
         let own = self.own.as_mut().expect("the feed stops for a digest only");
         own.told = true;
         own.attempt
     }
 
-    /// The feed begins anew: the command in the old one may not have been run.
+    /// Drops the pending digest, because the server may not have run the command in the old feed.
     pub fn feed_replaced(&mut self) {
         self.own = None;
     }
@@ -134,7 +136,7 @@ impl Comparisons {
         }
     }
 
-    /// Leadership is lost: its marks are read no more.
+    /// Abandons the comparison when leadership is lost, because its mark will not be read.
     pub fn abandon_comparison<W: World>(&mut self, world: &W, own_id: NodeId) {
         self.current = None;
         self.next_us = None;
@@ -157,7 +159,8 @@ impl Node {
         self.repair.datasets.next_us = Some(0);
     }
 
-    /// Begins a comparison when one is due, ends the one that is under way, and asks for another dataset if this one is wrong.
+    /// Starts a comparison that is due, finishes the current one, and requests a snapshot if this node's dataset is
+    /// wrong.
     pub(crate) fn pump_comparisons<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
         self.ask_for_dataset(world, now_us);
@@ -190,7 +193,7 @@ impl Node {
         };
         let is_free = self.repair.datasets.current.is_none() && self.repair.datasets.own.is_none();
         if !is_free || self.snapshots.is_making() || self.snapshots.transfers.is_installing() {
-            // Looked at again when that is over, which is a turn of its own, or after a moment.
+            // The server can fork for only one thing at a time, so try again shortly.
             self.repair.datasets.next_us = Some(now_us + RENEW_US);
             return Ok(());
         }
@@ -204,8 +207,8 @@ impl Node {
         Ok(())
     }
 
-    /// The mark of attempt `attempt` was read in the stream of this leader: its dataset was that of `at`. The digest of a small
-    /// one may be there already.
+    /// The mark of `attempt` shows that the leader forked at entry `at`. The digest of a small dataset may have
+    /// arrived already.
     pub(crate) fn digest_marked<W: World>(&mut self, world: &mut W, attempt: u64, at: Position) {
         let current = self.repair.datasets.current.as_mut();
         let Some(comparison) = current.filter(|comparison| comparison.attempt == attempt) else { return };
@@ -274,7 +277,7 @@ impl Node {
         Ok(())
     }
 
-    /// The feed stops behind entry `at`, if it is not past it yet.
+    /// Pauses the feed after entry `at` for a digest, or declines if the feed is past that entry.
     fn digest_wanted<W: World>(&mut self, world: &mut W, from: NodeId, at: Position) {
         let can_stop = match &self.server.role {
             ServerRole::Following(Following { feed: Some(feed), connected: true, loading: None, .. }) => {
@@ -289,7 +292,7 @@ impl Node {
         self.repair.datasets.own = Some(Own { attempt, at: Some(at), asked_by: from, told: false });
     }
 
-    /// All that could be heard of this comparison was.
+    /// Finishes a comparison whose replies are complete or overdue.
     fn judge<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let Some(Comparison { at, digests, .. }) = self.repair.datasets.current.take() else { return Ok(()) };
         let Some(at) = at else {
@@ -317,16 +320,18 @@ impl Node {
             ComparisonStatus { index: Some(at.index), equal, different, differs: false };
         self.reports.touch();
         let answer = match (verdict.is_decided, &verdict.different[..]) {
-            (true, []) => Answer::Text(format!("{equal} of {} nodes agree at entry {}", known.len(), at.index)),
+            (true, []) => {
+                Answer::Text(format!("{equal} of {} nodes agree at entry {}", known.len(), at.index))
+            }
             (true, different) => {
                 let names: Vec<String> = different.iter().map(NodeId::to_string).collect();
                 let text = format!("the dataset of node {} differs at entry {}", names.join(", "), at.index);
-                log::error!("{text}: it takes that of the majority");
-                Answer::Refused(format!("{text}: it takes that of the majority"))
+                log::error!("{text}: it will be replaced by the majority's");
+                Answer::Refused(format!("{text}: it will be replaced by the majority's"))
             }
             (false, []) => Answer::Refused(format!(
-                "nothing can be said of entry {}: fewer than a majority of nodes with the same version of the server \
-                 have answered; try again",
+                "no result for entry {}: fewer than a majority of nodes with the same server version have \
+                 answered; try again",
                 at.index
             )),
             (false, _) => {
@@ -347,11 +352,11 @@ impl Node {
         Ok(())
     }
 
-    /// This node's dataset is wrong: nobody may see it, and nothing may come of it.
+    /// Stops using this node's wrong dataset for reads, snapshots and leadership.
     fn dataset_differs<W: World>(&mut self, world: &mut W, index: Index) -> Result<(), Fatal> {
         log::error!(
-            "the dataset of this node is not that of the majority at entry {index}: it answers no reads and does not lead \
-             until it has loaded a snapshot of another node"
+            "the dataset of this node differs from the majority's at entry {index}: it answers no reads and \
+             does not lead until it has loaded a snapshot of another node"
         );
         self.repair.datasets.difference = Some(Difference { index, ask_again_us: 0 });
         self.snapshots.abandon();
@@ -372,18 +377,18 @@ impl Node {
         }
     }
 
-    /// The server is given the snapshot of entry `index` in place of its dataset.
+    /// Ends the difference if the snapshot of entry `index`, which replaces the dataset, is new enough.
     pub(crate) fn dataset_renewed<W: World>(&mut self, world: &mut W, index: Index) -> Result<(), Fatal> {
         match self.repair.datasets.difference.take_if(|difference| difference.index <= index) {
             Some(_) => {
-                log::info!("the dataset of this node is that of the others again, from entry {index} on");
+                log::info!("the dataset of this node matches the others again, from entry {index} on");
                 self.abstain(world)
             }
             None => Ok(()),
         }
     }
 
-    /// A node that stands still, or whose dataset is wrong, does not stand for election.
+    /// Tells the core whether to campaign. A node does not while it is stalled or its dataset is wrong.
     pub(crate) fn abstain<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.step(world, Input::Abstain { abstain: self.abstains() }, &[])
     }
@@ -393,7 +398,7 @@ impl Node {
     }
 }
 
-/// What is known of one member.
+/// One member's part in a comparison.
 struct Known {
     id: NodeId,
     voting: bool,
@@ -405,15 +410,15 @@ struct Known {
 struct Verdict {
     /// More than half of the voters have one digest.
     is_decided: bool,
-    /// How many nodes have that one, or the commonest.
+    /// The number of nodes with the most common digest.
     equal: usize,
-    /// Nodes with another one, though their server is of the same release.
+    /// The nodes with a different digest although their server is of the same release.
     different: Vec<NodeId>,
 }
 
 fn judge(known: &[Known]) -> Verdict {
     let voters = known.iter().filter(|node| node.voting).count();
-    // A patch release computes digests as the one before.
+    // Patch releases do not change the digest.
     let release =
         |node: &Known| node.server.map(|server| (server.kind, server.version[0], server.version[1]));
     let same = |one: &Known, other: &Known| {

@@ -1,4 +1,4 @@
-//! Healing: entries whose record on this node's disk is damaged come back from the other nodes, or from memory.
+//! Repairs holes, which are log entries whose record on disk is damaged, with copies from other nodes or from memory.
 //!
 //! ```text
 //!   Open ---- Fetch to a peer ----> Asked ---- the entry ----> Filled ---- durable ----> no hole any more
@@ -6,18 +6,18 @@
 //!     `-- not there, wrong, silent ---'   the next peer; after the last one a pause, and again from the first
 //! ```
 //!
-//! What an entry is, is known: index, term, kind, length and checksum. So any node may give it, leader or not, and the
-//! log refuses what is not it. An AppendEntries that happens to carry a lost entry is as good.
+//! The log knows the index, term, kind, length and checksum of each hole, and refuses a copy that does not match. So
+//! any node may supply the copy, and an AppendEntries that happens to carry the entry serves too.
 //!
-//! A lost segment is hundreds of thousands of holes. So nothing is done with all of them for each that is healed: an agenda
-//! says which is next, and the list of many holes is taken from the log now and then.
+//! A lost segment leaves hundreds of thousands of holes, so repairing one must not walk them all. An agenda orders
+//! the work, and a long list of holes is reread from the log only occasionally.
 //!
-//! The log says what its holes are ([`World::holes`]); here is only what is being done about them. While there are
-//! any, the core neither votes nor stands.
+//! The log owns the list of holes ([`World::holes`]), and this file tracks their repair. The core neither votes nor
+//! campaigns while there is a hole.
 //!
-//! What nobody has any more is in somebody's snapshot. When the peers were asked in vain, this node makes one of its own
-//! dataset, if that holds the entry; else it takes the snapshot of a peer that has purged the entry (see `install`). The
-//! log then loses the hole together with what lies before it.
+//! An entry that no peer has any more is covered by some snapshot. If this node's dataset holds the entry, the node
+//! makes its own snapshot. Otherwise it takes that of a peer which has purged the entry (`snapshots/exchange.rs`).
+//! The log is then purged past the hole.
 
 use crate::consensus::{Index, Input, NodeId, Position, Role, Term};
 use crate::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
@@ -26,26 +26,26 @@ use crate::node::frames::{EntryFrame, Frame};
 use crate::node::{Damage, Fatal, Node, World};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a peer may take for an answer, and how much longer for each byte that it must send: at least 10 MB/s.
+/// How long a peer may take to reply, plus the time for sending the entry at 10 MB/s.
 const ANSWER_TIMEOUT_US: u64 = 500_000;
 const ANSWER_BYTES_PER_US: u64 = 10;
-/// Pause after all peers were asked for one entry in vain.
+/// The pause after no peer could supply an entry.
 const ROUND_PAUSE_US: u64 = 1_000_000;
-/// How long it is left alone, for each thousand holes, to do something with all of them again.
+/// The pause between two passes over all holes, per thousand holes.
 const PAUSE_PER_THOUSAND_US: u64 = 10_000;
 /// How long writing an entry may take.
 const WRITE_PATIENCE_US: u64 = 10_000_000;
-/// What is not healed after the first is said, and after the second again.
+/// The delay before the first warning about unrepaired entries, and between later ones.
 const PATIENCE_US: u64 = 5_000_000;
 const REMINDER_US: u64 = 60_000_000;
-/// Most new holes that are named in the log one by one.
+/// The most new holes that get a log line each.
 const MAX_NAMED: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// To be asked for.
+    /// The entry has not been requested yet.
     Open,
-    /// Nobody had it: to be asked for again after this time.
+    /// No peer had the entry. It is requested again at `until_us`.
     Paused {
         until_us: u64,
     },
@@ -53,14 +53,14 @@ enum State {
         peer: NodeId,
         until_us: u64,
     },
-    /// It was put back and is being written. Should it be a hole still after this time, it is fetched once more.
+    /// The copy is being written. If the hole remains at `until_us`, the entry is fetched again.
     Filled {
         until_us: u64,
     },
 }
 
 impl State {
-    /// When something is to be done about it; 0: now.
+    /// When the hole next needs attention; 0 means now.
     fn until_us(self) -> u64 {
         match self {
             State::Open => 0,
@@ -76,30 +76,30 @@ struct Missing {
     term: Term,
     bytes: u64,
     state: State,
-    /// Who could not give it, in this round.
+    /// The peers that could not supply the entry in this round.
     asked: BTreeSet<NodeId>,
 }
 
 pub(crate) struct EntryRepair {
     missing: BTreeMap<Index, Missing>,
-    /// The same by [`State::until_us`].
+    /// The holes, ordered by [`State::until_us`].
     agenda: BTreeSet<(u64, Index)>,
-    /// Those of them that all peers that could be reached were asked for in vain.
+    /// The holes that no reachable peer could fill.
     refused: BTreeSet<Index>,
-    /// Entries asked for and not answered, and their bytes.
+    /// The number and the total size of the unanswered requests.
     under_way: (usize, u64),
     /// The first hole as INFO shows it: file, offset and index.
     first: String,
     /// The log's counters, as they were last seen.
     seen: Damage,
-    /// When the list of holes was taken from the log, and when it is to be taken again because they have changed.
+    /// When the list of holes was last read, and when it must be read again because it has changed.
     looked_us: u64,
     look_at_us: u64,
     /// The list of holes may have changed in a way that the counters do not show.
     look_again: bool,
-    /// When to say that nobody has an entry.
+    /// When to warn that no peer has an entry.
     remind_at_us: u64,
-    /// Peers to whom entries could not be sent: they are told as soon as an entry is back.
+    /// The peers whose replication has stopped at a hole. It resumes when an entry is filled.
     starved: BTreeSet<NodeId>,
 }
 
@@ -130,12 +130,12 @@ impl EntryRepair {
         timed.map_or(u64::MAX, |(at_us, _)| *at_us).min(self.look_at_us)
     }
 
-    /// Long enough that work with all holes takes a small part of the time.
+    /// A pause long enough for passes over all holes to take a small share of the time.
     fn pause_us(&self) -> u64 {
         self.missing.len() as u64 / 1000 * PAUSE_PER_THOUSAND_US
     }
 
-    /// Whether the list of holes is to be taken from the log now.
+    /// Whether the list of holes must be read from the log now.
     fn is_list_due(&mut self, damage: Damage, now_us: u64) -> bool {
         if damage != self.seen {
             self.seen = damage;
@@ -153,17 +153,17 @@ impl EntryRepair {
         &self.first
     }
 
-    /// The log was cut, perhaps before a hole.
+    /// Forces the list of holes to be reread, because the log has lost entries.
     pub fn look_again(&mut self) {
         self.look_again = true;
     }
 
-    /// A read has met damage. What is known already is being healed, and no reason for another turn.
+    /// A read has found damage at `index`. Only a new hole needs another turn.
     pub fn met(&mut self, index: Index) {
         self.look_again |= !self.missing.contains_key(&index);
     }
 
-    /// `peer` was to be sent an entry that cannot be read.
+    /// Entry `index` could not be sent to `peer`, because it is damaged.
     pub fn starves(&mut self, peer: NodeId, index: Index) {
         self.met(index);
         self.starved.insert(peer);
@@ -174,7 +174,7 @@ impl EntryRepair {
         self.missing.get(&index).is_some_and(open)
     }
 
-    /// The next entry to be asked for, as far as the window goes.
+    /// The next entry to request, if the window has room for it.
     fn next_to_ask(&self) -> Option<Index> {
         let (_, index) = self.agenda.first().filter(|(at_us, _)| *at_us == 0)?;
         let (count, bytes) = self.under_way;
@@ -182,7 +182,7 @@ impl EntryRepair {
         (count == 0 || fits).then_some(*index)
     }
 
-    /// What is being done about a hole from now on.
+    /// Changes the state of a hole, and updates the agenda and the window.
     fn set(&mut self, index: Index, state: State) {
         let missing = self.missing.get_mut(&index).expect("only what is missing is healed");
         let former = std::mem::replace(&mut missing.state, state);
@@ -206,7 +206,7 @@ impl EntryRepair {
         }
     }
 
-    /// Answers that are late are not waited for, and pauses end.
+    /// Gives up on overdue replies, and ends the pauses that are over.
     fn expire(&mut self, now_us: u64) {
         let timed = self.agenda.range((1, 0)..).take_while(|(at_us, _)| *at_us <= now_us);
         let due: Vec<Index> = timed.map(|(_, index)| *index).collect();
@@ -219,11 +219,11 @@ impl EntryRepair {
         }
     }
 
-    /// Which of `peers` is asked for an entry now. `None`: all were, in vain.
+    /// Chooses the next of `peers` to ask for an entry. Returns `None` when all have been asked.
     fn ask(&mut self, index: Index, peers: &[NodeId], now_us: u64) -> Option<(NodeId, Position)> {
         let round_us = ROUND_PAUSE_US.max(self.pause_us());
         let missing = self.missing.get_mut(&index)?;
-        // Neighbours go to different peers first, so that one silent peer does not hold up all.
+        // Adjacent entries start with different peers, so that one silent peer does not delay them all.
         let turn = index as usize % peers.len().max(1);
         let mut order = peers[turn..].iter().chain(&peers[..turn]);
         let Some(peer) = order.find(|peer| !missing.asked.contains(peer)).copied() else {
@@ -238,7 +238,7 @@ impl EntryRepair {
         Some((peer, wanted))
     }
 
-    /// Takes the list over; what is being done about a hole that stays goes on.
+    /// Replaces the list of holes. A hole that remains keeps its state.
     fn take(&mut self, holes: &[Hole], now_us: u64) {
         if self.missing.is_empty() {
             self.remind_at_us = now_us + PATIENCE_US;
@@ -271,12 +271,12 @@ impl EntryRepair {
         self.missing.range(..=index).next_back().map(|(hole, _)| *hole)
     }
 
-    /// The last one that all peers were asked for in vain: no log leads over it.
+    /// The last hole at or before `index` that no peer could fill. Only a snapshot gets past it.
     pub fn last_refused_up_to(&self, index: Index) -> Option<Index> {
         self.refused.range(..=index).next_back().copied()
     }
 
-    /// `peer` does not give the entry.
+    /// Records that `peer` cannot supply the entry.
     fn refused(&mut self, index: Index, peer: NodeId) {
         let Some(missing) = self.missing.get_mut(&index) else { return };
         missing.asked.insert(peer);
@@ -285,7 +285,7 @@ impl EntryRepair {
         }
     }
 
-    /// A peer can be reached: perhaps it has what nobody else had.
+    /// Ends all pauses, because a newly reachable peer may have the entries.
     pub fn peer_up(&mut self) {
         let is_paused = |missing: &Missing| matches!(missing.state, State::Paused { .. });
         let missing = self.missing.iter().filter(|(_, missing)| is_paused(missing));
@@ -295,7 +295,7 @@ impl EntryRepair {
 }
 
 impl Node {
-    /// Looks for new holes, and goes on with those that are known.
+    /// Looks for new holes, and continues to repair the known ones.
     pub(crate) fn pump_repair<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
         if self.repair.entries.is_list_due(world.damage(), now_us) {
@@ -326,7 +326,7 @@ impl Node {
         }
         if holes.is_empty() {
             log::info!(
-                "no entry of the log is damaged any more: {} were made good",
+                "no entry of the log is damaged any more: {} were repaired",
                 self.repair.entries.seen.repaired
             );
         }
@@ -340,7 +340,7 @@ impl Node {
                 self.fill(world, entry)?;
             }
         }
-        // What a snapshot holds need not be fetched.
+        // A hole that the snapshot covers is purged instead of fetched.
         let newest = self.snapshots.newest_index();
         match self.repair.entries.last_hole_up_to(newest) {
             Some(_) => self.compact_log(world),
@@ -348,9 +348,9 @@ impl Node {
         }
     }
 
-    /// Whether the snapshot of entry `index` holds what nobody gives, and this node's dataset has not got.
+    /// Whether the snapshot of entry `index` covers a hole that no peer can fill and that this node's dataset lacks.
     pub(crate) fn replaces_lost_entry(&self, index: Index) -> bool {
-        // What the dataset does not hold of the earlier ones, it does not of the last.
+        // Checking the last hole is enough: a dataset that lacks an earlier entry lacks this one too.
         self.repair
             .entries
             .last_refused_up_to(index)
@@ -366,7 +366,7 @@ impl Node {
         }
     }
 
-    /// Asks for entries as far as the window goes, each from the next peer that was not asked for it yet.
+    /// Requests entries until the window is full, each from a peer that has not been asked for it yet.
     fn fetch<W: World>(&mut self, world: &mut W) {
         if self.repair.entries.next_to_ask().is_none() {
             return;
@@ -383,12 +383,12 @@ impl Node {
         }
         if let Some(first) = exhausted {
             self.remind(now_us);
-            // Only what is committed is ever in a snapshot.
+            // A snapshot covers only committed entries.
             if first <= self.committed
                 && self.server.role.dataset_holds(first)
                 && !self.snapshots.is_expected()
             {
-                log::info!("no node gives entry {first}: a snapshot that holds it is made here");
+                log::info!("no node can supply entry {first}: making a snapshot that covers it");
                 self.snapshots.asked = true;
             }
         }
@@ -398,14 +398,15 @@ impl Node {
         if now_us >= self.repair.entries.remind_at_us && self.members().0.len() > 1 {
             self.repair.entries.remind_at_us = now_us + REMINDER_US;
             log::warn!(
-                "no node that can be reached has what is damaged here: {} entries, the first is {}; trying on",
+                "no reachable node has a copy of the {} damaged entries, of which the first is {}; still \
+                 trying",
                 self.repair.entries.missing.len(),
                 self.repair.entries.first
             );
         }
     }
 
-    /// A frame of healing came.
+    /// Answers a peer's request for an entry, or takes its reply.
     pub(crate) fn on_entry_frame<W: World>(
         &mut self,
         world: &mut W,
@@ -435,8 +436,8 @@ impl Node {
         }
     }
 
-    /// This node's own copy of exactly that entry, if it can be read. Outer `None`: it is being read, and is there when it is asked
-    /// for again.
+    /// Reads this node's copy of an entry. The inner `None` means that there is no readable copy. The outer `None`
+    /// means that the entry is still being read, and will be ready for the next request.
     fn own_copy<W: World>(&self, world: &W, wanted: Position) -> Result<Option<Option<Entry>>, Fatal> {
         let held = wanted.index >= self.first_index() && self.raft.term_at(wanted.index) == Some(wanted.term);
         if !held {
@@ -444,13 +445,13 @@ impl Node {
         }
         match world.read_soon(wanted.index) {
             Ok(entry) => Ok(entry.map(Some)),
-            // Damaged here too, which is looked at in this turn; or purged.
+            // The entry is purged, or damaged here too. `pump_repair` handles the damage in this turn.
             Err(LogError::Damaged(_) | LogError::OutOfRange { .. }) => Ok(Some(None)),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Entries that came for another reason: those that are lost here are put back.
+    /// Fills holes from the entries of an AppendEntries.
     pub(crate) fn take_lost<W: World>(&mut self, world: &mut W, entries: &[Entry]) -> Result<(), Fatal> {
         if self.repair.entries.missing.is_empty() {
             return Ok(());
@@ -463,7 +464,7 @@ impl Node {
         Ok(())
     }
 
-    /// Puts an entry back where it is missing; false when it is not the one that is.
+    /// Fills a hole. Returns `false` if `entry` is not the one that was lost.
     fn fill<W: World>(&mut self, world: &mut W, entry: Entry) -> Result<bool, Fatal> {
         let index = entry.index;
         match world.fill(entry) {
@@ -481,7 +482,7 @@ impl Node {
         Ok(true)
     }
 
-    /// Peers that waited for an entry get what can be read now.
+    /// Resumes replication to the peers that were stopped by a hole.
     fn feed_starved<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         for peer in std::mem::take(&mut self.repair.entries.starved) {
             if self.raft.role() == Role::Leader {

@@ -1,7 +1,7 @@
-//! A node that was just invited: `RAFT.CLUSTER JOIN` is answered when it and a leader have reached each other.
+//! The last step of `RAFT.CLUSTER JOIN`: waiting until the invited node and a leader have reached each other.
 //!
-//! Until then its server is left as it was. If they do not in time, the node is taken out of the cluster again and the
-//! administrator is told which port to open; the server's data is still there.
+//! The local server and its data stay untouched until then. On a timeout the node is removed from the cluster again,
+//! and the administrator is told which port to open.
 
 use super::invitation::{used_up, withdraw, JoinClient, OPEN_IT, PORT_TIMEOUT};
 use super::{start, Runtime};
@@ -13,16 +13,16 @@ use std::sync::mpsc::{channel, Receiver};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Nodes that reach each other do so within a second; on a machine that is busy with other things it may take longer.
+/// Contact normally takes less than a second, but may take much longer on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct FirstContact {
     pub ticket: Ticket,
-    /// Who was asked for the invitation, and how.
+    /// The members that were asked for the invitation.
     pub addresses: Vec<String>,
     pub client: JoinClient,
     until: Instant,
-    /// It is being taken out again; the answer is what the administrator is told.
+    /// Set while the node is being removed again. It delivers the error for the administrator.
     leaving: Option<Receiver<String>>,
 }
 
@@ -33,7 +33,7 @@ impl FirstContact {
 }
 
 impl Runtime {
-    /// When the arrival must be looked at again, though nothing comes.
+    /// When the wait for contact times out.
     pub(super) fn first_contact_deadline(&self) -> Option<Instant> {
         self.first_contact
             .as_ref()
@@ -55,19 +55,19 @@ impl Runtime {
         }
         if node.is_reached() {
             let FirstContact { ticket, .. } = self.first_contact.take().expect("just seen");
-            // Answered after `Follow` is told: the main thread then lets no other client wait meanwhile.
+            // `Follow` goes before the answer, so that the main thread lets no other client block in between.
             let port = self.world.links.feed_port();
             self.world.bridge.tell_main(ToMain::Follow { port });
             return self.world.bridge.answer(ticket, Answer::Ok);
         }
         if Instant::now() >= first_contact.until {
             let reason = why_unreached(node, &mut self.world) + used_up(self.setup.settings.id);
-            log::error!("this node does not join: {reason}");
+            log::error!("this node could not join: {reason}");
             first_contact.leaving = Some(leave(first_contact, node.id(), reason, self.world.links.waker()));
         }
     }
 
-    /// The node has promised nothing and was given nothing: it is as if it had never been.
+    /// Discards the node. That is safe, because it has neither promised nor received anything.
     fn give_up_first_contact(&mut self, reason: String) {
         let Some(FirstContact { ticket, .. }) = self.first_contact.take() else { return };
         self.drop_node();
@@ -79,7 +79,7 @@ impl Runtime {
     }
 }
 
-/// Asks those who have invited this node to take it out again, on a thread of its own.
+/// Asks the inviting members to remove this node again, on a separate thread.
 fn leave(
     first_contact: &FirstContact,
     id: NodeId,
@@ -96,12 +96,12 @@ fn leave(
     };
     if let Err(error) = std::thread::Builder::new().name("raft-join".into()).spawn(work) {
         let (sender, reason) = fallback;
-        let _ = sender.send(format!("{reason}. Take node {id} out by RAFT.NODE REMOVE {id}: {error}"));
+        let _ = sender.send(format!("{reason}. Remove node {id} with RAFT.NODE REMOVE {id}: {error}"));
     }
     receiver
 }
 
-/// Which direction does not work.
+/// Describes the direction in which connections fail.
 fn why_unreached<W: World>(node: &Node, world: &mut W) -> String {
     let voters = node.members().0.iter().filter(|(id, member)| member.voting && **id != node.id());
     let out_of_reach: Vec<String> = voters
@@ -125,8 +125,7 @@ fn why_unreached<W: World>(node: &Node, world: &mut W) -> String {
     }
 }
 
-/// Before a node becomes a member: a connection to its port for peers is tried, on a thread of its own. `request` is handed
-/// in again when that has succeeded.
+/// Tries to connect to a joiner's peer port on a separate thread, and passes `request` to the node on success.
 pub(super) fn check_port_first(bridge: &Arc<Bridge>, ticket: Ticket, peer_address: String, request: ToNode) {
     let answer = {
         let bridge = bridge.clone();

@@ -1,6 +1,6 @@
-//! Asking for an invitation into a cluster: any of several addresses may give it.
+//! Asks the members at several addresses for an invitation into their cluster.
 //!
-//! Blocking, to be run on a short-lived thread of its own.
+//! These functions block, so they run on a short-lived thread.
 
 use crate::consensus::NodeId;
 use crate::limits::SECRET_BYTES;
@@ -12,10 +12,10 @@ use crate::node::server::capabilities::Capabilities;
 use crate::resp::Reply;
 use std::time::{Duration, Instant};
 
-/// Invitation by a cluster, or why there is none.
+/// An invitation, or the reason why there is none.
 pub(super) type JoinResult = Result<Invitation, String>;
 
-/// What a member answered to `RAFT.NODE INVITE`.
+/// A member's reply to `RAFT.NODE INVITE`.
 #[derive(Debug)]
 pub(super) struct Invitation {
     pub id: NodeId,
@@ -24,29 +24,29 @@ pub(super) struct Invitation {
     pub members: Members,
 }
 
-/// What a node says of itself when it asks to be invited.
+/// The node that asks for an invitation.
 pub(super) struct Joiner {
-    /// 0: it has no wish.
+    /// The requested id, or 0 to let the leader choose.
     pub id: NodeId,
     pub addresses: Addresses,
     pub in_memory: bool,
-    /// Those of its server. `None`: it is to join whatever it lacks.
+    /// The capabilities of its server, or `None` to join without checking them.
     pub capabilities: Option<Capabilities>,
 }
 
 /// Pause before the addresses are asked once more.
 const PAUSE: Duration = Duration::from_millis(200);
-/// A port that is open answers within a round trip, however busy its process is: the kernel does it.
+/// The kernel accepts a connection within one round trip, however busy the process is.
 pub(super) const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How servers of the cluster are spoken to.
+/// Sends commands to the servers of the cluster.
 #[derive(Clone)]
 pub(super) struct JoinClient {
-    /// In TLS, if this says how.
+    /// `None` for plain TCP.
     pub tls: Option<Tls>,
     /// User and password.
     pub credentials: Option<(String, String)>,
-    /// For one request, redirects included.
+    /// The timeout of one request, including redirects.
     pub timeout: Duration,
 }
 
@@ -62,9 +62,9 @@ impl JoinClient {
 /// Why an address gave no invitation.
 #[derive(Clone, PartialEq, Eq)]
 enum Obstacle {
-    /// It may be over the next time: nobody there, no leader yet.
+    /// A retry may succeed: for example, the server is down or has no leader yet.
     Temporary(String),
-    /// The answer would be the same again.
+    /// A retry would get the same reply.
     Permanent(String),
 }
 
@@ -76,9 +76,9 @@ impl Obstacle {
     }
 }
 
-/// Asks one address after the other until one invites; again while one of them may come to, and `whole` lasts.
+/// Asks each address in turn until one invites. Retries for up to `whole` while any failure is temporary.
 ///
-/// Errors: what each address said last.
+/// The error holds the last failure of each address.
 pub(super) fn ask(addresses: &[String], client: &JoinClient, joiner: &Joiner, whole: Duration) -> JoinResult {
     let until = Instant::now() + whole;
     let mut obstacles: Vec<Option<Obstacle>> = vec![None; addresses.len()];
@@ -86,7 +86,7 @@ pub(super) fn ask(addresses: &[String], client: &JoinClient, joiner: &Joiner, wh
         for (address, obstacle) in addresses.iter().zip(&mut obstacles) {
             let timeout = client.timeout.min(until.saturating_duration_since(Instant::now()));
             if timeout.is_zero() && obstacle.is_some() {
-                break; // what it said before says more than that there is no time left
+                break; // the earlier failure is more useful than a timeout
             }
             match ask_one(address, &JoinClient { timeout, ..client.clone() }, joiner) {
                 Ok(invitation) => return Ok(invitation),
@@ -119,7 +119,7 @@ fn ask_one(address: &str, client: &JoinClient, joiner: &Joiner) -> Result<Invita
     let words = ["RAFT.NODE", "INVITE", &id, &joiner.addresses.clients, &joiner.addresses.peers, "MEMORY"];
     match client.call(address, if joiner.in_memory { &words } else { &words[..5] }) {
         Ok((address, Reply::Error(error))) => {
-            // Who has no leader, and who still loads its data, knows more in a moment.
+            // A missing leader or a load in progress will pass.
             let passing = error.starts_with("CLUSTERDOWN") || error.starts_with("LOADING");
             let missing = error.starts_with("NOAUTH") || error.starts_with("NOPERM");
             let hint = if missing { "; set raft.cluster-user and raft.cluster-password" } else { "" };
@@ -128,7 +128,7 @@ fn ask_one(address: &str, client: &JoinClient, joiner: &Joiner) -> Result<Invita
         }
         Ok((address, reply)) => {
             let no_invitation =
-                || Obstacle::Permanent(format!("{address} gave an answer that is no invitation"));
+                || Obstacle::Permanent(format!("{address} gave an answer that is not an invitation"));
             let invitation = decode(reply).ok_or_else(no_invitation)?;
             check_inviters_port(&address, client, &invitation, joiner.id)?;
             Ok(invitation)
@@ -146,7 +146,7 @@ fn obstacle(error: &JoinError) -> Obstacle {
     }
 }
 
-/// Whether this server can hold what the one at `address` does, as far as that one tells.
+/// Checks that this server can hold the dataset of the one at `address`, as far as that one reports its capabilities.
 fn compare(address: &str, client: &JoinClient, own: &Capabilities) -> Result<(), Obstacle> {
     let mut failure = None;
     let mut ask = |words: &[&str]| {
@@ -154,7 +154,7 @@ fn compare(address: &str, client: &JoinClient, own: &Capabilities) -> Result<(),
             return None;
         }
         match client.call(address, words) {
-            Ok((_, Reply::Error(_))) => None, // it may not say, or cannot now
+            Ok((_, Reply::Error(_))) => None, // not permitted, or not possible now
             Ok((_, reply)) => Some(reply),
             Err(error) => {
                 failure = Some(obstacle(&error));
@@ -167,13 +167,13 @@ fn compare(address: &str, client: &JoinClient, own: &Capabilities) -> Result<(),
     match (failure, own.shortcoming(&theirs, begins_late)) {
         (Some(failure), _) => Err(failure),
         (None, Some(shortcoming)) => {
-            Err(Obstacle::Permanent(format!("not asking {address}: {shortcoming}. FORCE joins all the same")))
+            Err(Obstacle::Permanent(format!("not asking {address}: {shortcoming}. Add FORCE to join anyway")))
         }
         (None, None) => Ok(()),
     }
 }
 
-/// Whether `RAFT.INFO` says that the first entries of the log are gone: who joins is given a dump.
+/// Whether `RAFT.INFO` shows a purged log, in which case a joiner is sent a snapshot.
 fn log_begins_late(info: &Reply) -> bool {
     let Reply::Bulk(info) = info else { return false };
     let info = String::from_utf8_lossy(info);
@@ -184,14 +184,15 @@ fn log_begins_late(info: &Reply) -> bool {
     entries.zip(last).is_some_and(|(entries, last)| entries < last)
 }
 
-/// Whether this machine reaches the port for peers of the node that has invited it. If not, the invitation is given back.
+/// Checks that this machine reaches the peer port of the inviting node, and withdraws from the cluster if not.
 fn check_inviters_port(
     address: &str,
     client: &JoinClient,
     invitation: &Invitation,
     wished: NodeId,
 ) -> Result<(), Obstacle> {
-    // Under another name of its host it is not found among the members; then the links themselves will tell.
+    // The inviter is not found if `address` uses another name for its host. `first_contact` then detects a closed
+    // port.
     let host = invitation.members.0.values().find(|member| member.address == address);
     let Some(Err(error)) = host.map(|member| try_port(&member.peer_address, PORT_TIMEOUT)) else {
         return Ok(());
@@ -200,11 +201,11 @@ fn check_inviters_port(
     Err(Obstacle::Permanent(withdraw(&[address.to_string()], client, invitation.id, reason)))
 }
 
-/// What to do about a port for peers that cannot be reached.
+/// The advice for an unreachable peer port.
 pub(super) const OPEN_IT: &str =
     "Open it in the firewall: it is the server's port + 10000, unless raft.peer-addr says otherwise";
 
-/// What else an administrator must know whose node was taken out again: `raft.id` was used, unless it is 0.
+/// The additional advice after a failed join that has used up a configured `raft.id`.
 pub(super) fn used_up(id: NodeId) -> &'static str {
     match id {
         0 => "",
@@ -212,7 +213,7 @@ pub(super) fn used_up(id: NodeId) -> &'static str {
     }
 }
 
-/// Takes a node out that has not begun to work. Returns `reason`, and if that fails what is left to be done.
+/// Removes a node that has not started to work. Returns `reason`, followed by instructions if the removal fails.
 pub(super) fn withdraw(addresses: &[String], client: &JoinClient, id: NodeId, reason: String) -> String {
     let id = id.to_string();
     let mut failure = String::new();
@@ -220,11 +221,11 @@ pub(super) fn withdraw(addresses: &[String], client: &JoinClient, id: NodeId, re
         match client.call(address, &["RAFT.NODE", "REMOVE", &id]) {
             Ok((_, Reply::Status(_))) => return reason,
             Ok((_, Reply::Error(error))) => failure = error,
-            Ok(_) => failure = format!("{address} gave an answer that is none"),
+            Ok(_) => failure = format!("{address} gave an unexpected answer"),
             Err(error) => failure = error.to_string(),
         }
     }
-    format!("{reason}. Node {id} is a learner still: take it out by RAFT.NODE REMOVE {id} ({failure})")
+    format!("{reason}. Node {id} is still a learner: remove it with RAFT.NODE REMOVE {id} ({failure})")
 }
 
 /// `[id, cluster id, secret, members]`.
@@ -245,7 +246,7 @@ fn decode(reply: Reply) -> Option<Invitation> {
     }
 }
 
-/// A door for the target `reply` of `fuzz/`: id, cluster and members of an invitation.
+/// For the fuzz target `reply`: the id, cluster id and members of an invitation.
 #[cfg(fuzzing)]
 pub fn invitation_of(reply: Reply) -> Option<(NodeId, String, Members)> {
     decode(reply).map(|invitation| (invitation.id, invitation.cluster_id, invitation.members))
@@ -258,7 +259,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
 
-    /// A port that no program of today listens on.
+    /// A port on which nothing listens.
     const NOBODY: &str = "127.0.0.1:1";
     const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -270,7 +271,7 @@ mod tests {
         JoinClient { tls: None, credentials: None, timeout: TIMEOUT }
     }
 
-    /// Gives these answers, one on each connection, and then is not there any more. Returns its address.
+    /// Starts a server that gives one of these answers per connection and then stops. Returns its address.
     fn answering(answers: Vec<Vec<u8>>) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("its address").to_string();

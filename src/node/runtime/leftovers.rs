@@ -1,25 +1,25 @@
-//! Half-written dumps whose writer was killed. The server gives them the numbers of processes for names, and never looks for them
-//! again: each would take as much of the disk as the dataset, for ever. Nearly all dumps are the module's, so it clears up.
+//! Finds half-written dumps whose writer was killed. The server names them by process id and never removes them, so
+//! each would permanently take as much space as the dataset. The module cleans up because it causes nearly all dumps.
 
 use crate::log::is_used_here_only;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A dump that is complete is open no more, and about to get its name: so long nothing is taken for left.
+/// Younger files are kept, because a finished dump is closed shortly before it is renamed.
 const AGE: Duration = Duration::from_secs(60);
 
-/// Linux gives no higher number to a process.
+/// The highest process id on Linux.
 const MAX_PID: u64 = 1 << 22;
 
-/// Those in a directory, which several servers may share. What cannot be looked at is passed over.
+/// The abandoned dumps in a directory, which several servers may share. Unreadable files are skipped.
 pub(super) fn half_written_dumps(directory: &Path) -> Vec<PathBuf> {
     let names = fs::read_dir(directory).into_iter().flatten().flatten();
     let dumps = names.filter(|item| is_temporary(&item.file_name().to_string_lossy()));
     dumps.map(|item| item.path()).filter(|path| is_left(path).unwrap_or(false)).collect()
 }
 
-/// `temp-<process>.rdb`, or `temp-<time>.<process>.rdb` for one that came from a master. A date is no process.
+/// Matches `temp-<pid>.rdb`, and `temp-<time>.<pid>.rdb` for a dump from a master. A date is too large to be a pid.
 fn is_temporary(name: &str) -> bool {
     let numbers = name.strip_prefix("temp-").and_then(|name| name.strip_suffix(".rdb"));
     let parsed = numbers.and_then(|numbers| {

@@ -1,7 +1,8 @@
 //! The raft thread: one mio loop around one node.
 //!
-//! Before `INIT` or `JOIN` there is no log and no node, only the bridge and the sockets. From then on each
-//! turn collects what the sockets, the disk and the main thread have, gives it to the [`Node`], and flushes.
+//! Before `INIT` or `JOIN` there is no log and no node, only the bridge and the sockets. After that, each turn
+//! collects the events of the sockets, the disk and the main thread, passes them to the [`Node`], and flushes the
+//! output.
 
 mod first_contact;
 mod invitation;
@@ -38,30 +39,30 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use world::RealWorld;
 
-/// What the thread is given by whoever loads the module.
+/// The configuration of the raft thread, made when the module is loaded.
 pub struct Setup {
     pub settings: Arc<Settings>,
     /// Directory of the log, absolute.
     pub log_directory: PathBuf,
-    /// Where that is: memory with `raft.persist no`.
+    /// The disk of the log, which is memory with `raft.persist no`.
     pub disk: Arc<dyn Disk>,
     /// The addresses that this node announces.
     pub addresses: Addresses,
     /// Where the local server listens.
     pub server: std::net::SocketAddr,
-    /// What that is, if the module knows it.
+    /// The server's kind and version, if the module recognises it.
     pub server_release: Option<super::server::Server>,
-    /// It talks TLS there, as it has no other port.
+    /// The local server is reached over TLS, because it has no other port.
     pub server_in_tls: bool,
-    /// What lets the capture link and the feed through the command filter; known to this process alone.
+    /// The secrets that let the capture link and the feed pass the command filter. Only this process knows them.
     pub capture_secret: String,
     pub feed_token: Vec<u8>,
 }
 
-/// The log that was found at load; opened there, so that damage refuses the load.
+/// An existing log. It is opened while the module loads, so that damage makes the load fail.
 pub struct Found(OnDisk);
 
-/// Opens the log that is there, or says that there is none.
+/// Opens the existing log, or returns `None` if there is none.
 pub fn find_log(setup: &Setup, links: &Links) -> Result<Option<Found>, String> {
     if !setup.settings.persist {
         return start::refuse_persistent_log(&setup.log_directory).map(|()| None);
@@ -88,11 +89,11 @@ pub struct Runtime {
     node: Option<Node>,
     /// INIT waits for the dump of the server's data.
     founding: Option<Founding>,
-    /// What this node is while there is none: it was never a member, or it was removed.
+    /// The state to report while there is no node: uninitialized or removed.
     without_cluster: State,
     /// JOIN asks for an invitation, on its own thread.
     joining: Option<Joining>,
-    /// It has one, and is not answered yet.
+    /// JOIN has an invitation, and waits for contact with a leader.
     first_contact: Option<FirstContact>,
     joins: (Sender<JoinResult>, Receiver<JoinResult>),
     /// The last write id that was reported durable to the node.
@@ -142,7 +143,7 @@ impl Runtime {
             let timeout = if look_again { Some(Duration::ZERO) } else { self.timeout() };
             if let Err(error) = self.world.links.poll(Instant::now(), timeout, &mut events) {
                 log::error!("waiting for events failed: {error}");
-                std::thread::sleep(Duration::from_millis(10)); // out of memory or descriptors: not a busy loop
+                std::thread::sleep(Duration::from_millis(10)); // avoids a busy loop when out of memory or descriptors
             }
             let _work = AtWork::begin();
             for event in events.drain(..) {

@@ -1,4 +1,4 @@
-//! The end of a node that was taken out of its cluster: the log is put away, the process goes on without one.
+//! Retires a removed node: its log is moved aside, and the process continues without a node.
 
 use super::snapshots::Worker;
 use super::{start, Runtime};
@@ -8,17 +8,18 @@ use crate::node::World;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Whether a node was removed that had its log there: the log lies beside it, under the name that it was given.
+/// Whether the renamed log of a removed node lies next to `directory`.
 pub(super) fn was_removed(directory: &Path) -> bool {
     let (Some(parent), Some(name)) = (directory.parent(), directory.file_name()) else { return false };
     let archive = format!("{}.removed-", name.to_string_lossy());
-    // A directory that cannot be read has refused the load already.
+    // An unreadable directory would already have made the load fail.
     let entries = std::fs::read_dir(parent).into_iter().flatten().flatten();
     entries.into_iter().any(|entry| entry.file_name().to_string_lossy().starts_with(&archive))
 }
 
 impl Runtime {
-    /// Nothing of the log is deleted; its directory gets another name, so that no later start takes it for a member's.
+    /// Retires the node once it is removed. Its log is renamed, not deleted, so that no later start takes it for a
+    /// member's.
     pub(super) fn retire_if_removed(&mut self) {
         let Some(node) = self.node.as_mut().filter(|node| node.is_removed() && self.first_contact.is_none())
         else {
@@ -47,7 +48,7 @@ impl Runtime {
         self.world.bridge.tell_main(ToMain::Retire);
     }
 
-    /// Ends the node, and whatever works for it. Its log is closed.
+    /// Drops the node, closes its links and its log, and ends the snapshot thread.
     pub(super) fn drop_node(&mut self) {
         self.node = None;
         self.world.feed_close();

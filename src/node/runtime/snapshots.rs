@@ -1,5 +1,5 @@
-//! The thread that does the work of the snapshot store, so that the raft thread never waits for it; and what a start
-//! makes of the snapshots and the log that it finds.
+//! The thread of the snapshot store, which keeps slow file work off the raft thread. This file also reconciles the
+//! snapshots with the log at start.
 
 use super::{start, Setup};
 use crate::link::Links;
@@ -39,10 +39,10 @@ impl Worker {
         Ok(Worker { jobs, done, thread })
     }
 
-    /// Waits until everything that was asked for is done.
+    /// Ends the thread, and waits for it.
     pub fn finish(self) {
         drop(self.jobs);
-        // Its answers go nowhere; a panic there was printed by its hook.
+        // The results are discarded. The panic hook has already printed any panic of the thread.
         drop(self.done);
         let _ = self.thread.join();
     }
@@ -59,7 +59,8 @@ impl Worker {
     }
 }
 
-/// The next job; until it comes the store tidies up, and between jobs that come without a pause. `None`: there will be none.
+/// Waits for the next job, or returns `None` when the queue is closed. The store tidies up while it waits, and
+/// periodically between jobs.
 fn next_job(work: &Receiver<Job>, store: &mut Store, tidied: &mut Instant) -> Option<Job> {
     while !store.is_tidy() {
         let job = match tidied.elapsed() < STEP_PAUSE {
@@ -84,9 +85,9 @@ pub(super) struct OnDisk {
     pub snapshot: Option<About>,
 }
 
-/// Opens the snapshots beside a log that was just opened, and makes both fit.
+/// Opens the snapshots next to a newly opened log, and completes an interrupted installation.
 ///
-/// Errors: as [`beside`], and the log's.
+/// Fails like [`beside`], or if the log cannot be replaced.
 pub(super) fn open_beside(setup: &Setup, links: &Links, mut log: Log) -> Result<OnDisk, Fatal> {
     let (store, anew) = beside(setup.disk.clone(), &setup.log_directory, &mut log)?;
     if let Some(base) = anew {
@@ -97,17 +98,17 @@ pub(super) fn open_beside(setup: &Setup, links: &Links, mut log: Log) -> Result<
     Ok(OnDisk { log, store, snapshot })
 }
 
-/// Opens the snapshots beside a log that was just opened; what the newest one holds is not missed in the log. The
-/// position, if there is one, is that of a snapshot whose installation was interrupted before the log was replaced: it
-/// must begin anew there before anything is done with it.
+/// Opens the snapshots next to a newly opened log, and purges the holes that the newest one covers. Returns a
+/// position if the installation of a snapshot was interrupted. The caller must then restart the log at that position
+/// before using it.
 ///
-/// Errors: the disk's; what the log begins behind is in no intact snapshot.
+/// Fails on a disk error, or if no intact snapshot covers the entries before the log.
 pub fn beside(
     disk: Arc<dyn Disk>,
     directory: &Path,
     log: &mut Log,
 ) -> Result<(Store, Option<(u64, u64)>), Fatal> {
-    // All of it is read in any case when the server loads it: not twice, where nothing could take its place.
+    // Skip the verification if nothing could replace the snapshot: it is verified anyway when the server loads it.
     let is_needed = log.base().0 > 0 && log.holes().is_empty();
     beside_read(disk, directory, log, is_needed)
 }
@@ -124,7 +125,7 @@ fn beside_read(
         false => Store::open(disk.clone(), directory, &cluster_id)?,
     };
     for file in &opened.leftovers {
-        log::warn!("removed the half-made snapshot {}", file.display());
+        log::warn!("removed the incomplete snapshot {}", file.display());
     }
     let base = log.base();
     let Some(about) = store.newest().cloned() else {
@@ -135,12 +136,12 @@ fn beside_read(
                 Ok((store, None))
             }
             (index, Some(error)) => {
-                Err(Fatal::Start(format!("{error}. The log holds only what follows entry {index}")))
+                Err(Fatal::Start(format!("{error}. The log holds only the entries after entry {index}")))
             }
             (index, None) => Err(Fatal::Start(format!(
-                "{}: the log begins behind entry {index}, and there is no snapshot of what lies before: restore the \
-                 missing snapshot-*.rdb and its .about, or remove this node from its cluster, move the directory away, \
-                 and let it join anew",
+                "{}: the log begins after entry {index}, and there is no snapshot of the earlier entries: \
+                 restore the missing snapshot-*.rdb and its .about, or remove this node from its cluster, \
+                 move the directory away, and let it join anew",
                 directory.display()
             ))),
         };
@@ -151,9 +152,9 @@ fn beside_read(
     if about.id.index < base.0 {
         let reason = first(opened.damaged).map_or(String::new(), |error| format!("{error}. "));
         return Err(Fatal::Start(format!(
-            "{reason}{}: the newest intact snapshot is of entry {}, the log begins behind entry {}: the entries between \
-             are missing; restore the newer snapshot, or remove this node from its cluster, move the directory away, and let it \
-             join anew",
+            "{reason}{}: the newest intact snapshot is of entry {}, but the log begins after entry {}: the \
+             entries between are missing; restore the newer snapshot, or remove this node from its cluster, \
+             move the directory away, and let it join anew",
             directory.display(),
             about.id.index,
             base.0
@@ -162,7 +163,7 @@ fn beside_read(
     let position = (about.id.index, about.id.term);
     let held = position == base || log.info(about.id.index).is_some_and(|info| info.term == about.id.term);
     if held {
-        // What is damaged and held by the snapshot need not be fetched.
+        // A hole that the snapshot covers need not be fetched.
         if log.holes().first().is_some_and(|hole| hole.index <= about.id.index) {
             log::warn!(
                 "damaged entries up to entry {} are given up: the snapshot holds them",
@@ -173,11 +174,11 @@ fn beside_read(
         return Ok((store, None));
     }
     if unread {
-        // What the log holds is not given up for a snapshot that may be damaged.
+        // Verify the snapshot before the log is discarded in its favour.
         return beside_read(disk, directory, log, false);
     }
     log::warn!(
-        "the log ends before the snapshot of entry {}, or is another one: it begins anew there",
+        "the log ends before the snapshot of entry {}, or conflicts with it: starting a new log there",
         position.0
     );
     Ok((store, Some(position)))

@@ -1,4 +1,4 @@
-//! How a node comes to be: from a log that is there, by INIT, or by JOIN.
+//! Starts a node: from an existing log, by `INIT`, or by `JOIN`.
 
 use super::first_contact::FirstContact;
 use super::invitation::{ask, Invitation, JoinClient, Joiner};
@@ -48,8 +48,8 @@ pub(super) fn open(setup: &Setup, links: &Links) -> Result<Log, LogError> {
     Ok(log)
 }
 
-/// A node that was stopped between its invitation and the first entry from the leader has promised nothing to
-/// anybody, and does not know where its peers are: it may join again, under another id.
+/// Moves an empty log aside. A node that stopped between its invitation and its first entry has promised nothing and
+/// does not know its peers, so it may join again under a new id.
 pub(super) fn set_aside(setup: &Setup) -> Result<(), String> {
     let done = put_away(setup, "incomplete").map_err(|error| {
         let directory = setup.log_directory.display();
@@ -59,19 +59,20 @@ pub(super) fn set_aside(setup: &Setup) -> Result<(), String> {
     Ok(())
 }
 
-/// A node that keeps its log in memory must not be one that has promised something on disk.
+/// Refuses `raft.persist no` if a log exists on disk, because the node would forget its promises.
 pub(super) fn refuse_persistent_log(directory: &Path) -> Result<(), String> {
     match Log::exists(directory) {
         false => Ok(()),
         true => Err(format!(
-            "raft.persist is no, and {} holds the log of a node: without it this would be another node. Remove that one \
-             from its cluster by RAFT.NODE REMOVE, move its directory away, and join anew; or leave raft.persist at yes",
+            "raft.persist is no, and {} holds the log of a node, which would be forgotten. Remove that node \
+             from its cluster with RAFT.NODE REMOVE, move its directory away, and join anew; or leave \
+             raft.persist at yes",
             directory.display()
         )),
     }
 }
 
-/// What is not used any more goes out of the way: aside, or away if it is in memory. Says what was done.
+/// Moves an unused log aside, or drops it if it is in memory. Returns a description of what was done.
 pub(super) fn put_away(setup: &Setup, why: &str) -> std::io::Result<String> {
     let Setup { log_directory, disk, .. } = setup;
     if setup.settings.persist {
@@ -83,8 +84,8 @@ pub(super) fn put_away(setup: &Setup, why: &str) -> std::io::Result<String> {
     Ok("in memory, and is dropped".to_string())
 }
 
-/// Gives a directory a name that says why it is not used any more, and that nothing has; says which. The old name does
-/// not come back with the power: a node that was removed would, and who joins anew is another one at its place.
+/// Renames a directory to an unused name that contains `why`, and returns that name. The rename is synced: otherwise
+/// a power loss could bring a removed node back in place of the one that joined after it.
 fn move_aside(disk: &dyn Disk, directory: &Path, why: &str) -> std::io::Result<PathBuf> {
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let mut number = 0;
@@ -99,7 +100,9 @@ fn move_aside(disk: &dyn Disk, directory: &Path, why: &str) -> std::io::Result<P
             std::fs::rename(directory, &name)?;
             disk.sync_directory(parent_of(directory)).map_err(|error| {
                 let name = name.display();
-                std::io::Error::other(format!("it is {name} now, but a loss of power may undo that: {error}"))
+                std::io::Error::other(format!(
+                    "it was renamed to {name}, but a loss of power may undo that: {error}"
+                ))
             })?;
             return Ok(name);
         }
@@ -112,7 +115,7 @@ fn options(setup: &Setup) -> Options {
     let (segment_bytes, fsync) = (setup.settings.log_segment_bytes, setup.settings.log_fsync);
     match setup.settings.persist {
         true => Options { segment_bytes, fsync, ..defaults },
-        // Segments that are ready ahead take memory.
+        // Segments prepared in advance take memory, so keep them small.
         false => {
             let segment_bytes = segment_bytes.min(MEMORY_SEGMENT_MAX_BYTES);
             Options { segment_bytes, fsync, direct_io: false, ..defaults }
@@ -120,16 +123,16 @@ fn options(setup: &Setup) -> Options {
     }
 }
 
-/// Makes the log an empty one behind `base`, and opens it.
+/// Replaces the log with an empty one that starts after `base`, and opens it.
 pub(super) fn replace_log(setup: &Setup, links: &Links, base: (u64, u64)) -> Result<Log, LogError> {
     let [index, term] = <[u64; 2]>::from(base);
     replacer(setup, links)(Position { index, term })
 }
 
-/// Opens the log anew, empty, behind an entry.
+/// Replaces the log with an empty one that starts after the given entry.
 pub(super) type Replace = Box<dyn Fn(Position) -> Result<Log, LogError> + Send>;
 
-/// Replaces and opens the log, whenever it is called; the log must not be open.
+/// Returns a function that replaces and opens the log. The log must be closed when it is called.
 pub(super) fn replacer(setup: &Setup, links: &Links) -> Replace {
     let (directory, options, waker) = (setup.log_directory.clone(), options(setup), links.waker());
     let disk = setup.disk.clone();
@@ -203,14 +206,17 @@ impl Runtime {
         self.world.links.set_identity(identity);
         self.durable = 0;
         let mut node = Node::new(start, &mut self.world);
-        node.report_now(&mut self.world); // before anybody is told that there is a cluster
+        node.report_now(&mut self.world); // before any client learns of the cluster
 
-        // A dump that was finished while the process was being killed.
+        // Remove the dumps that a killed process has left behind.
         if let Ok(directory) = std::env::current_dir() {
             self.world
                 .snapshot(Job::Discard { file: directory.join(dump_name(node.cluster_id(), node.id())) });
             for file in half_written_dumps(&directory) {
-                log::warn!("removing {}: whoever wrote this dump has ended before its end", file.display());
+                log::warn!(
+                    "removing {}: the process that was writing this dump did not finish it",
+                    file.display()
+                );
                 self.world.snapshot(Job::Discard { file });
             }
         }
@@ -218,8 +224,8 @@ impl Runtime {
         Ok(())
     }
 
-    /// Creates a cluster with this node as its only member. Data that the server holds becomes its first snapshot, in
-    /// place of the first entry; that takes a dump first.
+    /// Creates a cluster with this node as its only member. If the server holds data, a dump is made first, and
+    /// becomes the snapshot of entry 1.
     pub(super) fn init(
         &mut self,
         ticket: Ticket,
@@ -251,11 +257,11 @@ impl Runtime {
         self.founded(founding.ticket, log.map_err(|error| error.to_string()))
     }
 
-    /// The dump of the server's data is there. Until the log begins behind it there is no cluster: a restart in between
-    /// sets the directory aside.
+    /// Continues `INIT` with the finished dump. The cluster exists only once the log starts after the dump; a restart
+    /// before that sets the directory aside.
     pub(super) fn found_with_data(&mut self, file: PathBuf) -> Result<(), Fatal> {
         let Some(Founding { ticket, identity, members }) = self.founding.take() else {
-            // For a node that was removed meanwhile.
+            // The dump was made for a node that has since been removed.
             if let Err(error) = std::fs::remove_file(&file) {
                 log::error!("cannot remove {}: {error}", file.display());
             }
@@ -288,13 +294,13 @@ impl Runtime {
     fn founded(&mut self, ticket: Ticket, log: Result<Log, String>) -> Result<(), Fatal> {
         match log {
             Ok(log) => {
-                // Answered after `Follow` is told: the main thread then lets no other client wait meanwhile.
+                // `Follow` goes before the answer, so that the main thread lets no other client block in between.
                 let cluster_id = log.identity().cluster_id.clone();
                 self.start_new_node(log)?;
                 self.world.bridge.answer(ticket, Answer::Created { cluster_id });
             }
             Err(reason) => {
-                // What was begun is no cluster; it is set aside, so that INIT can be tried again.
+                // Set the incomplete log aside, so that INIT can be tried again.
                 let Setup { disk, log_directory, .. } = &self.setup;
                 if Log::exists_on(disk.as_ref(), log_directory) {
                     if let Err(error) = set_aside(&self.setup) {
@@ -314,7 +320,7 @@ impl Runtime {
         }
     }
 
-    /// Makes the log with its first entries, all on disk, and opens it as any later start does.
+    /// Creates the log with its first entries on disk, then opens it the way any later start does.
     fn create_log(
         &mut self,
         identity: Identity,
@@ -326,6 +332,7 @@ impl Runtime {
         let mut log = Log::create_on(disk, directory, identity, options, notify(&self.world.links))?;
         if hard_state.is_some() {
             log.submit(WriteRequest { id: 1, hard_state, entries, ..WriteRequest::default() });
+            // A second line of defence that no test can reach, because closing the log also waits for the disk.
             while log.durable()? < 1 {
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -353,7 +360,7 @@ impl Runtime {
         self.joining = Some(Joining { ticket, addresses: addresses.clone(), client: client.clone() });
         self.publish(State::Joining);
         let (sender, waker) = (self.joins.0.clone(), self.world.links.waker());
-        // An id is used once: the one that was taken out does not come back.
+        // A removed node must not ask for its configured id again, because ids are never reused.
         let id = if self.without_cluster == State::Removed { 0 } else { settings.id };
 
         let own = Joiner {
@@ -380,7 +387,7 @@ impl Runtime {
         self.world.bridge.answer(ticket, Answer::Refused(reason));
     }
 
-    /// Looks whether the join thread has an answer.
+    /// Starts the node if the join thread has obtained an invitation.
     pub(super) fn on_joined(&mut self) -> Result<(), Fatal> {
         let Ok(result) = self.joins.1.try_recv() else { return Ok(()) };
         let invitation = match result {
@@ -391,7 +398,7 @@ impl Runtime {
             }
         };
         let Invitation { id, cluster_id, secret, members } = invitation;
-        // The first entry of the log comes from the leader; until then the members are what we were told.
+        // The leader sends the first entry. Until then the members of the invitation apply.
         match self.create_log(Identity { cluster_id, node_id: id, secret }, None, Vec::new()) {
             Ok(log) => {
                 let on_disk = snapshots::open_beside(&self.setup, &self.world.links, log)?;
@@ -407,7 +414,7 @@ impl Runtime {
     }
 }
 
-/// Refuses a log that only other nodes could make whole, when there is none.
+/// Refuses a damaged or truncated log that no other node could repair.
 pub fn check(directory: &Path, log: &Log, snapshot: Option<&About>, holes: &[Hole]) -> Result<(), Fatal> {
     let refuse = |hole: &Hole, reason| {
         let (hole, directory) = (Box::new(hole.clone()), directory.to_path_buf());
@@ -417,13 +424,16 @@ pub fn check(directory: &Path, log: &Log, snapshot: Option<&About>, holes: &[Hol
         return Ok(());
     }
     if let Some(hole) = holes.iter().find(|hole| hole.kind == Kind::Membership) {
-        return refuse(hole, "it said who the members are, so that nobody can be asked for it");
+        return refuse(
+            hole,
+            "it held the list of members, so this node does not know whom to ask for a copy",
+        );
     }
     let (_, members) = read_back(log, snapshot)?;
     let (_, members) = members.last().expect("holds at least what is in force without any entry");
     match holes.first() {
         _ if has_another_voter(members, log.identity().node_id) => Ok(()),
-        Some(first) => refuse(first, "no other voter is there that could have a copy of it"),
+        Some(first) => refuse(first, "there is no other voter that could have a copy of it"),
         None => Err(Fatal::CutAlone { directory: directory.to_path_buf() }),
     }
 }
@@ -432,12 +442,13 @@ fn has_another_voter(members: &Members, own: NodeId) -> bool {
     members.0.iter().any(|(id, member)| member.voting && *id != own)
 }
 
-/// What the core and the driver need of every entry.
+/// The metadata of every entry, and the memberships by index.
 pub type ReadBack = (Vec<EntryMeta>, Vec<(u64, Members)>);
 
 pub fn read_back(log: &Log, snapshot: Option<&About>) -> Result<ReadBack, Fatal> {
     let mut entries = Vec::with_capacity((log.last_index() + 1 - log.first_index()) as usize);
-    // What the snapshot says holds at its entry; before, only committed changes can differ, which are not asked for.
+    // The snapshot's members stand in for those at the base. Only committed changes lie in between, and those are not
+    // looked up.
     let known = snapshot.map_or(Ok(Members::default()), |about| Members::decode(&about.members));
     let known = known.map_err(|error| Fatal::Start(format!("the newest snapshot: {error}")))?;
     let first = if log.base().0 == 0 { Members::default() } else { known };

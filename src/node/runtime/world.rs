@@ -24,14 +24,14 @@ pub(super) struct RealWorld {
     pub bridge: Arc<Bridge>,
     pub log: Option<Log>,
     pub snapshots: Option<Worker>,
-    /// Opens the log anew, empty, behind an entry.
+    /// Replaces the log with an empty one that starts after the given entry.
     replace: start::Replace,
     server: SocketAddr,
     server_release: Option<Server>,
     server_in_tls: bool,
     capture_secret: String,
     scrub_failure_told: bool,
-    /// As they are now, for a log that begins anew.
+    /// The current settings, to be applied to a replaced log.
     settings: Arc<Settings>,
 }
 
@@ -57,12 +57,12 @@ impl RealWorld {
         self.log.as_ref().expect("a node has a log")
     }
 
-    /// The last write that is on disk. An error is final.
+    /// The last write that is on disk. Any error is fatal.
     pub fn durable(&mut self) -> Result<u64, LogError> {
         self.log.as_mut().map_or(Ok(0), |log| log.durable())
     }
 
-    /// Says once that the background reader has met what the next start will refuse.
+    /// Logs once that the scrubber has found damage which would make the next start fail.
     pub fn tell_scrub_failure(&mut self) {
         if let Some(error) =
             self.log.as_ref().filter(|_| !self.scrub_failure_told).and_then(Log::scrub_failure)
@@ -72,7 +72,7 @@ impl RealWorld {
         }
     }
 
-    /// Sends what was queued, then lets the disk begin with what was queued for it.
+    /// Sends the queued frames, then starts the queued disk writes.
     pub fn flush(&mut self) {
         self.links.flush();
         if let Some(log) = &mut self.log {
@@ -92,7 +92,7 @@ impl RealWorld {
         if let Some(log) = &mut self.log {
             log.set_fsync(settings.log_fsync);
             log.set_cache_bytes(settings.log_max_cache_bytes);
-            // Memory is not a disk that is read too seldom.
+            // A log in memory needs no scrubbing.
             let rate = if settings.persist { settings.log_scrub_bytes_per_s } else { 0 };
             if let Err(error) = log.set_scrub_rate(rate) {
                 log::error!("the log is not checked in the background: {error}");
@@ -235,7 +235,7 @@ impl World for RealWorld {
 
     fn feed_write(&mut self, bytes: Bytes) {
         self.links.feed_write(bytes);
-        // The turn that fills the pipe also empties it: a large catch-up does not wait for the next event.
+        // Flush within the turn, so that a large catch-up does not wait for the next event.
         if self.links.feed_unsent() >= ENTRY_TARGET_BYTES {
             self.links.flush();
         }
@@ -284,7 +284,7 @@ mod tests {
     use std::path::Path;
     use std::time::{Duration, Instant};
 
-    /// Neither syncs nor scrubs, until it is told to.
+    /// Settings without sync and without scrubbing.
     fn careless() -> Settings {
         let (log_fsync, log_scrub_bytes_per_s, log_segment_bytes) = (false, 0, 64 << 10);
         Settings { log_fsync, log_scrub_bytes_per_s, log_segment_bytes, ..Settings::default() }
@@ -321,7 +321,7 @@ mod tests {
         }
     }
 
-    /// What was set at run time is of the node, not of one log.
+    /// Settings changed at run time belong to the node, and outlast its log.
     #[test]
     fn a_log_that_was_replaced_is_synced_and_scrubbed_as_was_set() {
         let directory = tempfile::tempdir().expect("a directory");

@@ -1,13 +1,13 @@
 //! The batches of one leadership that wait for their release, in order.
 //!
-//! Marks (through the stream) and read barriers (through the queue) come by different ways and may overtake
-//! each other; the release goes strictly by sequence. So a read that has seen the effects of an earlier batch
-//! never leaves before that batch is committed.
+//! Marks arrive through the stream and read barriers through the bridge, so they may overtake each other. Batches are
+//! still released strictly by sequence. A read that has seen an earlier batch's effects is thus never answered before
+//! that batch is committed.
 
 use crate::consensus::Index;
 use std::collections::VecDeque;
 
-/// What must have happened before a batch may be answered.
+/// The conditions for releasing a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Need {
     /// This entry is committed.
@@ -39,7 +39,7 @@ impl Batches {
         self.waiting[at] = Some(need);
     }
 
-    /// The last batch that may be answered now, if it is a new one.
+    /// Releases all batches that are ready, and returns the sequence of the last one.
     pub fn release(&mut self, commit: Index, confirmed_read: u64) -> Option<u64> {
         let before = self.next;
         while let Some(Some(need)) = self.waiting.front() {

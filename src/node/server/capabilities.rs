@@ -1,25 +1,25 @@
-//! What decides whether one server can hold the dataset of another: looked at before a node joins.
+//! The capabilities that decide whether one server can hold another's dataset. They are checked before a node joins.
 
 use crate::resp::Reply;
 use std::collections::BTreeSet;
 
-/// Dumps of these formats are other programs' to Valkey 9, which calls its own 80 and later.
+/// Valkey 9 numbers its dump formats from 80, and treats these as foreign.
 const FOREIGN_TO_VALKEY: std::ops::Range<u16> = 12..80;
 
-/// What a server says of itself. `None`: it does not say.
+/// The capabilities that a server reports. A field is `None` if the server does not report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Capabilities {
     pub databases: Option<u64>,
-    /// Modules that were loaded from a file; those that are part of a server go with its version.
+    /// The modules loaded from a file. Built-in modules follow from the server's version.
     pub modules: Option<BTreeSet<String>>,
-    /// The format of its dumps. It reads those of older ones as well.
+    /// The format of the server's dumps. It reads older formats too.
     pub dump_format: Option<u16>,
-    /// It tries to load formats that it does not know.
+    /// The server tries to load formats that it does not know.
     pub reads_unknown_formats: bool,
 }
 
 impl Capabilities {
-    /// Those of a server that answers commands by `ask`.
+    /// Queries a server. `ask` sends it one command.
     pub fn of(mut ask: impl FnMut(&[&str]) -> Option<Reply>) -> Capabilities {
         let databases = ask(&["CONFIG", "GET", "databases"]);
         let modules = ask(&["MODULE", "LIST"]);
@@ -33,13 +33,13 @@ impl Capabilities {
         }
     }
 
-    /// What keeps this server from holding what a server with the capabilities `of` has written, and what to do about it.
-    /// `by_dump`: it is to be given a dump.
+    /// Explains why this server cannot hold the data of a server with the capabilities `of`, and what to do.
+    /// `by_dump` says that the data will arrive as a dump.
     pub fn shortcoming(&self, of: &Capabilities, by_dump: bool) -> Option<String> {
         if let (Some(own), Some(needed)) = (self.databases, of.databases) {
             if own < needed {
                 return Some(format!(
-                    "this server has {own} databases, and that one {needed}: set databases {needed}"
+                    "this server has {own} databases, but that one has {needed}: set databases {needed}"
                 ));
             }
         }
@@ -54,14 +54,14 @@ impl Capabilities {
         let is_foreign = own >= FOREIGN_TO_VALKEY.end && FOREIGN_TO_VALKEY.contains(&needed);
         (!self.reads_unknown_formats && (needed > own || is_foreign)).then(|| {
             format!(
-                "this server cannot load the cluster's snapshot, which has RDB format {needed}: it writes format {own} \
-                 itself, so take a server of the version that runs there"
+                "this server cannot load the cluster's snapshot, which has RDB format {needed}: its own \
+                 format is {own}. Use the server version that the cluster runs"
             )
         })
     }
 }
 
-/// The format that a reply to `FUNCTION DUMP` names: two bytes before its checksum of eight.
+/// The format in a reply to `FUNCTION DUMP`: the two bytes before the eight-byte checksum.
 fn dump_format(reply: &Reply) -> Option<u16> {
     let Reply::Bulk(dump) = reply else { return None };
     let at = dump.len().checked_sub(10)?;

@@ -1,16 +1,16 @@
-//! Takes the local Redis' replication stream apart, on the leader.
+//! Parses the replication stream of a leader's server into log entries and marks.
 //!
 //! ```text
 //!   SELECT 3 | SET a 1 | MULTI INCR b RPUSH c x EXEC | RAFT.MARK 7 42 | PING | SET d 1 | RAFT.MA..
 //!   `------------- effects of batch 42 ------------'`- batch 42 ends -'`cut`'
 //! ```
 //!
-//! Effects gather in one entry, up to the last complete command (or EXEC) that was read; it may end several
-//! batches, whose marks follow it. Marks, PINGs and GETACKs are stripped. What a SELECT said is remembered, so that each entry is self-contained: an entry
-//! starts and ends in database 0, whatever the stream's database is, and may be replayed from any place.
+//! An entry collects effects up to the last complete command or transaction that was read. It may end several
+//! batches, whose marks follow it. Marks, PINGs and GETACKs are not stored. Each entry starts and ends in database 0,
+//! whichever database the stream has selected, so the log can be replayed from any entry.
 //!
-//! A long command is put into its entry as it comes, and the checksum of an entry is made as it grows: heartbeats leave from the same
-//! thread, and the end of a gigabyte must not be the beginning of a second's work.
+//! A long command is copied and checksummed piece by piece as it arrives. Doing that at once for a gigabyte would
+//! delay this thread's heartbeats by a second.
 
 use crate::limits::{ENTRY_TARGET_BYTES, LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
 use crate::resp::{self, CommandWalk};
@@ -18,12 +18,11 @@ use bytes::{Bytes, BytesMut};
 use std::ops::{Deref, Range};
 use thiserror::Error;
 
-/// An entry that is longer than this is given all the address space that an entry may need: a copy to each larger place would take
-/// too long. Memory is taken as it is filled.
+/// Beyond this size an entry reserves the address space of the largest possible entry, because repeated reallocation
+/// would take too long. Memory is used only as it is filled.
 const GROWN_BYTES: usize = 32 << 20;
 
-/// A batch of executed commands ends here: all its effects are in the pieces before.
-/// (Those may hold effects of later batches too.)
+/// The end of a batch. The preceding pieces hold all its effects, and possibly those of later batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     /// The leadership in which the batch was executed.
@@ -46,13 +45,13 @@ impl Deref for Effects {
     }
 }
 
-/// What the stream says, in order.
+/// One parsed element of the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
     /// Never empty.
     Effects(Effects),
     Mark(Mark),
-    /// The server has forked for attempt `attempt` of a snapshot: it is of all pieces before.
+    /// The server has forked for `attempt`. The child's dataset holds all preceding pieces.
     Snapshot {
         attempt: u64,
     },
@@ -71,7 +70,7 @@ pub enum CaptureError {
 }
 
 impl CaptureError {
-    /// A command that a client may send, and that no entry can hold.
+    /// Whether the error is a valid command that is too large for an entry.
     pub fn is_too_large(&self) -> bool {
         use resp::RespError::{TooLong, TooMany};
         matches!(self, CaptureError::Resp { error: TooLong { .. } | TooMany { .. }, .. })
@@ -88,10 +87,10 @@ pub struct Capture {
     entry_db: u32,
     in_transaction: bool,
     entry: BytesMut,
-    /// Of the first `summed_bytes` of the entry.
+    /// The checksum of the first `summed_bytes` of the entry.
     checksum: crc32fast::Hasher,
     summed_bytes: usize,
-    /// A long command, of which only the beginning is in the entry. All others are consumed as a whole.
+    /// A long command of which the entry holds only the beginning. Shorter commands are consumed whole.
     unfinished: Option<CommandWalk>,
     /// Marks of batches whose effects are in `entry` or before.
     marks: Vec<Mark>,
@@ -104,7 +103,7 @@ enum Command {
     Multi,
     Exec,
     Mark(Mark),
-    /// A mark, where the server has forked as well. Sequence 0: no batch ends here.
+    /// A mark at which the server has forked. Sequence 0 means that no batch ends here.
     Snapshot(Mark, u64),
     Skip,
 }
@@ -130,14 +129,14 @@ impl Capture {
         self.offset
     }
 
-    /// Nothing is gathered that was not given out as a piece.
+    /// Whether everything consumed has been returned as a piece.
     pub fn is_empty(&self) -> bool {
         self.entry.is_empty() && self.marks.is_empty() && self.unfinished.is_none()
     }
 
-    /// Consumes commands from `buffer`, appends pieces, and says how many bytes were consumed. The
-    /// effects read so far become an entry unless a transaction is open: a batch is never split between
-    /// an entry and one that may be lost.
+    /// Consumes commands from `buffer`, appends to `pieces`, and returns the number of bytes consumed. The effects
+    /// read so far become an entry unless a transaction is open, because the second half of a split transaction could
+    /// be lost.
     pub fn feed(&mut self, buffer: &[u8], pieces: &mut Vec<Piece>) -> Result<usize, CaptureError> {
         let mut at = 0;
         let mut args = std::mem::take(&mut self.args);
@@ -174,7 +173,7 @@ impl Capture {
         !self.in_transaction && self.unfinished.is_none()
     }
 
-    /// `rest` begins with a command whose end is far away, and `args` are those that have arrived.
+    /// Starts a long command at the beginning of `rest`. `args` holds the arguments that have arrived.
     fn begin_long(
         &mut self,
         rest: &[u8],
@@ -188,14 +187,14 @@ impl Capture {
         let begun = begun.map_err(|error| CaptureError::Resp { offset: self.offset, error })?;
         let Some((walk, used)) = begun else { return Ok(0) };
         if !self.in_transaction {
-            self.close_entry(pieces); // what is complete need not wait for it
+            self.close_entry(pieces); // complete effects need not wait for the long command
         }
         self.append(&rest[..used]);
         self.unfinished = Some(walk);
         Ok(used)
     }
 
-    /// Puts what has come of a long command into the entry.
+    /// Appends the next bytes of a long command to the entry.
     fn go_on(
         &mut self,
         mut walk: CommandWalk,
@@ -226,7 +225,7 @@ impl Capture {
         }
     }
 
-    /// The checksum takes in what the entry has grown by.
+    /// Adds the entry's new bytes to the checksum.
     fn sum_up(&mut self) {
         self.checksum.update(&self.entry[self.summed_bytes..]);
         self.summed_bytes = self.entry.len();
@@ -319,7 +318,7 @@ impl Capture {
             self.summed_bytes = 0;
             let crc = std::mem::take(&mut self.checksum).finalize();
             pieces.push(Piece::Effects(Effects { payload: self.entry.split().freeze(), crc }));
-            // What a huge transaction has left would be held in memory until it is used up.
+            // Free the spare capacity after a huge transaction, which would otherwise stay allocated.
             if self.entry.capacity() > 2 * ENTRY_TARGET_BYTES {
                 self.entry = BytesMut::new();
             }
@@ -443,7 +442,7 @@ mod tests {
         );
     }
 
-    /// Entries that hold long commands are the same, byte by byte, whatever comes at once, and nothing of them waits in the buffer.
+    /// A long command gives the same entry however it is split, and none of it stays in the buffer.
     #[test]
     fn a_long_command_is_taken_as_it_comes() {
         let long = "v".repeat(3 * LONG_COMMAND_BYTES);

@@ -1,4 +1,4 @@
-//! The master's side of the local replication link: what a follower's own Redis is fed.
+//! The feed: the replication stream that this node, acting as a master, sends to its own server.
 //!
 //! ```text
 //!   offset:  base                                 applied                 sent
@@ -6,11 +6,11 @@
 //!   stream:   [entry 1..4] APPLIED 4  [entry 5..9] APPLIED 9  PING  [10..11] APPLIED 11
 //! ```
 //!
-//! The commands are those of the log, as [`Translator`] gives them. `RAFT.APPLIED n` after each chunk is answered by
-//! the local Redis' main thread: it is the truth of what the dataset holds.
+//! The feed carries the commands of the log as rewritten by [`Translator`]. Each chunk ends with `RAFT.APPLIED n`,
+//! with which the server's main thread reports how far the dataset has got.
 //!
-//! The link is a byte stream with exact offsets: when it is cut, Redis asks for the next byte it wants, and
-//! gets just that from the chunks kept, or a full resync when they are gone.
+//! The stream has exact offsets. After a lost connection the server asks for the next byte. It is served from the
+//! retained chunks, or by a full resync if they are gone.
 
 use super::translator::{Messages, Output, Source, Translator};
 use crate::consensus::Index;
@@ -22,7 +22,7 @@ use std::collections::VecDeque;
 pub const WINDOW_BYTES: u64 = 16 << 20;
 /// Payload bytes of one chunk, unless a single entry is longer.
 pub const CHUNK_BYTES: usize = 256 << 10;
-/// Room that is made for the commands of a step.
+/// The initial size of the buffer for one step.
 const COPIED_BYTES: usize = 4096;
 /// An RDB without a key: header, end-of-file opcode, no checksum. Accepted by all supported servers.
 pub const EMPTY_RDB: &[u8] = b"REDIS0009\xff\0\0\0\0\0\0\0\0";
@@ -48,10 +48,10 @@ pub struct Feed {
     sent: u64,
     /// Next entry to send.
     next: Index,
-    /// Messages of entries up to here are left out.
+    /// Pub/Sub messages of the entries up to here are left out.
     silent_through: Index,
     chunks: VecDeque<Chunk>,
-    /// Invariant: nothing else is sent before its end. It may be in the middle of a transaction.
+    /// Invariant: nothing else is sent until this chunk ends, because it may be inside a transaction.
     begun: Option<Begun>,
 }
 
@@ -62,18 +62,18 @@ impl Feed {
         Feed { commands, replid, sent: offset, next, silent_through: 0, chunks: VecDeque::new(), begun: None }
     }
 
-    /// The same behind a full resync. What the log holds up to `known` was there before, and its messages were delivered, if
-    /// anybody listened.
+    /// A stream after a full resync. The entries up to `known` are being replayed, so their Pub/Sub messages are left
+    /// out.
     pub fn anew(token: Vec<u8>, replid: String, next: Index, known: Index) -> Feed {
         Feed { silent_through: known, ..Feed::new(token, replid, 0, next) }
     }
 
-    /// The log has lost its entries from `from` on: what comes in their place is new.
+    /// The log has lost its entries from `from` on. Their replacements are not replays.
     pub fn truncated(&mut self, from: Index) {
         self.silent_through = self.silent_through.min(from - 1);
     }
 
-    /// The last entry that the next chunk may hold, of those up to `commit`: messages are left out of a whole chunk.
+    /// The last entry up to `commit` that the next chunk may hold. A chunk never mixes replayed and new entries.
     pub fn chunk_end(&self, commit: Index) -> Index {
         match self.next <= self.silent_through {
             true => commit.min(self.silent_through),
@@ -94,15 +94,14 @@ impl Feed {
         self.chunks.front().map_or(0, |chunk| self.sent - chunk.start)
     }
 
-    /// Redis holds everything up to `applied`: what led there need not be kept.
+    /// Drops the chunks up to entry `applied`, which the server has executed.
     pub fn applied(&mut self, applied: Index) {
         while self.chunks.front().is_some_and(|chunk| chunk.last <= applied) {
             self.chunks.pop_front();
         }
     }
 
-    /// Redis reconnected and wants the bytes from `wanted` on (the first one has offset `wanted`):
-    /// those bytes, if they are still here.
+    /// The bytes from offset `wanted` on for a server that has reconnected, if they are still retained.
     pub fn resume(&self, replid: &str, wanted: i64) -> Option<Vec<Bytes>> {
         let have = u64::try_from(wanted).ok()?.checked_sub(1)?;
         let oldest = self.chunks.front().map_or(self.sent, |chunk| chunk.start);
@@ -119,7 +118,7 @@ impl Feed {
     /// Begins the next chunk: `payloads` are those of the entries `next..=last` that have effects.
     pub fn begin_chunk(&mut self, payloads: Vec<Bytes>, last: Index) {
         assert!(last >= self.next, "feed goes forward: {last} after {}", self.next);
-        assert!(self.is_between_chunks(), "one chunk after the other");
+        assert!(self.is_between_chunks(), "the previous chunk has not ended");
         let messages = if last <= self.silent_through { Messages::LeaveOut } else { Messages::Deliver };
         self.begun = Some(Begun { source: Source::new(payloads, messages), last });
     }
@@ -128,7 +127,7 @@ impl Feed {
         self.begun.is_none()
     }
 
-    /// The next bytes of the chunk that was begun: about a megabyte, so that a long one keeps nobody waiting.
+    /// The next megabyte or so of the current chunk. The limit keeps a long chunk from blocking the thread.
     pub fn go_on(&mut self) -> Vec<Bytes> {
         let Some(Begun { mut source, last }) = self.begun.take() else { return Vec::new() };
         let mut out = Output::with_capacity(COPIED_BYTES);
@@ -145,7 +144,7 @@ impl Feed {
         parts.into_iter().map(|bytes| self.push(bytes, last)).collect()
     }
 
-    /// The first bytes behind a full resync, which has brought everything up to `index`.
+    /// The first bytes after a full resync with the dataset of entry `index`.
     pub fn begin(&mut self, index: Index) -> Bytes {
         let index_text = index.to_string();
         let mut out = Vec::with_capacity(128);
@@ -154,17 +153,17 @@ impl Feed {
         self.push(out.into(), index)
     }
 
-    /// Redis makes a dump of what it holds when it runs this: everything before `next`.
+    /// The command that makes the server dump its dataset, which then holds all entries before `next`.
     pub fn snapshot(&mut self, attempt: u64, file: &str) -> Bytes {
-        assert!(self.is_between_chunks(), "a snapshot is of whole entries");
+        assert!(self.is_between_chunks(), "a snapshot must not be made inside a chunk");
         let (attempt, mut out, last) = (attempt.to_string(), Vec::with_capacity(128), self.next);
         resp::encode_command(&mut out, &[b"RAFT.SNAPSHOT", attempt.as_bytes(), file.as_bytes()]);
         self.push(out.into(), last)
     }
 
-    /// Redis computes the digest of what it holds when it runs this: everything before `next`.
+    /// The command that makes the server compute the digest of the entries before `next`.
     pub fn digest(&mut self, attempt: u64) -> Bytes {
-        assert!(self.is_between_chunks(), "a digest is of whole entries");
+        assert!(self.is_between_chunks(), "a digest must not be computed inside a chunk");
         let (attempt, mut out, last) = (attempt.to_string(), Vec::with_capacity(48), self.next);
         resp::encode_command(&mut out, &[b"RAFT.DIGEST", attempt.as_bytes()]);
         self.push(out.into(), last)
@@ -179,14 +178,14 @@ impl Feed {
 
     /// Keeps the link from timing out. Only an ACK or a later entry proves that Redis has read it.
     pub fn ping(&mut self) -> Bytes {
-        assert!(self.is_between_chunks(), "in a transaction it would be a part of that");
+        assert!(self.is_between_chunks(), "a PING inside a chunk could become part of a transaction");
         let last = self.next;
         self.push(Bytes::from_static(b"*1\r\n$4\r\nPING\r\n"), last)
     }
 
-    /// Redis executes the reads up to `through` that wait there when it runs this: behind everything before `next`.
+    /// The command that makes the server execute its waiting reads up to `through`, after all entries before `next`.
     pub fn read(&mut self, through: u64) -> Bytes {
-        assert!(self.is_between_chunks(), "reads are executed behind whole entries");
+        assert!(self.is_between_chunks(), "reads must not be executed inside a chunk");
         let (through, mut out, last) = (through.to_string(), Vec::with_capacity(48), self.next);
         resp::encode_command(&mut out, &[b"RAFT.READ", through.as_bytes()]);
         self.push(out.into(), last)

@@ -8,11 +8,10 @@
 //!    executes them <------'
 //! ```
 //!
-//! All that was acknowledged before a read was sent is committed, and the leader that confirms itself after it names an
-//! index that covers it. The reads are executed by a command in the feed, so at one position of the log: behind that
-//! index, and nothing that is not committed is in the dataset there (N6). One request is under way at a time; reads
-//! that come meanwhile share the next one. An index stays true for ever, whoever leads; only the reads must be older than
-//! the request.
+//! Every write acknowledged before a read was sent is committed. A leader that confirms its leadership after the read
+//! arrived therefore names an index that covers those writes. A command in the feed executes the read at one
+//! committed position at or after that index (N6). Only one request is in flight, and reads that arrive meanwhile
+//! share the next one. An index stays valid under any later leader, for the reads that are older than its request.
 
 use super::role::{Following, ServerRole};
 use super::LocalServer;
@@ -21,25 +20,25 @@ use crate::node::frames::{Frame, ReadFrame, ReadRequest};
 use crate::node::{Fatal, Node, World};
 use std::collections::BTreeMap;
 
-/// The request under way.
+/// The request in flight.
 #[derive(Clone, Copy, Debug)]
 struct Asked {
     leader: NodeId,
     number: u64,
-    /// The last read that it is for.
+    /// The last read that the request covers.
     through: u64,
-    /// It, or its answer, is lost if none has come by then.
+    /// When the request is repeated if no reply has come.
     again_at_us: u64,
 }
 
-/// Reads up to `through` may be executed behind `index`.
+/// Reads up to `through` may be executed after entry `index`.
 #[derive(Clone, Copy, Debug)]
 struct Grant {
     through: u64,
     index: Index,
 }
 
-/// A node that asked this one.
+/// A follower's request, and the read of the core that confirms it.
 #[derive(Clone, Copy, Debug)]
 struct Asker {
     read: u64,
@@ -52,9 +51,9 @@ pub(crate) struct FollowerReads {
     asked: Option<Asked>,
     /// Reads up to here have an index.
     answered: u64,
-    /// To be put into the feed.
+    /// The grant that waits to be put into the feed.
     due: Option<Grant>,
-    /// The last one that was.
+    /// The last grant that was put into the feed.
     given: Option<Grant>,
     /// As the leader: the newest request of each node, and the answers that are ready.
     askers: BTreeMap<NodeId, Asker>,
@@ -62,7 +61,7 @@ pub(crate) struct FollowerReads {
 }
 
 impl FollowerReads {
-    /// The timeout has changed.
+    /// Repeats the request at once, because the timeout has changed.
     pub fn ask_again(&mut self) {
         self.asked.iter_mut().for_each(|asked| asked.again_at_us = 0);
     }
@@ -80,7 +79,7 @@ impl FollowerReads {
         }
     }
 
-    /// Somebody waits for what is committed to be fed.
+    /// Whether reads are waiting for committed entries to be fed.
     pub fn are_due(&self) -> bool {
         self.due.is_some()
     }
@@ -89,12 +88,12 @@ impl FollowerReads {
         self.asked.map_or(u64::MAX, |asked| asked.again_at_us)
     }
 
-    /// The stream that held the last grant is gone: Redis may not have come to it.
+    /// Queues the last grant again, because the server may not have reached it in the old feed.
     pub fn feed_replaced(&mut self) {
         self.due = self.due.or(self.given);
     }
 
-    /// This node does not lead any more: who asked it asks its successor.
+    /// Drops the followers' requests. They will ask the next leader.
     pub fn leadership_lost(&mut self) {
         self.askers.clear();
         self.ready.clear();
@@ -131,7 +130,7 @@ impl LocalServer {
         else {
             return;
         };
-        // After a leadership, the dataset may be ahead of what is committed.
+        // The dataset of a former leader may be ahead of the commit index.
         let may_read = feed.is_between_chunks() && feed.next() <= commit + 1;
         let fits = |grant: &mut Grant| may_read && grant.index < feed.next();
         if let Some(grant) = self.follower_reads.due.take_if(fits) {
@@ -150,12 +149,12 @@ impl Node {
         frame: ReadFrame,
     ) -> Result<(), Fatal> {
         match frame {
-            // Whoever does not lead says nothing: it is asked because the other does not know yet, and will.
+            // No reply is needed: the sender will soon learn who leads, and ask again.
             ReadFrame::Ask(_) if self.raft.role() != Role::Leader => Ok(()),
             ReadFrame::Ask(request) => {
                 if self.server.follower_reads.askers.get(&from).is_some_and(|asker| asker.request == request)
                 {
-                    return Ok(()); // a round for it is under way
+                    return Ok(()); // a round for this request is in progress
                 }
                 self.server.last_read += 1;
                 let read = self.server.last_read;
@@ -175,7 +174,7 @@ impl Node {
             self.step(world, Input::Inform { peer: to }, &[])?;
         }
         if self.repair.datasets.differs() {
-            return Ok(()); // they wait for the right dataset
+            return Ok(()); // reads wait for a correct dataset
         }
         self.ask_leader(world);
         self.server.grant(world, self.raft.commit());
@@ -194,7 +193,7 @@ impl Node {
         if reads.asked.is_some_and(|asked| asked.leader == leader && now_us < asked.again_at_us) {
             return;
         }
-        // Repeated as it was, so that a late answer serves as well; reads that came since are for the next one.
+        // Repeat the request unchanged, so that a late reply still counts. Newer reads wait for the next one.
         let (number, through) = match reads.asked {
             Some(asked) => (asked.number, asked.through),
             None => (reads.requests + 1, through),

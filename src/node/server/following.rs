@@ -1,4 +1,4 @@
-//! Following: the local Redis is fed committed entries, and nothing else (N1).
+//! Following: the local server is fed committed entries, and nothing else (N1).
 
 use super::feed::{Feed, CHUNK_BYTES, WINDOW_BYTES};
 use super::role::{Following, ServerRole};
@@ -7,21 +7,22 @@ use crate::log::{Kind, LogError};
 use crate::node::{Fatal, Node, World};
 use bytes::Bytes;
 
-/// Bytes given to the socket and not yet taken by the kernel: beyond it, chunks wait in the log instead.
+/// The most bytes that wait for the socket. Further entries stay in the log.
 const UNSENT_BYTES: usize = 1 << 20;
-/// Bytes that are prepared and written in one turn of the thread that also sends the heartbeats.
+/// The most bytes fed in one turn, so that heartbeats are not delayed.
 const TURN_BYTES: usize = 4 << 20;
-/// Shortest time between two chunks, while there is little to send and nobody waits for it: each chunk wakes the
-/// server's main thread, and a follower's dataset need not be newer than this.
+/// The shortest time between two small chunks when nothing waits for them. Each chunk wakes the server's main thread,
+/// and a follower's dataset need not be fresher than this.
 const CHUNK_PERIOD_US: u64 = 3_000;
-/// The local Redis drops a master that is silent for `repl-timeout`, 60 s by default, 1 s at least.
+/// The local server drops a master that is silent for `repl-timeout`, 60 s by default, 1 s at least.
 const PING_PERIOD_US: u64 = 500_000;
 
 impl Node {
-    /// The local Redis asks to go on at byte `offset` of stream `replid` (`?` and -1: it has none).
+    /// The local server asks to continue at byte `offset` of stream `replid`. It sends `?` and -1 if it has no
+    /// stream.
     pub fn on_feed_psync<W: World>(&mut self, world: &mut W, replid: &str, offset: i64) {
         let ServerRole::Following(following) = &mut self.server.role else {
-            world.feed_close(); // it is about to become a master, or comes from before that
+            world.feed_close(); // the server is being promoted, or the request predates that
             return;
         };
         following.connected = true;
@@ -37,7 +38,7 @@ impl Node {
             }
             (None, Some(holds)) if holds.is_at(replid, offset) && holds.index >= self.raft.base().index => {
                 let fresh = world.fresh_replid();
-                log::debug!("local server goes on after entry {}", holds.index);
+                log::debug!("local server continues after entry {}", holds.index);
                 world.feed_continue(&fresh);
                 world.bridge().reset_applied(holds.index);
                 let feed = Feed::new(self.server.feed_token.clone(), fresh, holds.offset, holds.index + 1);
@@ -53,7 +54,7 @@ impl Node {
     pub fn on_feed_acknowledged(&mut self, offset: u64) {
         if let ServerRole::Following(Following { feed: Some(feed), attempts, .. }) = &mut self.server.role {
             feed.acknowledged(offset);
-            // A server says so only when it has loaded.
+            // A server acknowledges only after it has loaded its dataset.
             if attempts.succeeded() {
                 self.set_trouble(String::new());
             }
@@ -66,10 +67,10 @@ impl Node {
         }
     }
 
-    /// Sends what is committed and not sent yet, within the window.
+    /// Feeds the committed entries that have not been sent yet, as far as the window allows.
     pub(crate) fn pump_feed<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let commit = self.raft.commit();
-        // Somebody waits for it: for its own gate to open, or for an answer.
+        // A new leader's gate, or a follower read, is waiting for the feed.
         let at_once = self.raft.role() == Role::Leader || self.server.follower_reads.are_due();
         let digest_at = self.repair.datasets.feed_stop().map(|at| at.index);
         let end = digest_at.map_or(commit, |at| at.min(commit));
@@ -93,7 +94,7 @@ impl Node {
             self.server.trouble.clear();
             self.reports.touch();
         }
-        // What a full window or socket holds back is sent when they say so: only this wait needs a deadline.
+        // Only this wait needs a deadline. A full window or socket wakes the thread by itself.
         let is_new = feed.is_between_chunks() && feed.next() <= end;
         *chunk_due = is_new && !at_once && now_us < *chunk_at_us;
         if *chunk_due {
@@ -110,7 +111,7 @@ impl Node {
                     self.repair.entries.met(last + 1);
                 }
                 if last < feed.next() {
-                    break; // the next entry is damaged, or long: on when it is healed, or read
+                    break; // the next entry must first be repaired or read
                 }
                 assert!(last <= commit, "N1: entry {last} is not committed (commit {commit})");
                 feed.begin_chunk(payloads, last);
@@ -129,7 +130,7 @@ impl Node {
         if feed.is_between_chunks() && digest_at.is_some_and(|at| feed.next() == at + 1) {
             let bytes = feed.digest(self.repair.datasets.tell());
             world.feed_write(bytes);
-            *chunk_due = feed.next() <= commit; // what follows is for the next chunk
+            *chunk_due = feed.next() <= commit; // later entries go into the next chunk
         }
         if now_us >= *ping_at_us {
             *ping_at_us = now_us + PING_PERIOD_US;
@@ -141,7 +142,7 @@ impl Node {
         Ok(())
     }
 
-    /// The log lost entries that the local Redis may have executed: roll back (N4).
+    /// The log lost entries that the local server may have executed: roll back (N4).
     pub(crate) fn executed_truncated<W: World>(&mut self, world: &mut W, from: u64) {
         match &mut self.server.role {
             ServerRole::Following(following) => {
@@ -165,7 +166,7 @@ impl Node {
         }
     }
 
-    /// The local Redis is given the newest snapshot: the log does not lead from what it holds to what comes next.
+    /// Makes the local server load the newest snapshot, because the log cannot bring its dataset up to date.
     pub(crate) fn load_anew<W: World>(&mut self, world: &mut W) {
         match &mut self.server.role {
             ServerRole::Following(following) => {
@@ -177,7 +178,7 @@ impl Node {
                     world.feed_close();
                 }
                 if waits {
-                    self.set_trouble(String::new()); // with another snapshot it may go better
+                    self.set_trouble(String::new()); // the new snapshot may load where the old one failed
                 }
             }
             ServerRole::Leading(leading) | ServerRole::Draining(leading) => leading.dirty = true,
@@ -191,7 +192,7 @@ impl Node {
     }
 }
 
-/// The local Redis has yet to run so much that nothing more is sent. The bridge says when it gets on.
+/// Whether the feed's window is full. If so, the bridge wakes this thread when the server makes progress.
 fn is_full<W: World>(feed: &mut Feed, world: &W) -> bool {
     if feed.outstanding() >= WINDOW_BYTES {
         world.bridge().want_applied(world.bridge().applied() + 1);
@@ -200,8 +201,8 @@ fn is_full<W: World>(feed: &mut Feed, world: &W) -> bool {
     feed.outstanding() >= WINDOW_BYTES
 }
 
-/// Payloads of the entries from `from` on that have effects, the last entry looked at, and whether the one behind it
-/// cannot be read.
+/// Reads the entries of the next chunk. Returns their payloads, the index of the last one, and whether the entry
+/// after it is damaged.
 fn gather<W: World>(world: &W, from: u64, to: u64) -> Result<(Vec<Bytes>, u64, bool), Fatal> {
     let (mut payloads, mut bytes, mut last) = (Vec::new(), 0, from - 1);
     while last < to && bytes < CHUNK_BYTES {

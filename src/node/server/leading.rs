@@ -1,4 +1,4 @@
-//! Leading: the local Redis executes, its effects become entries, batches are released when they are committed.
+//! Leading: the local server executes, its effects become entries, batches are released when they are committed.
 
 use super::batches::{Batches, Need};
 use super::capture::{Capture, CaptureError, Effects, Mark, Piece};
@@ -12,7 +12,7 @@ use crate::node::{Fatal, Node, World};
 
 /// How often Redis is told how far its stream was read.
 const ACKNOWLEDGE_PERIOD_US: u64 = 1_000_000;
-/// Pause before the capture link is opened again: the first, and the longest after several tries.
+/// The first and the longest pause before the capture link is reopened.
 const REOPEN_PAUSE_US: u64 = 10_000;
 const MAX_REOPEN_PAUSE_US: u64 = 640_000;
 
@@ -23,7 +23,7 @@ impl LocalServer {
         }
     }
 
-    /// Opens the link again that broke, and says now and then that this end of it is alive.
+    /// Reopens a broken capture link, and acknowledges the stream periodically so that the server keeps the link.
     fn keep_capture_open<W: World>(&mut self, world: &mut W) {
         let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) = &mut self.role else { return };
         let now_us = world.now_us();
@@ -39,13 +39,15 @@ impl LocalServer {
 }
 
 impl Node {
-    /// Makes the local Redis a master as soon as it holds the whole log, in a term that is this node's own.
+    /// Makes a leader's server a master once it has executed the whole log, including an entry of the current term.
     pub(crate) fn maybe_promote<W: World>(&mut self, world: &mut W) {
         let ServerRole::Following(Following { feed: Some(feed), connected: true, .. }) = &self.server.role
         else {
             return;
         };
         let last = self.raft.last().index;
+        // The two conditions on commits are a second line of defence that no test can reach: by N1, `RAFT.APPLIED`
+        // names the last entry only when it is committed.
         let settled = self.raft.commit() == last && feed.next() == last + 1;
         let leads = self.raft.role() == Role::Leader && !self.leadership.handover.holds_clients();
         if !leads || !self.raft.own_term_committed() || !settled {
@@ -62,13 +64,13 @@ impl Node {
         self.server.role = ServerRole::Promoting { epoch: self.server.epochs, lost: false };
     }
 
-    /// The local Redis is a master; its effects start after `offset`.
+    /// The local server is a master; its effects start after `offset`.
     pub fn on_promoted<W: World>(&mut self, world: &mut W, epoch: Epoch, replid: String, offset: u64) {
         let ServerRole::Promoting { epoch: expected, lost } = self.server.role else {
             panic!("promoted without having been asked to");
         };
         assert_eq!(epoch, expected, "promotions are answered in order");
-        // What was in the feed and was not run by now never will be.
+        // The server will not run the rest of the feed.
         self.snapshots.feed_replaced();
         self.repair.datasets.feed_replaced();
         world.capture_start(&replid, offset + 1);
@@ -98,7 +100,7 @@ impl Node {
         }
     }
 
-    /// The capture link broke. `resumable`: the bytes that follow can still be had.
+    /// The capture link broke. `resumable` says whether the server still has the bytes that follow.
     pub fn on_capture_lost<W: World>(&mut self, world: &mut W, reason: &str, resumable: bool) {
         log::warn!("lost the replication stream of the local server: {reason}");
         let now_us = world.now_us();
@@ -125,8 +127,8 @@ impl Node {
         }
     }
 
-    /// The local server, though it is not busy, has not let the link in for so long that it never may: `maxclients` can be
-    /// used up by clients that are held until this link brings what they wrote. Closing them makes room.
+    /// Whether a responsive server has refused the capture link for too long. Held clients can use up `maxclients`
+    /// while they wait for this very link, and only closing them makes room.
     fn capture_is_kept_out(&self, now_us: u64) -> bool {
         let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) = &self.server.role else {
             return false;
@@ -136,18 +138,18 @@ impl Node {
             && self.leadership.watchdog.main_answers(now_us)
     }
 
-    /// Reads the stream of effects: entries are proposed, marks become needs.
+    /// Reads the server's stream, proposes its effects as entries, and queues the batches of its marks.
     pub(crate) fn pump_capture<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.server.keep_capture_open(world);
         if self.leadership.handover.is_transferring() && matches!(self.server.role, ServerRole::Leading(_)) {
-            return Ok(()); // the core would not take it; it is read when the transfer has failed or succeeded
+            return Ok(()); // the core refuses proposals until the transfer ends
         }
-        // Once it is sealed nothing more is executed, and who hands over must have read all.
+        // A sealed stream is always read: it no longer grows, and the hand-over needs all of it.
         let is_behind = matches!(&self.server.role, ServerRole::Leading(leading) if leading.sealed.is_none())
             && self.leadership.watchdog.unwritten_bytes() > world.max_unwritten_bytes();
         world.bridge().set_behind(is_behind);
         if is_behind && !self.server.outage.refuses_writes() {
-            return Ok(()); // the next turn comes with the disk's answer
+            return Ok(()); // the next durable write triggers another turn
         }
         let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) = &mut self.server.role else {
             return Ok(());
@@ -159,7 +161,7 @@ impl Node {
             *result.as_ref().unwrap_or(&0)
         });
         if let Some(error) = result.as_ref().err().filter(|error| error.is_too_large()) {
-            // Nothing behind it can be read, and nothing of it is answered.
+            // The stream cannot be read past this command, and its client gets no reply.
             let reason = format!("a single command wrote more than an entry may hold: {error}");
             self.on_capture_lost(world, &reason, false);
             return Ok(());
@@ -176,8 +178,8 @@ impl Node {
         }
     }
 
-    /// One proposal of all entries, then the marks' needs: an entry proposed now is appended and sent after
-    /// its batches were executed, so its commit confirms leadership for them as well.
+    /// Proposes all entries at once, then queues the batches. An entry is sent after its batches were executed, so
+    /// its commit also confirms leadership for them.
     fn propose<W: World>(&mut self, world: &mut W, pieces: Vec<Piece>) -> Result<(), Fatal> {
         let payloads: Vec<Effects> = pieces.iter().filter_map(effects).cloned().collect();
         if payloads.iter().any(|effects| effects.len() > MAX_ENTRY_BYTES) {
@@ -204,7 +206,7 @@ impl Node {
             match self.refused.take() {
                 None => leading.executed = last,
                 Some(reason) => {
-                    self.give_up(world, &format!("the log took no effects: {reason}"));
+                    self.give_up(world, &format!("the log refused the executed commands: {reason}"));
                     return Ok(());
                 }
             }
@@ -237,8 +239,8 @@ impl Node {
         Ok(())
     }
 
-    /// Leadership is lost: nothing is proposed any more; whatever still comes makes the dataset dirty. The stream ends
-    /// with the last mark, or where it was sealed.
+    /// Reads the rest of the stream after leadership is lost, up to the last mark or the seal. Any effects in it make
+    /// the dataset dirty, as they can no longer be proposed.
     fn drain<W: World>(&mut self, world: &mut W, pieces: Vec<Piece>) {
         let ServerRole::Draining(leading) = &mut self.server.role else { return };
         let last = Mark { epoch: leading.epoch, sequence: FINAL_SEQUENCE };
@@ -270,8 +272,8 @@ impl Node {
         }
     }
 
-    /// Until when the main thread may answer reads of this leadership by itself; 0: it may not. The local Redis must be
-    /// the leader's in this very leadership: what one has read in an earlier one may lack what others wrote since.
+    /// Until when the main thread may answer reads by itself, or 0. The server must have been promoted in this
+    /// leadership, because the dataset of an earlier one may lack other leaders' writes.
     pub(crate) fn lease_until_us(&self) -> u64 {
         match self.server.role {
             ServerRole::Leading(_) => self.raft.lease_until_us(),
@@ -279,7 +281,7 @@ impl Node {
         }
     }
 
-    /// Lets go, in order, what is committed and confirmed (N3).
+    /// Releases, in order, the batches that are committed and confirmed (N3).
     pub(crate) fn release<W: World>(&mut self, world: &mut W) {
         let (commit, confirmed) = (self.raft.commit(), self.server.confirmed_read);
         self.reports.read_confirmed(confirmed, world.now_us());
@@ -289,8 +291,8 @@ impl Node {
         }
     }
 
-    /// Executed effects will not get into the log: nothing that is held may be answered, and the dataset is rolled
-    /// back. Leadership in the consensus is another matter: the gate opens again when the dataset is the log's.
+    /// Fails the held clients and rolls back, because executed effects cannot be logged. This node may remain the
+    /// Raft leader, and reopens the gate when its dataset equals the log again.
     fn give_up<W: World>(&mut self, world: &mut W, reason: &str) {
         log::error!("closing held clients and rolling back: {reason}");
         self.leadership_lost(world);
@@ -299,7 +301,7 @@ impl Node {
         }
     }
 
-    /// Answers to a round of reads are awaited: later reads need not wake this thread.
+    /// Whether a read round awaits replies, in which case new reads need not wake this thread.
     pub fn read_round_is_under_way(&self) -> bool {
         matches!(self.server.role, ServerRole::Leading(_))
             && self.server.confirmed_read < self.server.last_read
@@ -312,7 +314,7 @@ impl Node {
         world.bridge().set_lease(0);
         self.snapshots.leadership_lost();
         self.repair.datasets.abandon_comparison(world, self.id);
-        self.server.confirmed_read = self.server.last_read; // whoever waited for a confirmation is failed
+        self.server.confirmed_read = self.server.last_read; // clients that wait for a confirmation are failed
         match std::mem::replace(&mut self.server.role, ServerRole::fresh()) {
             ServerRole::Leading(mut leading) => {
                 leading.demote_due = self.leadership.handed_over(world, leading.sealed.is_some());
@@ -333,7 +335,7 @@ impl Node {
         }
     }
 
-    /// The leadership's stream is read to its end, or lost: the local Redis becomes a replica again.
+    /// Makes the local server a replica again, after its stream has ended or was lost.
     pub(crate) fn follow_again<W: World>(&mut self, world: &mut W) {
         let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) =
             std::mem::replace(&mut self.server.role, ServerRole::fresh())
@@ -353,7 +355,7 @@ impl Node {
         });
         log::debug!("leadership {} ended after entry {}", leading.epoch, leading.executed);
         if !clean {
-            log::info!("rolling back what this node has executed and the other nodes do not have");
+            log::info!("rolling back commands that this node has executed and the other nodes do not have");
         }
         self.server.role = ServerRole::Following(Following { holds, ..Following::default() });
         let port = world.feed_port();

@@ -1,10 +1,10 @@
-//! Loading: the local Redis is given a whole dataset, the newest snapshot or none, by a full resync.
+//! Gives the local server a whole dataset by a full resync: the newest snapshot, or an empty one.
 //!
-//! The file is read in parts by the store's thread and sent as the socket takes them. Its last part leaves only when the
-//! checksum of all of it is right: what is damaged is never loaded to its end.
+//! The store's thread reads the file in parts, as fast as the socket takes them. The last part is sent only if the
+//! checksum of the whole file is right, so the server never finishes loading a damaged snapshot.
 //!
-//! A server that cannot load what it is given, as from a version that writes a newer format, ends the link and asks again at
-//! once. It gets no answer before a pause is over that doubles with each attempt.
+//! A server that cannot load the dump, for example because its format is too new, reconnects at once. The reply is
+//! then delayed by a pause that doubles with each attempt.
 
 use super::feed::{Feed, EMPTY_RDB};
 use super::role::{Following, ServerRole};
@@ -15,34 +15,34 @@ use crate::node::{Fatal, Node, World};
 use crate::snapshot::{Id, Job, SnapshotError};
 use bytes::Bytes;
 
-/// Read at once.
+/// The size of one read.
 const PART_BYTES: usize = 256 << 10;
-/// Parts asked for and not there yet.
+/// The most parts that are being read at once.
 const PARTS_UNDER_WAY: u64 = 4;
-/// Bytes given to the socket and not taken by the kernel, beyond which nothing is read.
+/// Reading pauses while this many bytes wait for the socket.
 const UNSENT_BYTES: usize = 1 << 20;
-/// While Redis loads, it looks after its clients each time that it has read so much.
+/// A loading server attends to its clients each time it has read this many bytes.
 const SILENT_BYTES: u64 = 2 << 20;
-/// Set in a reader's number when it is this node's own Redis; the rest counts the loads.
+/// The bit that marks a reader as the local server. The other bits hold the number of the load.
 const LOCAL_READER: u64 = 1 << 63;
 
-/// Pause before the third attempt to load a dataset, and the longest.
+/// The pause before the third attempt to load a dataset, and the longest pause.
 const FIRST_PAUSE_US: u64 = 200_000;
 const LONGEST_PAUSE_US: u64 = 600_000_000;
-/// A server that waits for its answer is told to go on waiting: it gives up after `repl-timeout`, 60 s.
+/// How often a waiting server is told to keep waiting. It would give up after `repl-timeout`, 60 s by default.
 const WAIT_PERIOD_US: u64 = 10_000_000;
 
 /// A dump begins with its format: `REDIS0012`, `VALKEY080`.
 const FORMAT_BYTES: usize = 9;
 
-/// Attempts to give the local Redis a whole dataset.
+/// Attempts to give the local server a whole dataset.
 #[derive(Debug, Default)]
 pub struct Attempts {
-    /// Those since the dataset was last known to be there, the one that is under way included.
+    /// The attempts since the last successful load, including the current one.
     begun: u32,
-    /// The next one is due then; `None`: there is no pause.
+    /// When the next attempt is due, or `None` if there is no pause.
     pub load_at_us: Option<u64>,
-    /// How the dump begins that was sent last: its format.
+    /// The format of the dump that was sent last.
     format: String,
 }
 
@@ -52,12 +52,12 @@ impl Attempts {
         self.format.clear();
     }
 
-    /// The dataset is there. True: several attempts had failed.
+    /// Records a successful load. Returns `true` if it took more than one attempt.
     pub fn succeeded(&mut self) -> bool {
         std::mem::take(&mut self.begun) > 1
     }
 
-    /// The first one that fails may have lost its link only.
+    /// The pause before the next attempt. There is none after the first failure, which may be just a lost connection.
     fn pause_us(&self) -> u64 {
         match self.begun {
             0 | 1 => 0,
@@ -66,18 +66,19 @@ impl Attempts {
     }
 }
 
-/// A snapshot on its way to the local Redis.
+/// A snapshot on its way to the local server.
 pub struct Loading {
     id: Id,
     reader: u64,
-    /// Asked for up to here, and sent up to there.
+    /// The offsets up to which the file has been requested, and sent.
     asked: u64,
     sent: u64,
     crc: crc32fast::Hasher,
 }
 
 impl LocalServer {
-    /// The dump ends here: the stream begins in database 0, whatever the dump says, and tells what the dataset holds.
+    /// Starts the feed after the dump: it selects database 0, whichever the dump names, and reports the dataset's
+    /// index.
     fn loaded<W: World>(&mut self, world: &mut W, index: Index) {
         let ServerRole::Following(Following { feed: Some(feed), loading, .. }) = &mut self.role else {
             return;
@@ -89,7 +90,7 @@ impl LocalServer {
 }
 
 impl Node {
-    /// The local Redis asks for the whole dataset: it is answered when the pause after the last attempt is over.
+    /// Answers the server's request for a whole dataset, once the pause after the last attempt is over.
     pub(super) fn load_when_due<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         let ServerRole::Following(following) = &mut self.server.role else {
@@ -128,12 +129,12 @@ impl Node {
         }
     }
 
-    /// The local Redis has met an error in the entries up to `through`: its dataset is not the log's. Nothing but a start with
-    /// other settings, modules or another version helps, so it is given nothing more.
+    /// A command in the entries up to `through` has failed, so the dataset differs from the log. The feed stops for
+    /// good: only a restart with other settings, modules or another version can help.
     pub fn on_not_executed<W: World>(&mut self, world: &mut W, through: Index) {
         let ServerRole::Following(following) = &mut self.server.role else { return };
         let refused = format!(
-            "the server cannot execute what the log holds up to entry {through}: its own log names the command behind \
+            "the server cannot execute what the log holds up to entry {through}: its own log names the command after \
              'sending an error'. Start it with the settings, modules and version of the others"
         );
         log::error!("{refused}");
@@ -147,13 +148,13 @@ impl Node {
         self.set_trouble(refused);
     }
 
-    /// Why the server does not hold what the log does; empty: there is no reason any more.
+    /// Sets [`LocalServer::trouble`], and has it published.
     pub(super) fn set_trouble(&mut self, trouble: String) {
         self.server.trouble = trouble;
         self.reports.touch();
     }
 
-    /// Why the local Redis does not hold the log, if it was given a dataset in vain several times.
+    /// Describes the problem if the server has failed several times to load a dataset.
     fn load_trouble(&self) -> Option<String> {
         let ServerRole::Following(Following { attempts, .. }) = &self.server.role else { return None };
         let failed = attempts.begun;
@@ -165,9 +166,9 @@ impl Node {
             .then(|| format!("the server has not loaded {what} in {failed} attempts, its own log says why"))
     }
 
-    /// The local Redis needs the whole dataset. What it has now goes first.
+    /// Starts a full resync by telling the server to drop its dataset.
     pub(super) fn full_resync<W: World>(&mut self, world: &mut W) {
-        let unknown = self.first_index() > 1; // a snapshot has come that waits for the log
+        let unknown = self.first_index() > 1; // a received snapshot is not installed yet
         let is_long = self.snapshots.newest.as_ref().map_or(unknown, |about| about.id.bytes > SILENT_BYTES);
         self.snapshots.feed_replaced();
         self.repair.datasets.feed_replaced();
@@ -181,15 +182,15 @@ impl Node {
         following.feed = None;
     }
 
-    /// Answers the PSYNC with the newest snapshot, or with nothing. What the dataset holds is known when it says so.
+    /// Answers the `PSYNC` with the newest snapshot or an empty dump. `RAFT.APPLIED` later confirms the load.
     pub fn on_emptied<W: World>(&mut self, world: &mut W, load: u64) {
         match &self.server.role {
             ServerRole::Following(Following { connected: true, feed: None, .. })
                 if load == self.server.loads => {}
-            _ => return, // the link was lost meanwhile: it asks again
+            _ => return, // the link was lost meanwhile, and the server will ask again
         }
         if self.snapshots.newest.is_none() && self.first_index() > 1 {
-            // A snapshot has come and waits for the log, which has lost its beginning for that: the server asks again.
+            // The log was purged for a received snapshot that is not installed yet. Make the server ask again.
             let ServerRole::Following(following) = &mut self.server.role else { unreachable!("just seen") };
             following.connected = false;
             return world.feed_close();
@@ -218,7 +219,7 @@ impl Node {
         following.attempts.begin();
     }
 
-    /// Reads ahead as the socket takes it.
+    /// Reads ahead in the snapshot as fast as the socket takes it.
     pub(crate) fn pump_load<W: World>(&mut self, world: &mut W) {
         self.load_if_due(world);
         let newer_is_there = self.snapshots.transfers.is_kept();
@@ -228,7 +229,7 @@ impl Node {
             return;
         };
         if newer_is_there && loading.asked == 0 {
-            return; // this one is gone, and the other has to wait for the log
+            return; // this snapshot is gone, and its replacement is not installed yet
         }
         let window = PARTS_UNDER_WAY * PART_BYTES as u64;
         while loading.asked < loading.id.bytes
@@ -241,7 +242,7 @@ impl Node {
         }
     }
 
-    /// A part was read, for the local Redis or for a peer.
+    /// A part was read, for the local server or for a peer.
     pub(crate) fn on_part_read<W: World>(
         &mut self,
         world: &mut W,
@@ -259,10 +260,10 @@ impl Node {
             return Ok(());
         };
         if loading.reader != reader {
-            return Ok(()); // for a load that was broken off
+            return Ok(()); // the part belongs to an aborted load
         }
         let bytes = match result {
-            // A newer one took its place before anything was read of it: Redis is given that one.
+            // A newer snapshot replaced this one before the first read, so load that one.
             Err(SnapshotError::Gone { .. }) => {
                 self.load_anew(world);
                 return Ok(());

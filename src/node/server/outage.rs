@@ -1,19 +1,20 @@
-//! A leader whose writes no majority puts on its disks: they are full, mostly, or hang.
+//! An outage: a leader cannot commit, because the disks of a majority are full or hang.
 //!
-//! What was executed by then stays held: it is committed when there is space, or rolled back with the leadership. After a while the
-//! main thread refuses new writes before it executes them. Reads go on, though the dataset is ahead of what is committed:
+//! Writes that were already executed stay held. They commit when the disks recover, or are rolled back if leadership
+//! is lost. After a while the main thread refuses new writes. Reads continue, although the dataset is ahead of the
+//! commit index:
 //!
 //! ```text
 //!   main thread                                           this node
 //!    GET k, executed, held --- HeldReads [k], offset ---> the stream is read up to the offset, so all that the read
 //!                                                          can have seen is in the log; a majority confirms after the
 //!                                                          read that this node leads, which needs no disk;
-//!    answers it <------------- ReadsReleased ------------- and no entry behind the commit index names k
+//!    answers it <------------- ReadsReleased ------------- and no entry after the commit index names k
 //! ```
 //!
-//! Such a read has seen what the committed entries have made of its keys. So it stands behind the last of them in the one order
-//! of all commands, and before those that are not committed; whatever was answered before it came is committed, too. One
-//! whose key is named waits for that entry.
+//! Such a read has seen only committed values of its keys. It can therefore be ordered after all committed entries,
+//! which include every write answered before it, and before the uncommitted ones. A read of a key that an uncommitted
+//! entry names waits for that entry.
 
 use super::role::ServerRole;
 use super::LocalServer;
@@ -27,62 +28,62 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
 
-/// When nothing was committed for so long while something waits, reads are answered apart from writes.
+/// When entries have waited this long without any commit, reads are answered separately from writes.
 const READS_WAIT_US: u64 = 300_000;
-/// A raft thread that was not called for this long was stopped itself: its turns come more often.
+/// A gap this long between two turns means that the raft thread itself was stopped.
 const OWN_STALL_US: u64 = 1_000_000;
-/// Bytes in a microsecond: ten megabytes in a second.
+/// The speed assumed for the slowest working disk, in bytes per microsecond (10 MB/s).
 const SLOWEST_DISK: u64 = 10;
-/// Bytes of entries that are looked through in one turn.
+/// The bytes of entries that are scanned in one turn.
 const STEP_BYTES: usize = 1 << 20;
-/// Of a longer word only this many bytes are compared: its beginning, with its length.
+/// Words are compared by their length and at most this many leading bytes.
 const COMPARED_BYTES: usize = 256;
 
-/// What a client has read, or would have, if it were answered.
+/// A read that was executed and waits for its release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldRead {
     pub client: u64,
-    /// Tells this from what the client reads later.
+    /// Distinguishes this read from the client's later ones.
     pub number: u64,
     /// All keys that were read, by [`name_of`].
     pub keys: Vec<u64>,
 }
 
-/// Stands for a key or another word of a command. Two may have the same: then a read waits that need not.
+/// Hashes a key or another word of a command. A collision only makes a read wait unnecessarily.
 pub fn name_of(word: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     (word.len(), &word[..word.len().min(COMPARED_BYTES)]).hash(&mut hasher);
     hasher.finish()
 }
 
-/// How far an outage has come.
+/// The stage of an outage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
     #[default]
     None,
-    /// Clients that have only read are not held with the others.
+    /// Clients that have only read are released separately.
     ReadsApart,
-    /// And writes are not executed any more.
+    /// In addition, new writes are refused.
     WritesRefused,
 }
 
 struct Waiting {
     read: HeldRead,
-    /// Where the stream stood when it was executed.
+    /// The offset of the stream when the read was executed.
     offset: u64,
-    /// The read of the core that confirms leadership for it.
+    /// The id of the core's read that confirms leadership for this one.
     round: Option<u64>,
 }
 
 /// The words of all commands that are not committed.
 #[derive(Default)]
 struct Touched {
-    /// All entries up to here were looked through, and the next one up to `passed` bytes.
+    /// The scan has covered all entries up to here, and `passed` bytes of the next.
     through: Index,
     passed: usize,
     /// The last entry that names a word.
     words: HashMap<u64, Index>,
-    /// The last one with a command that concerns all keys.
+    /// The last entry with a command that affects all keys.
     all: Index,
     args: Vec<Range<usize>>,
 }
@@ -95,7 +96,7 @@ pub(crate) struct Outage {
     looked_us: u64,
     waiting: Vec<Waiting>,
     touched: Touched,
-    /// There is more to be looked through.
+    /// The scan must continue in the next turn.
     is_busy: bool,
 }
 
@@ -104,7 +105,7 @@ impl Outage {
         self.stage == Stage::WritesRefused
     }
 
-    /// Nobody waits for an answer.
+    /// Whether no read is waiting.
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty()
     }
@@ -119,7 +120,7 @@ impl Outage {
 }
 
 impl Touched {
-    /// Looks through the entries up to `last` that are not committed, as far as one turn allows.
+    /// Scans the uncommitted entries up to `last`, as far as one turn allows.
     fn follow<W: World>(&mut self, world: &W, commit: Index, last: Index) -> Result<Looked, Fatal> {
         if self.through < commit {
             (self.through, self.passed) = (commit, 0);
@@ -139,7 +140,7 @@ impl Touched {
         Ok(Looked::Through)
     }
 
-    /// False: `left` was used up before the end.
+    /// Scans one entry. Returns `false` if the budget `left` runs out first.
     fn look(&mut self, entry: &Entry, left: &mut usize) -> bool {
         while entry.kind == Kind::Normal && self.passed < entry.payload.len() {
             if *left == 0 {
@@ -180,7 +181,7 @@ fn concerns_all(name: &[u8]) -> bool {
 }
 
 impl LocalServer {
-    /// These clients have only read, by the time that the stream stood at `offset`.
+    /// Queues reads that were executed with the stream at `offset`.
     pub fn on_held_reads(&mut self, epoch: Epoch, offset: u64, reads: Vec<HeldRead>) {
         if self.role.leading().is_some_and(|leading| leading.epoch == epoch) {
             let waiting = reads.into_iter().map(|read| Waiting { read, offset, round: None });
@@ -190,7 +191,7 @@ impl LocalServer {
 }
 
 impl Node {
-    /// Notices that nothing is committed any more, or that it is again, and answers reads meanwhile.
+    /// Detects the start and the end of an outage, and releases reads during it.
     pub(crate) fn pump_outage<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let Some(leading) = self.server.role.leading() else {
             self.server.outage = Outage::default();
@@ -238,12 +239,12 @@ impl Node {
                 waited_us / 1000
             );
         } else if former == Stage::WritesRefused {
-            log::warn!("a majority of the nodes writes again: clients may write, too");
+            log::warn!("a majority of the nodes writes again: new writes are accepted");
         }
         world.bridge().tell_main(ToMain::Outage { epoch, stage });
     }
 
-    /// One round for all that have come since the last one.
+    /// Starts one round for all reads that have arrived since the last round.
     fn confirm_held_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let id = self.server.last_read + 1;
         let mut new =

@@ -1,4 +1,4 @@
-//! Where the local Redis stands with the log: who feeds whom.
+//! The replication role of the local server, and the state that belongs to each role.
 //!
 //! ```text
 //!            own-term entry applied            NO ONE done
@@ -15,7 +15,7 @@ use super::load_snapshot::{Attempts, Loading};
 use crate::consensus::Index;
 use crate::node::bridge::Epoch;
 
-/// What the local Redis' dataset is, when that is known exactly.
+/// The exact position of the dataset, in the log and in the server's replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatasetPosition {
     /// Replication id of the server at that point.
@@ -27,7 +27,7 @@ pub struct DatasetPosition {
 }
 
 impl DatasetPosition {
-    /// Redis asks for the byte after it: not one was executed later.
+    /// Whether the server asks for the byte right after this position, and so has executed nothing since.
     pub fn is_at(&self, replid: &str, wanted: i64) -> bool {
         self.replid == replid && i64::try_from(self.offset + 1) == Ok(wanted)
     }
@@ -37,11 +37,12 @@ impl DatasetPosition {
 #[derive(Default)]
 pub struct Following {
     pub feed: Option<Feed>,
-    /// A snapshot goes before the first bytes of the feed.
+    /// The snapshot that is being sent ahead of the feed.
     pub loading: Option<Loading>,
     pub connected: bool,
     pub attempts: Attempts,
-    /// Known when Redis comes from a leadership that left nothing behind which the log does not hold.
+    /// Set after a leadership whose effects are all in the log, so that the server can continue without a full
+    /// resync.
     pub holds: Option<DatasetPosition>,
     /// When the link must be given a PING.
     pub ping_at_us: u64,
@@ -57,7 +58,7 @@ pub struct Leading {
     pub replid: String,
     pub capture: Capture,
     pub batches: Batches,
-    /// Barriers of this turn, for which leadership is not being confirmed yet.
+    /// The read barriers of this turn that have no round yet.
     pub barriers: Vec<u64>,
     /// Last entry that holds effects of this leadership, or the last one fed before it.
     pub executed: Index,
@@ -65,22 +66,22 @@ pub struct Leading {
     pub dirty: bool,
     /// The link is down and must be opened again at this time.
     pub reopen_at_us: Option<u64>,
-    /// Since when the stream does not flow; `None`: it does.
+    /// Since when the capture link is down, or `None` while it is up.
     pub down_since_us: Option<u64>,
-    /// How long the next pause before opening it will be.
+    /// The next pause before the link is reopened.
     pub reopen_pause_us: u64,
     pub acknowledge_at_us: u64,
-    /// The hand-over for which the main thread was told to execute nothing any more.
+    /// The hand-over attempt for which the main thread was told to stop executing.
     pub sealing: Option<u64>,
-    /// It executes nothing: the stream ends at this offset, without a last mark.
+    /// The offset at which the sealed stream ends. It has no last mark.
     pub sealed: Option<u64>,
-    /// Leadership was handed over; the main thread is told of it when the successor is known.
+    /// Leadership was handed over, and `Demote` is sent once the successor is known.
     pub demote_due: bool,
 }
 
 pub enum ServerRole {
     Following(Following),
-    /// `lost`: leadership went before Redis had answered.
+    /// `Promote` was sent. `lost` is set if leadership ended before the reply.
     Promoting {
         epoch: Epoch,
         lost: bool,
@@ -91,7 +92,7 @@ pub enum ServerRole {
 }
 
 impl ServerRole {
-    /// Nothing is known of the dataset: Redis will be given all of it.
+    /// The initial role. The dataset is unknown, so the server will get a full resync.
     pub fn fresh() -> ServerRole {
         ServerRole::Following(Following::default())
     }
@@ -103,7 +104,7 @@ impl ServerRole {
         }
     }
 
-    /// Clients are answered: Redis is a master, and its effects are read.
+    /// Whether clients are served: the server is a master, and its stream is being read.
     pub fn serves(&self) -> bool {
         matches!(self, ServerRole::Leading(leading) if leading.down_since_us.is_none())
     }
@@ -128,7 +129,7 @@ impl ServerRole {
         }
     }
 
-    /// Up to here the log may be purged for the sake of the local Redis: it is fed what follows.
+    /// The last entry that may be purged without taking away one that the feed still needs.
     pub fn purge_limit(&self) -> Index {
         match self {
             ServerRole::Following(Following { feed: Some(feed), .. }) => feed.next() - 1,
@@ -136,7 +137,7 @@ impl ServerRole {
         }
     }
 
-    /// Whether the local Redis has been given entry `index`, so that a dump made by it from now on holds it.
+    /// Whether the local server has been given entry `index`, so that a dump made by it from now on holds it.
     pub fn dataset_holds(&self, index: Index) -> bool {
         match self {
             ServerRole::Following(Following { feed: Some(feed), loading: None, .. }) => feed.next() > index,
@@ -145,7 +146,8 @@ impl ServerRole {
         }
     }
 
-    /// The local server is to become a replica, or may have to: it cannot while a client waits, and no snapshot is made before.
+    /// Whether the server is about to become a replica. A waiting client would block that, and no snapshot is made
+    /// before it.
     pub fn is_to_follow(&self) -> bool {
         match self {
             ServerRole::Following(following) => !following.connected,

@@ -1,50 +1,52 @@
-//! Commands of the log, as the local Redis is fed them.
+//! Rewrites the commands of the log for the feed.
 //!
-//! * Each has the feed token as its first word. The command filter takes it off again, and so knows commands of the log
-//!   from those of a client, which cannot know the token.
-//! * Short `SET`s in a row become one `MSET`. It does the same to each key - the time to live goes, `set` is what it
-//!   notifies of - and takes the server a third less time: it brings a node back faster, and leaves a follower more.
-//! * Before `HPERSIST` its fields get a time to live that is far away: one whose time has passed since, by the clock of this
-//!   server, would be ignored, and be gone.
-//! * Messages of entries that the server is fed again, or late, are left out: whoever listens would hear them twice, or
-//!   hears what was said before.
+//! * Each command gets the feed token as its first word, and the command filter removes it again. Clients cannot know
+//!   the token, so the filter can tell fed commands from theirs.
+//! * Consecutive short `SET`s become one `MSET`, which takes the server a third less time. The effect on each key is
+//!   the same: its time to live is removed, and a `set` event is sent.
+//! * `HPERSIST` is preceded by a far-away expiry for its fields. Otherwise a field that has since expired by this
+//!   server's clock would be ignored, and lost.
+//! * Pub/Sub messages of replayed or old entries are left out, because subscribers would get them twice or from the
+//!   past.
 //!
-//! However much an entry holds, each call does a small part of the work. Long commands are not copied: they are shared with the log.
+//! Each call does a bounded amount of work, however long an entry is. Long commands are shared with the log, not
+//! copied.
 
 use crate::limits::LONG_COMMAND_BYTES;
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 
-/// Most `SET`s that Redis is given as one `MSET`, and the longest of them: a command costs it more than a key does.
+/// The most `SET`s that are merged into one `MSET`, and the size of the longest. A command costs the server more than
+/// a key does.
 const MAX_SETS: usize = 64;
 const SHORT_BYTES: usize = 1 << 10;
 
-/// As far away as the server takes it, in milliseconds since 1970.
+/// An expiry near the latest that the server accepts, in milliseconds since 1970.
 const FAR_AWAY: &[u8] = b"$14\r\n70000000000000\r\n";
 
 const PERSIST: &[u8] = b"HPERSIST";
 
-/// What becomes of messages to subscribers.
+/// Whether Pub/Sub messages are fed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Messages {
     Deliver,
     LeaveOut,
 }
 
-/// Bytes of the log that one call looks at.
+/// The bytes of the log that one call translates.
 const STEP_BYTES: usize = 1 << 20;
-/// What is shorter is copied, so that it is written together with its neighbours.
+/// Shorter pieces are copied, so that they are written together with their neighbours.
 const COPIED_BYTES: usize = 4096;
 
 /// Payloads on their way to the server.
 pub struct Source {
     payloads: Vec<Bytes>,
     messages: Messages,
-    /// The payload that is being worked on, and how far.
+    /// The current payload, and the offset in it.
     number: usize,
     offset: usize,
-    /// A command that is passed on, or left out, without a look at its arguments.
+    /// A long command that is passed on or left out without parsing its arguments.
     long: Option<Long>,
 }
 
@@ -101,7 +103,7 @@ impl Output {
 
 pub struct Translator {
     token: Vec<u8>,
-    /// Of the command that was parsed last.
+    /// The arguments of the command that was parsed last.
     args: Vec<Range<usize>>,
 }
 
@@ -116,8 +118,7 @@ impl Translator {
         &self.token
     }
 
-    /// `*3 SET k v` becomes `*4 <token> SET k v`, and several of them in a row one `MSET`. Goes on where the last call has
-    /// stopped, for about [`STEP_BYTES`].
+    /// Translates about [`STEP_BYTES`] from where the last call stopped. `*3 SET k v` becomes `*4 <token> SET k v`.
     pub fn translate(&mut self, source: &mut Source, out: &mut Output) {
         let Source { payloads, messages, number, offset, long } = source;
         let mut sets: Vec<&[u8]> = Vec::with_capacity(MAX_SETS);
@@ -155,12 +156,13 @@ impl Translator {
         self.end_sets(&mut sets, out);
     }
 
-    /// Parses the first command; `None`: it is long, and the arguments known are the first ones.
+    /// Parses the first command and returns its length. For a long command it returns `None`, and `args` holds only
+    /// the first arguments.
     fn parse(&mut self, rest: &[u8]) -> Option<usize> {
         let near = &rest[..rest.len().min(LONG_COMMAND_BYTES)];
         let used = resp::parse_command(near, &resp::Limits::STREAM, &mut self.args).expect(WHOLE);
         let name = self.args.first().map_or(&[][..], |range| &near[range.clone()]);
-        // These must be seen as a whole.
+        // These commands must be parsed whole, however long they are.
         if used.is_none() && (name.is_empty() || name.eq_ignore_ascii_case(PERSIST)) {
             return Some(
                 resp::parse_command(rest, &resp::Limits::STREAM, &mut self.args).expect(WHOLE).expect(WHOLE),
@@ -194,7 +196,7 @@ impl Translator {
         out.copy(&command[header..]);
     }
 
-    /// `sets`: keys with their values, as they stand in the log.
+    /// Writes the collected `sets`, each a key and a value as encoded in the log, as one command.
     fn end_sets(&self, sets: &mut Vec<&[u8]>, out: &mut Output) {
         let name: &[u8] = match sets.len() {
             0 => return,
@@ -206,7 +208,7 @@ impl Translator {
         sets.drain(..).for_each(|pair| out.copy(pair));
     }
 
-    /// For an `HPERSIST key FIELDS ..` the same fields are made to live first.
+    /// Writes the `HPEXPIREAT` that keeps the fields of an `HPERSIST` alive.
     fn keep_fields(&self, command: &[u8], out: &mut Output) {
         let [name, key, ..] = &self.args[..] else { return };
         if command[name.clone()].eq_ignore_ascii_case(PERSIST) {
@@ -218,7 +220,7 @@ impl Translator {
         }
     }
 
-    /// A command of so many words follows.
+    /// Writes the header and the token for a command of `words` words.
     fn start_command(&self, words: usize, out: &mut Output) {
         out.copy(format!("*{}\r\n${}\r\n", words + 1, self.token.len()).as_bytes());
         out.copy(&self.token);
@@ -231,8 +233,7 @@ fn is_message(command: &[u8], args: &[Range<usize>]) -> bool {
     name.eq_ignore_ascii_case(b"PUBLISH") || name.eq_ignore_ascii_case(b"SPUBLISH")
 }
 
-/// The key and the value of a `SET` without options, with their headers; None: it is another command, or a long one.
-/// `MSET` does the same to each key: it takes away the time to live, and notifies of a `set`.
+/// The encoded key and value of a short `SET` without options, or `None` for any other command.
 fn short_set<'a>(command: &'a [u8], args: &[Range<usize>]) -> Option<&'a [u8]> {
     let [name, ..] = args else { return None };
     let fits = args.len() == 3 && command.len() <= SHORT_BYTES;

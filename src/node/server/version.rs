@@ -27,7 +27,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// `info`: what `INFO server` says. Valkey also names the version of Redis that it is compatible with.
+    /// Parses `INFO server`. Valkey's own field takes precedence, because Valkey also reports a compatible Redis
+    /// version.
     pub fn from_info(info: &str) -> Option<Server> {
         let field = |name: &str| {
             info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).and_then(version)
@@ -37,17 +38,19 @@ impl Server {
     }
 }
 
-/// Before this release `RM_Call` gave a script the rights of the default user: whoever may run one could do everything.
+/// Before this release `RM_Call` ran scripts with the rights of the default user, so anyone allowed to run a script
+/// could do everything.
 const FIRST_REDIS: [u32; 3] = [7, 0, 6];
 
 impl Server {
-    /// Why the module does not run in this server, if so.
+    /// The reason why the module refuses this server, if it does.
     pub fn refusal(self) -> Option<String> {
         let is_unsafe = self.kind == Kind::Redis && self.version < FIRST_REDIS;
         is_unsafe.then(|| {
             format!(
-                "this is {self}, and the first server that it runs in is redis 7.0.6: older ones let scripts that a module runs pass by \
-                 the ACL, so that any user who may use EVAL could read and write everything; upgrade the server"
+                "this is {self}, but the module needs redis 7.0.6 or newer: older servers let scripts that \
+                 a module runs bypass the ACL, so any user who may use EVAL could read and write \
+                 everything; upgrade the server"
             )
         })
     }
@@ -70,7 +73,7 @@ impl FromStr for Server {
     }
 }
 
-/// `8.0.2`; what follows a number of the patch, as in `8.0.0-rc1`, is left out.
+/// Parses `8.0.2`. A suffix, as in `8.0.0-rc1`, is ignored.
 fn version(text: &str) -> Option<[u32; 3]> {
     let mut numbers = text.trim_end().splitn(3, '.');
     let (major, minor, patch) = (numbers.next()?, numbers.next()?, numbers.next()?);

@@ -1,9 +1,8 @@
-//! Installing: a node that lacks what the leader's log does not hold any more is brought a snapshot.
+//! Sends, receives and installs the snapshot for a node that needs entries which the leader has purged.
 //!
-//! The leader offers its newest one to each peer that the core says needs it, again with each heartbeat. The peer asks
-//! for the parts, a window at a time; its store's thread writes them, and gives the snapshot its name when the checksum
-//! is right. Only then is the log replaced, and the local Redis loads it like any other. Nothing of this holds up
-//! consensus: heartbeats, votes and reads go on.
+//! The leader repeats its offer with each heartbeat. The peer requests the parts, a window at a time. Its store
+//! writes them, and gives the snapshot its final name if the checksum is right. Only then does the peer replace its
+//! log and have its server load the snapshot. Heartbeats, votes and reads continue throughout.
 
 use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::limits::{MAX_PEER_QUEUE_BYTES, MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
@@ -16,7 +15,7 @@ use crate::snapshot::{About, Id, Job, SnapshotError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// No part for this long: those asked for were lost.
+/// After this long without a part, the requested parts count as lost.
 const STALL_US: u64 = 1_000_000;
 /// A peer that has asked for nothing for this long does not keep the log from being purged.
 const FORGOTTEN_US: u64 = 10_000_000;
@@ -24,28 +23,28 @@ const FORGOTTEN_US: u64 = 10_000_000;
 const LONGEST_PART_BYTES: u64 = 4 << 20;
 /// Pause after the disk refused a snapshot.
 const REFUSED_PAUSE_US: u64 = 1_000_000;
-/// Looking at the file of a snapshot keeps the store's thread from sending it. So the pause behind that is this many times as long
-/// as it took, and so long at most.
+/// Verifying a snapshot keeps the store's thread from sending it. The pause after a check is therefore this multiple
+/// of its duration, up to the limit below.
 const CHECK_PAUSE_FACTOR: u64 = 10;
 const LONGEST_CHECK_PAUSE_US: u64 = 10_000_000;
-/// Bytes received and not written yet, beyond which no more are asked for.
+/// No parts are requested while this many received bytes wait for the disk.
 const UNWRITTEN_BYTES: u64 = 16 << 20;
 
 /// A snapshot that is on its way to a peer.
 struct Outgoing {
     id: Id,
-    /// When it last asked for something.
+    /// When the peer last requested a part.
     wanted_us: u64,
-    /// Parts being read for it.
+    /// The number of parts that are being read for the peer.
     reading: u64,
-    /// It has asked for the beginning before: what it got was not what was announced.
+    /// The peer has requested offset 0. A second such request suggests that the file is damaged.
     begun: bool,
 }
 
-/// A snapshot that is on its way here. Invariant: `written <= got <= asked <= about.id.bytes`. What is here in full is
-/// waited for, however slow the disk is: the store makes it its newest one, and removes the one before.
+/// A snapshot that is being received. A complete one is never abandoned, however slow the disk is, because the store
+/// is about to replace the previous snapshot with it. Invariant: `written <= got <= asked <= about.id.bytes`.
 struct Incoming {
-    /// Its number: what the disk says of an earlier attempt may come late.
+    /// Numbers this reception, so that late results of an earlier one are ignored.
     reception: u64,
     about: Box<About>,
     members: Members,
@@ -54,7 +53,7 @@ struct Incoming {
     got: u64,
     written: u64,
     heard_us: u64,
-    /// The store has made it its newest one.
+    /// The store has made this its newest snapshot.
     kept: bool,
 }
 
@@ -62,15 +61,15 @@ struct Incoming {
 pub(crate) struct SnapshotTransfers {
     outgoing: BTreeMap<NodeId, Outgoing>,
     offer_at_us: Option<u64>,
-    /// A snapshot was offered, in this process.
+    /// This process has been offered a snapshot.
     offered: bool,
     incoming: Option<Incoming>,
-    /// Begun so far, in this process.
+    /// The number of receptions begun in this process.
     receptions: u64,
     not_before_us: u64,
-    /// From then on the file of the newest snapshot is looked at again; never: it is being looked at.
+    /// The earliest time for the next check of the newest snapshot; `u64::MAX` during a check.
     check_at_us: u64,
-    /// When the last such look began.
+    /// When the last check began.
     check_began_us: u64,
 }
 
@@ -79,12 +78,12 @@ impl SnapshotTransfers {
         self.offer_at_us.unwrap_or(u64::MAX)
     }
 
-    /// The store has a newer snapshot than this node has taken over.
+    /// Whether the store holds a received snapshot that is not installed yet.
     pub fn is_kept(&self) -> bool {
         self.incoming.as_ref().is_some_and(|incoming| incoming.kept)
     }
 
-    /// A snapshot of a peer is being received: none is made meanwhile.
+    /// Whether a snapshot is being received. This node makes none of its own meanwhile.
     pub fn is_installing(&self) -> bool {
         self.incoming.is_some()
     }
@@ -101,13 +100,13 @@ impl SnapshotTransfers {
         self.offer_at_us = Some(0);
     }
 
-    /// The file of a snapshot was looked at.
+    /// Starts the pause after the check of a snapshot.
     pub fn check_done(&mut self, now_us: u64) {
         let took_us = now_us - self.check_began_us;
         self.check_at_us = now_us + (CHECK_PAUSE_FACTOR * took_us).min(LONGEST_CHECK_PAUSE_US);
     }
 
-    /// Asks for parts as far as the window reaches.
+    /// Requests parts until the window is full.
     fn ask_for_parts<W: World>(&mut self, world: &mut W, settings: &Settings) {
         let Some(incoming) = &mut self.incoming else { return };
         let part_bytes = settings.snapshot_req_max_bytes.min(LONGEST_PART_BYTES);
@@ -127,25 +126,26 @@ impl SnapshotTransfers {
     }
 }
 
-/// A peer that did something at that time may be at it still.
+/// Whether a peer that was last active at `at_us` still counts as active.
 pub(super) fn is_recent(at_us: u64, now_us: u64) -> bool {
     now_us.saturating_sub(at_us) < FORGOTTEN_US
 }
 
 impl Node {
-    /// A leader has reached this node, and has heard its answer: without one it sends neither entries nor an offer.
+    /// Whether this node and a leader have reached each other. A leader sends entries or an offer only after it has
+    /// had an answer.
     pub fn is_reached(&self) -> bool {
         self.raft.last().index > 0 || self.snapshots.transfers.offered
     }
 
-    /// Whether the snapshot of entry `index` is of use though the log holds that entry: for what is damaged in the log, or for
-    /// a dataset that is wrong.
+    /// Whether the snapshot of entry `index` would repair a damaged log or a wrong dataset, even though the log holds
+    /// that entry.
     fn is_repaired_by(&self, index: Index) -> bool {
         let is_follower = self.raft.role() != Role::Leader;
         self.replaces_lost_entry(index) || (is_follower && self.repair.datasets.wants_snapshot(index))
     }
 
-    /// Offers the newest snapshot to whoever needs one, now and then.
+    /// Periodically offers the newest snapshot to each peer that needs one.
     pub(crate) fn pump_offers<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         if self.snapshots.transfers.offer_at_us.is_none_or(|at| now_us < at) {
@@ -161,8 +161,8 @@ impl Node {
         self.snapshots.transfers.offer_at_us = (!needing.is_empty()).then_some(now_us + period_us);
     }
 
-    /// A snapshot that is not needed any more, or that nobody sends any more, must not keep this node from making its own.
-    /// One that is here may have had to wait for the log.
+    /// Installs a received snapshot that had to wait for the log. Abandons one that is no longer needed or sent,
+    /// because it would keep this node from making its own.
     pub(crate) fn pump_incoming<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
         let Some(incoming) = &self.snapshots.transfers.incoming else { return Ok(()) };
@@ -173,10 +173,7 @@ impl Node {
         let needed = incoming.about.id.index > self.committed && self.raft.role() != Role::Leader;
         let useless = !needed && !self.is_repaired_by(incoming.about.id.index);
         if !received && (useless || now_us - incoming.heard_us >= FORGOTTEN_US) {
-            log::info!(
-                "not waiting for the rest of the snapshot of entry {} any more",
-                incoming.about.id.index
-            );
+            log::info!("abandoning the transfer of the snapshot of entry {}", incoming.about.id.index);
             self.snapshots.transfers.incoming = None;
             world.snapshot(Job::StopReceiving);
         }
@@ -185,15 +182,14 @@ impl Node {
 
     pub(crate) fn offer<W: World>(&self, world: &mut W, to: NodeId) {
         if self.repair.datasets.differs() {
-            return; // it may have been made of the wrong dataset
+            return; // the snapshot may hold the wrong dataset
         }
         match self.snapshots.to_offer() {
             Some(about) => world.send(to, Frame::Snapshot(SnapshotFrame::Offer(Box::new(about.clone())))),
             None if self.snapshots.newest.is_some() => {} // damaged; another is being made
-            None => log::error!(
-                "the log begins behind entry {}, and there is no snapshot",
-                self.raft.base().index
-            ),
+            None => {
+                log::error!("the log begins after entry {}, and there is no snapshot", self.raft.base().index)
+            }
         }
     }
 
@@ -215,7 +211,7 @@ impl Node {
         let begins_anew = offset == 0 && outgoing.begun;
         outgoing.begun |= offset == 0;
         outgoing.wanted_us = now_us;
-        // How much is under way is its choice: this node's settings may be others.
+        // The receiver chooses the window, and its settings may differ from this node's.
         if outgoing.reading < MAX_SNAPSHOT_PARTS {
             outgoing.reading += 1;
             let bytes = u64::from(bytes).min(MAX_SNAPSHOT_PART_BYTES) as usize;
@@ -251,8 +247,8 @@ impl Node {
         }
     }
 
-    /// Looks whether what is being sent is still what it was. Not while the local server reads it, which would have to wait and
-    /// finds the same.
+    /// Has the store verify the snapshot that is being sent. Skipped while the local server loads it: the load would
+    /// be delayed, and verifies the file anyway.
     fn check_newest<W: World>(&mut self, world: &mut W, id: Id) {
         if matches!(&self.server.role, ServerRole::Following(Following { loading: Some(_), .. })) {
             return;
@@ -279,19 +275,19 @@ impl Node {
         }
         if let Some(incoming) = self.snapshots.transfers.incoming.as_mut() {
             if incoming.got == incoming.about.id.bytes {
-                return; // about to be the newest one of the store
+                return; // the store is about to keep it
             }
             let stalled = now_us - incoming.heard_us >= STALL_US;
             if incoming.about.id == about.id {
                 if stalled || incoming.from != from {
-                    // Goes on where it was: with the sender of now, and what was lost again.
+                    // Resume after the last received byte, from the current sender.
                     log::info!("asking node {from} for the snapshot again, from byte {} on", incoming.got);
                     (incoming.from, incoming.asked, incoming.heard_us) = (from, incoming.got, now_us);
                 }
                 return self.snapshots.transfers.ask_for_parts(world, &self.settings);
             }
             if !stalled {
-                return; // the one under way is as good
+                return; // the snapshot in progress will do
             }
         }
         let members = match Members::decode(&about.members) {
@@ -321,7 +317,7 @@ impl Node {
         };
         let end = offset.saturating_add(bytes.len() as u64);
         if offset != incoming.got || end > id.bytes || bytes.is_empty() {
-            return; // came before, or what is between was lost
+            return; // a duplicate, or an earlier part was lost
         }
         incoming.heard_us = now_us;
         incoming.got = end;
@@ -330,7 +326,7 @@ impl Node {
         self.snapshots.transfers.ask_for_parts(world, &self.settings);
     }
 
-    /// A part is on the disk, or could not be put there.
+    /// The store has written a part, or has failed to.
     pub(super) fn on_part_written<W: World>(
         &mut self,
         world: &mut W,
@@ -343,7 +339,7 @@ impl Node {
         else {
             assert!(
                 !matches!(result, Ok(true)),
-                "I1: the snapshot of entry {} took its place unseen",
+                "I1: the store kept the snapshot of entry {} from an abandoned transfer",
                 id.index
             );
             return Ok(());
@@ -360,7 +356,7 @@ impl Node {
                 self.install(world)
             }
             Err(error) => {
-                log::error!("the snapshot of entry {} was not taken over: {error}", id.index);
+                log::error!("the snapshot of entry {} could not be stored: {error}", id.index);
                 self.snapshots.transfers.incoming = None;
                 self.snapshots.transfers.not_before_us = world.now_us() + REFUSED_PAUSE_US;
                 Ok(())
@@ -368,19 +364,19 @@ impl Node {
         }
     }
 
-    /// The snapshot is durable and the newest one here. If the log does not hold its entry, the log begins anew behind
-    /// it, and the local Redis is given all of it. Else the log loses its holes up to there; Redis is given the snapshot
-    /// if they kept it from getting as far.
+    /// Installs a received snapshot that is durable. If the log lacks its entry, the log restarts after it and the
+    /// server loads the snapshot. Otherwise the log is purged past its holes, and the server loads the snapshot only
+    /// if a hole had stopped the feed or its dataset is wrong.
     ///
-    /// A log is not replaced while it writes: term and vote may be among that. This does not wait for it, since a full disk
-    /// may hold it up for hours: a later turn comes here again.
+    /// The log is not replaced during a write, which may carry the term and vote. A full disk can delay a write for
+    /// hours, so this method returns and a later turn tries again.
     fn install<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let incoming =
             self.snapshots.transfers.incoming.as_ref().expect("what was received was being received");
         let position = Position { index: incoming.about.id.index, term: incoming.about.id.term };
         let replaces = !self.raft.holds(position) && self.raft.role() != Role::Leader;
         if replaces && self.leadership.watchdog.disk_is_busy() {
-            // What it waits for may be the space of the log itself, and the snapshot holds all that is in it.
+            // The write may be waiting for space. The snapshot covers the whole log, so purge as much as possible.
             let settled = self.committed.min(self.raft.durable());
             return self.purge(world, settled.min(self.server.role.purge_limit()));
         }

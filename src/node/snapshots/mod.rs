@@ -1,4 +1,4 @@
-//! Snapshots: when one is made, at which entry, and what becomes of it.
+//! Making snapshots: when one is due, which entry it belongs to, and when it is kept.
 //!
 //! ```text
 //!   follower: feed  .. entry 900, APPLIED 900, SNAPSHOT 7 ..      the server forks when it runs it: entry 900
@@ -11,8 +11,9 @@
 //!                                                                        newest; the log is purged  <-----------'
 //! ```
 //!
-//! * N7 A dump is kept as that of an entry only when this entry is committed, of the very term, and durable here.
-//! * N8 The log is purged only of what a durable snapshot holds.
+//! * N7 A dump is kept as the snapshot of an entry only when that entry, with the same term, is committed and durable
+//!   here.
+//! * N8 Only entries that a durable snapshot covers are purged.
 
 mod compaction;
 mod exchange;
@@ -27,17 +28,18 @@ use bytes::Bytes;
 use exchange::SnapshotTransfers;
 use std::path::{Path, PathBuf};
 
-/// No snapshot is begun while an entry of this length is on its way to the dataset, or to a majority, nor soon after: the server's
-/// allocator gives memory back ten seconds after it was freed. But not for ever.
+/// No snapshot starts while an entry of this size is being fed or committed, or for `LONG_REST_US` afterwards,
+/// because the server's allocator returns freed memory only after ten seconds. The whole wait is at most
+/// `LONG_PATIENCE_US`.
 const LONG_BYTES: u64 = 64 << 20;
 const LONG_REST_US: u64 = 12_000_000;
 const LONG_PATIENCE_US: u64 = 60_000_000;
-/// Pause after a snapshot that failed: the first, and the longest after several.
+/// The first and the longest pause after a failed snapshot.
 const RETRY_PAUSE_US: u64 = 1_000_000;
 const MAX_RETRY_PAUSE_US: u64 = 60_000_000;
-/// A snapshot is followed by a rest that is this many times as long as it took.
+/// The rest after a snapshot, as a multiple of the time that it took.
 const RESTS: u64 = 3;
-/// What the log holds of an entry besides its payload, about.
+/// The approximate size of an entry in the log without its payload.
 const ENTRY_OVERHEAD_BYTES: u64 = 40;
 
 /// Name of a dump in the server's directory, which several servers may share.
@@ -51,40 +53,40 @@ struct Making {
     started_us: u64,
     /// The server has forked.
     forked: bool,
-    /// Entry that the dump is of. On a leader it is known when its mark is read in the stream.
+    /// The last entry in the dump. A leader learns it from the mark in the stream.
     position: Option<Position>,
-    /// The server is done.
+    /// The dump, once the server has finished it.
     file: Option<PathBuf>,
-    /// It will not be used; only its file is awaited, to be removed.
+    /// The dump will be removed as soon as it is finished.
     abandoned: bool,
-    /// The store is at work on it.
+    /// The dump has been handed to the store.
     keeping: bool,
 }
 
 pub(super) struct Snapshots {
-    /// Durable, with its sidecar.
+    /// The newest snapshot that is durable, together with its sidecar.
     pub newest: Option<About>,
     pub transfers: SnapshotTransfers,
     making: Option<Making>,
-    /// How often the server was to fork so far in this process, for a dump or for a digest.
+    /// The number of forks requested in this process, for dumps and digests.
     attempts: u64,
     retry_at_us: u64,
-    /// Since when a long entry is waited for, and when there was one last.
+    /// When the wait for long entries began, and when the last one was seen.
     long_us: Option<(u64, u64)>,
-    /// One is wanted and waits for `retry_at_us`.
+    /// A snapshot is wanted, and waits for `retry_at_us`.
     put_off: bool,
     retry_pause_us: u64,
-    /// Administrators who asked for a snapshot and wait for one that holds what was committed when they asked.
+    /// The waiting requests, each with the commit index that its snapshot must cover.
     waiting: Vec<(Ticket, Index)>,
-    /// Somebody asked, and nothing has been begun since.
+    /// A snapshot is wanted, and has not been started yet.
     pub asked: bool,
-    /// The log may hold part of what the newest snapshot holds: from this time on it is tried to purge that.
+    /// When to try again to purge the entries that the newest snapshot covers.
     purge_again_us: Option<u64>,
-    /// The file of the newest one is damaged. It is sent to nobody; another is made as soon as there is more to put in it.
+    /// The newest snapshot is damaged. It is not offered, and is replaced as soon as another entry is committed.
     is_damaged: bool,
-    /// Up to where and since when nothing more was committed.
+    /// The commit index, and since when it has not moved.
     standstill: (Index, u64),
-    /// Until then the next one is not made for the log's length alone, unless that is more than it should ever be.
+    /// Until then the log's length triggers a snapshot only at the higher limit of `is_log_long`.
     pub rests_until_us: u64,
     /// Bytes that the log has grown by since the newest snapshot.
     bytes_since: u64,
@@ -117,7 +119,7 @@ impl Snapshots {
         }
     }
 
-    /// What may be sent to others.
+    /// The snapshot that may be offered to peers.
     pub fn to_offer(&self) -> Option<&About> {
         self.newest.as_ref().filter(|_| !self.is_damaged)
     }
@@ -126,12 +128,12 @@ impl Snapshots {
         self.newest.as_ref().map_or(0, |about| about.id.index)
     }
 
-    /// The newest one was read, and is whole. The process before may have ended between it and the purge.
+    /// The newest snapshot has been verified. Schedules a purge, which the previous process may not have got to.
     pub fn proven(&mut self) {
         self.purge_again_us = self.purge_again_us.or(Some(0));
     }
 
-    /// The number of what the server is to fork for next.
+    /// Allocates the attempt number of the next fork.
     pub fn next_attempt(&mut self) -> u64 {
         self.attempts += 1;
         self.attempts
@@ -142,7 +144,7 @@ impl Snapshots {
         self.making.is_some()
     }
 
-    /// One will come: another reason for it changes nothing.
+    /// Whether a snapshot is already wanted or in progress.
     pub fn is_expected(&self) -> bool {
         self.asked || self.making.is_some()
     }
@@ -152,7 +154,7 @@ impl Snapshots {
         self.bytes_since += payload_bytes as u64 + ENTRY_OVERHEAD_BYTES;
     }
 
-    /// Nothing of the snapshot under way may be used.
+    /// Marks the dump in progress as unusable.
     pub fn abandon(&mut self) {
         if let Some(making) = self.making.as_mut().filter(|making| !making.keeping) {
             making.abandoned = true;
@@ -166,21 +168,21 @@ impl Snapshots {
         }
     }
 
-    /// A leadership is over: a mark that was not read by now says nothing any more.
+    /// Abandons a dump whose mark was not read before leadership ended, because its entry is unknown.
     pub fn leadership_lost(&mut self) {
         if self.making.as_ref().is_some_and(|making| making.position.is_none()) {
             self.abandon();
         }
     }
 
-    /// The feed begins anew: a command in the old one that was not run by now will not be.
+    /// Forgets an attempt whose command the server did not reach in the old feed.
     pub fn feed_replaced(&mut self) {
         if self.making.as_ref().is_some_and(|making| making.position.is_some() && !making.forked) {
             self.making = None;
         }
     }
 
-    /// When the next attempt may be made, if one is wanted and had to be put off.
+    /// When the next postponed attempt, purge or offer is due.
     pub fn deadline_us(&self) -> u64 {
         let retry_at_us = if self.put_off { self.retry_at_us } else { u64::MAX };
         retry_at_us.min(self.purge_again_us.unwrap_or(u64::MAX)).min(self.transfers.deadline_us())
@@ -200,13 +202,14 @@ impl Snapshots {
         }
     }
 
-    /// Whoever waits for a snapshot is told before the role changes: that would end blocked clients without a word.
+    /// Answers all waiting requests before the server's role changes, which would drop blocked clients without a
+    /// reply.
     pub(super) fn answer_before_role_change<W: World>(&mut self, world: &mut W) {
-        let text = "this node does not lead any more, and may be making the snapshot still: ask again";
+        let text = "this node does not lead any more, and may still be making the snapshot: ask again";
         self.answer_waiting(world, Index::MAX, Answer::Refused(text.to_string()));
     }
 
-    /// Those are answered who asked when no more than `through` was committed; the others wait for one more.
+    /// Answers the requests that a snapshot of entry `through` satisfies. The others wait for the next snapshot.
     fn answer_waiting<W: World>(&mut self, world: &mut W, through: Index, answer: Answer) {
         self.waiting.retain(|(ticket, committed)| {
             let is_answered = *committed <= through;
@@ -235,7 +238,7 @@ impl Snapshots {
         let is_newest = self.newest.as_ref().is_some_and(|about| about.id == id);
         if let Err(error) = result {
             if is_newest {
-                log::error!("{error}. It is sent to nobody any more: this node makes another one");
+                log::error!("{error}. It is no longer sent to peers: this node makes another one");
                 self.is_damaged = true;
             }
         }
@@ -243,8 +246,8 @@ impl Snapshots {
 }
 
 impl Node {
-    /// `RAFT.DEBUG COMPACT`. `wait`: it is answered when the snapshot is there; one that was under way before may lack
-    /// what the administrator has just seen written.
+    /// `RAFT.DEBUG COMPACT`. With `wait`, the answer comes when a snapshot covers everything committed by now. One
+    /// that is already in progress may not.
     pub fn on_compact<W: World>(&mut self, world: &mut W, ticket: Ticket, wait: bool) {
         if wait && self.server.role.is_to_follow() {
             let text =
@@ -262,13 +265,12 @@ impl Node {
         }
     }
 
-    /// Begins a snapshot when one is due and can be had, hands a finished dump to the store, and purges what was still
-    /// needed when the newest snapshot came.
+    /// Retries a postponed purge, starts a snapshot that is due, and hands a finished dump to the store.
     pub(super) fn pump_snapshots<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         if self.snapshots.purge_again_us.is_some_and(|at| world.now_us() >= at) {
             self.compact_log(world)?;
         }
-        // The one that is being made may be all that is needed: what is a reason still is one when it is there.
+        // The snapshot in progress may be enough, so the need is assessed only after it.
         if self.snapshots.making.is_none() {
             self.snapshots.asked |= self.is_snapshot_due(world.now_us());
         }
@@ -277,7 +279,7 @@ impl Node {
         if self.committed != self.snapshots.standstill.0 || self.raft.role() != Role::Leader {
             self.snapshots.standstill = (self.committed, world.now_us());
         }
-        // What is being received may be complete on the disk already: an older one must not take its place.
+        // The snapshot being received may be complete on disk already, and an older dump must not replace it.
         if self.snapshots.transfers.is_installing() {
             return Ok(());
         }
@@ -293,9 +295,9 @@ impl Node {
         Ok(())
     }
 
-    /// A fork keeps every thread of the process from its memory for as long as it takes, this one too: about 0.1 s for each gigabyte. A
-    /// server that has just taken a long entry holds it several times over, and the snapshot would be of what was before. On a disk that
-    /// stands still a snapshot may be what makes space.
+    /// Whether a long entry postpones the snapshot. A fork blocks all threads for about 0.1 s per gigabyte, a server
+    /// holds several copies of a fresh long entry, and the snapshot would not even cover it. There is no wait while
+    /// the disk is stalled, because the snapshot may free space.
     fn waits_for_long_entry(&mut self, now_us: u64) -> bool {
         let held = match &self.server.role {
             ServerRole::Following(Following { feed: Some(feed), .. }) => feed.next() - 1,
@@ -324,8 +326,8 @@ impl Node {
             || !waiting.is_empty()
     }
 
-    /// A snapshot takes the place of a damaged one only if it holds more. Where nobody writes, the membership is written once
-    /// more.
+    /// Appends the membership again on an idle cluster, because only a snapshot of a later entry can replace a
+    /// damaged one.
     fn make_room_for_another<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let holds_all = self.raft.last().index == self.snapshots.newest_index();
         if !self.snapshots.is_damaged || !holds_all || self.raft.role() != Role::Leader {
@@ -338,7 +340,7 @@ impl Node {
         Ok(())
     }
 
-    /// A leader that commits nothing because voters wait for a snapshot, and its own is damaged.
+    /// Whether this leader cannot commit because voters need a snapshot and its own is damaged.
     pub(super) fn is_stuck(&self, now_us: u64) -> bool {
         let waits = |peer: &PeerProgress| peer.needs_snapshot && !peer.learner;
         let since_us = self.snapshots.standstill.1;
@@ -352,7 +354,7 @@ impl Node {
     fn begin_snapshot<W: World>(&mut self, world: &mut W, now_us: u64) {
         let file = dump_name(&self.cluster_id, self.id);
         if self.repair.datasets.is_computing() || self.repair.datasets.differs() {
-            return; // the server forks for one thing at a time; a wrong dataset is worth no snapshot
+            return; // one fork at a time, and no snapshot of a wrong dataset
         }
         let attempt = self.snapshots.attempts + 1;
         let newest = self.snapshots.newest_index();
@@ -378,7 +380,7 @@ impl Node {
                 world.bridge().tell_main(ToMain::Snapshot { epoch, attempt, file });
                 None
             }
-            // It is about to be one of both, or is being loaded.
+            // The server is changing its role, or loading.
             _ => return,
         };
         self.snapshots.attempts = attempt;
@@ -394,16 +396,16 @@ impl Node {
         });
     }
 
-    /// The newest snapshot holds all that there is: whoever asked has what was asked for.
+    /// Answers the waiting requests if the newest snapshot already covers everything committed.
     fn nothing_to_do<W: World>(&mut self, world: &mut W, index: Index) {
         if index < self.raft.commit() {
-            return; // the dataset is on its way there
+            return; // the dataset is still catching up
         }
         self.snapshots.asked = false;
         self.snapshots.answer_waiting(world, Index::MAX, Answer::Ok);
     }
 
-    /// The mark of attempt `attempt` was read in the stream: all before it is in the log up to `index`.
+    /// The mark of `attempt` shows that the server forked at entry `index`.
     pub(super) fn fork_marked<W: World>(&mut self, world: &mut W, attempt: u64, index: Index) {
         let term = self.raft.term_at(index).expect("the leader's own last entries are in its log");
         let position = Position { index, term };
@@ -413,7 +415,7 @@ impl Node {
         }
     }
 
-    /// Whether a dump has the name that this node gives to its own.
+    /// Whether `file` has the name of this node's dumps.
     pub fn is_own_dump(&self, file: &Path) -> bool {
         file.file_name().is_some_and(|name| *name == *dump_name(&self.cluster_id, self.id))
     }
@@ -434,20 +436,20 @@ impl Node {
         self.report_now(world);
     }
 
-    /// The dump is there: it is kept as soon as its entry is decided and durable (N7).
+    /// Hands a finished dump to the store once its entry is committed and durable (N7).
     fn keep_dump<W: World>(&mut self, world: &mut W) {
         let Some(making) = self.snapshots.making.as_mut().filter(|making| !making.keeping) else { return };
         let Some(file) = making.file.clone() else { return };
         if making.abandoned {
             self.snapshots.making = None;
             world.snapshot(Job::Discard { file });
-            // Nothing failed; whoever waits gets another one.
+            // This is not a failure: the waiting requests get another snapshot.
             self.snapshots.asked = true;
             return;
         }
         let Some(position) = making.position else { return };
         if self.snapshots.newest.as_ref().is_some_and(|newest| newest.id.index >= position.index) {
-            making.abandoned = true; // a peer's has come meanwhile
+            making.abandoned = true; // a peer's snapshot has arrived meanwhile
             return self.keep_dump(world);
         }
         if position.index > self.committed || position.index > self.raft.durable() {
@@ -456,7 +458,7 @@ impl Node {
         assert_eq!(
             self.raft.term_at(position.index),
             Some(position.term),
-            "N7: entry {position:?} was decided, and is another one"
+            "N7: the committed entry at {position:?} has another term"
         );
         making.keeping = true;
         let draft = Draft {
@@ -505,14 +507,14 @@ impl Node {
                 self.snapshots.retry_pause_us = RETRY_PAUSE_US;
                 self.adopt_snapshot(about);
                 self.compact_log(world)?;
-                self.report_now(world); // before whoever asked looks
+                self.report_now(world); // INFO must be current before the answer
                 self.snapshots.answer_waiting(world, id.index, Answer::Ok);
                 Ok(())
             }
         }
     }
 
-    /// A snapshot is durable.
+    /// Makes a durable snapshot the newest one.
     pub(super) fn adopt_snapshot(&mut self, about: About) {
         let index = about.id.index;
         self.membership.history.snapshot_kept(&about);

@@ -1,4 +1,4 @@
-//! Who is told again where somebody is.
+//! Tests of repeated and relayed announcements of addresses.
 
 use super::changing::{here, notice, notices};
 use super::{Driven, OWN};
@@ -45,7 +45,7 @@ fn who_hears_no_leader_tells_everybody() {
     assert_eq!((notices(&mut node, 2), notices(&mut node, 3)), (vec![here(15001)], vec![here(15001)]));
 }
 
-/// The leader joined while node 3 was down; it cannot be dialled by it.
+/// The leader joined while node 3 was down, so node 3 cannot dial it.
 #[test]
 fn a_follower_tells_its_leader_of_a_member_that_has_moved() {
     let mut follower = Driven::start(&[1, 2, 3]);
@@ -80,7 +80,8 @@ fn a_leader_dials_a_member_where_others_have_heard_of_it_and_puts_it_into_the_lo
     );
 }
 
-/// Two of five are gone, two have moved: these need the fifth to find each other, which cannot lead itself.
+/// Two of five nodes are gone and two have moved. The moved ones find each other through the fifth, which cannot
+/// lead.
 #[test]
 fn while_nobody_leads_all_are_told_of_a_member_that_has_moved() {
     let mut node = Driven::start(&[1, 2, 3, 4, 5]);

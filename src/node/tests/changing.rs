@@ -1,4 +1,4 @@
-//! Changes of the membership, as those who ask for them see it.
+//! Tests of membership changes, and of the answers that their requesters get.
 
 use super::{Driven, OWN};
 use crate::consensus::Body;
@@ -82,7 +82,7 @@ fn a_joiner_dials_whom_it_was_told_of_until_its_log_knows_them() {
     node.node.membership.history.entries.truncate(1);
     node.node.set_known_members(&mut node.world, super::members(&[1, 2, 9]));
     assert_eq!(node.world.dialled, [2, 9]);
-    // Already at the address that it was told: there is nothing to keep.
+    // The announcement matches the invitation, so it adds nothing.
     notice(&mut node, 9, &here(15009));
     let founders = super::membership_entry(2, 2, &super::members(&[1, 2]));
     node.append(9, 2, (1, 1), &[founders], 2);
@@ -201,7 +201,7 @@ fn a_node_that_is_told_farewell_retires() {
     assert_eq!(follower.world.dialled, [] as [u64; 0]);
 }
 
-/// The first entries of the log are from before it was a member, and what it was told of the members is from after.
+/// The first entries of the log predate the joiner, while its invitation already names it.
 #[test]
 fn a_joiner_is_not_removed_by_entries_from_before_its_time() {
     let mut joiner = Driven::start(&[2]);
@@ -265,7 +265,7 @@ fn a_removal_waits_for_a_voter_that_is_silent_but_not_for_ever() {
     assert_eq!(leader.world.last_index(), 2);
 }
 
-/// A leader that has just been elected takes a dead voter for reachable, as everybody.
+/// A newly elected leader assumes that every voter is reachable, even a dead one.
 #[test]
 fn a_voter_that_has_not_answered_this_leader_yet_does_not_count() {
     for answers_in_time in [true, false] {
@@ -289,7 +289,7 @@ fn a_voter_that_has_not_answered_this_leader_yet_does_not_count() {
     }
 }
 
-/// The same of a leader that is told to go itself.
+/// The same holds for a leader that is asked to remove itself.
 #[test]
 fn a_new_leader_waits_for_an_answer_of_those_it_leaves_behind() {
     for answers_in_time in [true, false] {
@@ -309,7 +309,7 @@ fn a_new_leader_waits_for_an_answer_of_those_it_leaves_behind() {
     }
 }
 
-/// Its disk is full, or it is far behind: it answers, and would hold up every commit.
+/// A voter with a full disk or a long lag still answers, but would block every commit.
 #[test]
 fn a_voter_that_answers_and_acknowledges_nothing_does_not_count() {
     for recovers in [true, false] {
@@ -363,7 +363,7 @@ fn the_last_voter_stays() {
     );
 }
 
-/// Leads three nodes; the administrator's request 77 is that it removes itself, and Redis executes nothing any more.
+/// A sealed leader of three that request 77 has asked to remove itself.
 fn leaving() -> Driven {
     let mut leader = Driven::leader_of_three();
     remove(&mut leader, 77, OWN);
@@ -485,7 +485,7 @@ fn a_member_that_moved_is_dialled_there_and_the_leader_puts_it_into_the_log() {
     assert_eq!(leader.world.last_index(), 3, "that is node 2's");
 }
 
-/// As machines that were given each other's addresses at a restart.
+/// This happens when machines get each other's addresses at a restart.
 #[test]
 fn members_that_have_exchanged_their_places_move_together() {
     let mut leader = Driven::leader_of_three();
@@ -503,14 +503,14 @@ fn members_that_have_exchanged_their_places_move_together() {
     assert_eq!((places(&leader).len(), leader.world.last_index()), (3, 3), "the leader is there");
 }
 
-/// A node with its log in memory, at the place of `ticket`, asks to join.
+/// An in-memory node asks to join from the addresses that `place` selects.
 fn add_in_memory(node: &mut Driven, ticket: u64, place: u64) {
     let addresses = Addresses::new(format!("host:{}", 5000 + place), format!("host:{}", 15000 + place));
     node.node.on_add_in_memory(&mut node.world, ticket, addresses);
     node.turn();
 }
 
-/// Commits what is proposed, entry by entry; node 3 takes no part.
+/// Commits the proposed entries one by one, without node 3.
 fn commit(leader: &mut Driven) {
     for _ in 0..3 {
         leader.persist();
@@ -518,7 +518,7 @@ fn commit(leader: &mut Driven) {
     }
 }
 
-/// A leader of nodes 1, 2, 3 whose fourth member is a learner in memory; its id.
+/// A leader of nodes 1 to 3 with an in-memory learner, and that learner's id.
 fn with_one_in_memory() -> (Driven, u64) {
     let mut leader = Driven::leader_of_three();
     add_in_memory(&mut leader, 77, 4);
@@ -542,7 +542,7 @@ fn a_node_that_was_in_memory_gives_way_to_the_next_one_at_its_address() {
     let [(78, Answer::Added { id, .. })] = joined[..] else { panic!("{joined:?}") };
     assert_ne!(id, former);
     assert_eq!(leader.node.members().0.len(), 4);
-    // It never took an entry; but whoever asks now has another memory.
+    // The learner never took an entry, but the new request comes from a new process.
     leader.pass(2);
     commit(&mut leader);
     add_in_memory(&mut leader, 79, 4);
@@ -586,7 +586,7 @@ fn a_removal_that_is_refused_is_told_to_the_successor() {
     let mut members = leader.node.members().clone();
     members.0.get_mut(&former).expect("a member").voting = true;
     leader.node.membership.history.entries.last_mut().expect("a membership").1 = members;
-    // Nobody is heard for a moment: without this voter there would be no majority of the others either.
+    // All peers fall silent for a moment, so the remaining voters are no majority either.
     leader.world.now_us += 700_000;
     add_in_memory(&mut leader, 78, 4);
     assert_eq!(answers(&mut leader), [], "they may come back");
@@ -610,7 +610,7 @@ fn who_wants_to_leave_waits_for_a_leader_without_turning_in_a_loop() {
     driven.persist();
     assert!(notices(&mut driven, 2).contains(&MembershipFrame::RemoveMe));
     for _ in 0..3 {
-        driven.world.now_us += 800_000; // nobody is heard of: `turn` asserts that nothing is due
+        driven.world.now_us += 800_000; // no peer is heard; `turn` asserts that nothing is due
         driven.turn();
     }
     assert_eq!(driven.node.raft.leader(), None);

@@ -1,4 +1,4 @@
-//! Datasets are compared, and one that is wrong is replaced.
+//! Tests of comparing datasets, and of replacing a wrong one.
 
 use super::snapshots::about;
 use super::*;
@@ -45,7 +45,7 @@ impl Driven {
         driven
     }
 
-    /// Follows node 2, and the leader has found that its dataset is not that of the others at entry 3.
+    /// A follower of node 2 whose dataset was found to differ at entry 3.
     fn differing_follower() -> Driven {
         let mut driven = Driven::fed_follower();
         driven.compare(2, ComparisonFrame::Compare { at: AT });

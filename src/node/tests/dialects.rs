@@ -1,4 +1,4 @@
-//! Peers of the first releases, whose notices have another form under the same version.
+//! Tests with peers of the first releases, whose notices differ in form under one protocol version.
 
 use super::{Driven, OWN};
 use crate::node::address::Addresses;

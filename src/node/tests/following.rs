@@ -1,4 +1,4 @@
-//! Following: what the local Redis is fed, and when it goes on with the dataset that it has.
+//! Tests of the feed, and of when a former leader's server keeps its dataset.
 
 use super::{effects, members, membership_entry, stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::Body;
@@ -136,7 +136,7 @@ fn effects_that_come_after_leadership_is_lost_are_rolled_back() {
     assert_eq!(leader.released(), 0);
 }
 
-/// Entry 3 was executed here and is in no other log: it is cut off while the stream is read to its end, or after.
+/// Entry 3 was executed here and is in no other log. It is truncated during or after the draining of the stream.
 #[test]
 fn executed_entries_that_are_truncated_are_rolled_back() {
     for after_the_last_mark in [false, true] {

@@ -1,4 +1,4 @@
-//! Handing leadership over: what must be true before each step, and what becomes of it when leadership is lost in it.
+//! Tests of the hand-over: the condition for each step, and the loss of leadership during each.
 
 use super::{effects, stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::{Body, Input, NodeId, Position};
@@ -49,7 +49,7 @@ fn done() -> ToMain {
     ToMain::Answer { ticket: 77, answer: Answer::Ok }
 }
 
-/// All that was asked for by `ask`, up to the vote of this node for node 2.
+/// A leader whose hand-over has reached its vote for node 2.
 fn transferring() -> Driven {
     let mut leader = Driven::leader_of_three();
     ask(&mut leader, Some(2));
@@ -191,7 +191,7 @@ fn a_target_that_dies_ends_the_wait_at_once() {
     assert!(refusal(&leader.told()).contains("node 2 is not reachable"));
 }
 
-/// Its link breaks before anybody notices that it is dead, or it says nothing any more.
+/// The target's link breaks before its death is noticed, or the target falls silent.
 #[test]
 fn a_target_that_dies_while_it_catches_up_ends_the_wait_at_once() {
     for breaks in [true, false] {
@@ -272,7 +272,7 @@ fn members_do_not_change_meanwhile() {
     assert_eq!(leader.world.last_index(), 3, "it failed: the change goes on");
 }
 
-/// The last mark comes when the main thread was told before it sealed the gate; else there is none.
+/// There is a last mark only if the main thread learned of the loss before it sealed the gate.
 #[test]
 fn leadership_lost_while_the_gate_is_being_sealed() {
     for gate_was_sealed in [false, true] {
@@ -383,7 +383,7 @@ fn a_stream_that_is_lost_ends_the_hand_over() {
     assert_eq!(told.len(), 3, "no Unseal for a gate that is closed: {told:?}");
 }
 
-/// Nothing is read of the stream while the core takes no proposals; what comes all the same is not lost.
+/// The stream is not read while the core refuses proposals, but effects that arrive meanwhile are not lost.
 #[test]
 fn effects_that_come_during_the_transfer_are_proposed_when_it_has_failed() {
     let mut leader = transferring();
@@ -397,8 +397,8 @@ fn effects_that_come_during_the_transfer_are_proposed_when_it_has_failed() {
     assert_eq!(leader.released(), 1);
 }
 
-/// The core refuses what was executed, and leads on: nothing of it may be answered, and the dataset is rolled back
-/// before the gate opens again.
+/// The core refuses executed effects but stays the leader. No client is answered, and the dataset is rolled back
+/// before the gate reopens.
 #[test]
 fn effects_that_the_log_does_not_take_are_rolled_back() {
     let mut leader = Driven::leader_of_three();

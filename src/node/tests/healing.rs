@@ -1,4 +1,4 @@
-//! Entries that are damaged on this node's disk, and how they come back.
+//! Tests of the repair of damaged log entries.
 
 use super::{effects, members, membership_entry, Driven, Entry, PaperWorld};
 use crate::consensus::{Body, NodeId, Position, Role};
@@ -21,7 +21,7 @@ fn log_of(count: u64) -> Vec<Entry> {
     entries
 }
 
-/// Starts with `count` entries behind the membership, of which `holes` are damaged.
+/// Starts with `count` entries after the membership, of which `holes` are damaged.
 fn start(count: u64, holes: &[u64]) -> Driven {
     let mut world = PaperWorld::new(log_of(count));
     holes.iter().for_each(|index| world.harm(*index));
@@ -31,7 +31,7 @@ fn start(count: u64, holes: &[u64]) -> Driven {
 }
 
 impl Driven {
-    /// The frames of healing since the last call, and to whom they went.
+    /// The entry frames sent since the last call, with their receivers.
     fn fetch_frames(&mut self) -> Vec<(NodeId, EntryFrame)> {
         let frames = self.take_sent(|to, frame| match frame {
             Frame::Entry(frame) => Some((to, frame)),
@@ -41,7 +41,7 @@ impl Driven {
         frames.into_iter().filter(is_of_healing).collect()
     }
 
-    /// What was asked for since the last call.
+    /// The entries requested since the last call.
     fn asked(&mut self) -> Vec<(NodeId, u64)> {
         let wanted = |(to, frame): (NodeId, EntryFrame)| match frame {
             EntryFrame::Fetch(wanted) => Some((to, wanted.index)),
@@ -67,7 +67,7 @@ impl Driven {
         self.give(from, entry);
     }
 
-    /// What was filled is on the disk.
+    /// Makes the filled entries durable.
     fn persist_filled(&mut self) {
         self.world.persist_filled();
         self.turn();
@@ -207,7 +207,7 @@ fn only_a_window_is_asked_for_at_once() {
     assert_eq!((healed, node.log_status().repaired_entries), (99, 99));
 }
 
-/// A lost segment of small entries: whatever is done for each of them with all that are left never comes to its end.
+/// After the loss of a segment of small entries, a pass over all holes for each repair would never finish.
 #[test]
 fn the_list_of_many_holes_is_not_taken_for_each_that_is_healed() {
     const HOLES: u64 = 10_000;
@@ -337,7 +337,7 @@ fn leader_with_a_lagging_peer(damaged: u64) -> Driven {
     leader
 }
 
-/// Node 3 is back, with nothing behind entry 2; what it is sent at once.
+/// Node 3 returns with a log that ends at entry 2. Returns the entries that it is sent at once.
 fn appended_to_the_returning_peer(leader: &mut Driven) -> Vec<u64> {
     leader.node.on_peer_up(&mut leader.world, 3).unwrap();
     leader.turn();

@@ -1,4 +1,4 @@
-//! Snapshots that are sent, received, and found damaged; what the log keeps for whom.
+//! Tests of sending, receiving and verifying snapshots, and of the entries kept for peers.
 
 use super::snapshots::{about, forked_leader, read_parts, restarted};
 use super::*;
@@ -7,7 +7,7 @@ use crate::limits::MAX_SNAPSHOT_PARTS;
 use crate::node::frames::{EntryFrame, Frame, SnapshotFrame};
 use crate::snapshot::{About, Done, Id, Job};
 
-/// Hands the node the parts it asks of `from`, until it asks for nothing; says how many it was given.
+/// Serves the parts that the node requests from `from` until it stops. Returns their number.
 fn serve(driven: &mut Driven, from: NodeId, rdb: &[u8]) -> usize {
     let mut given = 0;
     loop {
@@ -26,7 +26,7 @@ fn serve(driven: &mut Driven, from: NodeId, rdb: &[u8]) -> usize {
     }
 }
 
-/// The store writes what it was given.
+/// The store writes the queued parts.
 fn write_parts(driven: &mut Driven, length: u64) {
     for job in driven.jobs() {
         if let Job::Part { reception, id, offset, bytes } = job {
@@ -99,7 +99,7 @@ fn another_snapshot_is_begun_anew_when_the_first_one_has_stalled() {
     );
 }
 
-/// The store makes it the newest one and removes the one before: who does not look would load what is not there any more.
+/// The store is about to replace the previous snapshot. A node that ignored this would try to load a removed file.
 #[test]
 fn a_snapshot_that_is_here_in_full_is_waited_for_however_slow_the_disk() {
     let mut driven = Driven::fed_follower();
@@ -117,7 +117,7 @@ fn a_snapshot_that_is_here_in_full_is_waited_for_however_slow_the_disk() {
     assert_eq!(driven.node.raft.base().index, 50);
 }
 
-/// Term and vote may be among what the log still writes, and a full disk may hold that up for hours.
+/// A pending write may carry the term and vote, and a full disk can delay it for hours.
 #[test]
 fn a_snapshot_waits_for_what_the_log_writes_and_the_node_does_not() {
     let mut driven = Driven::fed_follower();
@@ -130,7 +130,7 @@ fn a_snapshot_waits_for_what_the_log_writes_and_the_node_does_not() {
     driven.jobs();
     driven.done(Done::Parted { reception: 1, id, through: 100, result: Ok(true) });
     assert!(driven.world.replaced.is_empty(), "a write is under way");
-    // The beginning of the log is gone: a local Redis that has lost all is given the new one, when its time has come.
+    // The log is purged, so an empty server must wait for the new snapshot.
     driven.node.on_feed_lost();
     assert_eq!((driven.node.raft.base().index, driven.psync("?", 0)), (3, vec![Fed::Close]));
     driven.world.now_us += 60_000_000;
@@ -157,7 +157,7 @@ fn a_snapshot_that_is_not_needed_any_more_keeps_nobody_from_making_one() {
     assert!(!driven.node.snapshots.transfers.is_installing(), "nobody sends it");
 }
 
-/// The disk has hung: what it says of the first attempt comes when the second has begun.
+/// The disk hung, so the results of the first attempt arrive during the second.
 #[test]
 fn parts_of_an_attempt_that_was_given_up_do_not_count_for_the_next_one() {
     let mut driven = Driven::fed_follower();
@@ -268,7 +268,7 @@ fn a_leader_offers_its_snapshot_until_the_peer_has_it_and_reads_no_more_than_a_w
     assert_eq!(driven.node.needed_by_peers(driven.world.now_us), u64::MAX, "not for ever");
 }
 
-/// The damaged entry `index` is asked for and given by nobody: what was purged there is offered as a snapshot of `by`.
+/// No peer can supply the damaged entry `index`.
 fn refuse_everywhere(driven: &mut Driven, index: u64, term: u64) {
     let wanted = Position { index, term };
     for _ in 0..3 {
@@ -311,7 +311,7 @@ fn what_a_peer_that_follows_slowly_needs_is_not_purged_unless_the_log_grows_too_
     assert!(driven.node.needed_by_peers(now_us) < driven.node.raft.last().index);
 }
 
-/// It has just been brought a snapshot, and the log has grown meanwhile: with another one it would be no further.
+/// The peer has just received a snapshot while the log grew. Another snapshot would leave it just as far behind.
 #[test]
 fn a_peer_is_left_the_entries_that_are_cheaper_to_send_than_another_snapshot() {
     let mut driven = forked_leader();
@@ -356,7 +356,7 @@ fn what_nobody_has_any_more_goes_with_a_snapshot_of_the_own_dataset_that_holds_i
     assert!(!driven.world.fed.contains(&Fed::Close), "the dataset is what it was");
 }
 
-/// Node 3 follows, and lacks an entry that is damaged here and that node 2 has purged: it can only be brought the snapshot.
+/// Node 3 lacks an entry that is damaged here and purged on node 2, so only the snapshot can help it.
 #[test]
 fn what_nobody_gives_is_not_kept_for_a_peer_that_needs_it() {
     let mut driven = forked_leader();
@@ -385,7 +385,7 @@ fn what_nobody_gives_is_not_kept_for_a_peer_that_needs_it() {
     assert!(offers(driven.transferred(3)));
 }
 
-/// Holds entries 2 to 6, all committed, but entry 5 cannot be read: Redis was fed what is before it.
+/// A follower with the committed entries 2 to 6, whose feed has stopped at the damaged entry 5.
 fn stuck_follower() -> Driven {
     let mut driven = Driven::fed_follower();
     let entries: Vec<Entry> = (4..=6).map(|index| effects(index, 2, "SET c 1")).collect();
@@ -481,7 +481,7 @@ fn what_the_local_redis_must_still_be_fed_is_not_purged() {
     let mut driven = Driven::fed_follower();
     driven.compact(false);
     driven.node.snapshots.on_snapshot_forked(1);
-    // Redis has lost all while its child writes: it is fed from the beginning.
+    // The server loses its dataset while its child writes the dump, and is fed from the beginning.
     driven.node.on_feed_lost();
     driven.world.unsent = 1 << 30;
     driven.psync("?", 0);
@@ -550,7 +550,7 @@ fn a_snapshot_that_arrives_damaged_is_checked_and_another_is_made() {
     assert!(driven.fed_text().contains("RAFT.SNAPSHOT"), "another is made of entry 6");
 }
 
-/// A leader of three with a snapshot of all that it has, which node 3 needs.
+/// A leader of three whose snapshot covers its whole log and is needed by node 3.
 fn leader_with_all_in_its_snapshot() -> (Driven, About) {
     let mut driven = Driven::leader_of_three();
     driven.compact(true);
@@ -585,13 +585,13 @@ fn begins_a_snapshot(driven: &mut Driven) -> bool {
     driven.told().iter().any(|told| matches!(told, ToMain::Snapshot { .. }))
 }
 
-/// The log grows by an entry that ends batch `batch`, and by more than may follow a snapshot before the next is made.
+/// Appends an entry that ends `batch`, and makes the log long enough for the next snapshot.
 fn outgrow(driven: &mut Driven, batch: u64) {
     driven.execute(&["SET b 1", &format!("RAFT.MARK 1 {batch}")]);
     driven.node.snapshots.grew(Settings::default().log_max_file_bytes as usize + 1);
 }
 
-/// The snapshot that was begun as attempt `attempt` is kept; one entry has come behind it.
+/// Completes the snapshot of `attempt`, with one entry after it.
 fn finish_snapshot(driven: &mut Driven, batch: u64, attempt: u64) {
     let marks = [format!("RAFT.MARK 1 {batch} {attempt}"), format!("RAFT.MARK 1 {}", batch + 1)];
     driven.execute(&["SET c 1", &marks[0], "SET d 1", &marks[1]]);
@@ -611,8 +611,7 @@ fn a_log_that_has_grown_is_compacted_once() {
     assert!(!begins_a_snapshot(&mut driven), "one entry is no reason for another");
 }
 
-/// The store keeps the newest one, and the one before for who is reading it. With a third one the reader would have to begin
-/// anew, and never come to an end where that takes as long again.
+/// The store keeps two snapshots. A third would make the reader of the oldest start over, possibly forever.
 #[test]
 fn two_new_snapshots_do_not_overtake_one_that_is_being_sent() {
     let (mut driven, first) = leader_with_all_in_its_snapshot();
@@ -639,7 +638,7 @@ fn two_new_snapshots_do_not_overtake_one_that_is_being_sent() {
     assert!(begins_a_snapshot(&mut driven), "it asks no more");
 }
 
-/// Nobody could catch up who needs longer for a snapshot than the log needs to grow by as much.
+/// A peer can never catch up if the log grows faster than it receives a snapshot.
 #[test]
 fn what_is_sent_a_snapshot_does_not_let_the_log_grow_without_end() {
     let (mut driven, first) = leader_with_all_in_its_snapshot();

@@ -1,4 +1,4 @@
-//! What nodes tell each other about themselves, when, and whom.
+//! Tests of when a node sends its facts, and to whom.
 
 use super::changing::{notice, notices};
 use super::{effects, members, membership_entry, Driven, PaperWorld, OWN};

@@ -1,4 +1,4 @@
-//! Leading: what is released, and when.
+//! Tests of when a leader releases its batches.
 
 use super::{stream, Driven, OFFSET, REPLID};
 use crate::consensus::Body;
@@ -51,7 +51,7 @@ fn a_mark_without_effects_is_confirmed_as_a_read() {
     assert_eq!(leader.released(), 1);
 }
 
-/// A key that expired under a read: its DEL is in the stream, and what the client did not see must be in the log.
+/// A key expires during a read. The client sees it gone, so the DEL must be committed first.
 #[test]
 fn a_read_waits_for_the_effects_before_it_to_be_committed() {
     let mut leader = Driven::leader_of_three();
@@ -79,7 +79,7 @@ fn batches_are_released_in_order_whatever_comes_first() {
     assert_eq!(leader.released(), 2);
 }
 
-/// A majority may be faster than this disk, and all that it has not got is in memory.
+/// A majority may be faster than the leader's disk, whose backlog occupies memory.
 #[test]
 fn clients_wait_for_a_leader_whose_disk_is_far_behind() {
     let mut leader = Driven::leader_of_three();

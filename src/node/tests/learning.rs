@@ -1,4 +1,4 @@
-//! Learners: when they get a vote, and what a server that cannot load its dataset is given.
+//! Tests of the promotion of learners, and of servers that cannot load their dataset.
 
 use super::changing::notice;
 use super::{Driven, Fed};
@@ -18,7 +18,7 @@ fn with_learner() -> Driven {
     leader
 }
 
-/// The learner answers a heartbeat, as it does all the time. Whether it votes then.
+/// The learner answers a heartbeat. Returns whether it is a voter afterwards.
 fn votes(leader: &mut Driven) -> bool {
     leader.world.now_us += 400_000;
     leader.turn();
@@ -53,7 +53,7 @@ fn a_learner_of_a_former_release_votes_when_its_log_is_complete() {
     assert!(votes(&mut leader));
 }
 
-/// Its promotion would have to be committed first, perhaps by itself.
+/// The promotion would have to be committed first, which might need the learner's own vote.
 #[test]
 fn a_learner_that_is_to_go_gets_no_vote_before() {
     let mut leader = with_learner();
@@ -74,7 +74,7 @@ fn loads(node: &mut Driven) -> usize {
     fed.iter().filter(|fed| matches!(fed, Fed::FullResync(..))).count()
 }
 
-/// It asks for a dataset, and ends the link when it has looked at it.
+/// The server requests a dataset, and closes the link after seeing it.
 fn ask(node: &mut Driven) {
     node.node.on_feed_lost();
     node.node.on_feed_psync(&mut node.world, "?", -1);

@@ -1,4 +1,4 @@
-//! Leases: what the main thread is told of them, and when it is not told any more.
+//! Tests of when a lease is published to the main thread, and when it is withdrawn.
 
 use super::{settings, Driven, OFFSET};
 use crate::consensus::Body;
@@ -74,7 +74,7 @@ fn the_main_thread_loses_the_lease_with_leadership() {
     assert_eq!(lease_until_us(&leader), 0);
 }
 
-/// The core leads, and the local Redis is that of a leadership before: it may lack what others wrote in between.
+/// The core leads, but the dataset is from an earlier leadership and may lack other leaders' writes.
 #[test]
 fn a_lease_of_another_leadership_is_not_told() {
     let mut leader = leaseholder();
@@ -92,7 +92,7 @@ fn a_lease_of_another_leadership_is_not_told() {
     assert_eq!(lease_until_us(&leader), 0, "the gate is not open in this leadership");
 }
 
-/// The world asserts it whenever such a word is queued.
+/// The test world asserts this whenever `TimeoutNow` is sent.
 #[test]
 fn the_lease_is_gone_before_the_word_that_ends_it_leaves() {
     let mut leader = leaseholder();

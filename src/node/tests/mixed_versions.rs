@@ -1,4 +1,4 @@
-//! Who leads where servers of several versions are in one cluster.
+//! Tests of the choice of a leader among servers of different versions.
 
 use super::changing::notice;
 use super::Driven;
@@ -14,7 +14,7 @@ fn facts(server: &str) -> Facts {
     Facts { server: Some(server.parse().expect(server)), ..Facts::default() }
 }
 
-/// Node 1 leads and serves; the servers of nodes 1, 2 and 3.
+/// Node 1 as a serving leader, with these servers on nodes 1, 2 and 3.
 fn leader(servers: [&str; 3]) -> Driven {
     let mut leader = Driven::leader_of_three();
     leader.world.server = facts(servers[0]).server;
@@ -36,7 +36,7 @@ fn look(leader: &mut Driven) {
     leader.turn();
 }
 
-/// To whom leadership is being handed.
+/// The target of the hand-over in progress.
 fn successor(leader: &Driven) -> Option<NodeId> {
     leader.node.leadership.handover.target()
 }
@@ -80,7 +80,7 @@ fn it_leads_on_where_no_older_one_can_lead() {
     assert_eq!(successor(&leader), None, "it is down");
 }
 
-/// An election takes no longer, whoever wins it.
+/// Mixed versions do not delay an election, whichever node wins it.
 #[test]
 fn a_new_leader_serves_first() {
     let mut leader = Driven::start(&[1, 2, 3]);

@@ -1,4 +1,5 @@
-//! The driver in a world of paper: a log in memory, links that are lists, a local Redis whose part the test plays.
+//! Unit tests of the driver. The log is in memory, links are lists, and each test plays the local server and the
+//! peers.
 
 mod addresses;
 mod changing;
@@ -36,11 +37,11 @@ use std::sync::Arc;
 use world::{Fed, PaperWorld};
 
 const OWN: NodeId = 1;
-/// Offset and id of the local Redis' stream when it was made a master.
+/// Offset and id of the local server's stream when it was made a master.
 const OFFSET: u64 = 500;
 const REPLID: &str = "ffffffffffffffffffffffffffffffffffffffff";
 
-/// The tests count in the seconds of these timeouts.
+/// The timeouts that the tests' durations assume.
 fn settings() -> Settings {
     Settings { election_timeout_ms: 1000, request_timeout_ms: 200, ..Settings::default() }
 }
@@ -134,14 +135,14 @@ impl Driven {
         }
     }
 
-    /// What the main thread was told since the last call, without the news of who leads, and how the disks do.
+    /// The messages to the main thread since the last call, except `LeaderChanged` and `Outage`.
     fn told(&mut self) -> Vec<ToMain> {
         self.take_told();
         let is_news = |message: &ToMain| matches!(message, ToMain::LeaderChanged | ToMain::Outage { .. });
         std::mem::take(&mut self.told).into_iter().filter(|message| !is_news(message)).collect()
     }
 
-    /// The disk has everything.
+    /// Makes all writes durable.
     fn persist(&mut self) {
         let write = self.world.submitted;
         self.node.on_durable(&mut self.world, write).unwrap();
@@ -219,7 +220,7 @@ impl Driven {
         self.receive(peer, term, Body::Appended { matched, round }, &[]);
     }
 
-    /// Takes over from node 2, with its vote and those that are needed besides; entry 2 is the no-op, on this disk alone.
+    /// Wins an election after node 2. The no-op is entry 2, and is only on this node's disk.
     fn elect(&mut self) {
         self.append(2, 1, (1, 1), &[], 0);
         self.receive(2, 1, Body::TimeoutNow, &[]);
@@ -230,13 +231,13 @@ impl Driven {
         self.persist();
     }
 
-    /// With this node they are a majority, and not one more.
+    /// The fewest voters that form a majority with this node.
     fn supporters(&self) -> Vec<NodeId> {
         let voters = self.node.raft.membership().voters.clone();
         voters.iter().copied().filter(|id| *id != OWN).take(voters.len() / 2).collect()
     }
 
-    /// The local Redis connects and asks for everything.
+    /// The local server connects and asks for everything.
     fn connect_feed(&mut self) {
         self.node.on_feed_psync(&mut self.world, "?", -1);
         self.turn();
@@ -247,7 +248,7 @@ impl Driven {
         Driven::leader_of(&[1, 2, 3])
     }
 
-    /// The same of other voters.
+    /// Like `leader_of_three`, with these voters.
     fn leader_of(voters: &[NodeId]) -> Driven {
         let mut driven = Driven::start(voters);
         driven.connect_feed();
@@ -264,7 +265,7 @@ impl Driven {
         driven
     }
 
-    /// The local Redis puts these commands into its stream.
+    /// The local server puts these commands into its stream.
     fn execute(&mut self, commands: &[&str]) {
         self.world.captured.extend(stream(commands));
         self.turn();
@@ -300,7 +301,7 @@ impl Driven {
         std::mem::take(&mut self.world.fed)
     }
 
-    /// What the local Redis was fed since the last call, as text.
+    /// The feed since the last call, as text.
     fn fed_text(&mut self) -> String {
         let bytes = std::mem::take(&mut self.world.fed).into_iter().filter_map(|fed| match fed {
             Fed::Bytes(bytes) => Some(bytes),

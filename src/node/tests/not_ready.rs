@@ -1,11 +1,11 @@
-//! A leader whose own Redis does not get ready.
+//! Tests of a leader whose server does not become ready.
 
 use super::standing_still::pass_until_told;
 use super::{stream, Driven};
 use crate::consensus::{Body, NodeId, Role};
 use crate::node::bridge::{Answer, ToMain};
 
-/// Everything is committed, and the local Redis has executed nothing of it.
+/// Everything is committed, and the local server has executed nothing of it.
 fn idle_leader() -> Driven {
     let mut leader = Driven::start(&[1, 2, 3]);
     leader.connect_feed();
@@ -15,7 +15,7 @@ fn idle_leader() -> Driven {
     leader
 }
 
-/// Half seconds until another node is told to stand, and which.
+/// Returns the half seconds until a successor is sent `TimeoutNow`, and that successor.
 fn kept_for(leader: &mut Driven) -> (u64, NodeId) {
     let told = (1..100).find_map(|half_seconds| Some((half_seconds, pass_until_told(leader, 1)?)));
     told.expect("leadership is offered")
@@ -89,7 +89,7 @@ fn it_hands_over_when_it_is_asked_to() {
     assert_eq!(leader.told(), [ToMain::Answer { ticket: 77, answer: Answer::Ok }]);
 }
 
-/// Effects of that moment would be in nobody's log.
+/// Effects executed during the hand-over would be in no log.
 #[test]
 fn its_gate_stays_shut_until_the_hand_over_is_decided() {
     let mut leader = idle_leader();

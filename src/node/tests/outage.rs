@@ -1,4 +1,4 @@
-//! Reads and writes while no majority puts anything on its disks.
+//! Tests of reads and writes while no majority can write to disk.
 
 use super::*;
 use crate::node::bridge::ToNode;
@@ -27,7 +27,7 @@ impl Driven {
         self.turn();
     }
 
-    /// Those who are answered.
+    /// The clients whose reads were released.
     fn answered(&mut self) -> Vec<u64> {
         self.take_told();
         let mut clients = Vec::new();
@@ -66,7 +66,7 @@ fn reads_are_answered_that_have_seen_nothing_uncommitted() {
     assert_eq!(leader.answered(), [0; 0], "nobody has confirmed that this node leads");
     leader.acknowledge_only(3, 2);
     assert_eq!(leader.answered(), [3]);
-    // What expires has an effect, too; it is on its way when the read comes.
+    // An expiry is an effect too, and is still in the stream when the read arrives.
     let expiry = [&write[..], &["DEL d"]].concat();
     leader.hold_reads(end_of(&expiry), &["d", "e"]);
     leader.acknowledge_only(3, 2);
@@ -98,7 +98,7 @@ fn writes_are_refused_when_nothing_was_written_for_long_and_not_without_need() {
     leader.persist();
     leader.pass_without_disks(1, 3);
     assert_eq!((leader.stages(), leader.released()), (vec![Stage::None], 1));
-    // This thread stood still itself.
+    // The raft thread itself was stopped.
     leader.execute(&["SET a 2", "RAFT.MARK 1 2"]);
     leader.world.now_us += 900_000;
     leader.turn();

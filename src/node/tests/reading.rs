@@ -1,11 +1,11 @@
-//! Reads on a node that does not lead: when they are put into the feed, and what a leader says about them.
+//! Tests of follower reads: when they enter the feed, and how a leader answers.
 
 use super::{effects, stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::{Body, NodeId};
 use crate::node::frames::{Frame, ReadFrame, ReadRequest};
 use bytes::Bytes;
 
-/// A follower of node 2 in term 1, whose local Redis holds the log up to entry 2.
+/// A follower of node 2 in term 1, whose local server holds the log up to entry 2.
 fn follower() -> Driven {
     let mut driven = Driven::start(&[1, 2, 3]);
     driven.connect_feed();
@@ -42,7 +42,7 @@ fn wants(driven: &mut Driven, through: u64) {
     driven.turn();
 }
 
-/// What the local Redis was fed since the last call, as one text.
+/// The feed since the last call, as text.
 fn fed(driven: &mut Driven) -> String {
     let bytes = |fed: Fed| match fed {
         Fed::Bytes(bytes) => bytes,
@@ -103,7 +103,7 @@ fn a_request_that_is_lost_is_repeated_and_goes_to_whoever_leads() {
     assert_eq!(asked(&mut node, 2), request);
     node.append(3, 2, (2, 1), &[], 2);
     assert_eq!((frames(&mut node, 2), asked(&mut node, 3)), (vec![], request));
-    // A late answer of the former leader is as good: it confirmed itself after the reads had come.
+    // A late reply of the former leader counts, because it confirmed its leadership after the reads arrived.
     receive(&mut node, 2, &ReadFrame::Index { request, index: 2 });
     assert_eq!(
         fed(&mut node),
@@ -123,7 +123,7 @@ fn without_a_leader_nobody_is_asked_until_there_is_one() {
     asked(&mut node, 3);
 }
 
-/// The dataset comes from a leadership that left entries which are not committed: nobody may see them.
+/// The dataset holds uncommitted entries of an earlier leadership, which no client may see.
 #[test]
 fn nothing_is_read_while_the_dataset_is_ahead_of_what_is_committed() {
     let mut node = Driven::leader_of_three();
@@ -173,7 +173,7 @@ fn a_leader_answers_when_it_has_confirmed_itself() {
     assert_eq!(frames(&mut leader, 3), [ReadFrame::Index { request, index: 2 }], "once");
     let told = leader.sent(3);
     assert!(told.iter().any(|m| matches!(m.body, Body::Append { commit: 2, .. })), "{told:?}");
-    // As reads of its own do, the next one needs a round of its own.
+    // Like the leader's own reads, the next request needs a new round.
     receive(&mut leader, 3, &ReadFrame::Ask(ReadRequest { nonce: 9, number: 5 }));
     assert_eq!(frames(&mut leader, 3), []);
 }

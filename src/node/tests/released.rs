@@ -1,5 +1,5 @@
-//! Frames that nodes of released versions have sent, recorded between real servers (`tests/fixtures/released/`): each is understood,
-//! and what this node says to such a peer has the same bytes.
+//! Tests with frames recorded between real servers of released versions (`tests/fixtures/released/`). Each must
+//! decode, and must encode to the same bytes for such a peer.
 
 use super::Driven;
 use crate::link::{self, FrameParser, OutFrame};
@@ -27,7 +27,7 @@ fn to_wire(frame: Encoded) -> Vec<u8> {
     OutFrame { kind, header, payloads }.to_wire()
 }
 
-/// What node 1 says to node 3, a peer of a former release, that has shown its dialect by `here`.
+/// The bytes that node 1 sends for `notice` to an older peer, which has revealed its dialect with `here`.
 fn said_to_peer_of(here: &link::Frame, notice: &MembershipFrame) -> Vec<Vec<u8>> {
     let mut node = Driven::start(&[1, 2, 3]);
     node.world.former.insert(3);
@@ -69,7 +69,7 @@ fn check(recording: &'static [u8], kinds: &[u8]) {
     }
 }
 
-/// Kinds of consensus but `MISSING`, of entries, snapshots and reads.
+/// The kinds that both releases send, other than notices.
 const EVER: [u8; 17] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 32, 33, 64, 65, 66, 80, 81];
 
 #[test]

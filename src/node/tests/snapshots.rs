@@ -1,4 +1,4 @@
-//! Snapshots as the driver makes and loads them.
+//! Tests of making and loading snapshots.
 
 use super::*;
 use crate::node::address::Addresses;
@@ -113,7 +113,7 @@ fn a_followers_dump_is_that_of_the_last_entry_that_was_fed() {
     assert!(driven.fed_text().contains("RAFT.SNAPSHOT\r\n$1\r\n2\r\n"), "entry 4 is news");
 }
 
-/// Who joins while the dump is written is no member in it, and must not be taken for one that was removed.
+/// A node that joins during the dump is not among its members, and must not count as removed.
 #[test]
 fn a_dump_names_the_members_and_ids_of_its_entry_and_none_of_later() {
     let mut driven = Driven::fed_follower();
@@ -213,7 +213,7 @@ fn a_log_that_has_grown_is_compacted_by_itself() {
     assert!(driven.fed_text().contains("RAFT.SNAPSHOT"));
 }
 
-/// A leader of three whose server has forked behind the effects of entry 3.
+/// A leader of three whose server has forked after the effects of entry 3.
 pub(super) fn forked_leader() -> Driven {
     let mut driven = Driven::leader_of_three();
     driven.compact(true);
@@ -293,7 +293,7 @@ fn a_dump_of_a_committed_entry_outlives_the_leadership() {
     assert_eq!(driven.kept_draft().map(|draft| draft.index), Some(3));
 }
 
-/// A restart from the snapshot of entry 5, behind which the log holds entry 6.
+/// A restart from the snapshot of entry 5, with entry 6 in the log.
 pub(super) fn restarted(rdb: &[u8]) -> Driven {
     restarted_with_log_from(6, rdb)
 }
@@ -324,7 +324,7 @@ fn restarted_with_log_from(first: u64, rdb: &[u8]) -> Driven {
     Driven { node, world, told: Vec::new(), main_stalled: false }
 }
 
-/// True: the node said in the end that it was right.
+/// Serves the reads of the snapshot. Returns `true` if the node reported it as verified.
 pub(super) fn read_parts(driven: &mut Driven, rdb: &[u8]) -> bool {
     while let Some(job) = driven.jobs().pop() {
         let (reader, id, offset, bytes) = match job {
@@ -360,7 +360,7 @@ fn a_restart_gives_redis_the_snapshot_and_then_the_entries_behind_it() {
     assert!(driven.fed_text().contains("SET\r\n$1\r\nf"));
 }
 
-/// The process was killed between the two. The snapshot may be damaged until the server has read it.
+/// The process was killed between snapshot and purge. The purge waits until the load has verified the snapshot.
 #[test]
 fn what_a_snapshot_holds_and_the_log_was_not_purged_of_goes_after_a_restart() {
     let rdb = b"REDIS0010 a dataset";
@@ -441,7 +441,7 @@ fn an_id_that_only_the_snapshot_remembers_is_not_given_out_again() {
     assert!(matches!(&answers[..], [Answer::Refused(text)] if text.contains("used once")), "{answers:?}");
 }
 
-/// Its command was on the way to the local server when that was made a master, which ends the link.
+/// `RAFT.SNAPSHOT` was still in the feed when the promotion closed the link.
 #[test]
 fn a_dump_that_was_never_begun_does_not_keep_a_new_leader_from_making_one() {
     let mut driven = Driven::start(&[1, 2, 3]);
@@ -460,7 +460,7 @@ fn a_dump_that_was_never_begun_does_not_keep_a_new_leader_from_making_one() {
     assert!(driven.told().iter().any(|told| matches!(told, ToMain::Snapshot { attempt: 2, .. })));
 }
 
-/// A fork takes the longer the more memory the server holds, and keeps this thread from sending heartbeats.
+/// A fork blocks heartbeats for a time that grows with the server's memory.
 #[test]
 fn no_server_is_forked_beside_a_long_entry() {
     let mut leader = Driven::leader_of_three();

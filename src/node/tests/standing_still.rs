@@ -1,4 +1,4 @@
-//! A disk or a main thread that stands still.
+//! Tests of a stalled disk or main thread.
 
 use super::{stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::{Body, NodeId, Role};
@@ -7,7 +7,7 @@ use crate::node::frames::Encoded;
 
 const WRITE: [&str; 2] = ["SET a 1", "RAFT.MARK 1 1"];
 
-/// Both followers answer for half seconds; whether `peer` was told to stand.
+/// Lets half seconds pass while both followers answer, and watches for a `TimeoutNow`.
 pub(super) fn pass_until_told(leader: &mut Driven, half_seconds: u64) -> Option<NodeId> {
     for _ in 0..half_seconds {
         leader.world.now_us += 500_000;
@@ -39,7 +39,7 @@ fn a_leader_whose_disk_stands_still_hands_over_what_the_others_have() {
     );
 }
 
-/// What was executed is read to its end then, though this disk has not got what came before.
+/// A hand-over reads the stream to its end, even while this disk lags.
 #[test]
 fn a_leader_whose_disk_is_far_behind_and_stands_still_hands_over() {
     let mut leader = Driven::leader_of_three();
@@ -161,7 +161,7 @@ fn a_main_thread_that_comes_back_before_the_core_is_asked_leads_on() {
     assert_eq!((leader.released(), leader.told()), (1, vec![]));
 }
 
-/// The target has it and this disk has not: it may still be lost.
+/// An entry that only the target has on disk may still be lost.
 #[test]
 fn what_only_the_target_has_is_not_committed() {
     let mut leader = Driven::leader_of_three();

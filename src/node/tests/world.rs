@@ -1,4 +1,4 @@
-//! The world of paper.
+//! The `World` of the unit tests, which records everything that the node does.
 
 use crate::consensus::{NodeId, Position};
 use crate::link::{FIRST_VERSION, PROTOCOL_VERSION};
@@ -14,7 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// What the local Redis was sent as a replica.
+/// One event of the feed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Fed {
     Continue(String),
@@ -49,18 +49,18 @@ pub struct PaperWorld {
     /// The dataset of the last full resync, and how long it was said to be.
     pub rdb: Vec<u8>,
     rdb_wanted: usize,
-    /// `entries` follow this one.
+    /// The base of the log, which `entries` follow.
     pub begins_behind: u64,
     pub purged: u64,
     pub replaced: Vec<Position>,
     pub jobs: Vec<Job>,
-    /// Bytes of the local Redis' stream that were not consumed.
+    /// Bytes of the local server's stream that were not consumed.
     pub captured: Vec<u8>,
     /// Replication id and first byte wanted, for each time that the capture link was opened.
     pub captures: Vec<(String, u64)>,
     pub max_unwritten_bytes: u64,
     pub capture_stops: usize,
-    /// What the node runs in.
+    /// The kind and version of the local server.
     pub server: Option<Server>,
     /// Peers of a former release.
     pub former: BTreeSet<NodeId>,
@@ -100,7 +100,7 @@ impl PaperWorld {
         }
     }
 
-    /// The same, but the log finds it only when it is read.
+    /// Damages a record, which the log notices only when it is read.
     pub fn harm_unseen(&mut self, index: u64) {
         self.harm(index);
         self.unseen.get_mut().insert(index);
@@ -113,7 +113,7 @@ impl PaperWorld {
         self.damage.found += 1;
     }
 
-    /// What was filled is on the disk.
+    /// Makes the filled entries durable.
     pub fn persist_filled(&mut self) {
         let before = self.damaged.len();
         self.damaged.retain(|_, filled| !*filled);

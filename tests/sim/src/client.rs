@@ -1,4 +1,4 @@
-//! Clients: each has one connection, asks for one or several things at once, and notes what it was told.
+//! Simulated clients. Each has one connection, sends single or pipelined requests, and records the replies.
 
 use crate::coverage;
 use crate::history::History;

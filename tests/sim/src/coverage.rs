@@ -1,5 +1,5 @@
-//! Marks that say that something worth testing has happened. A run in which one of them is missing proves less than
-//! it seems, and fails.
+//! Coverage marks, which record that a situation worth testing has occurred. A run fails if one of them is never
+//! reached.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -8,7 +8,8 @@
 //!                                       log and snapshot store must not write any more
 //! ```
 //!
-//! Memory may be overwritten from the second point on. So the disk takes it for a defect if the node changes anything there.
+//! Memory may be corrupt from the second point on, so the simulated disk reports any later write by the node as a
+//! defect.
 
 use crate::coverage;
 use crate::disk::Crash;

@@ -1,5 +1,5 @@
-//! An operator who cuts the end of a log away, as `raftlog-tool repair --truncate-at` does: what the node has acknowledged
-//! may be gone, and META says so.
+//! An operator truncates a log, as `raftlog-tool repair --truncate-at` does. Acknowledged entries may be lost, and
+//! META records that.
 
 use crate::coverage;
 use crate::disk::{Crash, SimDisk};

@@ -1,5 +1,5 @@
-//! What goes wrong, drawn from the seed's plan. The *atlas* keeps the sum survivable: disks that damage what they have
-//! stored stay fewer than what a majority can lose, so that every failure is a defect of the code.
+//! Injects the faults of the seed's plan. The *atlas* limits them to a survivable combination: only a minority of the
+//! disks may damage their data. Every failure of a seed is therefore a defect in the code.
 
 use crate::coverage;
 use crate::disk::{Crash, Failure};

@@ -1,4 +1,4 @@
-//! What clients saw: each operation with the time it was sent and the time it was answered.
+//! The history of the clients' operations, each with the times of its request and its reply.
 
 use crate::redis::{Reply, Step};
 use linearizability::{Event, Operation};

@@ -1,4 +1,4 @@
-//! What must hold between machines, whatever happened (Raft figure 3), and between logs and datasets.
+//! Checks the safety properties across machines (Raft paper, figure 3), and that datasets match their logs.
 
 use crate::coverage;
 use crate::disk::was_injected;

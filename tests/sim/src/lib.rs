@@ -1,6 +1,5 @@
-//! Deterministic simulation of whole clusters: consensus, driver, wire format and log run unchanged in one thread, and
-//! everything around them - network, disks, clocks, the local servers, clients - is simulated from one seed. A seed
-//! that fails fails again in the same way.
+//! Deterministic simulation of whole clusters. Consensus, driver, wire format and log run unchanged in one thread.
+//! The network, disks, clocks, servers and clients are simulated from one seed, so a failure repeats exactly.
 //!
 //! ```text
 //!   plan (which faults exist) --> faults ----.
@@ -12,10 +11,11 @@
 //!      `-----------'--> judge <-------'
 //! ```
 //!
-//! * What is real: `redisraft::{consensus, node, log, resp}`.
-//! * What is modelled: the server and the module's main thread (`redis/`), the local links, the raft thread's loop
-//!   (`process.rs`), machines, network, disk, clients.
-//! * Phases of a seed: faults; then none, and the cluster must converge and answer within a bound (`liveness.rs`).
+//! * Real code: `redisraft::{consensus, node, log, snapshot, resp}`, and the gate and roles of `redisraft::server`.
+//! * Models: the server and its calls into the module (`redis/`), the local links, the raft thread's loop
+//!   (`process.rs`), machines, network, disks and clients.
+//! * A seed has two phases. The first injects faults. In the second the cluster must converge and answer within a
+//!   bound (`liveness.rs`).
 
 pub mod client;
 pub mod clock;

@@ -1,5 +1,5 @@
-//! The two links between a server and its own module. Byte streams: what is read at once is anybody's guess, and a
-//! cut loses what was not read.
+//! The capture link and the feed, as byte streams. Each read returns a random amount, and a cut loses the unread
+//! bytes.
 
 use crate::random::Random;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The runner: seeds in worker processes, one for each core, so that a seed that ends its process ends nothing else.
+//! The command line. Seeds run in worker processes, one per core, so a seed that aborts does not end the run.
 
 use clap::Parser;
 use redisraft_sim::runner::{self, Run};

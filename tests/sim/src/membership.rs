@@ -1,4 +1,4 @@
-//! Members that go and come back: `RAFT.NODE REMOVE`, and what becomes of the node that was taken out.
+//! Removes members with `RAFT.NODE REMOVE`, and lets their machines join again.
 
 use crate::coverage;
 use crate::network::Host;

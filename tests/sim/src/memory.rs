@@ -1,8 +1,8 @@
-//! Nodes that keep their log in memory (`raft.persist no`): the end of a process is the end of its node, and the machine
-//! joins anew under another id, which takes the place of the old one.
+//! Nodes with their log in memory (`raft.persist no`). Such a node ends with its process, and the machine rejoins
+//! under a new id that replaces the old one.
 //!
-//! A node that is gone keeps its seat until it is taken out. The atlas lets so many of them end that a majority of the
-//! seats is left, in whatever membership any log may bring into force.
+//! A dead node remains a member until it is removed. The atlas keeps a majority alive in every membership that any
+//! log could bring into force.
 
 use crate::coverage;
 use crate::machine::Machine;

@@ -1,5 +1,5 @@
-//! Machines that come back under another address, by chance and at the worst moment: one that was down while another
-//! joined and took the lead knows nothing of that one, and is looked for where it was.
+//! Machines that restart at a new address, at random and in the worst case: a new leader joined while the machine was
+//! down, so neither knows where the other is.
 
 use crate::coverage;
 use crate::disk::Crash;

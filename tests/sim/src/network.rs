@@ -1,4 +1,4 @@
-//! Frames between machines: lost, doubled, late, out of order, cut off; each direction by itself.
+//! The network, which loses, duplicates, delays, reorders and blocks frames, separately in each direction.
 
 use crate::coverage;
 use crate::plan::NetworkPlan;

@@ -1,5 +1,5 @@
-//! One process: a server with the module in it. Plays the runtime (`src/node/runtime/mod.rs`), which gives what has
-//! happened to the node, turn by turn.
+//! One server process with the module. It replaces the runtime (`src/node/runtime/`), and passes events to the node
+//! turn by turn.
 
 use crate::coverage;
 use crate::links::CaptureStage;

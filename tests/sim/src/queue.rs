@@ -1,4 +1,4 @@
-//! The event queue: what happens next, and when. Events of one moment happen in the order they were scheduled.
+//! The event queue, ordered by time. Simultaneous events run in the order in which they were scheduled.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,5 +1,5 @@
-//! A rolling restart, as an administrator does it: one node after the other is shut down, a leader hands over first
-//! (`src/redis/shutdown.rs`), and the next one is not touched before the last one is back.
+//! A rolling restart. Nodes are shut down one at a time, each after the previous one is back. A leader hands over
+//! first (`src/redis/shutdown.rs`).
 
 use crate::coverage;
 use crate::disk::Crash;

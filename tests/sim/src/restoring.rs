@@ -1,6 +1,6 @@
-//! Somebody puts a whole directory back from a backup: an older log in good order, with an older term and vote. Its node
-//! cannot tell. The sum stays survivable where all that this node has acknowledged, and each term that it has voted in, is
-//! known to all others by then.
+//! An operator restores a log directory from a backup. The node cannot tell that its intact log, term and vote are
+//! old. This is survivable only if all other nodes already know every entry that it acknowledged and every term in
+//! which it voted.
 
 use crate::coverage;
 use crate::disk::Crash;

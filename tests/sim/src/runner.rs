@@ -1,4 +1,4 @@
-//! Hands seeds to worker processes, gathers what they found, and says whether the run proves anything.
+//! Distributes seeds to worker processes, collects their results, and checks the coverage of the run.
 
 use crate::{coverage, trace, Simulation};
 use std::collections::{BTreeMap, VecDeque};

@@ -1,6 +1,5 @@
-//! Partitions that leave everybody somebody to talk to: chains and bridges, where two that cannot see each other have
-//! neighbours in common; half-open connections, which are dead in one direction until their time is over; and links that come
-//! and go.
+//! Partial partitions. In a chain or bridge, two nodes that cannot reach each other share a neighbour. A half-open
+//! connection is dead in one direction until it times out. A flapping link comes and goes.
 
 use crate::coverage;
 use crate::network::Host;

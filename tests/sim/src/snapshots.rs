@@ -1,5 +1,5 @@
-//! The snapshot store of one process at work: its jobs take simulated time, one after the other, and count when that is
-//! over. A crash before lets some first part of a job's disk calls have happened.
+//! Runs the snapshot store of one process. Jobs run in order, and take effect after a simulated delay. A crash before
+//! that applies a prefix of the job's disk calls.
 
 use crate::coverage;
 use crate::disk::{was_injected, SimDisk};

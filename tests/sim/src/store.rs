@@ -1,4 +1,4 @@
-//! The log of one process, and its disk at work: a batch takes simulated time, and counts when that is over.
+//! Runs the log of one process. A batch of writes becomes durable after a simulated delay.
 
 use crate::coverage;
 use crate::disk::{Crash, SimDisk};

@@ -1,4 +1,4 @@
-//! The log of a replayed seed: what the code under test says, with simulated time and machine.
+//! Prints the log lines of a replayed seed, each with its simulated time and machine.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! Between clients and servers: connections, requests, replies, and the ends of all three.
+//! The connections, requests and replies between clients and servers.
 
 use crate::client::Next;
 use crate::coverage;

@@ -1,5 +1,5 @@
-//! Connections between peers as bytes: a read ends inside a frame, or takes several at once, and garbage between two
-//! frames ends the connection. Writing and parsing are those of the links.
+//! Peer connections as byte streams, with the real framing code of the links. A read may end inside a frame or cover
+//! several, and garbage between frames ends the connection.
 
 use crate::coverage;
 use crate::network::Host;

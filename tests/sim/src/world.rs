@@ -1,4 +1,4 @@
-//! The driver's world: what a node does is noted here and carried out after its turn.
+//! The simulator's `World`. It records a node's actions, which are carried out after the turn.
 
 use crate::coverage;
 use crate::links::{CaptureLink, FeedItem, Links};

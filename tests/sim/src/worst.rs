@@ -1,6 +1,6 @@
-//! Faults at the worst moment rather than at any: when a node has begun to lead, while a change of the members is not
-//! committed, when a snapshot is about to take the place of the log. What goes wrong there (Ongaro 2015 needs two
-//! changes and two partitions in a row) is met by chance once in more than 4,000 seeds.
+//! Faults aimed at the worst moments: right after an election, during an uncommitted membership change, and just
+//! before a snapshot replaces the log. Random faults reach such cases less than once in 4,000 seeds. The defect of
+//! Ongaro (2015), for example, needs two changes and two partitions in a row.
 
 use crate::coverage;
 use crate::cutting::Behind;

@@ -1,4 +1,4 @@
-//! Damage to what is stored, as disks do it in silence.
+//! Silent corruption of stored data.
 
 use super::{Content, Operation, SimDisk, State};
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
-//! Writes that get lost, or land elsewhere, although the sync says otherwise.
+//! Writes that are lost or misdirected although their sync succeeded.
 //!
-//! A lost write is found by what was written behind it. The last write of a log, lost with the power of several
-//! machines before anything came behind it, is what nobody could find: that is a disk that lies about its sync, and
-//! is not promised to be survived. So a lie is final only when a later write to the log is durable.
+//! A lost write is detected from the records after it. Nothing can detect the loss of a log's last write when several
+//! machines then lose power, and the module does not promise to survive that. A simulated loss therefore becomes
+//! final only once a later write to the log is durable.
 
 use super::State;
 use crate::coverage;

@@ -1,4 +1,4 @@
-//! A disk in memory that keeps only what it promised to keep.
+//! A disk in memory on which only synced data is sure to survive a crash.
 //!
 //! ```text
 //!   write --> live (what the process reads)
@@ -7,8 +7,8 @@
 //!               '-- a crash cuts it      '-- a loss of power takes some sectors of it, in any order
 //! ```
 //!
-//! Calls are noted in a journal and count only when [`SimDisk::settle`] is called, at the simulated time at which the
-//! disk is done. A crash in between lets some first part of the journal have happened.
+//! Calls go into a journal, and take effect when [`SimDisk::settle`] is called at the simulated time of their
+//! completion. A crash before that applies a random prefix of the journal.
 
 mod content;
 mod damage;

@@ -1,4 +1,4 @@
-//! What clients ask for, and how a master executes it.
+//! The clients' commands, and their execution on a master.
 //!
 //! Clients work on *bundles*: a register and a counter in one database, and a list in another, that transactions read
 //! and write together.

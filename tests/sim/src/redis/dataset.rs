@@ -1,4 +1,4 @@
-//! What a server holds: numbers and lists of numbers in several databases, with a digest that is kept up to date.
+//! A server's dataset: numbers and lists of numbers in several databases, with an incrementally updated digest.
 
 use crate::coverage;
 use crc_fast::CrcAlgorithm;

@@ -1,5 +1,5 @@
-//! Dumps of the dataset, as `src/redis/snapshot.rs` has the server make them: a child that is forked at an exact place of
-//! the stream, and a file that gets its name when it is whole. One child at a time.
+//! Models the dumps of `src/redis/snapshot.rs`. One child at a time is forked at an exact point of the stream, and
+//! its file is renamed when complete.
 
 use super::dataset::Dataset;
 use crate::coverage;

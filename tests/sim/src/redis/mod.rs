@@ -1,9 +1,9 @@
-//! A small Redis with the module's main thread: enough of both that the driver cannot tell them from the real ones.
+//! A small model of Redis and the module's main thread, which the driver cannot tell from the real ones.
 //!
-//! What is modelled after the server: commands are executed one by one in turns of an event loop; their effects become
-//! a stream with exact offsets; as a replica it applies whole commands, asks after a cut for the byte behind the last
-//! one that it has run, and turns into a master at that offset under a new id. What is modelled after `src/redis/`:
-//! the gate with its batches, marks and read barriers, the order of a turn, the changes of role, the dumps.
+//! The model executes commands one by one in the turns of an event loop, and writes their effects to a stream with
+//! exact offsets. As a replica it applies whole commands, resumes a cut link at the next byte, and becomes a master
+//! at that offset under a new id. The order of a turn and the dumps follow `src/redis/`. The gate and the changes of
+//! role are the real ones of `src/server/`.
 
 mod commands;
 pub mod dataset;

@@ -1,5 +1,5 @@
-//! Reads at a server that does not lead, as `src/redis/follower_reads.rs` has them: the client is blocked until
-//! `RAFT.READ` in the feed says that its turn has come.
+//! Models the follower reads of `src/redis/follower_reads.rs`. A client is blocked until `RAFT.READ` in the feed
+//! executes its read.
 
 use super::commands::{self, Reply, Request};
 use super::dataset::Dataset;

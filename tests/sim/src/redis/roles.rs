@@ -1,4 +1,4 @@
-//! What a change of role does to the simulated server; when, the product's own `server/roles.rs` decides.
+//! Applies changes of role to the simulated server. The real `src/server/roles.rs` decides when they happen.
 
 use super::replica::Replica;
 use super::server::{Delivery, Role, Server, Turn};
