@@ -39,6 +39,7 @@ pub mod clock;
 mod fatal;
 pub mod frames;
 mod leadership;
+mod limits;
 pub mod members;
 mod membership;
 mod outputs;
@@ -58,8 +59,8 @@ mod world;
 use crate::consensus::{
     EntryMeta, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, WriteId,
 };
-use crate::limits::MAX_MESSAGE_BYTES;
 use crate::log::{Entry, HardState};
+use crate::node::limits::MAX_MESSAGE_BYTES;
 use crate::snapshot::About;
 use address::Addresses;
 use frames::{Frame, MembershipFrame, Payload};

@@ -2,7 +2,7 @@
 //! come from the list at the end of this file. Module arguments and `CONFIG` both work from [`SETTINGS`].
 
 use super::address::HostPort;
-use crate::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
+use super::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
 use std::fmt;
 
 /// The values of `raft.loglevel`, named as in Redis.

@@ -2,9 +2,9 @@
 
 use super::bridge::Bridge;
 use super::frames::{kinds, Encoded, Frame};
+use super::limits::MAX_UNWRITTEN_BYTES;
 use super::{report, server};
 use crate::consensus::{NodeId, Position};
-use crate::limits::MAX_UNWRITTEN_BYTES;
 use crate::link::{FIRST_VERSION, PROTOCOL_VERSION};
 use crate::log::{Entry, Hole, LogError, WriteRequest};
 use crate::snapshot::Job;

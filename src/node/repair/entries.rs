@@ -20,9 +20,9 @@
 //! The log is then purged past the hole.
 
 use crate::consensus::{Index, Input, NodeId, Position, Role, Term};
-use crate::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::log::{Entry, Hole, LogError};
 use crate::node::frames::{EntryFrame, Frame};
+use crate::node::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::node::{Damage, Fatal, Node, World};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,11 +3,11 @@
 use super::snapshots::Worker;
 use super::{start, Setup};
 use crate::consensus::{NodeId, Position};
-use crate::limits::ENTRY_TARGET_BYTES;
 use crate::link::{CaptureRequest, Links, OutFrame};
 use crate::log::{Entry, Hole, Log, LogError, WriteRequest};
 use crate::node::bridge::Bridge;
 use crate::node::frames::Encoded;
+use crate::node::limits::ENTRY_TARGET_BYTES;
 use crate::node::report::{LogReport, PeerReport};
 use crate::node::server::Server;
 use crate::node::settings::Settings;

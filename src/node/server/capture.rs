@@ -12,7 +12,8 @@
 //! A long command is copied and checksummed piece by piece as it arrives. Doing that at once for a gigabyte would
 //! delay this thread's heartbeats by a second.
 
-use crate::limits::{ENTRY_TARGET_BYTES, LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
+use crate::limits::{LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
+use crate::node::limits::ENTRY_TARGET_BYTES;
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Deref, Range};

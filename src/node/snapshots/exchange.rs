@@ -5,8 +5,9 @@
 //! log and have its server load the snapshot. Heartbeats, votes and reads continue throughout.
 
 use crate::consensus::{Index, Input, NodeId, Position, Role};
-use crate::limits::{MAX_PEER_QUEUE_BYTES, MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
+use crate::limits::MAX_PEER_QUEUE_BYTES;
 use crate::node::frames::{Frame, SnapshotFrame};
+use crate::node::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
 use crate::node::members::Members;
 use crate::node::server::role::{Following, ServerRole};
 use crate::node::settings::Settings;

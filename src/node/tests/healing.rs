@@ -2,9 +2,9 @@
 
 use super::{effects, members, membership_entry, Driven, Entry, PaperWorld};
 use crate::consensus::{Body, NodeId, Position, Role};
-use crate::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::log::Kind;
 use crate::node::frames::{EntryFrame, Frame};
+use crate::node::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::node::peers::failure_detector::NO_ENTRY;
 use bytes::Bytes;
 
