@@ -3,8 +3,8 @@
 use crate::input::{pieces, Input};
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::link::limits::{MAX_FEED_COMMAND_BYTES};
 use redisraft::link::fuzz::Feed;
+use redisraft::link::limits::MAX_FEED_COMMAND_BYTES;
 use redisraft::link::Event;
 use redisraft::resp::encode_command;
 

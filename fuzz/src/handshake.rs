@@ -3,9 +3,9 @@
 use crate::input::{flip, pieces, Input};
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::limits::{MAX_UNAUTHENTICATED_FRAME_BYTES};
-use redisraft::link::limits::{MAX_UNAUTHENTICATED_QUEUE_BYTES};
+use redisraft::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
 use redisraft::link::fuzz::{sent, Accepted, Dialled};
+use redisraft::link::limits::MAX_UNAUTHENTICATED_QUEUE_BYTES;
 use redisraft::link::{Event, OutFrame, PeerIdentity};
 use redisraft::resp::encode_command;
 

@@ -2,11 +2,11 @@
 
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::resp::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
-use redisraft::limits::{SECRET_BYTES};
+use redisraft::limits::SECRET_BYTES;
 use redisraft::link::is_cluster_id;
 use redisraft::link::join::redirect;
 use redisraft::node::runtime::invitation_of;
+use redisraft::resp::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
 use redisraft::resp::{encode_command, parse_part, parse_reply, Reply, ReplyEnd};
 
 /// Places at which a reply is cut.
