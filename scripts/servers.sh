@@ -97,7 +97,8 @@ fetch_from_conda() {
         echo "fetching $name from conda-forge"
         rm -rf "$home"
         mkdir -p "$home"
-        micromamba create --yes --quiet --prefix "$home/env" --override-channels --channel conda-forge "$program=$version"
+        micromamba create --yes --quiet --prefix "$home/env" --override-channels --channel conda-forge "$program=$version" ||
+            fail "cannot fetch $name: 'micromamba search --channel conda-forge $program' shows the available versions"
         wrap "$name" "$home/env/bin/$program"
     fi
     tell "$name"
