@@ -100,7 +100,7 @@ impl roles::Host for Host<'_> {
         let position = replication_position(ctx)?;
         server_settings::size_backlog(ctx, true);
         state.follower_reads.stops_following(state);
-        // Commands that come from here on are in the stream behind `position`.
+        // The effects of all later commands follow `position` in the stream.
         state.transactions.close_all(ctx);
         state.has_field_expiry.set(has_field_expiry(ctx));
         state.gate.open(epoch);
