@@ -111,7 +111,7 @@ impl CallReply {
         self.kind() == raw::REDISMODULE_REPLY_NULL as c_int
     }
 
-    /// As its bytes on the wire say it; `None` if it is longer than a reply that this program takes.
+    /// Parses the reply's RESP encoding. Returns `None` if it exceeds the parser's limits.
     pub fn reply(&self) -> Option<Reply> {
         parse_reply(self.encoded()).ok().flatten().map(|(reply, _)| reply)
     }
