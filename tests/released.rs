@@ -1,4 +1,4 @@
-//! Logs and snapshots that servers of released versions have left (`tests/fixtures/released/`) open whole, and go on.
+//! Logs and snapshots written by released versions (`tests/fixtures/released/`) open completely and stay usable.
 
 mod released_api;
 

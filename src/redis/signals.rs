@@ -1,10 +1,9 @@
 //! SIGTERM and SIGINT while this node leads or forwards: kept back until `shutdown.rs` is ready, then given to the server's
 //! own handler.
 //!
-//! The server offers no event before a shutdown begins, only one at its end, when its event loop does not turn any
-//! more and no client can be answered. Its own wait for replicas (`shutdown-timeout`) cannot be used either: it pauses
-//! writes, and ends the process when a module replicates anything meanwhile (`propagateNow` asserts it), the mark of
-//! the last batch for example.
+//! The server's only shutdown event comes at the end, when its event loop has stopped and no client can be answered.
+//! Its own wait for replicas (`shutdown-timeout`) does not help either: it pauses writes, and an assertion in
+//! `propagateNow` fails if a module replicates anything meanwhile, such as the mark of the last batch.
 //!
 //! Otherwise, and for the second signal, the server's handler runs at once, as without the module.
 
@@ -14,7 +13,7 @@ use std::sync::OnceLock;
 
 static LEADING: AtomicBool = AtomicBool::new(false);
 static FORWARDING: AtomicBool = AtomicBool::new(false);
-/// The signal that is kept back; 0 = none.
+/// The deferred signal, or 0.
 static KEPT: AtomicI32 = AtomicI32::new(0);
 /// The main thread has not taken the deferred signal yet.
 static FRESH: AtomicBool = AtomicBool::new(false);
@@ -72,7 +71,7 @@ pub fn set_forwarding(forwarding: bool) {
     FORWARDING.store(forwarding, Ordering::SeqCst);
 }
 
-/// A signal that came since the last call.
+/// Returns the signal that was deferred since the last call, if any.
 pub fn take() -> Option<c_int> {
     FRESH.swap(false, Ordering::SeqCst).then(|| KEPT.load(Ordering::SeqCst))
 }
