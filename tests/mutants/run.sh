@@ -29,6 +29,19 @@ fits() {
     apply "$1" "$root" --dry-run
 }
 
+# The invariants in the headers of src/, the steps of "Order of writes" (W), and the checks of the handshake (H).
+promises() {
+    {
+        grep -rh '^//!' "$root/src" | grep -Eow '[CGINR][0-9]+'
+        sed -n '/^## Order of writes/,/^## /s/^\([0-9]\+\)\. .*/W\1/p' "$root/docs/internals/log-format.md"
+        grep -Eow 'H[0-9]+' "$root/docs/internals/architecture.md"
+    } | sort -u
+}
+
+promises_with_a_mutant() {
+    sed -n 's/^Promise: //p' "$here"/*.patch | tr ' ' '\n' | sort -u
+}
+
 check() {
     local name problems
     problems="$(
@@ -37,12 +50,15 @@ check() {
                 echo "$name: the first line must be 'Seeds: N' or 'Test: <arguments of cargo test>'"
             fits "$name" || echo "$name: the code has changed under the patch; run tests/mutants/run.sh --refit"
         done
+        comm -23 <(promises) <(promises_with_a_mutant) | sed "s/.*/& has no mutant: add a patch with 'Promise: &'/"
+        comm -13 <(promises) <(promises_with_a_mutant) | sed 's/$/ is named by a patch, but there is no such promise/'
     )"
     if [ -n "$problems" ]; then
         echo "$problems"
         return 1
     fi
     echo "all patches fit the code"
+    echo "each of $(promises | wc -l) numbered promises has a mutant"
 }
 
 refit() {
@@ -67,9 +83,9 @@ first_panic() {
     sed -n '/panicked at/{n;p;q}' "$log" | cut -c1-110
 }
 
-# build ARGUMENTS OF CARGO
+# build COMMAND ..
 build() {
-    cargo "$@" >"$log" 2>&1 || { echo "does not compile, see $log" && false; }
+    "$@" >"$log" 2>&1 || { echo "does not compile, see $log" && false; }
 }
 
 # The arguments of `cargo test` for a patch, if it has any. The simulator is a default member too, and need not be built.
@@ -77,13 +93,23 @@ test_arguments() {
     header "$1" Test | sed -E '/(^| )(-p|--package|--workspace)\b/!s/^/-p redisraft /'
 }
 
+# run_test NAME [OPTION ..]: runs the test that a patch names, on the server that it names.
+run_test() (
+    read -ra arguments <<<"$(test_arguments "$1")"
+    server="$(header "$1" Server)"
+    if [ -n "$server" ]; then
+        export REDIS_SERVER="$root/target/servers/$server/redis-server"
+        [ -x "$REDIS_SERVER" ] || "$root/scripts/servers.sh" "$server"
+    fi
+    timeout 3600 cargo test "${@:2}" "${arguments[@]}"
+)
+
 # Each of the following functions prints its verdict on the scratch copy, and succeeds if the mutant was found.
 
 by_test() {
-    local arguments status=0
-    read -ra arguments <<<"$(test_arguments "$1")"
-    build test --no-run "${arguments[@]}" || return
-    timeout 3600 cargo test "${arguments[@]}" >"$log" 2>&1 || status=$?
+    local status=0
+    build run_test "$1" --no-run || return
+    run_test "$1" >"$log" 2>&1 || status=$?
     case "$status" in
         0) echo "SURVIVED $(grep -c '^test .* ok$' "$log") tests" && false ;;
         101) echo "found by $(sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log" | head -1): $(first_panic)" ;;
@@ -94,7 +120,7 @@ by_test() {
 by_seeds() {
     local seeds seed
     seeds="$(header "$1" Seeds)"
-    build build --profile sim --config profile.sim.incremental=true --config profile.sim.codegen-units=256 \
+    build cargo build --profile sim --config profile.sim.incremental=true --config profile.sim.codegen-units=256 \
         -p redisraft-sim --bin sim || return
     if timeout 3600 "$CARGO_TARGET_DIR/sim/sim" --seeds "0..$seeds" --fail-fast --jobs "${JOBS:-0}" >"$log" 2>&1; then
         echo "SURVIVED $seeds seeds"
@@ -106,7 +132,7 @@ by_seeds() {
 }
 
 by_chaos() {
-    build build -p redisraft-chaos -p raftlog-tool || return
+    build cargo build -p redisraft-chaos -p raftlog-tool || return
     if "$CARGO_TARGET_DIR/debug/chaos" --minutes "${MINUTES:-10}" --first "${FIRST:-1}" --directory "$scratch/runs" >"$log" 2>&1; then
         echo "SURVIVED ${MINUTES:-10} minutes"
         return 1
@@ -119,17 +145,21 @@ by_header() {
 }
 
 compiles() {
-    build check -p redisraft --lib && echo "compiles"
+    build cargo check -p redisraft --lib && echo "compiles"
 }
 
 # A test that fails without the defect proves nothing by failing with it.
 tests_pass_unchanged() {
-    local name arguments log="$scratch/logs/unchanged.log"
-    for name in "${names[@]}"; do test_arguments "$name"; done | sort -u | while read -ra arguments; do
-        if ! cargo test "${arguments[@]}" >"$log" 2>&1 </dev/null; then
-            echo "cargo test ${arguments[*]} fails without a mutant, see $log"
-            exit 1
+    local name test log="$scratch/logs/unchanged.log"
+    local -A passed=()
+    for name in "${names[@]}"; do
+        test="$(header "$name" Test)$(header "$name" Server)"
+        if [ -z "$test" ] || [ -n "${passed[$test]:-}" ]; then continue; fi
+        if ! run_test "$name" >"$log" 2>&1; then
+            echo "the test of $name fails without the mutant, see $log"
+            return 1
         fi
+        passed[$test]=1
     done
 }
 
