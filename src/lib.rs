@@ -11,6 +11,7 @@ pub mod limits;
 pub mod link;
 pub mod log;
 pub mod node;
+pub mod random;
 pub mod recover;
 #[cfg(feature = "redis")]
 #[allow(unsafe_code)]

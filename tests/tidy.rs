@@ -12,7 +12,7 @@ const MAX_LINES: usize = 900;
 /// Where the prose of the docs wraps.
 const MAX_COLUMNS: usize = 120;
 
-/// What each room of `src/` may name of the crate besides itself, `halt` and `limits`. A room that is not listed is `lib.rs`.
+/// What each room of `src/` may name of the crate besides itself, `halt`, `limits` and `random`. A room that is not listed is `lib.rs`.
 const ARROWS: [(&str, &[&str]); 9] = [
     ("consensus", &[]),
     ("resp", &[]),
@@ -155,7 +155,7 @@ fn imports_point_one_way() {
         let Some((_, allowed)) = ARROWS.iter().find(|(name, _)| *name == room) else { continue };
         for module in named_modules(&path, &text) {
             let fine = module == room
-                || ["halt", "limits"].contains(&module.as_str())
+                || ["halt", "limits", "random"].contains(&module.as_str())
                 || allowed.contains(&module.as_str());
             assert!(fine, "{path}: {room} may not name {module}");
         }

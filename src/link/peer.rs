@@ -10,6 +10,7 @@ use super::socket::{Filled, Socket};
 use super::tls::Binding;
 use super::{Event, PeerStats};
 use crate::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
+use crate::random::split_mix;
 use crate::resp::{encode_command, parse_reply, Reply};
 use bytes::{Buf, BytesMut};
 use mio::net::TcpStream;
@@ -505,7 +506,7 @@ impl Peer {
 
     /// Waits for the backoff, give or take a fifth, so that nodes do not retry in step.
     fn pause(&mut self, context: &mut DialContext) {
-        let thousandths = 800 + (next_random(context.jitter) % 401) as u32;
+        let thousandths = 800 + (split_mix(context.jitter) % 401) as u32;
         self.state = State::Waiting { until: context.now + self.backoff * thousandths / 1000 };
         let cap = Duration::from_millis(MAX_RECONNECT_INTERVAL_MS).max(context.reconnect_interval);
         self.backoff = (self.backoff * 2).min(cap);
@@ -588,13 +589,4 @@ fn open(address: SocketAddr, reactor: &mut Reactor) -> io::Result<Socket> {
         Some(error) => Err(error),
         None => Socket::new(stream, Class::Dialled, reactor),
     }
-}
-
-/// SplitMix64: jitter needs no better.
-fn next_random(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let mut mixed = *state;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    mixed ^ (mixed >> 31)
 }

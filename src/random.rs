@@ -1,0 +1,11 @@
+//! Pseudo-random numbers from a seed, for timeouts, jitter and simulations. They are predictable: never use them for secrets.
+
+/// Advances `state` and returns the next number of SplitMix64 (Steele et al. 2014).
+#[inline]
+pub fn split_mix(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let mut mixed = *state;
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
+}
