@@ -4,8 +4,8 @@
 use super::Driven;
 use crate::link::{self, FrameParser, OutFrame};
 use crate::node::frames::kinds::{ADDRESS_OF, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
-use crate::node::frames::{kinds, Encoded, Frame, MembershipFrame};
-use bytes::BytesMut;
+use crate::node::frames::{kinds, Encoded, Frame, MembershipFrame, WireError};
+use bytes::{Bytes, BytesMut};
 use std::collections::BTreeSet;
 
 const FIRST: &[u8] = include_bytes!("../../../tests/fixtures/released/1903a46/frames");
@@ -84,4 +84,16 @@ fn frames_of_the_second_release_are_understood_and_spoken() {
         &[&EVER[..], &[kinds::MISSING, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED, ADDRESS_OF]]
             .concat(),
     );
+}
+
+/// A new kind that is missing in `kinds::since` would be sent to peers that cannot read it.
+#[test]
+fn version_1_has_exactly_the_kinds_of_the_second_release() {
+    // Long enough, and terminated, so that every family's decoder gets as far as the kind.
+    let header = [b'\n'; 64];
+    let exists = |kind| Frame::decode(kind, &header, &Bytes::new()) != Err(WireError::UnknownKind { kind });
+    let claimed: BTreeSet<u8> =
+        (0..=u8::MAX).filter(|kind| exists(*kind) && kinds::since(*kind) == 1).collect();
+    let recorded: BTreeSet<u8> = frames(SECOND).iter().map(|(frame, _)| frame.kind).collect();
+    assert_eq!(claimed, recorded, "list each new kind in `kinds::since`");
 }
