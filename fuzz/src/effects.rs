@@ -4,14 +4,12 @@ use crate::input::Input;
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::resp::encode_command;
+use redisraft::server::glob;
 
 /// The tool is a program, not a library: its reader is built here again.
 #[path = "../../raftlog-tool/src/effects.rs"]
 #[allow(dead_code)]
 mod commands;
-#[path = "../../raftlog-tool/src/glob.rs"]
-#[allow(dead_code)]
-mod glob;
 #[path = "../../raftlog-tool/src/keys.rs"]
 mod keys;
 

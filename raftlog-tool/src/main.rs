@@ -12,7 +12,6 @@ mod failure;
 mod find;
 mod follow;
 mod generate;
-mod glob;
 mod holder;
 mod keys;
 mod lock;

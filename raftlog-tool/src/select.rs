@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 use clap::{Args, ValueEnum};
 use redisraft::log::record::RecordType;
+use redisraft::server::glob::Glob;
 
 use crate::effects::{Effect, EffectWalk};
-use crate::glob::Glob;
 use crate::source::{Item, Outline};
 
 /// Options that choose entries.

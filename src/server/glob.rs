@@ -1,4 +1,4 @@
-//! Patterns for keys, as Redis' own `KEYS` has them: bytes, not characters.
+//! Patterns for keys and channels, as `KEYS` and `PSUBSCRIBE` have them: bytes, not characters.
 
 /// A pattern: `*` any bytes, `?` any byte, `[a-c]` and `[^a-c]` one of some, `\` takes the next byte as it is.
 #[derive(Clone, Debug)]
