@@ -328,6 +328,8 @@ pub struct Bridge {
     round_under_way: AtomicBool,
     /// See [`Bridge::is_behind`].
     is_behind: AtomicBool,
+    /// A Sentinel client has asked this node or a peer for the leader. Never reset.
+    has_sentinel_clients: AtomicBool,
     /// The raft thread is woken when `applied` reaches this index.
     applied_wanted: AtomicU64,
     /// The last ping sent to the main thread, and the last one that it answered.
@@ -352,6 +354,7 @@ impl Bridge {
             applied: AtomicU64::new(0),
             round_under_way: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
+            has_sentinel_clients: AtomicBool::new(false),
             applied_wanted: AtomicU64::new(u64::MAX),
             asked: AtomicU64::new(0),
             answered: AtomicU64::new(0),
@@ -438,6 +441,15 @@ impl Bridge {
 
     pub fn reads_wanted(&self) -> u64 {
         self.reads_wanted.load(Ordering::SeqCst)
+    }
+
+    pub fn has_sentinel_clients(&self) -> bool {
+        self.has_sentinel_clients.load(Ordering::Relaxed)
+    }
+
+    /// May be called on any thread. Peers are told in the raft thread's next turn.
+    pub fn note_sentinel_clients(&self) {
+        self.has_sentinel_clients.store(true, Ordering::Relaxed);
     }
 
     pub fn set_behind(&self, is_behind: bool) {

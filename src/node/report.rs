@@ -298,6 +298,11 @@ impl Node {
                 conn_errors: link.errors,
                 conn_oks: link.connects,
                 server: self.server_of(world, *id),
+                sentinel_port: self
+                    .peers
+                    .facts_of(*id)
+                    .map(|facts| facts.sentinel_port)
+                    .filter(|port| *port != 0),
                 match_index: matched,
                 lag_entries: matched.map(|matched| last.saturating_sub(matched)),
                 rtt_us: progress.and_then(|known| known.rtt_us),

@@ -21,6 +21,15 @@ pub enum Trace {
     On,
 }
 
+/// How many of the cluster's clients find the leader by `SENTINEL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SentinelClients {
+    Auto,
+    None,
+    Some,
+    All,
+}
+
 /// The value of one setting, detached from its field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
@@ -73,6 +82,8 @@ pub enum Kind {
 pub enum Syntax {
     Any,
     NotEmpty,
+    /// Not empty, and without blanks or control characters.
+    Word,
     /// `host:port`, or empty to derive the address.
     OptionalAddress,
     /// Like [`OptionalAddress`](Syntax::OptionalAddress), but not a wildcard address.
@@ -174,6 +185,7 @@ impl Setting {
             }
             Kind::Number { min, max, .. } => format!("a number from {min} to {max}"),
             Kind::Text { syntax: Syntax::Any, .. } => "text without a zero byte".to_owned(),
+            Kind::Text { syntax: Syntax::Word, .. } => "one word of printable ASCII".to_owned(),
             Kind::Text { syntax: Syntax::NotEmpty, .. } => "text that is not empty".to_owned(),
             Kind::Text { syntax: Syntax::OptionalAddress, .. } => {
                 "host:port, as in 10.0.0.1:6379, db1.example.org:6379 or [::1]:6379".to_owned()
@@ -195,6 +207,7 @@ impl Setting {
                     && match syntax {
                         Syntax::Any => true,
                         Syntax::NotEmpty => !text.is_empty(),
+                        Syntax::Word => !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()),
                         Syntax::OptionalAddress => text.is_empty() || HostPort::parse(text).is_ok(),
                         Syntax::OptionalAnnounced => {
                             text.is_empty() || HostPort::parse_announced(text).is_ok()
@@ -357,6 +370,10 @@ impl Choices for Trace {
     const VARIANTS: &'static [Self] = &[Trace::Off, Trace::On];
 }
 
+impl Choices for SentinelClients {
+    const VARIANTS: &'static [Self] = &[Self::Auto, Self::None, Self::Some, Self::All];
+}
+
 impl<T: Choices> Field for T {
     fn to_value(&self) -> Value {
         let choice = T::VARIANTS.iter().position(|variant| variant == self);
@@ -514,6 +531,14 @@ settings! {
     once_retention_ms: u64, "once-retention-ms", number(600_000, 1, 24 * HOUR_MS);
     /// `RAFT.ONCE` refuses new commands while the records of one such period, in one database, take this much.
     once_max_bytes: u64, "once-max-size", bytes(64 * MIB, KIB, 64 * GIB);
+    /// The name under which Sentinel clients ask for the leader.
+    sentinel_name: String, "sentinel-name", text("mymaster", Syntax::Word);
+    /// A port on which this node answers as a Sentinel only; 0 = none.
+    sentinel_port: u64, "sentinel-port", number(0, 0, 65535), immutable;
+    /// Decides how a node that does not lead treats connections that may be those of Sentinel clients.
+    sentinel_clients: SentinelClients, "sentinel-clients", choice(0, &["auto", "none", "some", "all"], &[]);
+    /// The value of `cluster_enabled` in `INFO`.
+    info_cluster_enabled: bool, "info-cluster-enabled", switch(true);
     /// How long a data command waits for a leader before `-CLUSTERDOWN`.
     leader_wait_ms: u64, "leader-wait-ms", number(1500, 0, HOUR_MS);
     /// How long a hand-over may take. After that this node stays the leader, or shuts down without one.

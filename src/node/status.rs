@@ -108,6 +108,8 @@ pub struct MemberStatus {
     pub conn_oks: u64,
     /// The member's server, if it has reported it.
     pub server: Option<Server>,
+    /// The `raft.sentinel-port` of another member, if it has reported one.
+    pub sentinel_port: Option<u16>,
     /// Known on a leader only.
     pub match_index: Option<Index>,
     /// Entries that the member does not have yet. Known on a leader only.

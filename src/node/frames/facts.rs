@@ -21,6 +21,10 @@ pub struct Facts {
     pub trouble: String,
     /// The node does not campaign, because its disk or server is stalled or its dataset is wrong.
     pub abstains: bool,
+    /// The node's `raft.sentinel-port`; 0 = none.
+    pub sentinel_port: u16,
+    /// The node knows that the cluster has Sentinel clients.
+    pub has_sentinel_clients: bool,
 }
 
 impl Facts {
@@ -29,7 +33,16 @@ impl Facts {
         let trouble = shortened(&self.trouble).replace(char::is_control, " ");
         let abstains = if self.abstains { "yes" } else { "no" };
         let Facts { module, applied, .. } = self;
-        format!("server={server}\nmodule={module}\napplied={applied}\ntrouble={trouble}\nabstains={abstains}")
+        let mut text = format!(
+            "server={server}\nmodule={module}\napplied={applied}\ntrouble={trouble}\nabstains={abstains}"
+        );
+        if self.sentinel_port != 0 {
+            text += &format!("\nsentinel_port={}", self.sentinel_port);
+        }
+        if self.has_sentinel_clients {
+            text += "\nsentinel_clients=yes";
+        }
+        text
     }
 
     /// Returns `None` if a line or a number is malformed.
@@ -46,6 +59,8 @@ impl Facts {
                 "applied" => facts.applied = value.parse().ok()?,
                 "trouble" => facts.trouble = shortened(value).to_string(),
                 "abstains" => facts.abstains = value == "yes",
+                "sentinel_port" => facts.sentinel_port = value.parse().ok()?,
+                "sentinel_clients" => facts.has_sentinel_clients = value == "yes",
                 _ => {}
             }
         }
@@ -67,7 +82,15 @@ mod tests {
     fn facts_come_back_as_they_were() {
         let server = Some("valkey 8.1.1".parse().expect("a server"));
         let trouble = "DB index is out of range: set databases 32 – as the others have".to_string();
-        let facts = Facts { server, module: "0.1.0".into(), applied: u64::MAX, trouble, abstains: true };
+        let facts = Facts {
+            server,
+            module: "0.1.0".into(),
+            applied: u64::MAX,
+            trouble,
+            abstains: true,
+            sentinel_port: 26379,
+            has_sentinel_clients: true,
+        };
         assert_eq!(Facts::from_text(&facts.to_text()), Some(facts.clone()));
         assert_eq!(Facts::from_text(&Facts::default().to_text()), Some(Facts::default()));
         let long = Facts { trouble: "é\n".repeat(MAX_TROUBLE_BYTES), ..facts };

@@ -22,6 +22,7 @@ pub(crate) struct PeerFacts {
 
     told_trouble: String,
     told_abstains: bool,
+    told_sentinel_clients: bool,
     /// A learner's last progress report: the leader and the index, then its time and the time of the next one.
     told_progress: Option<(NodeId, Index)>,
     told_us: u64,
@@ -49,6 +50,8 @@ impl Node {
             applied: self.applied_index(world),
             trouble: self.server.trouble.clone(),
             abstains: self.abstains(),
+            sentinel_port: self.settings.sentinel_port as u16,
+            has_sentinel_clients: world.bridge().has_sentinel_clients(),
         }
     }
 
@@ -68,9 +71,14 @@ impl Node {
     }
 
     pub(crate) fn pump_facts<W: World>(&mut self, world: &mut W) {
+        if self.peers.facts.of_peers.values().any(|facts| facts.has_sentinel_clients) {
+            world.bridge().note_sentinel_clients();
+        }
+        let has_new_clients = world.bridge().has_sentinel_clients()
+            && !std::mem::replace(&mut self.peers.facts.told_sentinel_clients, true);
         let PeerFacts { told_trouble, told_abstains, .. } = &self.peers.facts;
         let abstains = self.abstains();
-        if (&self.server.trouble, &abstains) != (told_trouble, told_abstains) {
+        if has_new_clients || (&self.server.trouble, &abstains) != (told_trouble, told_abstains) {
             self.peers.facts.told_trouble = self.server.trouble.clone();
             self.peers.facts.told_abstains = abstains;
             self.membership
