@@ -349,7 +349,7 @@ fn followers_redirect_by_the_slot_of_the_key() {
     {
         assert_eq!(connection.run(command), Value::Error(format!("MOVED {slot} {address}")), "{command}");
     }
-    for command in ["DBSIZE", "RANDOMKEY", "KEYS *", "MULTI", "FLUSHALL"] {
+    for command in ["DBSIZE", "RANDOMKEY", "KEYS *", "FLUSHALL"] {
         assert_eq!(connection.run(command), Value::Error(format!("MOVED 0 {address}")), "{command}");
     }
     assert!(connection.run("WATCH foo").is_error("MOVED "));
@@ -436,11 +436,8 @@ fn replication_is_refused_because_raft_manages_it() {
             let reply = connection.run(command);
             assert!(reply.is_error(refusal), "{command} on node {node}: {reply}");
         }
-        // A follower begins no transaction.
-        let refusal = match connection.run("MULTI").is_ok() {
-            true => "ERR unknown command 'not supported: replication is managed by raft'",
-            false => refusal,
-        };
+        assert!(connection.run("MULTI").is_ok());
+        let refusal = "ERR unknown command 'not supported: replication is managed by raft'";
         let reply = connection.run("REPLICAOF NO ONE");
         assert!(reply.is_error(refusal), "REPLICAOF behind MULTI on node {node}: {reply}");
     }

@@ -13,7 +13,11 @@ use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
 
 /// Bytes of the replication stream so far.
 fn stream_bytes(connection: &mut Connection) -> u64 {
-    parse_info(&connection.run("INFO replication").text())["master_repl_offset"].parse().expect("bytes")
+    let info = parse_info(&connection.run("INFO replication").text());
+    ["repl_backlog_first_byte_offset", "repl_backlog_histlen"]
+        .iter()
+        .map(|name| info[*name].parse::<u64>().expect("bytes"))
+        .sum()
 }
 
 /// A batch that has written is ended by a mark in the stream: its clients wait for the entry, not for a read round.
@@ -94,7 +98,7 @@ fn a_leader_that_steps_down_sends_its_waiting_clients_away() {
     cluster.wait_converged();
 }
 
-/// What follows a refused MULTI must not run by itself because this node has become the leader meanwhile.
+/// What follows a refused WATCH must not run by itself because this node has become the leader meanwhile.
 #[test]
 fn a_transaction_that_was_refused_does_not_go_on_at_a_new_leader() {
     let _serial = serial(seconds(60));
@@ -103,7 +107,7 @@ fn a_transaction_that_was_refused_does_not_go_on_at_a_new_leader() {
     let mut connections: Vec<Option<Connection>> =
         (0..3).map(|node| (node != leader).then(|| cluster.connect(node))).collect();
     for connection in connections.iter_mut().flatten() {
-        assert!(connection.run("MULTI").is_error("MOVED "));
+        assert!(connection.run("WATCH half").is_error("MOVED "));
     }
     cluster.kill(leader);
     let new_leader = cluster.leader();
@@ -113,7 +117,7 @@ fn a_transaction_that_was_refused_does_not_go_on_at_a_new_leader() {
     assert_eq!(cluster.client().run("EXISTS half").integer(), 0);
 }
 
-/// The same, while one of the commands behind the refused MULTI waits for a leader.
+/// The same, while one of the commands behind the refused WATCH waits for a leader.
 #[test]
 fn a_part_of_a_refused_transaction_that_waits_does_not_run_at_a_new_leader() {
     let _serial = serial(seconds(120));
@@ -124,7 +128,7 @@ fn a_part_of_a_refused_transaction_that_waits_does_not_run_at_a_new_leader() {
     assert!(wait.is_ok(), "{wait}");
     let mut connection = cluster.connect(survivor);
     connection.set_timeout(seconds(120)).expect("a timeout");
-    assert!(connection.run("MULTI").is_error("MOVED "));
+    assert!(connection.run("WATCH half").is_error("MOVED "));
     // Only the survivor can be elected by the two that are left then.
     cluster.kill(behind);
     assert!(cluster.client().run("SET other 1").is_ok());

@@ -613,7 +613,10 @@ fn a_transaction_that_is_begun_during_a_hand_over_is_sent_on() {
     cluster.server(follower).resume();
     assert!(asking.receive().expect("an answer to the transfer").is_ok());
     let replies = transaction.map(|_| beginning.receive().expect("a reply"));
-    assert!(replies[0].is_error("MOVED ") && replies[2].is_error("ERR EXEC without MULTI"), "{replies:?}");
+    assert!(
+        replies[0].is_ok() && replies[1].is_error("MOVED ") && replies[2].is_error("EXECABORT"),
+        "{replies:?}"
+    );
 }
 
 /// The server counts the backlog as used memory, up to its size.

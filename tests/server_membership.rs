@@ -83,7 +83,7 @@ fn a_follower_is_removed_under_load() {
     wait_members(&cluster, &others(&cluster, follower), 2);
     clients.wait_for_more(200);
     let is_refused = |reply: &Value| reply.is_error("MOVED ") || reply.is_error("NOCLUSTER");
-    for command in ["GET strict:0", "SET strict:0 x", "DBSIZE", "MULTI"] {
+    for command in ["GET strict:0", "SET strict:0 x", "DBSIZE", "WATCH strict:0"] {
         let refused = cluster.connect(follower).run(command);
         assert!(is_refused(&refused), "{command}: {refused}");
     }

@@ -52,15 +52,9 @@ fn a_follower_answers_reads_of_connections_that_asked_for_it() {
     assert!(connection.run("SELECT 0").is_ok());
     assert!(cluster.number(follower, "raft_follower_reads") >= 7);
     // What may write, wait, or begin a transaction is the leader's.
-    for line in [
-        "SET k x",
-        "EVAL return(1) 0",
-        "MULTI",
-        "WATCH k",
-        "BLPOP l 0",
-        "GETEX k",
-        "XREAD BLOCK 0 STREAMS s $",
-    ] {
+    for line in
+        ["SET k x", "EVAL return(1) 0", "WATCH k", "BLPOP l 0", "GETEX k", "XREAD BLOCK 0 STREAMS s $"]
+    {
         assert!(connection.run(line).is_error("MOVED"), "{line}");
     }
     // A pipeline, its replies in order.

@@ -1,11 +1,16 @@
-//! What the module reads of its clients' commands: what a command is, whether it blocks, what scripts hide, `CLUSTER`.
+//! What the module reads of its clients' commands: what a command is, whether it blocks, what scripts hide, `CLUSTER`, the Sentinel port.
 
 use crate::memory::within;
 use crate::Seeds;
+use redisraft::node::settings::Settings;
 use redisraft::node::status::{MemberStatus, State, Status};
-use redisraft::server::cluster_views::{self, Answer, Reply};
+use redisraft::resp::encode_command;
 use redisraft::server::commands::{tree_of, Class, CommandTable};
-use redisraft::server::{scripts, vector_sets};
+use redisraft::server::sentinel::events::Event;
+use redisraft::server::sentinel::session::{Session, MAX_BUFFER_BYTES};
+use redisraft::server::sentinel::views::{Port, View};
+use redisraft::server::views::{Answer, Reply};
+use redisraft::server::{cluster_views, scripts, vector_sets};
 use std::sync::LazyLock;
 
 /// A line of the server's table: its words, flags joined by commas.
@@ -140,7 +145,8 @@ fn views(words: &[&[u8]]) {
         members: vec![member(1, "[::1]:5001"), member(2, "localhost:5002")],
         ..Status::default()
     };
-    let ask = |status: &Status| cluster_views::answer(status, words, |key| key.len() as u16);
+    let ask = |status: &Status| cluster_views::answer(status, words, false);
+    sentinel_port(&status, words);
     let led = ask(&status);
     assert_ne!(led, Answer::Wait, "a leader is known");
     status.leader_id = None;
@@ -151,6 +157,27 @@ fn views(words: &[&[u8]]) {
             assert!(line.len() < 1000 && !line.contains(['\r', '\n']), "{line:?}");
         }
     }
+}
+
+/// The words as one command, then as raw lines. The replies do not depend on the pieces in which the bytes arrive.
+fn sentinel_port(status: &Status, words: &[&[u8]]) {
+    let view = View { status, settings: &Settings::default(), port: Port::Sentinel };
+    let mut bytes = Vec::new();
+    encode_command(&mut bytes, words);
+    bytes.extend(words.join(&b"\r\n"[..]));
+    let [whole, in_pieces] = [bytes.len(), 7].map(|length| {
+        let mut session = Session::new(1);
+        for piece in bytes.chunks(length) {
+            if !session.is_over() {
+                session.input.extend_from_slice(piece);
+                session.serve(&view, 0);
+            }
+        }
+        session.publish(&Event { channel: "+switch-master", message: "m".into() });
+        assert!(!session.is_waiting() && session.output.len() < 2 * MAX_BUFFER_BYTES);
+        session
+    });
+    assert!(whole.is_over() || in_pieces.is_over() || whole.output == in_pieces.output);
 }
 
 pub fn seeds() -> Seeds {
@@ -164,6 +191,7 @@ pub fn seeds() -> Seeds {
         ("debugger", "SCRIPT\nDEBUG\nSYNC"),
         ("debugger-and-more", "SCRIPT\nDEBUG\nSYNC\nVALUES\n0\n5\n6"),
         ("slots", "SLOTS"),
+        ("sentinel", "HELLO 3\nSENTINEL REPLICAS mymaster\nPSUBSCRIBE [-+]s*\nUNSUBSCRIBE\nINFO\n"),
         ("replicas", "REPLICAS\nc356cbaed2f99a897958a23567ebe5bcd8a30831"),
     ];
     lines.map(|(name, words)| (name, words.as_bytes().to_vec())).into()

@@ -188,6 +188,12 @@ pub fn warn_if_unknown(address: &str) {
     }
 }
 
+/// Where `raft.sentinel-port` listens: on the addresses that the server listens on. `address` is the node's own.
+pub fn for_sentinel(binds: &Binds, settings: &Settings, address: &str) -> Result<Vec<SocketAddr>, String> {
+    let own = HostPort::parse(address).map_err(|error| format!("addr: {error}"))?;
+    binds.for_peers(&HostPort { port: settings.sentinel_port as u16, ..own })
+}
+
 /// Where to listen for peers: `raft.peer-listen`, or the port of their address on the addresses that the server listens on.
 pub fn for_peers(binds: &Binds, settings: &Settings, peer_address: &str) -> Result<Vec<SocketAddr>, String> {
     if settings.peer_listen.is_empty() {

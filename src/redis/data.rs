@@ -10,18 +10,21 @@ use super::foreign;
 use super::forwarding;
 use super::main_thread::{self, MainThread};
 use super::symbols;
+use super::transactions;
 use super::wait;
 use crate::node::bridge::ToNode;
 use crate::node::clock;
 use crate::node::server::outage::name_of;
 use crate::node::status::Status;
 use crate::resp::key_slot;
-use crate::server::cluster_views::{moved, REMOVED};
+use crate::server::cluster_views::moved;
 use crate::server::commands::Class;
 use crate::server::gate::Access;
 use crate::server::routing::{self, Elsewhere};
 use crate::server::scripts;
 use crate::server::vector_sets::unthreaded;
+pub use crate::server::views::NO_LEADER;
+use crate::server::views::{NO_CLUSTER, REMOVED};
 use redis_module::raw;
 use std::ffi::{c_int, CStr};
 use std::time::Instant;
@@ -69,6 +72,9 @@ pub fn run(ctx: Context, words: &[Text], patience: wait::Patience) -> c_int {
     let command = &words[1..];
     let second = command.get(1).map(|word| ffi::bytes(*word));
     let class = state.table.borrow().classify(ffi::bytes(command[0]), second, command.len());
+    if let Some(result) = transactions::answer_aborted(ctx, state, command, class, patience) {
+        return result;
+    }
     if let Some(result) = forwarding::run(ctx, state, command, class, patience) {
         return result;
     }
@@ -266,12 +272,12 @@ fn elsewhere(
         way = routing::elsewhere(&status, can_wait, false);
     }
     match way {
-        Elsewhere::NoCluster => return ffi::reply_error(ctx, "NOCLUSTER No Raft Cluster"),
-        Elsewhere::Removed => return removed(ctx, state, &status, command),
-        _ => {}
-    }
-    match way {
-        Elsewhere::Redirect(_) => redirect(ctx, state, command, &status),
+        Elsewhere::NoCluster => ffi::reply_error(ctx, NO_CLUSTER),
+        Elsewhere::Removed if !came_to_cluster(ctx, state, &status) => ffi::reply_error(ctx, REMOVED),
+        Elsewhere::Redirect(_) | Elsewhere::Removed => {
+            transactions::begin_on_follower(ctx, state, command, is_first_refusal)
+                .unwrap_or_else(|| redirect(ctx, state, command, &status))
+        }
         Elsewhere::Wait => match wait::begin(ctx, state) {
             Ok(()) => {
                 if is_first_refusal {
@@ -285,14 +291,9 @@ fn elsewhere(
     }
 }
 
-/// Clients that came to the cluster are sent there. Others are told that this is the wrong place.
-fn removed(ctx: Context, state: &MainThread, status: &Status, command: &[Text]) -> c_int {
-    match &status.leader_addr {
-        Some(_) if state.roles.sends_on(ffi::client_id(ctx), clock::now_us()) => {
-            redirect(ctx, state, command, status)
-        }
-        _ => ffi::reply_error(ctx, REMOVED),
-    }
+/// Whether a removed node redirects this client. Clients that connect much later are told that the node was removed.
+fn came_to_cluster(ctx: Context, state: &MainThread, status: &Status) -> bool {
+    status.leader_addr.is_some() && state.roles.sends_on(ffi::client_id(ctx), clock::now_us())
 }
 
 fn is_foreign(command: &[Text]) -> bool {
@@ -324,7 +325,6 @@ pub fn expired(ctx: Context, words: &[Text]) -> c_int {
     ffi::reply_error(ctx, NO_LEADER)
 }
 
-pub const NO_LEADER: &str = "CLUSTERDOWN No raft leader";
 /// The server says it in the same way when it cannot write a dump.
 const NO_MAJORITY_WRITES: &str =
     "MISCONF No majority of the nodes can write to its disk, so this was not executed. Make room on \
@@ -340,12 +340,12 @@ pub fn send_here(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
     redirect(ctx, state, command, &state.bridge.status())
 }
 
-fn redirect(ctx: Context, state: &MainThread, command: &[Text], status: &Status) -> c_int {
+pub fn redirect(ctx: Context, state: &MainThread, command: &[Text], status: &Status) -> c_int {
     if let Some(result) = forwarding::redirect(ctx, state, command) {
         return result;
     }
     match &status.leader_addr {
-        Some(address) => ffi::reply_error(ctx, &moved(slot_of(ctx, command), address)),
+        Some(address) => state.sentinel.redirect(ctx, state, &moved(slot_of(ctx, command), address)),
         None => ffi::reply_error(ctx, NO_LEADER),
     }
 }

@@ -10,6 +10,12 @@ const SERVERS_OWN: u64 = 32;
 /// The descriptors for log and snapshot files, links, and connections that have not authenticated yet.
 const MODULES_OWN: u64 = 64 + crate::limits::MAX_UNAUTHENTICATED_LINKS as u64;
 
+/// [`MODULES_OWN`] and the connections of `raft.sentinel-port`.
+fn modules_own() -> u64 {
+    let has_port = super::module_settings::current().sentinel_port != 0;
+    MODULES_OWN + if has_port { super::sentinel::port::MAX_CONNECTIONS as u64 } else { 0 }
+}
+
 /// Raises the limit of this process so that clients cannot use up what the module needs; where that is not allowed it lowers
 /// `maxclients`, as the server does.
 pub fn reserve(ctx: Context) {
@@ -18,7 +24,7 @@ pub fn reserve(ctx: Context) {
         return;
     }
     reserve_now(ctx);
-    if super::module_settings::current().follower_proxy {
+    if super::module_settings::current().follower_proxy || modules_own() > MODULES_OWN {
         widen(ctx);
     }
     IS_RESERVING.store(false, Ordering::Relaxed);
@@ -30,7 +36,7 @@ static IS_RESERVING: AtomicBool = AtomicBool::new(false);
 /// descriptors up to a little above `maxclients`, and the module's own connections use up numbers in that range.
 fn widen(ctx: Context) {
     let Some(clients) = max_clients(ctx) else { return };
-    for wanted in [clients.saturating_mul(2).saturating_add(MODULES_OWN), clients] {
+    for wanted in [clients.saturating_mul(2).saturating_add(modules_own()), clients] {
         if let Err(error) = ffi::call(ctx, &["CONFIG", "SET", "maxclients", &wanted.to_string()]) {
             log::warn!(
                 "clients beyond {} may not be served, as each takes a second descriptor: {error}",
@@ -49,13 +55,13 @@ fn reserve_now(ctx: Context) {
     let Some(clients) = max_clients(ctx) else { return };
     // A client whose commands are forwarded has a connection to the leader as well.
     let each = if super::module_settings::current().follower_proxy { 2 } else { 1 };
-    let needed = clients.saturating_mul(each).saturating_add(SERVERS_OWN + MODULES_OWN);
+    let needed = clients.saturating_mul(each).saturating_add(SERVERS_OWN + modules_own());
     if limit >= needed || setrlimit(Resource::RLIMIT_NOFILE, needed, most.max(needed)).is_ok() {
         return;
     }
     let raised = limit.max(most.min(needed));
     let limit = setrlimit(Resource::RLIMIT_NOFILE, raised, most).map_or(limit, |()| raised);
-    let fitting = limit.saturating_sub(SERVERS_OWN + MODULES_OWN) / each;
+    let fitting = limit.saturating_sub(SERVERS_OWN + modules_own()) / each;
     if fitting >= clients {
         return;
     }

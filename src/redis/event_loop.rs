@@ -55,6 +55,7 @@ fn handle(ctx: Context, state: &MainThread, message: ToMain) {
         ToMain::Outage { epoch, stage } => state.gate.set_outage(epoch, stage),
         ToMain::ReadsReleased { epoch, reads } => state.gate.release_reads(epoch, &reads),
         ToMain::LeaderChanged => {
+            state.sentinel.publish_events(ctx, state);
             let status = state.bridge.status();
             if crate::server::routing::leader_elsewhere(&status).is_some() {
                 state.waiters.wake_all();
@@ -102,6 +103,7 @@ pub unsafe extern "C" fn on_event_loop(
         _ => {
             state.turn_begins();
             state.gate.after_sleep();
+            state.sentinel.begin_turn(ctx, state);
             state.roles.begin_turn(&mut Host { ctx, state });
         }
     }
@@ -127,6 +129,7 @@ pub unsafe extern "C" fn on_client(_: Context, _: raw::RedisModuleEvent, subeven
         sender::look_again();
         state.transactions.forget(client.id);
         state.queued.end(client.id);
+        state.sentinel.forget(client.id);
         state.natively_blocked.forget(client.id);
         state.follower_reads.end(client.id);
         state.users.forget(client.id);

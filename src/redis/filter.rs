@@ -7,14 +7,15 @@
 //! | a data command, on a leader whose server identifies the sender | the same, and its client is held: see [`runs_as_it_is`] |
 //! | any other data command | `RAFT <command>`, which executes, waits, or redirects |
 //! | one that the server refuses when the memory is full | `RAFT.DENYOOM <command>`, which it refuses as well |
-//! | `MULTI`, `WATCH` where this node does not lead | `RAFT MULTI`, which redirects |
+//! | `MULTI`, `WATCH` where this node does not lead | `RAFT MULTI`: see `transactions.rs` |
+//! | a command of a transaction that was redirected | `RAFT <command>`, which does not execute it |
 //! | `PUBLISH` where this node does not lead, and what else `forwarding::claim` names | `RAFT PUBLISH ..`, which forwards |
 //! | `REPLICAOF`, `PSYNC`, .. | `RAFT.DENIED REPLICAOF ..` |
 //! | `SHUTDOWN` of a leader | `RAFT.SHUTDOWN SHUTDOWN ..`, which hands leadership over first |
 //! | `ACL SETUSER ..` | the same with the rights to these commands at its end |
 //! | `ACL LOAD` | `RAFT.ACL ACL LOAD`, which gives them to everybody again |
 //! | `ACL SAVE`, `CONFIG REWRITE` | `RAFT.ACL ACL SAVE`, which keeps them out of the file |
-//! | `CLUSTER`, `READONLY`, .. | `RAFT.TOPOLOGY CLUSTER ..` |
+//! | `CLUSTER`, `READONLY`, `ROLE`, `INFO`, .. | `RAFT.TOPOLOGY CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | a name with a zero byte in it | `RAFT.DENIED ..`, by [`see_all`] |
 //! | in a script: a command that the server replicates wrongly | `RAFT.EFFECT <command>`, which corrects that, by [`see_all`] |
@@ -30,7 +31,7 @@ use super::data;
 use super::ffi::{self, api, OwnedText, Text};
 use super::forwarding;
 use super::main_thread::{self, MainThread};
-use super::{native_blocking, sender, symbols, topology};
+use super::{native_blocking, sender, symbols, topology, transactions};
 use crate::node::server::outage::name_of;
 use crate::server::commands::{self, Class, Known};
 use crate::server::gate::Access;
@@ -101,10 +102,13 @@ pub unsafe extern "C" fn run(command: Filtered) {
     if known.is_foreign {
         state.prepare_for_yield();
     }
+    let queues = state.queued.client(|| sender::of(command));
+    if queues.is_some_and(|client| transactions::aborts(state, client, name, class)) {
+        return insert(command, &state.words.raft);
+    }
     if let Some(word) = forwarding_word {
         return insert(command, word);
     }
-    let queues = state.queued.client(|| sender::of(command));
     if is_refused(command, count, class) {
         return refuse(state, command, queues.is_some());
     }
@@ -115,6 +119,12 @@ pub unsafe extern "C" fn run(command: Filtered) {
         return;
     }
     match class {
+        Class::Local if name.eq_ignore_ascii_case(b"info") || name.eq_ignore_ascii_case(b"role") => {
+            let words: Vec<Text> = (0..count).map(|at| argument(command, at)).collect();
+            if topology::describes_replication(state, sender::of(command), &words) {
+                insert(command, &state.words.topology);
+            }
+        }
         Class::Local if name.eq_ignore_ascii_case(b"acl") => keep_access(state, command, second),
         Class::Local
             if name.eq_ignore_ascii_case(b"config")

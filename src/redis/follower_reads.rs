@@ -65,11 +65,12 @@ impl FollowerReads {
 
     /// Whether this client's reads are answered here.
     pub fn serve(&self, ctx: Context) -> bool {
+        let (state, client) = (main_thread::get(), ffi::client_id(ctx));
         self.following.get()
-            && !wait::is_loading(ctx, main_thread::get())
+            && !wait::is_loading(ctx, state)
             && raw_set_user().is_some()
-            && self.readonly.borrow().contains(&ffi::client_id(ctx))
-            && !main_thread::get().tracks(ffi::client_id(ctx))
+            && (self.readonly.borrow().contains(&client) || state.sentinel.serves_reads(state, client))
+            && !state.tracks(client)
             && wait::is_possible(ctx)
     }
 

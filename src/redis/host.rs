@@ -112,6 +112,7 @@ impl roles::Host for Host<'_> {
         let Host { ctx, state } = *self;
         signals::set_leading(false);
         state.gate.fail(ctx);
+        state.sentinel.step_down(ctx, state);
         close_transactions(ctx);
         state.transactions.end_leading(ctx);
         state.blocked.redirect_all(ctx);

@@ -9,7 +9,7 @@ use std::fmt::Display;
 /// The module's name: the server puts it and `_` before each field.
 const PREFIX: &str = "raft";
 
-/// What is shown for a fact that cannot be known.
+/// The value of a field that this node cannot know.
 const UNKNOWN: &str = "-1";
 
 /// One line, its name without the prefix.
@@ -19,7 +19,7 @@ pub struct Field {
     pub value: String,
 }
 
-/// What is known when the module is built or loaded.
+/// The version of the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Build {
     pub version: String,
@@ -121,7 +121,7 @@ fn add_cluster(fields: &mut Fields, status: &Status) {
 }
 
 fn member_line(member: &MemberStatus) -> String {
-    // An address from the log is shown as it is, also when it is none.
+    // An address from the log is shown as it is, even if it is invalid.
     let (host, port) = match HostPort::parse(&member.addr) {
         Ok(address) => (address.host.to_owned(), address.port.to_string()),
         Err(_) => (member.addr.clone(), UNKNOWN.to_owned()),
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
     use crate::node::status::{Connection, LogStatus, Role, State};
 
-    /// The fields of INTERFACE in its order.
+    /// The fields in the order in which they were released.
     const DOCUMENTED: &str = "version git_sha1 dbid node_id state role is_voting voted_for leader_id current_term \
         num_nodes num_voting_nodes node0 node1 trouble node1_trouble log_entries current_index commit_index last_applied_index file_size \
         cache_memory_size cache_entries fsync_count fsync_max_microseconds fsync_avg_microseconds snapshot_filename \

@@ -7,6 +7,7 @@ use super::gate::Gate;
 use super::info::Build;
 use super::main_thread::{self, MainThread, Words};
 use super::quirks::Quirks;
+use super::sentinel::{self, port::SentinelPort};
 use super::{
     acl::privileged, addresses, admin, child, config_file, crash, data, descriptors, digest, event_loop,
     existing_data, filter, follower_reads, foreign, forwarding, logger, module_settings, sender,
@@ -119,13 +120,20 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
         reconnect_interval: Duration::from_millis(settings.reconnect_interval_ms),
     })
     .map_err(|error| error.to_string())?;
+    let sentinel_port = match settings.sentinel_port {
+        0 => None,
+        _ => {
+            Some(SentinelPort::bind(&addresses::for_sentinel(&binds, &settings, &setup.addresses.clients)?)?)
+        }
+    };
     if settings.persist {
         check_directory(&setup.log_directory)?;
     }
     let found = find_log(&setup, &links)?;
     register_commands(ctx)?;
     let table = command_table(ctx, &settings)?; // with the module's own: `RAFT RAFT ..` is none that is unknown
-    start(ctx, setup, links, found, table)
+    start(ctx, setup, links, found, table)?;
+    sentinel_port.map_or(Ok(()), |port| port.start(main_thread::get().bridge.clone()))
 }
 
 /// Determines the node's addresses, log directory and local secrets.
@@ -229,6 +237,7 @@ fn register_commands(ctx: Context) -> Result<(), String> {
     let denyoom = c"deny-oom allow-stale allow-loading deny-script";
     ffi::create_command(ctx, c"RAFT.DENYOOM", data::raft_command, denyoom)?;
     ffi::create_command(ctx, c"RAFT.TOPOLOGY", topology::topology_command, anytime)?;
+    ffi::create_command(ctx, c"SENTINEL", sentinel::sentinel_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.DENIED", topology::denied_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.APPLIED", event_loop::applied_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.READ", follower_reads::read_command, anytime)?;
@@ -303,6 +312,7 @@ fn start(
         users: Default::default(),
         transactions: Default::default(),
         queued: Default::default(),
+        sentinel: Default::default(),
         forwarding: Default::default(),
         blocked: Default::default(),
         natively_blocked: Default::default(),

@@ -15,6 +15,7 @@ use super::info::Build;
 use super::native_blocking::NativelyBlocked;
 use super::quirks::Quirks;
 use super::sender;
+use super::sentinel::Sentinel;
 use super::shutdown::Shutdown;
 use super::snapshot::Saver;
 use super::symbols;
@@ -61,6 +62,7 @@ pub struct MainThread {
     pub users: Users,
     pub transactions: Transactions,
     pub queued: Queued,
+    pub sentinel: Sentinel,
     pub forwarding: Forwarding,
     pub blocked: Blocked,
     pub natively_blocked: NativelyBlocked,

@@ -36,6 +36,7 @@ mod placeholder;
 mod quirks;
 mod saved_files;
 mod sender;
+mod sentinel;
 mod server_settings;
 mod shutdown;
 mod signals;

@@ -1,50 +1,100 @@
-//! `RAFT.TOPOLOGY CLUSTER ..`: what a cluster client asks, and `RAFT.DENIED`: what nobody may do.
+//! Commands that describe the cluster, which the filter wraps as `RAFT.TOPOLOGY <command>`, and `RAFT.DENIED <command>`.
 
-use super::acl;
-use super::ffi::{self, Context, Text};
-use super::main_thread;
+use super::ffi::{self, api, Context, Text};
+use super::main_thread::{self, MainThread};
 use super::wait::{self, Patience};
-use super::{crash, data, info};
+use super::{acl, crash, data, info, module_settings};
 use crate::node::clock;
-use crate::node::status::{GateStats, State};
-use crate::resp::key_slot;
-use crate::server::cluster_views::{answer, Answer, Reply};
-use crate::server::scripts;
-use std::ffi::c_int;
+use crate::node::status::{GateStats, State, Status};
+use crate::server::views::{Answer, Reply, NO_CLUSTER, NO_LEADER};
+use crate::server::{cluster_views, replication_views, scripts};
+use redis_module::raw;
+use std::ffi::{c_int, CStr};
 
 pub unsafe extern "C" fn topology_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     run(ctx, ffi::arguments(argv, argc), Patience::Fresh)
 }
 
-/// `words`: `RAFT.TOPOLOGY` and the command that the filter found.
+/// For the filter: whether the module answers this `INFO` or `ROLE` in the server's place.
+pub fn describes_replication(state: &MainThread, client: Option<u64>, command: &[Text]) -> bool {
+    // Scripts may not call the wrapper. A user without the right gets the server's own error, and an entry in `ACL LOG`.
+    replication_views::changes_info(command[1..].iter().map(|word| ffi::bytes(*word)))
+        && ffi::context_flags(state.context) & raw::REDISMODULE_CTX_FLAGS_LUA == 0
+        && !client.is_some_and(|client| acl::is_denied_to(client, None, command))
+}
+
+/// `words`: `RAFT.TOPOLOGY` and the wrapped command.
 pub fn run(ctx: Context, words: &[Text], patience: Patience) -> c_int {
-    let Some(command) = words.get(1) else { return ffi::wrong_arity(ctx) };
+    let [_, name, arguments @ ..] = words else { return ffi::wrong_arity(ctx) };
+    let state = main_thread::get();
+    let status = current_status(state);
+    let name = ffi::bytes(*name).to_ascii_lowercase();
+    if name == b"info" {
+        let cluster_enabled = module_settings::current().info_cluster_enabled;
+        return replace_reply(ctx, c"INFO", arguments, |own| {
+            Some(Reply::Verbatim(replication_views::info(&own.text(), &status, cluster_enabled)))
+        });
+    }
+    if name == b"role" {
+        return replace_reply(ctx, c"ROLE", arguments, |_| replication_views::role(&status));
+    }
     if let Some(refusal) = acl::refusal(ctx, &words[1..]) {
         return ffi::reply_error(ctx, &refusal);
     }
-    let state = main_thread::get();
-    let status = state.bridge.status();
-    let command = ffi::bytes(*command);
-    if !command.eq_ignore_ascii_case(b"cluster") {
-        return match status.state {
-            State::Uninitialized => ffi::reply_error(ctx, "NOCLUSTER No Raft Cluster"),
-            _ => {
-                if command.eq_ignore_ascii_case(b"readonly") {
-                    state.follower_reads.begin(ctx);
-                } else if command.eq_ignore_ascii_case(b"readwrite") {
-                    state.follower_reads.end(ffi::client_id(ctx));
-                }
-                ffi::reply_status(ctx, "OK")
-            }
-        };
+    state.sentinel.exempt(ffi::client_id(ctx));
+    match name.as_slice() {
+        b"cluster" => {
+            let arguments: Vec<&[u8]> = arguments.iter().map(|word| ffi::bytes(*word)).collect();
+            let answer = cluster_views::answer(&status, &arguments, announces_tls(ctx, &status));
+            return reply_or_wait(ctx, state, answer, patience);
+        }
+        _ if status.state == State::Uninitialized => return ffi::reply_error(ctx, NO_CLUSTER),
+        b"readonly" => state.follower_reads.begin(ctx),
+        b"readwrite" => state.follower_reads.end(ffi::client_id(ctx)),
+        _ => {}
     }
-    let arguments: Vec<&[u8]> = words[2..].iter().map(|word| ffi::bytes(*word)).collect();
-    match answer(&status, &arguments, key_slot) {
+    ffi::reply_status(ctx, "OK")
+}
+
+/// Runs a command with the caller's rights, and sends `replace` of its reply. Errors are passed on, as is a reply for which
+/// `replace` returns `None`.
+fn replace_reply(
+    ctx: Context,
+    name: &CStr,
+    arguments: &[Text],
+    replace: impl FnOnce(&ffi::CallReply) -> Option<Reply>,
+) -> c_int {
+    let format = if acl::user_name(ctx).is_some() { c"ECv" } else { c"Ev" };
+    match ffi::call_vector(ctx, name, format, arguments) {
+        None => ffi::reply_error(ctx, &format!("ERR {}", std::io::Error::last_os_error())),
+        Some(own) if own.is_error() => own.forward(ctx),
+        Some(own) => replace(&own).map_or_else(|| own.forward(ctx), |reply| send(ctx, &reply)),
+    }
+}
+
+/// Whether this node's address names a TLS port. The addresses of the other members are taken to be of the same kind.
+fn announces_tls(ctx: Context, status: &Status) -> bool {
+    let own_port = status.member(status.node_id).and_then(|own| own.addr.rsplit(':').next());
+    module_settings::current().tls_enabled
+        || ffi::config_get(ctx, "tls-port").is_ok_and(|port| own_port == Some(&port))
+}
+
+/// The published status with the newest applied index, which a follower learns on this thread.
+pub fn current_status(state: &MainThread) -> Status {
+    let mut status = (*state.bridge.status()).clone();
+    if status.leader_id != Some(status.node_id) {
+        status.log.applied_index = state.bridge.applied();
+    }
+    status
+}
+
+pub fn reply_or_wait(ctx: Context, state: &MainThread, answer: Answer, patience: Patience) -> c_int {
+    match answer {
         Answer::Now(reply) => send(ctx, &reply),
         Answer::Wait if patience == Patience::Fresh && wait::is_possible(ctx) => {
             wait::begin(ctx, state).map_or_else(|reason| ffi::reply_error(ctx, reason), |()| ffi::OK)
         }
-        Answer::Wait => ffi::reply_error(ctx, data::NO_LEADER),
+        Answer::Wait => ffi::reply_error(ctx, NO_LEADER),
     }
 }
 
@@ -66,6 +116,16 @@ fn send(ctx: Context, reply: &Reply) -> c_int {
         Reply::Bulk(text) => {
             ffi::reply_bulk(ctx, text.as_bytes());
         }
+        Reply::Verbatim(text) => {
+            // SAFETY: the bytes are copied.
+            unsafe { api!(RedisModule_ReplyWithVerbatimString)(ctx, text.as_ptr().cast(), text.len()) };
+        }
+        Reply::NullArray => {
+            ffi::reply_null_array(ctx);
+        }
+        Reply::Status(line) => {
+            ffi::reply_status(ctx, line);
+        }
         Reply::Integer(value) => {
             ffi::reply_integer(ctx, *value);
         }
@@ -84,7 +144,7 @@ pub unsafe extern "C" fn denied_command(ctx: Context, argv: *mut Text, argc: c_i
     ffi::reply_error(ctx, denial(&command.iter().map(|word| ffi::bytes(*word)).collect::<Vec<_>>()))
 }
 
-/// Why nobody may run this command.
+/// The error for a command that is refused on every node.
 pub fn denial(command: &[&[u8]]) -> &'static str {
     let name = command.first().map_or(Vec::new(), |word| word.to_ascii_lowercase());
     let is_second = |wanted: &[u8]| command.get(1).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
@@ -107,7 +167,7 @@ pub unsafe extern "C" fn info_command(ctx: Context, _: *mut Text, _: c_int) -> c
     ffi::reply_bulk(ctx, info::to_text(&fields()).as_bytes())
 }
 
-/// `INFO raft`, and what the server prints of it when it crashes.
+/// `INFO raft`, which is also part of the server's crash report.
 pub unsafe extern "C" fn info_section(ctx: *mut redis_module::raw::RedisModuleInfoCtx, crashes: c_int) {
     if crashes != 0 {
         crash::stop_node();
@@ -118,8 +178,8 @@ pub unsafe extern "C" fn info_section(ctx: *mut redis_module::raw::RedisModuleIn
     info::add_to(ctx, &fields());
 }
 
-/// The server ends itself by an error in the feed (see `settings`), and names the error and the command; it cannot say what
-/// is to be done. Why it ends now it does not tell the module.
+/// After an error in the feed the server exits (see `server_settings`) without saying what to do. The module is not told the cause
+/// of a crash, so it logs this advice for every crash of a follower.
 const CANNOT_EXECUTE: &str =
     "if the server ends because it was sending an error to its master, which is the raft log: it cannot execute what \
      the other nodes have. Its log and snapshot are whole. Look for 'sending an error' above, and start it with the \
@@ -128,11 +188,7 @@ const CANNOT_EXECUTE: &str =
 
 fn fields() -> Vec<info::Field> {
     let state = main_thread::get();
-    let mut status = (*state.bridge.status()).clone();
-    if status.leader_id != Some(status.node_id) {
-        // RAFT.APPLIED is handled on this thread: the number is newer here than in what was published.
-        status.log.applied_index = state.bridge.applied();
-    }
+    let status = current_status(state);
     let lease_left_us = state.bridge.lease_until_us().saturating_sub(clock::now_us());
     let follower_reads = state.follower_reads.served();
     let gate = GateStats {

@@ -1,13 +1,23 @@
-//! Transactions that cannot run here: `MULTI` and `WATCH` on a node that does not lead, refused or forwarded to the leader.
+//! Transactions on a node that does not lead.
 //!
-//! A client may have sent the commands of its transaction behind the refused `MULTI`. On this node they are refused
-//! as well, one by one, unless it becomes the leader between two of them: then the rest would run, without being a
-//! transaction. So whoever was refused is disconnected when this node becomes the leader. The server frees it at the end
-//! of the turn only: until then one of those commands, which waits for a leader, may be woken, and must not run either.
+//! Such a node answers as a replica of a Redis Cluster does, because libraries send a whole transaction at once and follow a
+//! redirection only if `EXEC` says `-EXECABORT`. `MULTI` begins a transaction of the server. Its first data command *aborts* it. The
+//! server would queue that command, so the filter discards the server's transaction, and the module answers up to `EXEC` or
+//! `DISCARD`. Nothing of an aborted transaction is executed, even if this node becomes the leader meanwhile.
+//!
+//! `WATCH` is *refused*, and so is a `MULTI` that finds no leader. The commands behind them must not run without them, so the client
+//! is disconnected when this node becomes the leader. The server frees a client only at the end of the turn: until then one of its
+//! waiting commands may be woken, and must not run either.
 
 use super::ffi::{self, Context, Text};
 use super::host::newest_client;
-use super::{acl, gate, main_thread, symbols, wait};
+use super::main_thread::{self, MainThread};
+use super::wait::{self, Patience};
+use super::{acl, data, gate, sender, symbols, topology};
+use crate::node::status::State;
+use crate::server::commands::Class;
+use crate::server::routing::leader_elsewhere;
+use crate::server::views::Answer;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::ffi::c_int;
@@ -15,11 +25,11 @@ use std::ffi::c_int;
 #[derive(Default)]
 pub struct Transactions {
     refused: RefCell<HashSet<u64>>,
-    /// Disconnected, and not freed yet.
+    /// Clients that are disconnected, and not freed yet.
     closing: RefCell<HashSet<u64>>,
     /// A `WATCH` has run here since this node leads.
     has_watched: Cell<bool>,
-    /// Clients up to this one may have keys that this server watches, and another node knows nothing of.
+    /// Clients up to this id may watch keys on this server, unknown to any other node.
     may_watch: Cell<u64>,
 }
 
@@ -29,10 +39,10 @@ impl Transactions {
         self.refused.borrow_mut().insert(client)
     }
 
-    /// `MULTI` or `WATCH` of the calling client, which has waited for a leader: this node is the leader now.
+    /// Executes a wrapped `MULTI` or `WATCH` for the calling client.
     pub fn begin(&self, ctx: Context, command: &[Text]) -> c_int {
         let client = ffi::client_id(ctx);
-        // A user has written `RAFT MULTI` in a transaction or a script: what comes behind it must not run without it.
+        // A user has written `RAFT MULTI` in a transaction or a script: the commands behind it must not run without it.
         if !wait::is_possible(ctx) {
             gate::cut_off(ctx, client);
             return ffi::OK;
@@ -51,7 +61,7 @@ impl Transactions {
         ffi::reply_status(ctx, "OK")
     }
 
-    /// Its transaction has run, or ended, elsewhere.
+    /// The client's transaction has ended, or no longer counts as refused.
     pub fn accepted(&self, client: u64) {
         self.refused.borrow_mut().remove(&client);
     }
@@ -61,24 +71,24 @@ impl Transactions {
         self.closing.borrow_mut().insert(client);
     }
 
-    /// This server watches keys for somebody; who, Redis 7.0 does not say.
+    /// A client has sent `WATCH`. Redis 7.0 does not say which one.
     pub fn watches(&self) {
         self.has_watched.set(true);
     }
 
-    /// This node leads no more. The keys that are watched here will be written elsewhere.
+    /// This node has stopped leading. The keys that are watched here will be written elsewhere.
     pub fn end_leading(&self, ctx: Context) {
         if self.has_watched.take() {
             self.suspect_all(ctx);
         }
     }
 
-    /// Whoever is connected may have begun something that this module was not asked about.
+    /// Any connected client may have begun a transaction that the filter has not seen.
     pub fn suspect_all(&self, ctx: Context) {
         self.may_watch.set(newest_client(ctx));
     }
 
-    /// Its transaction must not go to another node.
+    /// Whether the client may watch keys here, so that its transaction must not be forwarded.
     pub fn may_watch(&self, client: u64) -> bool {
         client <= self.may_watch.get()
     }
@@ -89,7 +99,7 @@ impl Transactions {
         self.closing.borrow_mut().remove(&client);
     }
 
-    /// Nothing of this client may run any more.
+    /// Whether the client is being disconnected, so that none of its commands may run.
     pub fn is_closing(&self, client: u64) -> bool {
         self.closing.borrow().contains(&client)
     }
@@ -100,4 +110,91 @@ impl Transactions {
             gate::cut_off(ctx, client);
         }
     }
+}
+
+fn needs_leader(class: Class) -> bool {
+    matches!(class, Class::Read | Class::Write | Class::Blocking { .. } | Class::Publish | Class::Wait)
+}
+
+/// Answers a `MULTI` that would be redirected with `+OK`. Returns `None` for other commands, and if `MULTI` must be redirected.
+///
+/// `is_first_refusal`: no `WATCH` of this client was refused before.
+pub fn begin_on_follower(
+    ctx: Context,
+    state: &MainThread,
+    command: &[Text],
+    is_first_refusal: bool,
+) -> Option<c_int> {
+    let client = ffi::client_id(ctx);
+    let is_multi = ffi::bytes(command[0]).eq_ignore_ascii_case(b"multi");
+    // A forwarding node sends its `MULTI` to the next leader. Without the sender the filter could not abort the transaction.
+    if !is_multi
+        || !wait::is_possible(ctx)
+        || state.forwarding.is_node(client)
+        || !sender::is_known()
+        || state.gate.leads()
+    {
+        return None;
+    }
+    if is_first_refusal {
+        state.transactions.accepted(client);
+    }
+    Some(state.transactions.begin(ctx, command))
+}
+
+/// For the filter: whether this command of a client in `Queued` goes to [`answer_aborted`]. Aborts the transaction if the command
+/// needs the leader and this node is not it.
+pub fn aborts(state: &MainThread, client: u64, name: &[u8], class: Class) -> bool {
+    let is = |wanted: &[u8]| name.eq_ignore_ascii_case(wanted);
+    let is_misplaced = || !state.gate.leads() && (needs_leader(class) || is(b"watch"));
+    if (state.queued.is_aborted(client) || is_misplaced()) && ffi::is_in_transaction(client) {
+        symbols::discard_transaction(client);
+        state.queued.abort(client);
+    }
+    // The server refuses unknown commands itself, and any command during a slow script. A refused `EXEC` ends a transaction.
+    let is_left_to_server = class == Class::Unknown
+        || is(b"quit")
+        || is(b"reset")
+        || state.is_in_command() && (is(b"exec") || is(b"discard"));
+    // Redis 7.0 filters a command again after a pause.
+    state.queued.is_aborted(client) && !is_left_to_server && !is(b"raft")
+}
+
+/// Answers a command of an aborted transaction. Returns `None` if the calling client has none.
+pub fn answer_aborted(
+    ctx: Context,
+    state: &MainThread,
+    command: &[Text],
+    class: Class,
+    patience: Patience,
+) -> Option<c_int> {
+    let client = ffi::client_id(ctx);
+    if !state.queued.is_aborted(client) {
+        return None;
+    }
+    let name = ffi::bytes(command[0]).to_ascii_lowercase();
+    if matches!(name.as_slice(), b"exec" | b"discard") {
+        state.queued.end(client);
+        state.transactions.accepted(client);
+    }
+    Some(match name.as_slice() {
+        b"exec" => ffi::reply_error(ctx, "EXECABORT Transaction discarded because of previous errors."),
+        b"discard" => ffi::reply_status(ctx, "OK"),
+        b"multi" => ffi::reply_error(ctx, "ERR MULTI calls can not be nested"),
+        _ if needs_leader(class) || class == Class::Transaction => {
+            let status = state.bridge.status();
+            match state.gate.is_open()
+                || status.state == State::Removed
+                || leader_elsewhere(&status).is_some()
+            {
+                true => data::redirect(ctx, state, command, &status),
+                false => topology::reply_or_wait(ctx, state, Answer::Wait, patience),
+            }
+        }
+        _ => {
+            // `AUTH`, `CONFIG SET` and others carry passwords, which `MONITOR` would show as arguments of the wrapper.
+            (2..=command.len()).for_each(|position| ffi::redact(ctx, position));
+            ffi::reply_status(ctx, "QUEUED")
+        }
+    })
 }

@@ -1,8 +1,8 @@
 //! Clients that wait for a leader: a failover is a short pause to them, not an error.
 //!
 //! The server's own timeout of a blocked client is not used: a client that times out in the turn in which it is
-//! also unblocked would be unblocked twice. Each waiter has one owner, this list, and whoever takes it off the
-//! list unblocks it: a leader, its timer, or its disconnection.
+//! also unblocked would be unblocked twice. Each waiter has one owner, this list, and is unblocked by the event that
+//! takes it off the list: a new leader, its timer, or its disconnection.
 
 use super::data;
 use super::ffi::{self, api, Context, Text};
@@ -17,7 +17,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
     Fresh,
-    /// It has waited, or must not.
+    /// The command has waited already.
     Over,
 }
 
@@ -37,8 +37,8 @@ pub fn is_possible(ctx: Context) -> bool {
     ffi::context_flags(ctx) & never == 0
 }
 
-/// While the server loads a dataset it answers, but no timer runs and nobody is unblocked: whoever waited would wait for
-/// all of it. True from the moment on at which the dataset goes.
+/// Whether the server loads a dataset, or is about to. It runs no timer and unblocks no client then, so a waiter would wait
+/// for the whole load.
 pub fn is_loading(ctx: Context, state: &MainThread) -> bool {
     state.roles.awaits_dataset() || ffi::context_flags(ctx) & raw::REDISMODULE_CTX_FLAGS_LOADING != 0
 }
@@ -46,7 +46,7 @@ pub fn is_loading(ctx: Context, state: &MainThread) -> bool {
 /// Blocks the client for `leader-wait-ms`; when a leader is known its command is run again from the start.
 ///
 /// # Errors
-/// What is to be answered, if the client cannot wait.
+/// The error to reply with, if the client cannot wait.
 pub fn begin(ctx: Context, state: &MainThread) -> Result<(), &'static str> {
     if is_loading(ctx, state) {
         return Err(data::LOADING);
@@ -63,8 +63,8 @@ pub fn begin(ctx: Context, state: &MainThread) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Blocks the client until [`Waiters::wake`]. Whoever calls this puts it on the one list from which it is woken. `None`: it
-/// cannot be; Valkey 8.1 blocks no client that has subscribed.
+/// Blocks the client until [`Waiters::wake`]. The caller puts it on exactly one list. Returns `None` if the server
+/// refuses, as Valkey 8.1 does for a subscriber.
 pub fn block(ctx: Context) -> Option<*mut raw::RedisModuleBlockedClient> {
     // SAFETY: the callbacks are functions of this file; the private data is a `Reason`.
     unsafe {
@@ -77,23 +77,23 @@ pub fn block(ctx: Context) -> Option<*mut raw::RedisModuleBlockedClient> {
     }
 }
 
-/// Why a client waits no more; its private data. The server frees only what is not null.
+/// The reason for waking a client, passed as its private data. None is 0, because the server calls `woken` only for non-null data.
 #[repr(usize)]
 #[derive(Clone, Copy)]
 pub enum Reason {
     GoOn = 1,
     Expired = 2,
-    /// Its reply is there already.
+    /// The reply has been written already.
     Answered = 3,
 }
 
 impl Waiters {
-    /// A leader is known, or this node leads on: everyone tries again.
+    /// A leader is known, or this node leads on: all waiting commands run again.
     pub fn wake_all(&self) {
         self.clients.take().into_values().for_each(|blocked| self.wake(blocked, Reason::GoOn));
     }
 
-    /// Some are on their way to run again.
+    /// Whether a woken command has yet to run again.
     pub fn are_waking(&self) -> bool {
         self.waking.get() > 0
     }
@@ -144,12 +144,9 @@ unsafe extern "C" fn again(ctx: Context, argv: *mut Text, argc: c_int) -> c_int 
     if reason == Reason::Expired as usize {
         return data::expired(ctx, words);
     }
-    match is_topology(words) {
-        true => super::topology::run(ctx, words, Patience::Over),
-        false => data::run(ctx, words, Patience::Over),
+    match words.first().map(|name| ffi::bytes(*name).to_ascii_lowercase()).as_deref() {
+        Some(b"raft.topology") => super::topology::run(ctx, words, Patience::Over),
+        Some(b"sentinel") => super::sentinel::run(ctx, words, Patience::Over),
+        _ => data::run(ctx, words, Patience::Over),
     }
-}
-
-fn is_topology(words: &[Text]) -> bool {
-    words.first().is_some_and(|word| ffi::bytes(*word).eq_ignore_ascii_case(b"RAFT.TOPOLOGY"))
 }

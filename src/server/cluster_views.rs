@@ -1,41 +1,21 @@
-//! The replies of `CLUSTER`, in the shapes of Redis Cluster 7.0, for client libraries that speak it.
+//! The replies of `CLUSTER`, in the shapes that this node's server gives them in a Redis Cluster.
 //!
-//! To them the cluster is one shard that owns all slots, the leader its master, the others its replicas. What depends
-//! on who leads is never answered without a leader: an empty or stale map would send a client astray for long.
+//! To cluster clients the nodes are one shard that owns all slots.
 
+use super::views::{
+    bulk, echo, endpoint, error, followers, help, is_healthy, node_name, offset, shard_name,
+    unknown_subcommand, with_leader, wrong_arguments, Answer, Reply, NOT_SUPPORTED, NO_CLUSTER,
+};
 use crate::node::address::HostPort;
-use crate::node::status::{Connection, MemberStatus, State, Status};
-use sha2::{Digest, Sha256};
+use crate::node::server::{Kind, Server};
+use crate::node::status::{MemberStatus, Role, State, Status};
+use crate::resp::key_slot;
 
 /// Slots of a Redis Cluster.
 pub const SLOTS: u16 = 16384;
 const LAST_SLOT: i64 = SLOTS as i64 - 1;
 
-/// A reply in neutral form. An RESP2 client gets a map as an array of keys and values.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
-    Array(Vec<Reply>),
-    Map(Vec<(Reply, Reply)>),
-    Bulk(String),
-    Integer(i64),
-    /// Without the leading minus sign; a single line.
-    Error(String),
-}
-
-/// What to do with a `CLUSTER` command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    Now(Reply),
-    /// No leader is known: ask again when the status changes, for `leader-wait-ms` at most.
-    Wait,
-}
-
-const NO_CLUSTER: &str = "NOCLUSTER No Raft Cluster";
-pub const REMOVED: &str = "NOCLUSTER This node was removed from its cluster";
-const NOT_SUPPORTED: &str = "ERR not supported: replication is managed by raft";
 const NO_SLOT_INDEX: &str = "ERR not supported: keys are not indexed by slot, use SCAN";
-/// Most characters of a user's word in an error.
-const MAX_ECHO_CHARS: usize = 64;
 
 const HELP: &[&str] = &[
     "CLUSTER <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -45,6 +25,8 @@ const HELP: &[&str] = &[
     "    Return the hash slot for <key>.",
     "MYID",
     "    Return the node id.",
+    "MYSHARDID",
+    "    Return the shard id (since Redis 7.2).",
     "NODES",
     "    Return the nodes of the cluster, one a line.",
     "REPLICAS <node-id>",
@@ -57,36 +39,37 @@ const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// Answers `CLUSTER <arguments ..>` (without the word CLUSTER) from what this node knows. `slot_of` is the hash slot
-/// of a key.
-pub fn answer<A: AsRef<[u8]>>(status: &Status, arguments: &[A], slot_of: fn(&[u8]) -> u16) -> Answer {
+/// Answers `CLUSTER <arguments ..>` from this node's status. `is_tls`: the members' addresses name TLS ports.
+pub fn answer<A: AsRef<[u8]>>(status: &Status, arguments: &[A], is_tls: bool) -> Answer {
     let Some((subcommand, rest)) = arguments.split_first() else {
-        return Answer::Now(wrong_arguments("cluster"));
+        return wrong_arguments("cluster");
     };
     let subcommand = subcommand.as_ref().to_ascii_lowercase();
     // Every answer below that says who leads goes through `with_leader`.
     let answer = match (subcommand.as_slice(), rest) {
         (b"slots", []) => with_leader(status, slots),
-        (b"shards", []) => with_leader(status, shards),
-        (b"nodes", []) => with_leader(status, |status, leader| Reply::Bulk(nodes(status, leader))),
+        (b"shards", []) => with_leader(status, |status, leader| shards(status, leader, is_tls)),
+        (b"nodes", []) => with_leader(status, |status, leader| Reply::Verbatim(nodes(status, leader))),
         (b"replicas" | b"slaves", [id]) => {
             with_leader(status, |status, leader| replicas(status, leader, id.as_ref()))
         }
         (b"info", []) => Answer::Now(info(status)),
-        (b"myid", []) if status.cluster_id.is_empty() => error(NO_CLUSTER),
-        (b"myid", []) => Answer::Now(Reply::Bulk(node_name(&status.cluster_id, status.node_id))),
-        (b"keyslot", [key]) => Answer::Now(Reply::Integer(i64::from(slot_of(key.as_ref())))),
-        (b"countkeysinslot", [_]) | (b"getkeysinslot", [_, _]) => error(NO_SLOT_INDEX),
-        (b"help", []) => {
-            Answer::Now(Reply::Array(HELP.iter().map(|line| Reply::Bulk((*line).to_owned())).collect()))
+        (b"myshardid", _) if own_server(status).is_some_and(|server| server.version < [7, 2, 0]) => {
+            unknown_subcommand("CLUSTER", arguments[0].as_ref())
         }
+        (b"myid" | b"myshardid", []) if status.cluster_id.is_empty() => error(NO_CLUSTER),
+        (b"myshardid", []) => Answer::Now(Reply::Bulk(shard_name(&status.cluster_id))),
+        (b"myid", []) => Answer::Now(Reply::Bulk(node_name(&status.cluster_id, status.node_id))),
+        (b"keyslot", [key]) => Answer::Now(Reply::Integer(i64::from(key_slot(key.as_ref())))),
+        (b"countkeysinslot", [_]) | (b"getkeysinslot", [_, _]) => error(NO_SLOT_INDEX),
+        (b"help", []) => help(HELP),
         (
-            b"slots" | b"shards" | b"nodes" | b"replicas" | b"slaves" | b"info" | b"myid" | b"keyslot"
-            | b"countkeysinslot" | b"getkeysinslot" | b"help",
+            b"slots" | b"shards" | b"nodes" | b"replicas" | b"slaves" | b"info" | b"myid" | b"myshardid"
+            | b"keyslot" | b"countkeysinslot" | b"getkeysinslot" | b"help",
             _,
-        ) => Answer::Now(wrong_arguments(&format!("cluster|{}", String::from_utf8_lossy(&subcommand)))),
+        ) => wrong_arguments(&format!("cluster|{}", echo(&subcommand))),
         (name, _) if is_managed_by_raft(name) => error(NOT_SUPPORTED),
-        _ => Answer::Now(unknown_subcommand(arguments[0].as_ref())),
+        _ => unknown_subcommand("CLUSTER", arguments[0].as_ref()),
     };
     debug_assert!(!matches!(&answer, Answer::Now(Reply::Error(line)) if line.contains(['\r', '\n'])));
     answer
@@ -101,13 +84,11 @@ pub fn moved(slot: u16, addr: &str) -> String {
     }
 }
 
-/// The name of a node in the views: 40 hexadecimal characters, the same on all nodes and for ever.
-pub fn node_name(cluster_id: &str, node_id: u64) -> String {
-    let digest = Sha256::digest(format!("{cluster_id}:{node_id}"));
-    digest[..20].iter().map(|byte| format!("{byte:02x}")).collect()
+fn own_server(status: &Status) -> Option<Server> {
+    status.member(status.node_id)?.server
 }
 
-/// Subcommands that change or mend what Raft decides, and what only gossip has.
+/// Subcommands that change the cluster or report on its gossip.
 fn is_managed_by_raft(subcommand: &[u8]) -> bool {
     const NAMES: &[&[u8]] = &[
         b"addslots",
@@ -130,53 +111,9 @@ fn is_managed_by_raft(subcommand: &[u8]) -> bool {
     NAMES.contains(&subcommand)
 }
 
-fn with_leader(status: &Status, view: impl FnOnce(&Status, &MemberStatus) -> Reply) -> Answer {
-    match status.state {
-        State::Uninitialized => error(NO_CLUSTER),
-        State::Removed => error(REMOVED),
-        State::Joining | State::Loading | State::Up => match status.leader() {
-            Some(leader) => Answer::Now(view(status, leader)),
-            None => Answer::Wait,
-        },
-    }
-}
-
-fn error(line: &str) -> Answer {
-    Answer::Now(Reply::Error(line.to_owned()))
-}
-
-fn wrong_arguments(command: &str) -> Reply {
-    Reply::Error(format!("ERR wrong number of arguments for '{command}' command"))
-}
-
-fn unknown_subcommand(name: &[u8]) -> Reply {
-    Reply::Error(format!("ERR unknown subcommand '{}'. Try CLUSTER HELP.", echo(name)))
-}
-
-fn echo(word: &[u8]) -> String {
-    let text = String::from_utf8_lossy(word);
-    text.chars().map(|char| if char.is_control() { ' ' } else { char }).take(MAX_ECHO_CHARS).collect()
-}
-
-fn bulk(text: impl Into<String>) -> Reply {
-    Reply::Bulk(text.into())
-}
-
-/// A member's client address in pieces. One that cannot be read is shown whole, with port 0, as Redis shows a node
-/// whose address it does not know.
-fn endpoint(addr: &str) -> (&str, u16) {
-    HostPort::parse(addr).map_or((addr, 0), |address| (address.host, address.port))
-}
-
-/// Whether clients can be sent to `member`, as far as this node can tell.
-fn is_healthy(status: &Status, leader: &MemberStatus, member: &MemberStatus) -> bool {
-    let answers = member.connection == Connection::Connected && !member.failed;
-    member.id == leader.id || member.id == status.node_id || answers
-}
-
 /// The leader, then the other members in the order of their ids.
 fn leader_first<'a>(status: &'a Status, leader: &'a MemberStatus) -> impl Iterator<Item = &'a MemberStatus> {
-    std::iter::once(leader).chain(status.members.iter().filter(|member| member.id != leader.id))
+    std::iter::once(leader).chain(followers(status, leader))
 }
 
 /// `[0, 16383, [ip, port, id, {}], ..]`: the leader, then the voters that are connected.
@@ -184,7 +121,7 @@ fn slots(status: &Status, leader: &MemberStatus) -> Reply {
     let mut range = vec![Reply::Integer(0), Reply::Integer(LAST_SLOT)];
     for member in leader_first(status, leader) {
         let is_leader = member.id == leader.id;
-        if is_leader || (member.voting && is_healthy(status, leader, member)) {
+        if is_leader || (member.voting && is_healthy(status, member)) {
             let (host, port) = endpoint(&member.addr);
             range.push(Reply::Array(vec![
                 bulk(host),
@@ -197,17 +134,21 @@ fn slots(status: &Status, leader: &MemberStatus) -> Reply {
     Reply::Array(vec![Reply::Array(range)])
 }
 
-fn shards(status: &Status, leader: &MemberStatus) -> Reply {
-    let nodes = leader_first(status, leader).map(|member| shard_node(status, leader, member)).collect();
+fn shards(status: &Status, leader: &MemberStatus, is_tls: bool) -> Reply {
+    let nodes =
+        leader_first(status, leader).map(|member| shard_node(status, leader, member, is_tls)).collect();
     let slots = Reply::Array(vec![Reply::Integer(0), Reply::Integer(LAST_SLOT)]);
-    Reply::Array(vec![Reply::Map(vec![(bulk("slots"), slots), (bulk("nodes"), Reply::Array(nodes))])])
+    let mut shard = vec![(bulk("slots"), slots), (bulk("nodes"), Reply::Array(nodes))];
+    // Strict parsers for other servers refuse a key that they do not know.
+    if own_server(status).is_some_and(|server| server.kind == Kind::Valkey && server.version >= [9, 1, 0]) {
+        shard.push((bulk("id"), bulk(shard_name(&status.cluster_id))));
+    }
+    Reply::Array(vec![Reply::Map(shard)])
 }
 
-fn shard_node(status: &Status, leader: &MemberStatus, member: &MemberStatus) -> Reply {
+fn shard_node(status: &Status, leader: &MemberStatus, member: &MemberStatus, is_tls: bool) -> Reply {
     let (host, port) = endpoint(&member.addr);
-    let own_offset = (member.id == status.node_id).then_some(status.log.applied_index);
-    let offset = own_offset.or(member.match_index).unwrap_or(0);
-    let health = if !is_healthy(status, leader, member) {
+    let health = if !is_healthy(status, member) {
         "fail"
     } else if member.voting || member.id == leader.id {
         "online"
@@ -217,15 +158,17 @@ fn shard_node(status: &Status, leader: &MemberStatus, member: &MemberStatus) -> 
     let mut fields = vec![
         (bulk("id"), bulk(node_name(&status.cluster_id, member.id))),
         (bulk("port"), Reply::Integer(i64::from(port))),
-        (bulk("ip"), bulk(host)),
-        (bulk("endpoint"), bulk(host)),
     ];
+    if is_tls {
+        fields.push((bulk("tls-port"), Reply::Integer(i64::from(port))));
+    }
+    fields.extend([(bulk("ip"), bulk(host)), (bulk("endpoint"), bulk(host))]);
     if is_name(&member.addr) {
         fields.push((bulk("hostname"), bulk(host)));
     }
     fields.extend([
         (bulk("role"), bulk(if member.id == leader.id { "master" } else { "replica" })),
-        (bulk("replication-offset"), Reply::Integer(i64::try_from(offset).unwrap_or(i64::MAX))),
+        (bulk("replication-offset"), Reply::Integer(offset(status, member))),
         (bulk("health"), bulk(health)),
     ]);
     Reply::Map(fields)
@@ -246,7 +189,7 @@ fn node_line(status: &Status, leader: &MemberStatus, member: &MemberStatus) -> S
     let (_, peer_port) = endpoint(&member.peer_addr);
     let hostname = if is_name(&member.addr) { format!(",{host}") } else { String::new() };
     let is_leader = member.id == leader.id;
-    let is_healthy = is_healthy(status, leader, member);
+    let is_healthy = is_healthy(status, member);
     let flags = [
         (member.id == status.node_id).then_some("myself"),
         Some(if is_leader { "master" } else { "slave" }),
@@ -275,18 +218,19 @@ fn replicas(status: &Status, leader: &MemberStatus, id: &[u8]) -> Reply {
             Reply::Error("ERR The specified node is not a master".to_owned())
         }
         Some(_) => {
-            let others = leader_first(status, leader).skip(1);
+            let others = followers(status, leader);
             Reply::Array(others.map(|member| bulk(node_line(status, leader, member))).collect())
         }
     }
 }
 
-/// Also answered without a leader: it is then what tells so.
+/// `CLUSTER INFO` does not wait for a leader: it reports `cluster_state:fail`.
 fn info(status: &Status) -> Reply {
     let in_cluster = !matches!(status.state, State::Uninitialized | State::Removed);
     let assigned = if in_cluster { SLOTS } else { 0 };
     let served = if in_cluster && status.leader().is_some() { SLOTS } else { 0 };
-    let fields: [(&str, u64); 10] = [
+    let failed = status.members.iter().filter(|member| !is_healthy(status, member));
+    let fields = [
         ("slots_assigned", u64::from(assigned)),
         ("slots_ok", u64::from(served)),
         ("slots_pfail", 0),
@@ -298,53 +242,29 @@ fn info(status: &Status) -> Reply {
         // Nodes of a raft cluster do not gossip.
         ("stats_messages_sent", 0),
         ("stats_messages_received", 0),
+        // redis_exporter exports every number of this reply, and none of `INFO raft`.
+        ("raft_is_leader", u64::from(status.role == Role::Leader)),
+        ("raft_leader_changes", status.leader_changes),
+        ("raft_failed_nodes", failed.count() as u64),
+        ("raft_commit_index", status.log.commit_index),
+        ("raft_last_applied_index", status.log.applied_index),
     ];
     let mut text = format!("cluster_state:{}\r\n", if served > 0 { "ok" } else { "fail" });
     for (name, value) in fields {
         text.push_str(&format!("cluster_{name}:{value}\r\n"));
     }
     text.push_str("total_cluster_links_buffer_limit_exceeded:0\r\n");
-    Reply::Bulk(text)
+    Reply::Verbatim(text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::status::{LogStatus, Role};
-
-    const CLUSTER_ID: &str = "0123456789abcdef0123456789abcdef";
-
-    fn member(id: u64, addr: &str, voting: bool, connection: Connection) -> MemberStatus {
-        let peer_addr = match HostPort::parse(addr) {
-            Ok(address) => HostPort { port: address.port + 10000, ..address }.to_string(),
-            Err(_) => String::new(),
-        };
-        MemberStatus { id, addr: addr.to_owned(), peer_addr, voting, connection, ..MemberStatus::default() }
-    }
-
-    /// Seen from node 2, a follower: 3 leads, 1 is cut off, 4 is a learner.
-    fn status() -> Status {
-        Status {
-            state: State::Up,
-            role: Role::Follower,
-            cluster_id: CLUSTER_ID.to_owned(),
-            node_id: 2,
-            term: 5,
-            leader_id: Some(3),
-            members: vec![
-                member(1, "10.0.0.1:5001", true, Connection::Disconnected),
-                member(2, "localhost:5002", true, Connection::Own),
-                member(3, "[::1]:5003", true, Connection::Connecting),
-                member(4, "10.0.0.4:5004", false, Connection::Connected),
-            ],
-            log: LogStatus { applied_index: 77, ..LogStatus::default() },
-            ..Status::default()
-        }
-    }
+    use crate::server::views::sample::{status, CLUSTER_ID};
 
     fn ask(status: &Status, line: &str) -> Answer {
         let words: Vec<&str> = line.split_whitespace().collect();
-        answer(status, &words, |key| key.len() as u16)
+        answer(status, &words, false)
     }
 
     fn reply(status: &Status, line: &str) -> Reply {
@@ -356,7 +276,7 @@ mod tests {
 
     fn text(reply: Reply) -> String {
         match reply {
-            Reply::Bulk(text) | Reply::Error(text) => text,
+            Reply::Bulk(text) | Reply::Verbatim(text) | Reply::Error(text) => text,
             other => panic!("{other:?}"),
         }
     }
@@ -435,6 +355,14 @@ mod tests {
     }
 
     #[test]
+    fn shards_name_the_port_of_a_tls_cluster_as_its_tls_port() {
+        let field = format!("{:?}", (bulk("tls-port"), Reply::Integer(5003)));
+        for is_tls in [false, true] {
+            assert_eq!(format!("{:?}", answer(&status(), &["shards"], is_tls)).contains(&field), is_tls);
+        }
+    }
+
+    #[test]
     fn replicas_are_the_lines_of_the_others() {
         let Reply::Array(lines) = reply(&status(), &format!("replicas {}", name(3))) else { panic!() };
         assert_eq!(lines.len(), 3);
@@ -457,7 +385,7 @@ mod tests {
             assert!(info.contains("cluster_slots_fail:16384\r\n"));
         }
         assert_eq!(text(reply(&status, "myid")), name(2));
-        assert_eq!(reply(&status, "keyslot abc"), Reply::Integer(3));
+        assert_eq!(reply(&status, "keyslot foo"), Reply::Integer(12182));
     }
 
     #[test]
@@ -512,7 +440,7 @@ mod tests {
             "ERR wrong number of arguments for 'cluster|slots' command"
         );
         assert_eq!(text(reply(&status, "Foo")), "ERR unknown subcommand 'Foo'. Try CLUSTER HELP.");
-        let Answer::Now(Reply::Error(error)) = answer(&status, &[&b"a\r\n\xff"[..]], |_| 0) else { panic!() };
+        let Answer::Now(Reply::Error(error)) = answer(&status, &[&b"a\r\n\xff"[..]], false) else { panic!() };
         assert_eq!(error, "ERR unknown subcommand 'a  \u{fffd}'. Try CLUSTER HELP.");
         let long = "x".repeat(1 << 16);
         assert!(text(reply(&status, &long)).len() < 200);

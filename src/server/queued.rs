@@ -16,6 +16,8 @@ pub struct Transaction {
     /// The hashes of the keys that the queued reads name.
     keys_read: Vec<u64>,
     reads_anything: bool,
+    /// A command was redirected. The server has discarded the transaction, and the module answers up to its `EXEC`.
+    is_aborted: bool,
 }
 
 impl Transaction {
@@ -80,6 +82,17 @@ impl Queued {
             transaction.has_script = true;
             transaction.has_writing_script |= may_write;
         });
+    }
+
+    /// A command was redirected, so that `EXEC` must fail.
+    pub fn abort(&self, client: u64) {
+        self.change(client, |transaction| {
+            *transaction = Transaction { is_aborted: true, ..Transaction::default() }
+        });
+    }
+
+    pub fn is_aborted(&self, client: u64) -> bool {
+        self.clients.borrow().get(&client).is_some_and(|transaction| transaction.is_aborted)
     }
 
     /// A `SELECT` was queued.

@@ -4,12 +4,12 @@ use super::commands::Class;
 use super::gate::{Access, Gate};
 use crate::node::status::{State, Status};
 
-/// What a node that leads does with a command.
+/// The leader's treatment of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnLeader {
-    /// It is executed now, and its reply held. `writes`: it may change the dataset.
+    /// The command is executed now, and its reply is held. `writes`: it may change the dataset.
     Execute { access: Access, writes: bool },
-    /// No majority of the nodes can write: it is not executed.
+    /// No majority of the nodes can write, so the command is not executed.
     Refuse,
 }
 
@@ -21,24 +21,24 @@ pub fn on_leader(class: Class, gate: &Gate) -> OnLeader {
     }
 }
 
-/// What a node that does not lead, or not yet, does with a command.
+/// The treatment of a command on a node whose gate is not open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Elsewhere<'s> {
     /// The node is in no cluster.
     NoCluster,
-    /// It was taken out of its cluster.
+    /// The node was removed from its cluster.
     Removed,
     /// The client reads from this node's own dataset, once it is as new as the leader's was when it asked.
     ReadHere,
-    /// The leader is there.
+    /// The client is redirected to the leader's address.
     Redirect(&'s str),
-    /// Until a leader is known.
+    /// The command waits until a leader is known.
     Wait,
-    /// It has waited long enough, or cannot wait.
+    /// The command has waited long enough, or cannot wait.
     NoLeader,
 }
 
-/// `can_wait`: it has not waited yet, and nothing forbids it. `reads_here`: its client wants reads of this node, and it is one.
+/// `can_wait`: the command has not waited yet and may block. `reads_here`: it is a read, and its client accepts follower reads.
 pub fn elsewhere(status: &Status, can_wait: bool, reads_here: bool) -> Elsewhere<'_> {
     match (status.state, leader_elsewhere(status)) {
         (State::Uninitialized | State::Joining, _) => Elsewhere::NoCluster,

@@ -28,6 +28,11 @@ pub struct Forwarding {
 }
 
 impl Forwarding {
+    /// Whether the client is another node that forwards commands.
+    pub fn is_node(&self, client: u64) -> bool {
+        self.leader.is_one(client)
+    }
+
     /// The client has disconnected.
     pub fn forget(&self, state: &MainThread, client: u64) {
         self.leader.forget(client);

@@ -387,7 +387,10 @@ impl Client {
             };
         }
         match last {
-            refusal if is_refusal(refusal) => Ok(Err(refusal.text())),
+            // A follower names the leader in its reply to a queued command.
+            refusal if is_refusal(refusal) => {
+                Ok(Err(replies.iter().find(|reply| is_refusal(reply)).unwrap_or(refusal).text()))
+            }
             Value::Error(_) => Err(self.unexplained("EXEC", replies)),
             result => Ok(Ok(result.clone())),
         }

@@ -1,0 +1,40 @@
+//! Every node acts as a Redis Sentinel that monitors one master: the leader.
+//!
+//! A Sentinel client asks for the master only when it connects, and does not understand `-MOVED`. Its data connection looks like
+//! that of a plain client, and like most connections of a cluster client. So a [`Policy`] says how a node that does not lead treats
+//! connections of unknown kind.
+
+pub mod events;
+pub mod session;
+pub mod views;
+
+use crate::node::settings::{SentinelClients, Settings};
+
+/// The treatment of connections that have not sent `CLUSTER`, `READONLY`, `READWRITE`, `ASKING` or `SENTINEL`. Each level includes
+/// the one before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Policy {
+    /// Commands are redirected.
+    Redirect,
+    /// The connection is closed after a redirection, so that its client asks for the master again.
+    CloseAfterRedirect,
+    /// A leader that steps down closes the connection at once, as Sentinel does. Followers serve reads.
+    CloseAtStepDown,
+    /// The redirection is `-READONLY`, which cluster clients do not understand.
+    ReadOnlyReplica,
+}
+
+impl Policy {
+    /// `was_asked`: a Sentinel client has asked any node of the cluster for the master.
+    pub fn of(settings: &Settings, was_asked: bool) -> Policy {
+        match settings.sentinel_clients {
+            // A follower that forwards serves every kind of client.
+            _ if settings.follower_proxy => Policy::Redirect,
+            SentinelClients::All => Policy::ReadOnlyReplica,
+            SentinelClients::Some => Policy::CloseAtStepDown,
+            SentinelClients::Auto if settings.sentinel_port != 0 => Policy::CloseAtStepDown,
+            SentinelClients::Auto if was_asked => Policy::CloseAfterRedirect,
+            SentinelClients::Auto | SentinelClients::None => Policy::Redirect,
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The parts that the replies of `CLUSTER`, `SENTINEL`, `ROLE` and `INFO replication` share.
+//!
+//! Each of these views shows the leader as a master and the other members as its replicas. A view that names the leader waits
+//! while none is known, because clients keep an empty or stale answer for a long time.
+
+use crate::node::address::HostPort;
+use crate::node::status::{Connection, MemberStatus, State, Status};
+use sha2::{Digest, Sha256};
+
+pub const NO_CLUSTER: &str =
+    "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
+pub const REMOVED: &str = "NOCLUSTER This node was removed from its cluster";
+pub const NO_LEADER: &str = "CLUSTERDOWN No raft leader";
+pub(super) const NOT_SUPPORTED: &str = "ERR not supported: replication is managed by raft";
+/// Most characters of a user's word in an error.
+const MAX_ECHO_CHARS: usize = 64;
+
+/// A reply, independent of the protocol version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    Array(Vec<Reply>),
+    /// In RESP2 an array of keys and values.
+    Map(Vec<(Reply, Reply)>),
+    Bulk(String),
+    /// In RESP2 a bulk string.
+    Verbatim(String),
+    Integer(i64),
+    NullArray,
+    /// A single line.
+    Status(String),
+    /// A single line, without the leading minus sign.
+    Error(String),
+}
+
+/// The outcome of asking for a view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Now(Reply),
+    /// No leader is known: ask again when the status changes, for `leader-wait-ms` at most.
+    Wait,
+}
+
+pub(super) fn with_leader(status: &Status, view: impl FnOnce(&Status, &MemberStatus) -> Reply) -> Answer {
+    match status.state {
+        State::Uninitialized => error(NO_CLUSTER),
+        State::Removed => error(REMOVED),
+        State::Joining | State::Loading | State::Up => match status.leader() {
+            Some(leader) => Answer::Now(view(status, leader)),
+            None => Answer::Wait,
+        },
+    }
+}
+
+/// The name of a node: 40 hexadecimal characters, the same on all nodes and in all releases.
+pub(super) fn node_name(cluster_id: &str, node_id: u64) -> String {
+    let digest = Sha256::digest(format!("{cluster_id}:{node_id}"));
+    digest[..20].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The name of the one shard. No node has the id 0.
+pub(super) fn shard_name(cluster_id: &str) -> String {
+    node_name(cluster_id, 0)
+}
+
+/// Host and port of an address. An invalid address is shown whole with port 0, as Redis shows an unknown one.
+pub(super) fn endpoint(addr: &str) -> (&str, u16) {
+    HostPort::parse(addr).map_or((addr, 0), |address| (address.host, address.port))
+}
+
+/// Whether `member` answers, as far as this node can tell.
+pub(super) fn is_healthy(status: &Status, member: &MemberStatus) -> bool {
+    let answers = member.connection == Connection::Connected && !member.failed;
+    answers || member.id == status.node_id || status.leader().is_some_and(|leader| leader.id == member.id)
+}
+
+/// The members other than `leader`, in the order of their ids.
+pub(super) fn followers<'a>(
+    status: &'a Status,
+    leader: &'a MemberStatus,
+) -> impl Iterator<Item = &'a MemberStatus> {
+    status.members.iter().filter(|member| member.id != leader.id)
+}
+
+/// A member's replication offset, which is an index of the log. A follower knows only its own, and shows 0 for the others.
+pub(super) fn offset(status: &Status, member: &MemberStatus) -> i64 {
+    let own = status.log.applied_index;
+    // A follower may have entries that are not committed yet, and tools take a replica ahead of its master for an error.
+    let index = if member.id == status.node_id { own } else { member.match_index.unwrap_or(0).min(own) };
+    i64::try_from(index).unwrap_or(i64::MAX)
+}
+
+pub(super) fn bulk(text: impl ToString) -> Reply {
+    Reply::Bulk(text.to_string())
+}
+
+pub(super) fn help(lines: &[&str]) -> Answer {
+    Answer::Now(Reply::Array(lines.iter().map(|line| Reply::Status((*line).to_owned())).collect()))
+}
+
+pub(super) fn error(line: &str) -> Answer {
+    Answer::Now(Reply::Error(line.to_owned()))
+}
+
+pub(super) fn wrong_arguments(command: &str) -> Answer {
+    error(&format!("ERR wrong number of arguments for '{command}' command"))
+}
+
+pub(super) fn unknown_subcommand(container: &str, name: &[u8]) -> Answer {
+    error(&format!("ERR unknown subcommand '{}'. Try {container} HELP.", echo(name)))
+}
+
+/// A user's word, made fit for one line of an error.
+pub(super) fn echo(word: &[u8]) -> String {
+    let text = String::from_utf8_lossy(word);
+    text.chars().map(|char| if char.is_control() { ' ' } else { char }).take(MAX_ECHO_CHARS).collect()
+}
+
+#[cfg(test)]
+pub(super) mod sample {
+    use super::*;
+    use crate::node::status::{LogStatus, Role};
+
+    pub const CLUSTER_ID: &str = "0123456789abcdef0123456789abcdef";
+
+    fn member(id: u64, addr: &str, voting: bool, connection: Connection) -> MemberStatus {
+        let peer_addr = match HostPort::parse(addr) {
+            Ok(address) => HostPort { port: address.port + 10000, ..address }.to_string(),
+            Err(_) => String::new(),
+        };
+        MemberStatus { id, addr: addr.to_owned(), peer_addr, voting, connection, ..MemberStatus::default() }
+    }
+
+    /// Seen from node 2, a follower: 3 leads, 1 is cut off, 4 is a learner.
+    pub fn status() -> Status {
+        Status {
+            state: State::Up,
+            role: Role::Follower,
+            cluster_id: CLUSTER_ID.to_owned(),
+            node_id: 2,
+            term: 5,
+            leader_id: Some(3),
+            members: vec![
+                member(1, "10.0.0.1:5001", true, Connection::Disconnected),
+                member(2, "localhost:5002", true, Connection::Own),
+                member(3, "[::1]:5003", true, Connection::Connecting),
+                member(4, "10.0.0.4:5004", false, Connection::Connected),
+            ],
+            log: LogStatus { applied_index: 77, ..LogStatus::default() },
+            ..Status::default()
+        }
+    }
+}
