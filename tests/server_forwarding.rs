@@ -230,12 +230,18 @@ fn keys_that_the_former_leader_watches_are_not_forgotten() {
     let mut connection = cluster.connect(leader);
     assert!(connection.run("SET k 5").is_ok());
     assert!(connection.run("WATCH k").is_ok());
+    assert!(connection.run("EXEC").is_error("ERR EXEC without MULTI"));
+    let mut others = [&["PING"][..], &["WATCH k", "UNWATCH"], &["WATCH k", "MULTI", "EXEC"]].map(|lines| {
+        let mut other = cluster.connect(leader);
+        lines.iter().for_each(|line| assert!(!other.run(line).is_error("")));
+        other
+    });
     wait_for("a transfer", seconds(60), || cluster.connect(leader).run("RAFT.TRANSFER_LEADER").is_ok());
     assert!(cluster.client().run("SET k 6").is_ok());
     // Its server may know of the change by now, or not, and the leader knows nothing of the watch.
     let multi = connection.call(&["MULTI"]);
     assert!(multi.is_err(), "{multi:?}");
-    assert!(cluster.connect(leader).run("MULTI").is_ok(), "who comes later is served");
+    others.iter_mut().for_each(|other| assert!(other.run("MULTI").is_ok(), "this client watches nothing"));
 }
 
 #[test]

@@ -369,8 +369,17 @@ pub unsafe extern "C" fn see_all(command: Filtered) {
 /// Mirrors server state that the command changes: transactions, client tracking, and whether hash fields may expire.
 fn note(state: &MainThread, command: Filtered, name: &[u8], count: c_int) {
     let is = |wanted: &[u8]| name.eq_ignore_ascii_case(wanted);
+    let ends_transaction = is(b"exec") || is(b"discard");
+    if count == 1 && (ends_transaction || is(b"unwatch") || is(b"reset")) {
+        // `EXEC` and `DISCARD` do nothing outside of a transaction.
+        if let Some(client) =
+            sender::of(command).filter(|client| !ends_transaction || state.queued.has(*client))
+        {
+            state.transactions.unwatches(client);
+        }
+    }
     match name.len() {
-        5 if is(b"watch") => state.transactions.watches(),
+        5 if is(b"watch") => state.transactions.watches(sender::of(command)),
         // A script has a client of its own, and cannot begin a transaction.
         5 if is(b"multi") => {
             let is_connected = |client: &u64| match sender::are_shown() {

@@ -27,7 +27,9 @@ pub struct Transactions {
     refused: RefCell<HashSet<u64>>,
     /// Clients that are disconnected, and not freed yet.
     closing: RefCell<HashSet<u64>>,
-    /// A `WATCH` has run here since this node leads.
+    /// Clients whose keys this server watches.
+    watchers: RefCell<HashSet<u64>>,
+    /// A `WATCH` of an unknown client has run here since this node leads.
     has_watched: Cell<bool>,
     /// Clients up to this id may watch keys on this server, unknown to any other node.
     may_watch: Cell<u64>,
@@ -56,7 +58,7 @@ impl Transactions {
             main_thread::get().queued.begin(client);
             return ffi::OK;
         }
-        self.watches();
+        self.watches(Some(client));
         command[1..].iter().for_each(|key| symbols::watch(client, *key));
         ffi::reply_status(ctx, "OK")
     }
@@ -71,9 +73,17 @@ impl Transactions {
         self.closing.borrow_mut().insert(client);
     }
 
-    /// A client has sent `WATCH`. Redis 7.0 does not say which one.
-    pub fn watches(&self) {
-        self.has_watched.set(true);
+    /// A client has sent `WATCH`. Redis 7.0 may not say which one.
+    pub fn watches(&self, client: Option<u64>) {
+        match client {
+            Some(client) => drop(self.watchers.borrow_mut().insert(client)),
+            None => self.has_watched.set(true),
+        }
+    }
+
+    /// The client has given up the keys that it watched.
+    pub fn unwatches(&self, client: u64) {
+        self.watchers.borrow_mut().remove(&client);
     }
 
     /// This node has stopped leading. The keys that are watched here will be written elsewhere.
@@ -90,11 +100,12 @@ impl Transactions {
 
     /// Whether the client may watch keys here, so that its transaction must not be forwarded.
     pub fn may_watch(&self, client: u64) -> bool {
-        client <= self.may_watch.get()
+        client <= self.may_watch.get() || self.watchers.borrow().contains(&client)
     }
 
     /// The client is gone.
     pub fn forget(&self, client: u64) {
+        self.unwatches(client);
         self.refused.borrow_mut().remove(&client);
         self.closing.borrow_mut().remove(&client);
     }
