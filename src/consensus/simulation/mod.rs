@@ -1,7 +1,12 @@
-//! Many cores on a simulated network with simulated disks, driven by one seed, and judged after every step.
+//! Many cores on a simulated network with simulated disks, driven by one seed and checked after every step.
 //!
-//! `world.rs` moves messages, disks and time, `faults.rs` disturbs them; `judge.rs` knows what must hold between nodes; the tests here choose
-//! the faults.
+//! This simulation does two things that the simulator of whole nodes in `tests/sim/` does not. It switches leases on
+//! and off in a running cluster. And it compares each vote and acknowledgement with the sender's disk as it leaves, so
+//! it needs no crash at the right moment to find one that was sent too early. It also finds election timers that
+//! ignore a promise to a leader, which the unit tests and the stories miss: see the mutants `*-timer-ignores-the-lease`.
+//!
+//! `world.rs` moves messages, disks and time, `faults.rs` disturbs them, and `judge.rs` checks the properties between
+//! nodes. The tests in this file choose the faults.
 
 mod clock;
 mod disk;
