@@ -74,22 +74,10 @@ fn remove(node: &Server, leader: &Server) {
     write(leader, "SET after 1");
 }
 
-/// Errors of the log are not told from others by these servers, which send some by themselves.
-fn skips_errors(server: &Server) -> bool {
-    let skips = server.connect().run("CONFIG GET propagation-error-behavior").text().ends_with("ignore");
-    if skips {
-        eprintln!("not tested: this server goes on after errors of its master");
-    }
-    skips
-}
-
 #[test]
 fn a_node_with_too_few_databases_is_refused_and_if_forced_gets_no_vote() {
     let _serial = serial(LIMIT);
     let leader = first(None, "--databases 32");
-    if skips_errors(&leader) {
-        return;
-    }
     let mut connection = leader.connect();
     assert!(connection.run("SELECT 20").is_ok() && connection.run("SET a 1").is_ok());
     let home = tempfile::tempdir().expect("a temporary directory");
@@ -186,9 +174,6 @@ fn a_snapshot_in_an_unknown_format_is_tried_at_growing_intervals() {
 fn a_replacement_that_cannot_work_leaves_two_of_three_as_they_are() {
     let _serial = serial(LIMIT);
     let leader = first(None, "--databases 32");
-    if skips_errors(&leader) {
-        return;
-    }
     let mut others = [(); 2].map(|()| started(None, "--databases 32"));
     for other in &others {
         assert!(join(other, &leader, "").is_ok());

@@ -6,7 +6,7 @@
 
 use super::ffi::{self, Context};
 use super::main_thread::MainThread;
-use super::server_settings;
+use super::{module_settings, server_settings};
 use crate::consensus::Index;
 use crate::node::bridge::ToNode;
 use std::cell::Cell;
@@ -15,7 +15,7 @@ use std::cell::Cell;
 pub struct FeedErrors {
     /// The server ignores errors, and this module watches their count.
     are_counted: Cell<bool>,
-    /// The error count when the feed began.
+    /// The error count at the last check.
     before: Cell<u64>,
     are_met: Cell<bool>,
 }
@@ -25,14 +25,18 @@ impl FeedErrors {
     pub fn begin(&self, ctx: Context, state: &MainThread) {
         // A learner's first entries predate its own membership.
         let has_vote = state.bridge.status().is_voting();
-        self.are_counted.set(!has_vote && !server_settings::skips_errors(ctx));
+        self.are_counted.set(!has_vote && !module_settings::current().skip_failing_commands);
         self.before.set(count(ctx));
         self.are_met.set(false);
         server_settings::own_errors(ctx);
     }
 
-    pub fn are_counted(&self) -> bool {
+    /// Whether the server must go on after a command of the feed has failed. `raft.skip-failing-commands` is the last resort when no
+    /// node can start.
+    pub fn are_survived(&self, state: &MainThread) -> bool {
         self.are_counted.get()
+            || module_settings::current().skip_failing_commands
+            || state.quirks.may_have_logged_errors()
     }
 
     pub fn are_met(&self) -> bool {
@@ -43,7 +47,9 @@ impl FeedErrors {
     /// loaded.
     pub fn check(&self, ctx: Context, state: &MainThread, through: Index) -> bool {
         if self.are_counted.get() && !self.are_met.get() {
-            if count(ctx) > self.before.get() {
+            // `CONFIG RESETSTAT` lowers the count.
+            let errors = count(ctx);
+            if errors > self.before.replace(errors) {
                 self.are_met.set(true);
                 state.bridge.tell_raft(ToNode::NotExecuted { through });
             } else if state.bridge.status().is_voting() {

@@ -63,6 +63,11 @@ impl Quirks {
         self.deletes_hashes_silently && (is(name, b"hmget") || scripts::is_read_only(name))
     }
 
+    /// Whether a sound log may hold commands that fail: the first release logged the misplaced effects of a script's `MOVE`.
+    pub fn may_have_logged_errors(&self) -> bool {
+        self.misplaces_expiry
+    }
+
     /// To be called in the forked child that computes a digest.
     pub fn prepare_digest(&self) -> Result<(), String> {
         match self.digests_by_clock {

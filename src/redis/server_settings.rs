@@ -3,7 +3,6 @@
 use super::descriptors;
 use super::ffi::{self, Context};
 use super::{crash, main_thread, signals, tls};
-use crate::server::commands::Tree;
 use redis_module::raw;
 use std::ffi::{c_char, c_void, CStr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -85,7 +84,7 @@ pub fn own_errors(ctx: Context) {
 
 /// Enforces one owned setting. Returns the new value if the setting had another.
 fn own<'v>(ctx: Context, name: &str, value: &'v str, reason: &str) -> Option<&'v str> {
-    let skips = || main_thread::get().feed_errors.are_counted() || skips_errors(ctx);
+    let skips = || main_thread::get().feed_errors.are_survived(main_thread::get());
     let value = if name == ERRORS && skips() { "ignore" } else { value };
     // Not every server has every setting, for example one built without TLS.
     let current = ffi::config_get(ctx, name).ok()?;
@@ -98,18 +97,6 @@ fn own<'v>(ctx: Context, name: &str, value: &'v str, reason: &str) -> Option<&'v
     }
     set(ctx, name, value, reason);
     Some(value)
-}
-
-/// Whether the server ignores failing commands in the feed. `raft.skip-failing-commands` requests that, as a last
-/// resort when no node can start. It is also the case on Valkey since 8.1: versions 8.1 to 9.1 replicate a script's
-/// `MOVE` onto an expired key in the wrong database, where it may fail.
-pub fn skips_errors(ctx: Context) -> bool {
-    if ffi::config_get(ctx, "raft.skip-failing-commands").is_ok_and(|value| value == "yes") {
-        return true;
-    }
-    let Ok(info) = ffi::call(ctx, &["INFO", "server"]) else { return false };
-    let Tree::Text(info) = info.tree() else { return false };
-    info.contains("valkey_version:") && !info.contains("valkey_version:8.0.")
 }
 
 /// The longest replication backlog of a leader, in bytes.
