@@ -138,6 +138,8 @@ fn a_leader_shows_what_a_plain_server_shows() {
         let line = lines.find(|line| line.contains("127.0.0.1:")).expect("it waits for one");
         assert!(line.ends_with(expected), "{line} is not {expected}");
     }
+    assert_eq!(client.run("WAITAOF 1 1 0").array(), [Value::Integer(1), Value::Integer(1)]);
+    assert!(matches!(client.run("EVAL return(redis.call('WAIT',0,0)) 0"), Value::Integer(_)));
 }
 
 /// Client-side caches need it: the server tells of each change of a key that the client has read, whoever made it.

@@ -114,7 +114,7 @@ pub fn execute(
         Class::Write | Class::Publish | Class::Blocking { write: true } if state.gate.refuses_writes() => {
             return ffi::reply_error(ctx, NO_MAJORITY_WRITES);
         }
-        Class::Wait => return execute_wait(ctx, state),
+        Class::Wait => return execute_wait(ctx, state, command),
         // The client waited for a leader, and this node was elected.
         Class::Transaction => return state.transactions.begin(ctx, command),
         Class::Blocking { .. } if blocking_words(command) => {
@@ -240,9 +240,18 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
 
 /// Answers `WAIT` with half the voters: when the reply leaves, a majority has the connection's earlier writes on disk.
 /// Calling the server's own `WAIT` would abort the process.
-fn execute_wait(ctx: Context, state: &MainThread) -> c_int {
+fn execute_wait(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
     let voters = state.bridge.status().members.iter().filter(|member| member.voting).count();
-    ffi::reply_integer(ctx, (voters / 2) as i64);
+    let replicas = (voters / 2) as i64;
+    if ffi::bytes(command[0]).eq_ignore_ascii_case(b"waitaof") {
+        let settings = super::module_settings::current();
+        let is_synced = settings.persist && settings.log_fsync;
+        ffi::reply_array(ctx, 2);
+        ffi::reply_integer(ctx, i64::from(is_synced));
+        ffi::reply_integer(ctx, if is_synced { replicas } else { 0 });
+    } else {
+        ffi::reply_integer(ctx, replicas);
+    }
     state.gate.hold(ffi::client_id(ctx), Access::Reads);
     ffi::OK
 }

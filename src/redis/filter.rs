@@ -62,9 +62,12 @@ const DEBUG_ALLOWED: &[&[u8]] = &[
     b"quicklist",
     b"quicklist-packed-threshold",
     b"replybuffer",
+    b"script",
+    b"sdslen",
     b"set-active-expire",
     b"sleep",
     b"stringmatch-len",
+    b"stringmatch-test",
     b"structsize",
     b"ziplist",
 ];
@@ -217,6 +220,8 @@ fn runs_as_it_is(state: &MainThread, command: Filtered, known: Known, queues: Op
             state.quirks.may_delete(name) && state.has_field_expiry.get()
         }
         Class::Write | Class::Blocking { write: true } => true,
+        // The server answers a script's `WAIT` at once, and would refuse it `RAFT`.
+        Class::Wait => return sender::client(command).is_none() && state.runs_script(),
         _ => return false,
     };
     if scripts::hides_writes(word) {
