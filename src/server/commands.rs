@@ -61,7 +61,7 @@ pub enum TableError {
     Missing { name: &'static str },
 }
 
-/// Longest name of a command that is looked up; longer ones are unknown.
+/// The longest name that is looked up by its hash. Only a module can bring a longer one.
 const MAX_NAME_BYTES: usize = 64;
 
 /// Commands that the module itself calls or sends to its server: without them it cannot work.
@@ -98,9 +98,18 @@ impl Known {
 
 /// Whether a command may give hash fields a time to live, or restore a hash with such fields.
 pub fn lets_fields_expire(name: &[u8]) -> bool {
-    [&b"hexpire"[..], b"hpexpire", b"hexpireat", b"hpexpireat", b"hsetex", b"hgetex", b"restore"]
-        .iter()
-        .any(|known| name.eq_ignore_ascii_case(known))
+    [
+        &b"hexpire"[..],
+        b"hpexpire",
+        b"hexpireat",
+        b"hpexpireat",
+        b"hsetex",
+        b"hgetex",
+        b"restore",
+        b"restore-asking",
+    ]
+    .iter()
+    .any(|known| name.eq_ignore_ascii_case(known))
 }
 
 /// Whether the command needs the filter's slow path: commands that run or load scripts, let fields expire, or are
@@ -311,7 +320,9 @@ fn words_of(argument: &Tree) -> usize {
 
 fn lookup<'a>(names: &'a Names, name: &[u8]) -> Option<&'a Entry> {
     let mut buffer = [0u8; MAX_NAME_BYTES];
-    let lower = buffer.get_mut(..name.len())?;
+    let Some(lower) = buffer.get_mut(..name.len()) else {
+        return names.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, entry)| entry);
+    };
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
     names.get(&*lower)
@@ -563,6 +574,16 @@ mod tests {
         assert_eq!(classify(&table, "object encoding k"), Class::Read);
         assert_eq!(classify(&table, "replicaof no one"), Class::Replication);
         assert_eq!(classify(&table, "get"), Class::Unknown);
+    }
+
+    #[test]
+    fn a_command_with_a_long_name_is_known() {
+        let name = "module.".repeat(MAX_NAME_BYTES);
+        let flags = Tree::Array(vec![Tree::Text("write".into())]);
+        let command = Tree::Array(vec![Tree::Text(name.clone()), Tree::Integer(1), flags]);
+        let (mut table, (_, entry)) = (table(), parse_entry(&command, &[]).expect("an entry"));
+        table.entries.insert(name.as_bytes().into(), entry);
+        assert_eq!(table.classify(name.to_uppercase().as_bytes(), None, 1), Class::Write);
     }
 
     #[test]
