@@ -10,6 +10,7 @@ use crate::server::commands::Tree;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// Runs `ACL SAVE` or `CONFIG REWRITE` and cleans the file. The caller has checked the user's rights.
@@ -139,7 +140,8 @@ fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
 }
 
 fn write(path: &Path, text: &[u8], permissions: fs::Permissions) -> io::Result<()> {
-    let mut file = File::create(path)?;
+    // The text may hold passwords, so nobody else may open the file before it has its permissions.
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.set_permissions(permissions)?;
     file.write_all(text)?;
     file.sync_all()
