@@ -491,7 +491,7 @@ fn look_for_others(ctx: Context) {
         let Tree::Array(fields) = module else { return false };
         let name =
             fields.chunks(2).find(|pair| pair[0] == Tree::Text("name".into())).and_then(|pair| pair.get(1));
-        matches!(name, Some(Tree::Text(name)) if HARMLESS_MODULES.contains(&name.as_str()))
+        matches!(name, Some(Tree::Text(name)) if HARMLESS_MODULES.contains(&name.as_str()) || name.starts_with("raft-again"))
     };
     let modules = ffi::call(ctx, &["MODULE", "LIST"]).map(|modules| modules.tree());
     let are_harmless = matches!(modules, Ok(Tree::Array(modules)) if modules.iter().all(is_harmless));
