@@ -42,6 +42,8 @@ static TABLE: LazyLock<CommandTable> =
 pub fn check(data: &[u8]) {
     let words: Vec<&[u8]> = data.split(|byte| *byte == b'\n').collect();
     LazyLock::force(&TABLE);
+    // Two sessions, whose replies may be much longer than their commands.
+    within(12 * MAX_BUFFER_BYTES + 64 * data.len(), || sentinel_port(&follower(), &words));
     within((64 << 10) + 64 * data.len(), || {
         classes(&words);
         streams(&words);
@@ -133,20 +135,23 @@ fn hidden_writes(words: &[&[u8]]) {
     assert!(!debugs || TABLE.classify(words[0], words.get(1).copied(), words.len()) == Class::Local);
 }
 
-/// `CLUSTER <words ..>`, asked of nodes that know a leader, know none, and belong to no cluster.
-fn views(words: &[&[u8]]) {
+fn follower() -> Status {
     let member =
         |id, addr: &str| MemberStatus { id, addr: addr.to_owned(), voting: true, ..Default::default() };
-    let mut status = Status {
+    Status {
         state: State::Up,
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
         node_id: 2,
         leader_id: Some(1),
         members: vec![member(1, "[::1]:5001"), member(2, "localhost:5002")],
         ..Status::default()
-    };
+    }
+}
+
+/// `CLUSTER <words ..>`, asked of nodes that know a leader, know none, and belong to no cluster.
+fn views(words: &[&[u8]]) {
+    let mut status = follower();
     let ask = |status: &Status| cluster_views::answer(status, words, false);
-    sentinel_port(&status, words);
     let led = ask(&status);
     assert_ne!(led, Answer::Wait, "a leader is known");
     status.leader_id = None;
