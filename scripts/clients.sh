@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Runs published client libraries and frameworks against a cluster while its leader changes, and prints what they saw.
+#   scripts/clients.sh                 everything; packages are installed into target/clients/
+#   scripts/clients.sh --short         redis-py, ioredis and node-redis, as in CI
+#   scripts/clients.sh --help          how to choose programs, setups and scenarios
+# REDISRAFT_SO names a module that is built already, REDIS_SERVER another server.
+set -euo pipefail
+. "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
+
+install() {
+    if [ "$#" -eq 0 ]; then return; fi
+    echo "installing $*"
+    as_root apt-get update -qq
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+}
+
+export PYTHONDONTWRITEBYTECODE=1
+python3 -m pip --version >/dev/null 2>&1 || install python3 python3-pip
+case " $* " in *" --help "* | *" -h "*) exec python3 tests/clients/run.py --help ;; esac
+missing="$(python3 tests/clients/run.py --missing-packages "$@")"
+# shellcheck disable=SC2086 # a list of words
+install $missing
+
+if [ -z "${REDISRAFT_SO:-}" ]; then
+    # The module that the tests use, so that it is not built a second time.
+    cargo test --quiet --workspace --no-run --test tidy
+    REDISRAFT_SO="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so"
+fi
+REDISRAFT_SO="$(realpath "$REDISRAFT_SO")" exec python3 tests/clients/run.py "$@"

@@ -1,0 +1,57 @@
+"""The client libraries, with their versions. A mode that ends in `-multi` sends nothing but transactions."""
+
+from program import TARGET, Program
+
+
+def modes(cluster_multi=True, data_port=True):
+    """`data_port`: the library accepts a data port as a Sentinel."""
+    cluster = ["cluster", "cluster-multi"] if cluster_multi else ["cluster"]
+    return {
+        "default": cluster,
+        "data-port": ["cluster", "sentinel"] if data_port else ["cluster"],
+        "sentinel": ["cluster", "sentinel", "sentinel-multi"],
+        "proxy": ["cluster", "sentinel", "plain", "plain-multi"],
+    }
+
+
+REDIS_PY = ["python3", "redis_py.py", "redis"]
+IOREDIS = ["node", "ioredis.js"]
+NODE_REDIS = ["node", "node_redis.js"]
+RUST = TARGET / "rust" / "debug" / "clients"
+CARGO = ["cargo", "build", "--quiet", "--locked", "--manifest-path=rust/Cargo.toml", f"--target-dir={TARGET}/rust"]
+NO_CLUSTER_MULTI = modes(cluster_multi=False)
+
+# The library reports a closed connection: that of a node that stops, and that of a leader with Sentinel clients.
+NO_RESEND = ["*/restart/errors", "sentinel/*/transfers/errors", "data-port/*/transfers/errors"]
+# It does so for a transaction only.
+NO_MULTI_RESEND = ["*-multi/restart/errors"]
+SENTINEL_ERRORS = ["*/sentinel*/restart/errors", "sentinel/sentinel*/errors"]
+MULTI_NOT_REDIRECTED = ["default/cluster-multi/*/errors"]
+# A second command fails while the library drops the dead node.
+SLOW_TO_DROP = ["*/cluster*/kill/errors", "*/cluster*/cable/errors"]
+# At an event node-redis drops its connection to the former master, and resends the command that is being forwarded.
+OF_NODE_REDIS = NO_RESEND + ["proxy/sentinel/*/doubled"]
+
+PROGRAMS = [
+    Program("redis-py-8", REDIS_PY, modes(), pip=["redis==8.2.1"], short=True, known=SENTINEL_ERRORS),
+    Program("redis-py-5", REDIS_PY, NO_CLUSTER_MULTI, pip=["redis==5.3.1"]),
+    Program("redis-py-4", ["/usr/bin/python3", *REDIS_PY[1:]], NO_CLUSTER_MULTI, apt=["python3-redis"], known=NO_RESEND),
+    Program("valkey-py", ["python3", "redis_py.py", "valkey"], NO_CLUSTER_MULTI, pip=["valkey==6.2.0"]),
+    Program("ioredis-6", IOREDIS, modes(), npm=["ioredis@6.2.0"], least_node_version=20, known=NO_MULTI_RESEND),
+    Program("ioredis-5", IOREDIS, modes(), npm=["ioredis@5.11.1"], short=True, known=NO_MULTI_RESEND),
+    Program("node-redis-6", NODE_REDIS, modes(), npm=["redis@6.4.0"], least_node_version=20, known=OF_NODE_REDIS + SLOW_TO_DROP),
+    Program("node-redis-5", NODE_REDIS, modes(), npm=["redis@5.12.5"], short=True, known=OF_NODE_REDIS + MULTI_NOT_REDIRECTED),
+    Program("redis-rs", [RUST], modes(data_port=False), build=CARGO, known=SENTINEL_ERRORS),
+    Program("fred", [RUST], modes(), build=CARGO, known=["*-multi/cable/stuck"]),
+    Program("phpredis", ["php", "phpredis.php"], modes(), apt=["php-cli", "php-redis"], known=NO_RESEND + MULTI_NOT_REDIRECTED),
+    Program("ruby-redis", ["ruby", "ruby_redis.rb"], modes(), apt=["ruby", "ruby-redis"], known=["*/restart/errors"]),
+]
+
+# Faults that no library can avoid.
+EXPECTED = [
+    # The one node that a plain client knows is down for a moment.
+    "proxy/plain*/restart/errors",
+    # By default a connection gets one -MOVED before it is closed.
+    "data-port/sentinel/transfers/errors",
+    "data-port/sentinel/restart/errors",
+]

@@ -1,0 +1,163 @@
+"""Three servers with the module: on loopback, or each in a network namespace with a cable that can be pulled."""
+
+import os
+import random
+import socket
+import subprocess
+import sys
+import time
+
+PATIENCE_S = 60
+PEER_PORT_DISTANCE = 10000
+INSIDE = "REDISRAFT_PRIVATE_NETWORK"
+# The switch has a hardware address of its own, which would otherwise change when a cable is pulled.
+MAKE_NETWORK = """set -e
+mount -t tmpfs tmpfs /run
+ip link set lo up
+ip link add switch address 02:00:00:00:00:fe type bridge
+ip address add 10.99.0.254/24 dev switch
+ip link set switch up
+for n in 1 2 3; do
+    ip netns add m$n
+    ip link add cable$n type veth peer name eth0 netns m$n
+    ip link set cable$n master switch up
+    nsenter --net=/run/netns/m$n sh -c "ip link set lo up && ip address add 10.99.0.$n/24 dev eth0 && ip link set eth0 up"
+done
+exec "$@"
+"""
+
+
+def enter_private_network():
+    """Runs this program again in namespaces of its own. Returns True there, and False if the system makes none."""
+    if INSIDE in os.environ:
+        return True
+    unshare = ["unshare", "--map-root-user", "--net", "--mount", "sh", "-c", MAKE_NETWORK, "sh"]
+    if subprocess.run([*unshare, "true"], capture_output=True).returncode == 0:
+        sys.stdout.flush()
+        os.execvpe("unshare", [*unshare, sys.executable, *sys.argv], {**os.environ, INSIDE: "1"})
+    return False
+
+
+def holds_within(seconds, condition):
+    deadline = time.monotonic() + seconds
+    while not (result := condition()) and time.monotonic() < deadline:
+        time.sleep(0.05)
+    return result
+
+
+def wait_for(what, condition):
+    if result := holds_within(PATIENCE_S, condition):
+        return result
+    raise TimeoutError(f"waited {PATIENCE_S} s for {what}")
+
+
+class Refused(Exception):
+    """An error reply."""
+
+
+def read_reply(stream):
+    line = stream.readline().decode()
+    if not line:
+        raise ConnectionError("the server has closed the connection")
+    kind, rest = line[0], line[1:-2]
+    if kind == "-":
+        raise Refused(rest)
+    if kind == "*":
+        return [read_reply(stream) for _ in range(int(rest))]
+    return stream.read(int(rest) + 2)[:-2].decode() if kind == "$" else rest
+
+
+def is_free(port):
+    try:
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError:
+        return False
+    return True
+
+
+def free_ports(count):
+    """The first of `count` free ports whose peer ports are free too. All lie below the ports of outgoing connections."""
+    while True:
+        first = random.randrange(7000, 9900)
+        if all(is_free(port) and is_free(port + PEER_PORT_DISTANCE) for port in range(first, first + count)):
+            return first
+
+
+class Node:
+    def __init__(self, number, port, directory, settings):
+        self.number, self.port, self.sentinel_port = number, port, port + 1
+        self.host = f"10.99.0.{number}" if INSIDE in os.environ else "127.0.0.1"
+        self.process = None
+        directory.mkdir()
+        self.command = [
+            *(["nsenter", f"--net=/run/netns/m{number}"] if INSIDE in os.environ else []),
+            os.environ.get("REDIS_SERVER", "redis-server"),
+            *["--bind", self.host, "--port", str(port), "--protected-mode", "no", "--save", ""],
+            *["--dir", directory, "--logfile", "server.log", "--loadmodule", os.environ["REDISRAFT_SO"]],
+            *[f"id={number}", f"addr={self.host}:{port}", "log-segment-size=4mb"],
+            *[setting.format(sentinel_port=self.sentinel_port) for setting in settings],
+        ]
+
+    def start(self):
+        self.process = subprocess.Popen(self.command)
+        wait_for(f"node {self.number} to answer", self.info)
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def shut_down(self):
+        self.process.terminate()
+        assert self.process.wait(PATIENCE_S) == 0, f"node {self.number} has not ended cleanly"
+
+    def set_cable(self, state):
+        subprocess.check_call(["ip", "link", "set", f"cable{self.number}", state])
+
+    def call(self, line):
+        with socket.create_connection((self.host, self.port), timeout=PATIENCE_S) as connection:
+            connection.sendall(line.encode() + b"\r\n")
+            return read_reply(connection.makefile("rb"))
+
+    def info(self):
+        """The fields of INFO raft, or none if the node does not answer."""
+        try:
+            return dict(line.split(":", 1) for line in self.call("INFO raft").splitlines() if ":" in line)
+        except OSError:
+            return {}
+
+
+class Cluster:
+    def __init__(self, directory, settings):
+        port = free_ports(6)
+        self.nodes = [Node(at + 1, port + 2 * at, directory / f"node{at + 1}", settings) for at in range(3)]
+
+    def form(self):
+        first = self.nodes[0]
+        for node in self.nodes:
+            node.start()
+            node.call("RAFT.CLUSTER INIT" if node is first else f"RAFT.CLUSTER JOIN {first.host}:{first.port}")
+        self.leader()
+
+    def leader(self):
+        """Waits until all nodes serve, vote, reach each other and agree on a leader."""
+
+        def is_ready(info):
+            is_up = info.get("raft_state") == "up" and info["raft_num_voting_nodes"] == "3"
+            return is_up and not any("disconnected" in value or "failed=yes" in value for value in info.values())
+
+        def agreed():
+            named = {info["raft_leader_id"] if is_ready(info) else None for info in map(Node.info, self.nodes)}
+            return next((node for node in self.nodes if named == {str(node.number)}), None)
+
+        return wait_for("a leader of all nodes", agreed)
+
+    def hand_over(self):
+        """Makes the next node the leader."""
+        leader = self.leader()
+        leader.call(f"RAFT.TRANSFER_LEADER {leader.number % 3 + 1}")
+        self.leader()
+
+    def stop(self):
+        for node in self.nodes:
+            node.kill()

@@ -1,0 +1,29 @@
+// The loop of the Node.js libraries; tests/clients/program.py describes it.
+const { setTimeout: sleep } = require('node:timers/promises');
+
+const addresses = (list) => list.split(',').map((one) => one.split(':')).map(([host, port]) => ({ host, port: +port }));
+
+exports.nodes = () => addresses(process.env.NODES);
+exports.sentinels = () => addresses(process.env.SENTINELS);
+exports.timeout = +process.env.TIMEOUT_MS;
+
+// `connect(kind)` makes a client, and `push(client, key, value, inTransaction)` is one operation. With `discard(client)`,
+// a cluster client is replaced after each error.
+exports.run = (connect, push, discard) => process.argv.slice(2).forEach(async (row) => {
+  const kind = row.split('/')[1].replace('-multi', '');
+  let client;
+  for (let number = 1; ; number++) {
+    try {
+      client ??= await connect(kind);
+      await push(client, `{${row}}`, `${number}`, row.endsWith('-multi'));
+      console.log(`ok ${row} ${number}`);
+    } catch (error) {
+      console.log(`error ${row} ${error}`);
+      if (client && discard && kind === 'cluster') {
+        discard(client).catch(console.error);
+        client = undefined;
+      }
+    }
+    await sleep(+process.env.PERIOD_MS);
+  }
+});

@@ -1,0 +1,33 @@
+require 'redis'
+
+def addresses(variable)
+  ENV[variable].split(',').map { |address| address.split(':') }.map { |host, port| { host: host, port: port.to_i } }
+end
+
+def connect(mode)
+  timeout = ENV['TIMEOUT_MS'].to_f / 1000
+  case mode
+  when /^cluster/ then Redis.new(cluster: addresses('NODES'), timeout: timeout)
+  when /^sentinel/ then Redis.new(url: 'redis://mymaster', sentinels: addresses('SENTINELS'), timeout: timeout)
+  else Redis.new(**addresses('NODES').first, timeout: timeout)
+  end
+end
+
+def work(row)
+  client = connect(row.split('/').last)
+  key = "{#{row}}"
+  1.step do |number|
+    if row.end_with?('-multi')
+      client.multi { |transaction| [transaction.rpush(key, number), transaction.llen(key)] }
+    else
+      client.rpush(key, number)
+    end
+    $stdout.syswrite("ok #{row} #{number}\n")
+  rescue StandardError => e
+    $stdout.syswrite("error #{row} #{e.class}: #{e}\n")
+  ensure
+    sleep(ENV['PERIOD_MS'].to_f / 1000)
+  end
+end
+
+ARGV.map { |row| Thread.new { work(row) } }.each(&:join)
