@@ -14,12 +14,13 @@ import sys
 from collections import Counter
 from fnmatch import fnmatch
 
+import frameworks
 import libraries
 from load import Load
 from nodes import INSIDE, PATIENCE_S, Cluster, enter_private_network
 from program import TARGET
 
-PROGRAMS = libraries.PROGRAMS
+PROGRAMS = libraries.PROGRAMS + frameworks.PROGRAMS
 SENTINEL_PORT = "sentinel-port={sentinel_port}"
 # The module's settings. `default` has no Sentinel clients, and in `data-port` they ask the data ports.
 SETUPS = {"default": [], "data-port": [], "sentinel": [SENTINEL_PORT], "proxy": [SENTINEL_PORT, "follower-proxy=yes"]}

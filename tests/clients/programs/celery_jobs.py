@@ -1,0 +1,26 @@
+"""Celery with one node as its broker: a producer, and a worker that is restarted. Each exit of the worker is an error."""
+
+import subprocess
+import sys
+import threading
+
+import job
+import row
+from celery import Celery
+
+app = Celery("celery_jobs", broker=row.URL)
+push = app.task(job.push)
+
+
+def supervise():
+    worker = [sys.executable, "-m", "celery", "-A", "celery_jobs", "worker", "-c", "1", "--without-mingle"]
+    while True:
+        status = subprocess.call(worker, stdout=sys.stderr)
+        print(f"error {sys.argv[-1]} the worker has exited with {status}", flush=True)
+
+
+if __name__ == "__main__":
+    threading.Thread(target=supervise, daemon=True).start()
+    while not app.control.ping():
+        pass
+    row.run(push.delay)

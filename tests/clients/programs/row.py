@@ -1,0 +1,22 @@
+"""The loop of a Python program with one row; tests/clients/program.py describes it."""
+
+import itertools
+import os
+import sys
+import time
+
+NODES = [(host, int(port)) for host, port in (address.split(":") for address in os.environ["NODES"].split(","))]
+URL = "redis://{}:{}".format(*NODES[0])
+TIMEOUTS = dict.fromkeys(["socket_timeout", "socket_connect_timeout"], int(os.environ["TIMEOUT_MS"]) / 1000)
+
+
+def run(push):
+    """`push(key, number)` is one operation."""
+    row = sys.argv[-1]
+    for number in itertools.count(1):
+        try:
+            push(f"{{{row}}}", number)
+            print(f"ok {row} {number}", flush=True)
+        except Exception as error:
+            print(f"error {row} {type(error).__name__}: {error}", flush=True)
+        time.sleep(int(os.environ["PERIOD_MS"]) / 1000)

@@ -1,0 +1,33 @@
+// socket.io with its Redis adapter: one server broadcasts, and a client of another server acknowledges.
+const events = require('node:events');
+const { createServer } = require('node:http');
+const { createAdapter } = require('@socket.io/redis-adapter');
+const { Server } = require('socket.io');
+const { io } = require('socket.io-client');
+const { connect, once } = require('./over_ioredis');
+const { run, timeout } = require('./rows');
+
+async function serve(kind) {
+  const [http, subscriber] = [createServer(), connect(kind)];
+  const server = new Server(http, { adapter: createAdapter(connect(kind), subscriber) });
+  // A subscriber sends nothing by itself, and would not notice a node that falls silent.
+  setInterval(() => subscriber.subscribe('alive').catch(console.error), timeout / 2);
+  await events.once(http.listen(0, '127.0.0.1'), 'listening');
+  return server;
+}
+
+process.on('unhandledRejection', console.error);
+run(
+  async (kind) => {
+    const [sender, receiver, call] = [await serve(kind), await serve(kind), once(connect(kind))];
+    const client = io(`http://127.0.0.1:${receiver.httpServer.address().port}`);
+    const arrivals = new events.EventEmitter();
+    client.on('push', (key, value) => call('RPUSH', key, value).then(() => arrivals.emit(value)));
+    await new Promise((resolve) => client.once('connect', resolve));
+    return { sender, arrivals };
+  },
+  ({ sender, arrivals }, key, value) => {
+    sender.emit('push', key, value);
+    return events.once(arrivals, value, { signal: AbortSignal.timeout(3 * timeout) });
+  },
+);
