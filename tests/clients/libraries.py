@@ -33,7 +33,7 @@ SLOW_TO_DROP = ["*/cluster*/kill/errors", "*/cluster*/cable/errors"]
 OF_NODE_REDIS = NO_RESEND + ["proxy/sentinel/*/doubled"]
 
 PROGRAMS = [
-    Program("redis-py-8", REDIS_PY, modes(), pip=["redis==8.2.1"], short=True, known=SENTINEL_ERRORS),
+    Program("redis-py-8", REDIS_PY, modes(), pip=["redis==8.2.1"], short=True, known=["*/sentinel*/kill/errors", *SENTINEL_ERRORS]),
     Program("redis-py-5", REDIS_PY, NO_CLUSTER_MULTI, pip=["redis==5.3.1"]),
     Program("redis-py-4", ["/usr/bin/python3", *REDIS_PY[1:]], NO_CLUSTER_MULTI, apt=["python3-redis"], known=NO_RESEND),
     Program("valkey-py", ["python3", "redis_py.py", "valkey"], NO_CLUSTER_MULTI, pip=["valkey==6.2.0"]),
@@ -41,7 +41,7 @@ PROGRAMS = [
     Program("ioredis-5", IOREDIS, modes(), npm=["ioredis@5.11.1"], short=True, known=NO_MULTI_RESEND),
     Program("node-redis-6", NODE_REDIS, modes(), npm=["redis@6.4.0"], least_node_version=20, known=OF_NODE_REDIS + SLOW_TO_DROP),
     Program("node-redis-5", NODE_REDIS, modes(), npm=["redis@5.12.5"], short=True, known=OF_NODE_REDIS + MULTI_NOT_REDIRECTED),
-    Program("redis-rs", [RUST], modes(data_port=False), build=CARGO, known=SENTINEL_ERRORS),
+    Program("redis-rs", [RUST], modes(data_port=False), build=CARGO, known=["*/plain*/cable/errors", *SENTINEL_ERRORS]),
     Program("fred", [RUST], modes(), build=CARGO, known=["*-multi/cable/stuck"]),
     Program("phpredis", ["php", "phpredis.php"], modes(), apt=["php-cli", "php-redis"], known=NO_RESEND + MULTI_NOT_REDIRECTED),
     Program("ruby-redis", ["ruby", "ruby_redis.rb"], modes(), apt=["ruby", "ruby-redis"], known=["*/restart/errors"]),

@@ -27,6 +27,9 @@ def connect(mode):
     if mode.startswith("sentinel"):
         # Without the first `retry` a dead Sentinel is asked for seconds, without the second a closed connection is an error.
         sentinel = library.Sentinel(addresses("SENTINELS"), sentinel_kwargs={**TIMEOUTS, "retry": retry(0)}, **TIMEOUTS)
+        if library.__version__.startswith("8."):
+            # This version retries at the address of the former master.
+            return sentinel.master_for("mymaster")
         return sentinel.master_for("mymaster", retry=retry(5), retry_on_error=[library.ConnectionError])
     return library.Redis(*addresses("NODES")[0], **TIMEOUTS)
 
