@@ -34,6 +34,7 @@ export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 # These spend much of their time waiting for servers and disks. They all use the one debug build of the workspace.
 timed_checks() {
     check "tests" cargo test --workspace --no-fail-fast
+    check "client libraries" env REDISRAFT_SO="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so" scripts/clients.sh --short
     check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
 }
 
