@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use log_support::power::{PowerDisk, Random};
 use log_support::sample::*;
 use log_support::*;
 use redisraft::log::disk::{Disk, DiskFile, FileHandle, Guard, Mode, SystemDisk};
@@ -721,5 +722,28 @@ fn a_purge_takes_the_holes_with_it_also_those_of_the_segment_that_is_written() {
         harness =
             Harness::open(directory.path()).expect("what the log does not count any more may be damaged");
         assert!(harness.log.holes().is_empty());
+    }
+}
+
+/// A node votes again when its last hole is filled, so the repair must be durable by then.
+#[test]
+fn a_filled_hole_survives_a_loss_of_power() {
+    let (directory, disk) = (fast_directory(), Arc::new(PowerDisk::default()));
+    let mut harness = Harness::create_on(disk.clone(), directory.path()).expect("create");
+    for _ in 0..8 {
+        harness.append(1, 3, 300).expect("append");
+    }
+    let all = contents(&harness.log);
+    drop(harness);
+    let segment = disk.open(&directory.path().join("0000000001.log"), Mode::Write).expect("open");
+    segment.write_durable_at(b"damage", offset_of(4) + 50).expect("write");
+    let mut harness = Harness::open_on(disk.clone(), directory.path()).expect("open");
+    assert!(matches!(harness.log.read(4), Err(LogError::Damaged(_))));
+    fill_all(&mut harness, &all);
+    let mut random = Random(0x9e37_79b9);
+    for _ in 0..16 {
+        let image = fast_directory();
+        disk.lose_power(&mut random, image.path());
+        assert_eq!(contents(&Harness::open(image.path()).expect("open").log), all);
     }
 }

@@ -577,6 +577,8 @@ mod tests {
         assert_eq!(gate.release(2, 0), [1, 2]);
         gate.begin_turn();
         gate.wrote();
+        assert_eq!(gate.end_turn(0, None, LEASED), Closed::default(), "a turn without clients has no batch");
+        gate.begin_turn();
         assert!(read(&mut gate, 1, 7));
         assert!(gate.end_turn(0, None, LEASED).mark.is_some(), "G3: a key may have expired before it");
     }
