@@ -114,8 +114,16 @@ impl Session {
 
 /// Errors that say: certainly not executed, not here or not now.
 pub fn is_refusal(reply: &Value) -> bool {
-    const REFUSALS: [&str; 7] =
-        ["MOVED ", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "NOCLUSTER", "BUSY ", "EXECABORT"];
+    const REFUSALS: [&str; 8] = [
+        "MOVED ",
+        "CLUSTERDOWN",
+        "LOADING",
+        "MASTERDOWN",
+        "NOCLUSTER",
+        "BUSY ",
+        "EXECABORT",
+        "MISCONF No majority",
+    ];
     REFUSALS.iter().any(|prefix| reply.is_error(prefix))
 }
 
