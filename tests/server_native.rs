@@ -11,7 +11,7 @@ use cluster::{encode, is_native, millis, parse_info, seconds, serial, slow_scrip
 use cluster::{Cluster, Connection, Fault, Options, Value};
 
 const SLOW_SCRIPT: &str =
-    "local n = 0 for i = 1, 30000000 do n = n + 1 end return redis.call('INCR', 'slow')";
+    "local n = 0 for i = 1, 10000000 do n = n + 1 end return redis.call('INCR', 'slow')";
 
 /// Each writes, or reads what was written, in another way. Behind it: its last reply. The slow ones come last, as the server tells
 /// others meanwhile that it is busy.
