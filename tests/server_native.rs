@@ -29,7 +29,7 @@ const FORMS: [(&[&[&str]], &str); 9] = [
 
 /// A cluster whose leader stays while it does not hear the others.
 fn patient_cluster() -> Cluster {
-    let module_arguments = vec!["election-timeout=20000".to_owned()];
+    let module_arguments = ["election-timeout=20000", "main-stall-limit=0"].map(str::to_owned).to_vec();
     Cluster::start_with(&Options { proxied: true, module_arguments, ..Options::default() })
 }
 
