@@ -367,9 +367,14 @@ fn count_while(cluster: &mut Cluster, leader: usize, disturb: impl FnOnce(&mut C
     disturb(cluster);
     // Longer than a former leader is listened to.
     sleep(millis(2000));
+    let mut client = cluster.client();
+    wait_for("each client to have counted for a while", seconds(60), || {
+        (0..6).all(|number| {
+            client.repeat(&["GET", &format!("count:{number}")]).text().parse().unwrap_or(0) > 40
+        })
+    });
     stop.store(true, Ordering::SeqCst);
     let counts: Vec<_> = threads.into_iter().map(|thread| thread.join().expect("no error")).collect();
-    let mut client = cluster.client();
     for (number, (answered, answers, closed)) in counts.iter().enumerate() {
         let found: i64 = client.run(&format!("GET count:{number}")).text().parse().unwrap();
         assert!(

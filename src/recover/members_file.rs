@@ -161,7 +161,7 @@ mod tests {
             ("7 a:1 a:2 voter", Some(1), "found 4 words"),
             ("\n7 a:1 a", Some(2), "found a (no port"),
             ("7 a:0 a:2", Some(1), "found a:0"),
-            ("7 a:1 0.0.0.0:2", Some(1), "found 0.0.0.0:2 (it stands for every address"),
+            ("7 a:1 0.0.0.0:2", Some(1), "found 0.0.0.0:2 (this is a wildcard address"),
             ("7 a:1 a:1", Some(1), "two addresses"),
             ("7 a:1 a:2\nnew a:2 a:3", Some(2), "found a:2, which stands above"),
             ("7 a:1 a:2\nnew a:4 a:1", Some(2), "found a:1, which stands above"),
