@@ -13,7 +13,7 @@ mod commands;
 #[path = "../../raftlog-tool/src/keys.rs"]
 mod keys;
 
-use commands::{Effect, Walk};
+use commands::{Effect, EffectWalk};
 
 /// Payload; with a form of 1 a pattern of a length, the pattern, and what is matched.
 pub fn check(data: &[u8]) {
@@ -29,7 +29,7 @@ pub fn check(data: &[u8]) {
 }
 
 fn payload(bytes: &[u8]) {
-    let mut walk = Walk::new(bytes);
+    let mut walk = EffectWalk::new(bytes);
     let mut passed = 0;
     while let Some(effect) = walk.step() {
         assert!(bytes[passed..].starts_with(effect.bytes) && !effect.bytes.is_empty());
@@ -54,7 +54,7 @@ fn command(effect: &Effect) {
     // A command that is written as it was read is read as it was written.
     let mut again = Vec::new();
     encode_command(&mut again, &arguments);
-    let mut walk = Walk::new(&again);
+    let mut walk = EffectWalk::new(&again);
     assert!(walk.step().is_some_and(|effect| effect.arguments().eq(arguments)));
     assert!(walk.rest().is_empty());
 }
