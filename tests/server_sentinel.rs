@@ -203,11 +203,16 @@ fn the_sentinel_port_answers_as_a_stock_sentinel() {
         for commands in [
             questions,
             "ROLE;PING;PING x;CLIENT SETNAME x;AUTH default x;HELLO 4",
-            "UNSUBSCRIBE;SUBSCRIBE a b;PSUBSCRIBE c*;PING;UNSUBSCRIBE a;PUNSUBSCRIBE;UNSUBSCRIBE",
+            "SUBSCRIBE a b;PSUBSCRIBE c*;PING;UNSUBSCRIBE a;PUNSUBSCRIBE;UNSUBSCRIBE",
         ] {
             assert_eq!(dialogue(port, protocol, commands), dialogue(stock.port, protocol, commands));
         }
     }
+    // Not compared, because Valkey 8.0.1 alone answers with an error.
+    assert_eq!(
+        open(port).run("UNSUBSCRIBE").array(),
+        [Value::Bulk(b"unsubscribe".to_vec()), Value::Nil, Value::Integer(0)]
+    );
     let names = |port| -> Vec<Value> {
         open(port).run("SENTINEL MASTER shop").array().iter().step_by(2).cloned().collect()
     };
