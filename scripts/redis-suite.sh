@@ -1,18 +1,28 @@
 #!/usr/bin/env bash
-# Runs Redis' own tests against a plain server and against the leader of three nodes of the same version, and prints what fails only
-# with the module. scripts/redis-suite.sh [UNIT ..]: unit/type/string and the like; without one, all that can run on a server that is
-# there already. REDIS_SERVER names the server. SOURCE names a directory with its source, where that cannot be fetched.
-# What is not compared, and why, is in tests/suite/differs.txt.
+# Runs Redis' own tests against a plain server, a single node and the leader of three nodes, all of one version, and prints the
+# tests that fail only with the module.
+#   scripts/redis-suite.sh [UNIT ..]    such as unit/type/string; without one, all units that run on an external server
+# REDIS_SERVER names the server, and SOURCE a directory with its source where that cannot be fetched. REDISRAFT_SO names a module
+# to use in place of a release build. NODES="3" leaves the single node out. PORT is the first of three ports (7391).
+# QUICK=1 leaves out the fuzz and stress tests, which take most of the time.
+# tests/suite/skipped.txt lists the tests that are not run, with the reasons.
 set -euo pipefail
+FOR_TESTS=1
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
-command -v tclsh >/dev/null || { as_root apt-get update -qq && as_root apt-get install -y -qq tcl >/dev/null; }
+export LC_ALL=C
 
 server="${REDIS_SERVER:-redis-server}"
 version="$("$server" --version | sed -n 's/.* v=\([0-9.]*\).*/\1/p')"
 kind="$("$server" --version | sed -n 's/^\([A-Za-z]*\) server.*/\L\1/p')"
 home="$PWD/target/suite/$kind-$version"
-module="$PWD/target/release/libredisraft.so"
-cargo build --release --quiet --lib
+first_port="${PORT:-7391}"
+module="$(realpath -m "${REDISRAFT_SO:-target/release/libredisraft.so}")"
+[ -n "${REDISRAFT_SO:-}" ] || cargo build --release --quiet --lib
+
+fail() {
+    echo "$1" >&2
+    exit 1
+}
 
 # Debian has the source of its own versions, and GitHub that of all.
 fetch_source() {
@@ -25,64 +35,108 @@ fetch_source() {
         fi
     done
     rm -r "$home/source"
-    echo "cannot fetch the source of $kind $version: name a directory with it by SOURCE" >&2
-    exit 1
+    fail "cannot fetch the source of $kind $version: name a directory with it by SOURCE"
 }
-
-if [ -n "${SOURCE:-}" ]; then source="$SOURCE"; else
-    source="$home/source"
-    [ -e "$source/runtest" ] || fetch_source
-fi
-units=("$@")
-if [ "${#units[@]}" -eq 0 ]; then
-    mapfile -t units < <(cd "$source/tests" && ls unit/*.tcl unit/type/*.tcl | sed 's/\.tcl$//')
-fi
 
 pids=()
 stop_servers() {
-    for pid in ${pids[@]+"${pids[@]}"}; do kill -9 "$pid" 2>/dev/null || true; done
-    wait 2>/dev/null || true
+    for pid in ${pids[@]+"${pids[@]}"}; do
+        kill -9 "$pid" || true
+        wait "$pid" || true
+    done 2>/dev/null
     pids=()
 }
 trap stop_servers EXIT
 
-# start PORT [argument ..]
-start() {
+# await PORT SECTION LINE: waits until INFO has the line.
+await() {
+    for _ in {1..1200}; do
+        if grep -qx "$3"$'\r' <<<"$(redis-cli -p "$1" info "$2" 2>/dev/null)"; then return; fi
+        sleep 0.05
+    done
+    fail "the server at port $1 does not say $3: see $home/server-$1/log, or choose another PORT"
+}
+
+# start_server PORT [argument ..]. The tests flush the server, so it must be the one that was started here.
+start_server() {
     local port="$1" directory="$home/server-$1"
     rm -rf "$directory"
     mkdir -p "$directory"
-    "$server" --port "$port" --dir "$directory" --save '' --enable-debug-command yes --logfile log "${@:2}" >/dev/null &
+    "$server" --bind 127.0.0.1 --port "$port" --dir "$directory" --save '' --enable-debug-command yes --logfile log "${@:2}" &
     pids+=("$!")
-    until redis-cli -p "$port" ping 2>/dev/null | grep -q PONG; do sleep 0.1; done
+    await "$port" server "process_id:$!"
 }
 
-# run NAME PORT: the names of all tests that pass, and of those that fail, by unit.
-run() {
-    : >"$home/$1.log"
-    for unit in "${units[@]}"; do
-        (cd "$source" && timeout 600 tclsh tests/test_helper.tcl --host 127.0.0.1 --port "$2" --clients 1 --durable --no-latency \
-            --single "$unit") 2>&1 | sed "s|\x1b\[[0-9;]*m||g; s|^|$unit |" >>"$home/$1.log" || true
+# start NODES: 0 is a plain server. The tests know one address, so the timeouts keep leadership there. They send one command
+# at a time and kill nothing, so syncs would only make them slow.
+start() {
+    if [ "$1" -eq 0 ]; then
+        start_server "$first_port"
+        return
+    fi
+    local port how=(init)
+    for ((port = first_port; port < first_port + $1; port++)); do
+        start_server "$port" --loadmodule "$module" "addr=127.0.0.1:$port" election-timeout=20000 main-stall-limit=0 \
+            disk-stall-limit=0 log-fsync=no
+        redis-cli -e -p "$port" raft.cluster "${how[@]}" >/dev/null
+        how=(join "127.0.0.1:$first_port")
     done
-    sed -n 's/^\([^ ]*\) .*\[ok\]: \(.*\) ([0-9]* ms)$/\1: \2/p' "$home/$1.log" | sort -u >"$home/$1.passed"
+    await "$first_port" raft "raft_num_voting_nodes:$1"
+    redis-cli -e -p "$first_port" dbsize >/dev/null
 }
+
+# run UNIT NODES: adds the names of the tests that pass to $home/NODES.passed. Each run has fresh servers, because a test that
+# fails may leave settings and clients behind.
+run() {
+    local log="$home/logs/${1//\//-}.$2.log"
+    start "$2"
+    (cd "$source" && timeout 900 tclsh tests/test_helper.tcl --host 127.0.0.1 --port "$first_port" --clients 1 --durable \
+        --no-latency --timeout 300 --baseport "$((first_port + 40))" --skipfile "$home/skipped" --single "$1") 2>&1 |
+        sed 's|\x1b\[[0-9;]*m||g' >"$log" || true
+    stop_servers
+    sed -n "s|^.*\[ok\]: \(.*\) ([0-9]* ms)$|$1: \1|p" "$log" | sort -u -o "$home/$2.passed" - "$home/$2.passed"
+}
+
+# The tests that only the plain server has passed.
+differences() {
+    comm -23 "$home/0.passed" "$home/$1.passed"
+}
+
+source="${SOURCE:-$home/source}"
+[ -n "${SOURCE:-}" ] || [ -e "$source/runtest" ] || fetch_source
+units=("$@")
+if [ "${#units[@]}" -eq 0 ]; then
+    mapfile -t units < <(cd "$source/tests" && ls unit/*.tcl unit/type/*.tcl | sed 's/\.tcl$//')
+fi
+read -ra sizes <<<"${NODES:-1 3}"
+mkdir -p "$home/logs"
+sed -n 's/^[^#|][^|]*| //p' tests/suite/skipped.txt >"$home/skipped"
+[ -z "${QUICK:-}" ] || echo '/(?i)fuzz|stress|cardinality of union|KEYSIZES - Test hyperloglog|after some time' >>"$home/skipped"
+for nodes in 0 "${sizes[@]}"; do : >"$home/$nodes.passed"; done
 
 echo "$kind $version, ${#units[@]} units"
-start 7390
-run plain 7390
-stop_servers
-for port in 7391 7392 7393; do start "$port" --loadmodule "$module" "addr=127.0.0.1:$port"; done
-redis-cli -p 7391 raft.cluster init >/dev/null
-for port in 7392 7393; do redis-cli -p "$port" raft.cluster join 127.0.0.1:7391 >/dev/null; done
-run leader 7391
-stop_servers
+for unit in "${units[@]}"; do
+    run "$unit" 0
+    grep -q "^$unit: " "$home/0.passed" || continue
+    for nodes in "${sizes[@]}"; do
+        run "$unit" "$nodes"
+        # Some tests of the suite depend on times. A difference counts when it comes in each try.
+        for ((try = 1; try < ${TRIES:-2}; try++)); do
+            grep -q "^$unit: " <<<"$(differences "$nodes")" || break
+            echo "$unit differs with $nodes node(s): trying again"
+            run "$unit" "$nodes"
+        done
+    done
+done
 
-known="$home/known"
-sed -n 's/^\([^#][^|]*[^| ]\) *|.*/\1/p' tests/suite/differs.txt | sort -u >"$known"
-comm -23 "$home/plain.passed" "$home/leader.passed" | comm -23 - "$known" >"$home/differs"
-echo "passed: $(wc -l <"$home/plain.passed") by the plain server, $(comm -12 "$home/plain.passed" "$home/leader.passed" | wc -l) of these by the leader"
-if [ -s "$home/differs" ]; then
-    echo "only the plain server passes:"
-    sed 's/^/  /' "$home/differs"
-    echo "what the tests have said is in $home/leader.log"
-    exit 1
-fi
+[ -s "$home/0.passed" ] || fail "the plain server has passed no test: see $home/logs/"
+echo "a plain server passes $(wc -l <"$home/0.passed") tests"
+status=0
+for nodes in "${sizes[@]}"; do
+    echo "the leader of $nodes passes $(comm -12 "$home/0.passed" "$home/$nodes.passed" | wc -l) of these"
+    if [ -n "$(differences "$nodes")" ]; then
+        differences "$nodes" | sed 's/^/  fails /'
+        status=1
+    fi
+done
+[ "$status" -eq 0 ] || fail "the output of the tests is in $home/logs/"

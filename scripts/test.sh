@@ -33,9 +33,15 @@ export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 
 # These spend much of their time waiting for servers and disks. They all use the one debug build of the workspace.
 timed_checks() {
+    local module="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so" newer="$PWD/target/servers/redis-8.0/redis-server"
     check "tests" cargo test --workspace --no-fail-fast
-    check "client libraries" env REDISRAFT_SO="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so" scripts/clients.sh --short
+    check "client libraries" env REDISRAFT_SO="$module" scripts/clients.sh --short
     check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
+    # Debian 12 has Redis 7.0, on which no command runs natively.
+    check "a newer server" scripts/servers.sh redis-8.0
+    check "native commands" env REDIS_SERVER="$newer" cargo test --workspace --test server_native --test server_gate
+    check "tests of Redis itself" env REDIS_SERVER="$newer" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 scripts/redis-suite.sh \
+        unit/{bitfield,functions,introspection-2,keyspace,multi,pubsub,tracking,type/incr}
 }
 
 # These only compute and depend on no clock, so they use the processor time that the timed checks leave.
