@@ -364,6 +364,8 @@ impl Server {
     pub fn pause(&mut self) {
         self.signal(Signal::SIGSTOP);
         self.paused = true;
+        // The other threads go on until the main thread is scheduled and takes the signal.
+        wait_for("the server to stop", PATIENCE, || self.process_state() != Some('R'));
     }
 
     /// SIGCONT after [`pause`](Self::pause); nothing if the process has ended meanwhile.
@@ -381,9 +383,13 @@ impl Server {
 
     /// Whether the process is stopped, by whomever.
     fn stands_still(&self) -> bool {
-        let Some(pid) = self.pid() else { return false };
-        let line = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        line.rsplit(") ").next().is_some_and(|state| state.starts_with('T'))
+        self.process_state() == Some('T')
+    }
+
+    /// The state of the main thread, as `ps` shows it.
+    fn process_state(&self) -> Option<char> {
+        let line = fs::read_to_string(format!("/proc/{}/stat", self.pid()?)).ok()?;
+        line.rsplit(") ").next()?.chars().next()
     }
 
     /// No file of the process may grow beyond this many bytes from now on; `None`: all may again.
