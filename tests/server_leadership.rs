@@ -241,6 +241,7 @@ fn clients_of_a_sealed_leader_wait_and_go_on() {
     assert!(queueing.run("MULTI").is_ok());
     assert_eq!(queueing.run("INCR sealed").text(), "QUEUED");
     cluster.wait_converged();
+    let is_native = cluster::is_native(blocked);
     // Its time is over while nothing is executed.
     blocked.send(&["BLPOP", "nothing", "3"]).expect("the socket takes it");
     cluster.server(follower).pause();
@@ -255,7 +256,13 @@ fn clients_of_a_sealed_leader_wait_and_go_on() {
     let sent = Instant::now();
     let timed_out = blocked.receive().expect("an answer to BLPOP");
     let own = format!("127.0.0.1:{}", cluster.port(leader));
-    assert!(timed_out.is_error("MOVED ") && timed_out.text().ends_with(&own), "ask here again: {timed_out}");
+    match is_native {
+        true => assert_eq!(timed_out, Value::Nil),
+        false => assert!(
+            timed_out.is_error("MOVED ") && timed_out.text().ends_with(&own),
+            "ask here again: {timed_out}"
+        ),
+    }
     assert_eq!(writing.receive().expect("an answer to INCR").integer(), 1);
     assert!(sent.elapsed() > millis(300), "the gate was not sealed");
     let reply = asking.receive().expect("an answer to the transfer");
