@@ -116,7 +116,7 @@ impl roles::Host for Host<'_> {
         close_transactions(ctx);
         state.transactions.end_leading(ctx);
         state.blocked.redirect_all(ctx);
-        state.natively_blocked.refuse_all(|_, slot| super::data::not_leader(state, slot));
+        state.natively_blocked.refuse_all(|slot| super::data::not_leader(state, slot));
         state.foreign.cut_all(ctx);
     }
 

@@ -102,10 +102,10 @@ impl NativelyBlocked {
         }
     }
 
-    /// Ends each wait with the error that `refusal` gives for a client and a slot.
-    pub fn refuse_all(&self, refusal: impl Fn(u64, u16) -> String) {
+    /// Ends each wait with the error that `refusal` gives for its slot.
+    pub fn refuse_all(&self, refusal: impl Fn(u16) -> String) {
         for waiter in self.waiters.take().into_iter().filter(|waiter| ffi::is_blocked(waiter.id)) {
-            symbols::unblock_with_error(waiter.id, &refusal(waiter.id, waiter.command.slot));
+            symbols::unblock_with_error(waiter.id, &refusal(waiter.command.slot));
         }
     }
 
