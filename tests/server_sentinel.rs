@@ -207,8 +207,12 @@ fn the_sentinel_port_answers_as_a_stock_sentinel() {
         ] {
             assert_eq!(dialogue(port, protocol, commands), dialogue(stock.port, protocol, commands));
         }
+        // Valkey 8.0.1 alone answers this with an error.
+        let unsubscribed = dialogue(stock.port, protocol, "UNSUBSCRIBE");
+        if !unsubscribed.starts_with("-NOSUB") {
+            assert_eq!(dialogue(port, protocol, "UNSUBSCRIBE"), unsubscribed);
+        }
     }
-    // Not compared, because Valkey 8.0.1 alone answers with an error.
     assert_eq!(
         open(port).run("UNSUBSCRIBE").array(),
         [Value::Bulk(b"unsubscribe".to_vec()), Value::Nil, Value::Integer(0)]
