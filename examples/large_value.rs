@@ -7,14 +7,10 @@ mod cluster;
 
 use std::time::Instant;
 
-use cluster::{seconds, wait_for, Cluster, Options};
-
-fn number_of(variable: &str, default: usize) -> usize {
-    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
-}
+use cluster::{number_of, seconds, wait_for, Cluster, Options};
 
 fn main() {
-    let megabytes = number_of("MEGABYTES", 1023);
+    let megabytes = number_of("MEGABYTES", 1023) as usize;
     let piece = cluster::load::noise(1, 1 << 20);
     for _ in 0..number_of("ROUNDS", 3) {
         let mut cluster = Cluster::start_with(&Options {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use cluster::machine::{in_private_network, Machine};
 use cluster::{
-    millis, parse_info, seconds, serial, wait_for, Cluster, Connection, Info, Server, Setup, Value,
+    millis, number_of, parse_info, seconds, serial, wait_for, Cluster, Connection, Info, Server, Setup, Value,
 };
 
 /// How a host vanishes, and comes back.
@@ -219,10 +219,6 @@ fn time_without_leader(group: &mut Group, fault: Fault) -> Duration {
     group.come_back(leader, fault);
     group.wait_whole();
     time
-}
-
-fn number_of(variable: &str, default: u64) -> u64 {
-    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
 }
 
 #[test]

@@ -85,6 +85,11 @@ pub fn is_native(connection: &mut Connection) -> bool {
     !parse_info(&connection.run("INFO server").text())["redis_version"].starts_with("7.0.")
 }
 
+/// The number in a variable of the environment.
+pub fn number_of(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
+}
+
 /// Whether `FULL=1` asks for the long form of the fault loops.
 pub fn full_run() -> bool {
     std::env::var("FULL").is_ok_and(|value| value == "1")
