@@ -94,7 +94,10 @@ fn compile(directory: &Path) -> PathBuf {
 /// Three nodes with much data, whose servers test their memory when they crash.
 fn start(home: &Path) -> Cluster {
     let server_arguments = Some(format!("--loadmodule {}", compile(home).display()));
-    let mut cluster = Cluster::start_with(&Options { server_arguments, ..Options::default() });
+    // The memory test overwrites the thread's own `rseq` area. If the thread is preempted at that moment, the kernel ends
+    // the process in the middle of its report, with or without the module.
+    let environment = vec![("GLIBC_TUNABLES".to_owned(), "glibc.pthread.rseq=0".to_owned())];
+    let mut cluster = Cluster::start_with(&Options { server_arguments, environment, ..Options::default() });
     // A leader goes by its connections only, not because nothing is heard of it.
     cluster.calm();
     for node in 0..cluster.size() {
