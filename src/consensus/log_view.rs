@@ -179,10 +179,15 @@ impl LogView {
         let mut left = 0;
         let mut index = through.min(self.last_index());
         while index > self.base.index && left < bytes {
-            left += u64::from(self.sizes[(index - self.base.index - 1) as usize]).max(1);
+            left += self.bytes_at(index).max(1);
             index -= 1;
         }
         index
+    }
+
+    /// Payload bytes of entry `index`, which must be in the log.
+    pub fn bytes_at(&self, index: Index) -> u64 {
+        u64::from(self.sizes[(index - self.base.index - 1) as usize])
     }
 
     /// Payload bytes of the entries after `index`.

@@ -576,6 +576,11 @@ impl Raft {
         self.core.log.bytes_after(index)
     }
 
+    /// Payload bytes of entry `index`, which must be in the log.
+    pub fn bytes_at(&self, index: Index) -> u64 {
+        self.core.log.bytes_at(index)
+    }
+
     /// The term of the entry at `index`; None outside of the log.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.core.log.term_at(index)

@@ -45,7 +45,7 @@ pub struct SyncStats {
     pub recycled_segments: u64,
     prepare_failures: u64,
     prepare_last_error: Option<String>,
-    total_us: u64,
+    pub total_us: u64,
     histogram: Histogram<u64>,
 }
 

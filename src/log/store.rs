@@ -429,6 +429,11 @@ impl Log {
         self.shared.prepare_last_error()
     }
 
+    /// The time that all syncs of [`Stats::fsync_count`] took together.
+    pub fn sync_total_us(&self) -> u64 {
+        self.shared.sync_total_us()
+    }
+
     /// Changes [`Options::cache_bytes`].
     pub fn set_cache_bytes(&mut self, bytes: u64) {
         self.table.set_cache_limit(bytes);

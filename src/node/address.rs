@@ -1,5 +1,6 @@
 //! Addresses in the form `host:port`. Host names are kept as written, and resolved each time a connection is opened.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The two addresses of a node, each `host:port`.
@@ -99,6 +100,12 @@ impl fmt::Display for HostPort<'_> {
             write!(f, "{}:{}", self.host, self.port)
         }
     }
+}
+
+/// Splits addresses that are separated by commas or blanks. They are returned in lower case, sorted, and once each.
+pub fn list(text: &str) -> Vec<String> {
+    let words = text.split(',').flat_map(str::split_whitespace).map(str::to_ascii_lowercase);
+    words.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn is_host_name(host: &str) -> bool {

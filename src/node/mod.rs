@@ -19,10 +19,11 @@
 //! | `leadership/` | `Leadership` | the hand-over, and the reasons for one |
 //! | `snapshots/` | `Snapshots` | making and transferring snapshots, and purging the log |
 //! | `repair/` | `Repair` | damaged entries, and datasets that differ |
+//! | `timeline/` | | the time and offset of entries, and the stream for external replicas |
 //! | `frames/` | | the messages between nodes |
 //! | `runtime/` | | the raft thread and the real [`World`] |
 //!
-//! These invariants are asserted where they are cited. `snapshots/mod.rs` has two more.
+//! These invariants are asserted where they are cited. `snapshots/mod.rs` and `timeline/replicas.rs` have more.
 //! * N1 The local server is fed only committed entries.
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
 //! * N3 A batch is released only after all earlier batches, after its effects are committed, and after a majority has
@@ -54,10 +55,11 @@ mod snapshots;
 pub mod status;
 #[cfg(test)]
 mod tests;
+pub mod timeline;
 mod world;
 
 use crate::consensus::{
-    EntryMeta, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, WriteId,
+    Body, EntryMeta, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, WriteId,
 };
 use crate::log::{Entry, HardState};
 use crate::node::limits::MAX_MESSAGE_BYTES;
@@ -228,6 +230,9 @@ impl Node {
         entries: &[Entry],
     ) -> Result<(), Fatal> {
         log::trace!("from node {from}: {message:?}");
+        if let Body::Append { commit, .. } = message.body {
+            self.reports.lag.leader_commit = commit;
+        }
         self.take_lost(world, entries)?;
         self.step(world, Input::Receive { from, message }, entries)
     }

@@ -44,16 +44,10 @@ const REFRESH_PERIOD_US: u64 = 1_000_000;
 const MAX_TIMED: usize = 4096;
 
 /// Measures the time between two events that share an increasing number.
+#[derive(Default)]
 struct Stage {
     started: VecDeque<(u64, u64)>,
-    times_us: Histogram<u64>,
-}
-
-impl Default for Stage {
-    fn default() -> Stage {
-        let times_us = Histogram::new_with_max(60_000_000, 2).expect("bounds are valid");
-        Stage { started: VecDeque::new(), times_us }
-    }
+    times: Times,
 }
 
 impl Stage {
@@ -65,28 +59,76 @@ impl Stage {
 
     fn end(&mut self, number: u64, now_us: u64) {
         while let Some((_, started_us)) = self.started.front().filter(|(n, _)| *n <= number) {
-            self.times_us.saturating_record(now_us.saturating_sub(*started_us));
+            self.times.record(now_us.saturating_sub(*started_us));
             self.started.pop_front();
         }
     }
 
     fn latency(&self) -> Option<Latency> {
-        latency_of(&self.times_us)
+        self.times.latency()
     }
 }
 
-/// Median, 99th percentile and maximum; `None` when nothing was recorded.
-pub fn latency_of(times_us: &Histogram<u64>) -> Option<Latency> {
-    (!times_us.is_empty()).then(|| Latency {
-        p50_us: times_us.value_at_quantile(0.5),
-        p99_us: times_us.value_at_quantile(0.99),
-        max_us: times_us.max(),
-    })
+/// Durations in microseconds.
+pub struct Times {
+    histogram: Histogram<u64>,
+    total_us: u64,
+}
+
+impl Default for Times {
+    fn default() -> Times {
+        Times { histogram: Histogram::new_with_max(60_000_000, 2).expect("bounds are valid"), total_us: 0 }
+    }
+}
+
+impl Times {
+    pub fn record(&mut self, time_us: u64) {
+        self.histogram.saturating_record(time_us);
+        self.total_us += time_us;
+    }
+
+    /// Returns `None` when nothing was recorded.
+    pub fn latency(&self) -> Option<Latency> {
+        (!self.histogram.is_empty()).then(|| Latency {
+            p50_us: self.histogram.value_at_quantile(0.5),
+            p99_us: self.histogram.value_at_quantile(0.99),
+            max_us: self.histogram.max(),
+            count: self.histogram.len(),
+            total_us: self.total_us,
+        })
+    }
+}
+
+/// Measures how long the local server needs to reach the commit index of the leader, one index at a time.
+#[derive(Default)]
+pub(super) struct Lag {
+    /// The commit index in the last message of a leader.
+    pub leader_commit: Index,
+    /// The index that the server has yet to reach, and since when.
+    goal: Option<(Index, u64)>,
+    /// How long the previous goal took, or 0 if the server had every entry then.
+    previous_us: Option<u64>,
+}
+
+impl Lag {
+    fn update(&mut self, own_commit: Index, applied: Index, now_us: u64) {
+        let commit = self.leader_commit.max(own_commit);
+        let (goal, since_us) = *self.goal.get_or_insert((commit, now_us));
+        if applied >= goal.min(commit) {
+            self.goal = (applied < commit).then_some((commit, now_us));
+            self.previous_us = Some(if applied < commit { now_us - since_us } else { 0 });
+        }
+    }
+
+    fn milliseconds(&self, now_us: u64) -> Option<u64> {
+        Some(self.previous_us?.max(self.goal.map_or(0, |(_, since_us)| now_us - since_us)) / 1000)
+    }
 }
 
 #[derive(Default)]
 pub(super) struct Reports {
     pub bad_frames: u64,
+    pub lag: Lag,
     leader: Option<NodeId>,
     leader_changes: u64,
     /// This node has stood for election since it last knew a leader.
@@ -172,6 +214,9 @@ impl Node {
         let now_us = world.now_us();
         let applied = self.applied_index(world);
         self.reports.applied(applied, now_us);
+        if self.raft.leader().is_some() {
+            self.reports.lag.update(self.raft.commit(), applied, now_us);
+        }
         let numbers =
             (self.raft.last().index, self.raft.commit() + applied, self.members().0.len(), self.is_serving());
         self.reports.changed |= numbers != self.reports.published;
@@ -202,6 +247,7 @@ impl Node {
     fn status<W: World>(&self, world: &mut W) -> Status {
         let leader = self.raft.leader();
         Status {
+            published_us: world.now_us(),
             state: if self.is_serving() { State::Up } else { State::Loading },
             role: self.raft.role().into(),
             cluster_id: self.cluster_id.clone(),
@@ -253,6 +299,7 @@ impl Node {
             current_index: last,
             commit_index: self.raft.commit(),
             applied_index: self.applied_index(world),
+            lag_ms: self.reports.lag.milliseconds(world.now_us()),
             file_bytes: report.file_bytes,
             cache_bytes: report.cache_bytes,
             cache_entries: report.cache_entries,

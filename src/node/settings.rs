@@ -1,7 +1,7 @@
 //! Every setting of a node, defined once: the struct's field, the name users write, its bounds and its flags all
 //! come from the list at the end of this file. Module arguments and `CONFIG` both work from [`SETTINGS`].
 
-use super::address::HostPort;
+use super::address::{self, HostPort};
 use super::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
 use std::fmt;
 
@@ -88,6 +88,8 @@ pub enum Syntax {
     OptionalAddress,
     /// Like [`OptionalAddress`](Syntax::OptionalAddress), but not a wildcard address.
     OptionalAnnounced,
+    /// Announced addresses, separated by commas or blanks.
+    Addresses,
 }
 
 /// One setting.
@@ -118,6 +120,10 @@ pub enum SettingsError {
          id is used once; leave id at 0"
     )]
     IdInMemory { id: u64 },
+    #[error("bootstrap is {bootstrap}, but seeds names {seeds} nodes: list all nodes that are to form the cluster in seeds")]
+    TooFewSeeds { bootstrap: u64, seeds: u64 },
+    #[error("bootstrap {bootstrap} would let the {seeds} seeds form two clusters: it must be at least {least}, or 0")]
+    BootstrapTooSmall { bootstrap: u64, seeds: u64, least: u64 },
 }
 
 impl Setting {
@@ -194,6 +200,9 @@ impl Setting {
                 "host:port where others reach this node, as in 10.0.0.1:6379, db1.example.org:6379 or [2001:db8::1]:6379"
                     .to_owned()
             }
+            Kind::Text { syntax: Syntax::Addresses, .. } => {
+                format!("up to {MAX_SEEDS} times host:port, separated by commas or blanks, as in db1:6379,10.0.0.2:6379")
+            }
             Kind::Enum { names, .. } => format!("one of {}", names.join(", ")),
         }
     }
@@ -209,6 +218,11 @@ impl Setting {
                         Syntax::NotEmpty => !text.is_empty(),
                         Syntax::Word => !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()),
                         Syntax::OptionalAddress => text.is_empty() || HostPort::parse(text).is_ok(),
+                        Syntax::Addresses => {
+                            let addresses = address::list(text);
+                            addresses.len() <= MAX_SEEDS
+                                && addresses.iter().all(|address| HostPort::parse_announced(address).is_ok())
+                        }
                         Syntax::OptionalAnnounced => {
                             text.is_empty() || HostPort::parse_announced(text).is_ok()
                         }
@@ -270,7 +284,14 @@ impl Settings {
                 request_timeout_ms: self.request_timeout_ms,
             });
         }
-        Ok(())
+        let (bootstrap, seeds) = (self.bootstrap, address::list(&self.seeds).len() as u64);
+        // A node whose log is in memory forgets its cluster at a restart, so a majority of fresh seeds proves nothing.
+        let least = if self.persist { seeds / 2 + 1 } else { seeds };
+        match bootstrap {
+            _ if bootstrap > seeds => Err(SettingsError::TooFewSeeds { bootstrap, seeds }),
+            1.. if bootstrap < least => Err(SettingsError::BootstrapTooSmall { bootstrap, seeds, least }),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -414,6 +435,7 @@ const fn choice(
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
+const MAX_SEEDS: usize = 64;
 const HOUR_MS: u64 = 3_600_000;
 const ELECTION_TIMEOUT_MS: u64 = 400;
 /// The default of former releases.
@@ -485,6 +507,12 @@ settings! {
     /// Where this node listens for peers; empty = the port of `peer_addr` on the server's bind addresses. To be
     /// given when a forwarder stands between `peer_addr` and this process.
     peer_listen: String, "peer-listen", text("", Syntax::OptionalAddress), immutable;
+    /// The nodes through which a node outside any cluster joins one by itself, or forms one.
+    seeds: String, "seeds", text("", Syntax::Addresses);
+    /// How many of the seeds must agree to form a new cluster; 0 = they never do.
+    bootstrap: u64, "bootstrap", number(0, 0, MAX_SEEDS as u64);
+    /// A port on which servers outside the cluster replicate its committed data; 0 = none.
+    replication_port: u64, "replication-port", number(0, 0, 65535), immutable;
     /// Directory of the log, relative to the server's `dir`.
     log_filename: String, "log-filename", text("raftlog", Syntax::NotEmpty), immutable;
     /// Whether an entry counts as written only after it was synced to the disk.
@@ -493,6 +521,8 @@ settings! {
     persist: bool, "persist", switch(true), immutable;
     /// Snapshot and purge beyond this size.
     log_max_file_bytes: u64, "log-max-file-size", bytes(128_000_000, 4 * KIB, i64::MAX as u64);
+    /// Bytes of entries that are kept although a snapshot covers them.
+    log_keep_bytes: u64, "log-keep-size", bytes(0, 0, i64::MAX as u64);
     /// Size of one file of the log.
     log_segment_bytes: u64, "log-segment-size", bytes(64 * MIB, 64 * KIB, GIB), immutable;
     /// Bytes of the log read and checked in the background each second; 0 = none.

@@ -131,6 +131,8 @@ pub struct LogStatus {
     pub commit_index: Index,
     /// Last entry that the local server holds.
     pub applied_index: Index,
+    /// For how long the server has lacked an entry that the leader reported as committed. `None` until it has caught up once.
+    pub lag_ms: Option<u64>,
     pub file_bytes: u64,
     pub cache_bytes: u64,
     pub cache_entries: u64,
@@ -195,6 +197,9 @@ pub struct Latency {
     pub p50_us: u64,
     pub p99_us: u64,
     pub max_us: u64,
+    /// The number and the sum of all measurements, from which a monitor computes recent averages.
+    pub count: u64,
+    pub total_us: u64,
 }
 
 /// The stages that the raft thread sees; `None` = nothing measured yet.
@@ -213,6 +218,8 @@ pub struct StageLatencies {
 /// All that the raft thread publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
+    /// When the node published this, by the monotonic clock.
+    pub published_us: u64,
     pub state: State,
     pub role: Role,
     /// Empty before `INIT` or `JOIN`.

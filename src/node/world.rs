@@ -14,6 +14,10 @@ use bytes::Bytes;
 pub trait World {
     /// Monotonic microseconds.
     fn now_us(&self) -> u64;
+    /// Milliseconds since 1970, for timestamps. With `None` a leader logs none, like one of release 0.1.
+    fn wall_clock_ms(&self) -> Option<u64> {
+        None
+    }
     /// A fresh id for a replication stream: 40 hex characters.
     fn fresh_replid(&mut self) -> String;
     fn bridge(&self) -> &Bridge;

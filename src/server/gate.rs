@@ -30,10 +30,9 @@
 //! `node/server/outage.rs`.
 
 use crate::node::bridge::{Epoch, ToNode, FINAL_SEQUENCE};
-use crate::node::report::latency_of;
+use crate::node::report::Times;
 use crate::node::server::outage::{HeldRead, Stage};
 use crate::node::status::GateStats;
-use hdrhistogram::Histogram;
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 
@@ -172,7 +171,7 @@ pub struct Gate {
     released_batches: u64,
     failed_clients: u64,
     immediate_batches: u64,
-    held_us: Histogram<u64>,
+    held_us: Times,
 }
 
 impl Default for Gate {
@@ -195,7 +194,7 @@ impl Default for Gate {
             released_batches: 0,
             failed_clients: 0,
             immediate_batches: 0,
-            held_us: Histogram::new_with_max(60_000_000, 2).expect("bounds are valid"),
+            held_us: Times::default(),
         }
     }
 }
@@ -470,7 +469,7 @@ impl Gate {
         let mut free = Vec::new();
         while self.batches.front().is_some_and(|batch| batch.sequence <= released) {
             let batch = self.batches.pop_front().expect("there is a front");
-            self.held_us.saturating_record(now_us.saturating_sub(batch.closed_us));
+            self.held_us.record(now_us.saturating_sub(batch.closed_us));
             self.released_batches += 1;
             self.writing_batches -= usize::from(batch.wrote);
             for client in batch.clients {
@@ -507,7 +506,7 @@ impl Gate {
             released_batches: self.released_batches,
             failed_clients: self.failed_clients,
             immediate_batches: self.immediate_batches,
-            held: latency_of(&self.held_us),
+            held: self.held_us.latency(),
             ..GateStats::default()
         }
     }

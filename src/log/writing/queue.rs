@@ -218,6 +218,10 @@ impl Shared {
         lock(&self.stats).prepare_last_error()
     }
 
+    pub fn sync_total_us(&self) -> u64 {
+        lock(&self.stats).total_us
+    }
+
     /// Fills in the statistics of the sync thread and its queue.
     pub fn describe(&self, stats: &mut Stats) {
         lock(&self.stats).describe(stats);

@@ -17,7 +17,7 @@ use crate::snapshot::Job;
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 pub(super) struct RealWorld {
     pub links: Links,
@@ -111,6 +111,10 @@ pub(super) fn random_hex(bytes: usize) -> String {
 impl World for RealWorld {
     fn now_us(&self) -> u64 {
         clock::now_us()
+    }
+
+    fn wall_clock_ms(&self) -> Option<u64> {
+        UNIX_EPOCH.elapsed().ok().map(|since| since.as_millis() as u64)
     }
 
     fn fresh_replid(&mut self) -> String {
@@ -209,6 +213,8 @@ impl World for RealWorld {
                 p50_us: stats.fsync_p50_us,
                 p99_us: stats.fsync_p99_us,
                 max_us: stats.fsync_max_us,
+                count: stats.fsync_count,
+                total_us: self.log().sync_total_us(),
             }),
         }
     }

@@ -1,7 +1,7 @@
 //! Following: the local server is fed committed entries, and nothing else (N1).
 
 use super::feed::{Feed, CHUNK_BYTES, WINDOW_BYTES};
-use super::role::{Following, ServerRole};
+use super::role::{DatasetPosition, Following, ServerRole};
 use crate::consensus::Role;
 use crate::log::{Kind, LogError};
 use crate::node::{Fatal, Node, World};
@@ -48,6 +48,13 @@ impl Node {
                 self.server.follower_reads.feed_replaced();
             }
             (None, _) => self.load_when_due(world),
+        }
+    }
+
+    /// The server's dataset is the newest snapshot, at `offset` of stream `replid`, so it need not load it.
+    pub fn server_holds_snapshot(&mut self, replid: String, offset: u64) {
+        if let ServerRole::Following(following) = &mut self.server.role {
+            following.holds = Some(DatasetPosition { replid, index: self.snapshots.newest_index(), offset });
         }
     }
 

@@ -89,6 +89,7 @@ impl Node {
             sealing: None,
             sealed: None,
             demote_due: false,
+            timestamp: None,
         };
         self.server.role = if lost { ServerRole::Draining(leading) } else { ServerRole::Leading(leading) };
     }
@@ -180,7 +181,16 @@ impl Node {
 
     /// Proposes all entries at once, then queues the batches. An entry is sent after its batches were executed, so
     /// its commit also confirms leadership for them.
-    fn propose<W: World>(&mut self, world: &mut W, pieces: Vec<Piece>) -> Result<(), Fatal> {
+    fn propose<W: World>(&mut self, world: &mut W, mut pieces: Vec<Piece>) -> Result<(), Fatal> {
+        if let Some(timestamp) =
+            self.due_timestamp(world, pieces.iter().any(|piece| effects(piece).is_some()))?
+        {
+            let payload = timestamp.encode();
+            pieces.insert(
+                0,
+                Piece::Effects(Effects { crc: crc32fast::hash(&payload), payload: payload.into() }),
+            );
+        }
         let payloads: Vec<Effects> = pieces.iter().filter_map(effects).cloned().collect();
         if payloads.iter().any(|effects| effects.len() > MAX_ENTRY_BYTES) {
             self.give_up(world, "a single command or transaction wrote more than an entry may hold");

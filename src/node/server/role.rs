@@ -14,6 +14,7 @@ use super::feed::Feed;
 use super::load_snapshot::{Attempts, Loading};
 use crate::consensus::Index;
 use crate::node::bridge::Epoch;
+use crate::node::timeline::Timestamp;
 
 /// The exact position of the dataset, in the log and in the server's replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,6 +78,8 @@ pub struct Leading {
     pub sealed: Option<u64>,
     /// Leadership was handed over, and `Demote` is sent once the successor is known.
     pub demote_due: bool,
+    /// The last timestamp of this leadership, with its index.
+    pub timestamp: Option<(Index, Timestamp)>,
 }
 
 pub enum ServerRole {

@@ -90,6 +90,8 @@ pub(super) struct Snapshots {
     pub rests_until_us: u64,
     /// Bytes that the log has grown by since the newest snapshot.
     bytes_since: u64,
+    /// The last entry that each external replica has been sent.
+    pub sent_to_replicas: Vec<Index>,
     created: u64,
     pub received: u64,
     took_us: Option<u64>,
@@ -113,6 +115,7 @@ impl Snapshots {
             standstill: (0, 0),
             rests_until_us: 0,
             bytes_since: 0,
+            sent_to_replicas: Vec::new(),
             created: 0,
             received: 0,
             took_us: None,

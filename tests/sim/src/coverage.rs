@@ -74,6 +74,7 @@ pub const EXPECTED: &[&str] = &[
     "key expired",
     "leader's disk is far behind",
     "leader changed",
+    "offsets continued by another leader",
     "leader cut off without knowing it",
     "leader removed itself",
     "newcomer leads that one does not know",

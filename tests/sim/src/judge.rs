@@ -8,6 +8,7 @@ use crate::store::Store;
 use redisraft::consensus::{Index, Role, Term};
 use redisraft::log::{Entry, Kind, LogError, RecordInfo};
 use redisraft::node::members::Members;
+use redisraft::node::timeline::Timestamp;
 use redisraft::node::Node;
 use redisraft::resp;
 use redisraft::snapshot::About;
@@ -36,6 +37,8 @@ pub struct Judge {
     /// A dataset that is given every committed entry, and its digest after each.
     reference: Dataset,
     digests: Vec<u64>,
+    /// The payload bytes up to and including each entry.
+    ends: Vec<u64>,
     /// Entries that changed the membership, and what they made it.
     members: BTreeMap<Index, Members>,
     pub leader_changes: u64,
@@ -138,7 +141,20 @@ impl Judge {
         }
     }
 
+    /// Every leader continues the offsets of the one before, or names a new origin.
+    fn check_offset(&mut self, entry: &Entry) {
+        let end = self.ends.last().unwrap_or(&0) + entry.payload.len() as u64;
+        self.ends.push(end);
+        if let Some(Timestamp { origin, offset, .. }) = Timestamp::decode(&entry.payload) {
+            assert_eq!(offset, end - self.ends[origin as usize - 1], "the offset in entry {}", entry.index);
+            if self.decided[origin as usize].term < entry.term {
+                coverage::mark("offsets continued by another leader");
+            }
+        }
+    }
+
     fn apply(&mut self, entry: &Entry) {
+        self.check_offset(entry);
         if entry.kind == Kind::Normal {
             let (mut at, mut db, mut ranges) = (0, 0, Vec::new());
             while at < entry.payload.len() {
@@ -150,7 +166,7 @@ impl Judge {
                     b"SELECT" => {
                         db = std::str::from_utf8(words[1]).expect("digits").parse().expect("a database")
                     }
-                    b"MULTI" | b"EXEC" => {}
+                    b"MULTI" | b"EXEC" | b"PING" => {}
                     _ => {
                         self.reference.apply(db, &words);
                     }

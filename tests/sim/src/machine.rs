@@ -94,6 +94,7 @@ fn settings(plan: &Plan, id: NodeId) -> Settings {
         append_req_max_bytes: plan.max_message_bytes,
         log_max_file_bytes: plan.log_max_file_bytes,
         read_lease: plan.read_lease,
+        replication_port: plan.replication_port,
         snapshot_req_max_count: plan.snapshot_parts,
         snapshot_req_max_bytes: plan.snapshot_part_bytes,
         log_scrub_bytes_per_s: plan.scrub_bytes_per_s,
@@ -230,6 +231,7 @@ impl Machine {
         server.inability = plan.unable.filter(|_| plan.is_unable(self.host)).map(|(_, what)| what);
         let mut world = SimWorld::new(random, store, plan.feed_kernel_bytes);
         world.max_unwritten_bytes = plan.max_unwritten_bytes;
+        world.logs_timestamps = plan.timestamps;
         world.server = self.server(plan);
         let may_crash = plan.weights.crash_inside > 0 && !self.in_memory;
         world.crash_replacing_per_mille = if may_crash { 400 } else { 0 };

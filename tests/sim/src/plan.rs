@@ -150,6 +150,9 @@ pub struct Plan {
     pub ping_period_us: u64,
     /// Every other time a master pings them once more, right before it becomes one.
     pub pings_as_it_follows: bool,
+    /// Leaders log timestamps, and with `raft.replication-port` also while they are idle.
+    pub timestamps: bool,
+    pub replication_port: u64,
     pub feed_kernel_bytes: usize,
     pub clients: usize,
     /// Clients that said `READONLY` and read at any node.
@@ -197,6 +200,7 @@ const DIGESTS: u64 = 37;
 const NO_SPACE: u64 = 40;
 const UNABLE: u64 = 38;
 const CRASHING: u64 = 41;
+const TIMESTAMPS: u64 = 42;
 
 impl Plan {
     pub fn is_unable(&self, host: Host) -> bool {
@@ -234,6 +238,8 @@ impl Plan {
             scrub_bytes_per_s: 0,
             ping_period_us: 3_000_000,
             pings_as_it_follows: false,
+            timestamps: Random::new(seed, TIMESTAMPS).chance(500),
+            replication_port: u64::from(Random::new(seed, TIMESTAMPS).chance(200)),
             backlog_bytes: *random.pick(&[200, 4 << 10, ENOUGH_BACKLOG_BYTES]),
             feed_kernel_bytes: *random.pick(&[0, 300, 64 << 10]),
             clients: random.between(2, 8) as usize,

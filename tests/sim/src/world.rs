@@ -49,6 +49,7 @@ impl Wake {
 pub struct SimWorld {
     /// What this process's clock shows during the turn.
     pub now_us: u64,
+    pub logs_timestamps: bool,
     pub random: Random,
     pub bridge: Arc<Bridge>,
     pub wake_raft: Wake,
@@ -91,6 +92,7 @@ impl SimWorld {
         let (wake_raft, wake_main) = (Wake::default(), Wake::default());
         SimWorld {
             now_us: 0,
+            logs_timestamps: false,
             random,
             bridge: Arc::new(Bridge::new(wake_raft.closure(), wake_main.closure())),
             wake_raft,
@@ -143,6 +145,11 @@ fn died() -> LogError {
 impl World for SimWorld {
     fn now_us(&self) -> u64 {
         self.now_us
+    }
+
+    /// The wall clock runs fast, so that a short run has idle periods.
+    fn wall_clock_ms(&self) -> Option<u64> {
+        self.logs_timestamps.then_some(self.now_us / 50)
     }
 
     fn fresh_replid(&mut self) -> String {
