@@ -34,6 +34,8 @@ pub struct Judge {
     /// Who led in each term.
     leaders: BTreeMap<Term, u64>,
     decided: Vec<Decided>,
+    /// For each decided entry, the term of the node that was first seen to commit it.
+    committed_in: Vec<Term>,
     /// A dataset that is given every committed entry, and its digest after each.
     reference: Dataset,
     digests: Vec<u64>,
@@ -85,7 +87,7 @@ impl Judge {
                     assert_eq!((info.term, info.kind), (decided.term, decided.kind), "entry {index}");
                 }
                 _ => match store.look_at(index) {
-                    Ok(entry) => self.commits(node.id(), &entry),
+                    Ok(entry) => self.commits(node.id(), raft.term(), &entry),
                     Err(error) => {
                         let failed = matches!(&error, LogError::Io { source, .. } if was_injected(source));
                         assert!(may_be_damaged || failed, "a committed entry: {error}");
@@ -97,7 +99,8 @@ impl Judge {
         }
     }
 
-    /// Election safety: one leader in a term. Leader completeness: it holds all that was committed before.
+    /// Election safety: one leader in a term. Leader completeness: it holds all that earlier terms committed.
+    /// A late vote can elect it after a later term has committed older entries, which it need not hold.
     fn leads(&mut self, node: &Node, term: Term) {
         if let Some(leader) = self.leaders.get(&term) {
             assert_eq!(*leader, node.id(), "two leaders in term {term}");
@@ -113,7 +116,7 @@ impl Judge {
         }
         let before = node.raft().base().index as usize;
         for (at, decided) in
-            self.decided.iter().enumerate().skip(before).filter(|(_, decided)| decided.term < term)
+            self.decided.iter().enumerate().skip(before).filter(|(at, _)| self.committed_in[*at] <= term)
         {
             let held = node.raft().term_at(at as Index + 1);
             assert_eq!(
@@ -127,7 +130,7 @@ impl Judge {
     }
 
     /// State machine safety: nobody commits anything else at an index, ever.
-    fn commits(&mut self, node: u64, entry: &Entry) {
+    fn commits(&mut self, node: u64, term: Term, entry: &Entry) {
         let at = entry.index as usize - 1;
         match self.decided.get(at) {
             Some(decided) => {
@@ -136,6 +139,7 @@ impl Judge {
             None => {
                 assert_eq!(at, self.decided.len(), "entries are committed in order");
                 self.decided.push(Decided::of(entry));
+                self.committed_in.push(term);
                 self.apply(entry);
             }
         }

@@ -41,7 +41,10 @@ impl Simulation {
         let others =
             self.machines.iter().enumerate().filter(|(other, machine)| *other != host && machine.moves == 0);
         let mut ids = others.map(|(_, machine)| machine.last_id);
-        ids.any(|id| known.nodes().any(|other| other == id) && !self.judge.was_removed(id))
+        // The leader's membership shows a removal before it is committed.
+        let coming = self.leader().map_or(known, |leader| &self.machines[leader].membership);
+        let stays = |id| !self.judge.was_removed(id) && coming.nodes().any(|other| other == id);
+        ids.any(|id| known.nodes().any(|other| other == id) && stays(id))
     }
 
     /// Somebody is invited for the first time: a founder goes before it hears of that, until the faults are over.
