@@ -1,11 +1,12 @@
 //! redis-raft: a module that makes a group of stock `redis-server` processes one linearizable Redis.
 //!
 //! Imports between the modules go in one direction:
-//! `redis -> server -> node -> {consensus, snapshot -> log, link -> resp}`, `recover -> node`. See
-//! docs/internals/architecture.md.
+//! `redis -> {server, forming, replicas} -> node -> {consensus, snapshot -> log, link -> resp}`, `recover -> node`.
+//! See docs/internals/architecture.md.
 #![deny(unsafe_code)]
 
 pub mod consensus;
+pub mod forming;
 pub mod halt;
 pub mod limits;
 pub mod link;
@@ -16,6 +17,7 @@ pub mod recover;
 #[cfg(feature = "redis")]
 #[allow(unsafe_code)]
 pub mod redis;
+pub mod replicas;
 pub mod resp;
 pub mod server;
 pub mod snapshot;

@@ -697,6 +697,28 @@ fn a_shutdown_executes_no_command_that_it_does_not_answer() {
 }
 
 #[test]
+fn a_shutdown_leaves_no_pop_waiting_at_the_leader() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    let (leader, node) = (cluster.leader(), cluster.follower());
+    // The server takes a second to save, in which it passes no reply on.
+    cluster.client().run("SET key value");
+    cluster.wait_converged();
+    assert!(cluster.connect(node).run("CONFIG SET rdb-key-save-delay 900000").is_ok());
+    let mut blocked = cluster.connect(node);
+    send_all(&mut blocked, &["BLPOP jobs 0"]);
+    wait_for("the pop", seconds(60), || {
+        cluster.connect(leader).run("INFO clients").text().contains("blocked_clients:1")
+    });
+    let mut admin = cluster.connect(node);
+    send_all(&mut admin, &["SHUTDOWN SAVE"]);
+    wait_for("the save", seconds(60), || cluster.server_at(node).log_text().contains("Saving the final RDB"));
+    cluster.connect(leader).run("RPUSH jobs job");
+    assert!(blocked.receive().is_err());
+    assert_eq!(cluster.connect(leader).run("LLEN jobs").integer(), 1);
+}
+
+#[test]
 fn blocked_clients_go_on_waiting_whichever_node_leads() {
     let _serial = serial(seconds(120));
     let mut cluster = steady();

@@ -4,7 +4,7 @@
 mod certificates;
 mod cluster;
 
-use certificates::{text, Authority};
+use certificates::{settings, text, Authority};
 use cluster::{free_port, parse_info, seconds, serial, wait_for, Connection, Server, Setup, Value};
 use redisraft::link::TlsFiles;
 use rustls::pki_types::pem::PemObject;
@@ -14,17 +14,6 @@ use std::time::Duration;
 
 const LIMIT: Duration = seconds(120);
 const PATIENCE: Duration = seconds(30);
-
-/// The server's own settings, with a port for clients in TLS.
-fn settings(files: &TlsFiles, port: u16) -> String {
-    let authority = files.authorities_file.as_ref().expect("an authority");
-    format!(
-        "--tls-port {port} --tls-cert-file {} --tls-key-file {} --tls-ca-cert-file {}",
-        text(&files.certificate),
-        text(&files.key),
-        text(authority)
-    )
-}
 
 /// A server that tells clients of the port on which it talks TLS.
 fn setup(files: &TlsFiles, port: u16, arguments: &str) -> Setup {

@@ -13,7 +13,7 @@ const MAX_LINES: usize = 900;
 const MAX_COLUMNS: usize = 120;
 
 /// What each room of `src/` may name of the crate besides itself, `halt`, `limits` and `random`. A room that is not listed is `lib.rs`.
-const ARROWS: [(&str, &[&str]); 9] = [
+const ARROWS: [(&str, &[&str]); 11] = [
     ("consensus", &[]),
     ("resp", &[]),
     ("log", &["resp"]),
@@ -22,7 +22,9 @@ const ARROWS: [(&str, &[&str]); 9] = [
     ("node", &["consensus", "log", "link", "resp", "snapshot"]),
     ("recover", &["node", "consensus", "log", "snapshot"]),
     ("server", &["node", "link", "resp"]),
-    ("redis", &["server", "node", "consensus", "log", "link", "resp", "snapshot"]),
+    ("forming", &["node", "link", "log", "resp"]),
+    ("replicas", &["node", "link", "log", "resp", "snapshot"]),
+    ("redis", &["server", "forming", "replicas", "node", "consensus", "log", "link", "resp", "snapshot"]),
 ];
 
 /// The lower layers of `src/log/`. Each may name only those before it; the other files of `src/log/` lie above them all.

@@ -42,6 +42,35 @@ impl JoinError {
     }
 }
 
+/// Sends commands to other servers, each on a connection of its own.
+#[derive(Clone)]
+pub struct JoinClient {
+    /// `None` for plain TCP.
+    pub tls: Option<Tls>,
+    /// User and password.
+    pub credentials: Option<(String, String)>,
+    /// The timeout of one request, including redirects.
+    pub timeout: Duration,
+}
+
+impl JoinClient {
+    /// See [`request`].
+    pub fn call(&self, address: &str, words: &[&str]) -> Result<(String, Reply), JoinError> {
+        let credentials =
+            self.credentials.as_ref().map(|(user, password)| (user.as_str(), password.as_str()));
+        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        request(address, self.tls.as_ref(), credentials, &words, self.timeout)
+    }
+
+    /// Like [`call`](Self::call), but refused credentials are an error reply too.
+    pub fn ask(&self, address: &str, words: &[&str]) -> Result<Reply, JoinError> {
+        match self.call(address, words) {
+            Err(JoinError::Credentials { error, .. }) => Ok(Reply::Error(error)),
+            other => other.map(|(_, reply)| reply),
+        }
+    }
+}
+
 /// Sends `args` to the server at `address` (`host:port`), over TLS if `tls` is given. Returns the reply, which may be
 /// an error reply, and the address that gave it.
 ///
@@ -60,7 +89,13 @@ pub fn request(
     loop {
         let mut connection = JoinConnection::open(&address, tls, deadline, timeout)?;
         if let Some((user, password)) = credentials {
-            let reply = connection.exchange(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
+            let mut reply = connection.exchange(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
+            // The source of an import may be older than Redis 6, and know no users.
+            if user == "default"
+                && matches!(&reply, Reply::Error(error) if error.starts_with("ERR wrong number"))
+            {
+                reply = connection.exchange(&[b"AUTH", password.as_bytes()])?;
+            }
             if let Reply::Error(error) = reply {
                 return Err(JoinError::Credentials { address, error });
             }

@@ -137,6 +137,10 @@ impl Links {
         }
     }
 
+    pub fn encryption(&self) -> &Encryption {
+        &self.reactor.encryption
+    }
+
     /// The TLS configuration for reaching other nodes' servers, if TLS is required.
     pub fn required_tls(&self) -> Option<Tls> {
         self.reactor.encryption.required().cloned()
@@ -306,6 +310,11 @@ impl Links {
     /// The leader's server is at `address` now, or there is none: what was sent elsewhere is awaited for a moment only.
     pub fn forward_to(&mut self, address: Option<&str>) {
         self.forwarder.lead(address, &mut self.reactor, self.now);
+    }
+
+    /// Makes the leader answer a client's batch as far as it has executed it, and then end the connection.
+    pub fn forward_hang_up(&self, client: u64) {
+        self.forwarder.hang_up(client);
     }
 
     /// Ends the connection that is there for a client, if there is one. No event.

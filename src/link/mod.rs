@@ -22,6 +22,7 @@
 //! host names.
 
 mod accept;
+mod blocking;
 mod capture;
 mod capture_buffer;
 mod dial;
@@ -48,6 +49,7 @@ mod session;
 mod socket;
 mod tls;
 
+pub use blocking::BlockingStream;
 pub use capture::CaptureRequest;
 pub use capture_buffer::CaptureBuffer;
 pub use dial::PeerStats;

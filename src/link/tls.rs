@@ -86,7 +86,7 @@ pub enum Encryption {
 }
 
 impl Encryption {
-    pub(super) fn tls(&self) -> Option<&Tls> {
+    pub fn tls(&self) -> Option<&Tls> {
         match self {
             Encryption::None => None,
             Encryption::Offered(tls) | Encryption::Required(tls) => Some(tls),

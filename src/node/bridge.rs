@@ -7,11 +7,13 @@ use super::server::outage::{HeldRead, Stage};
 use super::server::Digest;
 use super::settings::Settings;
 use super::status::Status;
+use super::timeline::replicas;
 use crate::consensus::{Index, NodeId};
 use crate::link::{Encryption, Forward, Forwarded, PeerIdentity};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Numbers the periods in which the local server is a master, from 1 in each process; 0 means none. An epoch is not a
@@ -144,8 +146,9 @@ pub enum ToRuntime {
     Init {
         ticket: Ticket,
         cluster_id: Option<String>,
-        /// The server holds data, which becomes the first snapshot.
-        with_data: bool,
+        /// The server's replication id and offset, if it holds data. It follows the feed already, and its data becomes
+        /// the first snapshot.
+        data: Option<(String, u64)>,
     },
     /// `RAFT.CLUSTER JOIN`.
     Join {
@@ -155,7 +158,20 @@ pub enum ToRuntime {
         capabilities: Option<Capabilities>,
     },
     /// Check that `peer_address` can be reached, then pass `request`, which adds that peer, to the node.
-    Invite { ticket: Ticket, peer_address: String, request: ToNode },
+    Invite {
+        ticket: Ticket,
+        peer_address: String,
+        request: ToNode,
+    },
+    /// A request of the thread of an external replica.
+    Replica {
+        replica: u64,
+        request: replicas::Request,
+        reply: Sender<replicas::Reply>,
+    },
+    ReplicaGone {
+        replica: u64,
+    },
     /// The settings have changed.
     Configure(Arc<Settings>),
     /// End the raft thread.
@@ -167,10 +183,14 @@ pub enum ToRuntime {
 pub enum ToLinks {
     /// Use this encryption for new connections to peers.
     Encrypt(Encryption),
+    /// Send the current encryption to another thread.
+    TellEncryption(Sender<Encryption>),
     /// Send a client's command to the leader's server. The reply is `Forwarded`.
     Forward(Forward),
     /// The address of the leader's server, or `None` while there is no leader.
     ForwardTo { address: Option<String> },
+    /// End the wait of this client's blocking command at the leader. The reply is `Forwarded`.
+    HangUp { client: u64 },
     /// Close the connection to the leader that was opened for this client.
     EndForward { client: u64 },
 }

@@ -265,6 +265,12 @@ impl Settings {
         }
     }
 
+    /// The user and password with which this node asks other nodes, if it has a password.
+    pub fn credentials(&self) -> Option<(String, String)> {
+        (!self.cluster_password.is_empty())
+            .then(|| (self.cluster_user.clone(), self.cluster_password.clone()))
+    }
+
     /// How long to wait for the local server or for a membership change: at least two election timeouts.
     pub fn server_patience_us(&self) -> u64 {
         (2 * self.election_timeout_ms).max(MIN_SERVER_PATIENCE_MS) * 1000

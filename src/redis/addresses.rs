@@ -159,23 +159,24 @@ static ANNOUNCED: OnceLock<String> = OnceLock::new();
 /// Warns if `protected-mode` will refuse other machines because the default user has no password. Call this only when
 /// the server is about to serve: it has not read its users before.
 pub fn warn_if_protected(ctx: Context) {
-    let is = |name: &str, value: &str| ffi::config_get(ctx, name).is_ok_and(|found| found == value);
     let address = ANNOUNCED.get().map(|address| HostPort::parse(address));
     let ip = address.and_then(|address| address.ok()?.host.parse::<IpAddr>().ok());
-    if ip.is_none_or(|ip| ip.is_loopback()) || !is("protected-mode", "yes") {
-        return;
-    }
-    let user = ffi::call(ctx, &["ACL", "GETUSER", "default"]).map(|user| user.tree());
-    let Ok(Tree::Array(fields)) = user else { return };
-    let needs_none =
-        |field: &Tree| matches!(field, Tree::Array(flags) if flags.contains(&Tree::Text("nopass".into())));
-    if fields.iter().any(needs_none) {
+    if ip.is_some_and(|ip| !ip.is_loopback()) && is_protected(ctx) {
         log::warn!(
             "protected-mode refuses clients and nodes of other machines, and clients that are redirected to {}: set a password (requirepass), or \
              protected-mode no",
             ANNOUNCED.get().map_or("", String::as_str)
         );
     }
+}
+
+/// Whether the server refuses other machines: `protected-mode` is on, and the default user has no password.
+pub fn is_protected(ctx: Context) -> bool {
+    let user = ffi::call(ctx, &["ACL", "GETUSER", "default"]).map(|user| user.tree());
+    let needs_none =
+        |field: &Tree| matches!(field, Tree::Array(flags) if flags.contains(&Tree::Text("nopass".into())));
+    ffi::config_get(ctx, "protected-mode").is_ok_and(|mode| mode == "yes")
+        && matches!(user, Ok(Tree::Array(fields)) if fields.iter().any(needs_none))
 }
 
 /// Warns if the host of `address` cannot be resolved. This may block for a long time.
@@ -188,10 +189,14 @@ pub fn warn_if_unknown(address: &str) {
     }
 }
 
-/// Where `raft.sentinel-port` listens: on the addresses that the server listens on. `address` is the node's own.
-pub fn for_sentinel(binds: &Binds, settings: &Settings, address: &str) -> Result<Vec<SocketAddr>, String> {
+/// Where a further `port` listens: on the addresses that the server listens on, or nowhere if it is 0. `address` is the
+/// node's own.
+pub fn for_port(binds: &Binds, port: u64, address: &str) -> Result<Vec<SocketAddr>, String> {
+    if port == 0 {
+        return Ok(Vec::new());
+    }
     let own = HostPort::parse(address).map_err(|error| format!("addr: {error}"))?;
-    binds.for_peers(&HostPort { port: settings.sentinel_port as u16, ..own })
+    binds.for_peers(&HostPort { port: port as u16, ..own })
 }
 
 /// Where to listen for peers: `raft.peer-listen`, or the port of their address on the addresses that the server listens on.

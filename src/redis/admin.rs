@@ -1,15 +1,14 @@
 //! The administrative commands `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`. Each blocks its client until the
 //! raft thread answers.
 
-use super::existing_data;
 use super::ffi::{self, api, Context, Text};
 use super::main_thread::{self, MainThread};
+use super::{existing_data, founding, wait};
 use crate::limits::CLUSTER_ID_BYTES;
 use crate::node::address::{Addresses, HostPort};
 use crate::node::bridge::{Answer, Ticket, ToNode, ToRaft, ToRuntime};
 use crate::node::server::capabilities::Capabilities;
 use crate::node::status::State;
-use crate::server::commands::Tree;
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -20,6 +19,8 @@ use std::time::Duration;
 pub(super) const GRACE_MS: u64 = 10_000;
 /// The timeout of requests whose duration depends on the size of the dataset.
 const LONG_MS: u64 = 3_600_000;
+
+const SUBSCRIBED: &str = "not allowed here: this connection has subscribed to messages";
 
 #[derive(Clone, Copy)]
 pub(super) enum Form {
@@ -62,19 +63,18 @@ impl Tickets {
         timeout_ms: u64,
         request: impl FnOnce(Ticket) -> M,
     ) -> c_int {
-        if !super::wait::is_possible(ctx) {
+        if !wait::is_possible(ctx) {
             return ffi::reply_error(ctx, "ERR not allowed inside a transaction or a script");
         }
         let state = main_thread::get();
-        if super::wait::is_loading(ctx, state) {
+        if wait::is_loading(ctx, state) {
             return refuse_while_loading(ctx, state, form);
         }
         // SAFETY: the callbacks are functions of this file; the private data is given when unblocking.
         let client = unsafe {
             let client = api!(RedisModule_BlockClient)(ctx, Some(reply), None, Some(free), 0);
             if client.is_null() {
-                let text = "ERR not allowed here: this connection has subscribed to messages";
-                return ffi::reply_error(ctx, text);
+                return ffi::reply_error(ctx, &format!("ERR {SUBSCRIBED}"));
             }
             api!(RedisModule_SetDisconnectCallback)(client, Some(disconnected));
             client
@@ -227,19 +227,48 @@ fn init_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
         );
         return ffi::reply_error(ctx, &message);
     }
-    let with_data = has_no_data(ctx).is_err();
-    // Skip this check on a member and during a load, which have their own errors.
-    let may_begin = matches!(state.bridge.status().state, State::Uninitialized | State::Removed)
-        && !super::wait::is_loading(ctx, state);
-    if may_begin && !force {
-        if let Err(reason) = existing_data::is_all_loaded(ctx, with_data) {
-            return ffi::reply_error(ctx, &format!("ERR {reason}"));
-        }
-    }
+    // A member, a load and a client that cannot wait each have their own error.
+    let may_wait = wait::is_possible(ctx) && !wait::is_loading(ctx, state);
+    let is_outside = matches!(state.bridge.status().state, State::Uninitialized | State::Removed);
+    let data = match may_wait && is_outside {
+        true => prepare_init(ctx, state, force),
+        false => Ok(None),
+    };
+    let data = match data {
+        Ok(data) => data,
+        Err(reason) => return ffi::reply_error(ctx, &format!("ERR {reason}")),
+    };
     let timeout_ms = super::module_settings::current().election_timeout_ms * 4 + GRACE_MS;
-    let timeout_ms = if with_data { LONG_MS } else { timeout_ms };
-    let request = |ticket| ToRuntime::Init { ticket, cluster_id: id, with_data };
-    state.tickets.issue(ctx, Form::Status, timeout_ms, request)
+    let timeout_ms = if data.is_some() { LONG_MS } else { timeout_ms };
+    state.tickets.issue(ctx, Form::Status, timeout_ms, |ticket| {
+        if data.is_some() {
+            state.founding.awaits(ticket);
+        }
+        ToRuntime::Init { ticket, cluster_id: id, data }
+    })
+}
+
+/// Checks that the new cluster would lack no data. Returns the position of the frozen dataset, unless it is empty.
+fn prepare_init(ctx: Context, state: &MainThread, force: bool) -> Result<Option<(String, u64)>, String> {
+    if ffi::is_subscribed(ffi::client_id(ctx)) {
+        return Err(SUBSCRIBED.into());
+    }
+    if !founding::is_unattached(state) {
+        return Err("this node is creating a cluster, or joining one".into());
+    }
+    let with_data = existing_data::has_none(ctx).is_err();
+    match () {
+        _ if force => {}
+        _ if state.import.has_run() => state
+            .import
+            .check_complete(ctx)
+            .map_err(|reason| format!("{reason}. To begin with what is here: add FORCE"))?,
+        _ => existing_data::is_all_loaded(ctx, with_data)?,
+    }
+    match with_data {
+        true => state.founding.freeze(ctx, state).map(Some),
+        false => state.import.end(ctx).map(|()| None),
+    }
 }
 
 fn is_cluster_id(id: &str) -> bool {
@@ -258,7 +287,15 @@ fn join_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
             return ffi::reply_error(ctx, &format!("ERR '{address}' is not an address: {error}"));
         }
     }
-    if let Err(reason) = has_no_data(ctx).or_else(|reason| if force { Ok(()) } else { Err(reason) }) {
+    if state.import.is_on() {
+        return ffi::reply_error(
+            ctx,
+            "ERR this server is a replica of another one: run REPLICAOF NO ONE first",
+        );
+    }
+    if let Err(reason) =
+        existing_data::has_none(ctx).or_else(|reason| if force { Ok(()) } else { Err(reason) })
+    {
         return ffi::reply_error(
             ctx,
             &format!("ERR {reason}, which joining replaces; add FORCE to discard it"),
@@ -271,30 +308,17 @@ fn join_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
     state.tickets.issue(ctx, Form::Status, timeout_ms, request)
 }
 
-/// Returns an error that describes the server's keys and functions, if it has any.
-fn has_no_data(ctx: Context) -> Result<(), String> {
-    let keyspace = ffi::call(ctx, &["INFO", "keyspace"])?.text();
-    let mut found: Vec<String> =
-        keyspace.lines().filter(|line| line.starts_with("db")).map(str::to_string).collect();
-    if let Tree::Array(libraries) = ffi::call(ctx, &["FUNCTION", "LIST"])?.tree() {
-        if !libraries.is_empty() {
-            found.push(format!("{} libraries of functions", libraries.len()));
-        }
-    }
-    match found.is_empty() {
-        true => Ok(()),
-        false => Err(format!("this server holds data ({})", found.join("; "))),
-    }
-}
-
 /// `RAFT.NODE ADD|INVITE <id or 0> <host:port> [peer host:port]`, `RAFT.NODE REMOVE <id>`; a node that keeps its log in
-/// memory asks by `RAFT.NODE INVITE 0 <host:port> <peer host:port> MEMORY`.
+/// memory asks by `RAFT.NODE INVITE 0 <host:port> <peer host:port> MEMORY`. Seeds are asked `RAFT.NODE STANDING`.
 pub unsafe extern "C" fn node_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     let state = main_thread::get();
     let words = ffi::arguments(argv, argc);
     let form = match words.get(1) {
         Some(word) if is(*word, "add") => Form::Added,
         Some(word) if is(*word, "invite") => Form::Invitation,
+        Some(word) if is(*word, "standing") => {
+            return ffi::reply_bulk(ctx, state.seeds.standing(ctx, state).encode().as_bytes())
+        }
         Some(word) if is(*word, "remove") => return remove_node(ctx, state, &words[2..]),
         Some(word) => {
             let message = format!("ERR unknown subcommand '{}': RAFT.NODE takes ADD or REMOVE", shown(*word));

@@ -10,10 +10,12 @@ const SERVERS_OWN: u64 = 32;
 /// The descriptors for log and snapshot files, links, and connections that have not authenticated yet.
 const MODULES_OWN: u64 = 64 + crate::limits::MAX_UNAUTHENTICATED_LINKS as u64;
 
-/// [`MODULES_OWN`] and the connections of `raft.sentinel-port`.
+/// [`MODULES_OWN`] and the connections of further ports. A replica has a socket, a snapshot, and a check of its rights.
 fn modules_own() -> u64 {
-    let has_port = super::module_settings::current().sentinel_port != 0;
-    MODULES_OWN + if has_port { super::sentinel::port::MAX_CONNECTIONS as u64 } else { 0 }
+    let settings = super::module_settings::current();
+    MODULES_OWN
+        + u64::from(settings.sentinel_port != 0) * super::sentinel::port::MAX_CONNECTIONS as u64
+        + u64::from(settings.replication_port != 0) * 4 * crate::replicas::MAX_CONNECTIONS
 }
 
 /// Raises the limit of this process so that clients cannot use up what the module needs; where that is not allowed it lowers

@@ -64,7 +64,10 @@ fn handle(ctx: Context, state: &MainThread, message: ToMain) {
         }
         ToMain::Forwarded(forwarded) => state.forwarding.follower.answered(ctx, state, forwarded),
         ToMain::Answer { ticket, answer } => {
-            if !state.shutdown.answer(ctx, ticket, &answer) {
+            let is_taken = state.shutdown.answer(ctx, ticket, &answer)
+                || state.seeds.answer(ctx, ticket, &answer)
+                || state.founding.answer(ctx, state, ticket, &answer);
+            if !is_taken {
                 state.tickets.answer(ticket, Some(answer));
             }
         }

@@ -4,6 +4,7 @@
 //! dump that appeared after startup. `RAFT.CLUSTER INIT` looks for these in the server's `dir`.
 
 use super::ffi::{self, Context};
+use crate::server::commands::Tree;
 use crate::snapshot::DumpHead;
 use std::fs::{self, File};
 use std::io::Read;
@@ -67,6 +68,22 @@ pub fn note(ctx: Context) -> Result<(), String> {
 pub fn is_starting(ctx: Context) -> bool {
     let info = ffi::call(ctx, &["INFO", "stats"]).map(|info| info.text());
     info.is_ok_and(|info| info.lines().any(|line| line == "total_connections_received:0"))
+}
+
+/// Returns an error that describes the server's keys and functions, if it has any.
+pub fn has_none(ctx: Context) -> Result<(), String> {
+    let keyspace = ffi::call(ctx, &["INFO", "keyspace"])?.text();
+    let mut found: Vec<String> =
+        keyspace.lines().filter(|line| line.starts_with("db")).map(str::to_string).collect();
+    if let Tree::Array(libraries) = ffi::call(ctx, &["FUNCTION", "LIST"])?.tree() {
+        if !libraries.is_empty() {
+            found.push(format!("{} libraries of functions", libraries.len()));
+        }
+    }
+    match found.is_empty() {
+        true => Ok(()),
+        false => Err(format!("this server holds data ({})", found.join("; "))),
+    }
 }
 
 /// Returns an error that names data which a new cluster would lack, and says how to load it.

@@ -62,7 +62,7 @@ impl FeedErrors {
 }
 
 /// The number of errors that the server would have sent to its master.
-fn count(ctx: Context) -> u64 {
+pub fn count(ctx: Context) -> u64 {
     let info = ffi::call(ctx, &["INFO", "stats"]).map(|info| info.text()).unwrap_or_default();
     let count = info.lines().find_map(|line| line.strip_prefix("unexpected_error_replies:"));
     count.and_then(|count| count.trim().parse().ok()).unwrap_or(0)

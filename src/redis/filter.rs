@@ -4,6 +4,7 @@
 //! |---|---|
 //! | from the feed: `<token> SET k v` | `SET k v`, native: the log is never intercepted again |
 //! | from the feed of a learner, after an error | `PING` |
+//! | a data command during an import | the same: the server is a plain replica, see `import.rs` |
 //! | a data command, on a leader whose server identifies the sender | the same, and its client is held: see [`runs_as_it_is`] |
 //! | any other data command | `RAFT <command>`, which executes, waits, or redirects |
 //! | one that the server refuses when the memory is full | `RAFT.DENYOOM <command>`, which it refuses as well |
@@ -92,6 +93,9 @@ pub unsafe extern "C" fn run(command: Filtered) {
     }
     let second = || (count > 1).then(|| ffi::bytes(argument(command, 1)));
     let known = state.table.borrow().look_up(name, second, count as usize);
+    if state.import.is_on() && forwarding::is_data(known.class) {
+        return;
+    }
     let forwarding_word = forwarding::claim(state, command, name, second, known.class);
     if forwarding_word.is_none() && known.is_plain && runs_plainly(state, command, known) {
         return state.passed.set(command as usize);

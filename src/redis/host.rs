@@ -113,7 +113,8 @@ impl roles::Host for Host<'_> {
         signals::set_leading(false);
         state.gate.fail(ctx);
         state.sentinel.step_down(ctx, state);
-        close_transactions(ctx);
+        // The queued commands of a transaction could now only fail inside the reply to `EXEC`.
+        close_clients(ctx, &['x']);
         state.transactions.end_leading(ctx);
         state.blocked.redirect_all(ctx);
         state.natively_blocked.refuse_all(|slot| super::data::not_leader(state, slot));
@@ -186,9 +187,8 @@ fn has_field_expiry(ctx: Context) -> bool {
         .any(|part| part.trim().strip_prefix("subexpiry=").is_some_and(|count| count != "0"))
 }
 
-/// Disconnects the clients that are in a transaction, whose queued commands could now only fail inside the reply to
-/// `EXEC`.
-fn close_transactions(ctx: Context) {
+/// Disconnects the clients that have one of these flags in `CLIENT LIST`: `x` in a transaction, `b` blocked.
+pub fn close_clients(ctx: Context, wanted: &[char]) {
     // A RESP3 client can run transactions while it is subscribed.
     let lists = ["normal", "pubsub"].map(|kind| ffi::call(ctx, &["CLIENT", "LIST", "TYPE", kind]));
     let texts = lists.into_iter().map(|list| match list {
@@ -201,8 +201,8 @@ fn close_transactions(ctx: Context) {
     let list: String = texts.collect();
     for line in list.lines() {
         let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
-        let in_multi = field("flags").is_some_and(|flags| flags.contains('x'));
-        if let Some(id) = field("id").filter(|_| in_multi).and_then(|id| id.parse().ok()) {
+        let has_flag = field("flags").is_some_and(|flags| flags.contains(wanted));
+        if let Some(id) = field("id").filter(|_| has_flag).and_then(|id| id.parse().ok()) {
             gate::cut_off(ctx, id);
         }
     }

@@ -2,9 +2,11 @@
 
 use crate::node::address::HostPort;
 use crate::node::status::{GateStats, Latency, MemberStatus, Status};
+use crate::replicas;
 use redis_module::raw;
 use std::ffi::{c_int, CString};
 use std::fmt::Display;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The module's name: the server puts it and `_` before each field.
 const PREFIX: &str = "raft";
@@ -47,6 +49,8 @@ impl Fields {
         self.add_known(format!("{stage}_p50_microseconds"), latency.map(|latency| latency.p50_us));
         self.add_known(format!("{stage}_p99_microseconds"), latency.map(|latency| latency.p99_us));
         self.add_known(format!("{stage}_max_microseconds"), latency.map(|latency| latency.max_us));
+        self.add(format!("{stage}_samples"), latency.map_or(0, |latency| latency.count));
+        self.add(format!("{stage}_total_microseconds"), latency.map_or(0, |latency| latency.total_us));
     }
 }
 
@@ -95,6 +99,19 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add_latency("apply", status.stages.apply);
     fields.add_latency("read_barrier", status.stages.read_barrier);
     fields.add_latency("held", gate.held);
+    fields.0
+}
+
+/// The fields that follow those of [`fields`]. `disk` holds the free and the total bytes.
+pub fn of_process(is_ready: bool, disk: Option<(u64, u64)>, replicas: &replicas::Counters) -> Vec<Field> {
+    let mut fields = Fields::default();
+    fields.add_flag("ready", is_ready);
+    fields.add_known("disk_free_bytes", disk.map(|(free, _)| free));
+    fields.add_known("disk_total_bytes", disk.map(|(_, total)| total));
+    fields.add("external_replicas", replicas.replicas.load(Relaxed));
+    fields.add("external_full_syncs", replicas.full_syncs.load(Relaxed));
+    fields.add("external_partial_syncs", replicas.partial_syncs.load(Relaxed));
+    fields.add("external_too_slow", replicas.too_slow.load(Relaxed));
     fields.0
 }
 
@@ -150,6 +167,7 @@ fn add_log(fields: &mut Fields, status: &Status) {
     fields.add("current_index", log.current_index);
     fields.add("commit_index", log.commit_index);
     fields.add("last_applied_index", log.applied_index);
+    fields.add_known("lag_ms", log.lag_ms);
     fields.add("file_size", log.file_bytes);
     fields.add("cache_memory_size", log.cache_bytes);
     fields.add("cache_entries", log.cache_entries);

@@ -3,16 +3,19 @@
 use super::acl::{self, Access};
 use super::addresses::Binds;
 use super::ffi::{self, Context, OwnedText, Text};
+use super::founding::Founding;
 use super::gate::Gate;
 use super::info::Build;
 use super::main_thread::{self, MainThread, Words};
 use super::quirks::Quirks;
+use super::seeds::Seeds;
 use super::sentinel::{self, port::SentinelPort};
 use super::{
-    acl::privileged, addresses, admin, child, config_file, crash, data, descriptors, digest, event_loop,
-    existing_data, filter, follower_reads, foreign, forwarding, logger, module_settings, sender,
-    server_settings, shutdown, signals, snapshot, symbols, tls, topology,
+    acl::privileged, addresses, admin, child, config_file, crash, data, descriptors, digest, disk_space,
+    event_loop, existing_data, filter, follower_reads, foreign, forwarding, health, logger, module_settings,
+    sender, server_settings, shutdown, signals, snapshot, symbols, tls, topology,
 };
+use crate::forming::PledgeFile;
 use crate::link::{LinkConfig, Links};
 use crate::log::disk::{Disk, SystemDisk};
 use crate::log::memory::MemoryDisk;
@@ -21,12 +24,14 @@ use crate::node::bridge::{Bridge, ToLinks, ToMain, ToRuntime};
 use crate::node::runtime::{find_log, Found, Runtime, Setup};
 use crate::node::server::Server;
 use crate::node::settings::{foreign_is_ignored, Settings};
+use crate::replicas;
 use crate::server::commands::{renamed, CommandTable, Tree};
 use crate::server::options::Arguments;
 use crate::server::roles::Roles;
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
+use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,19 +125,19 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
         reconnect_interval: Duration::from_millis(settings.reconnect_interval_ms),
     })
     .map_err(|error| error.to_string())?;
+    let listen_on = |port| addresses::for_port(&binds, port, &setup.addresses.clients);
     let sentinel_port = match settings.sentinel_port {
         0 => None,
-        _ => {
-            Some(SentinelPort::bind(&addresses::for_sentinel(&binds, &settings, &setup.addresses.clients)?)?)
-        }
+        port => Some(SentinelPort::bind(&listen_on(port)?)?),
     };
+    let replica_listeners = replicas::bind(&listen_on(settings.replication_port)?)?;
     if settings.persist {
         check_directory(&setup.log_directory)?;
     }
     let found = find_log(&setup, &links)?;
     register_commands(ctx)?;
     let table = command_table(ctx, &settings)?; // with the module's own: `RAFT RAFT ..` is none that is unknown
-    start(ctx, setup, links, found, table)?;
+    start(ctx, setup, links, found, table, replica_listeners)?;
     sentinel_port.map_or(Ok(()), |port| port.start(main_thread::get().bridge.clone()))
 }
 
@@ -248,6 +253,12 @@ fn register_commands(ctx: Context) -> Result<(), String> {
     ffi::create_command(ctx, c"RAFT.SHUTDOWN", shutdown::shutdown_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.EFFECT", data::effect_command, c"write")?;
     ffi::create_command(ctx, c"RAFT.GUARDED", foreign::guarded_command, c"allow-stale allow-loading")?;
+    ffi::create_command(
+        ctx,
+        c"RAFT.HEALTH",
+        health::health_command,
+        c"fast allow-stale allow-loading allow-busy deny-script",
+    )?;
     privileged::register(ctx)?;
     super::once::register(ctx)?;
     let no_auth = c"admin no-auth no-monitor no-slowlog allow-stale allow-loading deny-script";
@@ -284,7 +295,10 @@ fn start(
     links: Links,
     found: Option<Found>,
     table: CommandTable,
+    replica_listeners: Vec<TcpListener>,
 ) -> Result<(), String> {
+    let pledges = setup.settings.persist && found.is_none();
+    let seeds = Seeds::new(random_hex()?, pledges.then(|| PledgeFile::beside(&setup.log_directory)))?;
     let wake_fd = event_fd()?;
     let waker = links.waker();
     let bridge = Arc::new(Bridge::new(
@@ -318,6 +332,10 @@ fn start(
         natively_blocked: Default::default(),
         foreign: Default::default(),
         tickets: Default::default(),
+        seeds,
+        import: Default::default(),
+        founding: Founding::new(links.feed_port()),
+        replicas: Arc::default(),
         timers: Default::default(),
         saver: Default::default(),
         digester: Default::default(),
@@ -363,6 +381,17 @@ fn start(
     crash::install();
     module_settings::set_on_change(on_settings);
     server_settings::watch(ctx);
+    main_thread::get().seeds.start(ctx);
+    disk_space::watch(setup.log_directory.clone())?;
+    let replication_port = replicas::Port {
+        bridge: bridge.clone(),
+        disk: setup.disk.clone(),
+        log_directory: setup.log_directory.clone(),
+        server: setup.server,
+        server_in_tls: setup.server_in_tls,
+        counters: main_thread::get().replicas.clone(),
+    };
+    replication_port.start(replica_listeners)?;
     let (address, told) = (setup.addresses.clients.clone(), bridge.clone());
     let runtime = Runtime::new(setup, links, bridge, found);
     let thread = std::thread::Builder::new()
@@ -518,6 +547,7 @@ fn on_settings(settings: &Settings) -> Result<(), String> {
         state.tls_enabled.set(settings.tls_enabled);
         state.bridge.tell_raft(ToLinks::Encrypt(encryption));
     }
+    state.seeds.start(state.context);
     state.bridge.tell_raft(ToRuntime::Configure(Arc::new(settings.clone())));
     Ok(())
 }

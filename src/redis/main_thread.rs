@@ -10,10 +10,13 @@ use super::ffi::{self, Context, OwnedText};
 use super::follower_reads::FollowerReads;
 use super::foreign::Foreign;
 use super::forwarding::Forwarding;
+use super::founding::Founding;
 use super::gate::Gate;
+use super::import::Import;
 use super::info::Build;
 use super::native_blocking::NativelyBlocked;
 use super::quirks::Quirks;
+use super::seeds::Seeds;
 use super::sender;
 use super::sentinel::Sentinel;
 use super::shutdown::Shutdown;
@@ -24,6 +27,7 @@ use super::transactions::Transactions;
 use super::wait::Waiters;
 use crate::node::bridge::Bridge;
 use crate::node::clock;
+use crate::replicas;
 use crate::server::commands::CommandTable;
 use crate::server::queued::Queued;
 use crate::server::roles::Roles;
@@ -68,6 +72,10 @@ pub struct MainThread {
     pub natively_blocked: NativelyBlocked,
     pub foreign: Foreign,
     pub tickets: Tickets,
+    pub seeds: Seeds,
+    pub import: Import,
+    pub founding: Founding,
+    pub replicas: Arc<replicas::Counters>,
     pub timers: Timers,
     pub saver: Saver,
     pub digester: Digester,

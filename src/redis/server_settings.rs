@@ -207,7 +207,7 @@ pub fn check(ctx: Context) -> Result<(), String> {
         ffi::call(ctx, &["REPLICAOF", "NO", "ONE"])?;
     } else if !master.is_empty() {
         return Err(
-            "replicaof is set: replication is managed by raft; remove it from the configuration".into()
+            "replicaof is set: replication is managed by raft; remove it from the configuration. To copy a live server before RAFT.CLUSTER INIT, send the command REPLICAOF".into()
         );
     }
     let threads = ffi::config_get(ctx, "io-threads")?;

@@ -69,6 +69,10 @@ impl Shutdown {
         valid && (state.gate.leads() || forwards) && !state.is_in_command() && !self.given_on.get()
     }
 
+    pub fn is_asked(&self) -> bool {
+        self.asked.borrow().is_some()
+    }
+
     /// A signal came while this node leads or forwards.
     pub fn signalled(&self, ctx: Context, state: &MainThread, signal: c_int) {
         if self.asked.borrow().is_none() {
@@ -151,7 +155,7 @@ fn finish_when_drained(ctx: Context, ticket: Ticket, deadline: Instant) {
     if state.shutdown.asked.borrow().as_ref().is_none_or(|asked| asked.ticket != ticket) {
         return;
     }
-    match state.forwarding.follower.drain() || Instant::now() >= deadline {
+    match state.forwarding.follower.drain(state) || Instant::now() >= deadline {
         true => state.shutdown.hurry(ctx),
         false => state.timers.after(ctx, DRAIN_PAUSE, move |ctx| finish_when_drained(ctx, ticket, deadline)),
     }

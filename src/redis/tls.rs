@@ -80,6 +80,11 @@ pub fn encryption(ctx: Context, settings: &Settings) -> Result<Encryption, Strin
     Ok(encryption)
 }
 
+/// The server's certificates, for a connection of the module's own to another server.
+pub fn for_clients(ctx: Context) -> Result<Tls, String> {
+    Tls::load(&files(ctx).ok_or("the server has no tls-cert-file")?).map_err(|error| error.to_string())
+}
+
 /// How often the files are checked for changes.
 const PAUSE: Duration = Duration::from_secs(2);
 

@@ -3,10 +3,10 @@
 use super::ffi::{self, api, Context, Text};
 use super::main_thread::{self, MainThread};
 use super::wait::{self, Patience};
-use super::{acl, crash, data, info, module_settings};
+use super::{acl, crash, data, disk_space, health, import, info, metrics, module_settings};
 use crate::node::clock;
 use crate::node::status::{GateStats, State, Status};
-use crate::server::views::{Answer, Reply, NO_CLUSTER, NO_LEADER};
+use crate::server::views::{Answer, Reply, NOT_SUPPORTED, NO_CLUSTER, NO_LEADER};
 use crate::server::{cluster_views, replication_views, scripts};
 use redis_module::raw;
 use std::ffi::{c_int, CStr};
@@ -45,7 +45,12 @@ pub fn run(ctx: Context, words: &[Text], patience: Patience) -> c_int {
     match name.as_slice() {
         b"cluster" => {
             let arguments: Vec<&[u8]> = arguments.iter().map(|word| ffi::bytes(*word)).collect();
-            let answer = cluster_views::answer(&status, &arguments, announces_tls(ctx, &status));
+            let mut answer = cluster_views::answer(&status, &arguments, announces_tls(ctx, &status));
+            if let (Answer::Now(Reply::Verbatim(text)), [subcommand]) = (&mut answer, &arguments[..]) {
+                if subcommand.eq_ignore_ascii_case(b"info") {
+                    text.push_str(&metrics::lines(&fields(), &status));
+                }
+            }
             return reply_or_wait(ctx, state, answer, patience);
         }
         _ if status.state == State::Uninitialized => return ffi::reply_error(ctx, NO_CLUSTER),
@@ -141,6 +146,20 @@ pub unsafe extern "C" fn denied_command(ctx: Context, argv: *mut Text, argc: c_i
     if command.first().is_some_and(|name| ffi::bytes(*name).eq_ignore_ascii_case(b"exec")) {
         return data::deny_transaction(ctx);
     }
+    let state = main_thread::get();
+    if import::takes(ctx, state, command) {
+        return state.import.replicaof(ctx, state, command);
+    }
+    if command
+        .first()
+        .is_some_and(|name| [&b"sync"[..], b"psync"].contains(&&ffi::bytes(*name).to_ascii_lowercase()[..]))
+    {
+        let advice = match module_settings::current().replication_port {
+            0 => "set raft.replication-port for replicas and redis-cli --rdb".to_string(),
+            port => format!("replicas and redis-cli --rdb connect to port {port} of this host"),
+        };
+        return ffi::reply_error(ctx, &format!("{NOT_SUPPORTED}; {advice}"));
+    }
     ffi::reply_error(ctx, denial(&command.iter().map(|word| ffi::bytes(*word)).collect::<Vec<_>>()))
 }
 
@@ -158,7 +177,7 @@ pub fn denial(command: &[&[u8]]) -> &'static str {
         b"script" if is_second(b"debug") => scripts::NO_DEBUGGER,
         b"script" | b"eval" | b"eval_ro" | b"function" => scripts::HIDES_WRITES,
         b"client" => "ERR not supported: CLIENT PAUSE would stop the log on this node, and CLIENT TRACKING works with BCAST only",
-        _ => "ERR not supported: replication is managed by raft",
+        _ => NOT_SUPPORTED,
     }
 }
 
@@ -199,5 +218,11 @@ fn fields() -> Vec<info::Field> {
         proxy_outstanding_reqs: state.forwarding.follower.outstanding(),
         ..state.gate.stats()
     };
-    info::fields(&state.build, &status, &gate)
+    let mut fields = info::fields(&state.build, &status, &gate);
+    fields.extend(info::of_process(
+        health::ready(state, &status).is_ok(),
+        disk_space::current(),
+        &state.replicas,
+    ));
+    fields
 }

@@ -8,7 +8,7 @@ use super::views::{
 };
 use crate::node::address::HostPort;
 use crate::node::server::{Kind, Server};
-use crate::node::status::{MemberStatus, Role, State, Status};
+use crate::node::status::{MemberStatus, State, Status};
 use crate::resp::key_slot;
 
 /// Slots of a Redis Cluster.
@@ -229,7 +229,6 @@ fn info(status: &Status) -> Reply {
     let in_cluster = !matches!(status.state, State::Uninitialized | State::Removed);
     let assigned = if in_cluster { SLOTS } else { 0 };
     let served = if in_cluster && status.leader().is_some() { SLOTS } else { 0 };
-    let failed = status.members.iter().filter(|member| !is_healthy(status, member));
     let fields = [
         ("slots_assigned", u64::from(assigned)),
         ("slots_ok", u64::from(served)),
@@ -242,12 +241,6 @@ fn info(status: &Status) -> Reply {
         // Nodes of a raft cluster do not gossip.
         ("stats_messages_sent", 0),
         ("stats_messages_received", 0),
-        // redis_exporter exports every number of this reply, and none of `INFO raft`.
-        ("raft_is_leader", u64::from(status.role == Role::Leader)),
-        ("raft_leader_changes", status.leader_changes),
-        ("raft_failed_nodes", failed.count() as u64),
-        ("raft_commit_index", status.log.commit_index),
-        ("raft_last_applied_index", status.log.applied_index),
     ];
     let mut text = format!("cluster_state:{}\r\n", if served > 0 { "ok" } else { "fail" });
     for (name, value) in fields {

@@ -6,6 +6,7 @@ pub mod commands;
 pub mod forwarding;
 pub mod gate;
 pub mod glob;
+pub mod health;
 pub mod once;
 pub mod options;
 pub mod queued;

@@ -192,6 +192,12 @@ impl Roles {
         self.try_to_follow(host);
     }
 
+    /// Makes a server a member that is a replica of the feed on `port` already. Its role stays, so R1 does not apply.
+    pub fn follows_already(&self, host: &mut impl Host, port: u16) -> Result<(), String> {
+        self.retired.set(None);
+        host.follow(port, !self.is_member.replace(true))
+    }
+
     /// Clients are paused from the end of a leadership until the server follows. No client may be blocked by then (R1):
     /// administrative commands first get their answers, and clients that wait for a leader (the node may be up before
     /// its server follows) retry.

@@ -11,7 +11,7 @@ pub const NO_CLUSTER: &str =
     "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
 pub const REMOVED: &str = "NOCLUSTER This node was removed from its cluster";
 pub const NO_LEADER: &str = "CLUSTERDOWN No raft leader";
-pub(super) const NOT_SUPPORTED: &str = "ERR not supported: replication is managed by raft";
+pub const NOT_SUPPORTED: &str = "ERR not supported: replication is managed by raft";
 /// Most characters of a user's word in an error.
 const MAX_ECHO_CHARS: usize = 64;
 
@@ -68,7 +68,7 @@ pub(super) fn endpoint(addr: &str) -> (&str, u16) {
 }
 
 /// Whether `member` answers, as far as this node can tell.
-pub(super) fn is_healthy(status: &Status, member: &MemberStatus) -> bool {
+pub fn is_healthy(status: &Status, member: &MemberStatus) -> bool {
     let answers = member.connection == Connection::Connected && !member.failed;
     answers || member.id == status.node_id || status.leader().is_some_and(|leader| leader.id == member.id)
 }

@@ -88,8 +88,8 @@ pub struct DumpHead {
 
 /// `REDIS0010`, `VALKEY080`.
 const MAGIC_AND_VERSION: usize = 9;
-const FIELD: u8 = 0xfa;
-const END: u8 = 0xff;
+pub(super) const FIELD: u8 = 0xfa;
+pub(super) const END: u8 = 0xff;
 
 impl DumpHead {
     /// Reads the fields before the data. Returns `None` if `bytes` is not the start of a dump.
@@ -116,7 +116,7 @@ impl DumpHead {
 }
 
 /// One string of a dump, and what follows it. Numbers are given as their bytes.
-fn field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(super) fn field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (first, rest) = bytes.split_first()?;
     let (length, rest) = match first >> 6 {
         0 => (usize::from(first & 63), rest),

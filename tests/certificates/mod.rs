@@ -87,3 +87,14 @@ fn provider() -> Arc<CryptoProvider> {
 pub fn text(path: &Path) -> String {
     path.display().to_string()
 }
+
+/// The server's own settings, with a port for clients in TLS.
+pub fn settings(files: &TlsFiles, port: u16) -> String {
+    let authority = files.authorities_file.as_ref().expect("an authority");
+    format!(
+        "--tls-port {port} --tls-cert-file {} --tls-key-file {} --tls-ca-cert-file {}",
+        text(&files.certificate),
+        text(&files.key),
+        text(authority)
+    )
+}

@@ -19,6 +19,8 @@ pub struct Options {
     pub size: usize,
     /// Peers reach each other through a [`Proxy`].
     pub proxied: bool,
+    /// Every node has a `raft.replication-port`.
+    pub replication: bool,
     /// Further arguments of the module on every node.
     pub module_arguments: Vec<String>,
     /// Further arguments of the server on every node, as one line.
@@ -38,6 +40,7 @@ impl Default for Options {
         Self {
             size: 3,
             proxied: false,
+            replication: false,
             module_arguments: Vec::new(),
             server_arguments: None,
             disk_mb: None,
@@ -465,6 +468,9 @@ fn node_setup(options: &Options, proxy: Option<&Proxy>) -> Setup {
         library: options.library.clone(),
         ..Setup::with_module()
     };
+    if options.replication {
+        setup = setup.with_replication_port();
+    }
     if let Some(proxy) = proxy {
         let listen = peer_port(setup.port);
         let front = proxy.front(listen);

@@ -13,7 +13,8 @@ const INSIDE: &str = "REDISRAFT_PRIVATE_NETWORK";
 /// the machines send to the test is lost then until they ask for the address again.
 const MAKE_SWITCH: &str = "mount -t tmpfs tmpfs /run && ip link set lo up && \
                            ip link add switch address 02:00:00:00:00:fe type bridge && \
-                           ip address add 10.99.0.254/24 dev switch && ip link set switch up";
+                           ip address add 10.99.0.254/24 dev switch && ip link set switch up && \
+                           ip link add island up type bridge";
 
 /// Runs `test`, the test of this name, where machines can be made. Where the system does not allow that it says so, and the test
 /// is left out.
@@ -81,10 +82,25 @@ impl Machine {
         run(&format!("ip link set cable{} nomaster", self.0));
     }
 
-    /// Ends [`pull_cable`](Self::pull_cable) and [`drop_packets`](Self::drop_packets).
+    /// The machine reaches only the others on the island.
+    pub fn move_to_island(self) {
+        run(&format!("ip link set cable{} master island", self.0));
+    }
+
+    /// Ends each of these faults.
     pub fn plug_in(self) {
         run(&format!("ip link set cable{} master switch up", self.0));
     }
+}
+
+/// Makes these the only host names of the private network. A machine may have several, separated by blanks.
+pub fn name_machines(names: &[(Machine, String)]) {
+    assert!(env::var_os(INSIDE).is_some(), "the mounts below must stay in the test's own namespace");
+    run("[ -e /run/hosts ] || { touch /run/hosts && echo 'hosts: files' >/run/nsswitch.conf && \
+         mount --bind /run/hosts /etc/hosts && mount --bind /run/nsswitch.conf /etc/nsswitch.conf; }");
+    let lines: String =
+        names.iter().map(|(machine, names)| format!("{} {names}\n", machine.address())).collect();
+    std::fs::write("/run/hosts", lines).expect("the test's own file");
 }
 
 fn run(line: &str) {

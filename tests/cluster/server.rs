@@ -149,6 +149,19 @@ impl Setup {
         self
     }
 
+    /// The value of an argument of the module, which must be there.
+    pub fn module_value(&self, name: &str) -> &str {
+        let mut arguments = self.module.iter().flatten();
+        arguments
+            .find_map(|argument| argument.strip_prefix(name)?.strip_prefix('='))
+            .expect("such an argument")
+    }
+
+    #[must_use]
+    pub fn with_replication_port(self) -> Self {
+        self.module_argument(&format!("replication-port={}", free_port()))
+    }
+
     /// Adds the words of `line` to the arguments of the server.
     #[must_use]
     pub fn server_arguments(mut self, line: &str) -> Self {
@@ -412,6 +425,16 @@ impl Server {
 
     pub fn port(&self) -> u16 {
         self.setup.port
+    }
+
+    pub fn replication_port(&self) -> u16 {
+        self.setup.module_value("replication-port").parse().expect("a port")
+    }
+
+    /// A field of `INFO raft`, `replication` or `stats`; empty if there is none.
+    pub fn field(&self, name: &str) -> String {
+        let sections = if name.starts_with("raft_") { "INFO raft" } else { "INFO replication stats" };
+        super::parse_info(&self.connect().run(sections).text()).remove(name).unwrap_or_default()
     }
 
     /// Where clients find it.

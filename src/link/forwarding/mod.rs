@@ -326,6 +326,12 @@ impl Forwarder {
         self.close(client, reactor);
     }
 
+    pub fn hang_up(&self, client: u64) {
+        if let Some(connection) = self.connections.get(&client) {
+            connection.session.hang_up();
+        }
+    }
+
     /// Closes a connection without an event.
     pub fn close(&mut self, client: u64, reactor: &mut Reactor) {
         let Some(mut connection) = self.connections.remove(&client) else { return };

@@ -72,6 +72,14 @@ impl From<RespError> for Failure {
 }
 
 impl Session {
+    /// Closes the sending side. The server drops a command that waits for a key, and still answers one that it has executed.
+    pub fn hang_up(&self) {
+        if let Some(socket) = &self.socket {
+            // A connection that is broken already ends by itself.
+            let _ = socket.stream().shutdown(std::net::Shutdown::Write);
+        }
+    }
+
     pub fn new(request: Forward) -> Session {
         Session {
             socket: None,

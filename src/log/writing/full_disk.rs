@@ -54,7 +54,7 @@ impl FullDisk {
     /// Called when the step that waited has succeeded.
     pub fn ended(&mut self) {
         if std::mem::take(&mut self.told) {
-            ::log::warn!("there is space again: the log goes on");
+            ::log::info!("there is space again: the log goes on");
         }
     }
 }

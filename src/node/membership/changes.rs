@@ -370,7 +370,7 @@ impl Node {
                 }
                 AskedBy::Itself => self.refuse_removal(world, *id, reason),
             },
-            Change::Promote { .. } | Change::Move(_) => log::warn!("postponed: {change}: {reason}"),
+            Change::Promote { .. } | Change::Move(_) => log::info!("postponed: {change}: {reason}"),
         }
     }
 

@@ -40,7 +40,7 @@ impl RemovedNodes {
     /// Node `from` reports that this node was removed.
     pub fn told_by(&mut self, from: NodeId) {
         if !self.own {
-            log::warn!("node {from} reports that this node was removed");
+            log::info!("node {from} reports that this node was removed");
         }
         self.own = true;
     }

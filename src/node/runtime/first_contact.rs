@@ -3,10 +3,10 @@
 //! The local server and its data stay untouched until then. On a timeout the node is removed from the cluster again,
 //! and the administrator is told which port to open.
 
-use super::invitation::{used_up, withdraw, JoinClient, OPEN_IT, PORT_TIMEOUT};
+use super::invitation::{used_up, withdraw, OPEN_IT, PORT_TIMEOUT};
 use super::{start, Runtime};
 use crate::consensus::NodeId;
-use crate::link::join::try_port;
+use crate::link::join::{try_port, JoinClient};
 use crate::node::bridge::{Answer, Bridge, Ticket, ToMain, ToNode};
 use crate::node::{Node, World};
 use std::sync::mpsc::{channel, Receiver};

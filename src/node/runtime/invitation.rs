@@ -4,8 +4,8 @@
 
 use crate::consensus::NodeId;
 use crate::limits::SECRET_BYTES;
-use crate::link::join::{request, try_port, JoinError};
-use crate::link::{is_cluster_id, Tls};
+use crate::link::is_cluster_id;
+use crate::link::join::{try_port, JoinClient, JoinError};
 use crate::node::address::Addresses;
 use crate::node::members::Members;
 use crate::node::server::capabilities::Capabilities;
@@ -38,26 +38,6 @@ pub(super) struct Joiner {
 const PAUSE: Duration = Duration::from_millis(200);
 /// The kernel accepts a connection within one round trip, however busy the process is.
 pub(super) const PORT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Sends commands to the servers of the cluster.
-#[derive(Clone)]
-pub(super) struct JoinClient {
-    /// `None` for plain TCP.
-    pub tls: Option<Tls>,
-    /// User and password.
-    pub credentials: Option<(String, String)>,
-    /// The timeout of one request, including redirects.
-    pub timeout: Duration,
-}
-
-impl JoinClient {
-    fn call(&self, address: &str, words: &[&str]) -> Result<(String, Reply), JoinError> {
-        let credentials =
-            self.credentials.as_ref().map(|(user, password)| (user.as_str(), password.as_str()));
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        request(address, self.tls.as_ref(), credentials, &words, self.timeout)
-    }
-}
 
 /// Why an address gave no invitation.
 #[derive(Clone, PartialEq, Eq)]

@@ -7,6 +7,7 @@
 mod first_contact;
 mod invitation;
 mod leftovers;
+mod replicas;
 mod retire;
 mod snapshots;
 mod start;
@@ -89,6 +90,9 @@ pub struct Runtime {
     node: Option<Node>,
     /// INIT waits for the dump of the server's data.
     founding: Option<Founding>,
+    /// The local server's `PSYNC`, if it came before there was a node.
+    early_psync: Option<(String, i64)>,
+    replicas: replicas::Replicas,
     /// The state to report while there is no node: uninitialized or removed.
     without_cluster: State,
     /// JOIN asks for an invitation, on its own thread.
@@ -124,6 +128,8 @@ impl Runtime {
             found,
             node: None,
             founding: None,
+            early_psync: None,
+            replicas: Default::default(),
             without_cluster,
             joining: None,
             first_contact: None,
@@ -158,6 +164,7 @@ impl Runtime {
             self.pump_first_contact();
             self.retire_if_removed();
             self.world.flush();
+            self.replicas.pump(self.node.as_mut(), &mut self.world)?;
             let under_way = self.node.as_ref().is_some_and(Node::read_round_is_under_way);
             look_again = self.world.bridge.set_round_under_way(under_way);
         }
@@ -191,7 +198,14 @@ impl Runtime {
             self.world.bridge.tell_main(ToMain::Forwarded(forwarded));
             return Ok(());
         }
-        let Some(node) = &mut self.node else { return Ok(()) };
+        let Some(node) = &mut self.node else {
+            match event {
+                Event::FeedPsync { replid, offset } => self.early_psync = Some((replid, offset)),
+                Event::FeedLost => self.early_psync = None,
+                _ => {}
+            }
+            return Ok(());
+        };
         let world = &mut self.world;
         match event {
             Event::Peer { from, frame } => {
@@ -238,8 +252,10 @@ impl Runtime {
         let links = &mut self.world.links;
         match request {
             ToLinks::Encrypt(encryption) => links.set_encryption(encryption),
+            ToLinks::TellEncryption(to) => drop(to.send(links.encryption().clone())),
             ToLinks::Forward(command) => links.forward(command),
             ToLinks::ForwardTo { address } => links.forward_to(address.as_deref()),
+            ToLinks::HangUp { client } => links.forward_hang_up(client),
             ToLinks::EndForward { client } => links.forward_end(client),
         }
     }
@@ -259,9 +275,7 @@ impl Runtime {
             (None, ToRuntime::Init { ticket, .. }) if self.joining.is_some() => {
                 bridge.answer(ticket, Answer::Refused("this node is joining a cluster".into()))
             }
-            (None, ToRuntime::Init { ticket, cluster_id, with_data }) => {
-                self.init(ticket, cluster_id, with_data)?
-            }
+            (None, ToRuntime::Init { ticket, cluster_id, data }) => self.init(ticket, cluster_id, data)?,
             (None, ToRuntime::Join { ticket, addresses, capabilities }) => {
                 self.join(ticket, addresses, capabilities)
             }
@@ -278,6 +292,8 @@ impl Runtime {
                     node.on_settings(&mut self.world, settings)?;
                 }
             }
+            (_, ToRuntime::Replica { replica, request, reply }) => self.replicas.ask(replica, request, reply),
+            (_, ToRuntime::ReplicaGone { replica }) => self.replicas.forget(replica),
             (_, ToRuntime::Shutdown) => self.stop = true,
         }
         Ok(())

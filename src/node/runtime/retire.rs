@@ -31,7 +31,7 @@ impl Runtime {
         self.drop_node();
         let directory = &self.setup.log_directory;
         match start::put_away(&self.setup, &format!("removed-{id}")) {
-            Ok(done) => log::warn!(
+            Ok(done) => log::info!(
                 "node {id} was removed from cluster {cluster_id}: its log was {done}, its data is dropped, and it takes no \
                  commands. RAFT.CLUSTER JOIN makes it a new node"
             ),

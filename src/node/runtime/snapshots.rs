@@ -125,7 +125,7 @@ fn beside_read(
         false => Store::open(disk.clone(), directory, &cluster_id)?,
     };
     for file in &opened.leftovers {
-        log::warn!("removed the incomplete snapshot {}", file.display());
+        log::info!("removed the incomplete snapshot {}", file.display());
     }
     let base = log.base();
     let Some(about) = store.newest().cloned() else {
@@ -177,7 +177,7 @@ fn beside_read(
         // Verify the snapshot before the log is discarded in its favour.
         return beside_read(disk, directory, log, false);
     }
-    log::warn!(
+    log::info!(
         "the log ends before the snapshot of entry {}, or conflicts with it: starting a new log there",
         position.0
     );

@@ -1,13 +1,14 @@
 //! Starts a node: from an existing log, by `INIT`, or by `JOIN`.
 
 use super::first_contact::FirstContact;
-use super::invitation::{ask, Invitation, JoinClient, Joiner};
+use super::invitation::{ask, Invitation, Joiner};
 use super::leftovers::half_written_dumps;
 use super::snapshots::{OnDisk, Worker};
 use super::world::random_hex;
 use super::{snapshots, Runtime, Setup};
 use crate::consensus::{EntryMeta, NodeId, Position};
 use crate::limits::SECRET_BYTES;
+use crate::link::join::JoinClient;
 use crate::link::{Links, PeerIdentity};
 use crate::log::disk::{parent_of, Disk};
 use crate::log::{Entry, HardState, Hole, Identity, Kind, Log, LogError, Options, WriteRequest};
@@ -40,6 +41,8 @@ pub(super) struct Founding {
     ticket: Ticket,
     identity: Identity,
     members: Members,
+    /// The replication id and offset of the dataset that is dumped.
+    position: (String, u64),
 }
 
 pub(super) fn open(setup: &Setup, links: &Links) -> Result<Log, LogError> {
@@ -56,7 +59,7 @@ pub(super) fn set_aside(setup: &Setup) -> Result<(), String> {
         let directory = setup.log_directory.display();
         format!("cannot move the log of an unfinished join aside, {directory}: {error}")
     })?;
-    log::warn!("an unfinished join left a log without an entry; it was {done}");
+    log::info!("an unfinished join left a log without an entry; it was {done}");
     Ok(())
 }
 
@@ -159,12 +162,21 @@ fn waking(waker: Arc<Waker>) -> Box<dyn Fn() + Send + Sync> {
 }
 
 impl Runtime {
-    /// Starts a node on a log that was just made.
-    fn start_new_node(&mut self, log: Log) -> Result<(), Fatal> {
+    /// Starts a node on a log that was just made. With a `position` the server holds its snapshot, and follows already.
+    fn start_new_node(&mut self, log: Log, position: Option<(String, u64)>) -> Result<(), Fatal> {
         let on_disk = snapshots::open_beside(&self.setup, &self.world.links, log)?;
         self.start_node(on_disk)?;
-        let port = self.world.links.feed_port();
-        self.world.bridge.tell_main(ToMain::Follow { port });
+        let Some((replid, offset)) = position else {
+            let port = self.world.links.feed_port();
+            self.world.bridge.tell_main(ToMain::Follow { port });
+            return Ok(());
+        };
+        self.world.snapshot(Job::Proven); // the store has read all of it a moment ago
+        let node = self.node.as_mut().expect("just started");
+        node.server_holds_snapshot(replid, offset);
+        if let Some((replid, offset)) = self.early_psync.take() {
+            node.on_feed_psync(&mut self.world, &replid, offset);
+        }
         Ok(())
     }
 
@@ -214,7 +226,7 @@ impl Runtime {
             self.world
                 .snapshot(Job::Discard { file: directory.join(dump_name(node.cluster_id(), node.id())) });
             for file in half_written_dumps(&directory) {
-                log::warn!(
+                log::info!(
                     "removing {}: the process that was writing this dump did not finish it",
                     file.display()
                 );
@@ -231,9 +243,9 @@ impl Runtime {
         &mut self,
         ticket: Ticket,
         cluster_id: Option<String>,
-        with_data: bool,
+        position: Option<(String, u64)>,
     ) -> Result<(), Fatal> {
-        let data = if with_data { "the data that this server has loaded" } else { "no data" };
+        let data = if position.is_some() { "the data that this server has loaded" } else { "no data" };
         log::info!("a new cluster begins with {data}");
         let member = Member {
             voting: true,
@@ -246,22 +258,22 @@ impl Runtime {
         let id = self.own_id();
         let cluster_id = cluster_id.unwrap_or_else(|| random_hex(16));
         let members = Members(BTreeMap::from([(id, member)]));
-        let founding = Founding { ticket, identity: Identity { cluster_id, node_id: id, secret }, members };
-        if with_data {
-            let file = dump_name(&founding.identity.cluster_id, id);
+        let identity = Identity { cluster_id, node_id: id, secret };
+        if let Some(position) = position {
+            let file = dump_name(&identity.cluster_id, id);
             self.world.bridge.tell_main(ToMain::Snapshot { epoch: 0, attempt: 0, file });
-            self.founding = Some(founding);
+            self.founding = Some(Founding { ticket, identity, members, position });
             return Ok(());
         }
-        let first = Entry::new(1, 1, Kind::Membership, Bytes::from(founding.members.encode()));
-        let log = self.create_log(founding.identity, Some(HardState { term: 1, vote: None }), vec![first]);
-        self.founded(founding.ticket, log.map_err(|error| error.to_string()))
+        let first = Entry::new(1, 1, Kind::Membership, Bytes::from(members.encode()));
+        let log = self.create_log(identity, Some(HardState { term: 1, vote: None }), vec![first]);
+        self.founded(ticket, log.map_err(|error| error.to_string()), None)
     }
 
     /// Continues `INIT` with the finished dump. The cluster exists only once the log starts after the dump; a restart
     /// before that sets the directory aside.
     pub(super) fn found_with_data(&mut self, file: PathBuf) -> Result<(), Fatal> {
-        let Some(Founding { ticket, identity, members }) = self.founding.take() else {
+        let Some(Founding { ticket, identity, members, position }) = self.founding.take() else {
             // The dump was made for a node that has since been removed.
             if let Err(error) = std::fs::remove_file(&file) {
                 log::error!("cannot remove {}: {error}", file.display());
@@ -280,7 +292,7 @@ impl Runtime {
             drop(log);
             replace_log(&self.setup, &self.world.links, (1, 1)).map_err(|error| error.to_string())
         });
-        self.founded(ticket, log)
+        self.founded(ticket, log, Some(position))
     }
 
     /// The server's data could not be dumped: there is no cluster.
@@ -292,12 +304,17 @@ impl Runtime {
         }
     }
 
-    fn founded(&mut self, ticket: Ticket, log: Result<Log, String>) -> Result<(), Fatal> {
+    fn founded(
+        &mut self,
+        ticket: Ticket,
+        log: Result<Log, String>,
+        position: Option<(String, u64)>,
+    ) -> Result<(), Fatal> {
         match log {
             Ok(log) => {
                 // `Follow` goes before the answer, so that the main thread lets no other client block in between.
                 let cluster_id = log.identity().cluster_id.clone();
-                self.start_new_node(log)?;
+                self.start_new_node(log, position)?;
                 self.world.bridge.answer(ticket, Answer::Created { cluster_id });
             }
             Err(reason) => {
@@ -354,8 +371,7 @@ impl Runtime {
             return self.world.bridge.answer(ticket, Answer::Refused(text));
         }
         let settings = self.setup.settings.clone();
-        let credentials = (!settings.cluster_password.is_empty())
-            .then(|| (settings.cluster_user.clone(), settings.cluster_password.clone()));
+        let credentials = settings.credentials();
         let timeout = Duration::from_millis(settings.connection_timeout_ms + settings.response_timeout_ms);
         let client = JoinClient { tls: self.world.links.required_tls(), credentials, timeout };
         self.joining = Some(Joining { ticket, addresses: addresses.clone(), client: client.clone() });

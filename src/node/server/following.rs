@@ -157,7 +157,7 @@ impl Node {
                     following.holds = None;
                 }
                 if following.feed.as_ref().is_some_and(|feed| feed.next() > from) {
-                    log::warn!("entry {from} was executed here and is not in the log any more: rolling back");
+                    log::info!("entry {from} was executed here and is not in the log any more: rolling back");
                     following.feed = None;
                     following.loading = None;
                     following.connected = false;

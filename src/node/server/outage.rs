@@ -239,7 +239,7 @@ impl Node {
                 waited_us / 1000
             );
         } else if former == Stage::WritesRefused {
-            log::warn!("a majority of the nodes writes again: new writes are accepted");
+            log::info!("a majority of the nodes writes again: new writes are accepted");
         }
         world.bridge().tell_main(ToMain::Outage { epoch, stage });
     }

@@ -147,6 +147,11 @@ impl Snapshots {
         self.making.is_some()
     }
 
+    /// Whether the last three attempts have failed, and the next one has not begun.
+    pub fn keep_failing(&self, now_us: u64) -> bool {
+        now_us < self.retry_at_us && self.retry_pause_us >= 8 * RETRY_PAUSE_US
+    }
+
     /// Whether a snapshot is already wanted or in progress.
     pub fn is_expected(&self) -> bool {
         self.asked || self.making.is_some()

@@ -16,6 +16,27 @@ use sha2::{Digest, Sha256};
 /// The payload bytes that a replica is given at once, unless a single entry is longer.
 const CHUNK_BYTES: usize = 256 << 10;
 
+/// What the thread of a replica asks the raft thread.
+#[derive(Debug)]
+pub enum Request {
+    /// Begin a stream, if possible after this offset of this replication id.
+    Start(Option<(String, u64)>),
+    /// The stream from this entry on.
+    Chunk(Index),
+    /// The replication id and the offset of the last committed entry.
+    Position,
+}
+
+#[derive(Debug)]
+pub enum Reply {
+    Continue(Cursor),
+    Base(Base),
+    Chunk(Chunk),
+    Position(Option<(String, u64)>),
+    /// The node cannot serve now, for this reason.
+    Refused(&'static str),
+}
+
 /// A position in the stream: byte `skip` of entry `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
@@ -82,8 +103,6 @@ impl Node {
         world: &mut W,
         wanted: Index,
     ) -> Result<Option<Base>, Fatal> {
-        // The entry may have been truncated since.
-        let wanted = self.current_index().map_or(wanted, |current| current.min(wanted));
         let is_usable = |about: &&About| (wanted..=self.raft.commit()).contains(&about.id.index);
         let Some(about) = self.snapshots.to_offer().filter(is_usable).cloned() else {
             let has_rested = world.now_us() >= self.snapshots.rests_until_us && !self.snapshots.is_making();
@@ -103,6 +122,17 @@ impl Node {
         };
         let timestamp = self.timestamp_up_to(world, index)?.filter(|(at, _)| is_last(*at));
         Ok(Some(Base { about, replid, offset, time_ms: timestamp.map(|(_, timestamp)| timestamp.time_ms) }))
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        self.leadership.watchdog.stalls.any() || self.server.outage.refuses_writes()
+    }
+
+    /// Whether a wait for a snapshot would have no end in sight.
+    pub fn cannot_snapshot<W: World>(&self, world: &W) -> bool {
+        self.snapshots.keep_failing(world.now_us())
+            || !self.server.trouble.is_empty()
+            || self.repair.datasets.differs()
     }
 
     /// The stream from entry `from` on (N9).
@@ -137,7 +167,7 @@ impl Node {
     }
 
     /// The replication id, and the offset at the end of the committed entry `index`.
-    fn stream_position<W: World>(&self, world: &W, index: Index) -> Result<Option<(String, u64)>, Fatal> {
+    pub fn stream_position<W: World>(&self, world: &W, index: Index) -> Result<Option<(String, u64)>, Fatal> {
         let Some((at, Timestamp { origin, offset, .. })) = self.timestamp_up_to(world, self.raft.commit())?
         else {
             return Ok(None);

@@ -74,6 +74,9 @@ pub unsafe extern "C" fn acl_command(ctx: Context, argv: *mut Text, argc: c_int)
     let is = |position: usize, name: &str| {
         command.get(position).is_some_and(|word| ffi::bytes(*word).eq_ignore_ascii_case(name.as_bytes()))
     };
+    if command.len() == 3 && is(0, "psync") {
+        return check_replica(ctx, command, is(1, "local"));
+    }
     let saves = is(0, "acl") && is(1, "save") || is(0, "config") && is(1, "rewrite");
     if command.len() != 2 || !(saves || is(0, "acl") && is(1, "load")) {
         return ffi::reply_error(ctx, "ERR RAFT.ACL is the module's own: send ACL LOAD");
@@ -104,6 +107,18 @@ pub unsafe extern "C" fn acl_command(ctx: Context, argv: *mut Text, argc: c_int)
             None => ffi::reply_error(ctx, &format!("ERR {}", std::io::Error::last_os_error())),
         }
     })
+}
+
+/// `RAFT.ACL PSYNC local|remote -1`: `raft.replication-port` asks as a replica's user whether that may replicate.
+fn check_replica(ctx: Context, command: &[Text], is_local: bool) -> c_int {
+    match refusal(ctx, command) {
+        _ if !is_local && addresses::is_protected(ctx) => ffi::reply_error(
+            ctx,
+            "DENIED protected-mode refuses other machines: set a password (requirepass)",
+        ),
+        Some(refusal) => ffi::reply_error(ctx, &refusal),
+        None => ffi::reply_status(ctx, "OK"),
+    }
 }
 
 /// Returns a `NOPERM` error in the server's wording if the calling user may not run `command`.

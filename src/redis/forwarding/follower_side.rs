@@ -29,7 +29,7 @@ const SHARED_CONNECTIONS: usize = 16;
 const FIRST_SHARED: u64 = 1 << 63;
 /// A leader that has declined commands is not asked again for this long.
 const DECLINED_FOR: Duration = Duration::from_secs(1);
-/// A shutdown does not wait for a blocking command that has been at the leader for longer.
+/// A shutdown ends a blocking command that has been at the leader for longer.
 const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
@@ -348,13 +348,19 @@ impl FollowerSide {
         }
     }
 
-    /// Withholds new commands for a shutdown. Returns whether the earlier ones are answered, or are waiting for a key.
-    pub fn drain(&self) -> bool {
+    /// Withholds new commands for a shutdown, and returns whether the earlier ones are answered. Waits for keys are ended,
+    /// or the leader could pop an element for a node that exits before it has passed it on.
+    pub fn drain(&self, state: &MainThread) -> bool {
         self.is_draining.set(true);
-        self.clients.borrow().values().all(|client| {
-            let is_blocked = |verb| verb == Verb::Block && client.sent_at.elapsed() >= BLOCKED_AFTER;
-            client.pipeline.first().is_none_or(|first| first.is_withheld || is_blocked(first.verb))
-        })
+        let mut is_drained = true;
+        for client in self.clients.borrow().values() {
+            let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) else { continue };
+            is_drained = false;
+            if first.verb == Verb::Block && client.sent_at.elapsed() >= BLOCKED_AFTER {
+                state.bridge.tell_raft(ToLinks::HangUp { client: client.id });
+            }
+        }
+        is_drained
     }
 
     /// The shutdown was aborted.

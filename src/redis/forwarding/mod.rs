@@ -45,7 +45,7 @@ fn is_on(state: &MainThread) -> bool {
     state.roles.is_member() && module_settings::current().follower_proxy
 }
 
-fn is_data(class: Class) -> bool {
+pub fn is_data(class: Class) -> bool {
     use Class::{Blocking, Publish, Read, Transaction, Wait, Write};
     matches!(class, Read | Write | Publish | Blocking { .. } | Wait | Transaction)
 }

@@ -1,0 +1,151 @@
+//! Decides the next step of a fresh node from the answers of its seeds. `mod.rs` has the rules.
+
+use super::{Stage, Standing};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The standing of each seed, or why it is unknown.
+pub type Answers = BTreeMap<String, Result<Standing, String>>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Join through these members.
+    Join(Vec<String>),
+    Pledge(String),
+    Found,
+    /// Ask again later. The text says what is missing.
+    Wait(String),
+}
+
+pub fn next_step(own: &Standing, bootstrap: usize, answers: &Answers) -> Step {
+    let (mut members, mut clusters, mut fresh, mut obstacles) =
+        (Vec::new(), BTreeSet::new(), Vec::new(), Vec::new());
+    for (seed, standing) in answers.iter().filter_map(|(seed, answer)| Some((seed, answer.as_ref().ok()?))) {
+        match &standing.stage {
+            Stage::Member(cluster_id) => {
+                members.push(seed.clone());
+                clusters.extend(cluster_id);
+            }
+            Stage::Busy(reason) => obstacles.push(format!("{seed} {reason}")),
+            Stage::Fresh if standing.terms != own.terms && bootstrap > 0 => {
+                obstacles.push(format!("{seed} has other raft.seeds or raft.bootstrap ({})", standing.terms))
+            }
+            Stage::Fresh => fresh.push((seed, standing)),
+        }
+    }
+    let step = match () {
+        _ if clusters.len() > 1 => Err(format!("{} belong to different clusters", members.join(", "))),
+        _ if !members.is_empty() => Ok(Step::Join(members)),
+        _ if !obstacles.is_empty() => Err(obstacles.join("; ")),
+        _ if bootstrap == 0 => Err("no seed is a member of a cluster, and raft.bootstrap is 0".into()),
+        _ => elect(own, bootstrap, &fresh),
+    };
+    let failures = answers.values().filter_map(|answer| answer.as_ref().err());
+    step.unwrap_or_else(|reason| {
+        Step::Wait(failures.fold(reason, |text, failure| format!("{text}; {failure}")))
+    })
+}
+
+/// `fresh` holds the fresh seeds in order. Several may be names of one process, which counts once.
+fn elect(own: &Standing, bootstrap: usize, fresh: &[(&String, &Standing)]) -> Result<Step, String> {
+    let count = |counts: &dyn Fn(&Standing) -> bool| {
+        let counted = fresh.iter().filter(|(_, standing)| counts(standing));
+        counted.map(|(_, standing)| &standing.process).collect::<BTreeSet<_>>().len()
+    };
+    let standing_of =
+        |name: &String| fresh.iter().find(|(seed, _)| *seed == name).map(|(_, standing)| *standing);
+    let is_own = |standing: &Standing| standing.process == own.process;
+    if count(&is_own) == 0 {
+        return Err("no seed is a member of a cluster yet, and this node is not among them".into());
+    }
+    if let Some(candidate) = &own.pledge {
+        // F2, F3. Pledges name ever lower seeds, so they end at one that has not pledged.
+        let next = standing_of(candidate).and_then(|standing| standing.pledge.clone());
+        return next.map(Step::Pledge).ok_or(format!("{candidate} is to found the cluster"));
+    }
+    let supports = |standing: &Standing| standing.pledge.as_ref().and_then(standing_of).is_some_and(is_own);
+    let (supporters, present) = (count(&|standing| is_own(standing) || supports(standing)), count(&|_| true));
+    let (lowest, its_standing) = fresh[0];
+    match () {
+        _ if supporters >= bootstrap => Ok(Step::Found),
+        _ if present < bootstrap => {
+            Err(format!("{present} of the {bootstrap} seeds that raft.bootstrap asks for are up"))
+        }
+        _ if is_own(its_standing) => {
+            Err(format!("{supporters} of {bootstrap} seeds have chosen this node as the founder"))
+        }
+        _ => Ok(Step::Pledge(lowest.clone())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const SEEDS: usize = 5;
+
+    fn fresh(process: usize) -> Standing {
+        Standing { process: process.to_string(), ..Standing::default() }
+    }
+
+    /// Lets `node` take a step. It sees seed `i` as it was `ages[i]` changes ago, or not at all. Returns whether it founds.
+    fn act(histories: &mut [Vec<Standing>], node: usize, ages: &[Option<usize>]) -> bool {
+        let mut own = histories[node].last().unwrap().clone();
+        if own.stage != Stage::Fresh {
+            return false;
+        }
+        let answer = |seed: usize| match ages[seed] {
+            _ if seed == node => Ok(own.clone()),
+            Some(age) => Ok(histories[seed][histories[seed].len().saturating_sub(age + 1)].clone()),
+            None => Err("down".to_string()),
+        };
+        let step = next_step(&own, 3, &(0..SEEDS).map(|seed| (seed.to_string(), answer(seed))).collect());
+        match &step {
+            Step::Wait(_) => return false,
+            Step::Pledge(seed) => own.pledge = Some(seed.clone()),
+            Step::Found | Step::Join(_) => own.stage = Stage::Member(None),
+        }
+        histories[node].push(own);
+        step == Step::Found
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(1000))]
+        #[test]
+        fn exactly_one_seed_founds_whatever_each_sees(
+            steps in prop::collection::vec((0..SEEDS, prop::array::uniform5(prop::option::weighted(0.6, 0..3usize))), 0..80)
+        ) {
+            let mut histories: Vec<_> = (0..SEEDS).map(|node| vec![fresh(node)]).collect();
+            let healed = (0..6 * SEEDS).map(|turn| (turn % SEEDS, [Some(0); SEEDS]));
+            let founders = steps.into_iter().chain(healed).filter(|(node, ages)| act(&mut histories, *node, ages)).count();
+            prop_assert_eq!(founders, 1);
+            prop_assert!(histories.iter().all(|history| history.last().unwrap().stage != Stage::Fresh));
+        }
+    }
+
+    #[test]
+    fn nothing_is_founded_in_doubt() {
+        let supporter = Standing { pledge: Some("0".into()), ..fresh(1) };
+        let step = |bootstrap, others: [&Standing; 2]| {
+            let seeds = [fresh(0), others[0].clone(), others[1].clone()].into_iter().enumerate();
+            format!(
+                "{:?}",
+                next_step(
+                    &fresh(0),
+                    bootstrap,
+                    &seeds.map(|(seed, it)| (seed.to_string(), Ok(it))).collect()
+                )
+            )
+        };
+        let at = |stage| Standing { stage, ..fresh(2) };
+        assert_eq!(step(2, [&supporter, &fresh(2)]), "Found");
+        assert!(step(3, [&supporter, &supporter]).contains("2 of the 3 seeds"));
+        assert!(step(0, [&supporter, &fresh(2)]).contains("raft.bootstrap is 0"));
+        assert!(step(2, [&supporter, &at(Stage::Busy("holds data".into()))]).contains("2 holds data"));
+        assert!(
+            step(2, [&supporter, &Standing { terms: "x".into(), ..fresh(2) }]).contains("other raft.seeds")
+        );
+        let [a, b] = ["a", "b"].map(|id| at(Stage::Member(Some(id.into()))));
+        assert!(step(2, [&a, &b]).contains("different clusters"));
+    }
+}

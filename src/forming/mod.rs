@@ -1,0 +1,68 @@
+//! Lets nodes form or join a cluster by themselves, from `raft.seeds` and `raft.bootstrap`.
+//!
+//! A node outside any cluster repeatedly asks all seeds for their [`Standing`], and joins if one is a member. Otherwise
+//! the fresh seeds elect a founder: each *pledges* itself to the lowest seed that it sees, and a seed with enough
+//! pledges runs `INIT`.
+//!
+//! * F1 A pledge is durable before any other node is shown it.
+//! * F2 A seed that has pledged itself to another one never founds.
+//! * F3 A pledge changes only after the seed that it names has itself pledged.
+//! * F4 A seed founds with `raft.bootstrap` supporters, counting itself. That is more than half of the seeds.
+//!
+//! Two founders would have a supporter in common (F4). It has left the one for the other, so the former had pledged
+//! (F3), and has not founded (F2). The argument needs no clock, and holds however old the answers are.
+
+mod election;
+mod pledge;
+mod standing;
+
+pub use election::Step;
+pub use pledge::PledgeFile;
+pub use standing::{Stage, Standing};
+
+use crate::link::join::JoinClient;
+use crate::node::address;
+use crate::node::settings::Settings;
+use crate::resp::Reply;
+
+/// The settings that all electors must share. Pledges hold only under the terms under which they were made.
+pub fn terms(settings: &Settings) -> String {
+    format!("{}/{}", address::list(&settings.seeds).join(","), settings.bootstrap)
+}
+
+/// Asks all seeds at once, and returns this node's next step. Blocks.
+pub fn survey(own: &Standing, settings: &Settings, client: &JoinClient) -> Step {
+    let seeds = address::list(&settings.seeds);
+    let answers: Vec<_> = std::thread::scope(|scope| {
+        let threads = seeds.iter().map(|seed| {
+            let thread = std::thread::Builder::new().name("raft-seed".into());
+            thread.spawn_scoped(scope, || ask(seed, client))
+        });
+        let answers = threads.collect::<Vec<_>>().into_iter().map(|thread| match thread {
+            Ok(thread) => thread.join().expect("a panic ends the process"),
+            Err(error) => Err(format!("cannot start a thread: {error}")),
+        });
+        answers.collect()
+    });
+    election::next_step(own, settings.bootstrap as usize, &seeds.into_iter().zip(answers).collect())
+}
+
+fn ask(seed: &str, client: &JoinClient) -> Result<Standing, String> {
+    let call =
+        |words: &[&str]| client.call(seed, words).map(|(_, reply)| reply).map_err(|error| error.to_string());
+    let unknown = |reason: String| Standing { stage: Stage::Busy(reason), ..Standing::default() };
+    Ok(match call(&["RAFT.NODE", "STANDING"])? {
+        Reply::Bulk(text) => {
+            Standing::decode(&text).unwrap_or_else(|| unknown("gives an unreadable answer".into()))
+        }
+        // A node of release 0.1 cannot take part in an election, but may be a member.
+        Reply::Error(error) if error.starts_with("ERR unknown subcommand") => {
+            Standing { stage: Stage::Member(None), ..Standing::default() }
+        }
+        Reply::Error(error) if error.starts_with("NOAUTH") || error.starts_with("NOPERM") => {
+            unknown(format!("refuses: {error} (set raft.cluster-user and raft.cluster-password)"))
+        }
+        Reply::Error(error) => unknown(format!("refuses: {error}")),
+        _ => unknown("gives an unreadable answer".into()),
+    })
+}

@@ -1,0 +1,71 @@
+//! Keeps a pledge across restarts (F1), in `<log-filename>.pledge`: the terms, the seed and a checksum, in one line.
+
+use crate::log::disk::parent_of;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+#[derive(Clone)]
+pub struct PledgeFile(PathBuf);
+
+impl PledgeFile {
+    pub fn beside(log_directory: &Path) -> PledgeFile {
+        let mut path = log_directory.components().collect::<PathBuf>().into_os_string();
+        path.push(".pledge");
+        PledgeFile(path.into())
+    }
+
+    /// The terms and the seed of the last pledge.
+    pub fn read(&self) -> Result<Option<(String, String)>, String> {
+        let path = self.0.display();
+        let text = match fs::read(&self.0) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(format!("cannot read {path}: {error}")),
+            Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+        };
+        match text.split(' ').collect::<Vec<_>>()[..] {
+            [terms, seed, _] if text == line(terms, seed) => Ok(Some((terms.into(), seed.into()))),
+            _ => Err(format!("{path} is damaged: remove it, while this node can reach all of its seeds")),
+        }
+    }
+
+    pub fn write(&self, terms: &str, seed: &str) -> Result<(), String> {
+        let write = || -> io::Result<()> {
+            let temporary = self.0.with_extension("pledge-tmp");
+            let mut file = File::create(&temporary)?;
+            file.write_all(line(terms, seed).as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&temporary, &self.0)?;
+            File::open(parent_of(&self.0))?.sync_all()
+        };
+        write().map_err(|error| format!("cannot write {}: {error}", self.0.display()))
+    }
+}
+
+fn line(terms: &str, seed: &str) -> String {
+    let text = format!("{terms} {seed}");
+    format!("{text} {:08x}\n", crc32fast::hash(text.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pledge_is_read_back_or_refused() {
+        let home = tempfile::tempdir().unwrap();
+        let file = PledgeFile::beside(&home.path().join("raft.db/"));
+        assert_eq!(file.read(), Ok(None));
+        file.write("a:1,b:1/2", "a:1").unwrap();
+        assert_eq!(file.read(), Ok(Some(("a:1,b:1/2".into(), "a:1".into()))));
+        let whole = fs::read(home.path().join("raft.db.pledge")).unwrap();
+        for at in 0..whole.len() {
+            let mut flipped = whole.clone();
+            flipped[at] ^= 1;
+            for damaged in [&flipped, &whole[..at]] {
+                fs::write(&file.0, damaged).unwrap();
+                assert!(file.read().is_err_and(|error| error.contains("is damaged")), "byte {at}");
+            }
+        }
+    }
+}

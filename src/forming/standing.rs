@@ -1,0 +1,73 @@
+//! The reply to `RAFT.NODE STANDING`: one `name:value` on each line. Unknown names are ignored.
+
+/// How a node relates to clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Stage {
+    /// The node has neither a log nor data.
+    #[default]
+    Fresh,
+    /// The node belongs to a cluster, whose id may be unknown.
+    Member(Option<String>),
+    /// The node is neither, as the text explains after its address. No cluster is founded beside it.
+    Busy(String),
+}
+
+/// What a node tells those that have it as a seed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// A random name of the process, by which a node finds itself among its seeds.
+    pub process: String,
+    /// See [`super::terms`].
+    pub terms: String,
+    /// The seed that this one supports as the founder.
+    pub pledge: Option<String>,
+    pub stage: Stage,
+}
+
+impl Standing {
+    pub fn encode(&self) -> String {
+        let (stage, detail) = match &self.stage {
+            Stage::Fresh => ("fresh", ""),
+            Stage::Member(cluster_id) => ("member", cluster_id.as_deref().unwrap_or_default()),
+            Stage::Busy(reason) => ("busy", reason.as_str()),
+        };
+        let (Standing { process, terms, .. }, pledge) = (self, self.pledge.as_deref().unwrap_or_default());
+        format!("process:{process}\nterms:{terms}\npledge:{pledge}\nstage:{stage}\ndetail:{detail}\n")
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Standing> {
+        let text = std::str::from_utf8(bytes).ok()?;
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::to_string);
+        let optional = |name: &str| field(name).map(|value| Some(value).filter(|value| !value.is_empty()));
+        let stage = match field("stage:")?.as_str() {
+            "fresh" => Stage::Fresh,
+            "member" => Stage::Member(optional("detail:")?),
+            _ => Stage::Busy(field("detail:")?),
+        };
+        Some(Standing {
+            process: field("process:")?,
+            terms: field("terms:")?,
+            pledge: optional("pledge:")?,
+            stage,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_standing_is_read_back_and_a_part_of_one_is_not(
+            detail in "[ -~]{1,20}", pledge in proptest::option::of("[a-z]{1,5}:1"), kind in 0..3usize, cut in 0..30usize,
+        ) {
+            let stage = [Stage::Fresh, Stage::Member(Some(detail.clone())), Stage::Busy(detail)][kind].clone();
+            let standing = Standing { process: "p".into(), terms: "a:1,b:1/2".into(), pledge, stage };
+            let text = standing.encode() + "later:field\n";
+            prop_assert_eq!(Standing::decode(text.as_bytes()), Some(standing));
+            prop_assert_eq!(Standing::decode(&text.as_bytes()[..cut]), None);
+        }
+    }
+}

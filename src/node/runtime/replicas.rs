@@ -1,0 +1,99 @@
+//! Answers the threads of external replicas. Each has one request at a time, which waits here until it can be met.
+
+use super::world::RealWorld;
+use crate::consensus::Index;
+use crate::node::timeline::replicas::{Chunk, Reply, Request, Resume};
+use crate::node::{Fatal, Node};
+use std::collections::BTreeMap;
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+
+/// How long a new replica waits for a leader, or for this node to reach its offset.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+struct Waiting {
+    request: Request,
+    reply: Sender<Reply>,
+    since: Instant,
+    /// The entry that was current when the replica came.
+    wanted: Option<Index>,
+}
+
+#[derive(Default)]
+pub(super) struct Replicas {
+    waiting: BTreeMap<u64, Waiting>,
+    /// The last entry that each replica with a stream of this node has been sent.
+    sent: BTreeMap<u64, Index>,
+}
+
+impl Replicas {
+    pub fn ask(&mut self, replica: u64, request: Request, reply: Sender<Reply>) {
+        self.waiting.insert(replica, Waiting { request, reply, since: Instant::now(), wanted: None });
+    }
+
+    pub fn forget(&mut self, replica: u64) {
+        self.waiting.remove(&replica);
+        self.sent.remove(&replica);
+    }
+
+    /// Without a node all requests are dropped, which ends their replicas.
+    pub fn pump(&mut self, node: Option<&mut Node>, world: &mut RealWorld) -> Result<(), Fatal> {
+        let Some(node) = node else {
+            *self = Replicas::default();
+            return Ok(());
+        };
+        for (replica, mut waiting) in std::mem::take(&mut self.waiting) {
+            let reply = match waiting.request {
+                Request::Start(_) => start(&mut waiting, node, world)?,
+                Request::Position => {
+                    Some(Reply::Position(node.stream_position(world, node.raft().commit())?))
+                }
+                // The stream began under a node that has been removed since.
+                Request::Chunk(_) if !self.sent.contains_key(&replica) => continue,
+                Request::Chunk(from) => {
+                    self.sent.insert(replica, from - 1);
+                    Some(node.chunk_for_replica(world, from)?)
+                        .filter(|chunk| *chunk != Chunk::Entries(Vec::new()))
+                        .map(Reply::Chunk)
+                }
+            };
+            match &reply {
+                Some(Reply::Continue(cursor)) => self.sent.extend([(replica, cursor.index - 1)]),
+                Some(Reply::Base(base)) => self.sent.extend([(replica, base.about.id.index)]),
+                _ => {}
+            }
+            match reply {
+                // A thread that has ended says so in a message of its own.
+                Some(reply) => drop(waiting.reply.send(reply)),
+                None => drop(self.waiting.insert(replica, waiting)),
+            }
+        }
+        node.keep_log_for_replicas(self.sent.values().copied());
+        Ok(())
+    }
+}
+
+fn start(waiting: &mut Waiting, node: &mut Node, world: &mut RealWorld) -> Result<Option<Reply>, Fatal> {
+    let is_late = waiting.since.elapsed() >= PATIENCE;
+    let Some(current) = node.current_index() else {
+        return Ok(is_late.then_some(Reply::Refused("this node hears no leader, so its data may be old")));
+    };
+    if matches!(waiting.request, Request::Start(None)) {
+        waiting.since = Instant::now(); // a dump may take long, and outlast an election
+    }
+    let wanted = current.min(*waiting.wanted.get_or_insert(current));
+    if node.raft().commit() < wanted {
+        return Ok(node.is_stalled().then_some(Reply::Refused("this node's disk or main thread is stalled")));
+    }
+    if let Request::Start(Some((replid, offset))) = &waiting.request {
+        match node.resume_replica(world, replid, *offset)? {
+            Resume::At(cursor) => return Ok(Some(Reply::Continue(cursor))),
+            Resume::Later if !is_late => return Ok(None),
+            Resume::Later | Resume::Never => waiting.request = Request::Start(None),
+        }
+    }
+    let refusal = node
+        .cannot_snapshot(world)
+        .then_some(Reply::Refused("this node cannot make a snapshot: its log says why"));
+    Ok(node.base_for_replica(world, wanted)?.map(Reply::Base).or(refusal))
+}

@@ -1,0 +1,229 @@
+//! One external replica: its rights, its dump, and its stream.
+
+use super::Port;
+use crate::link::join::JoinClient;
+use crate::link::BlockingStream;
+use crate::log::disk::Mode;
+use crate::node::bridge::ToRuntime;
+use crate::node::timeline::replicas::{Base, Chunk, Cursor, Reply, Request};
+use crate::resp;
+use crate::snapshot::{copy_labelled, Label};
+use std::io::{self, ErrorKind, Write};
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{channel, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+/// A replica that neither reads nor sends anything for this long is cut off, as by a stock master's `repl-timeout`.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a waiting thread looks at its socket.
+const PERIOD: Duration = Duration::from_secs(1);
+/// How often the user's rights are checked again.
+const RIGHTS_PERIOD: Duration = Duration::from_secs(5);
+/// Shorter chunks are sent in one write, and followed by `PAUSE`, because each request wakes the raft thread.
+const SHORT_BYTES: usize = 64 << 10;
+const PAUSE: Duration = Duration::from_millis(1);
+/// A replica keeps its position after this error, and asks again.
+const TRY_AGAIN: &str = "NOMASTERLINK";
+
+/// What a replica has asked for.
+#[derive(Default)]
+pub(super) struct Wish {
+    /// `false` for `SYNC`, which is answered by the dump alone, without an id and offset.
+    pub is_psync: bool,
+    /// The replication id and offset that the replica has reached.
+    pub position: Option<(String, u64)>,
+    pub is_dump_only: bool,
+}
+
+pub(super) struct Session<'p> {
+    port: &'p Port,
+    replica: u64,
+    pub stream: BlockingStream,
+    remote: SocketAddr,
+    /// A client of the local server with the replica's credentials.
+    user: JoinClient,
+    looked_at: Instant,
+    /// When the rights were last confirmed for the stream. `None` during the handshake.
+    checked_at: Option<Instant>,
+}
+
+impl<'p> Session<'p> {
+    pub fn new(
+        port: &'p Port,
+        replica: u64,
+        stream: BlockingStream,
+        remote: SocketAddr,
+        user: JoinClient,
+    ) -> Self {
+        Session { port, replica, stream, remote, user, looked_at: Instant::now(), checked_at: None }
+    }
+
+    pub fn authenticate(&mut self, user: &str, password: &str) -> Result<String, String> {
+        self.user.credentials = Some((user.into(), password.into()));
+        match self.check_rights() {
+            Err(error) if !error.starts_with("NOPERM") => Err(error),
+            _ => Ok("+OK".into()),
+        }
+    }
+
+    /// Has the local server check the password, `protected-mode` and the right to `PSYNC`. The error is the reply.
+    pub fn check_rights(&self) -> Result<(), String> {
+        let origin = if self.remote.ip().to_canonical().is_loopback() { "local" } else { "remote" };
+        match self.user.ask(&self.port.server.to_string(), &["RAFT.ACL", "PSYNC", origin, "-1"]) {
+            Ok(resp::Reply::Status(_)) => Ok(()),
+            Ok(resp::Reply::Error(error))
+                if ["NOAUTH", "NOPERM", "WRONGPASS", "DENIED"].iter().any(|code| error.starts_with(code)) =>
+            {
+                Err(error)
+            }
+            Ok(resp::Reply::Error(error)) => {
+                Err(format!("{TRY_AGAIN} the server cannot check rights now: {error}"))
+            }
+            Ok(_) | Err(_) => Err(format!("{TRY_AGAIN} the server does not answer")),
+        }
+    }
+
+    /// The reply to `INFO`, with the offset that a replica shows when it has everything.
+    pub fn info(&mut self) -> Result<String, String> {
+        let mut text = "# Replication\r\nrole:master\r\n".to_string();
+        let reply = self.ask(Request::Position, b"").map_err(|error| format!("{TRY_AGAIN} {error}"))?;
+        if let Reply::Position(Some((replid, offset))) = reply {
+            text += &format!("master_replid:{replid}\r\nmaster_repl_offset:{offset}\r\n");
+        }
+        Ok(format!("${}\r\n{text}", text.len()))
+    }
+
+    /// Serves the replica until it leaves, and logs why it did.
+    pub fn replicate(mut self, wish: Wish) {
+        let (counters, remote) = (&self.port.counters, self.remote);
+        self.checked_at = Some(Instant::now());
+        counters.replicas.fetch_add(1, Relaxed);
+        let result =
+            self.synchronize(&wish)
+                .and_then(|cursor| if wish.is_dump_only { Ok(()) } else { self.follow(cursor) });
+        counters.replicas.fetch_sub(1, Relaxed);
+        match result {
+            Ok(()) => {}
+            Err(error) if error.kind() == ErrorKind::TimedOut => {
+                counters.too_slow.fetch_add(1, Relaxed);
+                log::warn!("replica {remote} is too slow, and was cut off: {error}");
+            }
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                log::error!("replica {remote} gets no dump: {error}")
+            }
+            Err(error) => log::info!("replica {remote} is disconnected: {error}"),
+        }
+    }
+
+    fn synchronize(&mut self, wish: &Wish) -> io::Result<Cursor> {
+        // A replica takes empty lines as signs of life while it waits for the answer.
+        match self.ask(Request::Start(wish.position.clone()), b"\n") {
+            Ok(Reply::Continue(cursor)) => {
+                log::info!("replica {} continues at entry {}", self.remote, cursor.index);
+                self.port.counters.partial_syncs.fetch_add(1, Relaxed);
+                self.send(b"+CONTINUE\r\n").map(|()| cursor)
+            }
+            Ok(Reply::Base(base)) => {
+                self.send_dump(&base, wish).map(|()| Cursor { index: base.about.id.index + 1, skip: 0 })
+            }
+            Ok(other) => unreachable!("{other:?} does not start a stream"),
+            Err(error) => self.send(format!("-{TRY_AGAIN} {error}\r\n").as_bytes()).and(Err(error)),
+        }
+    }
+
+    fn send_dump(&mut self, Base { about, replid, offset, time_ms }: &Base, wish: &Wish) -> io::Result<()> {
+        let (id, path) = (about.id, self.port.log_directory.join(about.file_name()));
+        let file = self.port.disk.open(&path, Mode::Read)?;
+        let time = time_ms.and_then(|time_ms| jiff::Timestamp::from_second((time_ms / 1000) as i64).ok());
+        let (time, offset) =
+            (time.map_or("unknown".to_string(), |time| time.to_string()), offset.to_string());
+        // The `repl-` fields replace those of the local server's own stream. A replica that starts from this dump continues.
+        let further = [
+            ("raft-time", time.as_str()),
+            ("repl-stream-db", "0"),
+            ("repl-id", replid),
+            ("repl-offset", &offset),
+        ];
+        let label =
+            Label { cluster_id: about.cluster_id.clone(), index: id.index, term: id.term }.encode(&further);
+        log::info!("replica {} is sent the dataset of entry {} (time: {time})", self.remote, id.index);
+        self.port.counters.full_syncs.fetch_add(1, Relaxed);
+        let answer = if wish.is_psync { format!("+FULLRESYNC {replid} {offset}\r\n") } else { String::new() };
+        self.send(format!("{answer}${}\r\n", id.bytes + label.len() as u64).as_bytes())?;
+        let mut failure = ErrorKind::InvalidData;
+        let send = |bytes: &[u8]| self.send(bytes).inspect_err(|error| failure = error.kind());
+        copy_labelled(&file, &path, id, &label, send)
+            .map_err(|error| io::Error::new(failure, error.to_string()))
+    }
+
+    fn follow(&mut self, Cursor { mut index, mut skip }: Cursor) -> io::Result<()> {
+        loop {
+            let Reply::Chunk(Chunk::Entries(mut payloads)) = self.ask(Request::Chunk(index), b"")? else {
+                let reason =
+                    format!("it needs entry {index}, which was purged; raft.log-keep-size keeps more");
+                return Err(io::Error::new(ErrorKind::TimedOut, reason));
+            };
+            index += payloads.len() as u64;
+            payloads[0] = payloads[0].slice(std::mem::take(&mut skip)..);
+            // Only the last entry of a chunk can be long.
+            let long = payloads.pop_if(|payload| payload.len() >= SHORT_BYTES).unwrap_or_default();
+            let short = payloads.concat();
+            self.send(&short)?;
+            self.send(&long)?;
+            if short.len() + long.len() < SHORT_BYTES {
+                std::thread::sleep(PAUSE);
+            }
+        }
+    }
+
+    /// Waits for the raft thread's reply, and sends `sign_of_life` meanwhile.
+    fn ask(&mut self, request: Request, sign_of_life: &[u8]) -> io::Result<Reply> {
+        let (reply, receiver) = channel();
+        self.port.bridge.tell_raft(ToRuntime::Replica { replica: self.replica, request, reply });
+        loop {
+            match receiver.recv_timeout(PERIOD) {
+                Ok(Reply::Refused(reason)) => return Err(io::Error::other(reason)),
+                Ok(reply) => return Ok(reply),
+                Err(RecvTimeoutError::Timeout) => self.send(sign_of_life)?,
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(io::Error::other("this node is not a member of a cluster"))
+                }
+            }
+        }
+    }
+
+    pub fn send(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        let mut alive_at = Instant::now();
+        while alive_at.elapsed() < TIMEOUT {
+            crate::halt::pass();
+            // A replica that loads its dump reads nothing, but sends empty lines.
+            if self.look()? {
+                alive_at = Instant::now();
+            }
+            match if bytes.is_empty() { self.stream.flush().map(|()| 0) } else { self.stream.write(bytes) } {
+                Ok(_) if bytes.is_empty() => return Ok(()),
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(length) => (bytes, alive_at) = (&bytes[length..], Instant::now()),
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(io::Error::new(ErrorKind::TimedOut, format!("it has read nothing for {} s", TIMEOUT.as_secs())))
+    }
+
+    /// Fails if the replica has left or has lost its rights. Returns whether it has sent anything.
+    fn look(&mut self) -> io::Result<bool> {
+        let Some(checked_at) = self.checked_at.filter(|_| self.looked_at.elapsed() >= PERIOD) else {
+            return Ok(false);
+        };
+        self.looked_at = Instant::now();
+        if checked_at.elapsed() >= RIGHTS_PERIOD {
+            if let Some(error) = self.check_rights().err().filter(|error| !error.starts_with(TRY_AGAIN)) {
+                return Err(io::Error::other(error));
+            }
+            self.checked_at = Some(Instant::now());
+        }
+        self.stream.discard_input()
+    }
+}

@@ -1,0 +1,88 @@
+//! The verdicts of `RAFT.HEALTH`. An error says why not.
+
+use crate::node::status::{Role, State, Status};
+
+/// The raft thread publishes a status each second. It waits for the disk only while it replaces its log.
+const MAX_SILENCE_US: u64 = 60_000_000;
+/// A node that needs longer to execute a committed entry is still catching up.
+const MAX_LAG_MS: u64 = 2000;
+
+/// Fails only if a restart could help. The lack of a leader or a long load is no such case.
+pub fn live(status: &Status, now_us: u64) -> Result<(), String> {
+    let silent_us = now_us.saturating_sub(status.published_us);
+    match status.published_us > 0 && silent_us > MAX_SILENCE_US {
+        true => Err(format!("the raft thread has been stuck for {} s", silent_us / 1_000_000)),
+        false => Ok(()),
+    }
+}
+
+/// Whether the node serves clients and counts for a majority, so that a rolling restart may go on with the next one.
+pub fn ready(status: &Status) -> Result<(), String> {
+    let reason = match status.state {
+        State::Uninitialized => {
+            "this node is in no cluster: set raft.seeds, or run RAFT.CLUSTER INIT or JOIN"
+        }
+        State::Joining => "this node is joining a cluster",
+        State::Removed => "this node was removed from its cluster",
+        _ if !status.trouble.is_empty() => &status.trouble,
+        _ if status.leader().is_none() => "no leader is heard",
+        State::Loading => "the server is loading its dataset or changing its role",
+        _ if status.comparison.differs => "the dataset differs from that of the majority",
+        _ if status.handover.stalled => "the disk or the main thread is stalled",
+        _ if !status.is_voting() => "this node is a learner",
+        _ if status.log.distrusted || !status.log.first_hole.is_empty() => "the log is being repaired",
+        _ if status.log.lag_ms.is_none_or(|lag_ms| lag_ms > MAX_LAG_MS) => {
+            "the server is catching up with the leader"
+        }
+        State::Up => return Ok(()),
+    };
+    Err(reason.to_string())
+}
+
+pub fn leader(status: &Status) -> Result<(), String> {
+    match (status.role, status.leader()) {
+        (Role::Leader, _) => Ok(()),
+        (_, Some(leader)) => Err(format!("{} leads", leader.addr)),
+        (_, None) => Err("no leader is heard".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::status::MemberStatus;
+
+    #[test]
+    fn each_flaw_alone_makes_a_node_unready_and_leaves_it_live() {
+        let members = vec![MemberStatus { id: 1, voting: true, ..MemberStatus::default() }];
+        let mut sound = Status {
+            state: State::Up,
+            node_id: 1,
+            leader_id: Some(1),
+            members,
+            published_us: 1,
+            ..Status::default()
+        };
+        sound.log.lag_ms = Some(MAX_LAG_MS);
+        assert_eq!(ready(&sound), Ok(()));
+        let flaws: [fn(&mut Status); 10] = [
+            |status| status.state = State::Loading,
+            |status| status.trouble = "x".into(),
+            |status| status.leader_is_silent = true,
+            |status| status.comparison.differs = true,
+            |status| status.handover.stalled = true,
+            |status| status.members[0].voting = false,
+            |status| status.log.distrusted = true,
+            |status| status.log.first_hole = "x".into(),
+            |status| status.log.lag_ms = None,
+            |status| status.log.lag_ms = Some(MAX_LAG_MS + 1),
+        ];
+        for flaw in flaws {
+            let mut status = sound.clone();
+            flaw(&mut status);
+            assert!(ready(&status).is_err() && live(&status, MAX_SILENCE_US).is_ok(), "{status:?}");
+        }
+        assert!(live(&sound, 2 * MAX_SILENCE_US).is_err());
+        assert_eq!(live(&Status::default(), 2 * MAX_SILENCE_US), Ok(()), "without a node the thread sleeps");
+    }
+}
