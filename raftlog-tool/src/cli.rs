@@ -280,9 +280,10 @@ const EXPORT_EXAMPLES: &str = "\
 Examples:
   raftlog-tool export --to 123456 raftlog | redis-cli -p 7000 --pipe
   raftlog-tool export --to 123456 raftlog > data/appendonly.aof
+  raftlog-tool export --until 2026-12-23T14:05 --base backup.rdb raftlog > data/appendonly.aof
   redis-server --port 7000 --appendonly yes --dir data
 
-You must give --to, because the log does not record which entries are committed: ask a running node for raft_commit_index in \
+You must give --to or --until, because the log does not record which entries are committed: ask a running node for raft_commit_index in \
 INFO raft, or find the entry with `find` or `dump`. --all takes the log to its end, with entries at the end that the \
 cluster may never have committed.
 
@@ -293,7 +294,7 @@ changed it finds nothing. A note on stderr says whether the export holds such ke
 /// Print entries as plain RESP, which rebuilds the dataset as it was at any point in time
 #[derive(Args)]
 #[command(after_long_help = EXPORT_EXAMPLES)]
-#[command(group = clap::ArgGroup::new("end").required(true).args(["to", "all"]))]
+#[command(group = clap::ArgGroup::new("end").required(true).args(["to", "until", "all"]))]
 pub struct ExportArguments {
     /// From this index on; without it from entry 1, which must be there
     #[arg(long, value_name = "INDEX")]
@@ -301,6 +302,12 @@ pub struct ExportArguments {
     /// Up to this index, included
     #[arg(long, value_name = "INDEX")]
     pub to: Option<u64>,
+    /// All writes before this time: 2026-12-23T14:05, in the local time zone unless it has an offset
+    #[arg(long, value_name = "TIME", value_parser = crate::time::parse)]
+    pub until: Option<jiff::Timestamp>,
+    /// Begin with this backup, or with the log's snapshot if FILE is DIR. The output is then an append only file
+    #[arg(long, value_name = "FILE", conflicts_with = "from")]
+    pub base: Option<PathBuf>,
     /// Up to the last entry of the log, committed or not
     #[arg(long)]
     pub all: bool,

@@ -207,13 +207,18 @@ impl Printer {
         output.styled(text::INDEX, &header.index.to_string())?;
         write!(output, " term {} ", header.term)?;
         output.styled(text::KIND, TypeName::of(record_type).name())?;
-        writeln!(output, " {} bytes", header.length)?;
+        write!(output, " {} bytes", header.length)?;
+        output.time(item.time)?;
+        writeln!(output)?;
         if let Some(Hole { expected, found, .. }) = item.read.hole {
             output.styled(text::BAD, "    (damaged)")?;
             return writeln!(output, " expected {expected}, found {found}");
         }
         if record_type == RecordType::NoOp {
             return Ok(());
+        }
+        if crate::time::is_timestamp(payload) {
+            return output.styled(text::QUIET, "    (timestamp)\n");
         }
         // Effects are commands, and so are the members: `MEMBER <id> voter|learner <address> <peer address>`.
         let mut walk = EffectWalk::new(payload);

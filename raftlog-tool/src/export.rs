@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use redisraft::log::record::RecordType;
 
+use crate::base::Base;
 use crate::cli::ExportArguments;
 use crate::effects::EffectWalk;
 use crate::failure::{Failure, CLEAN};
@@ -13,10 +14,17 @@ use crate::progress::Progress;
 use crate::resp_stream::RespStream;
 use crate::source::{Source, HOLE_ADVICE};
 use crate::text::{grouped, Output};
+use crate::time;
 
 pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failure> {
     let mut source = Source::open(&arguments.directory, Progress::beside_data(&arguments.directory))?;
-    let (from, to) = range(arguments, &source)?;
+    let base = arguments.base.as_ref().map(|path| Base::open(path, &source)).transpose()?;
+    let to = arguments.until.map(|until| last_before(until, &mut source)).transpose()?.or(arguments.to);
+    let from = base.as_ref().map(|base| first_after(base, to, &source)).transpose()?.or(arguments.from);
+    let (from, to) = range(from, to, &source)?;
+    if let Some(base) = &base {
+        base.write(output)?;
+    }
     source.outline.narrow(&(from..=to));
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64);
     let mut stream = RespStream::default();
@@ -46,7 +54,7 @@ pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failu
                 header.index - 1
             )));
         }
-        entries += 1;
+        entries += u64::from(!time::is_timestamp(read.record.payload));
         Ok(next)
     });
     stream.end(output)?;
@@ -56,18 +64,65 @@ pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failu
     Ok(CLEAN)
 }
 
+/// The last entry before the leader's clock first reached `until`.
+fn last_before(until: jiff::Timestamp, source: &mut Source) -> Result<u64, Failure> {
+    // The last write so far that has no time. Purged entries may have been such writes.
+    let mut untimed = Some(source.outline.first_index - 1).filter(|purged| *purged > 0);
+    let (mut latest, mut found) = (None, None);
+    source.read("searching", &mut |item| {
+        let (index, is_write) =
+            (item.read.record.header.index, item.read.record.record_type == RecordType::Normal);
+        match item.time {
+            _ if !item.is_live() || !is_write => {}
+            Some(time) if time >= until => {
+                found = Some((index, time));
+                return Ok(ControlFlow::Break(()));
+            }
+            Some(time) => (latest, untimed) = (Some(time), None),
+            None => untimed = Some(index),
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    let (directory, until) = (source.directory.display(), time::local(until));
+    Err(Failure::Usage(match (found, untimed, latest) {
+        (Some((index, _)), None, _) => return Ok(index - 1),
+        (Some((_, next)), Some(index), _) => format!(
+            "{directory} does not say whether entry {index} was before {until}: that entry is purged or has no time, and the next known time is {}; name a later time, or use --to",
+            time::local(next)
+        ),
+        (None, _, Some(latest)) => format!(
+            "the last time in {directory} is {}, before {until}; take the log of a node that is up to date, or use --all if nothing was written since",
+            time::local(latest)
+        ),
+        (None, _, None) => format!("{directory} holds no times, as leaders of release 0.1 log none; use --to"),
+    }))
+}
+
+/// The first entry that `base` lacks, if the log leads from there to entry `to`.
+fn first_after(base: &Base, to: Option<u64>, source: &Source) -> Result<u64, Failure> {
+    let (path, index, first) = (base.path.display(), base.index, source.outline.first_index);
+    let to = to.unwrap_or(source.outline.last_index);
+    Err(Failure::Usage(match () {
+        _ if index > to => format!("{path} is of entry {index}, later than the wanted entry {to}; take an older backup"),
+        _ if index + 1 < first => format!(
+            "{path} is of entry {index}, and the log begins at entry {first}; take a newer backup, and raise raft.log-keep-size"
+        ),
+        _ => return Ok(index + 1),
+    }))
+}
+
 /// First and last index, checked against what is there.
-fn range(arguments: &ExportArguments, source: &Source) -> Result<(u64, u64), Failure> {
+fn range(from: Option<u64>, wanted: Option<u64>, source: &Source) -> Result<(u64, u64), Failure> {
     let outline = &source.outline;
     let (first, last) = (outline.first_index, outline.last_index);
     let directory = source.directory.display();
-    let from = arguments.from.unwrap_or(1);
+    let from = from.unwrap_or(1);
     if from < first {
-        return Err(Failure::Usage(begins_late(source, arguments.to)));
+        return Err(Failure::Usage(begins_late(source, wanted)));
     }
     // With `--all`, damage that ends the log is an error.
-    let to = arguments.to.unwrap_or(u64::MAX);
-    if arguments.to.is_some() && to > last {
+    let to = wanted.unwrap_or(u64::MAX);
+    if wanted.is_some() && to > last {
         if let Some(failure) = outline.failure() {
             return Err(failure);
         }
@@ -94,12 +149,12 @@ fn begins_late(source: &Source, to: Option<u64>) -> String {
     if to.is_some_and(|to| to < index) {
         return format!(
             "{begins}; the snapshot {file} is of entry {index}, later than wanted: the dataset of entry {} cannot be rebuilt from \
-             here; another node, or a backup, may have an older snapshot",
+             here; another node, or a backup, may have an older snapshot (--base)",
             to.unwrap_or(0)
         );
     }
     format!(
-        "{begins}; the snapshot holds everything up to entry {index}. Start a plain server with a copy of \
+        "{begins}; the snapshot holds everything up to entry {index}. Add --base {directory} to begin with it. Or start a plain server with a copy of \
          {directory}/{file} as its dump.rdb, and give it what follows: export --from {}",
         index + 1
     )

@@ -23,6 +23,8 @@ struct FoundCommand<'r> {
     type_name: &'static str,
     index: u64,
     term: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
     /// Position among the commands of the entry, from 1.
     position: usize,
     #[serde(flatten)]
@@ -95,13 +97,15 @@ fn print(
     if arguments.format == ListFormat::Jsonl {
         let command = CommandObject::of(effect);
         let (index, term) = (header.index, header.term);
-        let found = FoundCommand { schema: SCHEMA, type_name: "find", index, term, position, command };
+        let time = item.time.map(|time| time.to_string());
+        let found = FoundCommand { schema: SCHEMA, type_name: "find", index, term, time, position, command };
         serde_json::to_writer(&mut *output.writer, &found)?;
     } else {
         output.styled(text::INDEX, &header.index.to_string())?;
         write!(output, " term {} ", header.term)?;
         output.styled(text::QUIET, &format!("[{}] ", effect.database))?;
         output.command(effect, arguments.values)?;
+        output.time(item.time)?;
     }
     Ok(output.write_all(b"\n")?)
 }

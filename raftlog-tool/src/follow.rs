@@ -16,16 +16,18 @@ use crate::dump::Printer;
 use crate::failure::Failure;
 use crate::source::{EntryState, Item, Source};
 use crate::text::Output;
+use crate::time::Clock;
 
 /// How often an idle log is polled.
 const POLL: Duration = Duration::from_millis(50);
 
 /// Prints the records after those that `source` has read. Ends only with an error.
-pub fn run(source: Source, printer: &mut Printer, output: &mut Output) -> Result<(), Failure> {
-    let end = catch_up(&source, printer, output)?;
+pub fn run(mut source: Source, printer: &mut Printer, output: &mut Output) -> Result<(), Failure> {
+    let mut clock = std::mem::take(&mut source.clock);
+    let end = catch_up(&source, &mut clock, printer, output)?;
     let mut tail = Tail::behind(&source, &end)?;
     loop {
-        if !tail.advance(printer, output)? {
+        if !tail.advance(&mut clock, printer, output)? {
             output.flush()?;
             std::thread::sleep(POLL);
         }
@@ -33,13 +35,18 @@ pub fn run(source: Source, printer: &mut Printer, output: &mut Output) -> Result
 }
 
 /// Prints what was written since the last pass of `source`, and says where the log ends now.
-fn catch_up(source: &Source, printer: &mut Printer, output: &mut Output) -> Result<ScanEnd, Failure> {
+fn catch_up(
+    source: &Source,
+    clock: &mut Clock,
+    printer: &mut Printer,
+    output: &mut Output,
+) -> Result<ScanEnd, Failure> {
     let mut failure = None;
     let end = source.reader.scan_past_damage(&mut |read| {
         if source.has_read((read.segment_sequence, read.record.offset)) {
             return ControlFlow::Continue(());
         }
-        match printer.print_live(&just_written(read), output) {
+        match printer.print_live(&just_written(read, clock), output) {
             Ok(()) => ControlFlow::Continue(()),
             Err(error) => {
                 failure = Some(error);
@@ -51,9 +58,9 @@ fn catch_up(source: &Source, printer: &mut Printer, output: &mut Output) -> Resu
 }
 
 /// Wraps a record that was just written, and may still be truncated.
-fn just_written(read: ReadRecord<'_>) -> Item<'_> {
+fn just_written<'r>(read: ReadRecord<'r>, clock: &mut Clock) -> Item<'r> {
     let state = read.record.record_type.entry_kind().map(|_| EntryState::Live);
-    Item { read, state }
+    Item { time: clock.time_of(&read), read, state }
 }
 
 /// The place behind the last record that was printed.
@@ -93,7 +100,12 @@ impl Tail {
     }
 
     /// Prints the next record. Returns `false` if there is none yet.
-    fn advance(&mut self, printer: &mut Printer, output: &mut Output) -> Result<bool, Failure> {
+    fn advance(
+        &mut self,
+        clock: &mut Clock,
+        printer: &mut Printer,
+        output: &mut Output,
+    ) -> Result<bool, Failure> {
         let Some(segment) = &mut self.segment else {
             self.segment = self.begin_segment()?;
             return Ok(self.segment.is_some());
@@ -104,7 +116,7 @@ impl Tail {
                 let sealed = record.record_type == RecordType::Seal;
                 let file = &segment.path;
                 let read = ReadRecord { file, segment_sequence: self.sequence, record, hole: None };
-                printer.print_live(&just_written(read), output)?;
+                printer.print_live(&just_written(read, clock), output)?;
                 if sealed {
                     self.prev_crc = segment.scanner.prev_crc();
                     self.sequence += 1;

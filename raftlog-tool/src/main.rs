@@ -2,6 +2,7 @@
 //!
 //! Data goes to stdout, diagnostics to stderr. Exit codes are part of the interface: see `failure.rs`.
 
+mod base;
 mod cli;
 mod deep;
 mod diff;
@@ -26,6 +27,7 @@ mod snapshots;
 mod source;
 mod stat;
 mod text;
+mod time;
 mod verify;
 
 use std::io::{self, stdout, BufWriter, Write};

@@ -23,6 +23,8 @@ pub struct RecordObject<'r> {
     offset: u64,
     index: u64,
     term: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
     crc: String,
     /// When it was written, everything before it in its segment was on the disk.
     batch_start: bool,
@@ -76,6 +78,7 @@ impl<'r> RecordObject<'r> {
             offset,
             index: header.index,
             term: header.term,
+            time: item.time.map(|time| time.to_string()),
             crc: format!("{:08x}", header.crc),
             batch_start: header.flags & BATCH_START != 0,
             meta_generation: mark.map(|mark| mark.meta_generation),

@@ -14,9 +14,9 @@ pub struct RespStream {
 }
 
 impl RespStream {
-    /// Writes a command, and before it the `SELECT` it needs. `SELECT`s of the log itself are left out.
+    /// Writes a command, and before it the `SELECT` it needs. Timestamps and the `SELECT`s of the log are left out.
     pub fn write(&mut self, effect: &Effect, output: &mut dyn Write) -> io::Result<()> {
-        if effect.is("SELECT") || effect.len() == 0 {
+        if effect.is("SELECT") || effect.len() == 0 || crate::time::is_timestamp(effect.bytes) {
             return Ok(());
         }
         self.select(effect.database, output)?;

@@ -1,13 +1,15 @@
 //! Selects entries and commands.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use clap::{Args, ValueEnum};
+use jiff::Timestamp;
 use redisraft::log::record::RecordType;
 use redisraft::server::glob::Glob;
 
 use crate::effects::{Effect, EffectWalk};
 use crate::source::{Item, Outline};
+use crate::time;
 
 /// Options that choose entries.
 #[derive(Args, Clone, Debug, Default)]
@@ -18,6 +20,12 @@ pub struct Selection {
     /// Up to this index, included
     #[arg(long, value_name = "INDEX", help_heading = "Which entries")]
     pub to: Option<u64>,
+    /// Only writes from this time on: 2026-12-23T14:05, in the local time zone unless it has an offset
+    #[arg(long, value_name = "TIME", value_parser = time::parse, help_heading = "Which entries")]
+    pub since: Option<Timestamp>,
+    /// Only writes before this time
+    #[arg(long, value_name = "TIME", value_parser = time::parse, help_heading = "Which entries")]
+    pub until: Option<Timestamp>,
     /// Only entries of this term
     #[arg(long, value_name = "TERM", help_heading = "Which entries")]
     pub term: Option<u64>,
@@ -77,6 +85,7 @@ impl TypeName {
 /// A selection, prepared for matching.
 pub struct Filter {
     indexes: RangeInclusive<u64>,
+    times: Option<Range<Timestamp>>,
     term: Option<u64>,
     types: Vec<TypeName>,
     db: Option<u64>,
@@ -89,6 +98,9 @@ impl Filter {
     pub fn new(selection: &Selection, key: Option<&str>, all_records: bool) -> Filter {
         Filter {
             indexes: selection.from.unwrap_or(0)..=selection.to.unwrap_or(u64::MAX),
+            times: selection.since.or(selection.until).map(|_| {
+                selection.since.unwrap_or(Timestamp::MIN)..selection.until.unwrap_or(Timestamp::MAX)
+            }),
             term: selection.term,
             types: selection.types.clone(),
             db: selection.db,
@@ -109,7 +121,7 @@ impl Filter {
 
     /// Whether the filter looks at more than the index.
     pub fn looks_inside(&self) -> bool {
-        self.term.is_some() || !self.types.is_empty() || self.by_command()
+        self.term.is_some() || self.times.is_some() || !self.types.is_empty() || self.by_command()
     }
 
     /// Whether the filter selects single commands.
@@ -129,6 +141,7 @@ impl Filter {
         let record = &item.read.record;
         (self.all_records || item.is_live())
             && self.indexes.contains(&record.header.index)
+            && self.times.as_ref().is_none_or(|times| item.time.is_some_and(|time| times.contains(&time)))
             && self.term.is_none_or(|term| record.header.term == term)
             && (self.types.is_empty() || self.types.contains(&TypeName::of(record.record_type)))
     }
@@ -150,12 +163,12 @@ impl Filter {
     }
 
     /// Whether a command is selected. A filter on keys leaves out commands without keys. A filter on databases leaves
-    /// out `SELECT`, `MULTI` and `EXEC`.
+    /// out `SELECT`, `MULTI`, `EXEC` and timestamps.
     pub fn takes_command(&self, effect: &Effect) -> bool {
         if !self.by_command() {
             return true;
         }
-        let frames = ["SELECT", "MULTI", "EXEC"].iter().any(|name| effect.is(name));
+        let frames = ["SELECT", "MULTI", "EXEC", "PING"].iter().any(|name| effect.is(name));
         self.db.is_none_or(|db| effect.database == db && !frames)
             && self.key.as_ref().is_none_or(|key| effect.keys().any(|own| key.matches(own)))
     }

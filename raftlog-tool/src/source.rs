@@ -14,6 +14,7 @@ use crate::failure::Failure;
 use crate::holder;
 use crate::progress::Progress;
 use crate::snapshots::Snapshots;
+use crate::time::Clock;
 
 /// The segment and offset of a record, which sort in log order.
 pub type SegmentOffset = (u32, u64);
@@ -27,6 +28,8 @@ pub struct Source {
     pub outline: Outline,
     pub snapshots: Snapshots,
     pub progress: Progress,
+    /// The clock as of the last record that was visited.
+    pub clock: Clock,
 }
 
 /// The result of the first pass: the facts about the whole log that are needed to judge any entry.
@@ -52,6 +55,8 @@ pub struct Item<'r> {
     pub read: ReadRecord<'r>,
     /// `None` if it is no entry.
     pub state: Option<EntryState>,
+    /// The second in which the leader logged a write, if the log says.
+    pub time: Option<jiff::Timestamp>,
 }
 
 /// Whether an entry that is read belongs to the log.
@@ -88,7 +93,15 @@ impl Source {
         let mut reader = Reader::open(directory)?;
         let outline = Outline::of(&mut reader, directory, &mut progress)?;
         let snapshots = Snapshots::find(directory, reader.meta(), Depth::Length)?;
-        Ok(Source { directory: directory.to_path_buf(), reader, writer, outline, snapshots, progress })
+        Ok(Source {
+            directory: directory.to_path_buf(),
+            reader,
+            writer,
+            outline,
+            snapshots,
+            progress,
+            clock: Clock::default(),
+        })
     }
 
     /// Visits all records in order, up to the end that the first pass saw. Then returns any damage, unless the visitor
@@ -98,7 +111,8 @@ impl Source {
         what: &'static str,
         visit: &mut dyn FnMut(Item<'_>) -> Result<ControlFlow<()>, Failure>,
     ) -> Result<(), Failure> {
-        let Source { reader, outline, progress, directory, .. } = self;
+        let Source { reader, outline, progress, directory, clock, .. } = self;
+        *clock = Clock::default();
         progress.pass(what);
         let mut failure = None;
         let mut handed_out = None;
@@ -114,7 +128,7 @@ impl Source {
             handed_out = Some(place);
             progress.record(place.0, place.1);
             let state = outline.state(place, &read.record);
-            match visit(Item { read, state }) {
+            match visit(Item { time: clock.time_of(&read), read, state }) {
                 Ok(ControlFlow::Continue(())) if place < outline.end => ControlFlow::Continue(()),
                 Ok(flow) => {
                     enough = flow.is_break();

@@ -16,6 +16,7 @@ use crate::progress::Progress;
 use crate::select::{Filter, TypeName};
 use crate::source::{EntryState, Item, Source};
 use crate::text::{self, grouped, quote, size, Output};
+use crate::time;
 
 /// Most different names of a table that are counted; more are counted together.
 const MAX_NAMES: usize = 100_000;
@@ -150,6 +151,8 @@ struct Count {
     segments: Vec<SegmentRow>,
     truncated: u64,
     damaged: u64,
+    /// The times of the first and of the last counted entry that has one.
+    times: Option<[jiff::Timestamp; 2]>,
 }
 
 impl Count {
@@ -166,6 +169,7 @@ impl Count {
             segments: Vec::new(),
             truncated: 0,
             damaged: 0,
+            times: None,
         }
     }
 
@@ -182,7 +186,10 @@ impl Count {
         self.entries.add(b"all", bytes, header.index);
         self.types.add(TypeName::of(record.record_type).name().as_bytes(), bytes, header.index);
         self.terms.add(header.term.to_string().as_bytes(), bytes, header.index);
-        if record.record_type == RecordType::Normal {
+        if let Some(time) = item.time {
+            self.times.get_or_insert([time; 2])[1] = time;
+        }
+        if record.record_type == RecordType::Normal && !time::is_timestamp(record.payload) {
             self.effects(record.payload, header.index);
         }
     }
@@ -303,6 +310,8 @@ fn print_json(
         "first_index": source.outline.first_index,
         "last_index": source.outline.last_index,
         "snapshot": source.snapshots.json(),
+        "first_time": count.times.map(|[first, _]| first.to_string()),
+        "last_time": count.times.map(|[_, last]| last.to_string()),
         "entries": count.total(),
         "truncated_entries": count.truncated,
         "damaged_entries": count.damaged,
@@ -343,6 +352,9 @@ fn print_text(
         size(total.p99.unwrap_or(0)),
         size(total.max),
     )?;
+    if let Some([first, last]) = count.times {
+        writeln!(output, "time      {} to {}", time::local(first), time::local(last))?;
+    }
     if count.truncated > 0 {
         writeln!(output, "truncated {} entries, not counted", grouped(count.truncated))?;
     }

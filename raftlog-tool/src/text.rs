@@ -34,6 +34,11 @@ impl Output<'_> {
         }
     }
 
+    /// Ends a line about an entry with its time, if it has one.
+    pub fn time(&mut self, time: Option<jiff::Timestamp>) -> io::Result<()> {
+        time.map_or(Ok(()), |time| self.styled(QUIET, &format!(" at {}", crate::time::local(time))))
+    }
+
     /// A command on one line, quoted as redis-cli does, keys in colour; long values shortened unless `values`.
     pub fn command(&mut self, effect: &Effect, values: bool) -> io::Result<()> {
         let keys = effect.key_positions();

@@ -12,4 +12,5 @@ mod select;
 mod snapshots;
 mod stat;
 mod support;
+mod time;
 mod verify;
