@@ -134,7 +134,7 @@ impl Fleet {
         fs::create_dir_all(&home).map_err(setup_failed("the directory of a node"))?;
         let control = Control::create(&self.directory.join(format!("control-{number}")));
         let control = control.map_err(setup_failed("the control file of a node"))?;
-        let mut setup = Setup::with_module().directory(&home);
+        let mut setup = Setup::with_module().with_replication_port().directory(&home);
         let listen = peer_port(setup.port);
         let front = self.proxy.front(listen);
         setup = setup

@@ -20,6 +20,7 @@ pub mod nemesis;
 pub mod observer;
 pub mod plan;
 pub mod record;
+pub mod replica;
 pub mod round;
 pub mod session;
 pub mod shim;

@@ -16,6 +16,7 @@ use crate::nemesis::{not_alive, Nemesis};
 use crate::observer::Observer;
 use crate::plan::{Event, Plan};
 use crate::record::Record;
+use crate::replica::Replica;
 use crate::session::Session;
 use crate::summary::Summary;
 use crate::violation::{Result, Violation};
@@ -116,23 +117,30 @@ impl<'a> Run<'a> {
 
     fn perform(&mut self, fleet: &mut Fleet) -> Result<()> {
         let observer = Observer::start(fleet.roster.clone());
+        let replica = Replica::start(fleet);
         let mut nemesis = Nemesis::new(fleet, &observer);
         let mut result = Ok(());
         for (number, events) in self.plan.rounds.iter().enumerate() {
-            result = self.round(number, events, &mut nemesis);
+            result = self.round(number, events, &mut nemesis, &replica);
             if result.is_err() {
                 break;
             }
         }
         self.summary.add_run(self.plan, &lock(self.record), &nemesis, &observer.view());
         result?;
-        drop(observer);
+        drop((observer, replica));
         fleet.kill_all();
         fleet.check_logs()?;
         compare_logs(&fleet.logs())
     }
 
-    fn round(&mut self, number: usize, events: &[Event], nemesis: &mut Nemesis) -> Result<()> {
+    fn round(
+        &mut self,
+        number: usize,
+        events: &[Event],
+        nemesis: &mut Nemesis,
+        replica: &Replica,
+    ) -> Result<()> {
         let crowd = self.start_clients(number, nemesis.fleet);
         lock(self.record).start_listening();
         let played = nemesis.play(events, &|| crowd.is_over());
@@ -142,7 +150,8 @@ impl<'a> Run<'a> {
         served?;
         nemesis.finish_errands();
         self.audit(nemesis.fleet)?;
-        self.converge(nemesis)?;
+        self.converge(nemesis, replica)?;
+        self.summary.add_replica_reads(replica.judge(nemesis.fleet)?);
         lock(self.record).judge()
     }
 
@@ -211,12 +220,16 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn converge(&self, nemesis: &mut Nemesis) -> Result<()> {
+    fn converge(&self, nemesis: &mut Nemesis, replica: &Replica) -> Result<()> {
         let mut deadline = Instant::now() + self.bound;
-        while !nemesis.fleet.has_converged() {
+        while !nemesis.fleet.has_converged() || !replica.has_dataset_of(nemesis.fleet) {
             nemesis.tick()?;
             if Instant::now() > deadline {
-                return Err(not_alive("agreement of all nodes", self.bound, nemesis.fleet));
+                return Err(not_alive(
+                    "agreement of all nodes and the external replica",
+                    self.bound,
+                    nemesis.fleet,
+                ));
             }
             nemesis.fleet.retire_removed();
             if nemesis.join_again() {

@@ -48,8 +48,11 @@ const OPERATIONS: [&str; 12] = [
     "read members",
 ];
 
+const READ_ON_REPLICA: &str = "elements read on an external replica";
+
 /// What must have come of the faults of a long run.
-const EFFECTS: [&str; 19] = [
+const EFFECTS: [&str; 20] = [
+    READ_ON_REPLICA,
     "connections torn at a byte",
     "connections cut",
     "messages held back",
@@ -72,6 +75,10 @@ const EFFECTS: [&str; 19] = [
 ];
 
 impl Summary {
+    pub fn add_replica_reads(&mut self, count: u64) {
+        *self.effects.entry(READ_ON_REPLICA).or_default() += count;
+    }
+
     pub fn add_run(&mut self, plan: &Plan, record: &Record, nemesis: &Nemesis, view: &View) {
         self.seeds.push(plan.seed);
         add(&mut self.answered, &record.answered);

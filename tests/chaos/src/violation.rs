@@ -28,6 +28,10 @@ pub enum Violation {
     Undecided { bundle: u32 },
     #[error("raftlog-tool {command} on the logs of the nodes, all of which had converged:\n{output}")]
     Logs { command: String, output: String },
+    #[error(
+        "the external replica has shown the list, position and element {seen}, where the cluster has {found}"
+    )]
+    Uncommitted { seen: String, found: String },
     #[error("the run proves nothing: {0}")]
     Vacuous(String),
 }
