@@ -7,19 +7,12 @@
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
-install() {
-    if [ "$#" -eq 0 ]; then return; fi
-    echo "installing $*"
-    as_root apt-get update -qq
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
-}
-
 export PYTHONDONTWRITEBYTECODE=1
-python3 -m pip --version >/dev/null 2>&1 || install python3 python3-pip
+python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
 case " $* " in *" --help "* | *" -h "*) exec python3 tests/clients/run.py --help ;; esac
 missing="$(python3 tests/clients/run.py --missing-packages "$@")"
 # shellcheck disable=SC2086 # a list of words
-install $missing
+install_packages $missing
 
 if [ -z "${REDISRAFT_SO:-}" ]; then
     # The module that the tests use, so that it is not built a second time.

@@ -28,6 +28,18 @@ install_missing_packages() {
         command -v curl >/dev/null || missing+=(curl)
         command -v ip >/dev/null || missing+=(iproute2)
     fi
+    install_packages "${missing[@]}"
+}
+
+# need PROGRAM:PACKAGE ..
+need() {
+    local pair missing=()
+    for pair in "$@"; do command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}"); done
+    install_packages "${missing[@]}"
+}
+
+install_packages() {
+    local missing=("$@")
     if [ "${#missing[@]}" -eq 0 ]; then return; fi
     echo "installing ${missing[*]}"
     if ! command -v apt-get >/dev/null; then

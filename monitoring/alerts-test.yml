@@ -1,0 +1,132 @@
+# promtool test rules alerts-test.yml. In each case nothing fires in the first 40 minutes, and the named alerts fire later.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a dead node is no cut link, and a restart is nothing
+    interval: 1m
+    input_series:
+      - {series: 'up{job="redis-raft", instance="a"}', values: 1x90}
+      - {series: 'up{job="redis-raft", instance="b"}', values: 1x90}
+      - {series: 'redis_up{job="redis-raft", instance="a"}', values: 1x90}
+      - {series: 'redis_up{job="redis-raft", instance="b"}', values: 1 0 1x40 0x50}
+      - {series: 'redis_cluster_raft_failed_nodes{job="redis-raft", instance="a"}', values: 0 1 0x40 1x50}
+    promql_expr_test:
+      - &quiet {expr: 'count_over_time(ALERTS{alertstate="firing"}[40m])', eval_time: 40m}
+      - <<: &firing {expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 80m}
+        exp_samples:
+          - {labels: '{alertname="RaftNodeDown"}', value: 1}
+  - name: a dead exporter
+    interval: 1m
+    input_series:
+      - {series: 'up{job="redis-raft", instance="a"}', values: 1x40 0x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNodeDown"}', value: 1}
+  - name: a cut link
+    interval: 1m
+    input_series:
+      - {series: 'up{job="redis-raft", instance="a"}', values: 1x90}
+      - {series: 'up{job="redis-raft", instance="b"}', values: 1x90}
+      - {series: 'redis_up{job="redis-raft", instance="a"}', values: 1x90}
+      - {series: 'redis_up{job="redis-raft", instance="b"}', values: 1x90}
+      - {series: 'redis_cluster_raft_failed_nodes{job="redis-raft", instance="a"}', values: 0 1 0x40 1x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftLinkCut"}', value: 1}
+  - name: an election is no lack of a leader
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="a"}', values: 1 0x90}
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="b"}', values: 0 0 1x40 0x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNoLeader"}', value: 1}
+  - name: a follower that is a little behind, and then far
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_commit_index{job="redis-raft", instance="a"}', values: 100+100x90}
+      - {series: 'redis_cluster_raft_last_applied_index{job="redis-raft", instance="b"}', values: 50+100x40 4060+10x50}
+      - {series: 'redis_cluster_raft_leader_id{job="redis-raft", instance="b"}', values: 1x90}
+      - {series: 'redis_cluster_raft_stalled{job="redis-raft", instance="b"}', values: 0x90}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftFollowerBehind"}', value: 1}
+  - name: a stalled follower is reported once
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_commit_index{job="redis-raft", instance="a"}', values: 100+100x90}
+      - {series: 'redis_cluster_raft_last_applied_index{job="redis-raft", instance="b"}', values: 50+100x40 4050x50}
+      - {series: 'redis_cluster_raft_leader_id{job="redis-raft", instance="b"}', values: 1x90}
+      - {series: 'redis_cluster_raft_stalled{job="redis-raft", instance="b"}', values: 0x40 1x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNodeStalled"}', value: 1}
+  - name: a disk of unknown size, with room, and without
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_disk_free_bytes{job="redis-raft", instance="a"}', values: -1x9 11x30 9x50}
+      - {series: 'redis_cluster_raft_disk_total_bytes{job="redis-raft", instance="a"}', values: -1x9 100x80}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftDiskAlmostFull"}', value: 1}
+  - name: no room for a snapshot
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_disk_free_bytes{job="redis-raft", instance="a"}', values: 50x90}
+      - {series: 'redis_cluster_raft_snapshot_size{job="redis-raft", instance="a"}', values: 49x40 51x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftDiskAlmostFull"}', value: 1}
+  - name: a long load, and an endless one
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_ready{job="redis-raft", instance="a"}', values: 0x20 1x20 0x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNodeNotReady"}', value: 1}
+  - name: a rolling restart, and then endless elections
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_leader_changes{job="redis-raft", instance="a"}', values: 5 6 7 1 2x36 3+1x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftLeaderChangesOften"}', value: 1}
+  - name: damage
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_corrupt_entries{job="redis-raft", instance="a"}', values: 0x40 1x50}
+      - {series: 'redis_cluster_raft_dataset_differs{job="redis-raft", instance="a"}', values: 0x40 1x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftLogDamaged"}', value: 1}
+          - {labels: '{alertname="RaftDatasetDiffers"}', value: 1}
+  - name: a fresh node is no second cluster
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_dbid_crc{job="redis-raft", instance="a"}', values: 7x90}
+      - {series: 'redis_cluster_raft_dbid_crc{job="redis-raft", instance="b"}', values: 0x20 7x20 8x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftSeveralClusters"}', value: 1}
