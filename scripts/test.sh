@@ -34,11 +34,12 @@ export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 # These spend much of their time waiting for servers and disks. They all use the one debug build of the workspace.
 timed_checks() {
     local module="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so" newer="$PWD/target/servers/redis-8.0/redis-server"
-    check "tests" cargo test --workspace --no-fail-fast
-    check "client libraries" env REDISRAFT_SO="$module" scripts/clients.sh --short
-    check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
     # Debian 12 has Redis 7.0, on which no command runs natively.
     check "a newer server" scripts/servers.sh redis-8.0
+    check "tests with servers and sockets" cargo test --workspace --no-fail-fast --test 'server_*' --test 'link_*' --test tool
+    check "monitoring" scripts/monitoring.sh --short
+    check "client libraries" env REDISRAFT_SO="$module" scripts/clients.sh --short
+    check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
     check "native commands" env REDIS_SERVER="$newer" cargo test --workspace --test server_native --test server_gate
     check "tests of Redis itself" env REDIS_SERVER="$newer" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 scripts/redis-suite.sh \
         unit/{bitfield,functions,introspection-2,keyspace,multi,pubsub,tracking,type/incr}
@@ -47,6 +48,10 @@ timed_checks() {
 # These only compute and depend on no clock, so they use the processor time that the timed checks leave.
 idle_checks() {
     renice -n 19 -p "$BASHPID" >/dev/null || true
+    local others
+    mapfile -t others < <(basename --suffix .rs tests/*.rs | sed -E '/^(server|link)_/d; s/^/--test=/')
+    check "other tests" cargo test --workspace --no-fail-fast --lib --bins --test chaos "${others[@]}"
+    check "examples in comments" cargo test --workspace --doc
     check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..200 --kept tests/sim/seeds.txt
     check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..10 --twice
     # The feature `redis` only adds code, so the tests need no second run without it.
