@@ -26,6 +26,7 @@ mkdir -p "$out" "$generated"
 for command in $("$tool" -h | sed -n '/^Commands:/,/^$/s/^  \([a-z]\+\) .*/\1/p' | grep -vx help); do
     "$tool" man "$command" >"$generated/raftlog-tool-$command.1"
 done
+gzip -9 --no-name "$generated"/*.1
 for shell in bash zsh fish; do "$tool" completions "$shell" >"$generated/$shell"; done
 target/tools/bin/cargo-deb --package redisraft --no-build --dbgsym --output "$out/"
 
