@@ -381,7 +381,7 @@ fn start(
     crash::install();
     module_settings::set_on_change(on_settings);
     server_settings::watch(ctx);
-    main_thread::get().seeds.start(ctx);
+    main_thread::get().seeds.start(ctx, &module_settings::current());
     disk_space::watch(setup.log_directory.clone())?;
     let replication_port = replicas::Port {
         bridge: bridge.clone(),
@@ -547,7 +547,7 @@ fn on_settings(settings: &Settings) -> Result<(), String> {
         state.tls_enabled.set(settings.tls_enabled);
         state.bridge.tell_raft(ToLinks::Encrypt(encryption));
     }
-    state.seeds.start(state.context);
+    state.seeds.start(state.context, settings);
     state.bridge.tell_raft(ToRuntime::Configure(Arc::new(settings.clone())));
     Ok(())
 }

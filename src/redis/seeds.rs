@@ -61,8 +61,8 @@ impl Seeds {
     }
 
     /// Starts looking for a cluster. Call it at load, and when the settings change.
-    pub fn start(&self, ctx: Context) {
-        if self.activity.borrow().is_none() {
+    pub fn start(&self, ctx: Context, settings: &Settings) {
+        if !settings.seeds.is_empty() && self.activity.borrow().is_none() {
             self.go_on(ctx, Some(rest(Duration::ZERO)));
         }
     }
