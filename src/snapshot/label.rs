@@ -88,7 +88,7 @@ pub fn copy_labelled(
     })?;
     let found = stored.finalize();
     if found != id.crc {
-        return Err(SnapshotError::damaged(path, 0, &format!("crc {:08x}", id.crc), format!("{found:08x}")));
+        return Err(SnapshotError::damaged(path, 0, format!("crc {:08x}", id.crc), format!("{found:08x}")));
     }
     let mut end = [label, &[END]].concat();
     sent.update(&end);
