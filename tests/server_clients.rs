@@ -201,7 +201,13 @@ fn a_stream_that_expires_under_who_waits_for_it_does_no_harm() {
         other.run(&format!("PEXPIRE s{stream} {}", 150 + 7 * stream));
         blocked.push(client);
     }
-    for mut client in blocked {
+    for (stream, mut client) in blocked.into_iter().enumerate() {
+        // A native command waits as on a plain server, whose expiry needs minutes for all these keys.
+        if cluster::is_native(&mut other) {
+            wait_for("the expiry", cluster::PATIENCE, || {
+                other.run(&format!("EXISTS s{stream}")).integer() == 0
+            });
+        }
         let reply = client.receive().expect("the server lives");
         assert!(reply.is_error("NOGROUP"), "{reply}");
     }

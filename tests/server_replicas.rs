@@ -258,8 +258,13 @@ fn a_replica_that_is_too_slow_is_cut_off_and_starts_over() {
     replica.pause();
     let value = "x".repeat(1 << 20);
     (0..64).for_each(|_| drop(client.repeat(&["SET", "key", &value])));
-    assert!(client.run("RAFT.DEBUG COMPACT").is_ok());
-    wait_for("a purged log", PATIENCE, || cluster.number(0, "raft_log_entries") < 20);
+    // The log keeps its last timestamp, so a later write must bring a new one.
+    let last = cluster.number(0, "raft_current_index");
+    wait_for("a purged log", PATIENCE, || {
+        client.repeat(&["SET", "key", &value]);
+        assert!(client.run("RAFT.DEBUG COMPACT").is_ok());
+        cluster.number(0, "raft_current_index") >= last + cluster.number(0, "raft_log_entries")
+    });
     replica.resume();
     assert_equal(&replica, &mut cluster, 0);
     assert_eq!((cluster.number(0, "raft_external_too_slow"), full_syncs(&replica)), (1, 2));
