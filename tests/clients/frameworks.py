@@ -8,7 +8,7 @@ CELERY, RQ = ["python3", "celery_jobs.py"], ["python3", "rq_jobs.py"]
 SOCKET_IO = ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", IOREDIS]
 CLUSTER_AND_PLAIN = {"default": ["cluster"], "proxy": ["plain"]}
 # A task that was on its way to a worker is lost, or comes back only after an hour.
-CELERY_LOSES = [f"*/{scenario}/lost" for scenario in ["restart", "kill", "cable"]]
+CELERY_LOSES = [f"*/{scenario}/lost" for scenario in ["kill", "cable"]]
 
 PROGRAMS = [
     Program("celery", CELERY, {"proxy": ["plain"]}, pip=["celery[redis]==5.7.0"], known=CELERY_LOSES),
