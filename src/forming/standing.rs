@@ -1,5 +1,7 @@
 //! The reply to `RAFT.NODE STANDING`: one `name:value` on each line. Unknown names are ignored.
 
+use crate::resp::info_field;
+
 /// How a node relates to clusters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
@@ -37,17 +39,17 @@ impl Standing {
 
     pub fn decode(bytes: &[u8]) -> Option<Standing> {
         let text = std::str::from_utf8(bytes).ok()?;
-        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::to_string);
+        let field = |name: &str| info_field(text, name).map(str::to_string);
         let optional = |name: &str| field(name).map(|value| Some(value).filter(|value| !value.is_empty()));
-        let stage = match field("stage:")?.as_str() {
+        let stage = match field("stage")?.as_str() {
             "fresh" => Stage::Fresh,
-            "member" => Stage::Member(optional("detail:")?),
-            _ => Stage::Busy(field("detail:")?),
+            "member" => Stage::Member(optional("detail")?),
+            _ => Stage::Busy(field("detail")?),
         };
         Some(Standing {
-            process: field("process:")?,
-            terms: field("terms:")?,
-            pledge: optional("pledge:")?,
+            process: field("process")?,
+            terms: field("terms")?,
+            pledge: optional("pledge")?,
             stage,
         })
     }

@@ -3,11 +3,10 @@
 
 use super::ffi::{self, api, Context, Text};
 use super::main_thread::{self, MainThread};
-use super::{existing_data, founding, wait};
+use super::{existing_data, founding, host, wait};
 use crate::limits::CLUSTER_ID_BYTES;
 use crate::node::address::{Addresses, HostPort};
 use crate::node::bridge::{Answer, Ticket, ToNode, ToRaft, ToRuntime};
-use crate::node::server::capabilities::Capabilities;
 use crate::node::status::State;
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
@@ -302,8 +301,7 @@ fn join_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
         );
     }
     let timeout_ms = super::module_settings::current().join_timeout_ms + GRACE_MS;
-    let ask = |words: &[&str]| ffi::call(ctx, words).ok()?.reply();
-    let capabilities = (!force).then(|| Capabilities::of(ask));
+    let capabilities = (!force).then(|| host::capabilities(ctx));
     let request = |ticket| ToRuntime::Join { ticket, addresses, capabilities };
     state.tickets.issue(ctx, Form::Status, timeout_ms, request)
 }

@@ -3,6 +3,7 @@
 
 use super::ffi::{self, Context};
 use crate::node::settings::SETTINGS;
+use crate::resp::info_field;
 use crate::server::options;
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};
@@ -23,7 +24,7 @@ pub struct Line {
 /// The path of the server's configuration file, if it has one.
 pub fn path(ctx: Context) -> Option<PathBuf> {
     let info = ffi::call(ctx, &["INFO", "server"]).ok()?.text();
-    let path = info.lines().find_map(|line| line.strip_prefix("config_file:"))?.trim();
+    let path = info_field(&info, "config_file")?.trim();
     (!path.is_empty()).then(|| path.into())
 }
 

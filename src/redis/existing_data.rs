@@ -4,6 +4,7 @@
 //! dump that appeared after startup. `RAFT.CLUSTER INIT` looks for these in the server's `dir`.
 
 use super::ffi::{self, Context};
+use crate::resp::info_field;
 use crate::server::commands::Tree;
 use crate::snapshot::DumpHead;
 use std::fs::{self, File};
@@ -111,10 +112,7 @@ fn places(ctx: Context) -> Result<Places, String> {
 /// When the server last wrote its dump, if it did.
 fn last_save(ctx: Context) -> Result<Option<SystemTime>, String> {
     let info = ffi::call(ctx, &["INFO", "persistence"])?.text();
-    let field = |name: &str| {
-        let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        value.and_then(|value| value.trim().parse::<u64>().ok())
-    };
+    let field = |name: &str| info_field(&info, name).and_then(|value| value.trim().parse::<u64>().ok());
     // Before the first save, `rdb_last_save_time` is the start time.
     let has_saved = field("rdb_saves") != Some(0);
     Ok(field("rdb_last_save_time").filter(|_| has_saved).map(|s| UNIX_EPOCH + Duration::from_secs(s)))

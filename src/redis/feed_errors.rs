@@ -9,6 +9,7 @@ use super::main_thread::MainThread;
 use super::{module_settings, server_settings};
 use crate::consensus::Index;
 use crate::node::bridge::ToNode;
+use crate::resp::info_field;
 use std::cell::Cell;
 
 #[derive(Default)]
@@ -64,6 +65,6 @@ impl FeedErrors {
 /// The number of errors that the server would have sent to its master.
 pub fn count(ctx: Context) -> u64 {
     let info = ffi::call(ctx, &["INFO", "stats"]).map(|info| info.text()).unwrap_or_default();
-    let count = info.lines().find_map(|line| line.strip_prefix("unexpected_error_replies:"));
+    let count = info_field(&info, "unexpected_error_replies");
     count.and_then(|count| count.trim().parse().ok()).unwrap_or(0)
 }

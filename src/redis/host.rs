@@ -5,6 +5,8 @@ use super::main_thread::MainThread;
 use super::{gate, module_settings, server_settings, signals};
 use crate::node::bridge::{Epoch, ToNode};
 use crate::node::clock;
+use crate::node::server::capabilities::Capabilities;
+use crate::resp::info_field;
 use crate::server::roles;
 use redis_module::raw;
 
@@ -173,8 +175,7 @@ pub fn newest_client(ctx: Context) -> u64 {
 /// Id and offset of the server's replication stream.
 pub fn replication_position(ctx: Context) -> Result<(String, u64), String> {
     let info = ffi::call(ctx, &["INFO", "replication"])?.text();
-    let field =
-        |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim);
+    let field = |name: &str| info_field(&info, name).map(str::trim);
     let replid = field("master_replid").ok_or("INFO replication has no master_replid")?;
     let offset = field("master_repl_offset").and_then(|text| text.parse().ok());
     Ok((replid.to_string(), offset.ok_or("INFO replication has no master_repl_offset")?))
@@ -185,6 +186,11 @@ fn has_field_expiry(ctx: Context) -> bool {
     let info = ffi::call(ctx, &["INFO", "keyspace"]).map(|info| info.text()).unwrap_or_default();
     info.split([',', '\n'])
         .any(|part| part.trim().strip_prefix("subexpiry=").is_some_and(|count| count != "0"))
+}
+
+/// The capabilities of this server.
+pub fn capabilities(ctx: Context) -> Capabilities {
+    Capabilities::of(|words| ffi::call(ctx, words).ok()?.reply())
 }
 
 /// Disconnects the clients that have one of these flags in `CLIENT LIST`: `x` in a transaction, `b` blocked.

@@ -10,7 +10,7 @@ use crate::node::address::HostPort;
 use crate::node::server::capabilities::Capabilities;
 use crate::node::server::{Kind, Server};
 use crate::node::settings::shortened;
-use crate::resp::Reply;
+use crate::resp::{info_field, Reply};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
 use std::time::Duration;
@@ -90,15 +90,15 @@ impl Import {
             );
         }
         let Some(address) = self.source.borrow().clone() else { return Ok(()) };
-        if field(&ffi::call(ctx, &["INFO", "replication"])?.text(), "master_link_status") != Some("up") {
+        if info_field(&ffi::call(ctx, &["INFO", "replication"])?.text(), "master_link_status") != Some("up") {
             return Err(format!(
                 "the copy of {address} may not be whole: wait for master_link_status:up in INFO replication"
             ));
         }
         std::thread::sleep(QUIET);
         let (info, (replid, own)) = (info_of(&client(ctx)?, &address)?, host::replication_position(ctx)?);
-        let offset = field(&info, "master_repl_offset").and_then(|offset| offset.parse::<u64>().ok());
-        match offset.filter(|_| field(&info, "master_replid") == Some(&replid)).map(|offset| offset.saturating_sub(own)) {
+        let offset = info_field(&info, "master_repl_offset").and_then(|offset| offset.parse::<u64>().ok());
+        match offset.filter(|_| info_field(&info, "master_replid") == Some(&replid)).map(|offset| offset.saturating_sub(own)) {
             Some(0 | PING_BYTES) => Ok(()),
             Some(missing) => Err(format!(
                 "{address} has {missing} bytes of writes that this server lacks: stop its writers (CLIENT PAUSE 600000 WRITE), and ask again"
@@ -122,7 +122,7 @@ fn check_source(ctx: Context, address: &str) -> Result<(), String> {
             "{address} is a raft node: use RAFT.CLUSTER JOIN to join its cluster, or name its raft.replication-port to copy it"
         ));
     }
-    if field(&info, "cluster_enabled") == Some("1") {
+    if info_field(&info, "cluster_enabled") == Some("1") {
         return Err(format!("{address} is part of a Redis Cluster, whose nodes each hold a part of the keys: copy them by DUMP and RESTORE"));
     }
     let own = Server::from_info(&ffi::call(ctx, &["INFO", "server"])?.text());
@@ -132,7 +132,7 @@ fn check_source(ctx: Context, address: &str) -> Result<(), String> {
         return Err(format!("{address} runs {source}, whose data {own} may not understand: use that version here, or a newer one"));
     }
     let theirs = Capabilities::of(|words| client.call(address, words).ok().map(|(_, reply)| reply));
-    let own = Capabilities::of(|words| ffi::call(ctx, words).ok()?.reply());
+    let own = host::capabilities(ctx);
     own.shortcoming(&theirs, false).map_or(Ok(()), |reason| Err(format!("cannot copy {address}: {reason}")))
 }
 
@@ -167,10 +167,6 @@ fn info_of(client: &JoinClient, address: &str) -> Result<String, String> {
         )),
         _ => Err(format!("{address} does not answer INFO as a Redis server does")),
     }
-}
-
-fn field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
 #[cfg(test)]

@@ -1,13 +1,12 @@
 //! Runs `src/forming/` for a node outside any cluster: starts each survey on a thread, and takes the resulting step as an
 //! administrator would.
 
-use super::ffi::{self, Context};
+use super::ffi::Context;
 use super::main_thread::{self, MainThread};
-use super::{existing_data, module_settings, tls, wait};
+use super::{existing_data, host, module_settings, tls, wait};
 use crate::forming::{self, PledgeFile, Stage, Standing, Step};
 use crate::link::join::JoinClient;
 use crate::node::bridge::{Answer, Ticket, ToRuntime};
-use crate::node::server::capabilities::Capabilities;
 use crate::node::settings::Settings;
 use crate::node::status::State;
 use std::cell::{Cell, RefCell};
@@ -183,7 +182,7 @@ impl Seeds {
                 ToRuntime::Init { ticket, cluster_id: None, data: None }
             }
             Step::Join(addresses) => {
-                let capabilities = Some(Capabilities::of(|words| ffi::call(ctx, words).ok()?.reply()));
+                let capabilities = Some(host::capabilities(ctx));
                 ToRuntime::Join { ticket, addresses, capabilities }
             }
         };

@@ -9,7 +9,7 @@ use crate::link::join::{try_port, JoinClient, JoinError};
 use crate::node::address::Addresses;
 use crate::node::members::Members;
 use crate::node::server::capabilities::Capabilities;
-use crate::resp::Reply;
+use crate::resp::{info_field, Reply};
 use std::time::{Duration, Instant};
 
 /// An invitation, or the reason why there is none.
@@ -157,10 +157,8 @@ fn compare(address: &str, client: &JoinClient, own: &Capabilities) -> Result<(),
 fn log_begins_late(info: &Reply) -> bool {
     let Reply::Bulk(info) = info else { return false };
     let info = String::from_utf8_lossy(info);
-    let number = |name: &str| -> Option<u64> {
-        info.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
-    };
-    let (entries, last) = (number("raft_log_entries:"), number("raft_current_index:"));
+    let number = |name: &str| -> Option<u64> { info_field(&info, name)?.trim().parse().ok() };
+    let (entries, last) = (number("raft_log_entries"), number("raft_current_index"));
     entries.zip(last).is_some_and(|(entries, last)| entries < last)
 }
 

@@ -1,5 +1,6 @@
 //! The server that a node runs in: its kind and version.
 
+use crate::resp::info_field;
 use std::fmt;
 use std::str::FromStr;
 
@@ -30,9 +31,7 @@ impl Server {
     /// Parses `INFO server`. Valkey's own field takes precedence, because Valkey also reports a compatible Redis
     /// version.
     pub fn from_info(info: &str) -> Option<Server> {
-        let field = |name: &str| {
-            info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).and_then(version)
-        };
+        let field = |name: &str| info_field(info, name).and_then(version);
         let valkey = field("valkey_version").map(|version| Server { kind: Kind::Valkey, version });
         valkey.or_else(|| field("redis_version").map(|version| Server { kind: Kind::Redis, version }))
     }
