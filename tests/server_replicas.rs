@@ -85,8 +85,9 @@ fn stock_replicas_go_on_at_any_node_through_failovers_snapshots_and_removals() {
             wait_for("the link", PATIENCE, || replica.field("master_link_status") == "up");
         }
         load.wait_for_more(200);
+        wait_for("a snapshot", PATIENCE, || cluster.connect(leader).run("RAFT.DEBUG COMPACT").is_ok());
         if round % 3 == 2 {
-            cluster.client().run("RAFT.TRANSFER_LEADER");
+            wait_for("a hand-over", PATIENCE, || cluster.client().run("RAFT.TRANSFER_LEADER").is_ok());
         } else {
             cluster.kill(leader);
             load.wait_for_more(50);
@@ -328,6 +329,19 @@ fn the_dataset_of_a_past_second_comes_back_in_a_plain_server_and_a_new_cluster()
     assert_eq!(node.connect().run("DEBUG DIGEST").text(), digest);
 
     let whole = std::fs::read(&backup).unwrap();
+    let other = start(1, &[]);
+    for (port, reason) in [
+        (plain.port(), "does not name its entry"),
+        (other.server_at(0).replication_port(), "of another cluster"),
+    ] {
+        std::fs::remove_file(&backup).unwrap(); // redis-cli would leave the end of a longer file
+        back_up(port, &backup, "").unwrap();
+        let refused = export(&chosen);
+        assert!(
+            refused.stdout.is_empty() && String::from_utf8_lossy(&refused.stderr).contains(reason),
+            "{refused:?}"
+        );
+    }
     std::fs::write(&backup, &whole[..whole.len() - 1]).unwrap();
     let refused = export(&chosen);
     assert_eq!((refused.status.code(), refused.stdout.len()), (Some(1), 0));
