@@ -3,12 +3,39 @@
 use super::reactor::{Class, Reactor};
 use mio::net::{TcpListener, TcpStream};
 use mio::Token;
+use nix::sys::socket::{self, sockopt, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage};
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 /// Pause after a failed accept (no descriptors, no memory): the edge will not come again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Listens on `address` alone. Like the server's, and unlike that of `std`, a socket on `[::]` takes no IPv4 connections.
+pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
+    let listener = bound(address)?;
+    socket::listen(&listener, Backlog::MAXCONN)?;
+    Ok(listener.into())
+}
+
+fn bound(address: SocketAddr) -> io::Result<OwnedFd> {
+    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let listener = socket::socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+    socket::setsockopt(&listener, sockopt::ReuseAddr, &true)?;
+    if address.is_ipv6() && address.ip().is_unspecified() {
+        socket::setsockopt(&listener, sockopt::Ipv6V6Only, &true)?;
+    }
+    socket::bind(listener.as_raw_fd(), &SockaddrStorage::from(address))?;
+    Ok(listener)
+}
+
+/// Like [`listen`], for an event loop.
+pub fn listen_nonblocking(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = listen(address)?;
+    listener.set_nonblocking(true)?;
+    Ok(TcpListener::from_std(listener))
+}
 
 pub(super) struct Listener {
     inner: TcpListener,
@@ -19,7 +46,7 @@ pub(super) struct Listener {
 
 impl Listener {
     pub fn bind(address: SocketAddr, class: Class, reactor: &mut Reactor) -> io::Result<Listener> {
-        let mut inner = TcpListener::bind(address)?;
+        let mut inner = listen_nonblocking(address)?;
         let token = reactor.register(&mut inner, class)?;
         let address = inner.local_addr()?;
         Ok(Listener { inner, token, address, retry_at: None })
@@ -69,5 +96,22 @@ impl Listener {
 
     pub fn is_due(&self, now: Instant) -> bool {
         self.retry_at.is_some_and(|retry_at| retry_at <= now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    /// A socket for both families would collide with the one that holds the port on IPv4.
+    #[test]
+    fn the_ipv6_wildcard_leaves_ipv4_alone() {
+        if std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
+            return eprintln!("skipped: this machine has no IPv6");
+        }
+        let v4 = listen((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
+        let port = v4.local_addr().expect("its address").port();
+        bound((Ipv6Addr::UNSPECIFIED, port).into()).expect("the same port on IPv6");
     }
 }

@@ -59,5 +59,6 @@ pub use forwarding::{challenge, is_proven, proof, Forward, Forwarded, Guise, Out
 pub use frame::{Frame, FrameParser, OutFrame};
 pub use handshake::{is_cluster_id, PeerIdentity, FIRST_VERSION, PROTOCOL_VERSION};
 pub use links::{LinkConfig, Links};
+pub use listener::{listen, listen_nonblocking};
 pub use resolve::{by_the_system, Resolve};
 pub use tls::{AskCallers, Encryption, Tls, TlsError, TlsFiles};

@@ -4,7 +4,7 @@ use super::ffi::{self, Context};
 use crate::node::address::HostPort;
 use crate::node::settings::Settings;
 use crate::server::commands::Tree;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::OnceLock;
 
 const LOOPBACK: &str = "127.0.0.1";
@@ -78,15 +78,18 @@ impl Binds {
     fn for_peers(&self, peer: &HostPort) -> Result<Vec<SocketAddr>, String> {
         let v6_works = || TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
         // A host name is not resolved here: that may be slow, and the result may change.
-        let is_v4 = !peer.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
-        // An IPv6 wildcard socket also accepts IPv4 connections.
-        let wild = match () {
-            _ if self.all_v6() && (!is_v4 || !self.all_v4()) && v6_works() => Some("::"),
-            _ if self.all_v4() || self.0.iter().all(|bind| bind == "::*") => Some("0.0.0.0"),
-            _ => None,
-        };
-        let named = self.named().filter(|_| wild.is_none());
-        wild.into_iter()
+        let announced = peer.host.parse::<IpAddr>().ok();
+        let wants_v6 = self.all_v6() && (announced.is_some_and(|ip| ip.is_ipv6()) || !self.all_v4());
+        let all_v6 = wants_v6 && v6_works();
+        // With `::*`, version 0.1 was reached at any IPv4 address that it announced.
+        let is_announced_outside = all_v6 && announced.is_some_and(|ip| ip.is_ipv4() && !self.hold(&ip));
+        let all_v4 = self.all_v4() || is_announced_outside || !all_v6 && self.named().next().is_none();
+        let is_covered =
+            |host: &str| resolve(host, 0).is_ok_and(|found| if found.is_ipv4() { all_v4 } else { all_v6 });
+        let named = self.named().filter(|host| !is_covered(host));
+        [all_v4.then_some("0.0.0.0"), all_v6.then_some("::")]
+            .into_iter()
+            .flatten()
             .chain(named)
             .map(|host| {
                 resolve(host, peer.port)
@@ -207,7 +210,10 @@ pub fn for_peers(binds: &Binds, settings: &Settings, peer_address: &str) -> Resu
     }
     let listen = HostPort::parse(&settings.peer_listen).map_err(|error| error.to_string())?;
     let found = resolve(listen.host, listen.port);
-    Ok(vec![found.map_err(|reason| format!("cannot listen for peers on {}: {reason}", listen.host))?])
+    let found = found.map_err(|reason| format!("cannot listen for peers on {}: {reason}", listen.host))?;
+    // The setting takes one address, so `[::]` stands for both families.
+    let all_v4 = (found.ip() == Ipv6Addr::UNSPECIFIED).then(|| (Ipv4Addr::UNSPECIFIED, listen.port).into());
+    Ok(all_v4.into_iter().chain([found]).collect())
 }
 
 #[cfg(test)]
@@ -265,7 +271,9 @@ mod tests {
         assert_eq!(listen("", "10.0.0.5:16379"), ["0.0.0.0:16379"]);
         assert_eq!(listen("127.0.0.1 10.0.0.5", "10.0.0.5:16379"), ["127.0.0.1:16379", "10.0.0.5:16379"]);
         if TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok() {
-            assert_eq!(listen("* ::*", "[2001:db8::5]:16379"), ["[::]:16379"]);
+            assert_eq!(listen("* ::*", "[2001:db8::5]:16379"), ["0.0.0.0:16379", "[::]:16379"]);
+            assert_eq!(listen("127.0.0.1 ::*", "[2001:db8::5]:16379"), ["[::]:16379", "127.0.0.1:16379"]);
+            assert_eq!(listen("127.0.0.1 ::*", "10.0.0.5:16379"), ["0.0.0.0:16379", "[::]:16379"]);
             assert_eq!(listen("::*", "[2001:db8::5]:16379"), ["[::]:16379"]);
         }
     }

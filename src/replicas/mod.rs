@@ -8,7 +8,7 @@ mod handshake;
 mod session;
 
 use crate::link::join::JoinClient;
-use crate::link::{BlockingStream, Encryption};
+use crate::link::{listen, BlockingStream, Encryption};
 use crate::log::disk::Disk;
 use crate::node::bridge::{Bridge, ToLinks, ToRuntime};
 use std::io::Write;
@@ -48,8 +48,8 @@ pub struct Port {
 }
 
 pub fn bind(addresses: &[SocketAddr]) -> Result<Vec<TcpListener>, String> {
-    let bind = |address| {
-        TcpListener::bind(address).map_err(|error| {
+    let bind = |address: &SocketAddr| {
+        listen(*address).map_err(|error| {
             format!("cannot listen on {address}: {error}; choose another raft.replication-port")
         })
     };

@@ -4,6 +4,7 @@
 //! clients.
 
 use crate::halt::AtWork;
+use crate::link::listen_nonblocking;
 use crate::node::bridge::Bridge;
 use crate::redis::module_settings;
 use crate::server::sentinel::events::Observer;
@@ -46,7 +47,7 @@ impl SentinelPort {
     pub fn bind(addresses: &[SocketAddr]) -> Result<SentinelPort, String> {
         let poll = Poll::new().map_err(|error| format!("raft.sentinel-port: {error}"))?;
         let listen = |address: &SocketAddr| {
-            let listening = TcpListener::bind(*address).and_then(|mut listener| {
+            let listening = listen_nonblocking(*address).and_then(|mut listener| {
                 poll.registry().register(&mut listener, LISTENERS, Interest::READABLE).map(|()| listener)
             });
             listening.map_err(|error| {
