@@ -87,6 +87,12 @@ __attribute__((constructor)) static void prepare(void) {
     control = mapped;
 }
 
+/* Valkey 8.1 and later load modules with RTLD_DEEPBIND, which would bind the module to libc past this file. */
+void *dlopen(const char *path, int flags) {
+    void *(*real_dlopen)(const char *, int) = (void *(*)(const char *, int))dlsym(RTLD_NEXT, "dlopen");
+    return real_dlopen(path, path && strstr(path, "redisraft") ? flags & ~RTLD_DEEPBIND : flags);
+}
+
 static int is_of_log(int file) {
     char link[64], path[4096];
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
