@@ -136,12 +136,13 @@ fn leaders_and_followers_compact_while_clients_write() {
     let leader = cluster.leader();
     fill(&mut cluster.connect(leader));
     let load = Load::start(&cluster.ports(), 4);
-    for node in 0..3 {
-        wait_for("three snapshots", PATIENCE, || {
-            cluster
-                .try_info(node)
-                .is_ok_and(|info| info["raft_snapshots_created"].parse::<u64>().is_ok_and(|count| count >= 3))
-        });
+    for count in 1..=3 {
+        for node in 0..3 {
+            wait_for("the next snapshot", PATIENCE, || {
+                let made = |info: &cluster::Info| info["raft_snapshots_created"].parse().unwrap_or(0);
+                cluster.try_info(node).is_ok_and(|info| made(&info) >= count)
+            });
+        }
     }
     let report = load.stop();
     assert_eq!(cluster.leader(), leader, "nobody lost leadership over it");
