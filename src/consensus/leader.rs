@@ -65,7 +65,7 @@ impl Leader {
     pub fn deadline_us(&self) -> u64 {
         let transfer_us = self.transfer.as_ref().map_or(u64::MAX, |transfer| transfer.deadline_us);
         let own_us = self.heartbeat_deadline_us.min(self.quorum_deadline_us);
-        own_us.min(self.hole_deadline_us).min(transfer_us)
+        own_us.min(self.hole_deadline_us).min(transfer_us).min(self.reads.hedge_deadline_us())
     }
 
     /// Restarts the timers after the timeouts or the length of the lease have changed.
@@ -219,6 +219,9 @@ impl Raft {
         if leader.transfer.as_ref().is_some_and(|transfer| core.now_us >= transfer.deadline_us) {
             leader.transfer = None;
             outputs.push(Output::TransferFailed);
+        }
+        if core.now_us >= leader.reads.hedge_deadline_us() {
+            leader.hedge_read(core, outputs);
         }
         if core.now_us >= leader.heartbeat_deadline_us {
             leader.heartbeat_deadline_us = core.now_us + core.settings.heartbeat_us.max(1);

@@ -122,6 +122,11 @@ impl Progress {
         }
     }
 
+    /// How long the answer to a heartbeat should take. `u64::MAX` if that is unknown, or the peer still owes one.
+    pub fn expected_rtt_us(&self) -> u64 {
+        self.rtt_us.filter(|_| !self.paused && self.answered_round >= self.timed.0).unwrap_or(u64::MAX)
+    }
+
     /// Discards the running measurement, which a broken link has spoiled.
     pub fn time_anew(&mut self) {
         self.timed = (0, 0);

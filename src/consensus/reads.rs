@@ -4,7 +4,7 @@
 //! message sent after it. One round is under way at a time; reads that come meanwhile share the next one. So a burst
 //! of reads costs two rounds, however long it is.
 
-use super::message::Index;
+use super::message::{Index, NodeId};
 
 /// The round under way.
 #[derive(Clone, Copy, Debug)]
@@ -24,11 +24,22 @@ pub(super) struct Reads {
     in_flight: Option<OpenRound>,
     /// The last read id that came after the round under way had begun.
     waiting: Option<u64>,
+    /// The voters that the round under way has not asked yet, and when it will.
+    pub unasked: Vec<NodeId>,
+    pub hedge_at_us: u64,
 }
 
 impl Reads {
     pub fn round(&self) -> u64 {
         self.round
+    }
+
+    /// When the remaining voters must be asked, or `u64::MAX`.
+    pub fn hedge_deadline_us(&self) -> u64 {
+        match self.in_flight.is_some() && !self.unasked.is_empty() {
+            true => self.hedge_at_us,
+            false => u64::MAX,
+        }
     }
 
     /// Queues a read. Messages that were sent before it cannot confirm it.

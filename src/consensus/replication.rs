@@ -5,8 +5,12 @@ use super::leader::Leader;
 use super::lease::Stamp;
 use super::message::{Body, EntryMeta, Index, NodeId, Position};
 use super::progress::{Mode, Progress, CAUGHT_UP_BYTES};
+use super::quorum::majority;
 use super::raft::{Core, Raft, State};
 use crate::limits::MAX_ENTRIES_PER_MESSAGE;
+
+/// How long a read round waits for the nearest majority before it asks all voters.
+const HEDGE_US: u64 = 2_000;
 
 impl Leader {
     /// Sends every peer what its window allows.
@@ -17,12 +21,28 @@ impl Leader {
         }
     }
 
-    /// One message without entries to each voter, so that it answers the read round.
+    /// Asks voters to answer the read round. If the nearest ones make a majority, the others are asked only after
+    /// [`HEDGE_US`], which spares half of the messages.
     pub fn heartbeat_voters(&mut self, core: &Core, outputs: &mut Vec<Output>) {
+        let (stamp, membership) = (self.stamp(core), core.membership());
+        let mut voters: Vec<_> = self.peers.iter_mut().filter(|(id, _)| membership.is_voter(**id)).collect();
+        let needed = majority(membership.voters.len()) - usize::from(core.is_voter());
+        let near = voters.iter().filter(|(_, peer)| peer.expected_rtt_us() <= HEDGE_US / 2).count();
+        self.reads.unasked.clear();
+        if near >= needed {
+            voters.sort_by_key(|(_, peer)| peer.expected_rtt_us());
+            self.reads.unasked.extend(voters.drain(needed..).map(|(id, _)| *id));
+            self.reads.hedge_at_us = core.now_us + HEDGE_US;
+        }
+        voters.into_iter().for_each(|(id, peer)| heartbeat(core, *id, peer, stamp, outputs));
+    }
+
+    /// Asks the remaining voters, because the nearest ones have not answered the read round in time.
+    pub fn hedge_read(&mut self, core: &Core, outputs: &mut Vec<Output>) {
         let stamp = self.stamp(core);
-        for (id, peer) in &mut self.peers {
-            if core.membership().is_voter(*id) {
-                heartbeat(core, *id, peer, stamp, outputs);
+        for id in self.reads.unasked.drain(..) {
+            if let Some(peer) = self.peers.get_mut(&id) {
+                heartbeat(core, id, peer, stamp, outputs);
             }
         }
     }

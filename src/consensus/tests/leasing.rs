@@ -38,7 +38,7 @@ fn ready(outputs: &[Output]) -> Option<u64> {
 }
 
 fn round_of(outputs: &[Output]) -> u64 {
-    match sent(outputs, 2).last().map(|message| message.body.clone()) {
+    match sent(outputs, 2).last().or(sent(outputs, 3).last()).map(|message| message.body.clone()) {
         Some(Body::Append { round, .. }) => round,
         other => panic!("{other:?} is no Append"),
     }

@@ -34,9 +34,42 @@ fn later_reads_share_the_next_round() {
     assert_eq!(bench.give(Input::Read { id: 3 }), []);
     let outputs = bench.acknowledge(2, 1, 1);
     assert_eq!(ready(&outputs), Some((1, 1)));
-    assert_eq!(round(&sent(&outputs, 3)[0]), 2, "the next one begins at once");
+    assert_eq!(round(&sent(&outputs, 2)[0]), 2, "the next one begins at once");
     assert_eq!(ready(&bench.acknowledge(3, 1, 1)), None);
     assert_eq!(ready(&bench.acknowledge(3, 1, 2)), Some((3, 1)));
+}
+
+/// A leader whose first read round was answered by node 3 after `rtt_us`, and by node 2 a little later.
+fn leader_with_round_trips(rtt_us: u64) -> Bench {
+    let mut bench = Bench::leader(&[1, 2, 3], &[]);
+    bench.give(Input::Read { id: 1 });
+    for (peer, pause_us) in [(3, rtt_us), (2, 50)] {
+        bench.now_us += pause_us;
+        bench.acknowledge(peer, 1, 1);
+    }
+    bench
+}
+
+fn asked(outputs: &[Output]) -> Vec<NodeId> {
+    [2, 3].into_iter().filter(|peer| !sent(outputs, *peer).is_empty()).collect()
+}
+
+#[test]
+fn a_round_asks_the_nearest_majority_and_the_others_if_that_is_late() {
+    let mut bench = leader_with_round_trips(100);
+    assert_eq!(asked(&bench.give(Input::Read { id: 2 })), [3]);
+    assert_eq!(bench.raft.next_deadline_us(), bench.now_us + 2_000);
+    assert_eq!(asked(&bench.tick()), [2]);
+    bench.now_us += 150;
+    assert_eq!(ready(&bench.acknowledge(2, 1, 2)), Some((2, 1)));
+    assert_eq!(asked(&bench.give(Input::Read { id: 3 })), [2], "node 3 still owes an answer");
+    assert_eq!(ready(&bench.acknowledge(2, 1, 3)), Some((3, 1)));
+    assert!(bench.raft.next_deadline_us() > bench.now_us + 2_000, "an answered round asks nobody else");
+}
+
+#[test]
+fn a_round_asks_distant_voters_all_at_once() {
+    assert_eq!(asked(&leader_with_round_trips(1_500).give(Input::Read { id: 2 })), [2, 3]);
 }
 
 #[test]

@@ -64,12 +64,12 @@ fn reads_are_answered_that_have_seen_nothing_uncommitted() {
     assert_eq!(leader.stages(), [Stage::ReadsApart]);
     leader.hold_reads(end_of(&write), &["a", "b", "c", "d", "1"]);
     assert_eq!(leader.answered(), [0; 0], "nobody has confirmed that this node leads");
-    leader.acknowledge_only(3, 2);
+    leader.acknowledge_only(2, 2);
     assert_eq!(leader.answered(), [3]);
     // An expiry is an effect too, and is still in the stream when the read arrives.
     let expiry = [&write[..], &["DEL d"]].concat();
     leader.hold_reads(end_of(&expiry), &["d", "e"]);
-    leader.acknowledge_only(3, 2);
+    leader.acknowledge_only(2, 2);
     assert_eq!(leader.answered(), [0; 0], "the stream is not read so far");
     leader.execute(&["DEL d"]);
     assert_eq!(leader.answered(), [1]);
@@ -78,7 +78,7 @@ fn reads_are_answered_that_have_seen_nothing_uncommitted() {
     assert_eq!(leader.answered(), [0, 1, 2, 4], "entry 3 is committed, and 4 is not");
     leader.execute(&["FLUSHDB"]);
     leader.hold_reads(end_of(&expiry), &["f"]);
-    leader.acknowledge_only(3, 2);
+    leader.acknowledge_only(2, 2);
     assert_eq!(leader.answered(), [0; 0], "that concerns all keys");
     leader.persist();
     leader.acknowledge_only(2, 5);
