@@ -32,15 +32,17 @@ if [ "${#targets[@]}" -eq 0 ]; then
 fi
 
 host="$(rustc -vV | sed -n 's/^host: //p')"
-# What cargo-fuzz passes without a sanitizer: coverage that libFuzzer understands.
-flags=(--cfg fuzzing -Cpasses=sancov-module)
-for argument in -sanitizer-coverage-level=4 -sanitizer-coverage-inline-8bit-counters \
-    -sanitizer-coverage-pc-table -sanitizer-coverage-trace-compares; do
-    flags+=("-Cllvm-args=$argument")
-done
+flags=(--cfg fuzzing) profile=dev programs="target/fuzz/$host/debug"
+# Only a search pays for optimization, and for what cargo-fuzz passes without a sanitizer: coverage that libFuzzer understands.
+if [ -z "$replay$lint" ]; then
+    flags+=(-Cpasses=sancov-module) profile=release programs="target/fuzz/$host/release"
+    for argument in level=4 inline-8bit-counters pc-table trace-compares; do
+        flags+=("-Cllvm-args=-sanitizer-coverage-$argument")
+    done
+fi
 export RUSTFLAGS="${flags[*]}"
 # --target: the flags are for the targets, not for build scripts. Lints share them, so that libFuzzer is built once.
-build=(--release --manifest-path fuzz/Cargo.toml --target "$host" --target-dir target/fuzz)
+build=(--profile "$profile" --manifest-path fuzz/Cargo.toml --target "$host" --target-dir target/fuzz)
 if [ -n "$lint" ]; then
     exec cargo clippy "${build[@]}" --all-targets -- -D warnings
 fi
@@ -53,7 +55,7 @@ mkdir -p "$found"
 tar -xzf fuzz/found.tar.gz -C "$found"
 
 for target in "${targets[@]}"; do
-    program="target/fuzz/$host/release/$target"
+    program="$programs/$target"
     mkdir -p "target/fuzz/artifacts/$target" "target/fuzz/corpus/$target" "$found/$target"
     options=("-artifact_prefix=target/fuzz/artifacts/$target/" -timeout=300 -print_final_stats=1)
     echo "== fuzz: $target"
@@ -61,12 +63,13 @@ for target in "${targets[@]}"; do
         "$program" "${options[@]}" "${files[@]}"
     elif [ -n "$replay" ]; then
         log="$(mktemp)"
-        if ! "$program" "${options[@]}" -runs=0 "fuzz/corpus/$target" "$found/$target" >"$log" 2>&1; then
-            cat "$log"
+        if ! find "fuzz/corpus/$target" "$found/$target" -type f -exec "$program" "${options[@]}" {} + >"$log" 2>&1; then
+            grep -B1 -v '^Running: \|^Executed ' "$log"
             rm "$log"
             exit 1
         fi
-        grep '^stat::number_of_executed_units' "$log"
+        count="$(grep -c '^Executed ' "$log")"
+        echo "$count inputs"
         rm "$log"
     elif [ -n "$keep" ]; then
         "$program" "${options[@]}" -merge=1 "$found/$target" "target/fuzz/corpus/$target"
