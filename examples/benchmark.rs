@@ -5,9 +5,6 @@
 //! all server processes per operation and the memory per node; the second table has that time for each thread. Where each
 //! node has a machine of its own, the main thread of the leader is the limit. `QUICK=1` runs a tenth of the operations, once.
 
-#[path = "../tests/cluster/mod.rs"]
-mod cluster;
-
 use std::collections::BTreeMap;
 use std::process::Command;
 

@@ -2,9 +2,6 @@
 //!
 //! Run by `scripts/demo.sh`. Everything happens on loopback, in temporary directories, on free ports.
 
-#[path = "../tests/cluster/mod.rs"]
-mod cluster;
-
 use std::io::IsTerminal;
 use std::process::Command;
 use std::time::Instant;

@@ -3,9 +3,6 @@
 //! Three nodes with default settings, two clients writing all the time, and one that measures: from the moment of the
 //! kill to the answer of its first write that was sent after it. `ROUNDS` sets another number of rounds.
 
-#[path = "../tests/cluster/mod.rs"]
-mod cluster;
-
 use std::time::Instant;
 
 use cluster::load::Load;

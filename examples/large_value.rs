@@ -2,9 +2,6 @@
 //! its place or the client its reply. `MEGABYTES=1023 ROUNDS=3 cargo run --release --example large_value`; it needs ten times
 //! the value's size in memory.
 
-#[path = "../tests/cluster/mod.rs"]
-mod cluster;
-
 use std::time::Instant;
 
 use cluster::{number_of, seconds, wait_for, Cluster, Options};

@@ -4,9 +4,6 @@
 //! the length of the log that is replayed (1000000), `RATE` the paced writes a second (1000), `ROUNDS` how often each is
 //! measured (3), `ONLY` one of `replay`, `restart`, `writes` and `install`. `TMPDIR` chooses the disk.
 
-#[path = "../tests/cluster/mod.rs"]
-mod cluster;
-
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,6 @@
 //! Clients of every kind: long pipelines, many connections, large values, clients that vanish, and real libraries.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::io::{Read, Write};
 use std::process::Command;
 use std::time::Instant;

@@ -1,8 +1,6 @@
 //! Jumps of the wall clock affect neither role changes nor timeouts. The shim of `tests/chaos` sets the clock.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,8 +1,6 @@
 //! Commands as a client sees them: transactions, scripts, databases and error replies.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::time::Instant;
 
 use cluster::{

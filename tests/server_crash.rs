@@ -2,8 +2,6 @@
 //! after `kill -9`, and every log stays intact.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

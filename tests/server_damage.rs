@@ -1,8 +1,6 @@
 //! Acknowledged entries that a disk has lost are restored from other nodes, and no client gets a wrong reply meanwhile.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::fs;
 use std::path::Path;
 

@@ -1,8 +1,6 @@
 //! Non-deterministic commands must leave every node with the same dataset.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::collections::BTreeSet;
 
 use cluster::{millis, seconds, serial, wait_for, Client, Cluster, Value};

@@ -11,8 +11,6 @@
 //! * All other lines are prose.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 

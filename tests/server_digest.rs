@@ -1,8 +1,6 @@
 //! Nodes compare their datasets, and a node that differs loads the majority's dataset.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::{seconds, serial, wait_for, Cluster, Options, Value, PATIENCE};
 use std::path::PathBuf;
 use std::process::Command;

@@ -3,7 +3,6 @@
 //! The reference is a stock Redis Cluster of the same server.
 #![cfg(feature = "redis")]
 
-mod cluster;
 mod raw_replies;
 
 use std::process::Command;

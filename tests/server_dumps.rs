@@ -2,8 +2,6 @@
 //! connections or locks.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;

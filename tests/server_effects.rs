@@ -4,7 +4,6 @@
 
 #[path = "effects/arguments.rs"]
 mod arguments;
-mod cluster;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,8 +1,6 @@
 //! Leaders die, stall and return. No acknowledged write is lost, duplicated or contradicted.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,6 @@
 //! Wrong input from the network, damage on the disk, and local links that are cut.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
 use std::net::TcpStream;

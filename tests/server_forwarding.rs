@@ -1,8 +1,6 @@
 //! `raft.follower-proxy yes`: clients that know one node only, which does not lead.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

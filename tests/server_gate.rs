@@ -1,8 +1,6 @@
 //! The gate hides uncommitted effects from clients, and the filter keeps the module's internal commands from them.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;

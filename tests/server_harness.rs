@@ -1,8 +1,6 @@
 //! Checks the test harness itself against plain servers, so that its verdicts on the module can be trusted.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Instant;

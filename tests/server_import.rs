@@ -1,8 +1,6 @@
 //! Moving in from a live server: `REPLICAOF`, then `RAFT.CLUSTER INIT`.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::{fetched_server, free_port, is_native, number_of, seconds, serial, wait_for};
 use cluster::{millis, Cluster, Connection, Options, Server, Setup, Value, PATIENCE};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};

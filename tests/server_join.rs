@@ -2,8 +2,6 @@
 //! snapshot.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! Leadership transfer: on request, before a shutdown, and when the leader stalls.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::time::{Duration, Instant};
 
 use cluster::history::Recorder;

@@ -2,8 +2,6 @@
 //! removed.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! Nodes join, leave, move and are replaced while clients run that tolerate no errors.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::strict::{verify, without_errors, Manner, Strict};
 use cluster::{seconds, serial, wait_for, Cluster, Fault, Options, Value, CALM};
 

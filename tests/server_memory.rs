@@ -2,8 +2,6 @@
 //! disk, and rejoin under new ids after a restart.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::fs;
 
 use cluster::load::Load;

@@ -2,8 +2,6 @@
 //! The ignored tests need the programs that `scripts/monitoring.sh` fetches.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::load::{noise, Load};
 use cluster::{
     free_port, holds_within, seconds, serial, wait_for, Cluster, Fault, Filler, Options, CALM, PATIENCE,

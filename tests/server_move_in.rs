@@ -1,8 +1,6 @@
 //! Adding the module to a server that has data, users and a configuration, and running that server without it again.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::{module_library, seconds, serial, wait_for, Cluster, Server, Setup, PATIENCE};
 use std::fs;
 use std::path::Path;

@@ -1,8 +1,6 @@
 //! Commands run on the leader as on a plain server, and any output that reveals their effects waits for the commit.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::thread::sleep;

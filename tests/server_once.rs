@@ -1,8 +1,6 @@
 //! `RAFT.ONCE`: a command that is sent again is answered again, and executed once.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::{seconds, serial, wait_for, Cluster, Fault, Server, Setup, Value};
 
 #[test]

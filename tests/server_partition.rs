@@ -1,8 +1,6 @@
 //! Links between the nodes that are cut, stalled, slow or one-way.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::io::ErrorKind;
 use std::time::Instant;
 

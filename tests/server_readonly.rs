@@ -1,8 +1,6 @@
 //! Linearizable reads on followers, for connections that have sent `READONLY`.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 use std::thread::JoinHandle;

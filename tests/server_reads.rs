@@ -1,8 +1,6 @@
 //! Reads without a round trip to the followers: under the leader's lease, and with `raft.quorum-reads no`.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::history::Recorder;
 use cluster::load::Load;
 use cluster::{millis, seconds, serial, wait_for, Client, Cluster, Connection, Fault, Options, Value};

@@ -2,8 +2,6 @@
 //! or are recovered with it, and the old cluster stays separate.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::fs;
 use std::path::Path;
 use std::process::Output;

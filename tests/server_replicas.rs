@@ -2,7 +2,6 @@
 #![cfg(feature = "redis")]
 
 mod certificates;
-mod cluster;
 
 use cluster::damage::raftlog_tool;
 use cluster::load::{noise, Load};

@@ -1,8 +1,6 @@
 //! Clusters that form themselves from `raft.seeds`, and `RAFT.HEALTH` on the way there.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::machine::{in_private_network, name_machines, Machine};
 use cluster::{
     holds_within, millis, module_library, number_of, seconds, serial, wait_for, Connection, Server, Setup,

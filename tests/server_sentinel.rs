@@ -1,7 +1,6 @@
 //! Nodes as Sentinels, on the data port and on `raft.sentinel-port`.
 #![cfg(feature = "redis")]
 
-mod cluster;
 mod raw_replies;
 
 use cluster::{free_port, seconds, serial, wait_for, Cluster, Connection, Server, Setup, Value};

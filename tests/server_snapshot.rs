@@ -2,8 +2,6 @@
 //! survive them.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! Full disks: while no majority can write, reads continue and writes are refused.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::{can_mount, encode, millis, seconds, serial, wait_for};
 use cluster::{Cluster, Connection, Filler, Options, Value};
 

@@ -1,8 +1,6 @@
 //! Starting: the lines of the README in both styles, the configuration, and everything that must be refused.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;

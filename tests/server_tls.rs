@@ -2,7 +2,6 @@
 #![cfg(feature = "redis")]
 
 mod certificates;
-mod cluster;
 
 use certificates::{settings, text, Authority};
 use cluster::{free_port, parse_info, seconds, serial, wait_for, Connection, Server, Setup, Value};

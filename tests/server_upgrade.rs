@@ -2,8 +2,6 @@
 //! that version and runs this test, which is skipped otherwise.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::strict::{verify, without_errors, Manner, Strict};
 use cluster::{seconds, serial, wait_for, Cluster, Options, CALM};
 use std::path::PathBuf;

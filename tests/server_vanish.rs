@@ -3,8 +3,6 @@
 //! `scripts/vanish.sh` runs the measurements, which are ignored otherwise.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{channel, Sender};
 use std::time::{Duration, Instant};

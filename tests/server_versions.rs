@@ -2,8 +2,6 @@
 //! say so and pass.
 #![cfg(feature = "redis")]
 
-mod cluster;
-
 use cluster::{fetched_server, seconds, serial, wait_for, Cluster, Value};
 
 fn hand_over(cluster: &mut Cluster, node: usize) {

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::cluster::Value;
+use cluster::Value;
 
 /// Keys of each type that exist; one more has never been written.
 pub const KEYS_OF_A_TYPE: u64 = 3;

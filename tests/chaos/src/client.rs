@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use linearizability::Operation;
 
-use crate::cluster::{encode, Value};
 use crate::record::Record;
 use crate::session::{is_refusal, Outcome, Session};
 use crate::violation::{Result, Violation};
 use crate::workload::{Task, Workload, MEMBERS_PER_LOCK};
+use cluster::{encode, Value};
 
 const WRITE_ALL: &str = "redis.call('SET', KEYS[1], ARGV[1]) local count = redis.call('INCR', KEYS[2]) \
      redis.call('RPUSH', KEYS[3], ARGV[1]) return count";

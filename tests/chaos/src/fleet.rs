@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::cluster::{parse_info, peer_port, Info, Proxy, Server, Setup};
 use crate::plan::Plan;
 use crate::session::{ask, Roster};
 use crate::shim::{self, Control, Sync, Write};
 use crate::violation::{Result, Violation};
+use cluster::{parse_info, peer_port, Info, Proxy, Server, Setup};
 
 /// The directory of a node's log, in that of its server.
 pub const LOG: &str = "raftlog";

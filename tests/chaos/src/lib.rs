@@ -13,8 +13,6 @@
 //! killed, and their logs must be whole and agree.
 
 pub mod client;
-#[path = "../../cluster/mod.rs"]
-mod cluster;
 pub mod fleet;
 pub mod nemesis;
 pub mod observer;

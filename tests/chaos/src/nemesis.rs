@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{self, Value};
 use crate::fleet::Fleet;
 use crate::observer::Observer;
 use crate::plan::{DiskFault, Ending, Event, Fault, Manner, Shape, Target};
 use crate::session::{ask, ask_words};
 use crate::shim::{Sync, Write};
 use crate::violation::{Result, Violation};
+use cluster::Value;
 
 const TICK: Duration = Duration::from_millis(20);
 /// How long a flapping link stays as it is.

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::cluster::parse_info;
 use crate::session::{ask, Roster};
 use crate::violation::Violation;
+use cluster::parse_info;
 
 const PERIOD: Duration = Duration::from_millis(50);
 /// A node that takes longer is passed over.

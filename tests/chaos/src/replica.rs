@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use crate::cluster::{Server, Setup, Value};
 use crate::fleet::{Fleet, INFO_PATIENCE};
 use crate::session::{ask, ask_words};
 use crate::violation::{Result, Violation};
+use cluster::{Server, Setup, Value};
 
 const PERIOD: Duration = Duration::from_millis(100);
 const READS_AT_EACH_NODE: usize = 30;

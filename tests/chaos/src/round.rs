@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use redisraft_sim::random::Random;
 
 use crate::client::{Client, Habit};
-use crate::cluster::damage;
 use crate::fleet::Fleet;
 use crate::nemesis::{not_alive, Nemesis};
 use crate::observer::Observer;
@@ -21,6 +20,7 @@ use crate::session::Session;
 use crate::summary::Summary;
 use crate::violation::{Result, Violation};
 use crate::workload::{Kind, Workload};
+use cluster::damage;
 
 /// Replies for which a client waits for so long, each client one of them: a patient one meets a leader that stood still.
 const REPLY_TIMEOUTS_MS: [u64; 3] = [700, 3_000, 8_000];

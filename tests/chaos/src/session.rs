@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use redisraft_sim::random::Random;
 
-use crate::cluster::{Connection, Value};
+use cluster::{Connection, Value};
 
 /// The ports of all servers, which grow when a node joins.
 #[derive(Clone, Default)]

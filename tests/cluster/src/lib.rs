@@ -13,8 +13,6 @@
 //! Nothing outlives a test: children are killed by pid when their owner is dropped, and a watchdog ends a test
 //! that hangs. The environment variables are `REDISRAFT_SO` (the module), `REDIS_SERVER` (the server binary)
 //! and `FULL=1` (the long form of the fault loops).
-// Every test binary includes the harness whole and uses its own part of it.
-#![allow(dead_code, unused_imports)]
 
 mod client;
 pub mod damage;
@@ -31,6 +29,7 @@ pub mod strict;
 mod watchdog;
 mod wire;
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 pub use client::{Client, Failure};
@@ -46,6 +45,11 @@ pub use wire::{encode, Connection, Value};
 /// How long what must come may take at least: no test fails because the machine stood still for some seconds. Who
 /// tests that something does not come, or comes soon, uses [`holds_within`] or a clock of its own.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The root of the checkout.
+fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/cluster")
+}
 
 /// Waits until `condition` holds, asking every 10 ms.
 ///

@@ -25,7 +25,7 @@ pub fn redis_server() -> String {
 
 /// A server of `target/servers/`, such as `redis-8.0`. `None`, and a line that says so: it was not fetched.
 pub fn fetched_server(name: &str) -> Option<PathBuf> {
-    let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/servers").join(name).join("redis-server");
+    let server = super::repository().join("target/servers").join(name).join("redis-server");
     if !server.exists() {
         eprintln!("not tested: {} is not there, scripts/servers.sh fetches it", server.display());
         return None;

@@ -80,6 +80,6 @@ pub fn raftlog_tool(arguments: &[&str]) -> Output {
     }
     let mut command = Command::new(env!("CARGO"));
     command.args(["run", "--quiet", "--package", "raftlog-tool", "--target-dir"]).arg(profile.join("tool"));
-    command.arg("--").args(arguments).current_dir(env!("CARGO_MANIFEST_DIR"));
+    command.arg("--").args(arguments).current_dir(super::repository());
     command.output().expect("cargo can be started")
 }
