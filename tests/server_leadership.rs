@@ -134,6 +134,22 @@ fn backlog(cluster: &Cluster, node: usize) -> u64 {
 }
 
 #[test]
+fn the_cache_grows_only_for_a_node_that_lags() {
+    let _serial = serial(seconds(60));
+    let mut cluster = Cluster::start_calm(3);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let cached_mb = |cluster: &Cluster, node| cluster.number(node, "raft_cache_memory_size") >> 20;
+    cluster.kill(follower);
+    let (mut connection, value) = (cluster.connect(leader), "v".repeat(1 << 20));
+    for _ in 0..20 {
+        assert!(connection.call(&["SET", "key", &value]).expect("an answer").is_ok());
+    }
+    wait_for("the leader to keep all for the follower", seconds(10), || cached_mb(&cluster, leader) == 20);
+    cluster.restart(follower);
+    wait_for("all caches to shrink", seconds(10), || (0..3).all(|node| cached_mb(&cluster, node) == 8));
+}
+
+#[test]
 fn only_a_leader_keeps_a_long_backlog() {
     let _serial = serial(seconds(60));
     let mut cluster = Cluster::start_calm(3);
@@ -640,7 +656,7 @@ fn the_backlog_leaves_the_memory_to_the_data() {
         assert!(reply.is_ok(), "write {number} of the same 100 kB: {reply}");
     }
     let size = |line: &str| cluster.connect(0).run(line).text();
-    for (maxmemory, backlog) in [("16mb", 1 << 20), ("0", 64 << 20), ("1gb", 64 << 20), ("1mb", 1 << 16)] {
+    for (maxmemory, backlog) in [("16mb", 1 << 20), ("0", 16 << 20), ("1gb", 16 << 20), ("1mb", 1 << 16)] {
         assert_eq!(size(&format!("CONFIG SET maxmemory {maxmemory}")), "OK");
         assert_eq!(size("CONFIG GET repl-backlog-size"), format!("repl-backlog-size {backlog}"));
     }

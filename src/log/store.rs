@@ -439,6 +439,12 @@ impl Log {
         self.table.set_cache_limit(bytes);
     }
 
+    /// Lets the entries up to `through` leave the cache before it is full, because the caller expects no more reads of
+    /// them. The newest `kept_bytes` stay.
+    pub fn evict(&mut self, through: u64, kept_bytes: u64) {
+        self.table.evict(through, kept_bytes);
+    }
+
     /// Sets the rate at which the scrubber reads the log in the background. 0, the initial value, turns it off. Damage
     /// that it finds is repaired or listed in `holes`.
     ///

@@ -89,7 +89,7 @@ impl Table {
         if self.location(index).is_some_and(|location| location.offset > 0) {
             return 0;
         }
-        let behind = self.cache.partition_point(|run| run.first_index() <= index);
+        let behind = self.runs_where(|run| run.first_index() <= index);
         self.cache.range(..behind).next_back().expect("an entry that is not written is cached").request
     }
 
@@ -184,7 +184,7 @@ impl Table {
     /// Records where entries were written, and evicts the oldest ones if the cache is over its limit.
     pub fn place(&mut self, placements: &[Placement]) {
         for placement in placements {
-            let at = self.cache.partition_point(|run| run.request < placement.request);
+            let at = self.runs_where(|run| run.request < placement.request);
             // The request is not found if all its entries were truncated or purged meanwhile.
             let Some(run) = self.cache.get_mut(at).filter(|run| run.request == placement.request) else {
                 continue;
@@ -221,9 +221,30 @@ impl Table {
         }
     }
 
+    /// Evicts written entries up to `through`, as long as `kept_bytes` remain.
+    pub fn evict(&mut self, through: u64, kept_bytes: u64) {
+        while self.cache.front().is_some_and(|run| {
+            self.cached_bytes - run.bytes >= kept_bytes
+                && run.is_written()
+                && run.entries[run.end - 1].index <= through
+        }) {
+            self.let_go(false);
+        }
+    }
+
+    /// The number of leading runs for which `holds` is true. Nearly every search ends at one of the newest runs, and a
+    /// binary search would miss the processor's cache at each step.
+    fn runs_where(&self, holds: impl Fn(&CachedRequest) -> bool) -> usize {
+        const NEWEST: usize = 8;
+        match self.cache.iter().rev().take(NEWEST).position(&holds) {
+            Some(from_end) => self.cache.len() - from_end,
+            None => self.cache.partition_point(holds),
+        }
+    }
+
     /// An entry that is cached.
     pub fn cached_entry(&self, index: u64) -> Option<Entry> {
-        let behind = self.cache.partition_point(|run| run.first_index() <= index);
+        let behind = self.runs_where(|run| run.first_index() <= index);
         let run = self.cache.get(behind.checked_sub(1)?)?;
         let at = run.skipped + (index - run.first_index()) as usize;
         (at < run.end).then(|| run.entries[at].clone())

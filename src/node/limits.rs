@@ -15,3 +15,5 @@ pub const MAX_SNAPSHOT_PART_BYTES: u64 = 64 << 20;
 /// Lost entries that are asked for at once, and their bytes; a single one may exceed them.
 pub const HEAL_WINDOW_ENTRIES: usize = 16;
 pub const HEAL_WINDOW_BYTES: u64 = 2 << 20;
+/// Bytes of the log that stay cached although all nodes have them: for external replicas, and for a change of leader.
+pub const DELIVERED_CACHE_BYTES: u64 = 8 << 20;

@@ -100,7 +100,7 @@ fn own<'v>(ctx: Context, name: &str, value: &'v str, reason: &str) -> Option<&'v
 }
 
 /// The longest replication backlog of a leader, in bytes.
-const LONG_BACKLOG: u64 = 64 << 20;
+const LONG_BACKLOG: u64 = 16 << 20;
 /// A leader's backlog is at most `maxmemory` divided by this, because the server counts it as used memory.
 const PART_OF_MEMORY: u64 = 16;
 

@@ -16,6 +16,7 @@ mod world;
 use super::address::Addresses;
 use super::bridge::{Answer, Bridge, ToLinks, ToMain, ToNode, ToRaft, ToRuntime};
 use super::frames::Payload;
+use super::limits::DELIVERED_CACHE_BYTES;
 use super::requests::without_node;
 use super::settings::Settings;
 pub use super::snapshots::dump_name;
@@ -190,7 +191,10 @@ impl Runtime {
         while let Some(done) = self.world.snapshots.as_ref().and_then(Worker::next) {
             node.on_snapshot_done(&mut self.world, done)?;
         }
-        node.turn(&mut self.world)
+        node.turn(&mut self.world)?;
+        let delivered = node.delivered_index(&self.world);
+        self.world.log.iter_mut().for_each(|log| log.evict(delivered, DELIVERED_CACHE_BYTES));
+        Ok(())
     }
 
     fn on_event(&mut self, event: Event) -> Result<(), Fatal> {

@@ -193,6 +193,15 @@ impl Node {
         }
     }
 
+    /// The last entry that this node need not pass on any more, to its server or to a peer.
+    pub(crate) fn delivered_index<W: World>(&self, world: &W) -> u64 {
+        let executed = match &self.server.role {
+            ServerRole::Leading(leading) => leading.executed,
+            _ => world.bridge().applied(),
+        };
+        self.raft.progress().map(|(_, peer)| peer.matched).fold(executed, u64::min)
+    }
+
     /// First entry of the log.
     pub(crate) fn first_index(&self) -> u64 {
         self.raft.base().index + 1
