@@ -200,12 +200,12 @@ impl Forwarder {
                 }
             }
         }
-        let reason = format!("no answer within {} ms", self.connect_timeout.as_millis());
         let is_late = |client: &&u64| self.connections[client].deadline <= now;
         let late: Vec<u64> = self.opening.iter().filter(is_late).copied().collect();
         let queued = self.queued.iter().take_while(is_late).copied().collect::<Vec<_>>();
         for client in late.into_iter().chain(queued) {
-            self.fail(client, Failure::Broken(reason.clone()), reactor, now);
+            let reason = format!("no answer within {} ms", self.connect_timeout.as_millis());
+            self.fail(client, Failure::Broken(reason), reactor, now);
         }
         while self.orphans.front().is_some_and(|(until, _)| *until <= now) {
             let (_, token) = self.orphans.pop_front().expect("there is a front");

@@ -184,7 +184,7 @@ impl Session {
                 Step::Command if input.is_empty() => return Ok(()),
                 Step::Command => return Err(Failure::Broken("an answer without a question".into())),
                 Step::Reply => {
-                    let mut replies = Vec::new();
+                    let mut replies = Vec::with_capacity(self.sent - self.answered);
                     let result = self.take_replies(&mut replies);
                     if replies.is_empty() {
                         return result;
