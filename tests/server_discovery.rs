@@ -41,6 +41,23 @@ fn shape(replies: &str) -> Vec<&str> {
 }
 
 #[test]
+fn a_node_that_has_just_started_aborts_a_transaction_as_any_follower_does() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(2);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.kill(follower);
+    cluster.server(leader).pause();
+    cluster.restart(follower);
+    let [mut admin, mut client] = [(); 2].map(|()| cluster.connect(follower));
+    assert!(admin.run("CONFIG SET raft.leader-wait-ms 60000").is_ok());
+    client.send_raw(b"MULTI\r\nINCR a\r\nEXEC\r\n").expect("sent");
+    wait_for("it to wait", seconds(20), || admin.run("INFO clients").text().contains("blocked_clients:1"));
+    cluster.server(leader).resume();
+    let [multi, incr, exec] = [(); 3].map(|()| client.receive().expect("a reply"));
+    assert!(multi.is_ok() && incr.is_error("MOVED") && exec.is_error("EXECABORT"), "{multi}, {incr}, {exec}");
+}
+
+#[test]
 fn a_follower_answers_as_the_replica_of_a_stock_cluster() {
     let _serial = serial(seconds(120));
     let [master, replica] = stock_cluster();

@@ -269,6 +269,9 @@ fn elsewhere(
     let status = state.bridge.status();
     let is_fresh = patience == wait::Patience::Fresh;
     let can_wait = is_fresh && wait::is_possible(ctx);
+    if can_wait {
+        super::sender::learn(ffi::client_id(ctx)); // after a start, a client's `MULTI` can come before the feed
+    }
     let reads_here = is_fresh && is_read_here(ctx, state, command, class);
     let mut way = routing::elsewhere(&status, can_wait, reads_here);
     if way == Elsewhere::ReadHere {
