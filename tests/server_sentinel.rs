@@ -143,7 +143,7 @@ fn by_default_a_redirected_connection_is_closed_once_any_node_was_asked() {
     assert_eq!(subscriber.run("PING x").text(), "pong x", "no event was published");
     cluster.connect(new).run(ASK);
     wait_for("the other node to learn of it", seconds(20), || {
-        assert!(plain.run("GET k").is_error("MOVED"));
+        assert!(plain.run("SET k v").is_error("MOVED"));
         is_closed(&mut plain)
     });
     assert!(of_cluster.run("GET k").is_error("MOVED") && !is_closed(&mut of_cluster));
@@ -156,9 +156,11 @@ fn by_default_a_redirected_connection_is_closed_once_any_node_was_asked() {
 fn a_leader_that_steps_down_closes_the_connections_of_sentinel_clients() {
     let _serial = serial(seconds(90));
     let mut cluster = Cluster::start_calm(3);
-    for (clients, error) in
-        [("some", "MOVED"), ("all", "READONLY You can't write against a read only replica.")]
-    {
+    for (clients, error) in [
+        ("auto", "MOVED"),
+        ("some", "MOVED"),
+        ("all", "READONLY You can't write against a read only replica."),
+    ] {
         let (old, new) = (cluster.leader(), cluster.follower());
         let [mut idle, mut blocked, mut of_cluster, mut sentinel] = [(); 4].map(|()| cluster.connect(old));
         assert!(idle.run(&format!("CONFIG SET raft.sentinel-clients {clients}")).is_ok());

@@ -25,7 +25,7 @@ NO_CLUSTER_MULTI = modes(cluster_multi=False)
 NO_RESEND = ["*/restart/errors", "sentinel/*/transfers/errors", "data-port/*/transfers/errors"]
 # It does so for a transaction only.
 NO_MULTI_RESEND = ["*-multi/restart/errors"]
-SENTINEL_ERRORS = ["*/sentinel*/restart/errors", "sentinel/sentinel*/errors"]
+SENTINEL_ERRORS = ["*/sentinel*/restart/errors", "sentinel/sentinel*/errors", "data-port/sentinel/*/errors"]
 MULTI_NOT_REDIRECTED = ["default/cluster-multi/*/errors"]
 # A second command fails while the library drops the dead node.
 SLOW_TO_DROP = ["*/cluster*/kill/errors", "*/cluster*/cable/errors"]
@@ -51,7 +51,4 @@ PROGRAMS = [
 EXPECTED = [
     # The one node that a plain client knows is down for a moment.
     "proxy/plain*/restart/errors",
-    # By default a connection gets one -MOVED before it is closed.
-    "data-port/sentinel/transfers/errors",
-    "data-port/sentinel/restart/errors",
 ]

@@ -94,7 +94,7 @@ impl Sentinel {
     pub fn redirect(&self, ctx: Context, state: &MainThread, moved: &str) -> c_int {
         let client = ffi::client_id(ctx);
         let policy = if state.gate.leads() { Policy::Redirect } else { self.policy_for(state, client) };
-        if policy >= Policy::CloseAfterRedirect {
+        if policy >= Policy::CloseAtStepDown {
             self.close_after_replies(client);
         }
         ffi::reply_error(ctx, if policy == Policy::ReadOnlyReplica { READ_ONLY } else { moved })

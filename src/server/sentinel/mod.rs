@@ -16,9 +16,8 @@ use crate::node::settings::{SentinelClients, Settings};
 pub enum Policy {
     /// Commands are redirected.
     Redirect,
-    /// The connection is closed after a redirection, so that its client asks for the master again.
-    CloseAfterRedirect,
-    /// A leader that steps down closes the connection at once, as Sentinel does. Followers serve reads.
+    /// A leader that steps down closes the connection, as Sentinel does, so that its client asks for the master again.
+    /// A follower serves reads, and closes the connection after a redirection.
     CloseAtStepDown,
     /// The redirection is `-READONLY`, which cluster clients do not understand.
     ReadOnlyReplica,
@@ -32,8 +31,7 @@ impl Policy {
             _ if settings.follower_proxy => Policy::Redirect,
             SentinelClients::All => Policy::ReadOnlyReplica,
             SentinelClients::Some => Policy::CloseAtStepDown,
-            SentinelClients::Auto if settings.sentinel_port != 0 => Policy::CloseAtStepDown,
-            SentinelClients::Auto if was_asked => Policy::CloseAfterRedirect,
+            SentinelClients::Auto if was_asked || settings.sentinel_port != 0 => Policy::CloseAtStepDown,
             SentinelClients::Auto | SentinelClients::None => Policy::Redirect,
         }
     }
