@@ -2,7 +2,7 @@
 
 use super::ffi::{self, Context};
 use super::main_thread::MainThread;
-use super::{gate, module_settings, server_settings, signals};
+use super::{client_list, gate, module_settings, server_settings, signals};
 use crate::node::bridge::{Epoch, ToNode};
 use crate::node::clock;
 use crate::node::server::capabilities::Capabilities;
@@ -78,8 +78,7 @@ impl roles::Host for Host<'_> {
     }
 
     fn is_captured(&mut self) -> bool {
-        let replicas = ffi::call(self.ctx, &["CLIENT", "LIST", "TYPE", "replica"]);
-        replicas.is_ok_and(|list| !list.text().trim().is_empty())
+        !client_list::of_type(self.ctx, "replica").is_empty()
     }
 
     fn stream_end(&mut self) -> Result<u64, String> {
@@ -164,12 +163,7 @@ impl roles::Host for Host<'_> {
 
 /// The highest id of a client that is connected; ids only grow.
 pub fn newest_client(ctx: Context) -> u64 {
-    let list = ffi::call(ctx, &["CLIENT", "LIST"]).map(|list| list.text()).unwrap_or_else(|error| {
-        log::error!("cannot list clients: {error}");
-        String::new()
-    });
-    let id = |line: &str| line.strip_prefix("id=")?.split(' ').next()?.parse().ok();
-    list.lines().filter_map(id).max().unwrap_or(0)
+    client_list::all(ctx).iter().map(|client| client.id).max().unwrap_or(0)
 }
 
 /// Id and offset of the server's replication stream.
@@ -196,20 +190,8 @@ pub fn capabilities(ctx: Context) -> Capabilities {
 /// Disconnects the clients that have one of these flags in `CLIENT LIST`: `x` in a transaction, `b` blocked.
 pub fn close_clients(ctx: Context, wanted: &[char]) {
     // A RESP3 client can run transactions while it is subscribed.
-    let lists = ["normal", "pubsub"].map(|kind| ffi::call(ctx, &["CLIENT", "LIST", "TYPE", kind]));
-    let texts = lists.into_iter().map(|list| match list {
-        Ok(list) => list.text(),
-        Err(error) => {
-            log::error!("cannot list clients: {error}");
-            String::new()
-        }
-    });
-    let list: String = texts.collect();
-    for line in list.lines() {
-        let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
-        let has_flag = field("flags").is_some_and(|flags| flags.contains(wanted));
-        if let Some(id) = field("id").filter(|_| has_flag).and_then(|id| id.parse().ok()) {
-            gate::cut_off(ctx, id);
-        }
+    let clients = ["normal", "pubsub"].map(|kind| client_list::of_type(ctx, kind));
+    for client in clients.iter().flatten().filter(|client| client.flags.contains(wanted)) {
+        gate::cut_off(ctx, client.id);
     }
 }

@@ -8,6 +8,7 @@ mod addresses;
 mod admin;
 mod blocking;
 mod child;
+mod client_list;
 mod config_file;
 mod crash;
 mod data;

@@ -12,12 +12,12 @@
 //!   the successor leads all the same. `FORCE` and the save options are passed on.
 //! * `SHUTDOWN` cannot be called from a module: a call that fails leaves a blocked client behind, which ends the
 //!   process with an assertion. So its options go by way of `shutdown-on-sigterm`.
-//! * Between the hand-over and the end, clients that were kept waiting are sent to the successor.
+//! * Between the hand-over and the end, clients are sent to the successor.
 //! * Inside a script that is too slow, where the server takes only `SHUTDOWN NOSAVE`, it runs as it is.
 
 use super::ffi::{self, Context, Text};
 use super::main_thread::{self, MainThread};
-use super::{acl, gate, signals, symbols};
+use super::{acl, client_list, gate, signals, symbols};
 use crate::node::bridge::{Answer, Ticket, ToNode, LEADS_ON};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
@@ -25,6 +25,9 @@ use std::time::{Duration, Instant};
 
 /// From the hand-over to the shutdown: time to follow, and to send waiting clients away.
 const LINGER: Duration = Duration::from_millis(50);
+/// The same while clients are at work. Their next command is redirected, which libraries follow silently, whereas many
+/// report a closed connection as an error.
+const LINGER_FOR_CLIENTS: Duration = Duration::from_secs(1);
 /// The server looks once per turn of its cron whether to shut down, which is once a second at the slowest. A server that
 /// still runs after this long has failed to.
 const FAILED_AFTER: Duration = Duration::from_secs(3);
@@ -108,9 +111,19 @@ impl Shutdown {
             // As the last node of a cluster that is stopped does, or the only one.
             log::info!("shutting down without a successor: {reason}");
         }
-        let pause = if failure.is_none() { LINGER } else { Duration::ZERO };
+        let pause = match failure {
+            Some(_) => Duration::ZERO,
+            None if self.has_active_clients(ctx) => LINGER_FOR_CLIENTS,
+            None => LINGER,
+        };
         main_thread::get().timers.after(ctx, pause, move |ctx| finish_late(ctx, ticket));
         true
+    }
+
+    /// Whether a client that has not asked for the shutdown has sent a command lately. The server counts whole seconds.
+    fn has_active_clients(&self, ctx: Context) -> bool {
+        let asks = |id| self.asked.borrow().as_ref().is_some_and(|asked| asked.clients.contains(&id));
+        client_list::of_type(ctx, "normal").iter().any(|client| !asks(client.id) && client.idle_s <= 1)
     }
 
     /// Passes the shutdown to the server.

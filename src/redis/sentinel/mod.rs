@@ -5,7 +5,7 @@ pub mod port;
 use super::ffi::{self, api, Context, OwnedText, Text};
 use super::main_thread::{self, MainThread};
 use super::wait::Patience;
-use super::{gate, module_settings, symbols, topology};
+use super::{client_list, gate, module_settings, symbols, topology};
 use crate::node::clock;
 use crate::node::settings::SentinelClients;
 use crate::server::sentinel::events::Observer;
@@ -111,15 +111,8 @@ impl Sentinel {
         if policy(state) < Policy::CloseAtStepDown {
             return;
         }
-        let list = match ffi::call(ctx, &["CLIENT", "LIST", "TYPE", "normal"]) {
-            Ok(list) => list.text(),
-            Err(error) => return log::error!("cannot list clients: {error}"),
-        };
-        for line in list.lines() {
-            let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name));
-            let Some(client) = field("id=").and_then(|id| id.parse().ok()) else { continue };
-            let is_kept = field("cmd=")
-                .is_some_and(|command| KEPT_COMMANDS.contains(&command.to_ascii_lowercase().as_str()));
+        for client_list::Client { id: client, command, .. } in client_list::of_type(ctx, "normal") {
+            let is_kept = KEPT_COMMANDS.contains(&command.as_str());
             if is_kept || self.policy_for(state, client) == Policy::Redirect {
                 continue;
             }
