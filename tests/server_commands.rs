@@ -659,10 +659,15 @@ fn users_keep_the_right_to_their_commands_whenever_rights_change() {
     assert_eq!(replies, ["OK", "v", "OK", "QUEUED", "QUEUED", "OK v"]);
 
     let rules = "-@all +@read +@write +@admin +@dangerous +@connection";
-    std::fs::write(file.path(), format!("user default on nopass ~* &* {rules}\n")).expect("written");
+    let default = format!("user default on nopass ~* &* {rules}\n");
+    std::fs::write(file.path(), [default.as_bytes(), b"user caf\xe9 on nopass ~* +get\n"].concat())
+        .expect("written");
     let pipeline: [&[&str]; 2] = [&["ACL", "LOAD"], &["GET", "k"]];
     admin.send_raw(&pipeline.map(encode).concat()).expect("sent");
     assert_eq!(pipeline.map(|_| admin.receive().expect("a reply").text()), ["OK", "v"]);
+    let mut latin1 = leader_connection(&mut cluster);
+    assert!(latin1.call(&[&b"AUTH"[..], b"caf\xe9", b"any"]).expect("a reply").is_ok());
+    assert_eq!(latin1.run("RAFT GET k").text(), "v");
     assert!(admin
         .run("ACL SETUSER default nonsense")
         .is_error("ERR Error in ACL SETUSER modifier 'nonsense'"));

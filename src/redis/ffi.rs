@@ -7,6 +7,7 @@ use crate::resp::{parse_reply, Reply};
 use crate::server::commands::Tree;
 use redis_module::raw;
 use std::ffi::{c_char, c_int, c_longlong, c_void, CStr, CString};
+use std::mem::ManuallyDrop;
 use std::ptr::null_mut;
 
 pub type Context = *mut raw::RedisModuleCtx;
@@ -141,6 +142,16 @@ impl CallReply {
                 api!(RedisModule_CallReplyType)(element) == raw::REDISMODULE_REPLY_NULL as c_int
             };
             (0..api!(RedisModule_CallReplyLength)(self.0)).any(is_null)
+        }
+    }
+
+    /// The elements of an array of strings.
+    pub fn strings(&self) -> Vec<Vec<u8>> {
+        // SAFETY: elements belong to the reply, which is alive and frees them, and are as many as it says.
+        unsafe {
+            let element =
+                |at| ManuallyDrop::new(CallReply(api!(RedisModule_CallReplyArrayElement)(self.0, at)));
+            (0..api!(RedisModule_CallReplyLength)(self.0)).map(|at| element(at).bytes().to_vec()).collect()
         }
     }
 

@@ -10,7 +10,6 @@ pub mod users;
 use super::ffi::{self, api, Context, OwnedText, Text};
 use super::main_thread;
 use super::{addresses, config_file, saved_files};
-use crate::server::commands::Tree;
 use redis_module::raw;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -58,11 +57,15 @@ fn grant(ctx: Context) {
 }
 
 fn try_to_grant(ctx: Context) -> Result<(), String> {
-    let Tree::Array(users) = ffi::call(ctx, &["ACL", "USERS"])?.tree() else { return Ok(()) };
-    for user in users {
-        if let Tree::Text(name) = user {
-            let words: Vec<&str> = ["ACL", "SETUSER", &name].into_iter().chain(GRANTED).collect();
-            ffi::call(ctx, &words)?;
+    // A user's name need not be UTF-8.
+    for name in ffi::call(ctx, &["ACL", "USERS"])?.strings() {
+        let words = [&b"SETUSER"[..], &name].into_iter().chain(GRANTED.map(str::as_bytes));
+        let words: Vec<OwnedText> = words.map(OwnedText::new).collect();
+        let reply =
+            ffi::call_vector(ctx, c"ACL", c"Ev", &words.iter().map(|word| word.0).collect::<Vec<_>>());
+        let reply = reply.ok_or_else(|| std::io::Error::last_os_error().to_string())?;
+        if reply.is_error() {
+            return Err(reply.text());
         }
     }
     Ok(())
