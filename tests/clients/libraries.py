@@ -42,7 +42,7 @@ PROGRAMS = [
     Program("node-redis-6", NODE_REDIS, modes(), npm=["redis@6.4.0"], least_node_version=20, known=OF_NODE_REDIS + SLOW_TO_DROP),
     Program("node-redis-5", NODE_REDIS, modes(), npm=["redis@5.12.5"], short=True, known=OF_NODE_REDIS + MULTI_NOT_REDIRECTED),
     Program("redis-rs", [RUST], modes(data_port=False), build=CARGO, known=["*/plain*/cable/errors", *SENTINEL_ERRORS]),
-    Program("fred", [RUST], modes(), build=CARGO, known=["*-multi/cable/stuck"]),
+    Program("fred", [RUST], modes(), build=CARGO),
     Program("phpredis", ["php", "phpredis.php"], modes(), apt=["php-cli", "php-redis"], known=NO_RESEND + MULTI_NOT_REDIRECTED),
     Program("ruby-redis", ["ruby", "ruby_redis.rb"], modes(), apt=["ruby", "ruby-redis"], known=["*/restart/errors"]),
 ]

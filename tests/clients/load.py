@@ -45,9 +45,8 @@ class Row:
     def effects(self, leader):
         return Counter(map(int, leader.call(f"LRANGE {{{self.name}}} 0 -1")))
 
-    def is_complete(self, leader):
-        effects = self.effects(leader)
-        return all(effects[number] for number, (_, succeeded) in self.operations.items() if succeeded)
+    def accepted(self):
+        return {number for number, (_, succeeded) in self.operations.items() if succeeded}
 
     def count_effects(self, leader):
         effects = self.effects(leader)
@@ -88,11 +87,15 @@ class Load:
             for row in rows:
                 row.outcomes[self.scenario].stuck |= row.streak < RECOVERED
 
-    def count_effects(self, leader):
+    def begin(self, scenario, leader):
+        """Lets the workers of queues finish the earlier jobs first, whose faults would count for the wrong scenario."""
         with self.lock:
-            self.scenario = None
-        # The workers of queues may still be busy with accepted jobs.
-        holds_within(self.patience_s, lambda: all(row.is_complete(leader) for row in self.rows.values()))
+            self.scenario = scenario
+            accepted = {row: row.accepted() for row in self.rows.values()}
+        holds_within(self.patience_s, lambda: all(accepted[row] <= row.effects(leader).keys() for row in accepted))
+
+    def count_effects(self, leader):
+        self.begin(None, leader)
         for row in self.rows.values():
             row.count_effects(leader)
 

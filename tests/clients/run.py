@@ -95,7 +95,8 @@ def run(setup, programs, scenarios, options):
                 load.scenario = "between"
                 cluster.hand_over()
                 load.wait_recovered()
-            load.scenario = scenario
+            load.begin(scenario, cluster.leader())
+            load.wait_recovered()
             SCENARIOS[scenario](cluster, load)
             cluster.leader()
             load.wait_recovered()

@@ -7,6 +7,8 @@ const { io } = require('socket.io-client');
 const { connect, once } = require('./over_ioredis');
 const { run, timeout } = require('./rows');
 
+const BROADCAST_LOST_MS = 6000;
+
 async function serve(kind) {
   const [http, subscriber] = [createServer(), connect(kind)];
   const server = new Server(http, { adapter: createAdapter(connect(kind), subscriber) });
@@ -24,10 +26,14 @@ run(
     const arrivals = new events.EventEmitter();
     client.on('push', (key, value) => call('RPUSH', key, value).then(() => arrivals.emit(value)));
     await new Promise((resolve) => client.once('connect', resolve));
+    // A broadcast is lost until the receiver has subscribed.
+    const probes = setInterval(() => sender.emit('probe'), 100);
+    await new Promise((resolve) => client.once('probe', resolve));
+    clearInterval(probes);
     return { sender, arrivals };
   },
   ({ sender, arrivals }, key, value) => {
     sender.emit('push', key, value);
-    return events.once(arrivals, value, { signal: AbortSignal.timeout(3 * timeout) });
+    return events.once(arrivals, value, { signal: AbortSignal.timeout(BROADCAST_LOST_MS) });
   },
 );

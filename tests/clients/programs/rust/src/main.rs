@@ -92,7 +92,7 @@ async fn with_fred(row: &str) -> Outcome {
         let (host, port) = addresses("NODES").remove(0);
         ServerConfig::new_centralized(host, port)
     };
-    let client = Builder::from_config(Config { server, ..Config::default() })
+    let mut client = Builder::from_config(Config { server, ..Config::default() })
         .set_policy(ReconnectPolicy::new_constant(0, 100))
         .with_connection_config(|config| {
             config.connection_timeout = timeout;
@@ -109,7 +109,13 @@ async fn with_fred(row: &str) -> Outcome {
         let transaction = client.multi();
         let () = transaction.rpush(&key, number).await?;
         let () = transaction.llen(&key).await?;
-        let _: (i64, i64) = transaction.exec(true).await?;
+        // A transaction waits for a silent host in spite of the timeouts above.
+        let outcome = tokio::time::timeout(timeout, transaction.exec(true)).await;
+        if outcome.is_err() {
+            client = client.clone_new();
+            client.init().await?;
+        }
+        let _: (i64, i64) = outcome??;
         Ok(())
     })
     .await
