@@ -28,5 +28,5 @@ build() {
 for commit in "${commits[@]}"; do build "$commit"; done
 for commit in "${commits[@]}"; do
     echo "== from $commit"
-    FORMER_MODULE="$PWD/target/released/$commit/libredisraft.so" cargo test --quiet --test server_upgrade -- --nocapture
+    FORMER_MODULE="$PWD/target/released/$commit/libredisraft.so" cargo test --quiet --workspace --test server_upgrade -- --nocapture
 done
