@@ -28,5 +28,7 @@ build() {
 for commit in "${commits[@]}"; do build "$commit"; done
 for commit in "${commits[@]}"; do
     echo "== from $commit"
-    FORMER_MODULE="$PWD/target/released/$commit/libredisraft.so" cargo test --quiet --workspace --test server_upgrade -- --nocapture
+    options=(--nocapture)
+    [ "$commit" != 1903a46 ] || options+=(--skip forward) # it has no follower-proxy
+    FORMER_MODULE="$PWD/target/released/$commit/libredisraft.so" cargo test --quiet --workspace --test server_upgrade -- "${options[@]}"
 done
