@@ -134,6 +134,20 @@ fn backlog(cluster: &Cluster, node: usize) -> u64 {
 }
 
 #[test]
+fn a_hand_over_lets_an_open_transaction_end() {
+    let _serial = serial(seconds(60));
+    let mut cluster = Cluster::start_calm(2);
+    let leader = cluster.leader();
+    let [mut admin, mut client] = [(); 2].map(|()| cluster.connect(leader));
+    assert!(admin.run("CONFIG SET raft.transfer-timeout 3600000").is_ok() && client.run("MULTI").is_ok());
+    admin.send(&["RAFT.TRANSFER_LEADER"]).expect("sent");
+    assert!(!cluster::holds_within(seconds(1), || cluster.field(leader, "raft_role") != "leader"));
+    client.run("INCR n");
+    assert_eq!(client.run("EXEC").text(), "1");
+    assert!(admin.receive().expect("a reply").is_ok());
+}
+
+#[test]
 fn the_cache_grows_only_for_a_node_that_lags() {
     let _serial = serial(seconds(60));
     let mut cluster = Cluster::start_calm(3);

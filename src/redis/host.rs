@@ -66,7 +66,8 @@ impl roles::Host for Host<'_> {
     }
 
     fn others_work(&mut self, attempt: u64) -> bool {
-        !self.state.foreign.are_done(self.ctx, attempt)
+        let Host { ctx, state } = *self;
+        !state.foreign.are_done(ctx, attempt) || state.transactions.delay_hand_over(ctx, state, attempt)
     }
 
     fn newest_client(&mut self) -> u64 {

@@ -13,7 +13,7 @@ use super::ffi::{self, Context, Text};
 use super::host::newest_client;
 use super::main_thread::{self, MainThread};
 use super::wait::{self, Patience};
-use super::{acl, data, gate, sender, symbols, topology};
+use super::{acl, data, gate, module_settings, sender, symbols, topology};
 use crate::node::status::State;
 use crate::server::commands::Class;
 use crate::server::routing::leader_elsewhere;
@@ -21,6 +21,10 @@ use crate::server::views::Answer;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::ffi::c_int;
+use std::time::{Duration, Instant};
+
+/// A hand-over waits for open transactions for `transfer-timeout` divided by this.
+const PART_OF_TRANSFER: u32 = 20;
 
 #[derive(Default)]
 pub struct Transactions {
@@ -33,6 +37,8 @@ pub struct Transactions {
     has_watched: Cell<bool>,
     /// Clients up to this id may watch keys on this server, unknown to any other node.
     may_watch: Cell<u64>,
+    /// The hand-over that waits for open transactions, and until when.
+    awaited: Cell<Option<(u64, Instant)>>,
 }
 
 impl Transactions {
@@ -84,6 +90,20 @@ impl Transactions {
     /// The client has given up the keys that it watched.
     pub fn unwatches(&self, client: u64) {
         self.watchers.borrow_mut().remove(&client);
+    }
+
+    /// Whether the hand-over `attempt` should wait for a moment without open transactions, which it would have to close.
+    pub fn delay_hand_over(&self, ctx: Context, state: &MainThread, attempt: u64) -> bool {
+        if state.queued.is_empty() {
+            return false;
+        }
+        if self.awaited.get().is_none_or(|(of, _)| of != attempt) {
+            let wait =
+                Duration::from_millis(module_settings::current().transfer_timeout_ms) / PART_OF_TRANSFER;
+            self.awaited.set(Some((attempt, Instant::now() + wait)));
+            state.timers.after(ctx, wait, |_| ffi::next_turn(gate::nothing));
+        }
+        self.awaited.get().is_some_and(|(_, until)| Instant::now() < until)
     }
 
     /// This node has stopped leading. The keys that are watched here will be written elsewhere.

@@ -44,6 +44,10 @@ impl Queued {
         self.clients.borrow_mut().remove(&client)
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.clients.borrow().is_empty()
+    }
+
     /// Whether the client may be in a transaction.
     pub fn has(&self, client: u64) -> bool {
         self.clients.borrow().contains_key(&client)
