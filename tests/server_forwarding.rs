@@ -695,6 +695,27 @@ fn a_shutdown_executes_no_command_that_it_does_not_answer() {
 }
 
 #[test]
+fn a_shutdown_lets_a_worker_record_the_job_that_it_has_popped() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    let (leader, node) = (cluster.leader(), cluster.follower());
+    let [mut worker, mut admin, mut observer] = [(); 3].map(|()| cluster.connect(node));
+    assert_eq!(worker.run("RPUSH jobs a b").integer(), 2);
+    cluster.server(leader).pause();
+    send_all(&mut worker, &["BLPOP jobs 0", "RPUSH taken a", "BLPOP jobs 0"]);
+    wait_for("the pop", seconds(60), || observer.run("INFO clients").text().contains("blocked_clients:1"));
+    send_all(&mut admin, &["SHUTDOWN NOSAVE"]);
+    wait_for("the shutdown", seconds(60), || {
+        observer.run("CLIENT LIST").text().to_lowercase().contains("cmd=raft.shutdown")
+    });
+    cluster.server(leader).resume();
+    assert_eq!(cluster.server(node).wait_exit(), Some(0));
+    let lists =
+        ["taken", "jobs"].map(|key| cluster.connect(leader).run(&format!("LRANGE {key} 0 -1")).text());
+    assert_eq!(lists, ["a", "b"]);
+}
+
+#[test]
 fn a_shutdown_leaves_no_pop_waiting_at_the_leader() {
     let _serial = serial(seconds(120));
     let mut cluster = steady();

@@ -17,7 +17,7 @@
 
 use super::ffi::{self, Context, Text};
 use super::main_thread::{self, MainThread};
-use super::{acl, client_list, gate, signals, symbols};
+use super::{acl, client_list, gate, module_settings, signals, symbols};
 use crate::node::bridge::{Answer, Ticket, ToNode, LEADS_ON};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
@@ -68,7 +68,8 @@ impl Shutdown {
         let has = |name: &str| options.iter().any(|word| is(word, name));
         let known = options.iter().all(|word| ["save", "nosave", "force"].iter().any(|name| is(word, name)));
         let valid = known && !(has("save") && has("nosave"));
-        let forwards = state.forwarding.follower.outstanding() > 0;
+        let forwards =
+            state.forwarding.follower.outstanding() > 0 || state.forwarding.follower.expects_follow_up();
         valid && (state.gate.leads() || forwards) && !state.is_in_command() && !self.given_on.get()
     }
 
@@ -90,7 +91,7 @@ impl Shutdown {
             return finish_late(ctx, ticket);
         }
         log::info!("shutting down: handing leadership over first");
-        let timeout = Duration::from_millis(super::module_settings::current().transfer_timeout_ms);
+        let timeout = Duration::from_millis(module_settings::current().transfer_timeout_ms);
         // The raft thread ends the transfer first. This second line of defence is for a raft thread that is stuck.
         state.timers.after(ctx, timeout, move |ctx| finish_late(ctx, ticket));
         state.bridge.tell_raft(ToNode::Transfer { ticket, target: None });
@@ -113,7 +114,9 @@ impl Shutdown {
         }
         let pause = match failure {
             Some(_) => Duration::ZERO,
-            None if self.has_active_clients(ctx) => LINGER_FOR_CLIENTS,
+            None if !module_settings::current().follower_proxy && self.has_active_clients(ctx) => {
+                LINGER_FOR_CLIENTS
+            }
             None => LINGER,
         };
         main_thread::get().timers.after(ctx, pause, move |ctx| finish_late(ctx, ticket));
@@ -159,7 +162,7 @@ impl Shutdown {
 }
 
 fn finish_late(ctx: Context, ticket: Ticket) {
-    let timeout = Duration::from_millis(super::module_settings::current().transfer_timeout_ms);
+    let timeout = Duration::from_millis(module_settings::current().transfer_timeout_ms);
     finish_when_drained(ctx, ticket, Instant::now() + timeout);
 }
 

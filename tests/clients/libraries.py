@@ -44,7 +44,7 @@ PROGRAMS = [
     Program("redis-rs", [RUST], modes(data_port=False), build=CARGO, known=["*/plain*/cable/errors", *SENTINEL_ERRORS]),
     Program("fred", [RUST], modes(), build=CARGO),
     Program("phpredis", ["php", "phpredis.php"], modes(), apt=["php-cli", "php-redis"], known=NO_RESEND + MULTI_NOT_REDIRECTED),
-    Program("ruby-redis", ["ruby", "ruby_redis.rb"], modes(), apt=["ruby", "ruby-redis"], known=["*/restart/errors"]),
+    Program("ruby-redis", ["ruby", "ruby_redis.rb"], modes(), apt=["ruby", "ruby-redis"], known=["*/restart/errors", *SLOW_TO_DROP]),
 ]
 
 # Faults that no library can avoid.

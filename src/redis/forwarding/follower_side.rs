@@ -32,6 +32,19 @@ const DECLINED_FOR: Duration = Duration::from_secs(1);
 /// A shutdown ends a blocking command that has been at the leader for longer.
 const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 
+/// A shutdown goes on forwarding for this long after the reply to a blocking command. A queue's worker records the job
+/// that it has popped with its next command, and Celery drops the job if that fails.
+const FOLLOW_UP: Duration = Duration::from_millis(200);
+
+/// The new commands that are not forwarded, because of a shutdown.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Withheld {
+    #[default]
+    None,
+    Blocking,
+    All,
+}
+
 #[derive(Default)]
 pub struct FollowerSide {
     /// The clients whose pipelines are not idle.
@@ -46,7 +59,9 @@ pub struct FollowerSide {
     local_caller: Cell<Option<u64>>,
     last_batch: Cell<u64>,
     timer_runs: Cell<bool>,
-    is_draining: Cell<bool>,
+    withheld: Cell<Withheld>,
+    /// When a blocking command last came back from the leader.
+    unblocked_at: Cell<Option<Instant>>,
     pub forwarded: Cell<u64>,
     pub failed: Cell<u64>,
 }
@@ -135,7 +150,12 @@ impl FollowerSide {
         }
         let mut clients = self.clients.borrow_mut();
         let client = clients.entry(id).or_insert_with(|| Client::new(id));
-        if let Err(reason) = client.push(ctx, state, (command, class), patience, self.is_draining.get()) {
+        let is_withheld = match self.withheld.get() {
+            Withheld::None => false,
+            Withheld::Blocking => matches!(class, Class::Blocking { .. }),
+            Withheld::All => true,
+        };
+        if let Err(reason) = client.push(ctx, state, (command, class), patience, is_withheld) {
             client.reserve_parked();
             if client.pipeline.is_idle() {
                 clients.remove(&id);
@@ -273,6 +293,9 @@ impl FollowerSide {
         match outcome {
             Outcome::Replies(replies) => {
                 client.restart_wait();
+                if client.pipeline.commands().take(replies.len()).any(|command| command.verb == Verb::Block) {
+                    self.unblocked_at.set(Some(Instant::now()));
+                }
                 replies.iter().try_for_each(|reply| client.answer(state, reply))
             }
             Outcome::Elsewhere { stream_ids } => {
@@ -351,21 +374,29 @@ impl FollowerSide {
     /// Withholds new commands for a shutdown, and returns whether the earlier ones are answered. Waits for keys are ended,
     /// or the leader could pop an element for a node that exits before it has passed it on.
     pub fn drain(&self, state: &MainThread) -> bool {
-        self.is_draining.set(true);
-        let mut is_drained = true;
+        let (mut is_drained, mut may_follow_up) = (true, self.expects_follow_up());
         for client in self.clients.borrow().values() {
             let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) else { continue };
             is_drained = false;
+            may_follow_up |= first.verb == Verb::Block;
             if first.verb == Verb::Block && client.sent_at.elapsed() >= BLOCKED_AFTER {
                 state.bridge.tell_raft(ToLinks::HangUp { client: client.id });
             }
         }
-        is_drained
+        if self.withheld.get() != Withheld::All {
+            self.withheld.set(if may_follow_up { Withheld::Blocking } else { Withheld::All });
+        }
+        is_drained && !may_follow_up
+    }
+
+    /// See [`FOLLOW_UP`].
+    pub fn expects_follow_up(&self) -> bool {
+        self.unblocked_at.get().is_some_and(|at| at.elapsed() < FOLLOW_UP)
     }
 
     /// The shutdown was aborted.
     pub fn resume(&self) {
-        self.is_draining.set(false);
+        self.withheld.set(Withheld::None);
         for client in self.clients.borrow_mut().values_mut() {
             client.pipeline.commands().for_each(|command| command.is_withheld = false);
         }
