@@ -163,17 +163,20 @@ impl Shutdown {
 
 fn finish_late(ctx: Context, ticket: Ticket) {
     let timeout = Duration::from_millis(module_settings::current().transfer_timeout_ms);
-    finish_when_drained(ctx, ticket, Instant::now() + timeout);
+    finish_when_drained(ctx, ticket, Instant::now(), timeout);
 }
 
-fn finish_when_drained(ctx: Context, ticket: Ticket, deadline: Instant) {
+fn finish_when_drained(ctx: Context, ticket: Ticket, began: Instant, timeout: Duration) {
     let state = main_thread::get();
     if state.shutdown.asked.borrow().as_ref().is_none_or(|asked| asked.ticket != ticket) {
         return;
     }
-    match state.forwarding.follower.drain(state) || Instant::now() >= deadline {
+    let waited = began.elapsed();
+    match state.forwarding.follower.drain(state, waited >= timeout / 2) || waited >= timeout {
         true => state.shutdown.hurry(ctx),
-        false => state.timers.after(ctx, DRAIN_PAUSE, move |ctx| finish_when_drained(ctx, ticket, deadline)),
+        false => {
+            state.timers.after(ctx, DRAIN_PAUSE, move |ctx| finish_when_drained(ctx, ticket, began, timeout))
+        }
     }
 }
 

@@ -373,7 +373,8 @@ impl FollowerSide {
 
     /// Withholds new commands for a shutdown, and returns whether the earlier ones are answered. Waits for keys are ended,
     /// or the leader could pop an element for a node that exits before it has passed it on.
-    pub fn drain(&self, state: &MainThread) -> bool {
+    /// `is_late`: no time is left for [`FOLLOW_UP`].
+    pub fn drain(&self, state: &MainThread, is_late: bool) -> bool {
         let (mut is_drained, mut may_follow_up) = (true, self.expects_follow_up());
         for client in self.clients.borrow().values() {
             let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) else { continue };
@@ -383,6 +384,7 @@ impl FollowerSide {
                 state.bridge.tell_raft(ToLinks::HangUp { client: client.id });
             }
         }
+        may_follow_up &= !is_late;
         if self.withheld.get() != Withheld::All {
             self.withheld.set(if may_follow_up { Withheld::Blocking } else { Withheld::All });
         }
