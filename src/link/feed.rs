@@ -17,7 +17,8 @@ use mio::net::TcpStream;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-/// After a foreign connection, the listener pauses for this multiple of the time it took to identify it.
+/// After two foreign connections in a row, the listener pauses for this multiple of the time it took to identify one. A
+/// single one is no reason: a connection that the local server has closed already looks foreign too.
 const STRANGERS_PAUSE: u32 = 20;
 
 const LIMITS: Limits = Limits {
@@ -30,6 +31,8 @@ const LIMITS: Limits = Limits {
 pub(super) struct Feed {
     pub listener: Listener,
     session: Option<FeedSession>,
+    /// Another foreign connection before this time pauses the listener.
+    wary_until: Option<Instant>,
 }
 
 struct FeedSession {
@@ -58,7 +61,7 @@ pub(super) struct FeedError(pub String);
 
 impl Feed {
     pub fn new(listener: Listener) -> Feed {
-        Feed { listener, session: None }
+        Feed { listener, session: None, wary_until: None }
     }
 
     /// Accepts a waiting connection. A newer one of the local Redis replaces the older. Identifying the owner is slow
@@ -70,7 +73,10 @@ impl Feed {
         for (stream, remote) in self.listener.accept(1, reactor, now) {
             let begun = Instant::now();
             if !is_own(&stream, remote) {
-                self.listener.pause(now + STRANGERS_PAUSE * begun.elapsed());
+                let until = now + STRANGERS_PAUSE * begun.elapsed();
+                if self.wary_until.replace(until).is_some_and(|former| now < former) {
+                    self.listener.pause(until);
+                }
                 reactor.rejections.count(Rejection::ForeignFeed);
                 log::warn!("feed connection from {remote} refused: not the server of this process");
                 continue;
@@ -248,4 +254,25 @@ fn is_own(stream: &TcpStream, remote: SocketAddr) -> bool {
         log::warn!("cannot tell which process owns connection {remote}: {error}");
         false
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_abandoned_connection_does_not_keep_the_server_out() {
+        let poll = mio::Poll::new().unwrap();
+        let mut reactor = Reactor::new(poll.registry().try_clone().unwrap());
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into(), Class::FeedListener, &mut reactor);
+        let (mut feed, now) = (Feed::new(listener.unwrap()), Instant::now());
+        for (count, pauses) in [(1, false), (2, true)] {
+            drop(std::net::TcpStream::connect(feed.listener.address).unwrap());
+            while reactor.rejections.get(Rejection::ForeignFeed) < count {
+                assert!(feed.session.is_none(), "a closed connection was accepted");
+                feed.accept(&mut reactor, now);
+            }
+            assert_eq!(feed.listener.retry_at().is_some(), pauses);
+        }
+    }
 }
