@@ -145,8 +145,8 @@ fn a_register_stays_linearizable_while_leaders_die_and_stand_still() {
     let mut cluster = Cluster::start(3);
     let recorder = Recorder::start(&cluster.ports(), 5);
     for round in 0..4 {
-        let recorded = recorder.len();
-        wait_for("operations to be recorded", seconds(20), || recorder.len() >= recorded + 500);
+        let recorded = recorder.count();
+        wait_for("operations to be recorded", seconds(20), || recorder.count() >= recorded + 500);
         let leader = cluster.leader();
         if round % 2 == 0 {
             cluster.kill(leader);

@@ -199,7 +199,7 @@ fn twenty_transfers_in_a_row_lose_nothing() {
         hand_over(&cluster, leader, None);
     }
     clients.wait_for_more(200);
-    wait_for("operations to be recorded", seconds(20), || recorder.len() >= 500);
+    wait_for("operations to be recorded", seconds(20), || recorder.count() >= 500);
     let accounts = clients.stop("twenty transfers in a row");
     without_errors(&accounts);
     recorder.verify();

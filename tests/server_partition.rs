@@ -164,15 +164,15 @@ fn slow_and_flapping_links_keep_the_register_linearizable() {
     let ids = cluster.ids();
     let recorder = Recorder::start(&cluster.ports(), 5);
     for round in 0..6 {
-        let recorded = recorder.len();
+        let recorded = recorder.count();
         let leader = cluster.leader();
         let fault = [Fault::Delay(millis(30)), Fault::Stall, Fault::Cut][round % 3];
         let victim = if round < 3 { leader } else { (leader + 1) % 3 };
         cluster.isolate(&ids, victim, fault);
-        wait_for("operations under a fault", seconds(20), || recorder.len() >= recorded + 100);
+        wait_for("operations under a fault", seconds(20), || recorder.count() >= recorded + 100);
         std::thread::sleep(millis(500));
         cluster.proxy().heal_all();
-        wait_for("operations after healing", seconds(20), || recorder.len() >= recorded + 300);
+        wait_for("operations after healing", seconds(20), || recorder.count() >= recorded + 300);
     }
     assert!(recorder.verify() >= 1800, "too little was recorded");
     cluster.wait_converged();

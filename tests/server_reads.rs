@@ -133,11 +133,11 @@ fn a_leader_that_hands_over_gives_its_lease_up() {
     let mut cluster = with_leases(false);
     let recorder = Recorder::start(&cluster.ports(), 5);
     for _ in 0..4 {
-        let recorded = recorder.len();
+        let recorded = recorder.count();
         let leader = leaseholder(&mut cluster);
         // It may fail on a busy machine; what clients see counts.
         let _ = cluster.connect(leader).call(&["RAFT.TRANSFER_LEADER"]);
-        wait_for("operations after a hand-over", seconds(60), || recorder.len() >= recorded + 200);
+        wait_for("operations after a hand-over", seconds(60), || recorder.count() >= recorded + 200);
     }
     recorder.verify();
 }
@@ -150,15 +150,15 @@ fn leases_keep_registers_linearizable_while_leaders_are_cut_off() {
     let ids = cluster.ids();
     let recorder = Recorder::start(&cluster.ports(), 6);
     for round in 0..4 {
-        let recorded = recorder.len();
+        let recorded = recorder.count();
         let leader = leaseholder(&mut cluster);
         cluster.isolate(&ids, leader, [Fault::Stall, Fault::Cut][round % 2]);
         wait_for("another leader", seconds(60), || cluster.find_leader().is_some_and(|node| node != leader));
-        wait_for("operations under a fault", seconds(60), || recorder.len() >= recorded + 100);
+        wait_for("operations under a fault", seconds(60), || recorder.count() >= recorded + 100);
         let reply = cluster.connect(leader).call(&["GET", "register:0"]);
         assert!(is_refusal(&reply), "the old leader answers {reply:?}");
         cluster.proxy().heal_all();
-        wait_for("operations after healing", seconds(60), || recorder.len() >= recorded + 300);
+        wait_for("operations after healing", seconds(60), || recorder.count() >= recorded + 300);
     }
     recorder.verify();
 }

@@ -81,7 +81,7 @@ fn reads_are_answered_that_have_seen_nothing_uncommitted() {
     leader.acknowledge_only(2, 2);
     assert_eq!(leader.answered(), [0; 0], "that concerns all keys");
     leader.persist();
-    leader.acknowledge_only(2, 5);
+    leader.acknowledge_only(3, 5);
     assert_eq!((leader.answered(), leader.released()), (vec![0, 0], 1));
 }
 

@@ -53,7 +53,7 @@ impl Recorder {
     }
 
     /// Operations noted so far.
-    pub fn len(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
