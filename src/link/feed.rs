@@ -31,7 +31,7 @@ const LIMITS: Limits = Limits {
 pub(super) struct Feed {
     pub listener: Listener,
     session: Option<FeedSession>,
-    /// Another foreign connection before this time pauses the listener.
+    /// Another foreign connection before this time pauses the listener. `None` unless the last one was foreign.
     wary_until: Option<Instant>,
 }
 
@@ -73,14 +73,16 @@ impl Feed {
         for (stream, remote) in self.listener.accept(1, reactor, now) {
             let begun = Instant::now();
             if !is_own(&stream, remote) {
+                let level = if self.wary_until.is_some() { log::Level::Warn } else { log::Level::Info };
                 let until = now + STRANGERS_PAUSE * begun.elapsed();
                 if self.wary_until.replace(until).is_some_and(|former| now < former) {
                     self.listener.pause(until);
                 }
                 reactor.rejections.count(Rejection::ForeignFeed);
-                log::warn!("feed connection from {remote} refused: not the server of this process");
+                log::log!(level, "feed connection from {remote} refused: not the server of this process");
                 continue;
             }
+            self.wary_until = None;
             let socket = stream.set_nodelay(true).and_then(|()| Socket::new(stream, Class::Feed, reactor));
             match socket {
                 Ok(socket) => {
