@@ -135,8 +135,6 @@ type Names = FxHashMap<Box<[u8]>, Entry>;
 /// The server's commands and their properties.
 pub struct CommandTable {
     entries: Names,
-    /// The arity and properties of the commands with a [`packed`] name and no subcommands, which nearly all traffic is.
-    short: FxHashMap<u64, (i64, Known)>,
     /// The lower-case options of `XREAD` and `XREADGROUP`, each with its number of words including its name.
     stream_options: Vec<(Box<[u8]>, usize)>,
 }
@@ -167,10 +165,7 @@ impl CommandTable {
         }
         let stream_options =
             STREAM_OPTIONS.map(|(name, words)| (name.as_bytes().into(), words)).into_iter().collect();
-        let simple = entries.iter().filter(|(_, entry)| entry.subcommands.is_none());
-        let short =
-            simple.filter_map(|(name, entry)| Some((packed(name)?, (entry.arity, entry.known)))).collect();
-        Ok(CommandTable { entries, short, stream_options })
+        Ok(CommandTable { entries, stream_options })
     }
 
     /// Adds the options listed in the reply of `COMMAND DOCS XREAD XREADGROUP`.
@@ -233,9 +228,6 @@ impl CommandTable {
 
     /// Like [`Self::classify`], but returns all properties. Calls `second` only if the command has subcommands.
     pub fn look_up<'w>(&self, name: &[u8], second: impl FnOnce() -> Option<&'w [u8]>, argc: usize) -> Known {
-        if let Some((arity, known)) = packed(name).and_then(|name| self.short.get(&name)) {
-            return if fits(*arity, argc) { *known } else { UNKNOWN };
-        }
         let Some(mut entry) = lookup(&self.entries, name) else { return UNKNOWN };
         if let Some(subcommands) = &entry.subcommands {
             match second().map(|second| lookup(subcommands, second)) {
@@ -244,7 +236,11 @@ impl CommandTable {
                 None => {}
             }
         }
-        if fits(entry.arity, argc) {
+        let enough = match usize::try_from(entry.arity) {
+            Ok(exact) => argc == exact,
+            Err(_) => argc as u64 >= entry.arity.unsigned_abs(),
+        };
+        if enough {
             entry.known
         } else {
             UNKNOWN
@@ -320,16 +316,6 @@ fn words_of(argument: &Tree) -> usize {
         }
         _ => token + 1,
     }
-}
-
-fn fits(arity: i64, argc: usize) -> bool {
-    usize::try_from(arity).map_or(argc as u64 >= arity.unsigned_abs(), |exact| argc == exact)
-}
-
-/// A name of up to seven bytes as one number, in lower case. The leading 1 keeps names with zero bytes apart.
-fn packed(name: &[u8]) -> Option<u64> {
-    (name.len() < 8)
-        .then(|| name.iter().fold(1, |packed, byte| packed << 8 | u64::from(byte.to_ascii_lowercase())))
 }
 
 fn lookup<'a>(names: &'a Names, name: &[u8]) -> Option<&'a Entry> {

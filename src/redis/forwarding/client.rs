@@ -9,7 +9,7 @@ use crate::redis::wait::{self, Patience};
 use crate::redis::{data, module_settings};
 use crate::server::cluster_views::moved;
 use crate::server::commands::{Class, Tree};
-use crate::server::forwarding::{Command, Disconnect, Pipeline, Place, Refusal, Verb};
+use crate::server::forwarding::{encode, Command, Disconnect, Pipeline, Place, Refusal, Verb};
 use redis_module::raw;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -107,7 +107,7 @@ impl Client {
         if may_block && state.table.borrow().blocks(&words) {
             verb = Verb::Block;
         }
-        let encoded = self.pipeline.encode(if verb == Verb::Abort { &[b"DISCARD"] } else { &words });
+        let encoded = if verb == Verb::Abort { encode(&[b"DISCARD"]) } else { encode(&words) };
         let stops = is_withheld || self.is_parked() || self.pipeline.is_filled_by(encoded.len());
         let blocks = (stops || verb == Verb::Block) && patience == Patience::Fresh;
         let slot = match blocks.then(|| wait::block(ctx)).flatten() {

@@ -9,7 +9,7 @@ pub use transaction::{Place, Verb};
 
 use crate::link::Guise;
 use crate::resp::{encode_command, CommandParser, Limits};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use transaction::{Stage, Transaction};
@@ -17,9 +17,6 @@ use transaction::{Stage, Transaction};
 /// A client with this many unanswered commands, or bytes of them, is blocked until they are answered.
 const MAX_COMMANDS: usize = 1024;
 const MAX_BYTES: usize = 1 << 20;
-
-/// Short commands share blocks of this size, which the allocator still serves from its per-thread cache.
-const ARENA_BYTES: usize = 1000;
 
 const OK: &[u8] = b"+OK\r\n";
 const ABORTED: &[u8] = b"-EXECABORT Transaction discarded because of previous errors.\r\n";
@@ -45,7 +42,7 @@ impl<S> Command<S> {
     }
 }
 
-fn encode(words: &[&[u8]]) -> Bytes {
+pub fn encode(words: &[&[u8]]) -> Bytes {
     let mut encoded = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum());
     encode_command(&mut encoded, words);
     encoded.into()
@@ -74,8 +71,6 @@ pub struct Disconnect;
 
 pub struct Pipeline<S> {
     commands: VecDeque<Command<S>>,
-    /// Room for the next commands, which share one allocation.
-    arena: BytesMut,
     bytes: usize,
     /// Length of the batch under way. Invariant: `sent <= commands.len()`.
     sent: usize,
@@ -89,8 +84,8 @@ pub struct Pipeline<S> {
 
 impl<S> Default for Pipeline<S> {
     fn default() -> Self {
-        let (commands, arena, transaction) = Default::default();
-        Pipeline { commands, arena, bytes: 0, sent: 0, transaction, answered: Stage::None, aborted: None }
+        let (commands, transaction) = Default::default();
+        Pipeline { commands, bytes: 0, sent: 0, transaction, answered: Stage::None, aborted: None }
     }
 }
 
@@ -129,18 +124,6 @@ impl<S> Pipeline<S> {
     /// The refusal that the first command gets because its `MULTI` was refused.
     pub fn aborted(&self) -> Option<&Refusal> {
         self.aborted.as_ref()
-    }
-
-    pub fn encode(&mut self, words: &[&[u8]]) -> Bytes {
-        let length = 16 + words.iter().map(|word| word.len() + 16).sum::<usize>();
-        if length > ARENA_BYTES {
-            return encode(words);
-        }
-        if self.arena.capacity() < length {
-            self.arena = BytesMut::with_capacity(ARENA_BYTES);
-        }
-        encode_command(&mut self.arena, words);
-        self.arena.split().freeze()
     }
 
     pub fn push(&mut self, command: Command<S>) {
