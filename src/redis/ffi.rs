@@ -240,13 +240,15 @@ pub fn call_vector(ctx: Context, name: &CStr, format: &CStr, args: &[Text]) -> O
 }
 
 /// Runs an administrative command; errors of the server come back as `Err` with its text.
-pub fn call(ctx: Context, words: &[&str]) -> Result<CallReply, String> {
-    let name = CString::new(words[0]).map_err(|error| error.to_string())?;
-    let owned: Vec<OwnedText> = words[1..].iter().map(|word| OwnedText::new(word.as_bytes())).collect();
+pub fn call<W: AsRef<[u8]> + ?Sized>(ctx: Context, words: &[&W]) -> Result<CallReply, String> {
+    let name = CString::new(words[0].as_ref()).map_err(|error| error.to_string())?;
+    let owned: Vec<OwnedText> = words[1..].iter().map(|word| OwnedText::new(word.as_ref())).collect();
     let args: Vec<Text> = owned.iter().map(|text| text.0).collect();
+    let line =
+        || words.iter().map(|word| String::from_utf8_lossy(word.as_ref())).collect::<Vec<_>>().join(" ");
     match call_vector(ctx, &name, c"Ev", &args) {
-        None => Err(format!("{}: {}", words.join(" "), std::io::Error::last_os_error())),
-        Some(reply) if reply.is_error() => Err(format!("{}: {}", words.join(" "), reply.text())),
+        None => Err(format!("{}: {}", line(), std::io::Error::last_os_error())),
+        Some(reply) if reply.is_error() => Err(format!("{}: {}", line(), reply.text())),
         Some(reply) => Ok(reply),
     }
 }

@@ -59,14 +59,8 @@ fn grant(ctx: Context) {
 fn try_to_grant(ctx: Context) -> Result<(), String> {
     // A user's name need not be UTF-8.
     for name in ffi::call(ctx, &["ACL", "USERS"])?.strings() {
-        let words = [&b"SETUSER"[..], &name].into_iter().chain(GRANTED.map(str::as_bytes));
-        let words: Vec<OwnedText> = words.map(OwnedText::new).collect();
-        let reply =
-            ffi::call_vector(ctx, c"ACL", c"Ev", &words.iter().map(|word| word.0).collect::<Vec<_>>());
-        let reply = reply.ok_or_else(|| std::io::Error::last_os_error().to_string())?;
-        if reply.is_error() {
-            return Err(reply.text());
-        }
+        let words = [&b"ACL"[..], b"SETUSER", &name].into_iter().chain(GRANTED.map(str::as_bytes));
+        ffi::call(ctx, &words.collect::<Vec<_>>())?;
     }
     Ok(())
 }
