@@ -6,7 +6,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Instant;
 
-use cluster::{encode, millis, parse_info, seconds, serial, slow_script, wait_for};
+use cluster::{millis, parse_info, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
 
 /// Bytes of the replication stream so far.
@@ -48,20 +48,17 @@ fn a_client_in_two_batches_is_held_until_the_later_one_is_committed() {
     let leader = cluster.leader();
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let (mut waiting, mut pushing) = (cluster.connect(leader), cluster.connect(leader));
-    assert!(waiting.run("SET a 0").is_ok());
+    cluster.send_until_logged(leader, &mut waiting, &["SET a 0"]);
+    assert!(waiting.receive().expect("a reply").is_ok());
 
-    let last = |node: usize| cluster.number(node, "raft_current_index");
     // The first batch reaches the others, whose answers are kept back; the second does not leave.
-    let before = last(leader);
     others.iter().for_each(|other| cluster.proxy().set(ids[*other], ids[leader], Fault::Stall));
-    waiting.send_raw(&[encode(&["SET", "a", "1"]), encode(&["BLPOP", "list", "0"])].concat()).expect("sent");
+    let first = cluster.send_until_logged(leader, &mut waiting, &["SET a 1", "BLPOP list 0"]);
     wait_for("the first batch to reach the others", seconds(10), || {
-        others.iter().all(|other| last(*other) > before)
+        others.iter().all(|other| cluster.number(*other, "raft_current_index") >= first)
     });
     others.iter().for_each(|other| cluster.proxy().set(ids[leader], ids[*other], Fault::Stall));
-    let before = last(leader);
-    pushing.send(&["RPUSH", "list", "x"]).expect("sent");
-    wait_for("the second batch to be in the log", seconds(10), || last(leader) > before);
+    cluster.send_until_logged(leader, &mut pushing, &["RPUSH list x"]);
     let released = cluster.number(leader, "raft_released_batches");
     others.iter().for_each(|other| cluster.proxy().heal(ids[*other], ids[leader]));
     wait_for("the first batch to be released", seconds(3), || {

@@ -438,7 +438,7 @@ fn a_shutdown_that_waits_can_be_aborted() {
     // A target that lacks entries and answers nothing: the hand-over waits for it.
     let hung: Vec<Hung> = followers.iter().map(|node| hang_disk(&mut cluster, *node)).collect();
     let mut writer = cluster.connect(leader);
-    send_and_wait_for_entry(&cluster, leader, &mut writer, "SET waits 1");
+    cluster.send_until_logged(leader, &mut writer, &["SET waits 1"]);
     cluster.server(leader).signal_term();
     let signalled = Instant::now();
     // Before the signal is seen there is nothing to abort.
@@ -450,15 +450,6 @@ fn a_shutdown_that_waits_can_be_aborted() {
     drop(hung);
     assert!(writer.receive().is_ok_and(|reply| reply.is_ok()), "it leads on");
     cluster.server(leader).terminate();
-}
-
-/// Sends a write that cannot be answered yet, and waits until it is in the leader's log.
-fn send_and_wait_for_entry(cluster: &Cluster, leader: usize, writer: &mut Connection, command: &str) {
-    let before = cluster.number(leader, "raft_current_index");
-    writer.send(&command.split(' ').collect::<Vec<_>>()).expect("the socket takes it");
-    wait_for("the write to be in the log", seconds(10), || {
-        cluster.number(leader, "raft_current_index") > before
-    });
 }
 
 /// The thread that writes the log of `node` stands still.
@@ -614,9 +605,10 @@ fn what_was_decided_during_a_stall_is_answered_after_it() {
     let leader = cluster.leader();
     let followers: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let mut writer = cluster.connect(leader);
-    assert!(writer.run("SET decided 0").is_ok());
+    cluster.send_until_logged(leader, &mut writer, &["SET decided 0"]);
+    assert!(writer.receive().is_ok_and(|reply| reply.is_ok()));
     let hung: Vec<Hung> = followers.iter().map(|node| hang_disk(&mut cluster, *node)).collect();
-    send_and_wait_for_entry(&cluster, leader, &mut writer, "SET decided 1");
+    cluster.send_until_logged(leader, &mut writer, &["SET decided 1"]);
     let main_thread = Hung::main_thread(cluster.server(leader).pid().expect("a running node"));
     drop(hung);
     wait_for("another leader", seconds(15), || cluster.find_leader().is_some_and(|node| node != leader));

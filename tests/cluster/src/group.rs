@@ -10,7 +10,7 @@ use super::load::{Load, Report};
 use super::ports::peer_port;
 use super::proxy::{Fault, Proxy};
 use super::server::{Server, Setup};
-use super::wire::{Connection, Value};
+use super::wire::{encode, Connection, Value};
 use super::{holds_within, wait_for, PATIENCE};
 
 /// How to start a cluster.
@@ -373,6 +373,17 @@ impl Cluster {
             Value::Error(error) => panic!("DEBUG DIGEST of node {node}: {error}"),
             digest => digest.text(),
         }
+    }
+
+    /// Sends a write that the leader executes, and returns the index of its entry. `INFO raft` lags behind the replies,
+    /// so the entry of an earlier write could be mistaken for this one: send those through here as well.
+    pub fn send_until_logged(&self, leader: usize, connection: &mut Connection, lines: &[&str]) -> i64 {
+        let last = || self.number(leader, "raft_current_index");
+        let before = last();
+        let commands = lines.iter().map(|line| encode(&line.split(' ').collect::<Vec<_>>()));
+        connection.send_raw(&commands.collect::<Vec<_>>().concat()).expect("the socket takes it");
+        wait_for("the write to be in the log", Duration::from_secs(10), || last() > before);
+        last()
     }
 
     /// Whether the leader has committed its whole log, and every running node has applied it and holds the same
