@@ -14,7 +14,7 @@ fi
 selection=()
 for test in $tests; do selection+=(--test "$test"); done
 mkdir -p target/matrix
-cargo test --no-run "${selection[@]}"
+cargo test --workspace --no-run "${selection[@]}"
 
 server_of() {
     case "$1" in
@@ -31,7 +31,7 @@ for name in "${names[@]}"; do
         exit 1
     fi
     echo "== $name: $("$server" --version | cut -d ' ' -f 1-3)"
-    REDIS_SERVER="$server" cargo test --no-fail-fast "${selection[@]}" >"target/matrix/$name.log" 2>&1 || failed=1
+    REDIS_SERVER="$server" cargo test --workspace --no-fail-fast "${selection[@]}" >"target/matrix/$name.log" 2>&1 || failed=1
     grep '^test .*FAILED$' "target/matrix/$name.log" || true
 done
 
