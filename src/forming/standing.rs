@@ -14,7 +14,7 @@ pub enum Stage {
     Busy(String),
 }
 
-/// What a node tells those that have it as a seed.
+/// The state that a node reports to the nodes that list it as a seed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     /// A random name of the process, by which a node finds itself among its seeds.

@@ -36,7 +36,7 @@ pub struct Counters {
     pub too_slow: AtomicU64,
 }
 
-/// What all connections share.
+/// The state that all connections share.
 pub struct Port {
     pub bridge: Arc<Bridge>,
     pub disk: Arc<dyn Disk>,

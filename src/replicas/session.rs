@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// A replica keeps its position after this error, and asks again.
 const TRY_AGAIN: &str = "NOMASTERLINK";
 
-/// What a replica has asked for.
+/// The options that a replica has requested.
 #[derive(Default)]
 pub(super) struct Wish {
     /// `false` for `SYNC`, which is answered by the dump alone, without an id and offset.

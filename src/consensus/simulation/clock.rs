@@ -1,4 +1,4 @@
-//! Clocks that run too fast or too slow, and what must hold of leases all the same.
+//! Clocks that run too fast or too slow, and the checks of leases under them.
 
 use super::super::random::Random;
 use super::super::*;
@@ -7,7 +7,7 @@ use super::world::{World, ELECTION_TIMEOUT_US, NODES};
 /// One machine's clock. Its error is constant: a lease is short.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
-    /// What it shows after a million microseconds.
+    /// The microseconds that the clock counts in one true second.
     rate: u64,
 }
 
@@ -25,12 +25,12 @@ impl Clock {
         }
     }
 
-    /// What it shows at a true time.
+    /// The clock's reading at a true time.
     pub fn local_us(self, true_us: u64) -> u64 {
         (u128::from(true_us) * u128::from(self.rate) / 1_000_000) as u64
     }
 
-    /// When it shows `local_us`, or a moment later.
+    /// The true time at which the clock reads `local_us`, rounded up.
     pub fn true_us(self, local_us: u64) -> u64 {
         let rate = u128::from(self.rate);
         u64::try_from((u128::from(local_us) * 1_000_000).div_ceil(rate)).unwrap_or(u64::MAX)
@@ -38,7 +38,7 @@ impl Clock {
 }
 
 impl World {
-    /// `id` leads in `term`: no leader of an earlier term may answer reads by itself now, whatever it has heard.
+    /// Asserts that no leader of an earlier term still holds a lease when `id` leads in `term`.
     pub(super) fn verify_leases(&self, id: NodeId, term: Term) {
         for (other, machine) in &self.machines {
             let Some(raft) = &machine.raft else { continue };
@@ -51,7 +51,7 @@ impl World {
         }
     }
 
-    /// What the driver's main thread does: it looks at the lease it was told of, and at its clock.
+    /// Answers a read as the main thread does: by comparing the published lease with the clock.
     pub(super) fn read_by_lease(&mut self, id: NodeId) {
         let machine = &self.machines[&id];
         let Some(raft) = &machine.raft else { return };
@@ -62,8 +62,8 @@ impl World {
         }
     }
 
-    /// What a lease must be proof against: a leader that the others take for dead, one that a voter does not hear any more,
-    /// and a voter that restarts at once.
+    /// Injects the faults that a lease must survive: a leader that the others take for dead, a voter that no longer hears
+    /// its leader, and a voter that restarts at once.
     pub(super) fn trouble_leases(&mut self, id: NodeId, other: NodeId) {
         match self.random.below(5) {
             0 => self.change_lease(id),

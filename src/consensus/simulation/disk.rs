@@ -1,9 +1,9 @@
-//! What a simulated machine has stored: writes, logs, and what of them can be read.
+//! The stored state of a simulated machine: its pending writes, its log, and the holes in it.
 
 use super::super::*;
 use std::collections::BTreeSet;
 
-/// One entry on a disk or in a driver's memory, with what stands for its payload.
+/// One entry on a disk or in a driver's memory, with a stand-in for its payload.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Stored {
     pub meta: EntryMeta,
@@ -22,13 +22,13 @@ pub(super) struct DiskImage {
     pub(super) term: Term,
     pub(super) vote: Option<NodeId>,
     pub(super) promise_us: u64,
-    /// From the first entry on, also those that a snapshot stands for.
+    /// All entries from index 1 on, including those that a snapshot has replaced.
     pub(super) log: Vec<Stored>,
-    /// Up to here a snapshot stands for the entries.
+    /// The last index that a snapshot has replaced.
     pub(super) base: Index,
     /// Entries whose payload cannot be read.
     pub(super) holes: BTreeSet<Index>,
-    /// Set when the log is cut: what was committed anywhere then.
+    /// The highest commit index of any node when this log was cut.
     pub(super) cut_at: Option<Index>,
 }
 
@@ -59,7 +59,7 @@ pub(super) fn replace_tail(log: &mut Vec<Stored>, write: &Write, payloads: &[u64
     }
 }
 
-/// Where a log that begins with the first entry stands at `index`.
+/// The position of entry `index` in a log that begins at index 1.
 pub(super) fn position_of(log: &[Stored], index: Index) -> Position {
     let term = (index as usize).checked_sub(1).map_or(0, |at| log[at].meta.term);
     Position { index, term }

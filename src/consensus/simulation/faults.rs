@@ -1,9 +1,9 @@
-//! What goes wrong with the simulated machines, and what is brought back.
+//! Injects and repairs the faults of the simulated machines.
 
 use super::super::*;
 use super::world::{Event, Machine, World, NODES};
 
-/// What may go wrong. The numbers are percent of messages.
+/// The faults of one run. The numbers are percentages of messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Faults {
     pub loss: u64,
@@ -12,9 +12,9 @@ pub(super) struct Faults {
     pub partitions: bool,
     pub crashes: bool,
     pub membership: bool,
-    /// Links are said to be broken that are not, and nodes that they must not stand.
+    /// Working links are reported as broken, and nodes are told not to campaign.
     pub false_hints: bool,
-    /// Logs lose their beginning, and whoever needs it is sent a snapshot.
+    /// Logs are purged, and a peer that needs purged entries is sent a snapshot.
     pub compaction: bool,
     /// Payloads of durable entries become unreadable, and ends of logs are cut away, on one node at a time.
     pub damage: bool,
@@ -27,7 +27,7 @@ impl World {
     pub(super) fn fault(&mut self) {
         let anybody = 1 + self.random.below(NODES);
         let other = 1 + self.random.below(NODES);
-        // Leaders are hit more often: what they alone hold is what can go wrong.
+        // Leaders are hit more often, because only they hold entries that no other node has.
         let id = self.leaders().pop().filter(|_| self.random.below(2) == 0).unwrap_or(anybody);
         let Faults { partitions, crashes, membership, false_hints, damage, leases, .. } = self.faults;
         match self.random.below(if damage { 14 } else { 10 }) {
@@ -70,7 +70,7 @@ impl World {
         self.schedule(self.now_us + pause_us, Event::Fault);
     }
 
-    /// No other node lacks anything: then what one loses is still on a majority less one, and no more is lost.
+    /// Whether all other logs are intact, so that every committed entry survives damage to this one.
     pub(super) fn others_are_whole(&self, id: NodeId) -> bool {
         let whole = |machine: &Machine| machine.disk.cut_at.is_none() && machine.disk.holes.is_empty();
         self.machines.iter().all(|(other, machine)| *other == id || whole(machine))
@@ -79,7 +79,7 @@ impl World {
     /// Some durable entries cannot be read any more.
     pub(super) fn damage(&mut self, id: NodeId) {
         let durable = match &self.machines[&id].raft {
-            // What a sole voter loses is lost.
+            // A sole voter has no peer to repair it from.
             Some(raft) if raft.membership().voters.len() < 2 => return,
             Some(raft) => raft.durable(),
             None => self.machines[&id].disk.log.len() as Index,
@@ -110,7 +110,7 @@ impl World {
         self.input(id, Input::Impaired { holes }, Vec::new());
     }
 
-    /// What another node can give is read and written again.
+    /// Repairs the holes whose entries another node holds.
     pub(super) fn fill_holes(&mut self, id: NodeId) {
         let machine = &self.machines[&id];
         let filled = machine.holes.iter().find(|hole| {
@@ -141,7 +141,7 @@ impl World {
     pub(super) fn cut_log(&mut self, id: NodeId) {
         let machine = &self.machines[&id];
         let Some(raft) = &machine.raft else { return };
-        // What a sole voter loses is lost.
+        // A sole voter has no peer to repair it from.
         if machine.disk.log.is_empty() || raft.membership().voters.len() < 2 || !self.others_are_whole(id) {
             return;
         }

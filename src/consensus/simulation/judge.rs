@@ -1,18 +1,18 @@
-//! What must hold between nodes, whatever happened.
+//! Checks Raft's safety properties across all nodes.
 
 use std::collections::BTreeMap;
 
 use super::super::message::{Index, NodeId, Term};
 use super::disk::Stored;
 
-/// Knows the one history that all nodes must tell.
+/// Records the one history on which all nodes must agree.
 #[derive(Default)]
 pub(super) struct Judge {
-    /// Who led in each term.
+    /// The leader of each term.
     leaders: BTreeMap<Term, NodeId>,
     /// Term and payload of all that any node ever reported as committed.
     pub committed: Vec<(Term, u64)>,
-    /// What was committed anywhere when a read was asked for, by node and id.
+    /// The highest commit index of any node when a read was requested, by node and read id.
     reads: BTreeMap<(NodeId, u64), Index>,
     pub reads_answered: u64,
 }
@@ -73,7 +73,7 @@ impl Judge {
         self.reads.insert((id, read), self.committed.len() as Index);
     }
 
-    /// Linearizable reads: what was committed anywhere when the read came is in its answer.
+    /// Linearizable reads: the answer includes every entry that was committed when the read arrived.
     pub fn read_ready(&mut self, id: NodeId, up_to: u64, index: Index, commit: Index) {
         assert!(index <= commit, "read {up_to} on {id} waits for {index}, committed are {commit}");
         for (read, known) in self.take_reads(id, up_to) {

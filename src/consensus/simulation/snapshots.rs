@@ -1,11 +1,11 @@
-//! Logs that lose their beginning, and the snapshots that stand for it.
+//! Purges simulated logs, and sends and installs their snapshots.
 
 use super::super::*;
 use super::disk::{membership_at, position_of, Stored};
 use super::world::{Event, World, NODES};
 
 impl World {
-    /// Somebody makes a snapshot of some of what it knows to be decided, and drops those entries.
+    /// A node makes a snapshot of some of its committed entries, and purges them.
     pub(super) fn compact(&mut self) {
         let id = 1 + self.random.below(NODES);
         let Some(machine) = self.machines.get_mut(&id) else { return };
@@ -22,7 +22,7 @@ impl World {
         self.input(id, Input::Compacted { through }, Vec::new());
     }
 
-    /// What drivers do: as long as the core says that a peer needs a snapshot.
+    /// Sends snapshots again for as long as the core reports that a peer needs one, as a driver does.
     pub(super) fn repeat_snapshots(&mut self) {
         for id in self.leaders() {
             let Some(raft) = &self.machines[&id].raft else { continue };

@@ -16,7 +16,7 @@ pub(super) struct Machine {
     pub(super) life: u64,
     pub(super) disk: DiskImage,
     pub(super) pending: VecDeque<PendingWrite>,
-    /// The driver's log: what was handed to the disk, durable or not.
+    /// The driver's log: all entries that were handed to the disk, durable or not.
     pub(super) log: Vec<Stored>,
     /// The holes in it.
     pub(super) holes: BTreeSet<Index>,
@@ -24,7 +24,7 @@ pub(super) struct Machine {
     pub(super) disk_free_us: u64,
     pub(super) next_tick_us: u64,
     pub(super) clock: Clock,
-    /// What this node asks voters to promise, when it leads.
+    /// The length of the lease that this node requests when it leads.
     pub(super) lease_us: u64,
 }
 
@@ -262,7 +262,7 @@ impl World {
         self.input(id, Input::Persisted { write }, Vec::new());
     }
 
-    /// Steps one node and carries out what it wants. `payloads` belong to the entries of the input.
+    /// Steps one node and executes its outputs. `payloads` belong to the entries of the input.
     pub(super) fn input(&mut self, id: NodeId, input: Input, payloads: Vec<u64>) {
         let Some(machine) = self.machines.get_mut(&id) else { return };
         let Some(raft) = &mut machine.raft else { return };
@@ -363,7 +363,7 @@ impl World {
         }
     }
 
-    /// What a message promises is on the sender's disk when it leaves.
+    /// Asserts that the vote or the entries that a message acknowledges are on the sender's disk.
     fn verify_promise(&self, from: NodeId, to: NodeId, message: &Message) {
         let machine = &self.machines[&from];
         let (disk, log) = (&machine.disk, &machine.log);
@@ -412,7 +412,7 @@ impl World {
     fn client(&mut self) {
         for id in self.leaders() {
             self.read_by_lease(id);
-            // Whoever has missed nothing but heartbeats may be elected: the case that leases are about.
+            // Leases matter when a node that has missed only heartbeats is elected, so some runs write little.
             let quiet = self.faults.leases && self.seed % 4 < 2 && self.random.below(12) > 0;
             let count = if quiet { 0 } else { self.random.below(4) };
             let bytes: Vec<u32> = (0..count).map(|_| 1 + self.random.below(30) as u32).collect();
@@ -462,7 +462,7 @@ impl World {
         self.input(id, Input::ProposeMembership { membership, bytes: 8 }, vec![payload]);
     }
 
-    /// The core's picture of the log is the log.
+    /// Asserts that the core's view of the log equals the log.
     fn verify_driver_log(&self, id: NodeId) {
         let machine = &self.machines[&id];
         let Some(raft) = &machine.raft else { return };

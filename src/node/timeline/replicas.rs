@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 /// The payload bytes that a replica is given at once, unless a single entry is longer.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// What the thread of a replica asks the raft thread.
+/// A request from a replica's thread to the raft thread.
 #[derive(Debug)]
 pub enum Request {
     /// Begin a stream, if possible after this offset of this replication id.
