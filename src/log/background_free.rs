@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::long_reads::LONG_PAYLOAD_BYTES;
+use super::limits::LONG_PAYLOAD_BYTES;
 
 struct LongPayload(Bytes);
 

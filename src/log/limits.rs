@@ -14,3 +14,5 @@ pub const LOG_SEGMENTS_AHEAD: u32 = 2;
 pub const LOG_FREE_SEGMENTS: usize = 2;
 /// Recent entries of the log kept in memory after they are on the disk, in bytes; a node has `raft.log-max-cache-size`.
 pub const LOG_CACHE_BYTES: u64 = 16 << 20;
+/// Payloads of at least this length are read and freed in the background. A shorter one takes a millisecond or two.
+pub const LONG_PAYLOAD_BYTES: u32 = 4 << 20;

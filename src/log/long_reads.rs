@@ -9,8 +9,6 @@ use super::read_files::{ReadFiles, ReadOutcome};
 use super::writing::active::SegmentView;
 use super::SharedNotify;
 
-/// Payloads of at least this length are long. Reading a shorter one takes a millisecond or two.
-pub const LONG_PAYLOAD_BYTES: u32 = 4 << 20;
 /// Entries that are read, or were read and wait to be taken.
 const READS_AT_ONCE: usize = 2;
 /// A result that is not taken within this time gives its slot to another entry.
