@@ -89,7 +89,7 @@ impl Leader {
                 current_us: peer.current_us,
                 learner: !core.membership().is_voter(*id),
                 needs_snapshot: peer.awaits_snapshot(),
-                reachable: !peer.paused,
+                reachable: !peer.paused && !core.unreachable.contains(id),
                 rtt_us: peer.rtt_us,
             };
             (*id, progress)

@@ -23,6 +23,18 @@ fn a_term_begins_with_a_no_op_sent_to_all() {
     assert!(!bench.raft.own_term_committed());
 }
 
+/// The links report a dead peer once, which may be before the election.
+#[test]
+fn a_new_leader_remembers_which_peers_are_unreachable() {
+    let mut bench = Bench::new(1, members(&[1, 2, 3], &[4]), 1, &[1]);
+    bench.give(Input::PeerUnreachable { peer: 4 });
+    bench.elect();
+    let reachable = |bench: &Bench| bench.raft.progress().map(|(_, peer)| peer.reachable).collect::<Vec<_>>();
+    assert_eq!(reachable(&bench), [true, true, false]);
+    bench.give(Input::PeerReachable { peer: 4 });
+    assert_eq!(reachable(&bench), [true; 3]);
+}
+
 #[test]
 fn entries_go_to_the_disk_and_to_the_peers_at_once() {
     let mut bench = Bench::leader(&[1, 2, 3], &[]);
