@@ -136,6 +136,10 @@ fn a_leader_shows_what_a_plain_server_shows() {
         let line = lines.find(|line| line.contains("127.0.0.1:")).expect("it waits for one");
         assert!(line.ends_with(expected), "{line} is not {expected}");
     }
+    client.run("info replication");
+    let mut lines = std::iter::repeat_with(|| monitor.receive().expect("a line").text());
+    let line = lines.find(|line| line.to_ascii_lowercase().ends_with(r#"] "info" "replication""#));
+    assert!(line.is_some_and(|line| line.contains("info")), "the name is not spelt as it was sent");
     assert_eq!(client.run("WAITAOF 1 1 0").array(), [Value::Integer(1), Value::Integer(1)]);
     assert!(matches!(client.run("EVAL return(redis.call('WAIT',0,0)) 0"), Value::Integer(_)));
 }

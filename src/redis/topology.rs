@@ -9,7 +9,7 @@ use crate::node::status::{GateStats, State, Status};
 use crate::server::views::{Answer, Reply, NOT_SUPPORTED, NO_CLUSTER, NO_LEADER};
 use crate::server::{cluster_views, replication_views, scripts};
 use redis_module::raw;
-use std::ffi::{c_int, CStr};
+use std::ffi::{c_int, CString};
 
 pub unsafe extern "C" fn topology_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     run(ctx, ffi::arguments(argv, argc), Patience::Fresh)
@@ -31,12 +31,12 @@ pub fn run(ctx: Context, words: &[Text], patience: Patience) -> c_int {
     let name = ffi::bytes(*name).to_ascii_lowercase();
     if name == b"info" {
         let cluster_enabled = module_settings::current().info_cluster_enabled;
-        return replace_reply(ctx, c"INFO", arguments, |own| {
+        return replace_reply(ctx, &words[1..], |own| {
             Some(Reply::Verbatim(replication_views::info(&own.text(), &status, cluster_enabled)))
         });
     }
     if name == b"role" {
-        return replace_reply(ctx, c"ROLE", arguments, |_| replication_views::role(&status));
+        return replace_reply(ctx, &words[1..], |_| replication_views::role(&status));
     }
     if let Some(refusal) = acl::refusal(ctx, &words[1..]) {
         return ffi::reply_error(ctx, &refusal);
@@ -65,12 +65,13 @@ pub fn run(ctx: Context, words: &[Text], patience: Patience) -> c_int {
 /// `replace` returns `None`.
 fn replace_reply(
     ctx: Context,
-    name: &CStr,
-    arguments: &[Text],
+    command: &[Text],
     replace: impl FnOnce(&ffi::CallReply) -> Option<Reply>,
 ) -> c_int {
     let format = if acl::user_name(ctx).is_some() { c"ECv" } else { c"Ev" };
-    match ffi::call_vector(ctx, name, format, arguments) {
+    // `MONITOR` shows the name as it is called here, so it keeps the client's spelling.
+    let name = CString::new(ffi::bytes(command[0])).expect("the name is INFO or ROLE");
+    match ffi::call_vector(ctx, &name, format, &command[1..]) {
         None => ffi::reply_error(ctx, &format!("ERR {}", std::io::Error::last_os_error())),
         Some(own) if own.is_error() => own.forward(ctx),
         Some(own) => replace(&own).map_or_else(|| own.forward(ctx), |reply| send(ctx, &reply)),
@@ -176,7 +177,10 @@ pub fn denial(command: &[&[u8]]) -> &'static str {
         }
         b"script" if is_second(b"debug") => scripts::NO_DEBUGGER,
         b"script" | b"eval" | b"eval_ro" | b"function" => scripts::HIDES_WRITES,
-        b"client" => "ERR not supported: CLIENT PAUSE would stop the log on this node, and CLIENT TRACKING works with BCAST only",
+        b"client" if is_second(b"pause") => "ERR not supported: CLIENT PAUSE would stop the log on this node",
+        b"client" if is_second(b"tracking") => {
+            "ERR not supported: on Redis 7.0 CLIENT TRACKING works with BCAST only"
+        }
         _ => NOT_SUPPORTED,
     }
 }
