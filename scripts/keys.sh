@@ -4,11 +4,15 @@
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
+if ! command -v micromamba >/dev/null; then
+    echo "micromamba is missing: without the servers of conda-forge the table would lose their commands" >&2
+    exit 1
+fi
 scripts/servers.sh
 table=raftlog-tool/src/keys.txt
 grep '^#' "$table" >"$table.new"
 mv "$table.new" "$table"
 for server in "$(command -v redis-server)" "$PWD"/target/servers/*/redis-server; do
-    UPDATE=1 REDIS_SERVER="$server" cargo test --quiet --test server_effects the_tool_knows
+    UPDATE=1 REDIS_SERVER="$server" cargo test --quiet --workspace --test server_effects the_tool_knows
 done
 git diff --stat -- "$table"

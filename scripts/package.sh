@@ -23,7 +23,7 @@ tool=target/release/raftlog-tool generated=target/release/generated
 rm -rf "$out" "$generated"
 mkdir -p "$out" "$generated"
 "$tool" man >"$generated/raftlog-tool.1"
-for command in $("$tool" -h | sed -n '/^Commands:/,/^$/s/^  \([a-z]\+\) .*/\1/p' | grep -vx help); do
+for command in $("$tool" -h | sed -n '/^Commands:/,/^$/s/^  \([a-z-]\+\) .*/\1/p' | grep -vx help); do
     "$tool" man "$command" >"$generated/raftlog-tool-$command.1"
 done
 gzip -9 --no-name "$generated"/*.1

@@ -327,8 +327,9 @@ fn two_nodes_speak_the_highest_version() {
 /// The dialler's highest version travels in a `PING`, which nodes of version 1 answer like any other.
 #[test]
 fn the_lower_version_of_both_sides_is_spoken() {
+    let own = &format!("+PONG {PROTOCOL_VERSION}\r\n")[..];
     for (said, answered, spoken) in
-        [("", "+PONG\r\n", 1), ("1", "+PONG 2\r\n", 1), ("2", "+PONG 2\r\n", 2), ("9", "+PONG 2\r\n", 2)]
+        [("", "+PONG\r\n", 1), ("1", own, 1), ("2", own, 2), ("99", own, PROTOCOL_VERSION)]
     {
         let mut node = Node::new(2);
         let mut raw = Raw::connect(node.address());
@@ -348,7 +349,9 @@ fn the_lower_version_of_both_sides_is_spoken() {
 
 #[test]
 fn a_node_of_a_former_release_is_spoken_to_in_its_version() {
-    for (pong, spoken) in [("+PONG\r\n", 1), ("+PONG 1\r\n", 1), ("+PONG 2\r\n", 2), ("+PONG 9\r\n", 2)] {
+    for (pong, spoken) in
+        [("+PONG\r\n", 1), ("+PONG 1\r\n", 1), ("+PONG 2\r\n", 2), ("+PONG 99\r\n", PROTOCOL_VERSION)]
+    {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut node = Node::new(1);
         node.dial(2, listener.local_addr().unwrap());
