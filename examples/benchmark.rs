@@ -1,5 +1,5 @@
 //! Compares the module with plain servers in one run on one machine: `redis-benchmark`, 16-byte values, medians of
-//! three.
+//! five.
 //!
 //! Run by `scripts/benchmark.sh`. Prints two tables in Markdown. Beside the throughput of each row stand the CPU time of
 //! all server processes per operation and the memory per node; the second table has that time for each thread. Where each
@@ -19,14 +19,17 @@ struct Shape {
 }
 
 const SHAPES: [Shape; 4] = [
-    Shape { clients: 1, pipeline: 1, operations: 20_000 },
-    Shape { clients: 50, pipeline: 1, operations: 200_000 },
-    Shape { clients: 200, pipeline: 1, operations: 200_000 },
-    Shape { clients: 50, pipeline: 16, operations: 1_000_000 },
+    Shape { clients: 1, pipeline: 1, operations: 4_000 },
+    Shape { clients: 50, pipeline: 1, operations: 60_000 },
+    Shape { clients: 200, pipeline: 1, operations: 60_000 },
+    Shape { clients: 50, pipeline: 16, operations: 500_000 },
 ];
 const COMMANDS: [&str; 2] = ["set", "get"];
 const KEYS: &str = "100000";
 const VALUE_BYTES: &str = "16";
+/// The positions of the two references in [`systems`].
+const PLAIN: usize = 0;
+const WITH_REPLICAS: usize = 2;
 
 /// What is measured.
 enum System {
@@ -103,7 +106,10 @@ fn with_replicas() -> Vec<Server> {
 }
 
 fn systems() -> Vec<(&'static str, System)> {
-    let forwarding = Options { module_arguments: vec!["follower-proxy=yes".into()], ..Options::default() };
+    let with = |setting: &str| {
+        let options = Options { module_arguments: vec![setting.into()], ..Options::default() };
+        Box::new(Cluster::start_with(&options))
+    };
     vec![
         ("plain server, no persistence", System::Plain(vec![plain("")])),
         (
@@ -112,7 +118,8 @@ fn systems() -> Vec<(&'static str, System)> {
         ),
         ("plain master, two async replicas", System::Plain(with_replicas())),
         ("ours, three nodes, fsync", System::Ours(Box::new(Cluster::start(3)))),
-        ("ours, through a follower", System::Forwarding(Box::new(Cluster::start_with(&forwarding)))),
+        ("ours, `log-fsync no`", System::Ours(with("log-fsync=no"))),
+        ("ours, through a follower", System::Forwarding(with("follower-proxy=yes"))),
     ]
 }
 
@@ -166,16 +173,32 @@ fn measure(system: &mut System, command: &str, shape: Shape, operations: u64) ->
     }
 }
 
-/// The run with the median throughput.
-fn median(mut samples: Vec<Sample>) -> Sample {
-    samples.sort_by(|first, second| first.per_second.total_cmp(&second.per_second));
-    samples.swap_remove(samples.len() / 2)
+/// The median of each figure by itself: a run of median throughput can still be an outlier in its CPU time.
+fn median(samples: Vec<Sample>) -> Sample {
+    let of = |figure: &dyn Fn(&Sample) -> f64| {
+        let mut values: Vec<f64> = samples.iter().map(figure).collect();
+        values.sort_by(f64::total_cmp);
+        values[values.len() / 2]
+    };
+    let of_thread = |thread| of(&|sample| sample.threads.get(thread).copied().unwrap_or(0.0));
+    Sample {
+        threads: samples[0].threads.keys().map(|thread| (thread.clone(), of_thread(thread))).collect(),
+        per_second: of(&|sample| sample.per_second),
+        p50_ms: of(&|sample| sample.p50_ms),
+        p99_ms: of(&|sample| sample.p99_ms),
+        cpu_us: of(&|sample| sample.cpu_us),
+        resident_mb: of(&|sample| sample.resident_mb),
+    }
 }
 
 fn main() {
     let quick = std::env::var("QUICK").is_ok_and(|value| value == "1");
-    let (rounds, divisor) = if quick { (1, 10) } else { (3, 1) };
+    let (rounds, divisor) = if quick { (1, 10) } else { (5, 1) };
     let mut systems = systems();
+    // No round should pay for creating the keys.
+    for (_, system) in &mut systems {
+        measure(system, "set", SHAPES[3], SHAPES[3].operations / divisor);
+    }
     let mut by_thread = Vec::new();
     println!(
         "| | clients | k/s | p50 ms | p99 ms | CPU us/op, all servers | MB per node | ratio to the reference |\n\
@@ -191,7 +214,7 @@ fn main() {
             }
             let medians: Vec<Sample> = samples.into_iter().map(median).collect();
             // Writes are compared with the master and its two replicas, reads with the plain server.
-            let reference = medians[if command == "set" { 2 } else { 0 }].per_second;
+            let reference = medians[if command == "set" { WITH_REPLICAS } else { PLAIN }].per_second;
             for ((name, _), sample) in systems.iter().zip(&medians) {
                 print_row(command, name, shape, sample, reference);
             }
@@ -200,13 +223,13 @@ fn main() {
     }
     println!(
         "\nReference: SET, the plain master with two replicas; GET, the plain server. Medians of {rounds}.\n\n\
-         | | clients | server | main thread, us/op | of a plain server's | its other threads, us/op |\n\
-         |---|---|---|---|---|---|"
+         | | clients | server | main thread, us/op | of a plain server's | of the master's | its other threads, us/op |\n\
+         |---|---|---|---|---|---|---|"
     );
     by_thread.iter().for_each(|row| println!("{row}"));
 }
 
-/// What each thread of each node takes for an operation, and how much of that the main thread of a plain server takes.
+/// The CPU time per operation of each thread of each node, and each main thread's ratio to the two references.
 fn thread_rows(
     command: &str,
     shape: Shape,
@@ -215,7 +238,7 @@ fn thread_rows(
 ) -> Vec<String> {
     let main =
         |sample: &Sample, server| sample.threads.get(&(server, "main".to_owned())).copied().unwrap_or(0.0);
-    let plain = main(&medians[0], 0);
+    let (plain, master) = (main(&medians[PLAIN], 0), main(&medians[WITH_REPLICAS], 0));
     let mut rows = Vec::new();
     for ((name, system), sample) in systems.iter_mut().zip(medians) {
         let asked = system.asked();
@@ -226,13 +249,14 @@ fn thread_rows(
                 .map(|((_, thread), us)| format!("{thread} {us:.1}"))
                 .collect();
             rows.push(format!(
-                "| {}, {name} | {}{} | {} | {:.2} | {:.2} | {} |",
+                "| {}, {name} | {}{} | {} | {:.2} | {:.2} | {:.2} | {} |",
                 command.to_uppercase(),
                 shape.clients,
                 pipeline(shape),
                 if server == asked { "asked" } else { "other" },
                 main(sample, server),
                 main(sample, server) / plain,
+                main(sample, server) / master,
                 others.join(", "),
             ));
         }

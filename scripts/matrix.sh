@@ -16,13 +16,6 @@ for test in $tests; do selection+=(--test "$test"); done
 mkdir -p target/matrix
 cargo test --workspace --no-run "${selection[@]}"
 
-server_of() {
-    case "$1" in
-    installed) command -v redis-server ;;
-    *) echo "$PWD/target/servers/$1/redis-server" ;;
-    esac
-}
-
 failed=0
 for name in "${names[@]}"; do
     server="$(server_of "$name")"

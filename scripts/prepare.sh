@@ -60,6 +60,14 @@ find_cargo() {
     fi
 }
 
+# server_of NAME: the program of a server of scripts/servers.sh, or of the "installed" one.
+server_of() {
+    case "$1" in
+    installed) command -v redis-server ;;
+    *) echo "$PWD/target/servers/$1/redis-server" ;;
+    esac
+}
+
 check_redis_version() {
     local version
     version="$("${REDIS_SERVER:-redis-server}" --version | sed -n 's/.* v=\([0-9.]*\).*/\1/p')"
