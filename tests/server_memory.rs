@@ -43,7 +43,7 @@ fn a_node_that_was_killed_comes_back_as_another_one() {
     let leader = cluster.leader();
     let load = Load::start(&cluster.ports(), 3);
     load.wait_for_more(300);
-    wait_for("a snapshot", seconds(60), || {
+    load.wait_until("a snapshot", || {
         cluster.try_info(leader).is_ok_and(|info| info["raft_snapshots_created"] != "0")
     });
     let (leader, follower) = (cluster.leader(), cluster.follower());

@@ -136,7 +136,7 @@ fn leaders_and_followers_compact_while_clients_write() {
     let load = Load::start(&cluster.ports(), 4);
     for count in 1..=3 {
         for node in 0..3 {
-            wait_for("the next snapshot", PATIENCE, || {
+            load.wait_until("the next snapshot", || {
                 let made = |info: &cluster::Info| info["raft_snapshots_created"].parse().unwrap_or(0);
                 cluster.try_info(node).is_ok_and(|info| made(&info) >= count)
             });
@@ -181,7 +181,7 @@ fn a_follower_that_was_away_comes_back_by_a_snapshot_and_then_entries() {
     cluster.kill(follower);
     let load = Load::start(&cluster.ports(), 4);
     let created = cluster.number(leader, "raft_snapshots_created");
-    wait_for("several compactions", PATIENCE, || {
+    load.wait_until("several compactions", || {
         cluster.number(leader, "raft_snapshots_created") >= created + 4
     });
     cluster.restart(follower);
@@ -302,7 +302,7 @@ fn kill_9_at_any_moment_of_a_compaction_or_an_installation_loses_nothing() {
     for round in 0..cluster::fault_rounds() as u64 {
         let node = if round % 3 == 2 { cluster.leader() } else { cluster.follower() };
         let created = cluster.number(node, "raft_snapshots_created");
-        wait_for("the next compaction", PATIENCE, || {
+        load.wait_until("the next compaction", || {
             cluster.try_info(node).is_ok_and(|info| {
                 info["raft_snapshot_in_progress"] == "yes"
                     || info["raft_snapshots_created"].parse::<i64>().is_ok_and(|count| count > created)

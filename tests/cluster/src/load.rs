@@ -82,6 +82,22 @@ impl Load {
         wait_for("the load to go on", PATIENCE, || self.answered() >= goal);
     }
 
+    /// Waits for a condition that the load brings about, such as a snapshot. A slow machine first gets the time for
+    /// 20,000 more answers.
+    ///
+    /// # Panics
+    /// When the condition does not hold soon after them.
+    pub fn wait_until(&self, what: &str, mut condition: impl FnMut() -> bool) {
+        let goal = self.answered() + 20_000;
+        while self.answered() < goal {
+            if condition() {
+                return;
+            }
+            self.wait_for_more(1);
+        }
+        wait_for(what, PATIENCE, condition);
+    }
+
     /// Ends the workers and collects what they know.
     ///
     /// # Panics
