@@ -16,7 +16,9 @@ fn a_newer_server_leads_only_where_no_older_one_can() {
     let _serial = serial(seconds(240));
     let Some(new) = fetched_server("redis-8.8") else { return };
     let mut cluster = Cluster::start(3);
-    let is_old = cluster.connect(0).run("INFO server").text().contains("redis_version:7.");
+    let info = cluster.connect(0).run("INFO server").text();
+    // Valkey calls itself Redis 7.2 as well.
+    let is_old = info.contains("redis_version:7.") && !info.contains("valkey_version:");
     if !is_old {
         println!("not tested: the server of this run is not older than 8.0");
         return;
