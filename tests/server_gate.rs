@@ -226,7 +226,7 @@ fn others_are_told_at_once_that_a_script_is_slow() {
     let leader = cluster.leader();
     let (mut slow, mut other) = (cluster.connect(leader), cluster.connect(leader));
     assert!(slow.run("CONFIG SET busy-reply-threshold 10").is_ok());
-    let script = slow_script(1, "return 7");
+    let script = slow_script(seconds(1), "return 7");
     for command in [vec!["EVAL", &script, "0"], vec!["RAFT.DEBUG", "EXEC", "EVAL_RO", &script, "0"]] {
         // What comes in the same turn as the script, and before it, is answered behind it.
         wait_for("a command that comes while the script runs", seconds(40), || {

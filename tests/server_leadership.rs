@@ -578,7 +578,7 @@ fn a_leader_whose_main_thread_hangs_is_succeeded() {
         let mut busy = cluster.connect(leader);
         // The server does not answer others that it is busy.
         assert!(busy.run("CONFIG SET busy-reply-threshold 60000").is_ok());
-        let loops = slow_script(8, "return redis.call('SET', 'busy', 'x')");
+        let loops = slow_script(seconds(8), "return redis.call('SET', 'busy', 'x')");
         let command = if script { ["EVAL", &loops, "0"] } else { ["DEBUG", "SLEEP", "8"] };
         let asked = Instant::now();
         busy.send(&command).expect("the socket takes it");

@@ -197,7 +197,7 @@ fn a_slow_script_lets_no_reply_out_early() {
     let mut cluster = patient_cluster();
     let (ids, leader) = (cluster.ids(), cluster.leader());
     assert!(cluster.client().run("CONFIG SET busy-reply-threshold 10").is_ok());
-    let script = slow_script(1, "return 7");
+    let script = slow_script(seconds(1), "return 7");
     for (name, in_transaction) in [("EVAL", false), ("EVAL", true), ("EVAL_RO", false), ("EVAL_RO", true)] {
         let (mut writer, mut slow) = (cluster.connect(leader), cluster.connect(leader));
         assert_eq!(writer.run("PING").text(), "PONG");

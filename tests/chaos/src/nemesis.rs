@@ -22,10 +22,6 @@ const REPLY: Duration = Duration::from_secs(10);
 const TORN_ONE_OF: u64 = 40;
 /// With fewer nodes none is taken out.
 const SMALLEST_CLUSTER: usize = 2;
-/// Not by `os.clock`, which 7.0 does not have; the bound is for a server whose time stands still in a script.
-const SCRIPT: &str = "local function now() local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 end \
-                      local stop = now() + ARGV[1] \
-                      for i = 1, 1000000000 do if i % 10000 == 0 and now() >= stop then break end end return 1";
 
 /// Pairs of ids: what the first says to the second.
 type Pairs = Vec<(u64, u64)>;
@@ -256,8 +252,9 @@ impl<'a> Nemesis<'a> {
                 Some(Undo::Nothing)
             }
             Fault::Script(script_ms) => {
-                let (leader, script_ms) = (self.leader(), script_ms.to_string());
-                self.errand(leader, &["EVAL", SCRIPT, "0", &script_ms], "1", "scripts to their end");
+                let (leader, script) =
+                    (self.leader(), cluster::slow_script(cluster::millis(script_ms), "return 1"));
+                self.errand(leader, &["EVAL", &script, "0"], "1", "scripts to their end");
                 Some(Undo::Nothing)
             }
             Fault::Join => {

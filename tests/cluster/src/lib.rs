@@ -76,7 +76,8 @@ pub fn holds_within(timeout: Duration, mut condition: impl FnMut() -> bool) -> b
 
 /// A script that keeps its server busy for so long, and then does this. Since Redis 7.2 the server's time stands still meanwhile, so
 /// that it goes by what the processor has spent; 7.0 does not tell that.
-pub fn slow_script(seconds: u32, then: &str) -> String {
+pub fn slow_script(time: Duration, then: &str) -> String {
+    let seconds = time.as_secs_f64();
     format!(
         "local found, clock = pcall(function() return os.clock end) \
          if not found then clock = function() local t = redis.call('TIME') return t[1] + t[2] / 1000000 end end \
