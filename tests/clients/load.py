@@ -53,6 +53,9 @@ class Row:
         for number, (scenario, succeeded) in self.operations.items():
             self.outcomes[scenario].lost += succeeded and effects[number] == 0
             self.outcomes[scenario].doubled += effects[number] > 1
+        # The producer of a queue goes on without errors when its worker has stopped.
+        if (last := max(self.accepted(), default=None)) and effects[last] == 0:
+            self.outcomes[self.operations[last][0]].stuck = True
 
 
 class Load:
@@ -92,7 +95,13 @@ class Load:
         with self.lock:
             self.scenario = scenario
             accepted = {row: row.accepted() for row in self.rows.values()}
-        holds_within(self.patience_s, lambda: all(accepted[row] <= row.effects(leader).keys() for row in accepted))
+
+        def missing():
+            return sum(len(numbers - row.effects(leader).keys()) for row, numbers in accepted.items())
+
+        # A worker that is merely slow has lost nothing, so the wait goes on while it makes progress.
+        while (before := missing()) and holds_within(self.patience_s, lambda: missing() < before):
+            pass
 
     def count_effects(self, leader):
         self.begin(None, leader)

@@ -13,7 +13,8 @@ async function serve(kind) {
   const [http, subscriber] = [createServer(), connect(kind)];
   const server = new Server(http, { adapter: createAdapter(connect(kind), subscriber) });
   // A subscriber sends nothing by itself, and would not notice a node that falls silent.
-  setInterval(() => subscriber.subscribe('alive').catch(console.error), timeout / 2);
+  // Before it is ready, a SUBSCRIBE would make ioredis refuse its own INFO.
+  setInterval(() => subscriber.status === 'ready' && subscriber.subscribe('alive').catch(console.error), timeout / 2);
   await events.once(http.listen(0, '127.0.0.1'), 'listening');
   return server;
 }
