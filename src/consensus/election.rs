@@ -128,11 +128,9 @@ impl Raft {
         let live_leader = self.has_live_leader(from);
         let core = &mut self.core;
         let free = asked > core.term || (asked == core.term && core.vote.is_none_or(|given| given == from));
-        let granted = free
-            && !live_leader
-            && !core.promise.binds(from, core.now_us)
-            && core.may_vote()
-            && core.is_up_to_date(last);
+        let is_willing = free && !live_leader && !core.promise.binds(from, core.now_us) && core.may_vote();
+        let granted = is_willing && core.is_up_to_date(last);
+        core.blocks_election |= is_willing && !granted && core.membership().is_learner(core.id());
         let term = if granted { asked } else { core.term };
         outputs
             .push(Output::Send { to: from, message: Message { term, body: Body::PreVoteReply { granted } } });

@@ -140,6 +140,7 @@ impl Raft {
         );
         let follows = known == Some(from);
         self.core.hurry = None;
+        self.core.blocks_election = false;
         if !follows {
             self.become_follower(self.core.term, Some(from), outputs);
         }

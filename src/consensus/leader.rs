@@ -186,6 +186,7 @@ impl Raft {
     pub(super) fn become_leader(&mut self, outputs: &mut Vec<Output>) {
         let core = &mut self.core;
         core.hurry = None;
+        core.blocks_election = false;
         let mut leader = Leader::new(core);
         let no_op = EntryMeta { term: core.term, kind: EntryKind::NoOp, bytes: 0 };
         core.replace_tail(leader.no_op, vec![no_op], Source::NoOp, outputs);
@@ -255,8 +256,8 @@ impl Raft {
         leader.advance_transfer(core, outputs);
     }
 
-    /// Steps down once our own removal is committed, after telling all peers and asking the most advanced voter to take
-    /// over.
+    /// Steps down once a membership in which this node has no vote is committed, after telling all peers and asking the
+    /// most advanced voter to take over.
     fn resign(&mut self, outputs: &mut Vec<Output>) {
         let Raft { core, state: State::Leader(leader), .. } = self else { return };
         leader.heartbeat_all(core, outputs);

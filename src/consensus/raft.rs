@@ -50,6 +50,8 @@ pub(super) struct Core {
     pub random: Random,
     /// Peers whose process is said to be gone, and that were not heard since.
     pub unreachable: BTreeSet<NodeId>,
+    /// This learner has refused a pre-vote only because its own log is newer, and has known no leader since.
+    pub blocks_election: bool,
     /// Must not stand for election: see [`Input::Abstain`].
     abstains: bool,
     /// Set while the leader is gone or has been silent for an election timeout. Counts the quick attempts to replace
@@ -89,10 +91,15 @@ impl Core {
     /// Whether this node may stand for election. It must not abstain, and must be a voter or a node whose removal is
     /// not known to be committed. The latter may hold the longest log, so that no other node can win (dissertation
     /// 4.2.2).
+    ///
+    /// The same holds for a learner whose promotion is in the log of a candidate, but was replaced in its own by an entry
+    /// of a later term. That candidate may need its vote and never gets it. Like a removed node, the learner does not
+    /// count itself, and resigns once its first entry is committed.
     pub fn may_stand(&self) -> bool {
         let undecided = self.log.membership_index() > self.commit;
         let voted_before = || self.log.previous_membership().is_some_and(|former| former.is_voter(self.id()));
-        !self.abstains && self.may_vote() && (self.is_voter() || (undecided && voted_before()))
+        let is_needed = undecided && voted_before() || self.blocks_election;
+        !self.abstains && self.may_vote() && (self.is_voter() || is_needed)
     }
 
     /// Whether the log holds everything that this node has acknowledged, as far as it knows.
@@ -294,6 +301,7 @@ impl Raft {
             trust: distrusted.map_or(Trust::Full, |nonce| Trust::Lost { nonce }),
             random,
             unreachable: BTreeSet::new(),
+            blocks_election: false,
             abstains: false,
             hurry: None,
         };

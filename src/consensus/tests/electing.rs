@@ -396,3 +396,20 @@ fn who_stands_and_must_abstain_gives_it_up() {
     bench.hear(3, term + 1, Body::VoteReply { granted: true });
     assert_eq!((bench.raft.role(), bench.raft.vote()), (Role::Follower, Some(2)), "its vote stays given");
 }
+
+/// Node 3 has the promotion of node 4 in its log, and needs its vote while node 1 is down. Node 4 has an entry of a later
+/// term in that place, so it is a learner with the newest log.
+#[test]
+fn a_learner_that_blocks_an_election_stands_and_then_resigns() {
+    let mut bench = Bench::new(4, members(&[1, 2, 3], &[4]), 2, &[1, 2]);
+    bench.hear(3, 3, Body::PreVote { last: at(2, 2) });
+    assert_eq!(bench.raft.next_deadline_us(), u64::MAX, "it grants this one, and stays out");
+    bench.hear(3, 3, Body::PreVote { last: at(5, 1) });
+    assert!(bench.raft.next_deadline_us() < u64::MAX, "no node can win");
+    bench.elect();
+    assert_eq!(committed(&bench.acknowledge(2, 3, 0)), None, "its own log does not count");
+    let outputs = bench.acknowledge(3, 3, 0);
+    assert_eq!((committed(&outputs), bench.raft.role()), (Some(3), Role::Follower));
+    assert!([2, 3].iter().flat_map(|id| sent(&outputs, *id)).any(|message| message.body == Body::TimeoutNow));
+    assert_eq!(bench.raft.next_deadline_us(), u64::MAX, "it is a learner again");
+}
