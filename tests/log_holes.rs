@@ -583,6 +583,20 @@ fn a_last_block_that_cannot_be_read_is_holes() {
     ends_whole(harness, directory.path(), &all);
 }
 
+/// Without the index file such a block looks like the clean end of a shorter log.
+#[test]
+fn a_last_block_that_cannot_be_read_is_refused_if_the_index_is_lost_too() {
+    let directory = fast_directory();
+    let mut harness = Harness::create_long(directory.path());
+    (0..50).for_each(|_| harness.append(1, 1, 60).expect("append"));
+    drop(harness);
+    let path = directory.path().join("0000000001.log");
+    let disk = Arc::new(BadBlockDisk { path, block: Arc::new(AtomicU64::new(8192)) });
+    std::fs::remove_file(directory.path().join("0000000001.idx")).expect("removed");
+    let error = Harness::open_on(disk, directory.path()).err().expect("eight entries are gone").to_string();
+    assert!(error.contains("0000000001.log") && error.contains("cannot be read"), "{error}");
+}
+
 /// Files of which there are copies, or that are made of others.
 #[test]
 fn a_block_of_meta_or_of_an_index_that_cannot_be_read_is_made_good() {

@@ -132,6 +132,7 @@ impl Walk<'_> {
         }
         let covered_end = self.durable_offset(window, behind);
         if offset >= covered_end {
+            self.check_end(window, offset)?;
             end.torn = self.torn(offset, behind, (expected, found));
             return Ok(false);
         }
@@ -286,6 +287,20 @@ impl Walk<'_> {
         let floor = if floor.floor_sequence == sequence { floor.floor_offset } else { 0 };
         let indexed = index_file::entries(self.index, self.header.salt).map(|entry| entry.end()).max();
         floor.max(indexed.unwrap_or(0)).max(behind.durable_offset)
+    }
+
+    /// Fails if the records end at an unreadable block and the index file is damaged too. Only that file could tell
+    /// whether the block held acknowledged entries, and no crash damages its header.
+    fn check_end(&self, window: &Window, offset: u64) -> Result<(), LogError> {
+        let has_index =
+            index_file::decode_header(self.index) == Some((self.header.salt, self.segment.sequence));
+        if has_index || !window.is_unreadable(offset, HEADER_BYTES as u64) {
+            return Ok(());
+        }
+        let expected = "a record, or the end of the log".to_string();
+        let found =
+            "a block that cannot be read, and no intact index file that tells what it held".to_string();
+        Err(LogError::corrupt(&self.segment.path, offset, None, expected, found))
     }
 
     /// The torn tail after the last record. Stale bytes of a recycled file do not count.
