@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster::history::Recorder;
 use cluster::strict::{verify, without_errors, Manner, Strict};
 use cluster::{can_mount, encode, fault_rounds, millis, seconds, serial, slow_script, wait_for};
-use cluster::{Cluster, Connection, Filler, Hung, Options, Value};
+use cluster::{Cluster, Filler, Hung, Options, Value};
 
 const ALL: [Manner; 5] = [Manner::Plain, Manner::Plain, Manner::Cluster, Manner::Pipelined, Manner::Blocking];
 
