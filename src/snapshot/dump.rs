@@ -19,6 +19,8 @@ pub(super) struct DumpCheck {
     head: Vec<u8>,
     /// The last bytes so far, which may be the checksum.
     held_back: Vec<u8>,
+    /// The byte before those.
+    last_covered: u8,
     crc: Digest,
     length: u64,
 }
@@ -26,7 +28,7 @@ pub(super) struct DumpCheck {
 impl DumpCheck {
     pub fn new() -> DumpCheck {
         let crc = Digest::new(CrcAlgorithm::Crc64Redis);
-        DumpCheck { head: Vec::new(), held_back: Vec::new(), crc, length: 0 }
+        DumpCheck { head: Vec::new(), held_back: Vec::new(), last_covered: 0, crc, length: 0 }
     }
 
     pub fn update(&mut self, piece: &[u8]) {
@@ -34,20 +36,19 @@ impl DumpCheck {
         self.head.extend_from_slice(&piece[..missing.min(piece.len())]);
         self.length += piece.len() as u64;
         let (covered, rest) = piece.split_at(piece.len().saturating_sub(TRAILER));
-        if rest.len() == TRAILER {
-            self.crc.update(&self.held_back);
-            self.crc.update(covered);
-            self.held_back.clear();
-            self.held_back.extend_from_slice(rest);
-        } else {
-            self.held_back.extend_from_slice(rest);
-            let known = self.held_back.len().saturating_sub(TRAILER);
-            self.crc.update(&self.held_back[..known]);
-            self.held_back.drain(..known);
+        let mut known = self.held_back.len();
+        self.held_back.extend_from_slice(rest);
+        if rest.len() < TRAILER {
+            known = self.held_back.len().saturating_sub(TRAILER);
         }
+        for bytes in [&self.held_back[..known], covered] {
+            self.crc.update(bytes);
+            self.last_covered = bytes.last().copied().unwrap_or(self.last_covered);
+        }
+        self.held_back.drain(..known);
     }
 
-    /// Ends the check. Fails if the file is not a dump or its checksum is wrong. With `rdbchecksum no` the server
+    /// Ends the check. Fails if the file is not a whole dump or its checksum is wrong. With `rdbchecksum no` the server
     /// writes eight zeros, which are accepted.
     pub fn finish(self, path: &Path) -> Result<(), SnapshotError> {
         let damaged = |offset: u64, expected: String, found: String| {
@@ -58,6 +59,11 @@ impl DumpCheck {
         }
         if self.length < SHORTEST {
             return damaged(self.length, "a whole dump".into(), format!("{} bytes", self.length));
+        }
+        // The checksum alone accepts one in 256 dumps that lack their last byte, and any that is cut off amid zeros.
+        if self.last_covered != END {
+            let offset = self.length - TRAILER as u64 - 1;
+            return damaged(offset, "the end mark ff".into(), format!("{:02x}", self.last_covered));
         }
         let trailer = self.held_back.try_into().expect("as many bytes as are held back of a longer file");
         let (expected, found) = (u64::from_le_bytes(trailer), self.crc.finalize());
@@ -173,6 +179,19 @@ mod tests {
         }
         for end in 0..SAVED.len() {
             assert!(check(&[&SAVED[..end]]).is_err(), "{end} bytes");
+        }
+    }
+
+    #[test]
+    fn no_checksum_hides_that_the_end_is_missing() {
+        for value in 0..=u8::MAX {
+            let mut dump = [&b"REDIS0010\x00\x01k\x0a"[..], &[value], &[0; 9], &[END]].concat();
+            dump.extend(crc_fast::checksum(CrcAlgorithm::Crc64Redis, &dump).to_le_bytes());
+            assert!(check(&[&dump]).is_ok());
+            // The value ff with eight zeros behind it is the end of a dump without a checksum.
+            for end in (0..dump.len()).filter(|end| (value, *end) != (END, 22)) {
+                assert!(check(&[&dump[..end]]).is_err(), "value {value}, {end} bytes");
+            }
         }
     }
 
