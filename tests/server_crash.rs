@@ -91,7 +91,8 @@ fn compile(directory: &Path) -> PathBuf {
 
 /// Three nodes with much data, whose servers test their memory when they crash.
 fn start(home: &Path) -> Cluster {
-    let server_arguments = Some(format!("--loadmodule {}", compile(home).display()));
+    // The server does not stop the thread of its allocator, which crashes if it wakes during the memory test.
+    let server_arguments = Some(format!("--jemalloc-bg-thread no --loadmodule {}", compile(home).display()));
     // The memory test overwrites the thread's own `rseq` area. If the thread is preempted at that moment, the kernel ends
     // the process in the middle of its report, with or without the module.
     let environment = vec![("GLIBC_TUNABLES".to_owned(), "glibc.pthread.rseq=0".to_owned())];

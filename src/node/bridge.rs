@@ -445,6 +445,11 @@ impl Bridge {
         self.status.lock().expect("no holder of this lock can panic").clone()
     }
 
+    /// As [`Self::status`], for a signal handler, whose own thread may hold the lock.
+    pub fn try_status(&self) -> Option<Arc<Status>> {
+        self.status.try_lock().ok().map(|status| status.clone())
+    }
+
     /// This node's id, its cluster's id, and the secret that the members share.
     pub fn identity(&self) -> Option<PeerIdentity> {
         self.identity.lock().expect("no holder of this lock can panic").clone()

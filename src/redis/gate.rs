@@ -182,6 +182,11 @@ impl Gate {
     pub fn stats(&self) -> GateStats {
         self.gate.borrow().stats()
     }
+
+    /// Whether a signal has interrupted a change of the gate, which then cannot be read.
+    pub fn is_changing(&self) -> bool {
+        self.gate.try_borrow().is_err()
+    }
 }
 
 /// Whether a read-only batch may be answered without a read barrier.

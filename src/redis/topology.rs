@@ -192,13 +192,17 @@ pub unsafe extern "C" fn info_command(ctx: Context, _: *mut Text, _: c_int) -> c
 
 /// `INFO raft`, which is also part of the server's crash report.
 pub unsafe extern "C" fn info_section(ctx: *mut redis_module::raw::RedisModuleInfoCtx, crashes: c_int) {
-    if crashes != 0 {
-        crash::stop_node();
+    if crashes == 0 {
+        return info::add_to(ctx, &fields());
     }
-    if crashes != 0 && !main_thread::get().gate.leads() {
+    crash::stop_node();
+    // A signal may have interrupted the main thread anywhere, so the report reads only what is certain to be free.
+    let state = main_thread::get();
+    let Some(status) = state.bridge.try_status().filter(|_| !state.gate.is_changing()) else { return };
+    if !state.gate.leads() {
         log::error!("{CANNOT_EXECUTE}");
     }
-    info::add_to(ctx, &fields());
+    info::add_to(ctx, &info::fields(&state.build, &status, &state.gate.stats()));
 }
 
 /// After an error in the feed the server exits (see `server_settings`) without saying what to do. The module is not told the cause
