@@ -74,13 +74,14 @@ pub fn holds_within(timeout: Duration, mut condition: impl FnMut() -> bool) -> b
     }
 }
 
-/// A script that keeps its server busy for so long, and then does this. Since Redis 7.2 the server's time stands still meanwhile, so
-/// that it goes by what the processor has spent; 7.0 does not tell that.
+/// A script that keeps its server busy for so much processor time, and then runs `then`. The wall clock would not do: it stands still
+/// during a script since Redis 7.2, and faults move it. Scripts have `os.clock` since Redis 7.4.
 pub fn slow_script(time: Duration, then: &str) -> String {
     let seconds = time.as_secs_f64();
     format!(
         "local found, clock = pcall(function() return os.clock end) \
-         if not found then clock = function() local t = redis.call('TIME') return t[1] + t[2] / 1000000 end end \
+         if not found then clock = function() \
+         local system, user = redis.call('INFO', 'cpu'):match('sys:([%d.]+).-user:([%d.]+)') return system + user end end \
          local stop = clock() + {seconds} while clock() < stop do end {then}"
     )
 }
