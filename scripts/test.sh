@@ -79,6 +79,8 @@ totals="$(awk '/^test result:/ { passed += $4; failed += $6; ignored += $8 } END
 read -r passed failed ignored <<<"$totals"
 printf '\n%d tests passed, %d failed, %d ignored\n' "$passed" "$failed" "$ignored"
 if [ -e "$output/failed" ]; then
+    # The logs of servers bury the reasons, so they are repeated at the end.
+    grep -a -A3 "^thread '.*panicked at" "$output/all" | cut -c1-300 || true
     cat "$output/failed"
     exit 1
 fi
