@@ -534,6 +534,74 @@ fn the_setting_on_a_follower_alone_falls_back_to_redirections() {
 }
 
 #[test]
+fn whatever_interrupts_a_run_of_plain_commands_keeps_its_place_and_its_effect() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    let follower = cluster.follower();
+    for node in 0..cluster.size() {
+        assert!(cluster.connect(node).run("ACL SETUSER some on nopass ~a* +@all").is_ok());
+    }
+    let steps = [
+        ("SET a 1", "OK"),
+        ("INCR a", "2"),
+        ("PING", "PONG"),
+        ("INCR a", "3"),
+        ("SELECT 1", "OK"),
+        ("INCR a", "1"),
+        ("INCR b", "1"),
+        ("GET", "ERR wrong number"),
+        ("INCR a", "2"),
+        ("AUTH some any", "OK"),
+        ("INCR a", "3"),
+        ("INCR b", "NOPERM"),
+        ("INCR a", "4"),
+        ("CLIENT REPLY SKIP", ""),
+        ("INCR a", ""),
+        ("INCR a", "6"),
+        ("INCR a", "7"),
+    ];
+    let mut connection = cluster.connect(follower);
+    send_all(&mut connection, &steps.map(|(command, _)| command));
+    for (command, expected) in steps.into_iter().filter(|(_, expected)| !expected.is_empty()) {
+        let reply = connection.receive().unwrap();
+        assert!(reply.text() == expected || reply.is_error(expected), "{command}: {reply}");
+    }
+}
+
+/// The server reads from a client while its replies are at the leader, and so meets the end of its input first.
+#[test]
+fn a_client_that_has_closed_its_sending_side_gets_its_replies() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    let follower = cluster.follower();
+    let mut stream = TcpStream::connect(("127.0.0.1", cluster.port(follower))).unwrap();
+    stream.set_read_timeout(Some(seconds(60))).unwrap();
+    stream.write_all(&encode(&["INCR", "a"]).repeat(3)).unwrap();
+    stream.shutdown(std::net::Shutdown::Write).unwrap();
+    let mut replies = String::new();
+    stream.read_to_string(&mut replies).unwrap();
+    assert_eq!(replies, ":1\r\n:2\r\n:3\r\n");
+}
+
+/// The client would take the second reply for that of its first command.
+#[test]
+fn no_reply_is_sent_behind_one_that_is_lost_with_the_leader() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut connection = cluster.connect(follower);
+    assert_eq!(connection.run("INCR a").integer(), 1);
+    cluster.server(leader).pause();
+    send_all(&mut connection, &["INCR a", "PING"]);
+    wait_outstanding(&cluster, follower, 1);
+    cluster.kill(leader);
+    // Only if the command had not left this node yet does the next leader execute it.
+    if let Ok(reply) = connection.receive() {
+        assert_eq!(reply.text(), "2");
+    }
+}
+
+#[test]
 fn a_pipeline_is_taken_up_to_its_window_and_answered_in_order() {
     let _serial = serial(seconds(120));
     let mut cluster = steady();
@@ -573,7 +641,7 @@ fn a_pipeline_is_taken_up_to_its_window_and_answered_in_order() {
     cluster.server(leader).resume();
     assert_eq!(receive_all(&mut mixed, lines.len()), replies);
     (1..=5000).for_each(|number| assert_eq!(long.receive().unwrap().integer(), number));
-    assert!(killed.receive().is_err());
+    assert!(killed.receive().and_then(|_| killed.call(&["PING"])).is_err(), "it may still get its reply");
     send_all(&mut long, &["CLIENT REPLY SKIP", "INCR l", "INCR l"]);
     assert_eq!(long.receive().unwrap().integer(), 5002);
 }

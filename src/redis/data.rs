@@ -41,6 +41,9 @@ pub unsafe extern "C" fn raft_command(ctx: Context, argv: *mut Text, argc: c_int
     if words.get(1).is_some_and(|word| ffi::bytes(*word).eq_ignore_ascii_case(b"migrate")) {
         hide_password(ctx, words);
     }
+    if main_thread::get().forwarding.follower.accept_in_burst(ctx, &words[1..]) {
+        return ffi::OK;
+    }
     run(ctx, words, wait::Patience::Fresh)
 }
 

@@ -93,6 +93,10 @@ pub unsafe extern "C" fn run(command: Filtered) {
     }
     let second = || (count > 1).then(|| ffi::bytes(argument(command, 1)));
     let known = state.table.borrow().look_up(name, second, count as usize);
+    if forwarding::continues_burst(state, command, known.is_plain) {
+        insert(command, &state.words.raft);
+        return state.passed.set(command as usize);
+    }
     if state.import.is_on() && forwarding::is_data(known.class) {
         return;
     }

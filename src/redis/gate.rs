@@ -2,7 +2,7 @@
 //!
 //! While a slow script runs the server calls back into the module, so the gate is borrowed only within one call.
 
-use super::{ffi, symbols};
+use super::{ffi, placeholder, symbols};
 use crate::node::bridge::{Bridge, Epoch};
 use crate::node::clock;
 use crate::node::server::outage::Stage;
@@ -214,6 +214,7 @@ fn set_free(clients: Vec<u64>) {
 pub fn cut_off(ctx: ffi::Context, client: u64) {
     if symbols::protect(client) {
         close(ctx, client);
+        placeholder::note_cut_off(client);
         symbols::unprotect(client);
     }
 }

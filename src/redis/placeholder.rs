@@ -4,11 +4,15 @@
 //! `addReplyDeferredLen` when they do not know the length of an array yet, and `setDeferredReply` puts any bytes there. The place is
 //! an empty node in the list of replies. The server expects such nodes everywhere but where it writes to the socket.
 //!
-//! Invariant: a client with a placeholder is protected, so the server neither writes to it nor frees it.
+//! Invariant: a client with a placeholder is silent or protected (see `server/gate.rs`), so the server neither writes to it nor frees
+//! it. It is silent only with a single placeholder: one that went on sending would never be without any, and never get a reply.
 
 use super::symbols::{self, symbol};
-use rustc_hash::FxHashMap;
+use crate::node::clock;
+use crate::server::gate::MAX_SILENT_US;
+use rustc_hash::{FxHashMap, FxHashSet};
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::ffi::c_void;
 use std::sync::OnceLock;
 
@@ -27,6 +31,10 @@ static FUNCTIONS: OnceLock<Functions> = OnceLock::new();
 thread_local! {
     /// The number of placeholders of each client that has any.
     static COUNTS: RefCell<FxHashMap<u64, usize>> = RefCell::default();
+    /// Those of them that the module has disconnected. Their output may lack replies, or hold some that are not committed.
+    static CUT_OFF: RefCell<FxHashSet<u64>> = RefCell::default();
+    /// The clients that were silenced, each with the time, in that order.
+    static SILENCED: RefCell<VecDeque<(u64, u64)>> = RefCell::default();
 }
 
 /// Finds the server's functions at load.
@@ -52,6 +60,31 @@ pub fn pins(client: u64) -> bool {
     COUNTS.with_borrow(|counts| !counts.is_empty() && counts.contains_key(&client))
 }
 
+/// Records that no output may reach the client, which stays connected as long as it has placeholders.
+pub fn note_cut_off(client: u64) {
+    if pins(client) {
+        CUT_OFF.with_borrow_mut(|cut_off| cut_off.insert(client));
+    }
+}
+
+/// Hands a client back to the server after its last placeholder was filled.
+pub fn let_go(client: u64) {
+    match CUT_OFF.with_borrow_mut(|cut_off| cut_off.remove(&client)) {
+        true => drop(symbols::unprotect(client)),
+        false => symbols::release(client),
+    }
+}
+
+/// Protects the clients that have been silent for long. To be called at the end of each turn.
+pub fn protect_late() {
+    SILENCED.with_borrow_mut(|silenced| {
+        let late = silenced.iter().take_while(|(_, at_us)| clock::now_us() >= at_us + MAX_SILENT_US).count();
+        for (client, _) in silenced.drain(..late).filter(|(client, _)| pins(*client)) {
+            symbols::protect(client);
+        }
+    });
+}
+
 /// Puts an encoded reply at the end of the client's output, unless the client is gone.
 pub fn append_reply(client: u64, reply: &[u8]) {
     let client = symbols::client(client);
@@ -73,15 +106,22 @@ impl Placeholder {
     pub fn append(client: u64) -> Placeholder {
         let connected = symbols::client(client);
         assert!(!connected.is_null(), "client {client} is connected");
-        if !pins(client) {
+        if pins(client) || symbols::has_replies(client) {
             symbols::protect(client);
+        } else {
+            symbols::silence(client);
+            SILENCED.with_borrow_mut(|silenced| silenced.push_back((client, clock::now_us())));
         }
         COUNTS.with_borrow_mut(|counts| *counts.entry(client).or_default() += 1);
         // SAFETY: the server's main thread, and a live client.
         Placeholder { client, node: unsafe { (functions().reserve)(connected) } }
     }
 
-    /// Returns whether this was the client's last placeholder. The caller must then unprotect the client.
+    pub fn takes_reply(&self) -> bool {
+        !self.node.is_null()
+    }
+
+    /// Returns whether this was the client's last placeholder. The caller must then [`let_go`] of it, unless the gate holds it.
     pub fn fill(self, reply: &[u8]) -> bool {
         let client = symbols::client(self.client);
         if !client.is_null() {

@@ -46,7 +46,7 @@ struct Batch {
 }
 
 /// A client that has been silent for this long is protected.
-const MAX_SILENT_US: u64 = 20_000;
+pub const MAX_SILENT_US: u64 = 20_000;
 
 /// The uncommitted data that a held client may have seen.
 #[derive(Debug, PartialEq, Eq)]

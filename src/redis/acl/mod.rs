@@ -166,9 +166,13 @@ impl User {
         }
     }
 
+    pub fn may_run(&self, ctx: Context, command: &[Text]) -> bool {
+        self.check(ffi::selected_database(ctx), command).is_ok()
+    }
+
     /// As [`refusal`], for this user.
     pub fn refusal(&self, ctx: Context, command: &[Text]) -> Option<String> {
-        if self.check(ffi::selected_database(ctx), command).is_ok() {
+        if self.may_run(ctx, command) {
             return None;
         }
         let flag = raw::REDISMODULE_CMD_KEY_UPDATE | raw::REDISMODULE_CMD_KEY_ACCESS;

@@ -10,6 +10,7 @@ use crate::redis::{data, module_settings};
 use crate::server::cluster_views::moved;
 use crate::server::commands::{Class, Tree};
 use crate::server::forwarding::{encode, Command, Disconnect, Pipeline, Place, Refusal, Verb};
+use bytes::Bytes;
 use redis_module::raw;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -21,6 +22,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 pub struct Client {
     pub id: u64,
     pub pipeline: Pipeline<Slot>,
+    /// The replies that wait for the placeholder of a later command.
+    joined: Vec<u8>,
     /// The number of the last batch, and the node that it went to.
     pub batch: (u64, u64),
     pub sent_at: Instant,
@@ -42,6 +45,7 @@ impl Client {
         Client {
             id,
             pipeline,
+            joined: Vec::new(),
             batch: (0, 0),
             sent_at: now,
             next_at: now,
@@ -77,7 +81,7 @@ impl Client {
         self.deadline += self.sent_at.elapsed();
     }
 
-    /// Adds the command of the calling client to the pipeline. An error is its reply.
+    /// Adds the command of the calling client to the pipeline. Returns its user if a burst may follow. An error is its reply.
     pub fn push(
         &mut self,
         ctx: Context,
@@ -85,20 +89,20 @@ impl Client {
         (command, class): (&[Text], Class),
         patience: Patience,
         is_withheld: bool,
-    ) -> Result<(), String> {
-        let user = users::name(ctx);
+    ) -> Result<Option<User>, String> {
+        let name = users::name(ctx);
+        let user = User::named(&name);
         let words: Vec<&[u8]> = command.iter().map(|word| ffi::bytes(*word)).collect();
         let is_only_message =
             class == Class::Publish && !self.pipeline.transaction.is_open() && !super::is_on(state);
-        let guise = if is_only_message { Rc::new(Guise::publisher()) } else { self.guise(ctx, &user) };
+        let guise = if is_only_message { Rc::new(Guise::publisher()) } else { self.guise(ctx, &name) };
         let (mut verb, guise) = match self.pipeline.transaction.place(words[0], class, guise) {
             Place::Leader(verb, guise) => (verb, guise),
             Place::Refused(reason) => return Err(reason),
         };
         // The leader words the error for an unknown command.
-        let refusal = || {
-            User::named(&user).map_or_else(|| acl::refusal(ctx, command), |user| user.refusal(ctx, command))
-        };
+        let refusal =
+            || user.as_ref().map_or_else(|| acl::refusal(ctx, command), |user| user.refusal(ctx, command));
         if let Some(refusal) = (class != Class::Unknown).then(refusal).flatten() {
             self.pipeline.transaction.spoil();
             return Err(refusal);
@@ -121,8 +125,27 @@ impl Client {
         if self.pipeline.unanswered() == 0 {
             self.restart_wait();
         }
+        let is_plain = matches!(class, Class::Read | Class::Write) && !self.pipeline.transaction.is_open();
+        let begins_burst = is_plain && !stops && slot.can_be_joined();
         self.pipeline.push(Command { encoded, guise, verb, is_withheld, slot });
-        Ok(())
+        Ok(user.filter(|_| begins_burst))
+    }
+
+    /// Adds the next command of a burst, unless it would fill the window.
+    pub fn join(&mut self, encoded: Bytes) -> bool {
+        if self.pipeline.is_filled_by(encoded.len()) {
+            return false;
+        }
+        let last = self.pipeline.commands().next_back().expect("a burst begins with a command");
+        assert!(last.slot.can_be_joined(), "only the end of a turn fills a slot, and that ends the burst");
+        let (slot, guise) = (std::mem::replace(&mut last.slot, Slot::Joined), last.guise.clone());
+        self.pipeline.push(Command { encoded, guise, verb: Verb::Other, is_withheld: false, slot });
+        true
+    }
+
+    /// Frees the slots of a client to which the server writes no more.
+    pub fn abandon(self, state: &MainThread) {
+        self.pipeline.into_slots().for_each(|slot| slot.fill(state, self.id, &mut Vec::new(), b""));
     }
 
     /// The guise of the calling client, shared with its last command if it is the same.
@@ -156,7 +179,7 @@ impl Client {
     /// Answers the first command.
     pub fn answer(&mut self, state: &MainThread, reply: &[u8]) -> Result<(), Disconnect> {
         let (slot, reply) = self.pipeline.answer(reply)?;
-        slot.fill(state, self.id, reply);
+        slot.fill(state, self.id, &mut self.joined, reply);
         Ok(())
     }
 
@@ -170,7 +193,7 @@ impl Client {
         };
         let error = format!("-{error}\r\n");
         let (slot, reply) = self.pipeline.refuse(refusal, error.as_bytes())?;
-        slot.fill(state, self.id, reply);
+        slot.fill(state, self.id, &mut self.joined, reply);
         Ok(())
     }
 

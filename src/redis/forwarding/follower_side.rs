@@ -1,21 +1,24 @@
-//! The node that forwards: sends the commands of its clients to the leader's server at the end of each turn.
+//! The node that forwards: sends the commands of its clients to the leader's server at the end of each turn, and in
+//! the middle of a long one.
 //!
 //! Commands that no leader has executed are sent again until `leader-wait-ms` is over. A client is disconnected if the outcome of a
 //! command is unknown, or if its transaction is lost with a leader. A node that begins to lead sends the remaining commands to its
 //! own server in the same way.
 
+use super::burst::Burst;
 use super::client::{Client, MIN_PAUSE};
 use super::slot::Slot;
 use super::{is_data, is_on, is_wrapped};
 use crate::link::{Forward, Forwarded, Outcome};
 use crate::node::bridge::ToLinks;
 use crate::node::status::Status;
+use crate::redis::acl::User;
 use crate::redis::ffi::{self, Context, Text};
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::wait::Patience;
 use crate::redis::{data, gate, placeholder, signals, symbols};
 use crate::server::commands::Class;
-use crate::server::forwarding::{Disconnect, Refusal, Verb};
+use crate::server::forwarding::{Disconnect, Encoder, Refusal, Verb};
 use crate::server::routing::leader_elsewhere;
 use redis_module::raw;
 use rustc_hash::FxHashMap;
@@ -27,6 +30,8 @@ use std::time::{Duration, Instant};
 const SHARED_CONNECTIONS: usize = 16;
 /// Shared connections are numbered from here on, the others by their client.
 const FIRST_SHARED: u64 = 1 << 63;
+/// So many commands are sent without waiting for the end of the turn. The leader then works while this server reads on.
+const EARLY_COMMANDS: usize = 16;
 /// A leader that has declined commands is not asked again for this long.
 const DECLINED_FOR: Duration = Duration::from_secs(1);
 /// A shutdown ends a blocking command that has been at the leader for longer.
@@ -51,6 +56,10 @@ pub struct FollowerSide {
     clients: RefCell<FxHashMap<u64, Client>>,
     /// The clients with commands but no batch under way, in order of arrival.
     due: RefCell<Vec<u64>>,
+    /// How many commands were accepted since the last batches were sent.
+    unsent: Cell<usize>,
+    pub(super) burst: Burst,
+    encoder: RefCell<Encoder>,
     /// The client that has a batch on each shared connection.
     shared: [Cell<Option<u64>>; SHARED_CONNECTIONS],
     /// The node that has last declined the commands of users, the one that has declined messages, and when.
@@ -140,6 +149,7 @@ impl FollowerSide {
         patience: Patience,
     ) -> c_int {
         let id = ffi::client_id(ctx);
+        self.burst.end();
         if class == Class::Transaction {
             // The leader knows nothing of keys that this node's server watches.
             if state.transactions.may_watch(id) {
@@ -148,6 +158,9 @@ impl FollowerSide {
             }
             state.users.watch(ctx);
         }
+        if self.unsent.get() >= EARLY_COMMANDS {
+            self.send_due(ctx, state, Some(id));
+        }
         let mut clients = self.clients.borrow_mut();
         let client = clients.entry(id).or_insert_with(|| Client::new(id));
         let is_withheld = match self.withheld.get() {
@@ -155,14 +168,20 @@ impl FollowerSide {
             Withheld::Blocking => matches!(class, Class::Blocking { .. }),
             Withheld::All => true,
         };
-        if let Err(reason) = client.push(ctx, state, (command, class), patience, is_withheld) {
-            client.reserve_parked();
-            if client.pipeline.is_idle() {
-                clients.remove(&id);
+        match client.push(ctx, state, (command, class), patience, is_withheld) {
+            Ok(Some(user)) if patience == Patience::Fresh && !state.gate.leads() => {
+                self.burst.begin(id, user)
             }
-            return ffi::reply_error(ctx, &reason);
+            Ok(_) => {}
+            Err(reason) => {
+                client.reserve_parked();
+                if client.pipeline.is_idle() {
+                    clients.remove(&id);
+                }
+                return ffi::reply_error(ctx, &reason);
+            }
         }
-        self.forwarded.set(self.forwarded.get() + 1);
+        self.count_accepted();
         if client.pipeline.unanswered() == 1 {
             self.due.borrow_mut().push(id);
             signals::set_forwarding(true);
@@ -173,18 +192,48 @@ impl FollowerSide {
         ffi::OK
     }
 
-    /// Sends the commands of this turn, and those that are due again. Called before the server writes to its clients.
-    pub fn end_turn(&self, ctx: Context, state: &MainThread) {
-        self.protect_local_caller();
-        self.local_caller.set(None);
+    /// Takes the command of the calling client if it continues a burst. Any other command must take the full way.
+    pub fn accept_in_burst(&self, ctx: Context, command: &[Text]) -> bool {
+        let accept = |id, user: &User| {
+            let encode = || self.encoder.borrow_mut().encode(command.iter().map(|word| ffi::bytes(*word)));
+            user.may_run(ctx, command)
+                && self.clients.borrow_mut().get_mut(&id).is_some_and(|client| client.join(encode()))
+        };
+        let is_accepted = self.burst.go_on(|| ffi::client_id(ctx), accept);
+        if is_accepted {
+            self.count_accepted();
+        }
+        is_accepted
+    }
+
+    fn count_accepted(&self) {
+        self.forwarded.set(self.forwarded.get() + 1);
+        self.unsent.set(self.unsent.get() + 1);
+    }
+
+    /// Sends the commands that are due, except those of the client whose command is running.
+    fn send_due(&self, ctx: Context, state: &MainThread, running: Option<u64>) {
+        self.unsent.set(0);
         if self.due.borrow().is_empty() {
             return;
         }
         let (status, now) = (state.bridge.status(), Instant::now());
         let leader = leader(state, &status);
         for id in self.due.take() {
-            self.update(ctx, state, id, |client| self.advance(ctx, state, client, leader, now));
+            match running == Some(id) {
+                true => self.due.borrow_mut().push(id),
+                false => self.update(ctx, state, id, |client| self.advance(ctx, state, client, leader, now)),
+            }
         }
+    }
+
+    /// Sends the commands of this turn, and those that are due again. Called before the server writes to its clients.
+    pub fn end_turn(&self, ctx: Context, state: &MainThread) {
+        self.burst.end();
+        placeholder::protect_late();
+        self.protect_local_caller();
+        self.local_caller.set(None);
+        self.send_due(ctx, state, None);
         if !self.due.borrow().is_empty() && !self.timer_runs.replace(true) {
             state
                 .timers
@@ -435,10 +484,7 @@ impl FollowerSide {
             return;
         }
         let client = self.clients.borrow_mut().remove(&id);
-        client
-            .into_iter()
-            .flat_map(|client| client.pipeline.into_slots())
-            .for_each(|slot| slot.fill(state, id, b""));
+        client.into_iter().for_each(|client| client.abandon(state));
         for client in self.release_shared(id).into_iter().chain([id]) {
             state.bridge.tell_raft(ToLinks::EndForward { client });
         }

@@ -1,8 +1,10 @@
 //! Forwarding: the leader's server executes commands that clients have sent to another node. `PUBLISH` and `SPUBLISH` are always
 //! forwarded, data commands with `raft.follower-proxy yes`.
 //!
-//! The filter asks [`claim`], and `RAFT <command>` asks [`run`] first and [`redirect`] before it answers `-MOVED`.
+//! The filter asks [`continues_burst`] and [`claim`]. `RAFT <command>` asks [`FollowerSide::accept_in_burst`] and [`run`] first, and
+//! [`redirect`] before it answers `-MOVED`.
 
+mod burst;
 mod client;
 mod follower_side;
 mod leader_side;
@@ -62,6 +64,23 @@ fn is_wrapped(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"raft") || name.eq_ignore_ascii_case(b"raft.denyoom")
 }
 
+/// The connected client that has sent the command. On Valkey the commands of a script may carry the id of one.
+fn sender_of(command: *mut raw::RedisModuleCommandFilterCtx) -> Option<u64> {
+    match sender::are_shown() {
+        true => sender::client(command),
+        false => sender::of(command),
+    }
+}
+
+/// Whether the command needs nothing of the filter but `RAFT` before it. See `burst.rs`.
+pub fn continues_burst(
+    state: &MainThread,
+    command: *mut raw::RedisModuleCommandFilterCtx,
+    is_plain: bool,
+) -> bool {
+    state.forwarding.follower.burst.announce(is_plain, || sender_of(command))
+}
+
 /// The word that the filter must put before this command, if forwarding needs one.
 pub fn claim<'s, 'w>(
     state: &'s MainThread,
@@ -71,8 +90,7 @@ pub fn claim<'s, 'w>(
     class: Class,
 ) -> Option<&'s OwnedText> {
     let Forwarding { follower, leader } = &state.forwarding;
-    // On Valkey the commands of a script may carry the id of a connected client.
-    let client = || if sender::are_shown() { sender::client(command) } else { sender::of(command) };
+    let client = || sender_of(command);
     if let Some(word) = leader.claim(state, client, name, class) {
         return Some(word);
     }

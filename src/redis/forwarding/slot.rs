@@ -2,15 +2,20 @@
 
 use crate::redis::main_thread::MainThread;
 use crate::redis::placeholder::{self, Placeholder};
-use crate::redis::symbols;
 use crate::redis::wait::Reason;
 use redis_module::raw;
 
-/// Invariant: the slots of one client are `Reserved` ones, then `Parked` ones, then at most one `Blocked`.
+/// The first room for joined replies, which saves growing it in small steps.
+const JOINED_BYTES: usize = 1000;
+
+/// Invariant: the slots of one client are `Reserved` and `Joined` ones, then `Parked` ones, then at most one `Blocked`. Behind a
+/// `Joined` one comes another, or a `Reserved` one.
 pub enum Slot {
-    /// The server goes on with the commands that it has read, and puts its own replies behind the placeholder. It neither reads from
-    /// the client nor writes to it meanwhile.
+    /// The server goes on with the commands that it has read, and puts its own replies behind the placeholder. It does not write to
+    /// the client meanwhile.
     Reserved(Placeholder),
+    /// The reply shares the placeholder of the next command.
+    Joined,
     /// The client is not blocked, although its command has no reply yet. Unlike a blocked client it survives `REPLICAOF`. The slot
     /// must be reserved before the server answers a later command.
     Parked,
@@ -31,13 +36,31 @@ impl Slot {
         }
     }
 
-    /// Gives the client its reply. All earlier slots must have been filled.
-    pub fn fill(mut self, state: &MainThread, client: u64, reply: &[u8]) {
+    /// Whether the reply of a next command can share this slot.
+    pub fn can_be_joined(&self) -> bool {
+        matches!(self, Slot::Reserved(placeholder) if placeholder.takes_reply())
+    }
+
+    /// Gives the client its reply. All earlier slots must have been filled. `joined` collects the replies of `Joined` slots.
+    pub fn fill(mut self, state: &MainThread, client: u64, joined: &mut Vec<u8>, reply: &[u8]) {
         self.park(state);
         match self {
+            Slot::Joined => {
+                if joined.is_empty() {
+                    joined.reserve(JOINED_BYTES);
+                }
+                joined.extend_from_slice(reply);
+            }
             Slot::Reserved(placeholder) => {
-                if placeholder.fill(reply) && !state.gate.holds(client) {
-                    symbols::unprotect(client);
+                let is_last = match joined.is_empty() {
+                    true => placeholder.fill(reply),
+                    false => {
+                        joined.extend_from_slice(reply);
+                        placeholder.fill(&std::mem::take(joined))
+                    }
+                };
+                if is_last && !state.gate.holds(client) {
+                    placeholder::let_go(client);
                 }
             }
             _ => placeholder::append_reply(client, reply),

@@ -8,8 +8,8 @@ mod transaction;
 pub use transaction::{Place, Verb};
 
 use crate::link::Guise;
-use crate::resp::{encode_command, CommandParser, Limits};
-use bytes::Bytes;
+use crate::resp::{encode_command, write_array_header, write_bulk, CommandParser, Limits};
+use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use transaction::{Stage, Transaction};
@@ -46,6 +46,29 @@ pub fn encode(words: &[&[u8]]) -> Bytes {
     let mut encoded = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum());
     encode_command(&mut encoded, words);
     encoded.into()
+}
+
+/// Encodes many commands into few allocations.
+#[derive(Default)]
+pub struct Encoder(BytesMut);
+
+impl Encoder {
+    /// An unanswered command keeps its whole block alive.
+    const BLOCK_BYTES: usize = 4096;
+
+    pub fn encode<'w>(&mut self, words: impl ExactSizeIterator<Item = &'w [u8]> + Clone) -> Bytes {
+        let most: usize = words.clone().map(|word| word.len() + 16).sum::<usize>() + 16;
+        if self.0.capacity() < most {
+            self.0 = BytesMut::with_capacity(most.max(Self::BLOCK_BYTES));
+        }
+        write_array_header(&mut self.0, words.len());
+        words.for_each(|word| write_bulk(&mut self.0, word));
+        let encoded = self.0.split().freeze();
+        if most > Self::BLOCK_BYTES {
+            self.0 = BytesMut::new(); // the rest of a large block would keep it alive
+        }
+        encoded
+    }
 }
 
 /// The ids of an `XREAD`; empty for any other command.

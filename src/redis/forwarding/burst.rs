@@ -1,0 +1,51 @@
+//! The fast path of a pipeline: plain reads and writes of one client in a row.
+//!
+//! The first one takes the full way, and begins a burst. Any other command of any client ends the burst, and so does the end of the
+//! turn. Nothing can change the client's user, database or protocol meanwhile, and the server adds no reply of its own.
+
+use crate::redis::acl::User;
+use std::cell::RefCell;
+
+struct Current {
+    client: u64,
+    user: User,
+    /// The filter has seen the next command. That stays so if the server refuses it.
+    is_announced: bool,
+}
+
+#[derive(Default)]
+pub struct Burst(RefCell<Option<Current>>);
+
+impl Burst {
+    pub fn begin(&self, client: u64, user: User) {
+        self.0.replace(Some(Current { client, user, is_announced: false }));
+    }
+
+    pub fn end(&self) {
+        self.0.take();
+    }
+
+    /// To be called by the filter for each command. Returns whether it continues the burst.
+    pub fn announce(&self, is_plain: bool, client: impl FnOnce() -> Option<u64>) -> bool {
+        let mut burst = self.0.borrow_mut();
+        let Some(current) = burst.as_mut() else { return false };
+        if !is_plain || current.is_announced || client() != Some(current.client) {
+            *burst = None;
+            return false;
+        }
+        current.is_announced = true;
+        true
+    }
+
+    /// Runs `accept` if the filter has announced the command of this client. The burst ends unless that returns `true`.
+    pub fn go_on(&self, client: impl FnOnce() -> u64, accept: impl FnOnce(u64, &User) -> bool) -> bool {
+        let Some(mut current) = self.0.take() else { return false };
+        let goes_on = std::mem::take(&mut current.is_announced)
+            && client() == current.client
+            && accept(current.client, &current.user);
+        if goes_on {
+            self.0.replace(Some(current));
+        }
+        goes_on
+    }
+}
