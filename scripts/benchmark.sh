@@ -4,6 +4,7 @@
 # Without a NAME it takes REDIS_SERVER, or else the installed server and redis-8.0: on Debian 12 the first runs commands
 # inside the module, and the second natively.
 # Each server takes about six minutes; QUICK=1 takes one. TMPDIR chooses the disk. The output is Markdown.
+# PICTURE=docs/throughput.svg also draws the ratios of the last server.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 

@@ -4,11 +4,14 @@
 //! Run by `scripts/benchmark.sh`. Prints two tables in Markdown. Beside the throughput of each row stand the CPU time of
 //! all server processes per operation and the memory per node; the second table has that time for each thread. Where each
 //! node has a machine of its own, the main thread of the leader is the limit. `QUICK=1` runs a tenth of the operations, once.
+//! `PICTURE` names an SVG file to draw the ratios into.
+
+mod picture;
 
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use cluster::{wait_for, Cluster, Options, Server, Setup};
+use cluster::{parse_info, wait_for, Cluster, Options, Server, Setup};
 
 /// One column of the benchmark: how clients ask.
 #[derive(Clone, Copy)]
@@ -27,9 +30,10 @@ const SHAPES: [Shape; 4] = [
 const COMMANDS: [&str; 2] = ["set", "get"];
 const KEYS: &str = "100000";
 const VALUE_BYTES: &str = "16";
-/// The positions of the two references in [`systems`].
+/// The positions of the two references and of the default cluster in [`systems`].
 const PLAIN: usize = 0;
 const WITH_REPLICAS: usize = 2;
+const OURS: usize = 3;
 
 /// What is measured.
 enum System {
@@ -199,7 +203,7 @@ fn main() {
     for (_, system) in &mut systems {
         measure(system, "set", SHAPES[3], SHAPES[3].operations / divisor);
     }
-    let mut by_thread = Vec::new();
+    let (mut by_thread, mut bars) = (Vec::new(), Vec::new());
     println!(
         "| | clients | k/s | p50 ms | p99 ms | CPU us/op, all servers | MB per node | ratio to the reference |\n\
          |---|---|---|---|---|---|---|---|"
@@ -218,6 +222,9 @@ fn main() {
             for ((name, _), sample) in systems.iter().zip(&medians) {
                 print_row(command, name, shape, sample, reference);
             }
+            let clients = if shape.clients == 1 { "client" } else { "clients" };
+            let label = format!("{}, {} {clients}{}", command.to_uppercase(), shape.clients, pipeline(shape));
+            bars.push(picture::Bar { label, ours: medians[OURS].per_second, reference });
             by_thread.extend(thread_rows(command, shape, &mut systems, &medians));
         }
     }
@@ -227,6 +234,17 @@ fn main() {
          |---|---|---|---|---|---|---|"
     );
     by_thread.iter().for_each(|row| println!("{row}"));
+    if let Some(path) = std::env::var_os("PICTURE") {
+        let info = systems[PLAIN]
+            .1
+            .over_servers(|server| parse_info(&server.connect().run("INFO server").text()))
+            .remove(0);
+        let server = info.get("valkey_version").map_or_else(
+            || format!("Redis {}", info["redis_version"]),
+            |version| format!("Valkey {version}"),
+        );
+        std::fs::write(path, picture::svg(&server, &bars)).expect("PICTURE can be written");
+    }
 }
 
 /// The CPU time per operation of each thread of each node, and each main thread's ratio to the two references.
