@@ -54,8 +54,10 @@ class Row:
             self.outcomes[scenario].lost += succeeded and effects[number] == 0
             self.outcomes[scenario].doubled += effects[number] > 1
         # The producer of a queue goes on without errors when its worker has stopped.
-        if (last := max(self.accepted(), default=None)) and effects[last] == 0:
-            self.outcomes[self.operations[last][0]].stuck = True
+        # A crash may lose one job, so it takes two.
+        last = sorted(self.accepted())[-2:]
+        if len(last) == 2 and not any(effects[number] for number in last):
+            self.outcomes[self.operations[last[1]][0]].stuck = True
 
 
 class Load:
