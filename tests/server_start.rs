@@ -135,6 +135,7 @@ fn settings_are_read_and_changed_at_run_time() {
         assert!(connection.run(&format!("CONFIG SET raft.{name} {value}")).is_ok(), "{name}");
         assert_eq!(connection.run(&format!("CONFIG GET raft.{name}")).text(), format!("raft.{name} {value}"));
     }
+    assert!(connection.run("CONFIG SET raft.log-filename raftlog").is_ok(), "it is read at load, and stays");
     for wrong in
         ["election-timeout 200", "election-timeout -1", "leader-wait-ms x", "log-filename other", "nosuch 1"]
     {

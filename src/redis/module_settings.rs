@@ -61,6 +61,8 @@ struct Store {
     previous: Arc<Settings>,
     mask: Mask,
     on_change: Option<Hook>,
+    /// The values of `redis.conf` and the command line have been read.
+    is_loaded: bool,
     /// The values of ignored RedisRaft settings, by their position, which continues after [`SETTINGS`].
     foreign: HashMap<usize, String>,
 }
@@ -82,6 +84,7 @@ impl Store {
             published,
             mask: Mask { key: RandomState::new() },
             on_change: None,
+            is_loaded: false,
             foreign: HashMap::new(),
         }
     }
@@ -99,6 +102,12 @@ impl Store {
             setting.read(&self.given)
         });
         setting.write(&mut self.staged, secret)
+    }
+
+    /// Whether `value` would change a setting that is read only at load. The server's own flag for such settings would also refuse
+    /// their present value, and with it a tool that writes back all that `CONFIG GET *` has shown.
+    fn is_fixed(&self, setting: &Setting, value: &Value) -> bool {
+        self.is_loaded && setting.immutable && *value != self.shown(setting)
     }
 
     fn shown(&self, setting: &Setting) -> Value {
@@ -214,9 +223,6 @@ unsafe fn register_one(
     default: &Value,
 ) -> Result<c_int, String> {
     let mut flags = raw::REDISMODULE_CONFIG_DEFAULT;
-    if setting.immutable {
-        flags |= raw::REDISMODULE_CONFIG_IMMUTABLE;
-    }
     if setting.hidden {
         flags |= raw::REDISMODULE_CONFIG_SENSITIVE | raw::REDISMODULE_CONFIG_HIDDEN;
     }
@@ -288,6 +294,7 @@ pub unsafe fn load(ctx: *mut raw::RedisModuleCtx) -> Result<Arc<Settings>, Strin
     let status = unsafe { raw::RedisModule_LoadConfigs.map(|call| call(ctx)) };
     match status {
         Some(status) if status == raw::REDISMODULE_OK as c_int => {
+            store().is_loaded = true;
             update(|_| Ok(())).map_err(|error| error.to_string())
         }
         // The server has logged the setting and the reason.
@@ -434,7 +441,11 @@ unsafe fn bytes_of(value: *mut raw::RedisModuleString) -> Vec<u8> {
 }
 
 fn stage(privdata: *mut c_void, value: Value, error: *mut *mut raw::RedisModuleString) -> c_int {
-    let staged = store().stage(setting_of(privdata), value);
+    let setting = setting_of(privdata);
+    if store().is_fixed(setting, &value) {
+        return refuse(error, "can't set immutable config"); // the server's own text
+    }
+    let staged = store().stage(setting, value);
     match staged {
         Ok(()) => raw::REDISMODULE_OK as c_int,
         Err(reason) => refuse(error, &reason.to_string()),
