@@ -4,7 +4,7 @@
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
-tests="${TESTS:-server_start server_commands server_native server_discovery server_once server_digest server_clients server_determinism server_effects server_tls server_forwarding server_failover server_partition server_import server_replicas}"
+tests="${TESTS:-server_start server_commands server_native server_pause server_reload server_discovery server_once server_digest server_clients server_determinism server_effects server_tls server_forwarding server_failover server_partition server_import server_replicas}"
 names=("$@")
 if [ "${#names[@]}" -eq 0 ]; then
     scripts/servers.sh

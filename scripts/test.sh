@@ -40,9 +40,9 @@ timed_checks() {
     check "monitoring" scripts/monitoring.sh --short
     check "client libraries" env REDISRAFT_SO="$module" scripts/clients.sh --short
     check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
-    check "native commands" env REDIS_SERVER="$newer" cargo test --workspace --test server_native --test server_gate
+    check "native commands" env REDIS_SERVER="$newer" cargo test --workspace --test server_native --test server_gate --test server_pause
     check "tests of Redis itself" env REDIS_SERVER="$newer" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 scripts/redis-suite.sh \
-        unit/{bitfield,functions,introspection-2,keyspace,multi,pubsub,tracking,type/incr}
+        unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr}
 }
 
 # These only compute and depend on no clock, so they use the processor time that the timed checks leave.

@@ -155,7 +155,7 @@ fn a_transaction_with_a_refused_command_does_nothing() {
     let mut connection = leader_connection(&mut cluster);
     for command in [
         &["REPLICAOF", "NO", "ONE"][..],
-        &["CLIENT", "PAUSE", "1"],
+        &["DEBUG", "RELOAD"],
         &["DEBUG", "FLUSHALL"],
         &["SCRIPT", "LOAD", "redis.set_repl(0)"],
         &["EVAL", "redis.set_repl(redis.REPL_NONE)", "0"],
@@ -475,7 +475,7 @@ fn debug_reads_and_refuses_the_rest() {
         let mut connection = cluster.connect(node);
         assert!(connection.run("DEBUG SLEEP 0.05").is_ok());
         assert!(connection.run("DEBUG OBJECT k").text().contains("encoding"), "on node {node}");
-        for command in ["DEBUG RELOAD", "DEBUG LOADAOF", "DEBUG POPULATE 10", "DEBUG FLUSHALL"] {
+        for command in ["DEBUG RELOAD NOSAVE", "DEBUG POPULATE 10", "DEBUG FLUSHALL"] {
             assert!(matches!(connection.run(command), Value::Error(_)), "{command}");
         }
         assert_eq!(connection.run("RAFT.DEBUG EXEC GET k").text(), "v");

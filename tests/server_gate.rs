@@ -156,8 +156,6 @@ fn the_words_of_the_module_itself_are_refused_to_clients() {
             "RAFT.CAPTURE 0123456789",
             "RAFT.PSYNC 0123456789 ? -1",
             "0123456789 SET k stolen",
-            "CLIENT PAUSE 1",
-            "CLIENT PAUSE 1 WRITE",
         ] {
             let reply = connection.run(command);
             assert!(matches!(reply, Value::Error(_)), "{command} on node {node}: {reply}");

@@ -97,6 +97,10 @@ pub enum ToNode {
         ticket: Ticket,
         wait: bool,
     },
+    /// Rebuild the dataset of this leadership from the snapshot and the log.
+    Reload {
+        epoch: Epoch,
+    },
     /// Compare the datasets of all nodes.
     Compare {
         ticket: Ticket,

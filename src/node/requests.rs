@@ -21,6 +21,7 @@ impl Node {
             ToNode::NotExecuted { through } => self.on_not_executed(world, through),
             ToNode::Emptied { load } => self.on_emptied(world, load),
             ToNode::Compact { ticket, wait } => self.on_compact(world, ticket, wait),
+            ToNode::Reload { epoch } => self.server.on_reload(epoch),
             ToNode::Compare { ticket } => self.on_compare(world, ticket),
             ToNode::Digested { attempt, digest } => self.on_digest(world, attempt, digest),
             ToNode::SnapshotForked { attempt } => self.snapshots.on_snapshot_forked(attempt),

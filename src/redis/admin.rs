@@ -31,6 +31,8 @@ pub(super) enum Form {
     Added,
     /// `[id, cluster id, secret, members]`, for a node that joins.
     Invitation,
+    /// `+OK` once the dataset is reloaded from the snapshot that was asked for.
+    Reloaded,
 }
 
 struct Ticketed {
@@ -156,6 +158,7 @@ unsafe extern "C" fn reply(ctx: Context, _: *mut Text, _: c_int) -> c_int {
 
 fn send(ctx: Context, answer: &Answer, form: Form) -> c_int {
     match (answer, form) {
+        (Answer::Ok, Form::Reloaded) => main_thread::get().reload.begin(ctx, main_thread::get()),
         (Answer::Ok, _) => ffi::reply_status(ctx, "OK"),
         (Answer::Text(text), _) => ffi::reply_status(ctx, text),
         (Answer::Created { cluster_id }, _) => ffi::reply_status(ctx, &format!("OK {cluster_id}")),
@@ -186,6 +189,11 @@ fn send(ctx: Context, answer: &Answer, form: Form) -> c_int {
 /// Blocks the client until the raft thread answers with a status. The timeout is long enough for a large snapshot.
 pub fn ask(ctx: Context, state: &MainThread, request: impl FnOnce(Ticket) -> ToNode) -> c_int {
     state.tickets.issue(ctx, Form::Status, LONG_MS, request)
+}
+
+/// Blocks the client until a snapshot is durable, and then begins its reload.
+pub fn snapshot_for_reload(ctx: Context, state: &MainThread) -> c_int {
+    state.tickets.issue(ctx, Form::Reloaded, LONG_MS, |ticket| ToNode::Compact { ticket, wait: true })
 }
 
 fn is(word: Text, name: &str) -> bool {

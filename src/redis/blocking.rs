@@ -11,7 +11,7 @@ use super::main_thread::{self, MainThread};
 use super::wait;
 use crate::server::gate::Access;
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::{c_int, c_void};
 use std::time::Duration;
 
@@ -49,6 +49,8 @@ pub struct Blocked {
     last: Cell<u64>,
     /// A check for deleted streams is scheduled.
     looking: Cell<bool>,
+    /// The keys that became ready while clients were paused, each with its database.
+    postponed: RefCell<HashSet<(c_int, Vec<u8>)>>,
 }
 
 impl Blocked {
@@ -105,15 +107,21 @@ fn look_for_streams(ctx: Context) {
     unsafe { api!(RedisModule_CreateTimer)(ctx, 0, Some(look_now), std::ptr::null_mut()) };
 }
 
-/// Unblocks group readers whose stream is gone, so that their last try reports it, and retries time-dependent commands.
+/// Unblocks group readers whose stream is gone, so that their last try reports it, and retries time-dependent
+/// commands and those that a pause has postponed.
 unsafe extern "C" fn look_now(ctx: Context, _: *mut c_void) {
     let state = main_thread::get();
     state.blocked.looking.set(false);
-    if state.gate.is_open() {
+    if !ffi::is_paused() {
+        for (database, key) in state.blocked.postponed.take() {
+            ffi::signal_ready(ctx, database, OwnedText::new(&key).0);
+        }
+    }
+    if state.gate.is_open() && !ffi::is_paused() {
         state.blocked.without_stream(ctx).into_iter().for_each(|client| end_wait(ctx, client));
         state.blocked.try_by_time(ctx);
     }
-    if state.blocked.watches_streams() {
+    if state.blocked.watches_streams() || !state.blocked.postponed.borrow().is_empty() {
         state.blocked.look_later(ctx);
     }
 }
@@ -244,6 +252,12 @@ unsafe extern "C" fn ready(ctx: Context, _: *mut Text, _: c_int) -> c_int {
     if !state.gate.is_open() {
         return ffi::ERR;
     }
+    if ffi::is_paused() {
+        let key = ffi::bytes(api!(RedisModule_GetBlockedClientReadyKey)(ctx));
+        state.blocked.postponed.borrow_mut().insert((ffi::selected_database(ctx), key.to_vec()));
+        state.blocked.look_later(ctx);
+        return ffi::ERR;
+    }
     match try_now(ctx, state, &attempt_words(ctx), OnNothing::Wait) {
         Tried::Answered => {
             let client = ffi::client_id(ctx);
@@ -260,7 +274,7 @@ unsafe extern "C" fn timed_out(ctx: Context, _: *mut Text, _: c_int) -> c_int {
     let texts = attempt_words(ctx);
     if state.gate.is_open() {
         // The last try of a group reader may give an error. An empty result is a null array for every command.
-        if let Tried::Empty = try_now(ctx, state, &texts, OnNothing::Block) {
+        if ffi::is_paused() || matches!(try_now(ctx, state, &texts, OnNothing::Block), Tried::Empty) {
             hold_reader(ctx, state, &texts);
             ffi::reply_null_array(ctx);
         }

@@ -117,6 +117,12 @@ pub fn execute(
         Class::Write | Class::Publish | Class::Blocking { write: true } if state.gate.refuses_writes() => {
             return ffi::reply_error(ctx, NO_MAJORITY_WRITES);
         }
+        // Unlike a fresh command, one that has waited for a leader is not postponed by the server.
+        Class::Write | Class::Publish | Class::Blocking { write: true }
+            if patience == wait::Patience::Over && ffi::is_paused() =>
+        {
+            return send_here(ctx, state, command);
+        }
         Class::Wait => return execute_wait(ctx, state, command),
         // The client waited for a leader, and this node was elected.
         Class::Transaction => return state.transactions.begin(ctx, command),
@@ -218,6 +224,9 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
     let name =
         CStr::from_bytes_with_nul(unsafe { std::slice::from_raw_parts(name.as_ptr(), name.len() + 1) })
             .map_err(|_| "ERR unknown command".to_string())?;
+    if state.pause.has_commands() {
+        state.prepare_for_yield(); // the filter has done that before the pause, but not for the clients resumed since
+    }
     let elsewhere_since = (!state.gate.is_open()).then(Instant::now);
     let outer = state.executing.replace(true);
     let outer_script = state.in_script.replace(scripts::is_writing(name.to_bytes()));

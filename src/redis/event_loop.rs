@@ -59,6 +59,7 @@ fn handle(ctx: Context, state: &MainThread, message: ToMain) {
             let status = state.bridge.status();
             if crate::server::routing::leader_elsewhere(&status).is_some() {
                 state.waiters.wake_all();
+                state.reload.end(state);
             }
             state.forwarding.follower.leader_changed(state);
         }
@@ -86,6 +87,7 @@ pub unsafe extern "C" fn on_event_loop(
     let state = main_thread::get();
     match subevent {
         BEFORE_SLEEP => {
+            state.pause.end_turn(ctx, state);
             sender::learn_from_silence();
             state.natively_blocked.hold_served(&state.gate);
             // Messages are handled before the batch is closed, so that the last mark of a leadership replaces the
@@ -134,6 +136,7 @@ pub unsafe extern "C" fn on_client(_: Context, _: raw::RedisModuleEvent, subeven
         state.queued.end(client.id);
         state.sentinel.forget(client.id);
         state.natively_blocked.forget(client.id);
+        state.pause.forget(client.id);
         state.follower_reads.end(client.id);
         state.users.forget(client.id);
         state.trackers.borrow_mut().remove(&client.id);

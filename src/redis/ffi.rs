@@ -351,6 +351,17 @@ fn has_any_flag(client: u64, flags: u32) -> bool {
     client_info(client).is_some_and(|info| info.flags & u64::from(flags) != 0)
 }
 
+/// Whether a connected client counts as local for the server: by a Unix socket, `127.0.0.1` or `::1`.
+pub fn is_local(client: u64) -> bool {
+    let is_loopback = |info: raw::RedisModuleClientInfo| {
+        let address: Vec<u8> =
+            info.addr.iter().map(|byte| *byte as u8).take_while(|byte| *byte != 0).collect();
+        matches!(&address[..], b"127.0.0.1" | b"::1")
+    };
+    has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_UNIXSOCKET)
+        || client_info(client).is_some_and(is_loopback)
+}
+
 /// The database that a connected client has selected.
 pub fn database_of(client: u64) -> Option<c_int> {
     client_info(client).map(|info| c_int::from(info.db))
@@ -459,15 +470,14 @@ pub fn reset_dataset() {
     unsafe { api!(RedisModule_ResetDataset)(0, 1) };
 }
 
-/// Puts a command into the replication stream.
-pub fn replicate(ctx: Context, name: &CStr, words: &[&CStr]) {
-    let owned: Vec<OwnedText> = words.iter().map(|word| OwnedText::new(word.to_bytes())).collect();
-    let args: Vec<Text> = owned.iter().map(|text| text.0).collect();
-    replicate_texts(ctx, name, &args);
+/// Whether writes or all commands are paused. The server aborts if an effect is replicated meanwhile.
+pub fn is_paused() -> bool {
+    // SAFETY: plain call.
+    unsafe { api!(RedisModule_AvoidReplicaTraffic)() != 0 }
 }
 
-/// Like [`replicate`], with server strings as arguments.
-pub fn replicate_texts(ctx: Context, name: &CStr, args: &[Text]) {
+/// Puts a command into the replication stream when the callback ends.
+pub fn replicate(ctx: Context, name: &CStr, args: &[Text]) {
     // SAFETY: the format's only variadic part is `v`: a pointer to live strings and their number as size_t.
     let result =
         unsafe { api!(RedisModule_Replicate)(ctx, name.as_ptr(), c"v".as_ptr(), args.as_ptr(), args.len()) };

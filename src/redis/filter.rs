@@ -11,7 +11,8 @@
 //! | `MULTI`, `WATCH` where this node does not lead | `RAFT MULTI`: see `transactions.rs` |
 //! | a command of a transaction that was redirected | `RAFT <command>`, which does not execute it |
 //! | `PUBLISH` where this node does not lead, and what else `forwarding::claim` names | `RAFT PUBLISH ..`, which forwards |
-//! | `REPLICAOF`, `PSYNC`, .. | `RAFT.DENIED REPLICAOF ..` |
+//! | a write other than a script, during `CLIENT PAUSE` | `RAFT <command>`, which the server postpones: see `pause.rs` |
+//! | `REPLICAOF`, `PSYNC`, `DEBUG RELOAD`, .. | `RAFT.DENIED REPLICAOF ..` |
 //! | `SHUTDOWN` of a leader | `RAFT.SHUTDOWN SHUTDOWN ..`, which hands leadership over first |
 //! | `ACL SETUSER ..` | the same with the rights to these commands at its end |
 //! | `ACL LOAD` | `RAFT.ACL ACL LOAD`, which gives them to everybody again |
@@ -32,10 +33,11 @@ use super::data;
 use super::ffi::{self, api, OwnedText, Text};
 use super::forwarding;
 use super::main_thread::{self, MainThread};
-use super::{native_blocking, sender, symbols, topology, transactions};
+use super::{native_blocking, pause, sender, symbols, topology, transactions};
 use crate::node::server::outage::name_of;
 use crate::server::commands::{self, Class, Known};
 use crate::server::gate::Access;
+use crate::server::pause::Ending;
 use crate::server::scripts;
 use redis_module::raw;
 use std::ffi::c_int;
@@ -59,6 +61,7 @@ const DEBUG_ALLOWED: &[&[u8]] = &[
     b"mallctl",
     b"mallctl-str",
     b"object",
+    b"pause-cron",
     b"protocol",
     b"quicklist",
     b"quicklist-packed-threshold",
@@ -66,6 +69,7 @@ const DEBUG_ALLOWED: &[&[u8]] = &[
     b"script",
     b"sdslen",
     b"set-active-expire",
+    b"set-disable-deny-scripts",
     b"sleep",
     b"stringmatch-len",
     b"stringmatch-test",
@@ -104,12 +108,26 @@ pub unsafe extern "C" fn run(command: Filtered) {
     if forwarding_word.is_none() && known.is_plain && runs_plainly(state, command, known) {
         return state.passed.set(command as usize);
     }
+    let Some(client) = state.pause.is_felt().then(|| sender::client(command)).flatten() else {
+        return route(state, command, known, forwarding_word);
+    };
+    state.pause.goes_on(state, client);
+    let first = argument(command, 0);
+    route(state, command, known, forwarding_word);
+    if argument(command, 0) == first && state.gate.is_open() && ffi::is_paused() {
+        note_postponed(state, command, client, known.class);
+    }
+}
+
+/// Decides on a command that has not taken the fast path.
+fn route(state: &MainThread, command: Filtered, known: Known, forwarding_word: Option<&OwnedText>) {
+    let (count, name) = (count(command), ffi::bytes(argument(command, 0)));
     state.hold_script_caller();
     state.natively_blocked.goes_on(&state.gate, || sender::client(command));
     if let Some(client) = sender::of(command) {
         state.gate.goes_on(client);
     }
-    let (class, second) = (known.class, second());
+    let (class, second) = (known.class, (count > 1).then(|| ffi::bytes(argument(command, 1))));
     if known.is_foreign {
         state.prepare_for_yield();
     }
@@ -120,7 +138,7 @@ pub unsafe extern "C" fn run(command: Filtered) {
     if let Some(word) = forwarding_word {
         return insert(command, word);
     }
-    if is_refused(command, count, class) {
+    if is_refused(state, command, count, class) {
         return refuse(state, command, queues.is_some());
     }
     if state.gate.is_open() && sender::are_shown() && runs_as_it_is(state, command, known, queues) {
@@ -146,7 +164,7 @@ pub unsafe extern "C" fn run(command: Filtered) {
         Class::Local if name.eq_ignore_ascii_case(b"client") && unblocks_served(state, command, count) => {
             replace(command, 2, &state.words.nobody)
         }
-        Class::Publish if state.gate.is_open() && state.bridge.is_behind() => {
+        Class::Publish if state.gate.is_open() && (state.bridge.is_behind() || ffi::is_paused()) => {
             insert(command, &state.words.raft)
         }
         Class::Unknown
@@ -183,11 +201,30 @@ fn runs_plainly(state: &MainThread, command: Filtered, known: Known) -> bool {
         return false;
     }
     let Some(client) = sender::client(command) else { return false };
-    if state.queued.has(client) {
+    if state.queued.has(client) || state.pause.is_felt() {
         return false;
     }
     hold(state, command, client, known, writes);
     true
+}
+
+/// Registers a command that is left to a paused leader, unless it could run on any node. `EXEC` is registered by
+/// [`execute_transaction`].
+fn note_postponed(state: &MainThread, command: Filtered, client: u64, class: Class) {
+    let words: Vec<Text> = (0..count(command)).map(|at| argument(command, at)).collect();
+    let is = |at: usize, wanted: &[u8]| {
+        words.get(at).is_some_and(|word| ffi::bytes(*word).eq_ignore_ascii_case(wanted))
+    };
+    let pauses = is(0, b"client") && is(1, b"pause");
+    if !forwarding::is_data(class) && !pauses {
+        return;
+    }
+    let ending = match class == Class::Transaction || state.queued.has(client) {
+        true => Ending::Disconnect,
+        false => Ending::Redirect(data::slot_of(state.context, &words)),
+    };
+    let name = ffi::bytes(words[0]);
+    state.pause.add(state, client, ending, scripts::is_writing(name) || scripts::is_read_only(name));
 }
 
 /// Holds the client before its command runs.
@@ -252,16 +289,18 @@ fn runs_as_it_is(state: &MainThread, command: Filtered, known: Known, queues: Op
         state.natively_blocked.accepts(&state.gate, client)
             && !state.table.borrow().is_served_by_time(&words())
     };
+    let script_writes = scripts::is_writing(name);
+    let is_script = script_writes || scripts::is_read_only(name);
+    let is_write = matches!(known.class, Class::Write | Class::Blocking { write: true });
     if known.is_foreign
         || state.is_in_command()
+        || is_write && !is_script && ffi::is_paused()
         || writes && !is_queued && state.gate.refuses_writes()
         || state.quirks.replicates_wrongly(name)
         || may_block && !blocks_natively()
     {
         return false;
     }
-    let script_writes = scripts::is_writing(name);
-    let is_script = script_writes || scripts::is_read_only(name);
     if is_queued {
         match writes {
             true => state.queued.add_write(client),
@@ -285,8 +324,8 @@ fn runs_as_it_is(state: &MainThread, command: Filtered, known: Known, queues: Op
     true
 }
 
-/// Whether the command is refused for every user on every node.
-fn is_refused(command: Filtered, count: c_int, class: Class) -> bool {
+/// Whether the command is refused for every user.
+fn is_refused(state: &MainThread, command: Filtered, count: c_int, class: Class) -> bool {
     let word =
         |position| (position < count as usize).then(|| ffi::bytes(argument(command, position as c_int)));
     let is = |wanted: &[u8]| word(0).is_some_and(|name| name.eq_ignore_ascii_case(wanted));
@@ -295,7 +334,7 @@ fn is_refused(command: Filtered, count: c_int, class: Class) -> bool {
         Class::Debug => {
             word(1).is_some_and(|second| !DEBUG_ALLOWED.iter().any(|a| second.eq_ignore_ascii_case(a)))
         }
-        Class::Local if is(b"client") => is_refused_client_command(command, count),
+        Class::Local if is(b"client") => is_refused_client_command(state, command, count),
         Class::Local if is(b"script") => scripts::hides_writes(word) || scripts::begins_debugging(word),
         _ => false,
     }
@@ -436,6 +475,9 @@ fn execute_transaction(state: &MainThread, command: Filtered) {
     else {
         return;
     };
+    if state.gate.is_open() && sender::are_shown() && ffi::is_paused() {
+        state.pause.add(state, client, Ending::Disconnect, transaction.has_script);
+    }
     if !transaction.has_data {
         return;
     }
@@ -463,14 +505,13 @@ fn end_transaction(state: &MainThread, command: Filtered) {
     }
 }
 
-/// `CLIENT PAUSE` is refused because it also stops the feed, whose commands would then be filtered twice, and because
-/// the server aborts if a mark is replicated during a pause. `CLIENT TRACKING` without `BCAST` is refused on Redis 7.0:
-/// the server tracks keys by the client that reads them, which is the module's there, so no invalidation would be sent.
-fn is_refused_client_command(command: Filtered, count: c_int) -> bool {
+/// `CLIENT TRACKING` without `BCAST` is refused on Redis 7.0: the server tracks keys by the client that reads them, which
+/// is the module's there, so no invalidation would be sent.
+fn is_refused_client_command(state: &MainThread, command: Filtered, count: c_int) -> bool {
     let is =
         |position: c_int, word: &[u8]| ffi::bytes(argument(command, position)).eq_ignore_ascii_case(word);
     if count < 2 || !is(1, b"tracking") {
-        return count > 1 && is(1, b"pause");
+        return count > 1 && is(1, b"pause") && !pause::is_possible(state);
     }
     !ffi::is_since_7_2() && begins_tracking(command, count)
 }

@@ -1,15 +1,14 @@
-//! The gate of `server/gate.rs` on the real server: holds clients, sets them free, and writes marks into the stream.
+//! The gate of `server/gate.rs` on the real server: holds clients, sets them free, and ends batches.
 //!
 //! While a slow script runs the server calls back into the module, so the gate is borrowed only within one call.
 
-use super::{ffi, placeholder, symbols};
+use super::{ffi, marks, placeholder, symbols};
 use crate::node::bridge::{Bridge, Epoch};
 use crate::node::clock;
 use crate::node::server::outage::Stage;
 use crate::node::status::GateStats;
-use crate::server::gate::{self, Access, Closed, Failed, Mark};
+use crate::server::gate::{self, Access, Closed, Failed};
 use std::cell::{Cell, RefCell};
-use std::ffi::CString;
 
 #[derive(Default)]
 pub struct Gate {
@@ -151,7 +150,7 @@ impl Gate {
         self.gate.borrow_mut().begin_turn();
     }
 
-    /// Closes the batch of this turn. Called before the server writes to its clients. `forked`: see [`Mark`].
+    /// Closes the batch of this turn. Called before the server writes to its clients. `forked`: see [`gate::Mark`].
     pub fn before_sleep(&self, ctx: ffi::Context, bridge: &Bridge, forked: Option<u64>) {
         let closed = self.gate.borrow_mut().end_turn(clock::now_us(), forked, || may_answer_at_once(bridge));
         let Closed { barrier, mark, silence, protect: late, free } = closed;
@@ -160,7 +159,7 @@ impl Gate {
         if let Some(sequence) = barrier {
             bridge.read_barrier(self.epoch(), sequence);
         }
-        mark.into_iter().for_each(|mark| write(ctx, mark));
+        mark.into_iter().for_each(|mark| marks::write(ctx, mark));
         set_free(free);
     }
 
@@ -176,7 +175,7 @@ impl Gate {
     pub fn fail(&self, ctx: ffi::Context) {
         let Failed { clients, mark } = self.gate.borrow_mut().fail();
         clients.into_iter().for_each(|client| cut_off(ctx, client));
-        mark.into_iter().for_each(|mark| write(ctx, mark));
+        mark.into_iter().for_each(|mark| marks::write(ctx, mark));
     }
 
     pub fn stats(&self) -> GateStats {
@@ -224,12 +223,6 @@ fn close(ctx: ffi::Context, client: u64) {
     if let Err(error) = ffi::call(ctx, &["CLIENT", "KILL", "ID", &client.to_string(), "SKIPME", "no"]) {
         log::error!("cannot close client {client}: {error}");
     }
-}
-
-fn write(ctx: ffi::Context, mark: Mark) {
-    let words: Vec<CString> =
-        mark.words().into_iter().map(|word| CString::new(word).expect("digits")).collect();
-    ffi::replicate(ctx, c"RAFT.MARK", &words.iter().map(CString::as_c_str).collect::<Vec<_>>());
 }
 
 /// An empty callback that is scheduled to make the event loop turn.

@@ -10,6 +10,8 @@ use crate::resp::info_field;
 use crate::server::roles;
 use redis_module::raw;
 
+const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+
 /// Access to the server during the callback that received `ctx`.
 pub struct Host<'a> {
     pub ctx: Context,
@@ -30,12 +32,17 @@ impl roles::Host for Host<'_> {
     }
 
     fn pause_clients(&mut self, time_ms: u64) {
+        // Postponed commands must not run behind a sealed gate, so only `resume_clients` may end their pause.
+        let time_ms = time_ms + if self.state.pause.has_commands() { YEAR_MS } else { 0 };
         if let Err(error) = ffi::call(self.ctx, &["CLIENT", "PAUSE", &time_ms.to_string(), "ALL"]) {
             log::error!("cannot pause clients: {error}");
         }
     }
 
     fn resume_clients(&mut self) {
+        if !self.state.gate.is_open() {
+            self.state.pause.refuse_all(self.ctx, self.state);
+        }
         if let Err(error) = ffi::call(self.ctx, &["CLIENT", "UNPAUSE"]) {
             log::error!("cannot resume clients: {error}");
         }
@@ -46,7 +53,7 @@ impl roles::Host for Host<'_> {
     }
 
     fn are_waking(&self) -> bool {
-        self.state.waiters.are_waking()
+        self.state.waiters.are_waking() || self.state.pause.are_resuming()
     }
 
     fn end_waits(&mut self) -> bool {
@@ -106,6 +113,7 @@ impl roles::Host for Host<'_> {
         state.transactions.close_all(ctx);
         state.has_field_expiry.set(has_field_expiry(ctx));
         state.gate.open(epoch);
+        state.reload.end(state);
         signals::set_leading(true);
         Ok(position)
     }
@@ -118,6 +126,7 @@ impl roles::Host for Host<'_> {
         // The queued commands of a transaction could now only fail inside the reply to `EXEC`.
         close_clients(ctx, &['x']);
         state.transactions.end_leading(ctx);
+        state.pause.refuse_all(ctx, state);
         state.blocked.redirect_all(ctx);
         state.natively_blocked.refuse_all(|slot| super::data::not_leader(state, slot));
         state.foreign.cut_all(ctx);
@@ -126,6 +135,7 @@ impl roles::Host for Host<'_> {
     fn leave_cluster(&mut self) {
         let Host { ctx, state } = *self;
         state.digester.forget();
+        state.reload.end(state);
         state.follower_reads.stops_following(state);
         if let Err(error) = ffi::call(ctx, &["REPLICAOF", "NO", "ONE"]) {
             log::error!("cannot stop being a replica of the raft log: {error}");

@@ -238,8 +238,14 @@ fn command_table(ctx: Context, settings: &Settings) -> Result<CommandTable, Stri
 
 fn register_commands(ctx: Context) -> Result<(), String> {
     let anytime = c"allow-stale allow-loading deny-script";
-    ffi::create_command(ctx, c"RAFT", data::raft_command, anytime)?;
-    let denyoom = c"deny-oom allow-stale allow-loading deny-script";
+    // With `may-replicate` a pause of writes postpones the command. A write that ran would end the server.
+    ffi::create_command(
+        ctx,
+        c"RAFT",
+        data::raft_command,
+        c"may-replicate allow-stale allow-loading deny-script",
+    )?;
+    let denyoom = c"deny-oom may-replicate allow-stale allow-loading deny-script";
     ffi::create_command(ctx, c"RAFT.DENYOOM", data::raft_command, denyoom)?;
     ffi::create_command(ctx, c"RAFT.TOPOLOGY", topology::topology_command, anytime)?;
     ffi::create_command(ctx, c"SENTINEL", sentinel::sentinel_command, anytime)?;
@@ -330,6 +336,8 @@ fn start(
         forwarding: Default::default(),
         blocked: Default::default(),
         natively_blocked: Default::default(),
+        pause: Default::default(),
+        reload: Default::default(),
         foreign: Default::default(),
         tickets: Default::default(),
         seeds,

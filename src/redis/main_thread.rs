@@ -15,7 +15,9 @@ use super::gate::Gate;
 use super::import::Import;
 use super::info::Build;
 use super::native_blocking::NativelyBlocked;
+use super::pause::Pause;
 use super::quirks::Quirks;
+use super::reload::Reload;
 use super::seeds::Seeds;
 use super::sender;
 use super::sentinel::Sentinel;
@@ -70,6 +72,8 @@ pub struct MainThread {
     pub forwarding: Forwarding,
     pub blocked: Blocked,
     pub natively_blocked: NativelyBlocked,
+    pub pause: Pause,
+    pub reload: Reload,
     pub foreign: Foreign,
     pub tickets: Tickets,
     pub seeds: Seeds,
@@ -121,7 +125,7 @@ impl MainThread {
     /// Records that the server is about to run a script natively.
     pub fn script_begins(&self, caller: u64, may_write: bool) {
         self.script_caller.set(caller);
-        self.in_script.set(may_write);
+        self.in_script.set(may_write || self.pause.has_script());
         self.script_began_us.set(clock::now_us());
     }
 
@@ -130,6 +134,9 @@ impl MainThread {
         self.in_script.set(false);
         self.script_began_us.set(0);
         self.script_caller.set(0);
+        if self.pause.has_script() {
+            self.script_begins(0, true); // the server may resume it in this turn
+        }
         sender::look_again();
         self.natively_blocked.defer_writes(&self.gate);
     }
@@ -137,6 +144,7 @@ impl MainThread {
     /// To be called before a command during which the server may write to other clients: a script, or a command of another module.
     pub fn prepare_for_yield(&self) {
         self.natively_blocked.hold_served(&self.gate);
+        self.pause.hold_resumed(self);
         self.gate.protect_all();
     }
 

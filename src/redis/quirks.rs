@@ -91,7 +91,7 @@ impl Quirks {
     pub fn complete(&self, ctx: Context, command: &[Text], reply: &CallReply) -> bool {
         let name = ffi::bytes(command[0]);
         if self.hides_changed_vectors && is(name, b"vadd") && reply.is_no() {
-            ffi::replicate_texts(ctx, c"VADD", &command[1..]);
+            ffi::replicate(ctx, c"VADD", &command[1..]);
         }
         if self.forgets_field_expiry && is(name, b"hincrbyfloat") && !reply.is_error() {
             keep_field_alive(ctx, command);
@@ -133,6 +133,6 @@ fn keep_field_alive(ctx: Context, command: &[Text]) {
     let Some(Tree::Array(times)) = times.map(|times| times.tree()) else { return };
     if let Some(Tree::Integer(at @ 1..)) = times.first() {
         let at = ffi::OwnedText::new(at.to_string().as_bytes());
-        ffi::replicate_texts(ctx, c"HPEXPIREAT", &[key, at.0, fields.0, one.0, field]);
+        ffi::replicate(ctx, c"HPEXPIREAT", &[key, at.0, fields.0, one.0, field]);
     }
 }

@@ -137,7 +137,7 @@ pub fn watch(ctx: Context) {
 /// Set while the module itself changes settings, so that `on_config_change` does not react to them.
 static KEEPS: AtomicBool = AtomicBool::new(false);
 
-/// Called after every `CONFIG SET`, including the module's own. A setting may appear under an older alias.
+/// Called after every `CONFIG SET`, including the module's own.
 unsafe extern "C" fn on_config_change(ctx: Context, _: raw::RedisModuleEvent, _: u64, change: *mut c_void) {
     let change = &*change.cast::<raw::RedisModuleConfigChange>();
     let names = std::slice::from_raw_parts(change.config_names, change.num_changes as usize);
@@ -153,12 +153,13 @@ unsafe extern "C" fn on_config_change(ctx: Context, _: raw::RedisModuleEvent, _:
     if KEEPS.swap(true, Ordering::Relaxed) {
         return;
     }
-    for (name, value, reason) in OWNED_FROM_LOAD {
+    for (name, value, reason) in OWNED_FROM_LOAD.iter().filter(|(name, ..)| is_among(name, &names)) {
         if let Some(value) = own(ctx, name, value, reason) {
             log::warn!("{name} is '{value}' while this module is loaded: {reason}");
         }
     }
     let state = main_thread::get();
+    state.pause.settings_changed(ctx);
     if state.roles.is_member() {
         keep_for_cluster(ctx, state, &names);
     }
@@ -174,11 +175,16 @@ fn keep_for_cluster(ctx: Context, state: &main_thread::MainThread, names: &[&CSt
     if changed(c"maxclients") {
         descriptors::reserve(ctx);
     }
-    for (name, value, reason) in owned() {
+    for (name, value, reason) in owned().filter(|(name, ..)| is_among(name, names)) {
         if let Some(value) = own(ctx, name, value, reason) {
             log::warn!("{name} is '{value}' while this node is in a cluster: {reason}");
         }
     }
+}
+
+/// Whether the setting is among `changed`, where its older name has "slave" for "replica".
+fn is_among(name: &str, changed: &[&CStr]) -> bool {
+    changed.iter().any(|other| other.to_string_lossy().replace("slave", "replica") == name)
 }
 
 fn set(ctx: Context, name: &str, value: &str, reason: &str) {

@@ -3,7 +3,7 @@
 use super::ffi::{self, api, Context, Text};
 use super::main_thread::{self, MainThread};
 use super::wait::{self, Patience};
-use super::{acl, crash, data, disk_space, health, import, info, metrics, module_settings};
+use super::{acl, crash, data, disk_space, health, import, info, metrics, module_settings, reload};
 use crate::node::clock;
 use crate::node::status::{GateStats, State, Status};
 use crate::server::views::{Answer, Reply, NOT_SUPPORTED, NO_CLUSTER, NO_LEADER};
@@ -148,6 +148,9 @@ pub unsafe extern "C" fn denied_command(ctx: Context, argv: *mut Text, argc: c_i
         return data::deny_transaction(ctx);
     }
     let state = main_thread::get();
+    if reload::takes(command) {
+        return state.reload.run(ctx, state, command);
+    }
     if import::takes(ctx, state, command) {
         return state.import.replicaof(ctx, state, command);
     }
@@ -164,7 +167,7 @@ pub unsafe extern "C" fn denied_command(ctx: Context, argv: *mut Text, argc: c_i
     ffi::reply_error(ctx, denial(&command.iter().map(|word| ffi::bytes(*word)).collect::<Vec<_>>()))
 }
 
-/// The error for a command that is refused on every node.
+/// The error for a command that is refused whoever sends it.
 pub fn denial(command: &[&[u8]]) -> &'static str {
     let name = command.first().map_or(Vec::new(), |word| word.to_ascii_lowercase());
     let is_second = |wanted: &[u8]| command.get(1).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
@@ -177,7 +180,9 @@ pub fn denial(command: &[&[u8]]) -> &'static str {
         }
         b"script" if is_second(b"debug") => scripts::NO_DEBUGGER,
         b"script" | b"eval" | b"eval_ro" | b"function" => scripts::HIDES_WRITES,
-        b"client" if is_second(b"pause") => "ERR not supported: CLIENT PAUSE would stop the log on this node",
+        b"client" if is_second(b"pause") => {
+            "ERR not supported: CLIENT PAUSE would stop the log on this node; it works on a leader since Redis 7.2"
+        }
         b"client" if is_second(b"tracking") => {
             "ERR not supported: on Redis 7.0 CLIENT TRACKING works with BCAST only"
         }

@@ -9,6 +9,7 @@ pub mod glob;
 pub mod health;
 pub mod once;
 pub mod options;
+pub mod pause;
 pub mod queued;
 pub mod replication_views;
 pub mod roles;

@@ -23,6 +23,12 @@ impl LocalServer {
         }
     }
 
+    pub fn on_reload(&mut self, epoch: Epoch) {
+        if let Some(leading) = self.role.leading().filter(|leading| leading.epoch == epoch) {
+            leading.reload_due = true;
+        }
+    }
+
     /// Reopens a broken capture link, and acknowledges the stream periodically so that the server keeps the link.
     fn keep_capture_open<W: World>(&mut self, world: &mut W) {
         let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) = &mut self.role else { return };
@@ -89,6 +95,7 @@ impl Node {
             sealing: None,
             sealed: None,
             demote_due: false,
+            reload_due: false,
             timestamp: None,
         };
         self.server.role = if lost { ServerRole::Draining(leading) } else { ServerRole::Leading(leading) };
@@ -142,6 +149,12 @@ impl Node {
     /// Reads the server's stream, proposes its effects as entries, and queues the batches of its marks.
     pub(crate) fn pump_capture<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.server.keep_capture_open(world);
+        if self.server.role.leading().is_some_and(|leading| leading.reload_due)
+            && !self.leadership.is_handing_over()
+        {
+            log::info!("reloading the dataset from the snapshot and the log");
+            self.roll_back(world);
+        }
         if self.leadership.handover.is_transferring() && matches!(self.server.role, ServerRole::Leading(_)) {
             return Ok(()); // the core refuses proposals until the transfer ends
         }
@@ -301,10 +314,15 @@ impl Node {
         }
     }
 
-    /// Fails the held clients and rolls back, because executed effects cannot be logged. This node may remain the
-    /// Raft leader, and reopens the gate when its dataset equals the log again.
+    /// Rolls back, because executed effects cannot be logged.
     fn give_up<W: World>(&mut self, world: &mut W, reason: &str) {
         log::error!("closing held clients and rolling back: {reason}");
+        self.roll_back(world);
+    }
+
+    /// Fails the held clients and drops the dataset. This node may remain the Raft leader, and reopens the gate when its
+    /// dataset equals the log again.
+    fn roll_back<W: World>(&mut self, world: &mut W) {
         self.leadership_lost(world);
         if let ServerRole::Draining(leading) = &mut self.server.role {
             leading.dirty = true;

@@ -78,6 +78,8 @@ pub struct Leading {
     pub sealed: Option<u64>,
     /// Leadership was handed over, and `Demote` is sent once the successor is known.
     pub demote_due: bool,
+    /// The dataset is to be rebuilt as soon as no hand-over is under way.
+    pub reload_due: bool,
     /// The last timestamp of this leadership, with its index.
     pub timestamp: Option<(Index, Timestamp)>,
 }

@@ -82,7 +82,7 @@ pub unsafe extern "C" fn acl_command(ctx: Context, argv: *mut Text, argc: c_int)
         return ffi::reply_error(ctx, &refusal);
     }
     if saves {
-        return saved_files::save(ctx, command);
+        return main_thread::get().pause.with_own_settings(ctx, || saved_files::save(ctx, command));
     }
     let gate = &main_thread::get().gate;
     if !gate.leads() {
