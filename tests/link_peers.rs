@@ -3,8 +3,12 @@
 mod link_support;
 
 use link_support::*;
+use nix::sys::socket::{
+    bind, connect, socket, AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrStorage,
+};
 use redisraft::link::Event;
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -307,7 +311,11 @@ fn a_port_in_use_is_named() {
 #[test]
 fn a_port_that_a_connection_holds_is_listened_at_when_it_has_ended() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let holder = TcpStream::connect(server.local_addr().unwrap()).unwrap();
+    // `connect` alone may choose a port that other connections of this machine have as well, and keep for a minute.
+    let holder = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).unwrap();
+    bind(holder.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, 0)).unwrap();
+    connect(holder.as_raw_fd(), &SockaddrStorage::from(server.local_addr().unwrap())).unwrap();
+    let holder = TcpStream::from(holder);
     let address = holder.local_addr().unwrap();
     let config = redisraft::link::LinkConfig { peer_listen: vec![address], ..config() };
     let mut one = Node { links: redisraft::link::Links::new(config).unwrap(), seen: Vec::new() };
