@@ -18,7 +18,7 @@ fn names(disk: &dyn Disk, path: &Path) -> Vec<String> {
 }
 
 /// As a server with `rdbchecksum no` writes it.
-const DUMP: &[u8] = b"REDIS0010 a dump\0\0\0\0\0\0\0\0";
+const DUMP: &[u8] = b"REDIS0010 a dump\xff\0\0\0\0\0\0\0\0";
 
 #[test]
 fn a_log_is_written_purged_replaced_and_opened_again() {

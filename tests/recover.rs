@@ -95,11 +95,11 @@ impl Node {
     }
 }
 
-/// As a server with `rdbchecksum no` writes it: zeros at its end.
+/// As a server with `rdbchecksum no` writes it: zeros behind its end mark.
 fn dump(bytes: usize) -> Vec<u8> {
     let head = b"REDIS0010";
     let rest = b"dataset".iter().cycle();
-    head.iter().chain(rest).copied().take(bytes - 8).chain([0; 8]).collect()
+    head.iter().chain(rest).copied().take(bytes - 9).chain([0xff]).chain([0; 8]).collect()
 }
 
 /// A log of several segments with a truncation, a snapshot and an end that nobody knows to be committed: index of the

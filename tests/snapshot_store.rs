@@ -17,9 +17,18 @@ const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 /// A dump that tells of its position, of more than one piece, with its own checksum.
 fn dump(index: u64) -> Vec<u8> {
     let mut bytes = b"REDIS0010".to_vec();
-    bytes.extend(format!("<{index}>").bytes().cycle().take((1 << 20) + 4321));
+    bytes.extend(format!("<{index}>").bytes().cycle().take((1 << 20) + 4320));
+    bytes.push(0xff); // the end mark
     let checksum = crc_fast::checksum(CrcAlgorithm::Crc64Redis, &bytes);
     bytes.extend(checksum.to_le_bytes());
+    bytes
+}
+
+/// 9 MiB without a checksum.
+fn large_dump() -> Vec<u8> {
+    let mut bytes = dump(5);
+    bytes.resize(9 << 20, 0);
+    bytes[(9 << 20) - 9] = 0xff;
     bytes
 }
 
@@ -433,8 +442,7 @@ fn a_replaced_snapshot_can_be_read_to_its_end_until_there_is_one_more() {
 fn left_of_replaced(seen_by: impl FnOnce(&Path) -> Option<PathBuf>) -> u64 {
     let directory = fast_directory();
     let (mut store, _) = open(directory.path());
-    let mut big = dump(5);
-    big.resize(9 << 20, 0);
+    let big = large_dump();
     std::fs::write(directory.path().join("server.rdb"), &big).expect("write");
     let about = keep(&mut store, directory.path().join("server.rdb"), 5).expect("keep");
     let name = directory.path().join(about.file_name());
@@ -474,8 +482,7 @@ fn a_removed_snapshot_gives_its_space_back_in_steps() {
         Ok(())
     }));
     let (mut store, _) = open_on(disk, directory.path()).expect("open");
-    let mut big = dump(5);
-    big.resize(9 << 20, 0);
+    let big = large_dump();
     std::fs::write(directory.path().join("server.rdb"), &big).expect("write");
     keep(&mut store, directory.path().join("server.rdb"), 5).expect("keep");
     keep_from(&mut store, directory.path(), 9).expect("keep");

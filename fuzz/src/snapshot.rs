@@ -74,7 +74,7 @@ fn sample() -> &'static (Files, Vec<About>) {
         let (mut files, mut abouts) = (Files::new(), Vec::new());
         for index in [7, 12] {
             let source = PathBuf::from("/temp.rdb");
-            let bytes = with_trailer(&[RDB, &[index as u8]].concat());
+            let bytes = with_trailer(&[RDB, &[index as u8, 0xff]].concat());
             let disk = MemoryDisk::of(&[(source.clone(), bytes)].into());
             abouts.push(keep(&disk, source, index).expect("memory does not fail"));
             files.extend(disk.files());
@@ -181,16 +181,17 @@ fn dump(mut input: Input) {
     let (position, mask) = (usize::from(input.u16()), input.u8());
     let bytes = input.rest();
     let begins = bytes.starts_with(b"REDIS") || bytes.starts_with(b"VALKEY");
+    let ends = bytes.ends_with(&[0xff]);
     assert!(begins || DumpHead::parse(bytes).is_none());
     let source = PathBuf::from("/temp.rdb");
     let try_it =
         |bytes: &[u8]| keep(&MemoryDisk::of(&[(source.clone(), bytes.to_vec())].into()), source.clone(), 7);
     let mut sealed = with_trailer(bytes);
     match try_it(&sealed) {
-        Ok(about) => assert!(begins && about.id.bytes == sealed.len() as u64),
+        Ok(about) => assert!(begins && ends && about.id.bytes == sealed.len() as u64),
         Err(error) => {
             assert!(matches!(error, SnapshotError::Dump { .. }) && error.to_string().len() < 500, "{error}");
-            assert!(!begins || sealed.len() < 14, "refused, although it is right: {error}");
+            assert!(!begins || !ends || sealed.len() < 14, "refused, although it is right: {error}");
         }
     }
     let position = position % sealed.len();

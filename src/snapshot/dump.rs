@@ -60,26 +60,21 @@ impl DumpCheck {
         if self.length < SHORTEST {
             return damaged(self.length, "a whole dump".into(), format!("{} bytes", self.length));
         }
-        // The checksum alone accepts one in 256 dumps that lack their last byte, and any that is cut off amid zeros.
-        if self.last_covered != END {
-            let offset = self.length - TRAILER as u64 - 1;
-            return damaged(offset, "the end mark ff".into(), format!("{:02x}", self.last_covered));
-        }
         let trailer = self.held_back.try_into().expect("as many bytes as are held back of a longer file");
         let (expected, found) = (u64::from_le_bytes(trailer), self.crc.finalize());
+        let trailer_at = self.length - TRAILER as u64;
+        if expected != 0 && expected != found {
+            return damaged(trailer_at, format!("checksum {expected:016x}"), format!("{found:016x}"));
+        }
+        // The checksum alone accepts one in 256 dumps that lack their last byte, and any that is cut off amid zeros.
+        if self.last_covered != END {
+            return damaged(trailer_at - 1, "the end mark ff".into(), format!("{:02x}", self.last_covered));
+        }
         if expected == 0 {
             let name = path.display();
             log::warn!("{name} carries no checksum (rdbchecksum no): damage to it before now goes unnoticed");
-            return Ok(());
         }
-        match expected == found {
-            true => Ok(()),
-            false => damaged(
-                self.length - TRAILER as u64,
-                format!("checksum {expected:016x}"),
-                format!("{found:016x}"),
-            ),
-        }
+        Ok(())
     }
 }
 

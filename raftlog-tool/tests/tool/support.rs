@@ -256,9 +256,9 @@ impl Writer {
     pub fn keep_snapshot(&mut self, directory: &Path, index: u64, used_ids: Vec<u64>) {
         let term = self.log.info(index).map_or(self.log.base().1, |info| info.term);
         let source = directory.join("server.rdb");
-        let no_checksum = "\0".repeat(8);
-        std::fs::write(&source, format!("REDIS0010 the dataset of entry {index}{no_checksum}"))
-            .expect("write");
+        let (body, end_without_checksum) =
+            (format!("REDIS0010 a dataset, of entry {index}"), b"\xff\0\0\0\0\0\0\0\0");
+        std::fs::write(&source, [body.as_bytes(), end_without_checksum].concat()).expect("write");
         let disk = std::sync::Arc::new(SystemDisk);
         let (mut store, _) = Store::open(disk, directory, &"c".repeat(32)).expect("open");
         let draft = Draft { index, term, members: Bytes::from_static(MEMBER), used_ids };
