@@ -5,7 +5,8 @@ from program import Program
 REDIS_PY, IOREDIS = "redis==8.2.1", "ioredis@5.9.2"
 HAPROXY = ["python3", "behind_haproxy.py"]
 CELERY, RQ = ["python3", "celery_jobs.py"], ["python3", "rq_jobs.py"]
-SOCKET_IO = ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", IOREDIS]
+# The subscriber of an ioredis 5 `Cluster` has no timeout, and stays at a host that has vanished.
+SOCKET_IO = ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", "ioredis@6.2.0"]
 CLUSTER_AND_PLAIN = {"default": ["cluster"], "proxy": ["plain"]}
 # A task that was on its way to a worker is lost, or comes back only after an hour.
 CELERY_LOSES = [f"*/{scenario}/lost" for scenario in ["kill", "cable"]]
@@ -15,7 +16,14 @@ PROGRAMS = [
     Program("rq", RQ, {"proxy": ["plain"]}, pip=["rq==3.1.0", REDIS_PY]),
     Program("bullmq", ["node", "bullmq_jobs.js"], CLUSTER_AND_PLAIN, npm=["bullmq@5.81.6"]),
     Program("redlock", ["node", "redlock_locks.js"], CLUSTER_AND_PLAIN, npm=["redlock@4.2.0", IOREDIS]),
-    Program("socket.io", ["node", "socket_io.js"], CLUSTER_AND_PLAIN, npm=SOCKET_IO, known=["*/restart/errors"]),
+    Program(
+        "socket.io",
+        ["node", "socket_io.js"],
+        CLUSTER_AND_PLAIN,
+        npm=SOCKET_IO,
+        least_node_version=20,
+        known=["*/restart/errors"],
+    ),
     # This version of redis-py sends nothing again, so every closed connection shows.
     Program(
         "haproxy",
