@@ -67,12 +67,9 @@ pub fn note_cut_off(client: u64) {
     }
 }
 
-/// Hands a client back to the server after its last placeholder was filled.
-pub fn let_go(client: u64) {
-    match CUT_OFF.with_borrow_mut(|cut_off| cut_off.remove(&client)) {
-        true => drop(symbols::unprotect(client)),
-        false => symbols::release(client),
-    }
+/// Whether the client was cut off while it had placeholders. Forgets the client.
+pub fn take_cut_off(client: u64) -> bool {
+    CUT_OFF.with_borrow_mut(|cut_off| !cut_off.is_empty() && cut_off.remove(&client))
 }
 
 /// Protects the clients that have been silent for long. To be called at the end of each turn.
@@ -121,7 +118,7 @@ impl Placeholder {
         !self.node.is_null()
     }
 
-    /// Returns whether this was the client's last placeholder. The caller must then [`let_go`] of it, unless the gate holds it.
+    /// Returns whether this was the client's last placeholder. The caller must then release it, unless the gate holds it.
     pub fn fill(self, reply: &[u8]) -> bool {
         let client = symbols::client(self.client);
         if !client.is_null() {

@@ -178,6 +178,10 @@ pub fn release(id: u64) {
     if placeholder::pins(id) {
         return;
     }
+    if placeholder::take_cut_off(id) {
+        unprotect(id); // the server frees it with its output unsent
+        return;
+    }
     let symbols = SYMBOLS.get().expect("found at load");
     let Some(client) = Client::find(id) else { return };
     // SAFETY: the server's main thread; the client was just found, and none of these functions frees it.

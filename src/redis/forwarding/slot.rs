@@ -2,6 +2,7 @@
 
 use crate::redis::main_thread::MainThread;
 use crate::redis::placeholder::{self, Placeholder};
+use crate::redis::symbols;
 use crate::redis::wait::Reason;
 use redis_module::raw;
 
@@ -60,7 +61,7 @@ impl Slot {
                     }
                 };
                 if is_last && !state.gate.holds(client) {
-                    placeholder::let_go(client);
+                    symbols::release(client);
                 }
             }
             _ => placeholder::append_reply(client, reply),
