@@ -378,7 +378,7 @@ impl Server {
         self.signal(Signal::SIGSTOP);
         self.paused = true;
         // The other threads go on until the main thread is scheduled and takes the signal.
-        wait_for("the server to stop", PATIENCE, || self.process_state() != Some('R'));
+        wait_for("the server to stop", PATIENCE, || matches!(self.process_state(), Some('T' | 'Z') | None));
     }
 
     /// SIGCONT after [`pause`](Self::pause); nothing if the process has ended meanwhile.
