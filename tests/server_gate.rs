@@ -160,6 +160,11 @@ fn the_words_of_the_module_itself_are_refused_to_clients() {
             let reply = connection.run(command);
             assert!(matches!(reply, Value::Error(_)), "{command} on node {node}: {reply}");
         }
+        if node == follower || !cluster::is_native(&mut connection) {
+            for command in ["CLIENT PAUSE 1", "CLIENT PAUSE 1 WRITE"] {
+                assert!(connection.run(command).is_error("ERR not supported"), "{command} on node {node}");
+            }
+        }
         assert!(connection.run("CLIENT TRACKING on BCAST").is_ok());
         assert_eq!(cluster.local(node, "GET k").text(), "v");
     }
