@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpStream};
 use std::thread::sleep;
 
 use cluster::{encode, is_native, millis, parse_info, seconds, serial, slow_script, wait_for};
-use cluster::{Cluster, Connection, Fault, Options, Value};
+use cluster::{Cluster, Connection, Options, Value};
 
 const SLOW_SCRIPT: &str =
     "local n = 0 for i = 1, 10000000 do n = n + 1 end return redis.call('INCR', 'slow')";
@@ -29,13 +29,6 @@ const FORMS: [(&[&[&str]], &str); 9] = [
 fn patient_cluster() -> Cluster {
     let module_arguments = ["election-timeout=20000", "main-stall-limit=0"].map(str::to_owned).to_vec();
     Cluster::start_with(&Options { proxied: true, module_arguments, ..Options::default() })
-}
-
-/// Keeps all acknowledgements from the leader, until the proxy heals.
-fn stall_commits(cluster: &Cluster, ids: &[u64], leader: usize) {
-    for other in ids.iter().filter(|id| **id != ids[leader]) {
-        cluster.proxy().set(*other, ids[leader], Fault::Stall);
-    }
 }
 
 /// Waits until so many clients are blocked, and the gate holds none of them.
@@ -62,7 +55,7 @@ fn nothing_is_answered_before_it_is_committed() {
     let mut waiting = cluster.connect(leader);
     waiting.send(&["BLPOP", "awaited", "0"]).expect("sent");
     wait_until_blocked(&cluster, leader, 1);
-    stall_commits(&cluster, &ids, leader);
+    cluster.stall_commits(&ids, leader);
     let mut clients: Vec<Connection> = FORMS.iter().map(|_| cluster.connect(leader)).collect();
     for (client, (commands, expected)) in clients.iter_mut().zip(FORMS) {
         client
@@ -205,7 +198,7 @@ fn a_slow_script_lets_no_reply_out_early() {
             assert!(slow.run("MULTI").is_ok());
             assert_eq!(slow.call(&[name, &script, "0"]).expect("a reply").text(), "QUEUED");
         }
-        stall_commits(&cluster, &ids, leader);
+        cluster.stall_commits(&ids, leader);
         // The server finds both commands when it wakes, in this order, and runs them in one turn.
         sleep(millis(50));
         cluster.server(leader).pause();
@@ -246,7 +239,7 @@ fn a_woken_client_hears_nothing_before_the_commit() {
         let (mut waiter, mut waker) = (cluster.connect(leader), cluster.connect(leader));
         waiter.send_raw(waits.as_bytes()).expect("sent");
         wait_until_blocked(&cluster, leader, 1);
-        stall_commits(&cluster, &ids, leader);
+        cluster.stall_commits(&ids, leader);
         waker.send_raw(wakes).expect("sent");
         waiter.set_timeout(millis(300)).expect("a timeout");
         let reply = waiter.receive();

@@ -5,7 +5,7 @@ use std::thread::sleep;
 
 use cluster::load::Load;
 use cluster::{encode, is_native, millis, parse_info, seconds, serial, slow_script, wait_for, PATIENCE};
-use cluster::{Cluster, Connection, Fault, Options};
+use cluster::{Cluster, Connection, Options};
 
 /// Ways to write, each with the reply to its last command, which is the one that a pause of writes postpones.
 const WRITES: [(&[&[&str]], &str); 5] = [
@@ -58,12 +58,6 @@ fn postpone(
     clients
 }
 
-fn stall_commits(cluster: &Cluster, ids: &[u64], leader: usize) {
-    for other in ids.iter().filter(|id| **id != ids[leader]) {
-        cluster.proxy().set(*other, ids[leader], Fault::Stall);
-    }
-}
-
 fn assert_unanswered(clients: &mut [Connection]) {
     for (number, client) in clients.iter_mut().enumerate() {
         client.set_timeout(millis(50)).expect("a timeout");
@@ -80,7 +74,7 @@ fn postponed_writes_are_answered_only_when_they_are_committed() {
     let mut clients = postpone(&cluster, leader, &mut administrator, &WRITES.map(|(form, _)| form));
     assert_eq!(administrator.run("DBSIZE").integer(), 1);
     assert!(administrator.run("RAFT.DEBUG COMPACT").is_ok(), "a snapshot needs a mark in the stream");
-    stall_commits(&cluster, &cluster.ids(), leader);
+    cluster.stall_commits(&cluster.ids(), leader);
     assert!(administrator.run("CLIENT UNPAUSE").is_ok());
     wait_for("the last write", PATIENCE, || cluster.local(leader, "GET e").text() == "1");
     assert_unanswered(&mut clients);
@@ -103,7 +97,7 @@ fn a_slow_script_that_is_resumed_lets_no_reply_out() {
     for (forms, count) in [([WRITES[3].0, slow, slow], "2"), ([WRITES[3].0, wrapped, wrapped], "4")] {
         let mut clients = postpone(&cluster, leader, &mut administrator, &forms);
         assert!(administrator.run("CONFIG SET busy-reply-threshold 10").is_ok());
-        stall_commits(&cluster, &cluster.ids(), leader);
+        cluster.stall_commits(&cluster.ids(), leader);
         assert!(administrator.run("CLIENT UNPAUSE").is_ok());
         wait_for("the scripts to end", PATIENCE, || cluster.local(leader, "GET slow").text() == count);
         assert_unanswered(&mut clients);
@@ -122,7 +116,7 @@ fn a_read_behind_a_pause_of_all_clients_is_confirmed_when_that_times_out() {
     assert!(administrator.run("CLIENT PAUSE 3000 ALL").is_ok());
     reader[0].send(&["GET", "old"]).expect("sent");
     sleep(millis(200)); // the batch in which it has arrived is released
-    stall_commits(&cluster, &ids, leader);
+    cluster.stall_commits(&ids, leader);
     assert_eq!(administrator.run("PING").text(), "PONG");
     assert_unanswered(&mut reader);
     cluster.proxy().heal_all();
@@ -161,7 +155,7 @@ fn a_client_that_is_woken_as_a_pause_begins_is_served_after_it() {
         let replies = commands.map(|_| administrator.receive().expect("a reply").text());
         assert_eq!(replies[3], "1 OK");
         assert_eq!(administrator.run("LLEN list").integer(), 1);
-        stall_commits(&cluster, &cluster.ids(), leader);
+        cluster.stall_commits(&cluster.ids(), leader);
         assert!(administrator.run("CLIENT UNPAUSE").is_ok());
         wait_for("the pop", PATIENCE, || cluster.local(leader, "LLEN list").integer() == 0);
         assert_unanswered(&mut waiting);

@@ -196,7 +196,7 @@ pub fn snapshot_for_reload(ctx: Context, state: &MainThread) -> c_int {
     state.tickets.issue(ctx, Form::Reloaded, LONG_MS, |ticket| ToNode::Compact { ticket, wait: true })
 }
 
-fn is(word: Text, name: &str) -> bool {
+pub(super) fn is(word: Text, name: &str) -> bool {
     ffi::bytes(word).eq_ignore_ascii_case(name.as_bytes())
 }
 

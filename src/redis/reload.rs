@@ -3,9 +3,10 @@
 //! The server's own commands would drop expired keys on this node alone. So the node rolls back as it does after a lost leadership,
 //! and leads on. The caller cannot stay blocked while its server is a replica: it has its reply, but is protected until the end.
 
+use super::admin::{self, is};
 use super::ffi::{self, Context, Text};
 use super::main_thread::MainThread;
-use super::{acl, admin, symbols, wait};
+use super::{acl, symbols, wait};
 use crate::node::bridge::ToNode;
 use std::cell::RefCell;
 use std::ffi::c_int;
@@ -22,11 +23,7 @@ pub struct Reload {
 
 /// Whether the command is one of the two, without options.
 pub fn takes(command: &[Text]) -> bool {
-    matches!(*command, [name, second] if is(name, b"debug") && (is(second, b"reload") || is(second, b"loadaof")))
-}
-
-fn is(word: Text, wanted: &[u8]) -> bool {
-    ffi::bytes(word).eq_ignore_ascii_case(wanted)
+    matches!(*command, [name, second] if is(name, "debug") && (is(second, "reload") || is(second, "loadaof")))
 }
 
 impl Reload {
@@ -34,7 +31,7 @@ impl Reload {
         if let Some(refusal) = refusal(ctx, state, command) {
             return ffi::reply_error(ctx, &refusal);
         }
-        match is(command[1], b"reload") {
+        match is(command[1], "reload") {
             true => admin::snapshot_for_reload(ctx, state),
             false => self.begin(ctx, state),
         }

@@ -359,6 +359,13 @@ impl Cluster {
         }
     }
 
+    /// Keeps all acknowledgements from the leader, until the proxy heals.
+    pub fn stall_commits(&self, ids: &[u64], leader: usize) {
+        for other in ids.iter().filter(|id| **id != ids[leader]) {
+            self.proxy().set(*other, ids[leader], Fault::Stall);
+        }
+    }
+
     /// The proxy between the nodes.
     ///
     /// # Panics
