@@ -35,7 +35,7 @@ export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 timed_checks() {
     local module="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so" newer="$PWD/target/servers/redis-8.0/redis-server"
     # Debian 12 has Redis 7.0, on which no command runs natively.
-    check "a newer server" scripts/servers.sh redis-8.0
+    check "newer servers" scripts/servers.sh redis-8.0 valkey-8.1
     check "tests with servers and sockets" cargo test --workspace --no-fail-fast --test 'server_*' --test 'link_*' --test tool
     check "monitoring" scripts/monitoring.sh --short
     check "client libraries" env REDISRAFT_SO="$module" scripts/clients.sh --short

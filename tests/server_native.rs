@@ -91,7 +91,8 @@ fn a_leader_shows_what_a_plain_server_shows() {
     let mut cluster = Cluster::start_calm(3);
     let leader = cluster.leader();
     let mut client = cluster.connect(leader);
-    if !is_native(&mut client) {
+    // With I/O threads `BLPOP` runs inside the module.
+    if !is_native(&mut client) || client.run("CONFIG GET io-threads").text() != "io-threads 1" {
         return;
     }
     let mut monitor = cluster.connect(leader);

@@ -189,10 +189,12 @@ fn server_settings_that_break_the_promise_are_refused() {
         ("--cluster-enabled yes", ["cluster-enabled", "remove"]),
         ("--appendonly yes", ["SHUTDOWN SAVE", "Then set appendonly no"]),
         ("--replicaof 127.0.0.1 1", ["replicaof", ""]),
-        ("--io-threads 4", ["io-threads", "1"]),
         ("--rename-command REPLICAOF secret", ["REPLICAOF", "rename"]),
     ] {
         refused(Setup::with_module().server_arguments(arguments), &names);
+    }
+    if !Server::start(Setup::plain()).connect().run("INFO server").text().contains("valkey_version:") {
+        refused(Setup::with_module().server_arguments("--io-threads 4"), &["io-threads is 4", "Valkey"]);
     }
     refused(Setup::with_module().module_argument("log-filename=twice"), &["log-filename", "twice"]);
 }

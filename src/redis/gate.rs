@@ -2,7 +2,7 @@
 //!
 //! While a slow script runs the server calls back into the module, so the gate is borrowed only within one call.
 
-use super::{ffi, marks, placeholder, symbols};
+use super::{ffi, io_threads, marks, placeholder, symbols};
 use crate::node::bridge::{Bridge, Epoch};
 use crate::node::clock;
 use crate::node::server::outage::Stage;
@@ -61,7 +61,13 @@ impl Gate {
         }
         if hold.protect {
             symbols::protect(client);
-        } else if hold.begins && (self.has_other_modules.get() || symbols::has_replies(client)) {
+        } else if hold.begins && self.has_other_modules.get() {
+            self.protect_all();
+        } else if hold.begins && io_threads::are_on() {
+            // By the end of the turn a thread may be reading for this client, or writing its reply (T1).
+            self.gate.borrow_mut().silenced(client);
+            symbols::silence(client);
+        } else if hold.begins && symbols::has_replies(client) {
             // The server sends pending output as soon as the socket is writable, and the held reply would leave with
             // it.
             self.protect_all();

@@ -12,8 +12,8 @@ use super::seeds::Seeds;
 use super::sentinel::{self, port::SentinelPort};
 use super::{
     acl::privileged, addresses, admin, child, config_file, crash, data, descriptors, digest, disk_space,
-    event_loop, existing_data, filter, follower_reads, foreign, forwarding, health, logger, module_settings,
-    sender, server_settings, shutdown, signals, snapshot, symbols, tls, topology,
+    event_loop, existing_data, filter, follower_reads, foreign, forwarding, health, io_threads, logger,
+    module_settings, sender, server_settings, shutdown, signals, snapshot, symbols, tls, topology,
 };
 use crate::forming::PledgeFile;
 use crate::link::{LinkConfig, Links};
@@ -110,6 +110,7 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
     config_file::check_names(ctx)?;
     symbols::find()?;
     server_settings::check(ctx)?;
+    io_threads::allow(server_release(ctx), &ffi::config_get(ctx, "io-threads")?)?;
     existing_data::note(ctx)?;
     // SAFETY (both): `ctx` is that of the running OnLoad.
     unsafe { module_settings::register(ctx, &arguments)? };

@@ -30,6 +30,7 @@ mod health;
 mod host;
 mod import;
 pub mod info;
+mod io_threads;
 mod load;
 mod logger;
 mod main_thread;

@@ -7,9 +7,9 @@
 //! The client is also held when its command arrives. That confirms the empty keys which it saw, so a timeout may be answered while
 //! the gate is sealed.
 
-use super::ffi;
 use super::gate::Gate;
 use super::symbols::{self, Client};
+use super::{ffi, io_threads};
 use crate::server::gate::Access;
 use std::cell::RefCell;
 
@@ -60,11 +60,12 @@ pub struct NativelyBlocked {
 
 impl NativelyBlocked {
     /// Whether the server may block this client itself. Earlier replies and pushed messages could give it a write handler, and
-    /// another module could let the server write at any moment.
+    /// another module or an I/O thread could let the server write at any moment.
     pub fn accepts(&self, gate: &Gate, id: u64) -> bool {
         self.waiters.borrow().len() < MAX_CLIENTS
             && symbols::can_unblock()
             && !gate.has_other_modules()
+            && !io_threads::are_on()
             && !symbols::has_replies(id)
             && !ffi::gets_pushes(id)
     }

@@ -7,6 +7,7 @@
 //! Invariant: a client with a placeholder is silent or protected (see `server/gate.rs`), so the server neither writes to it nor frees
 //! it. It is silent only with a single placeholder: one that went on sending would never be without any, and never get a reply.
 
+use super::io_threads::{self, Idle};
 use super::symbols::{self, symbol};
 use crate::node::clock;
 use crate::server::gate::MAX_SILENT_US;
@@ -91,6 +92,16 @@ pub fn append_reply(client: u64, reply: &[u8]) {
     }
 }
 
+/// Valkey 9.1 can hand the output of a silent client to an I/O thread (see `io_threads.rs`), and would crash on an empty node. So the
+/// node gets this `clientReplyBlock`, whose size is 1 and which is full. The connection is shut, so the byte is never sent.
+static mut STAND_IN: [usize; 8] = [1, 1, 0, 0, 0, 0, 0, 0];
+
+/// # Safety
+/// `node` is a `listNode`, which has its value behind the pointers to its neighbours, and no I/O thread reads its list.
+unsafe fn set_block(node: *mut c_void, block: *mut c_void) {
+    node.cast::<*mut c_void>().add(2).write(block);
+}
+
 #[must_use]
 pub struct Placeholder {
     client: u64,
@@ -110,8 +121,14 @@ impl Placeholder {
             SILENCED.with_borrow_mut(|silenced| silenced.push_back((client, clock::now_us())));
         }
         COUNTS.with_borrow_mut(|counts| *counts.entry(client).or_default() += 1);
-        // SAFETY: the server's main thread, and a live client.
-        Placeholder { client, node: unsafe { (functions().reserve)(connected) } }
+        // SAFETY: the server's main thread, and a live client whose list of replies no thread reads: it is silent now.
+        unsafe {
+            let node = (functions().reserve)(connected);
+            if io_threads::are_on() && !node.is_null() {
+                set_block(node, (&raw mut STAND_IN).cast());
+            }
+            Placeholder { client, node }
+        }
     }
 
     pub fn takes_reply(&self) -> bool {
@@ -123,7 +140,12 @@ impl Placeholder {
         let client = symbols::client(self.client);
         if !client.is_null() {
             // SAFETY: the node is null or still in the list of this client, to which nothing was written since.
-            unsafe { (functions().fill)(client, self.node, reply.as_ptr(), reply.len()) };
+            unsafe {
+                if Idle::of(client.cast_mut()).is_some() && self.takes_reply() {
+                    set_block(self.node, std::ptr::null_mut());
+                }
+                (functions().fill)(client, self.node, reply.as_ptr(), reply.len());
+            }
         }
         COUNTS.with_borrow_mut(|counts| {
             let count = counts.get_mut(&self.client).expect("counted when it was made");

@@ -2,7 +2,7 @@
 
 use super::descriptors;
 use super::ffi::{self, Context};
-use super::{crash, main_thread, signals, tls};
+use super::{crash, io_threads, main_thread, signals, tls};
 use redis_module::raw;
 use std::ffi::{c_char, c_void, CStr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,8 +40,12 @@ const OWNED: &[(&str, &str, &str)] = &[
     ("import-mode", "no", "followers would show expired keys that the leader hides"),
     ("tls-replication", "no", "the feed is a plain port of this machine"),
     ("appendonly", "no", "the raft log takes its place"),
-    ("io-threads", "1", "I/O threads would bypass the gate that holds replies"),
 ];
+
+const WITHOUT_THREADS: (&str, &str, &str) =
+    ("io-threads", "1", "replies are held against I/O threads only on a Valkey that has started with them");
+const WITH_THREADS: (&str, &str, &str) =
+    ("appendfsync", "always", "I/O threads then get replies only at the end of a turn");
 
 /// The settings that the module controls from its load on, even outside a cluster.
 const OWNED_FROM_LOAD: &[(&str, &str, &str)] = &[(
@@ -59,7 +63,9 @@ const AS_AT_START: &str =
 /// The settings that the module controls in a cluster: name, value, reason.
 pub fn owned() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     let listening = LISTENING.get().into_iter().flatten();
-    OWNED.iter().copied().chain(listening.map(|(name, value)| (*name, value.as_str(), AS_AT_START)))
+    let listening = listening.map(|(name, value)| (*name, value.as_str(), AS_AT_START));
+    let threads = if io_threads::are_on() { WITH_THREADS } else { WITHOUT_THREADS };
+    OWNED.iter().copied().chain([threads]).chain(listening)
 }
 
 /// Applies the owned settings. Called when the node first follows a cluster's log.
@@ -215,12 +221,6 @@ pub fn check(ctx: Context) -> Result<(), String> {
         return Err(
             "replicaof is set: replication is managed by raft; remove it from the configuration. To copy a live server before RAFT.CLUSTER INIT, send the command REPLICAOF".into()
         );
-    }
-    let threads = ffi::config_get(ctx, "io-threads")?;
-    if threads != "1" {
-        return Err(format!(
-            "io-threads is {threads}: I/O threads would bypass the gate that holds replies; set io-threads 1"
-        ));
     }
     let mut listening =
         vec![("port", ffi::config_get(ctx, "port")?), ("bind", ffi::config_get(ctx, "bind")?)];

@@ -12,6 +12,7 @@
 //! server's own commands do. `discardTransaction` ends a transaction whose `EXEC` must not run.
 
 use super::ffi::Text;
+use super::io_threads::Idle;
 use super::placeholder;
 use std::ffi::{c_char, c_int, c_void, CStr, CString};
 use std::sync::OnceLock;
@@ -123,7 +124,18 @@ pub fn save_in_background(file: &CStr) -> bool {
 
 /// Stops reading from and writing to the client until [`unprotect`]. Returns `false` if the client is gone.
 pub fn protect(id: u64) -> bool {
-    with_client(id, |symbols| symbols.protect)
+    // SAFETY: the client was just found.
+    Client::find(id).map(|client| unsafe { protect_connected(client.0) }).is_some()
+}
+
+/// # Safety
+/// The caller is the server's main thread, and the client is connected.
+pub(super) unsafe fn protect_connected(client: *mut c_void) {
+    let connection = Idle::of(client);
+    // The server cannot take the handlers from a shut connection.
+    connection.iter().for_each(Idle::open);
+    (SYMBOLS.get().expect("found at load").protect)(client);
+    connection.iter().for_each(Idle::shut);
 }
 
 /// The word offset and mask of the flag by which `protectClient` stops writes to a client. Setting only the flag is
@@ -131,30 +143,37 @@ pub fn protect(id: u64) -> bool {
 /// build, so it is learned from the first client that is silenced: `protectClient` sets exactly one bit in its first
 /// words.
 static SILENCING: OnceLock<(usize, u64)> = OnceLock::new();
-/// The client structure is larger than this in every server.
-const SEARCHED_WORDS: usize = 16;
+/// The flags are word 1 of a client in Redis, and word 41 in Valkey 9. The smallest client, that of Valkey 8.1, has 65 words.
+const SEARCHED_WORDS: usize = 56;
 
-/// Stops writing to the client until [`unprotect`]. The client must have no unsent replies from earlier turns.
+/// Stops writing to the client until [`unprotect`]. Without I/O threads it must have no unsent replies from earlier turns.
 pub fn silence(id: u64) {
-    let symbols = SYMBOLS.get().expect("found at load");
-    // SAFETY: the server's main thread, which alone changes its clients as long as `io-threads` is 1; the client is looked up by id,
-    // because it may be gone, and is larger than what is looked at.
+    let Some(Client(client)) = Client::find(id) else { return };
+    // SAFETY: the server's main thread; the client was just found.
     unsafe {
-        let client = (symbols.lookup)(id).cast::<u64>();
-        if client.is_null() {
-            return;
-        }
-        let words = || -> [u64; SEARCHED_WORDS] { std::array::from_fn(|at| client.add(at).read()) };
-        match SILENCING.get() {
-            Some((word, bit)) => *client.add(*word) |= bit,
-            None => {
-                let before = words();
-                (symbols.protect)(client.cast());
-                if let Some(found) = the_bit(&before, &words()) {
-                    let _ = SILENCING.set(found);
-                }
+        match Idle::of(client) {
+            Some(connection) if connection.has_write_handler() => protect_connected(client),
+            Some(connection) => {
+                set_flag(client);
+                connection.shut();
             }
+            None => set_flag(client),
         }
+    }
+}
+
+/// # Safety
+/// The caller is the server's main thread, and no I/O thread uses the client.
+unsafe fn set_flag(client: *mut c_void) {
+    let start = client.cast::<u64>();
+    if let Some((word, bit)) = SILENCING.get() {
+        return *start.add(*word) |= bit;
+    }
+    let words = || start.cast::<[u64; SEARCHED_WORDS]>().read();
+    let before = words();
+    protect_connected(client);
+    if let Some(found) = the_bit(&before, &words()) {
+        let _ = SILENCING.set(found);
     }
 }
 
@@ -165,9 +184,29 @@ fn the_bit(before: &[u64], after: &[u64]) -> Option<(usize, u64)> {
     (changed.next().is_none() && bit.is_power_of_two() && after & bit != 0).then_some((word, bit))
 }
 
-/// Lets the server read from the client and write to it again, unless it has a placeholder. Returns `false` if it is gone.
-pub fn unprotect(id: u64) -> bool {
-    with_client(id, |symbols| if placeholder::pins(id) { symbols.protect } else { symbols.unprotect })
+/// Lets the server read from the client and write to it again, unless it has a placeholder.
+pub fn unprotect(id: u64) {
+    if placeholder::pins(id) {
+        protect(id);
+    } else if let Some(Client(client)) = Client::find(id) {
+        // SAFETY: the server's main thread; the client was just found.
+        unsafe {
+            open(client);
+            (SYMBOLS.get().expect("found at load").unprotect)(client);
+        }
+    }
+}
+
+/// Opens a connection that is shut against I/O threads.
+///
+/// # Safety
+/// The caller is the server's main thread, and the client is connected.
+unsafe fn open(client: *mut c_void) {
+    if let Some(connection) = Idle::of(client) {
+        // The end of a slow script clears the flag, and `unprotectClient` would then leave the socket outside the event loop.
+        set_flag(client);
+        connection.open();
+    }
 }
 
 /// Ends the hold of a client whose replies may leave.
@@ -186,6 +225,7 @@ pub fn release(id: u64) {
     let Some(client) = Client::find(id) else { return };
     // SAFETY: the server's main thread; the client was just found, and none of these functions frees it.
     unsafe {
+        open(client.0);
         // With replies pending, `prepareClientToWrite` only tells whether the client may be sent more.
         if client.has_replies() && (symbols.prepare_reply)(client.0) != 0 {
             (symbols.write)(client.0, 0);

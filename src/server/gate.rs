@@ -287,6 +287,12 @@ impl Gate {
         Hold { begins, protect: shield > former, needs_turn }
     }
 
+    /// Records that the caller has silenced a held client without waiting for the end of the turn.
+    pub fn silenced(&mut self, client: u64) {
+        let held = self.held.get_mut(&client).expect("only a held client is silenced");
+        held.shield = held.shield.max(Shield::Silent);
+    }
+
     /// Returns the clients of the open batch that the caller must now protect. Call this before a command that may
     /// yield to the event loop, where the server could write to them before the turn ends.
     pub fn protect_all(&mut self) -> Vec<u64> {

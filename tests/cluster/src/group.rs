@@ -33,6 +33,10 @@ pub struct Options {
     pub environment: Vec<(String, String)>,
     /// See [`Setup::library`].
     pub library: Option<PathBuf>,
+    /// See [`Setup::server`].
+    pub server: Option<PathBuf>,
+    /// See [`Setup::io_threads`].
+    pub io_threads: Option<u32>,
 }
 
 impl Default for Options {
@@ -47,6 +51,8 @@ impl Default for Options {
             limits_files: false,
             environment: Vec::new(),
             library: None,
+            server: None,
+            io_threads: None,
         }
     }
 }
@@ -484,8 +490,10 @@ fn node_setup(options: &Options, proxy: Option<&Proxy>) -> Setup {
         limits_files: options.limits_files,
         environment: options.environment.clone(),
         library: options.library.clone(),
+        server: options.server.clone(),
         ..Setup::with_module()
     };
+    setup.io_threads = options.io_threads.or(setup.io_threads);
     if options.replication {
         setup = setup.with_replication_port();
     }

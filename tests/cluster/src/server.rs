@@ -23,6 +23,10 @@ pub fn redis_server() -> String {
     std::env::var("REDIS_SERVER").unwrap_or_else(|_| "redis-server".to_owned())
 }
 
+fn io_threads() -> Option<u32> {
+    std::env::var("IO_THREADS").ok().map(|threads| threads.parse().expect("IO_THREADS is a number"))
+}
+
 /// A server of `target/servers/`, such as `redis-8.0`. `None`, and a line that says so: it was not fetched.
 pub fn fetched_server(name: &str) -> Option<PathBuf> {
     let server = super::repository().join("target/servers").join(name).join("redis-server");
@@ -104,6 +108,8 @@ pub struct Setup {
     pub output_is_socket: bool,
     /// Shell commands that run before the server in a mount namespace of its own: needs [`can_mount`].
     pub mounts: Option<String>,
+    /// The `io-threads` of a Valkey, which uses them under any load. With the module the default is `IO_THREADS`.
+    pub io_threads: Option<u32>,
 }
 
 impl Setup {
@@ -125,6 +131,7 @@ impl Setup {
             machine: None,
             output_is_socket: false,
             mounts: None,
+            io_threads: None,
         }
     }
 
@@ -133,14 +140,15 @@ impl Setup {
         let setup = Self::plain().server_arguments("--bind 0.0.0.0 --protected-mode no");
         let address = format!("addr={}:{}", machine.address(), setup.port);
         let module = Some(vec!["log-filename=raftlog".to_owned(), address]);
-        Self { module, machine: Some(machine), ..setup }
+        Self { module, machine: Some(machine), io_threads: io_threads(), ..setup }
     }
 
     /// A server with the module, on a free port, with the log in `raftlog` and 127.0.0.1 as its address.
     pub fn with_module() -> Self {
         let setup = Self::plain();
         let address = format!("addr=127.0.0.1:{}", setup.port);
-        Self { module: Some(vec!["log-filename=raftlog".to_owned(), address]), ..setup }
+        let module = Some(vec!["log-filename=raftlog".to_owned(), address]);
+        Self { module, io_threads: io_threads(), ..setup }
     }
 
     #[must_use]
@@ -226,6 +234,9 @@ impl Server {
         let mut command = self.command();
         command.args(&self.setup.arguments).current_dir(&self.directory).stdin(Stdio::null());
         command.envs(self.setup.environment.iter().map(|(name, value)| (name, value)));
+        if let Some(threads) = self.setup.io_threads {
+            command.args(["--io-threads", &threads.to_string()]).args(self.use_threads_always());
+        }
         if let Some(arguments) = &self.setup.module {
             command.arg("--loadmodule").arg(self.library()).args(arguments);
         }
@@ -235,6 +246,15 @@ impl Server {
         watchdog::note_child(pid_of(&child), self.log.clone());
         self.child = Some(child);
         self.paused = false;
+    }
+
+    /// The arguments without which Valkey would wake its I/O threads only under a heavy load.
+    fn use_threads_always(&self) -> [&'static str; 2] {
+        let version = Command::new(self.binary()).arg("--version").output().expect("the server runs").stdout;
+        match [" v=8.", " v=9.0."].iter().any(|old| String::from_utf8_lossy(&version).contains(old)) {
+            true => ["--events-per-io-thread", "0"],
+            false => ["--io-threads-always-active", "yes"],
+        }
     }
 
     fn command(&self) -> Command {
