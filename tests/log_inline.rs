@@ -116,7 +116,11 @@ fn what_is_due_is_due_by_the_clock_of_the_disk() {
     let taken = || std::mem::take(&mut *syncs.lock().expect("syncs"));
     taken();
     run(&mut writer);
-    assert_eq!((log.durable().expect("no error"), taken()), (1, 0));
+    assert_eq!(
+        (log.durable().expect("no error"), taken()),
+        (1, 2),
+        "only the zeros of the next two segments"
+    );
     std::thread::sleep(Duration::from_millis(2));
     *disk.1.lock().expect("clock") += Duration::from_millis(999);
     assert_eq!((run(&mut writer), taken()), (0, 0));

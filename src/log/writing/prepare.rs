@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::limits::DISK_SLICE_BYTES;
-use crate::log::disk::{Disk, FileHandle, Mode};
+use crate::log::disk::{Disk, FileHandle, Mode, BLOCK_BYTES};
 use crate::log::error::LogError;
 use crate::log::format::index_file;
 use crate::log::format::segment::{index_path, segment_path, temporary_path, SEGMENT_HEADER_BYTES};
@@ -76,7 +76,14 @@ impl Maker<'_> {
             .disk
             .open(&temporary, Mode::CreateNew)
             .map_err(|source| LogError::io("create", &temporary, None, source))?;
-        let filled = fill_with_zeros(&file, &temporary, capacity, orders);
+        let allocated =
+            file.allocate(capacity).map_err(|source| LogError::io("allocate", &temporary, capacity, source));
+        let filled = allocated.and_then(|()| {
+            // Zeros in the page cache would cost memory, and each direct append would have to drop some of them.
+            let file = self.disk.open(&temporary, self.mode);
+            let file = file.map_err(|source| LogError::io("open", &temporary, None, source))?;
+            fill_with_zeros(&file, &temporary, capacity, orders)
+        });
         let named = filled.and_then(|()| self.name(&temporary, sequence, false));
         if named.is_err() && self.disk.exists(&temporary) {
             // If this fails too, the next start removes the file. The first error is the one to report.
@@ -155,8 +162,8 @@ impl Prepared {
 }
 
 fn fill_with_zeros(file: &FileHandle, path: &Path, capacity: u64, orders: &Orders) -> Result<(), LogError> {
-    file.allocate(capacity).map_err(|source| LogError::io("allocate", path, capacity, source))?;
-    let zeros = vec![0; HURRIED_BYTES.min(capacity) as usize];
+    let memory = vec![0; HURRIED_BYTES.min(capacity) as usize + BLOCK_BYTES];
+    let zeros = &memory[memory.as_ptr().align_offset(BLOCK_BYTES)..];
     let mut offset = 0;
     while offset < capacity {
         if orders.stop.load(Ordering::Relaxed) {
@@ -165,12 +172,9 @@ fn fill_with_zeros(file: &FileHandle, path: &Path, capacity: u64, orders: &Order
         }
         let piece = if orders.hurry.load(Ordering::Relaxed) { HURRIED_BYTES } else { DISK_SLICE_BYTES };
         let length = piece.min(capacity - offset);
-        file.write_at(&zeros[..length as usize], offset)
+        file.write_durable_at(&zeros[..length as usize], offset)
             .map_err(|source| LogError::io("write zeros to", path, offset, source))?;
         offset += length;
-        if offset < capacity {
-            file.sync_data().map_err(|source| LogError::io("fdatasync", path, offset, source))?;
-        }
     }
     file.sync_all().map_err(|source| LogError::io("fsync", path, None, source))
 }
@@ -198,7 +202,7 @@ mod tests {
             unreachable!("nothing is read")
         }
         fn allocate(&self, _: u64) -> io::Result<()> {
-            Ok(())
+            unreachable!("the file has its length")
         }
         fn sync_data(&self) -> io::Result<()> {
             let pending = std::mem::take(&mut *self.pending.lock().unwrap());
@@ -206,7 +210,7 @@ mod tests {
             Ok(())
         }
         fn sync_all(&self) -> io::Result<()> {
-            self.sync_data()
+            Ok(())
         }
         fn length(&self) -> io::Result<u64> {
             unreachable!("nobody asks")
@@ -223,9 +227,9 @@ mod tests {
 
     #[test]
     fn appends_wait_for_a_slice_of_zeros_and_never_for_a_segment() {
-        let capacity = 4 * DISK_SLICE_BYTES + 100;
+        let capacity = 4 * DISK_SLICE_BYTES + BLOCK_BYTES as u64;
         let mut slices = vec![DISK_SLICE_BYTES; 4];
-        slices.push(100);
+        slices.push(BLOCK_BYTES as u64);
         assert_eq!(fill(capacity, &Orders::default()), slices);
         assert_eq!(fill(capacity, &Orders::hurried()), [capacity], "an append waits for the segment itself");
     }
