@@ -2,13 +2,11 @@
 //! `scripts/servers.sh` has fetched. `IO_THREADS=4` runs the other server tests with threads.
 #![cfg(feature = "redis")]
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::Duration;
 
-use cluster::{encode, fetched_server, millis, parse_info, seconds, serial, slow_script};
-use cluster::{Cluster, Connection, Options, CALM};
+use cluster::{encode, fetched_server, millis, parse_info, seconds, serial, slow_script, wait_for};
+use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
 
 const CLIENTS: usize = 200;
 
@@ -42,37 +40,42 @@ fn assert_silent(client: &mut Connection, wait: Duration) {
     client.set_timeout(seconds(60)).expect("a timeout");
 }
 
-/// The client is served while threads write a long earlier reply, piece by piece.
+/// One release lets threads write a long reply, piece by piece, and lets another client serve the `BLPOP` behind that reply.
 #[test]
 fn the_end_of_an_earlier_write_sends_no_held_reply() {
-    const LONG_BYTES: usize = 32 << 20;
     on_each_valkey(|cluster| {
         let (ids, leader) = (cluster.ids(), cluster.leader());
+        let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
         let mut pusher = cluster.connect(leader);
-        pusher.run(&format!("SETRANGE long {} x", LONG_BYTES - 1)).integer();
-        let early = format!("${LONG_BYTES}\r\n").len() + LONG_BYTES + 2;
-        let served = b"*2\r\n$4\r\nlist\r\n$1\r\nx\r\n";
+        assert!(pusher.run(&format!("SET piece {}", "x".repeat(10_000))).is_ok());
         for _ in 0..10 {
-            let mut stream = TcpStream::connect(("127.0.0.1", cluster.port(leader))).expect("connected");
-            stream.write_all(b"GET long\r\nBLPOP list 0\r\n").expect("sent");
-            let mut output = vec![0; 1];
-            stream.read_exact(&mut output).expect("the first byte");
-            cluster.stall_commits(&ids, leader);
-            (&stream).take(LONG_BYTES as u64 / 4).read_to_end(&mut output).expect("a quarter");
+            // The first commands reach the others, whose answers are kept back. `RPUSH` will not reach them.
+            others.iter().for_each(|other| cluster.proxy().set(ids[*other], ids[leader], Fault::Stall));
+            let (mut waiter, long) = (cluster.connect(leader), format!("MGET{}", " piece".repeat(100)));
+            cluster.send_until_logged(leader, &mut waiter, &["INCR n", &long, "BLPOP list 0"]);
+            let last = cluster.send_until_logged(leader, &mut pusher, &["INCR n"]);
+            wait_for("the entries to reach the others", seconds(30), || {
+                others.iter().all(|other| cluster.number(*other, "raft_current_index") >= last)
+            });
+            others.iter().for_each(|other| cluster.proxy().set(ids[leader], ids[*other], Fault::Stall));
             pusher.send(&["RPUSH", "list", "x"]).expect("sent");
-            stream.set_read_timeout(Some(millis(200))).expect("a timeout");
-            stream.read_to_end(&mut output).expect_err("the connection stays open");
-            assert!(output.len() <= early, "BLPOP was answered before a majority had it");
+            others.iter().for_each(|other| cluster.proxy().heal(ids[*other], ids[leader]));
+            wait_for("the push", seconds(30), || cluster.number(leader, "raft_current_index") > last);
 
+            waiter.set_timeout(millis(100)).expect("a timeout");
+            let early = std::iter::from_fn(|| waiter.receive().ok()).count();
+            assert!(early < 3, "BLPOP was answered before a majority had it");
             cluster.proxy().heal_all();
-            stream.set_read_timeout(Some(seconds(60))).expect("a timeout");
-            let rest = early + served.len() - output.len();
-            stream.take(rest as u64).read_to_end(&mut output).expect("the rest");
-            assert_eq!(&output[early..], served);
-            assert_eq!(pusher.receive().expect("a reply").integer(), 1);
+            assert_eq!(last_of(&mut waiter, 3 - early).text(), "list x");
+            assert_eq!(last_of(&mut pusher, 2).integer(), 1);
         }
         assert_threads_have_worked(cluster, leader);
     });
+}
+
+fn last_of(client: &mut Connection, replies: usize) -> Value {
+    client.set_timeout(seconds(60)).expect("a timeout");
+    (0..replies).map(|_| client.receive().expect("a reply")).last().expect("at least one")
 }
 
 /// A follower keeps the place of each reply in the client's output. A client that sends as soon as it has a reply can be faster than
@@ -147,6 +150,25 @@ fn the_caller_of_a_slow_script_stays_held_and_is_read_again() {
         assert_silent(&mut client, millis(600));
         cluster.proxy().heal_all();
         (1..=2).for_each(|count| assert_eq!(client.receive().expect("a reply").integer(), count));
+    });
+}
+
+/// Taking the socket out and putting it back costs a fifth of the main thread. The module does it after 20 ms, or if it has not
+/// found the flag of `protectClient` in this server's clients.
+#[test]
+fn a_held_client_stays_in_the_event_loop_at_first() {
+    on_each_valkey(|cluster| {
+        let (ids, leader) = (cluster.ids(), cluster.leader());
+        let mut observer = cluster.connect(leader);
+        cluster.stall_commits(&ids, leader);
+        wait_for("a held client whose socket is polled", seconds(10), || {
+            let mut client = cluster.connect(leader);
+            let id = client.run("CLIENT ID").integer();
+            client.send(&["INCR", "n"]).expect("sent");
+            sleep(millis(2));
+            let line = observer.run(&format!("CLIENT LIST ID {id}")).text();
+            line.contains(" events=r cmd=incr ")
+        });
     });
 }
 

@@ -561,6 +561,14 @@ mod tests {
     }
 
     #[test]
+    fn a_client_that_was_silenced_early_is_freed_even_if_it_is_answered_at_once() {
+        let mut gate = open();
+        assert!(read(&mut gate, 1, 7));
+        gate.silenced(1);
+        assert_eq!(gate.end_turn(0, None, LEASED), Closed { free: vec![1], ..Closed::default() });
+    }
+
+    #[test]
     fn a_read_is_answered_at_once_only_if_all_is_committed() {
         let mut gate = open();
         assert!(read(&mut gate, 1, 7));
