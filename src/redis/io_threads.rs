@@ -22,7 +22,8 @@ use std::ffi::{c_int, c_short, c_void};
 use std::mem::transmute;
 use std::sync::OnceLock;
 
-/// The newest Valkey whose handling of threads was read, as major and minor version.
+/// The oldest and the newest Valkey whose threads the module knows, as major and minor version.
+const OLDEST: [u32; 2] = [8, 0];
 const NEWEST: [u32; 2] = [9, 1];
 
 /// The beginning of `struct connection`, which is the same in Valkey 8.0 to 9.1.
@@ -81,7 +82,8 @@ pub fn allow(server: Option<Server>, threads: &str) -> Result<(), String> {
     let refusal = |reason: &str| format!("io-threads is {threads}: {reason}; set io-threads 1");
     let [major, minor] = NEWEST;
     let version = server.filter(|server| server.kind == Kind::Valkey).map(|server| server.version);
-    let Some(version) = version.filter(|version| version[..2] <= NEWEST[..]) else {
+    let Some(version) = version.filter(|[major, minor, _]| (OLDEST..=NEWEST).contains(&[*major, *minor]))
+    else {
         return Err(refusal(&format!(
             "this server's I/O threads would send replies that are to be held. The module supports those of Valkey 8.0 to {major}.{minor}"
         )));
