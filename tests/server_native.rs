@@ -91,10 +91,10 @@ fn a_leader_shows_what_a_plain_server_shows() {
     let mut cluster = Cluster::start_calm(3);
     let leader = cluster.leader();
     let mut client = cluster.connect(leader);
-    // With I/O threads `BLPOP` runs inside the module.
-    if !is_native(&mut client) || client.run("CONFIG GET io-threads").text() != "io-threads 1" {
+    if !is_native(&mut client) {
         return;
     }
+    let blocks_natively = client.run("CONFIG GET io-threads").text() == "io-threads 1";
     let mut monitor = cluster.connect(leader);
     assert!(client.run("CONFIG RESETSTAT").is_ok() && monitor.run("MONITOR").is_ok());
     for command in [
@@ -107,19 +107,18 @@ fn a_leader_shows_what_a_plain_server_shows() {
     ] {
         client.run(command);
     }
-    assert_eq!(client.run("BLPOP nothing 0.01"), Value::Nil);
+    if blocks_natively {
+        assert_eq!(client.run("BLPOP nothing 0.01"), Value::Nil);
+    }
     assert_eq!(client.run("OBJECT ENCODING number").text(), "int");
     assert!(client.run("LPUSH number x").is_error("WRONGTYPE "));
     let stats = client.run("INFO commandstats").text();
-    for line in [
-        "cmdstat_set:calls=1,",
-        "cmdstat_blpop:calls=1,",
-        "cmdstat_get:calls=2,",
-        "cmdstat_incr:calls=1,",
-        "cmdstat_eval:calls=1,",
-    ] {
+    for line in
+        ["cmdstat_set:calls=1,", "cmdstat_get:calls=2,", "cmdstat_incr:calls=1,", "cmdstat_eval:calls=1,"]
+    {
         assert!(stats.contains(line), "{line} is not in {stats}");
     }
+    assert_eq!(stats.contains("cmdstat_blpop:calls=1,"), blocks_natively, "{stats}");
     assert!(!stats.contains("cmdstat_raft:") && !stats.contains("cmdstat_raft.denyoom:"), "{stats}");
     assert!(client.run("INFO errorstats").text().contains("errorstat_WRONGTYPE:count=1"));
     for expected in
