@@ -50,7 +50,7 @@ fn the_end_of_an_earlier_write_sends_no_held_reply() {
         assert!(pusher.run(&format!("SET piece {}", "x".repeat(10_000))).is_ok());
         for _ in 0..10 {
             // The first commands reach the others, whose answers are kept back. `RPUSH` will not reach them.
-            others.iter().for_each(|other| cluster.proxy().set(ids[*other], ids[leader], Fault::Stall));
+            cluster.stall_commits(&ids, leader);
             let (mut waiter, long) = (cluster.connect(leader), format!("MGET{}", " piece".repeat(100)));
             cluster.send_until_logged(leader, &mut waiter, &["INCR n", &long, "BLPOP list 0"]);
             let last = cluster.send_until_logged(leader, &mut pusher, &["INCR n"]);
