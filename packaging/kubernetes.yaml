@@ -1,4 +1,4 @@
-# A cluster of three that forms itself. See docs/containers.md; tests/server_seeds.rs runs the arguments and probes below.
+# A cluster of three that forms itself. See docs/containers.md; tests/server/seeds.rs runs the arguments and probes below.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,7 +55,7 @@ spec:
                 matchLabels: {app: redis-raft}
       containers:
         - name: redis
-          image: redis-raft:0.2.0
+          image: redis-raft:0.3.0
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -4,7 +4,7 @@
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
+# Without optimization, which would take longer than all the rest.
 echo "building"
-cargo build --release --quiet
-cargo build --release --quiet --example demo
-exec cargo run --release --quiet --example demo
+cargo build --quiet -p redisraft -p cluster --lib --bin demo
+exec "${CARGO_TARGET_DIR:-target}/debug/demo"

@@ -1,10 +1,9 @@
-//! An accepted connection for a thread of its own, encrypted by the same rules as those of peers.
+//! A connection for a thread of its own, encrypted by the same rules as those of peers.
 
-use super::session::FIRST_BYTE;
+use super::tls::{Session, FIRST_BYTE};
 use super::Encryption;
 use nix::errno::Errno;
 use nix::sys::socket::{recv, setsockopt, sockopt, MsgFlags};
-use rustls::{ServerConnection, Stream};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
@@ -12,8 +11,8 @@ use std::time::Duration;
 
 /// Reads and writes fail with `WouldBlock` after the timeout, and can then be repeated.
 pub struct BlockingStream {
-    socket: TcpStream,
-    tls: Option<ServerConnection>,
+    pub(super) socket: TcpStream,
+    pub(super) tls: Option<Session>,
 }
 
 impl BlockingStream {
@@ -36,9 +35,7 @@ impl BlockingStream {
             BlockingStream { socket, tls: None }.discard_input()?;
             return Err(io::Error::other("it does not talk TLS"));
         }
-        let tls =
-            tls.map(|tls| ServerConnection::new(tls.called.clone())).transpose().map_err(io::Error::other)?;
-        Ok(BlockingStream { socket, tls })
+        Ok(BlockingStream { socket, tls: tls.map(Session::answer).transpose()? })
     }
 
     /// Drops bytes that have arrived, without waiting or decrypting, so nothing can be read afterwards. Returns whether
@@ -56,7 +53,7 @@ impl BlockingStream {
 impl Read for BlockingStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match &mut self.tls {
-            Some(tls) => Stream::new(tls, &mut self.socket).read(buffer),
+            Some(tls) => tls.read(&mut self.socket, buffer),
             None => self.socket.read(buffer),
         }
     }
@@ -66,15 +63,12 @@ impl Write for BlockingStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.flush()?;
         match &mut self.tls {
-            Some(tls) => tls.writer().write(bytes),
+            Some(tls) => tls.encrypt(bytes),
             None => self.socket.write(bytes),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
-            tls.write_tls(&mut self.socket)?;
-        }
-        Ok(())
+        self.tls.as_mut().map_or(Ok(()), |tls| tls.flush(&mut self.socket))
     }
 }

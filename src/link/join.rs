@@ -3,10 +3,9 @@
 //! Blocking, to be run on a short-lived thread of its own.
 
 use super::limits::MAX_REDIRECTS;
-use super::tls::Tls;
+use super::tls::{Session, Tls};
+use super::BlockingStream;
 use crate::resp::{encode_command, parse_reply, Reply, RespError};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, StreamOwned};
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
@@ -134,13 +133,8 @@ pub fn redirect(error: &str, answered: &str) -> Option<String> {
     moved_to(error, answered)
 }
 
-trait JoinStream: Read + Write {}
-impl<T: Read + Write> JoinStream for T {}
-
 struct JoinConnection<'a> {
-    /// Kept for setting its timeouts.
-    socket: TcpStream,
-    stream: Box<dyn JoinStream>,
+    stream: BlockingStream,
     address: &'a str,
     deadline: Instant,
     timeout: Duration,
@@ -154,27 +148,22 @@ impl<'a> JoinConnection<'a> {
         deadline: Instant,
         timeout: Duration,
     ) -> Result<JoinConnection<'a>, JoinError> {
-        let socket = connect(address, deadline, timeout)?;
-        let failed = |source| JoinError::Connection { address: address.into(), source };
-        let stream = Box::new(socket.try_clone().map_err(failed)?);
-        let mut connection = JoinConnection { socket, stream, address, deadline, timeout, input: Vec::new() };
+        let stream = BlockingStream { socket: connect(address, deadline, timeout)?, tls: None };
+        let mut connection = JoinConnection { stream, address, deadline, timeout, input: Vec::new() };
         tls.map_or(Ok(()), |tls| connection.begin_tls(tls))?;
         Ok(connection)
     }
 
     /// A server that talks no TLS never answers: it waits for the end of a line.
     fn begin_tls(&mut self, tls: &Tls) -> Result<(), JoinError> {
-        let session = talk_tls(&self.socket, tls, self.left()?);
-        self.stream = session.map_err(|error| {
-            let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-            let is_no_tls = matches!(inner, Some(rustls::Error::InvalidMessage(_)));
-            match self.failed(error) {
-                JoinError::Timeout { address, .. } => JoinError::NoTls { address },
-                JoinError::Tls { address, .. } if is_no_tls => JoinError::NoTls { address },
-                other => other,
+        let left = self.left()?;
+        match talk_tls(&mut self.stream, tls, left).map_err(|error| self.failed(error)) {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(JoinError::Timeout { .. }) => {
+                Err(JoinError::NoTls { address: self.address.into() })
             }
-        })?;
-        Ok(())
+            Err(other) => Err(other),
+        }
     }
 
     /// Sends one command and waits for its reply.
@@ -182,7 +171,12 @@ impl<'a> JoinConnection<'a> {
         let mut command = Vec::new();
         encode_command(&mut command, args);
         let left = self.left()?;
-        let sent = self.socket.set_write_timeout(Some(left)).and_then(|()| self.stream.write_all(&command));
+        let sent = self
+            .stream
+            .socket
+            .set_write_timeout(Some(left))
+            .and_then(|()| self.stream.write_all(&command))
+            .and_then(|()| self.stream.flush());
         sent.map_err(|error| self.failed(error))?;
         let mut piece = [0; 4096];
         loop {
@@ -192,7 +186,8 @@ impl<'a> JoinConnection<'a> {
                 return Ok(reply);
             }
             let left = self.left()?;
-            let read = self.socket.set_read_timeout(Some(left)).and_then(|()| self.stream.read(&mut piece));
+            let read =
+                self.stream.socket.set_read_timeout(Some(left)).and_then(|()| self.stream.read(&mut piece));
             match read {
                 Ok(0) => return Err(self.failed(io::ErrorKind::UnexpectedEof.into())),
                 Ok(length) => self.input.extend_from_slice(&piece[..length]),
@@ -242,15 +237,12 @@ fn connect(address: &str, deadline: Instant, timeout: Duration) -> Result<TcpStr
     Err(JoinError::Connect { address: address.into(), source: failure })
 }
 
-/// Completes the TLS handshake and returns the session.
-fn talk_tls(socket: &TcpStream, tls: &Tls, timeout: Duration) -> io::Result<Box<dyn JoinStream>> {
-    socket.set_read_timeout(Some(timeout))?;
-    socket.set_write_timeout(Some(timeout))?;
-    let mut stream = socket.try_clone()?;
-    let name = ServerName::from(socket.peer_addr()?.ip());
-    let mut session = ClientConnection::new(tls.caller.clone(), name).map_err(io::Error::other)?;
-    session.complete_io(&mut stream)?;
-    Ok(Box::new(StreamOwned::new(session, stream)))
+/// Completes the TLS handshake. Returns `false` if the other side does not talk TLS.
+fn talk_tls(stream: &mut BlockingStream, tls: &Tls, timeout: Duration) -> io::Result<bool> {
+    stream.socket.set_read_timeout(Some(timeout))?;
+    stream.socket.set_write_timeout(Some(timeout))?;
+    let session = Session::call(tls, stream.socket.peer_addr()?.ip())?;
+    stream.tls.insert(session).shake_hands(&mut stream.socket)
 }
 
 #[cfg(test)]

@@ -45,7 +45,6 @@ mod port_holder;
 mod reactor;
 mod resolve;
 mod send_queue;
-mod session;
 mod socket;
 mod tls;
 
@@ -61,4 +60,6 @@ pub use handshake::{is_cluster_id, PeerIdentity, FIRST_VERSION, PROTOCOL_VERSION
 pub use links::{LinkConfig, Links};
 pub use listener::{listen, listen_nonblocking};
 pub use resolve::{by_the_system, Resolve};
-pub use tls::{AskCallers, Encryption, Tls, TlsError, TlsFiles};
+#[cfg(feature = "tls")]
+pub use tls::TlsError;
+pub use tls::{AskCallers, Encryption, Tls, TlsFiles};

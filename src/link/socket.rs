@@ -3,8 +3,7 @@
 use super::limits::{READ_BUDGET_BYTES, WRITE_BUDGET_BYTES};
 use super::reactor::{Class, Reactor, Readiness};
 use super::send_queue::SendQueue;
-use super::session::{Session, FIRST_BYTE};
-use super::tls::{Binding, Tls};
+use super::tls::{Binding, Session, Tls, FIRST_BYTE};
 use bytes::BytesMut;
 use mio::net::TcpStream;
 use mio::Token;

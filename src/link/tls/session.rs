@@ -1,18 +1,16 @@
-//! One TLS session over a socket that never blocks.
+//! One TLS session. Links drive it without blocking; threads of their own use the blocking calls.
 
-use super::send_queue::SendQueue;
-use super::tls::{Binding, Tls};
+use super::{Binding, Tls};
+use crate::link::send_queue::SendQueue;
 use bytes::BytesMut;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, Connection, ServerConnection};
+use rustls::{ClientConnection, Connection, ServerConnection, Stream};
 use std::io::{self, IoSlice, Read, Write};
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpStream};
 
-/// The first byte of a TLS handshake. No RESP input begins with it.
-pub(super) const FIRST_BYTE: u8 = 0x16;
 const LABEL: &[u8] = b"EXPORTER-redis-raft";
 
-pub(super) struct Session(Connection);
+pub struct Session(Connection);
 
 impl Session {
     /// Starts the client side, for a connection that this node opens to `host`.
@@ -52,7 +50,7 @@ impl Session {
 
     /// Encrypts and writes what is queued until the queue is empty, `budget` is used up, the handshake must go on first
     /// (all three `Ok(true)`), or the socket takes no more (`Ok(false)`).
-    pub fn write_to(
+    pub(in crate::link) fn write_to(
         &mut self,
         stream: &mut impl Write,
         queue: &mut SendQueue,
@@ -74,6 +72,36 @@ impl Session {
             }
             queue.write_to(&mut Room(&mut self.0), usize::MAX)?;
         }
+    }
+
+    /// Completes the handshake on a blocking socket. Returns `false` if the other side does not talk TLS.
+    pub fn shake_hands(&mut self, socket: &mut TcpStream) -> io::Result<bool> {
+        let Err(error) = self.0.complete_io(socket) else { return Ok(true) };
+        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::InvalidMessage(_)) => Ok(false),
+            _ => Err(error),
+        }
+    }
+
+    /// Reads and decrypts from a blocking socket.
+    pub fn read(&mut self, socket: &mut TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+        match &mut self.0 {
+            Connection::Client(client) => Stream::new(client, socket).read(buffer),
+            Connection::Server(server) => Stream::new(server, socket).read(buffer),
+        }
+    }
+
+    /// Encrypts some of `bytes`, which [`Session::flush`] then sends.
+    pub fn encrypt(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.writer().write(bytes)
+    }
+
+    /// Writes all that is encrypted to a blocking socket.
+    pub fn flush(&mut self, socket: &mut TcpStream) -> io::Result<()> {
+        while self.0.wants_write() {
+            self.0.write_tls(socket)?;
+        }
+        Ok(())
     }
 }
 
