@@ -13,6 +13,6 @@ table=raftlog-tool/src/keys.txt
 grep '^#' "$table" >"$table.new"
 mv "$table.new" "$table"
 for server in "$(command -v redis-server)" "$PWD"/target/servers/*/redis-server; do
-    UPDATE=1 REDIS_SERVER="$server" cargo test --quiet --workspace --test server_effects the_tool_knows
+    UPDATE=1 REDIS_SERVER="$server" cargo test --quiet --workspace --test server effects::the_tool_knows
 done
 git diff --stat -- "$table"

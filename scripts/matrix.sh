@@ -1,20 +1,28 @@
 #!/usr/bin/env bash
 # scripts/matrix.sh [NAME ..]: runs server tests with the installed server and with those of scripts/servers.sh, and prints
-# a table. A NAME is a directory of target/servers/, or "installed". TESTS="server_start .." chooses the test files.
+# a table. A NAME is a directory of target/servers/, or "installed". TESTS="start gate .." chooses the files of tests/server/.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
-tests="${TESTS:-server_start server_commands server_native server_pause server_reload server_discovery server_once server_digest server_clients server_determinism server_effects server_tls server_forwarding server_failover server_partition server_import server_replicas}"
+tests="${TESTS:-start commands native pause reload discovery once digest clients determinism effects tls forwarding failover partition import replicas}"
+tests="${tests//server_/}" # as these files were once named
 names=("$@")
 if [ "${#names[@]}" -eq 0 ]; then
     scripts/servers.sh
     names=(installed)
     for wrapper in target/servers/*/redis-server; do names+=("$(basename "$(dirname "$wrapper")")"); done
 fi
-selection=()
-for test in $tests; do selection+=(--test "$test"); done
 mkdir -p target/matrix
-cargo test --workspace --no-run "${selection[@]}"
+listed="$(cargo test --workspace --test server -- --list)"
+selection=()
+for test in $tests; do
+    mapfile -t found < <(sed -n "s/^\($test::.*\): test$/\1/p" <<<"$listed")
+    if [ "${#found[@]}" -eq 0 ]; then
+        echo "tests/server/$test.rs has no tests" >&2
+        exit 1
+    fi
+    selection+=("${found[@]}")
+done
 
 failed=0
 for name in "${names[@]}"; do
@@ -24,20 +32,19 @@ for name in "${names[@]}"; do
         exit 1
     fi
     echo "== $name: $("$server" --version | cut -d ' ' -f 1-3)"
-    REDIS_SERVER="$server" cargo test --workspace --no-fail-fast "${selection[@]}" >"target/matrix/$name.log" 2>&1 || failed=1
+    REDIS_SERVER="$server" cargo test --workspace --test server -- --exact "${selection[@]}" >"target/matrix/$name.log" 2>&1 || failed=1
     grep '^test .*FAILED$' "target/matrix/$name.log" || true
 done
 
-# Passed of all, by file and server. A file without a result ended before its end.
+# Passed of all, by file and server. A file has no result if the program ended before it.
 printf '\n%-20s' "passed"
 printf '%16s' "${names[@]}"
 for test in $tests; do
     printf '\n%-20s' "$test"
     for name in "${names[@]}"; do
-        printf '%16s' "$(awk -v file="tests/$test.rs" '
-            $1 == "Running" { here = $2 == file }
-            here && /^test result:/ { found = 1; printf "%d of %d", $4, $4 + $6 }
-            END { if (!found) printf "no result" }' "target/matrix/$name.log")"
+        printf '%16s' "$(awk -v file="$test::" '
+            $1 == "test" && index($2, file) == 1 && !/ \.\.\. ignored/ { all++; passed += $NF == "ok" }
+            END { if (all) printf "%d of %d", passed, all; else printf "no result" }' "target/matrix/$name.log")"
     done
 done
 printf '\n\n'

@@ -17,4 +17,4 @@ export PATH="$home/usr/bin:$PATH"
 
 promtool check config monitoring/prometheus.yml
 promtool test rules monitoring/alerts-test.yml
-cargo test --workspace --test server_monitoring -- --ignored $([ "${1:-}" != --short ] || echo exporter)
+cargo test --workspace --test server "monitoring::$([ "${1:-}" != --short ] || echo the_exporter)" -- --ignored

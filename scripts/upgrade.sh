@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # scripts/upgrade.sh [COMMIT ..]: rolling upgrades from released versions to the working tree, under clients that take no error:
-# tests/server_upgrade.rs. Without a COMMIT: from all that have recordings in tests/fixtures/released/. Needs the history.
+# tests/server/upgrade.rs. Without a COMMIT: from all that have recordings in tests/fixtures/released/. Needs the history.
 # Each module is built once, into target/released/COMMIT/.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
@@ -30,5 +30,5 @@ for commit in "${commits[@]}"; do
     echo "== from $commit"
     options=(--nocapture)
     [ "$commit" != 1903a46 ] || options+=(--skip forward) # it has no follower-proxy
-    FORMER_MODULE="$PWD/target/released/$commit/libredisraft.so" cargo test --quiet --workspace --test server_upgrade -- "${options[@]}"
+    FORMER_MODULE="$PWD/target/released/$commit/libredisraft.so" cargo test --quiet --workspace --test server upgrade:: -- "${options[@]}"
 done

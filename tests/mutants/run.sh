@@ -88,7 +88,7 @@ build() {
     "$@" >"$log" 2>&1 || { echo "does not compile, see $log" && false; }
 }
 
-# The arguments of `cargo test` for a patch, if it has any. The simulator is a default member too, and need not be built.
+# The arguments of `cargo test` for a patch, if it has any. The other packages need not be built.
 test_arguments() {
     header "$1" Test | sed -E '/(^| )(-p|--package|--workspace)\b/!s/^/-p redisraft /'
 }

@@ -1,5 +1,4 @@
 //! What the tests of the links share.
-#![allow(dead_code)] // Each test file uses its part.
 
 use redisraft::link::{Event, LinkConfig, Links, OutFrame, PeerIdentity};
 use std::io::{Read, Write};

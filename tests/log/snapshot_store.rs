@@ -1,11 +1,9 @@
 //! Storing, receiving and reading snapshots, including after crashes, failed calls and damage.
 
-mod log_support;
-
+use crate::support::power::{PowerDisk, Random};
+use crate::support::{fast_directory, HookedDisk};
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
-use log_support::power::{PowerDisk, Random};
-use log_support::{fast_directory, HookedDisk};
 use redisraft::log::disk::{Disk, Mode, SystemDisk};
 use redisraft::snapshot::{About, Done, Draft, Id, Job, Opened, SnapshotError, Store};
 use std::io;

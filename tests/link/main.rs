@@ -1,0 +1,16 @@
+//! The sockets of the raft thread, on loopback.
+
+#[cfg(feature = "tls")]
+#[path = "../certificates/mod.rs"]
+mod certificates;
+mod support;
+
+mod forward;
+mod handshake;
+mod join;
+mod kill;
+mod local;
+mod peers;
+mod redis;
+#[cfg(feature = "tls")]
+mod tls;

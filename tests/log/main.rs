@@ -1,0 +1,19 @@
+//! What is on disk: the log, snapshots, recovery, and the files of released versions.
+
+mod support;
+
+mod damage;
+mod direct;
+mod faults;
+mod format;
+mod holes;
+mod inline;
+mod large;
+mod memory;
+mod purge;
+mod recover;
+mod released;
+mod released_api;
+mod replace;
+mod snapshot_store;
+mod store;

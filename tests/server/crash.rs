@@ -1,0 +1,291 @@
+//! Servers crash in every possible way while clients write. The crashed node stops at once, the others continue as
+//! after `kill -9`, and every log stays intact.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use nix::sys::signal::{kill, Signal};
+use nix::unistd::Pid;
+
+use cluster::damage::raftlog_tool;
+use cluster::load::{noise, Load};
+use cluster::{full_run, seconds, serial, wait_for, Client, Cluster, Info, Options, Server, Setup, PATIENCE};
+
+const LIMIT: Duration = seconds(900);
+/// For 30 crashes with a gigabyte of data.
+const FULL_LIMIT: Duration = seconds(7200);
+/// The test of memory, on a machine with other work.
+const REPORT: Duration = seconds(600);
+const WRITERS: usize = 2;
+
+/// So much that the test of memory goes on while the others elect a leader.
+fn megabytes() -> usize {
+    if full_run() {
+        1000
+    } else {
+        100
+    }
+}
+
+/// The module turns the server's test of memory off. This one turns it on again each time, so that what it protects from
+/// happens all the same.
+const TESTING_MODULE: &str = r#"
+#include <stdint.h>
+#include <string.h>
+typedef struct { uint64_t id, version; } Event;
+static void *(*call)(void *, const char *, const char *, ...);
+static void *(*element)(void *, size_t);
+static const char *(*text)(void *, size_t *);
+static void (*release)(void *);
+static const char *(*string)(void *, size_t *);
+static void turn_on(void *ctx) {
+    size_t length = 0;
+    void *reply = call(ctx, "CONFIG", "cc", "GET", "crash-memcheck-enabled");
+    const char *value = text(element(reply, 1), &length);
+    int is_off = length == 2 && memcmp(value, "no", 2) == 0;
+    release(reply);
+    if (is_off) release(call(ctx, "CONFIG", "ccc", "SET", "crash-memcheck-enabled", "yes"));
+}
+/* As the server does it; the module does not let DEBUG PANIC and the like through. */
+void _serverPanic(const char *file, int line, const char *text, ...);
+void _serverAssert(const char *condition, const char *file, int line);
+static int crash(void *ctx, void **argv, int argc) {
+    switch (string(argv[1], 0)[0]) {
+        case 'p': _serverPanic("testing.c", 1, "tested");
+        case 'a': _serverAssert("tested", "testing.c", 1);
+        default: return *(volatile int *)0;
+    }
+}
+static void on_change(void *ctx, Event event, uint64_t part, void *data) { turn_on(ctx); }
+int RedisModule_OnLoad(void **ctx, void **argv, int argc) {
+    int (*api)(const char *, void *) = (int (*)(const char *, void *))ctx[0];
+    void (*set_attributes)(void *, const char *, int, int);
+    int (*subscribe)(void *, Event, void *);
+    int (*create_command)(void *, const char *, void *, const char *, int, int, int);
+    api("RedisModule_SetModuleAttribs", &set_attributes);
+    api("RedisModule_SubscribeToServerEvent", &subscribe);
+    api("RedisModule_CreateCommand", &create_command);
+    api("RedisModule_StringPtrLen", &string);
+    api("RedisModule_Call", &call);
+    api("RedisModule_CallReplyArrayElement", &element);
+    api("RedisModule_CallReplyStringPtr", &text);
+    api("RedisModule_FreeCallReply", &release);
+    set_attributes(ctx, "testing", 1, 1);
+    return create_command(ctx, "testing.crash", crash, "", 0, 0, 0) || subscribe(ctx, (Event){16, 1}, on_change);
+}
+"#;
+
+fn compile(directory: &Path) -> PathBuf {
+    let (source, library) = (directory.join("testing.c"), directory.join("testing.so"));
+    fs::write(&source, TESTING_MODULE).expect("written");
+    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
+    assert!(compiled.expect("cc can be started").success());
+    library
+}
+
+/// Three nodes with much data, whose servers test their memory when they crash.
+fn start(home: &Path) -> Cluster {
+    // The server does not stop the thread of its allocator, which crashes if it wakes during the memory test.
+    let server_arguments = Some(format!("--jemalloc-bg-thread no --loadmodule {}", compile(home).display()));
+    // The memory test overwrites the thread's own `rseq` area. If the thread is preempted at that moment, the kernel ends
+    // the process in the middle of its report, with or without the module.
+    let environment = vec![("GLIBC_TUNABLES".to_owned(), "glibc.pthread.rseq=0".to_owned())];
+    let mut cluster = Cluster::start_with(&Options { server_arguments, environment, ..Options::default() });
+    // A leader goes by its connections only, not because nothing is heard of it.
+    cluster.calm();
+    for node in 0..cluster.size() {
+        let value = cluster.connect(node).run("CONFIG GET crash-memcheck-enabled").array()[1].text();
+        assert_eq!(value, "yes", "nothing is tested otherwise");
+    }
+    let leader = cluster.leader();
+    let fill = format!("for i=1,{} do redis.call('SETRANGE','big:'..i,1048575,'x') end", megabytes());
+    cluster.connect(leader).call(&["EVAL", &fill, "0"]).expect("an answer");
+    cluster.wait_converged();
+    cluster
+}
+
+/// Clients that write values of 3 KB.
+struct Writers {
+    stop: Arc<AtomicBool>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Writers {
+    fn start(ports: &[u16]) -> Writers {
+        let stop = Arc::new(AtomicBool::new(false));
+        let threads = (0..WRITERS as u64).map(|writer| {
+            let (mut client, stop) = (Client::new(ports.to_vec()), Arc::clone(&stop));
+            std::thread::spawn(move || {
+                for number in 0.. {
+                    if stop.load(Ordering::Relaxed) {
+                        return;
+                    }
+                    let key = format!("writer:{writer}:{}", number % 1000);
+                    // Leaders crash: what comes of it is the load's to judge.
+                    let _ = client.call(&["SET", &key, &noise(number, 3000)]);
+                }
+            })
+        });
+        Writers { threads: threads.collect(), stop }
+    }
+}
+
+impl Drop for Writers {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+        for thread in self.threads.drain(..) {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Clients that write all the time, and know what they were told.
+struct Traffic {
+    load: Load,
+    writers: Writers,
+}
+
+impl Traffic {
+    fn start(cluster: &Cluster) -> Traffic {
+        Traffic { load: Load::start(&cluster.ports(), 2), writers: Writers::start(&cluster.ports()) }
+    }
+
+    /// Nothing that was answered is lost, and all nodes have the same.
+    fn end(self, cluster: &mut Cluster) {
+        drop(self.writers);
+        let report = self.load.stop();
+        cluster.wait_converged();
+        let mut client = cluster.client();
+        report.verify(&mut |command| client.call(command).expect("a reply"));
+    }
+}
+
+/// Waits for the end of a server that `begin` lets crash, looks at its log, and starts it again.
+fn crash(cluster: &mut Cluster, traffic: &Traffic, node: usize, way: &str, begin: impl FnOnce(&mut Cluster)) {
+    let led = cluster.leader() == node;
+    traffic.load.wait_for_more(200);
+    begin(cluster);
+    if led {
+        let others: Vec<usize> = (0..cluster.size()).filter(|other| *other != node).collect();
+        wait_for("another leader", PATIENCE, || {
+            let leads = |info: Info| info["raft_role"] == "leader";
+            others.iter().any(|other| cluster.try_info(*other).is_ok_and(leads))
+        });
+        // With a gigabyte the test of memory takes longer than any election; with less it may be over on a fast machine.
+        let lives = !full_run() || !cluster.server(node).has_exited();
+        assert!(lives, "{way}: the others have waited for the end of the process");
+    }
+    traffic.load.wait_for_more(200);
+    wait_for("the end of the report", REPORT, || cluster.server(node).has_exited());
+    cluster.server(node).wait_exit();
+    let text = cluster.server(node).log_text();
+    assert!(
+        text.contains("FAST MEMORY TEST") && text.contains("BUG REPORT END"),
+        "{way}: no whole report:\n{text}"
+    );
+    let log = cluster.server(node).directory().join("raftlog");
+    let verified = raftlog_tool(&["verify", "--deep", &log.display().to_string()]);
+    assert!(verified.status.success(), "{way}: {}", String::from_utf8_lossy(&verified.stdout));
+    cluster.restart(node);
+    cluster.wait_voting(3);
+    cluster.calm();
+}
+
+fn send(cluster: &mut Cluster, node: usize, signal: Signal) {
+    let pid = cluster.server(node).pid().expect("a running server");
+    kill(Pid::from_raw(pid), signal).expect("a signal to a child");
+}
+
+#[test]
+fn a_signal_ends_a_node_at_once_and_leaves_its_log_whole() {
+    let _serial = serial(if full_run() { FULL_LIMIT } else { LIMIT });
+    let home = tempfile::tempdir().expect("a directory");
+    let mut cluster = start(home.path());
+    let traffic = Traffic::start(&cluster);
+    for round in 0..if full_run() { 30 } else { 4 } {
+        let signal = [Signal::SIGSEGV, Signal::SIGABRT][round % 2];
+        let node = if round % 4 < 2 { cluster.follower() } else { cluster.leader() };
+        crash(&mut cluster, &traffic, node, signal.as_str(), |cluster| send(cluster, node, signal));
+    }
+    traffic.end(&mut cluster);
+}
+
+#[test]
+fn assertions_panics_and_faults_of_a_leader_end_its_node() {
+    let _serial = serial(LIMIT);
+    let home = tempfile::tempdir().expect("a directory");
+    let mut cluster = start(home.path());
+    let traffic = Traffic::start(&cluster);
+    for way in ["panic", "fault", "assertion"] {
+        let node = cluster.leader();
+        crash(&mut cluster, &traffic, node, way, |cluster| {
+            let reply = cluster.connect(node).call(&["TESTING.CRASH", way]);
+            assert!(reply.is_err(), "{way}: {reply:?}");
+        });
+    }
+    traffic.end(&mut cluster);
+}
+
+/// The thread of this name, by its number.
+fn thread_of(process: i32, name: &str) -> i32 {
+    let threads = fs::read_dir(format!("/proc/{process}/task")).expect("its threads");
+    let mut threads = threads.filter_map(|thread| thread.ok()?.file_name().to_str()?.parse().ok());
+    let is_it = |thread: &i32| {
+        let path = format!("/proc/{process}/task/{thread}/comm");
+        fs::read_to_string(path).is_ok_and(|found| found.trim_end() == name)
+    };
+    threads.find(is_it).unwrap_or_else(|| panic!("no thread is called {name}"))
+}
+
+#[test]
+fn a_thread_of_the_node_that_crashes_takes_the_others_with_it() {
+    let _serial = serial(LIMIT);
+    let home = tempfile::tempdir().expect("a directory");
+    let mut cluster = start(home.path());
+    let traffic = Traffic::start(&cluster);
+    for thread in ["raft", "raft-log-sync"] {
+        let node = cluster.leader();
+        crash(&mut cluster, &traffic, node, thread, |cluster| {
+            let process = cluster.server(node).pid().expect("a running server");
+            let thread = thread_of(process, thread);
+            // SAFETY: a signal to a thread of a child.
+            let sent = unsafe { libc::syscall(libc::SYS_tgkill, process, thread, libc::SIGSEGV) };
+            assert_eq!(sent, 0);
+        });
+    }
+    traffic.end(&mut cluster);
+}
+
+/// Whether the process has a handler for a signal.
+fn handles(server: &Server, signal: Signal) -> bool {
+    let pid = server.pid().expect("a running server");
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
+    let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).expect("caught signals");
+    u64::from_str_radix(caught.trim(), 16).expect("a number") >> (signal as u32 - 1) & 1 == 1
+}
+
+#[test]
+fn the_settings_of_a_crash_are_the_modules_from_the_load_on() {
+    let _serial = serial(LIMIT);
+    let mut server = Server::start(Setup::with_module());
+    let mut connection = server.connect();
+    for change in ["PING", "CONFIG SET crash-memcheck-enabled yes"] {
+        assert!(!connection.run(change).is_error(""), "{change}");
+        assert_eq!(connection.run("CONFIG GET crash-memcheck-enabled").array()[1].text(), "no");
+    }
+    // The server removes and sets all of its handlers.
+    for value in ["no", "yes", "no"] {
+        assert!(connection.run(&format!("CONFIG SET crash-log-enabled {value}")).is_ok());
+        assert!(handles(&server, Signal::SIGSEGV), "crash-log-enabled {value}");
+    }
+    assert!(connection.run("CONFIG SET crash-log-enabled yes").is_ok());
+    assert!(connection.run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    wait_for("a write", PATIENCE, || server.connect().run("SET key value").is_ok());
+    server.terminate();
+    assert!(server.log_text().contains("handing leadership over first"), "{}", server.log_tail(20));
+}

@@ -1,0 +1,136 @@
+//! Nodes compare their datasets, and a node that differs loads the majority's dataset.
+
+use cluster::{seconds, serial, wait_for, Cluster, Options, Value, PATIENCE};
+use std::path::PathBuf;
+use std::process::Command;
+
+/// The module whose command changes one server's dataset, past all others.
+fn stray_module(directory: &tempfile::TempDir) -> PathBuf {
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/digest/stray.c");
+    let library = directory.path().join("stray.so");
+    let output =
+        Command::new("cc").args(["-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(source).output();
+    let output = output.expect("cc can be started");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    library
+}
+
+fn start(directory: &tempfile::TempDir) -> Cluster {
+    let arguments = format!("--loadmodule {}", stray_module(directory).display());
+    let mut cluster =
+        Cluster::start_with(&Options { server_arguments: Some(arguments), ..Options::default() });
+    cluster.calm();
+    let mut client = cluster.client();
+    for command in [
+        "SET text value",
+        "SET number 12345",
+        "SET late value EX 1000",
+        "RPUSH list a b c",
+        "SADD set a 1 c",
+        "ZADD sorted 1.5 a 2 b",
+        "HSET hash a 1 b two",
+        "XADD stream * field value",
+        "PFADD log a b",
+    ] {
+        let reply = client.repeat(&command.split(' ').collect::<Vec<_>>());
+        assert!(!matches!(reply, Value::Error(_)), "{command}: {reply}");
+    }
+    cluster
+}
+
+/// Asks until no dump or load is in the way.
+fn compare(cluster: &Cluster, leader: usize) -> Value {
+    let mut reply = Value::Nil;
+    wait_for("a comparison", PATIENCE, || {
+        reply = cluster.connect(leader).run("RAFT.DEBUG DIGEST");
+        !reply.is_error("ERR datasets were not compared")
+    });
+    reply
+}
+
+fn assert_agreement(cluster: &Cluster, leader: usize) {
+    let reply = compare(cluster, leader).text();
+    assert!(reply.starts_with("3 of 3 nodes agree at entry "), "{reply}");
+}
+
+#[test]
+fn a_follower_with_another_dataset_takes_that_of_the_others() {
+    let _serial = serial(seconds(240));
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cluster = start(&directory);
+    let leader = cluster.leader();
+    assert_agreement(&cluster, leader);
+    assert_eq!(cluster.info(leader)["raft_digest_equal_nodes"], "3");
+
+    let follower = cluster.follower();
+    cluster.wait_converged();
+    assert_eq!(cluster.local(follower, "stray.set text another").text(), "1");
+    assert_ne!(cluster.digest(follower), cluster.digest(leader));
+    let reply = compare(&cluster, leader);
+    let expected = format!("ERR the dataset of node {} differs", cluster.id(follower));
+    assert!(reply.is_error(&expected), "{reply}");
+    cluster.wait_converged();
+    assert_eq!(cluster.local(follower, "GET text").text(), "value");
+    wait_for("the node to know", PATIENCE, || cluster.field(follower, "raft_dataset_differs") == "no");
+    assert_agreement(&cluster, leader);
+}
+
+#[test]
+fn a_leader_with_another_dataset_hands_over_and_takes_that_of_the_others() {
+    let _serial = serial(seconds(240));
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cluster = start(&directory);
+    cluster.wait_converged();
+    let former = cluster.leader();
+    assert_eq!(cluster.local(former, "stray.set text another").text(), "1");
+    let reply = compare(&cluster, former);
+    assert!(reply.is_error(&format!("ERR the dataset of node {} differs", cluster.id(former))), "{reply}");
+    wait_for("another leader", PATIENCE, || cluster.find_leader().is_some_and(|leader| leader != former));
+    assert_eq!(cluster.client().repeat(&["GET", "text"]).text(), "value");
+    cluster.wait_converged();
+    assert_eq!(cluster.local(former, "GET text").text(), "value");
+}
+
+/// Only the leader deletes what has expired, and each server draws the graph of a vector set at random.
+#[test]
+fn nodes_agree_about_data_that_has_expired_and_about_vector_sets() {
+    let _serial = serial(seconds(240));
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cluster = start(&directory);
+    let leader = cluster.leader();
+    let mut connection = cluster.connect(leader);
+    assert!(connection.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());
+    let mut run_if_known = |command: &str| {
+        let reply = connection.run(command);
+        assert!(!reply.is_error("") || reply.is_error("ERR unknown command"), "{command}: {reply}");
+    };
+    for number in 0..200 {
+        run_if_known(&format!("VADD vectors VALUES 3 {number} {} 1 element:{number}", number * number % 17));
+        run_if_known(&format!("HSET long field:{number} {}", "v".repeat(80)));
+    }
+    for command in [
+        "SET expired value PX 20",
+        "HPEXPIRE hash 20 FIELDS 1 a",
+        "HPEXPIRE long 20 FIELDS 2 field:1 field:2",
+        "HEXPIRE long 1000 FIELDS 1 field:3",
+        "XGROUP CREATE stream group 0",
+        "XREADGROUP GROUP group consumer STREAMS stream >",
+        "XREADGROUP GROUP group consumer STREAMS stream 0",
+        "SET last value PX 20",
+    ] {
+        run_if_known(command);
+    }
+    wait_for("the times to be over", PATIENCE, || connection.run("GET last") == Value::Nil);
+    assert_agreement(&cluster, leader);
+
+    // A node that has loaded all this from a snapshot.
+    let follower = cluster.follower();
+    assert!(cluster.connect(follower).run("RAFT.DEBUG COMPACT").is_ok());
+    cluster.kill(follower);
+    cluster.restart(follower);
+    wait_for("the restarted node to take part", PATIENCE, || {
+        let reply = compare(&cluster, leader);
+        assert!(!reply.text().contains("differ"), "{reply}");
+        reply.text().starts_with("3 of 3 nodes agree")
+    });
+}

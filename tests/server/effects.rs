@@ -1,0 +1,493 @@
+//! Every write command in the server's table must have the same effect on followers as on the leader: alone, in a
+//! transaction, in a script and in a function. Clients must get the same replies as from a plain server.
+
+#[path = "../effects/arguments.rs"]
+mod arguments;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use arguments::{find, Command, Generator, Samples};
+use cluster::{
+    full_run, is_native, parse_info, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup,
+    Value,
+};
+
+const DESCRIBE: &str = include_str!("../effects/describe.lua");
+
+/// A library with one function that runs any command, and one that a command may call.
+const LIBRARY: &str = "#!lua name=effects\n\
+    redis.register_function('run', function(keys, words) return redis.call(unpack(words)) end)\n\
+    redis.register_function('append', function(keys) return redis.call('APPEND', keys[1], 'x') end)";
+
+/// The dataset that each command meets. `0` and `1` of a type are there, `1` for a limited time, and `2` is like `0`.
+const PREPARE: &str = "FLUSHALL;FUNCTION FLUSH;SET string:0 10;SET string:1 10 PX 9000000;SET string:2 text;RPUSH list:0 a b c;RPUSH list:1 a b;\
+    RPUSH list:2 c b a n;SADD set:0 a b c;SADD set:1 b c n;SADD set:2 1 2 3;ZADD zset:0 1 a 2 b 3 c;ZADD zset:1 1 b 2 n;\
+    ZADD zset:2 0 a 0 b 0 c;HSET hash:0 a 1 b 2 n 3;HSET hash:1 a x b y;HSET hash:2 a 1;HPEXPIRE hash:2 9000000 FIELDS 1 a;\
+    HPEXPIRE hash:0 9000000 FIELDS 1 b;XADD stream:0 1-1 a 1;XADD stream:0 2-1 a 2;XADD stream:0 3-1 a 3;\
+    XGROUP CREATE stream:0 g 0;XREADGROUP GROUP g c COUNT 2 STREAMS stream:0 >;XADD stream:1 1-1 a 1;XADD stream:1 2-1 a 1;\
+    XGROUP CREATE stream:1 g 0;XREADGROUP GROUP g d STREAMS stream:1 >;XADD stream:2 1-1 a 1;XGROUP CREATE stream:2 g $;\
+    GEOADD geo:0 13.3 38.1 a 15.1 37.5 b;GEOADD geo:1 13.3 38.1 c;GEOADD geo:2 15.1 37.5 n;PFADD hyperloglog:0 a b c;\
+    PFADD hyperloglog:1 a;PFADD hyperloglog:2 x y;VADD vectorset:0 VALUES 2 1 0 a;VADD vectorset:0 VALUES 2 0 1 b;\
+    VADD vectorset:1 VALUES 2 1 1 a;ARSET array:0 0 a b c;ARSET array:1 5 a;ARSET array:2 0 x;PEXPIRE list:1 9000000;\
+    PEXPIRE set:1 9000000;PEXPIRE zset:1 9000000;PEXPIRE hash:1 9000000;PEXPIRE stream:1 9000000";
+
+/// Writing commands that are not called here, each with the reason.
+const NOT_CALLED: [(&str, &str); 4] = [
+    ("migrate", "needs another server"),
+    ("restore-asking", "is for nodes of a cluster of Redis"),
+    ("trimslots", "is for nodes of a cluster of Redis"),
+    ("cluster|flushslot", "is answered by the module"),
+];
+
+/// Some commands change something only with an option that is not drawn each time, such as `GEORADIUS .. STORE`.
+const MOST_WITHOUT_EFFECT: usize = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    Alone,
+    Transaction,
+    Script,
+    Function,
+}
+
+const FORMS: [Form; 4] = [Form::Alone, Form::Transaction, Form::Script, Form::Function];
+
+impl Form {
+    fn run(self, connection: &mut Connection, command: &[Vec<u8>]) -> Value {
+        let with = |words: &[&str]| -> Vec<Vec<u8>> {
+            words.iter().map(|word| word.as_bytes().to_vec()).chain(command.iter().cloned()).collect()
+        };
+        let mut call = |words: &[Vec<u8>]| connection.call(words).expect("a reply");
+        match self {
+            Self::Alone => call(command),
+            Self::Script => call(&with(&["EVAL", "return redis.call(unpack(ARGV))", "0"])),
+            Self::Function => call(&with(&["FCALL", "run", "0"])),
+            Self::Transaction => {
+                call(&[b"MULTI".to_vec()]);
+                call(command);
+                match call(&[b"EXEC".to_vec()]) {
+                    Value::Array(mut replies) => replies.remove(0),
+                    aborted => aborted,
+                }
+            }
+        }
+    }
+}
+
+/// Nodes that hold different things after some calls of one command.
+struct Difference {
+    calls: Vec<String>,
+    leader: String,
+    follower: String,
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { calls, leader, follower } = self;
+        write!(formatter, "{}\n  leader:   {leader}\n  follower: {follower}", calls.join("\n"))
+    }
+}
+
+fn prepare(connection: &mut Connection) {
+    let commands: Vec<Vec<&str>> = PREPARE.split(';').map(|line| line.split(' ').collect()).collect();
+    commands.iter().for_each(|command| connection.send(command).expect("sent"));
+    // Some servers do not know some of them.
+    commands.iter().for_each(|_| drop(connection.receive().expect("a reply")));
+    let loaded = connection.call(&["FUNCTION", "LOAD", "REPLACE", LIBRARY]).expect("a reply");
+    assert_eq!(loaded.text(), "effects");
+}
+
+struct Pair {
+    leader: Connection,
+    /// Their own datasets, past Raft.
+    views: [Connection; 2],
+    barriers: u64,
+    /// Fields of streams and groups that the server does not replicate.
+    left_out: Vec<&'static str>,
+    cluster: Cluster,
+}
+
+impl Pair {
+    fn start() -> Self {
+        let module_arguments = vec!["log-fsync=no".to_owned()]; // it is quicker, and nothing crashes here
+        let mut cluster = Cluster::start_with(&Options { size: 2, module_arguments, ..Options::default() });
+        cluster.calm();
+        let (leader, follower) = (cluster.leader(), cluster.follower());
+        let views = [cluster.connect(leader), cluster.connect(follower)];
+        let mut leader = cluster.connect(leader);
+        let info = parse_info(&leader.run("INFO server").text());
+        let left_out = match info["redis_version"].as_str() {
+            version if version.starts_with("7.0.") || version.starts_with("7.2.") => {
+                vec!["entries-read", "lag"]
+            }
+            _ => Vec::new(),
+        };
+        Self { leader, views, barriers: 0, left_out, cluster }
+    }
+
+    /// What the leader and the follower hold when both have executed the same.
+    fn describe(&mut self, command: &str) -> [Vec<String>; 2] {
+        self.barriers += 1;
+        let barrier = self.barriers.to_string();
+        // With the second one the follower hears that the first is committed.
+        for key in ["barrier", "next"] {
+            assert!(self.leader.call(&["SET", key, &barrier]).expect("a reply").is_ok());
+        }
+        let follower = &mut self.views[1];
+        wait_for("the follower to have executed it", seconds(20), || {
+            follower.run("RAFT.DEBUG EXEC GET barrier").text() == barrier
+        });
+        let question = ["RAFT.DEBUG", "EXEC", "EVAL_RO", DESCRIBE, "0"];
+        let of_command = match command {
+            // A consumer that gets nothing, or again what it has, does so on the leader alone.
+            "xreadgroup" => &["deliveries", "consumers"][..],
+            "xclaim" | "xautoclaim" => &["consumers"],
+            // The entries are from 1970, so the leader forgets at once whose they are.
+            "xidmprecord" => &["pids-tracked", "iids-tracked"],
+            _ => &[],
+        };
+        let question = [&question[..], &self.left_out, of_command].concat();
+        self.views.each_mut().map(|view| {
+            let lines = view.call(&question).expect("a reply");
+            let libraries = view.run("RAFT.DEBUG EXEC FUNCTION LIST WITHCODE");
+            let libraries = libraries.array().iter().map(|library| find(library, "library_code"));
+            let libraries = libraries.map(|code| format!("library {}", code.expect("its code")));
+            let mut lines: Vec<String> = lines.array().iter().map(Value::text).chain(libraries).collect();
+            lines.sort();
+            lines
+        })
+    }
+}
+
+/// The commands of the server that write, those that may, and on demand those that read.
+fn data_commands(connection: &mut Connection, reads_too: bool) -> Vec<Command> {
+    let mut names = Vec::new();
+    let table = connection.run("COMMAND");
+    let mut open: Vec<&Value> = table.array().iter().collect();
+    while let Some(entry) = open.pop() {
+        let parts = entry.array();
+        let flags: Vec<String> = parts[2].array().iter().map(Value::text).collect();
+        let name = parts[0].text().to_ascii_lowercase();
+        let writes = flags.iter().any(|flag| flag == "write" || flag == "may_replicate");
+        let may_write = ["eval", "evalsha", "fcall", "pfcount"].contains(&name.as_str());
+        let reads = reads_too && flags.iter().any(|flag| flag == "readonly");
+        match parts.get(9).map(Value::array) {
+            Some(subcommands) if !subcommands.is_empty() => open.extend(subcommands),
+            _ if writes || may_write || reads => names.push(name),
+            _ => {}
+        }
+    }
+    // Messages are no part of the dataset, and the module's own commands are for itself.
+    names.retain(|name| !["publish", "spublish"].contains(&name.as_str()) && !name.starts_with("raft"));
+    names.sort();
+    names
+        .iter()
+        .map(|name| {
+            let container = name.split('|').next().expect("a name");
+            let docs = connection.run(&format!("COMMAND DOCS {container}"));
+            let docs = find(&docs, container).cloned();
+            let is_part = name.contains('|');
+            let subcommands = docs.as_ref().filter(|_| is_part).and_then(|docs| find(docs, "subcommands"));
+            Command::new(
+                name,
+                if is_part { subcommands.and_then(|all| find(all, name)) } else { docs.as_ref() },
+            )
+        })
+        .collect()
+}
+
+/// What templates need of the server.
+fn samples(connection: &mut Connection) -> Samples {
+    let mut bytes = |command: &[&str]| match connection.call(command).expect("a reply") {
+        Value::Bulk(bytes) => bytes,
+        other => panic!("{command:?}: {other}"),
+    };
+    let library = "#!lua name=more\nredis.register_function('more', function() return 1 end)";
+    Samples(vec![
+        ("dump", bytes(&["DUMP", "list:0"])),
+        ("functions", bytes(&["FUNCTION", "DUMP"])),
+        ("library", library.as_bytes().to_vec()),
+        ("sha", bytes(&["SCRIPT", "LOAD", "return redis.call('APPEND', KEYS[1], 'y')"])),
+    ])
+}
+
+/// What the calls of a command have shown.
+#[derive(Default)]
+struct Coverage {
+    answered: BTreeSet<String>,
+    changed: BTreeSet<String>,
+    errors: BTreeMap<String, String>,
+}
+
+/// Calls a command several times in each of these forms, and compares.
+fn try_command(
+    pair: &mut Pair,
+    command: &Command,
+    forms: &[Form],
+    (generator, samples): (&mut Generator, &Samples),
+    coverage: &mut Coverage,
+) -> Option<Difference> {
+    const TRIES: usize = 40;
+    const WANTED: usize = 3;
+    prepare(&mut pair.leader);
+    let [before, _] = pair.describe(&command.name);
+    let mut calls = Vec::new();
+    for form in forms {
+        let mut answered = 0;
+        for _ in 0..TRIES {
+            let words = generator.call(command, samples);
+            match form.run(&mut pair.leader, &words) {
+                Value::Error(error) => drop(coverage.errors.insert(command.name.clone(), error)),
+                _ => {
+                    let line: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
+                    calls.push(format!("{form:?}: {}", line.join(" ")));
+                    answered += 1;
+                }
+            }
+            if answered == WANTED {
+                break;
+            }
+        }
+    }
+    if calls.is_empty() {
+        return None;
+    }
+    coverage.answered.insert(command.name.clone());
+    let [leader, follower] = pair.describe(&command.name);
+    if before != leader {
+        coverage.changed.insert(command.name.clone());
+    }
+    if leader == follower {
+        return None;
+    }
+    let only = |lines: &[String], others: &[String]| -> String {
+        lines.iter().filter(|line| !others.contains(line)).cloned().collect::<Vec<_>>().join("\n            ")
+    };
+    let (leader, follower) = (only(&leader, &follower), only(&follower, &leader));
+    Some(Difference { calls, leader, follower })
+}
+
+#[test]
+fn every_command_that_writes_has_the_same_effect_everywhere() {
+    let _serial = serial(seconds(if full_run() { 3600 } else { 600 }));
+    let mut pair = Pair::start();
+    let commands = data_commands(&mut pair.leader, false);
+    assert!(commands.len() > 100, "the server lists {} commands that write", commands.len());
+    prepare(&mut pair.leader);
+    let samples = samples(&mut pair.leader);
+    let (mut coverage, mut differences) = (Coverage::default(), Vec::new());
+    for seed in 0..if full_run() { 30 } else { 1 } {
+        let mut generator = Generator::new(seed);
+        for command in commands.iter().filter(|one| NOT_CALLED.iter().all(|(name, _)| *name != one.name)) {
+            // All at once takes a quarter of the time; one by one each form meets the whole dataset.
+            for forms in FORMS.chunks(if full_run() { 1 } else { FORMS.len() }) {
+                let drawn = (&mut generator, &samples);
+                let difference = try_command(&mut pair, command, forms, drawn, &mut coverage);
+                // A long run need not end before it is known.
+                difference.iter().for_each(|difference| println!("seed {seed}: {difference}"));
+                differences.extend(difference);
+            }
+        }
+    }
+    let called = commands.iter().filter(|one| NOT_CALLED.iter().all(|(name, _)| *name != one.name));
+    let called: BTreeSet<String> = called.map(|command| command.name.clone()).collect();
+    let unanswered: Vec<_> = called.difference(&coverage.answered).collect();
+    let without_effect: Vec<_> = called.difference(&coverage.changed).collect();
+    println!("{} commands; without any effect: {without_effect:?}", called.len());
+    let errors = &coverage.errors;
+    assert!(unanswered.is_empty(), "no call succeeded of {unanswered:?}: the last errors were {errors:?}");
+    assert!(without_effect.len() <= MOST_WITHOUT_EFFECT, "too few calls do anything: {without_effect:?}");
+    let found: Vec<String> = differences.iter().map(Difference::to_string).collect();
+    assert!(found.is_empty(), "{} differences:\n{}", found.len(), found.join("\n"));
+}
+
+/// Their replies depend on chance, on the moment, or on the memory of one process.
+const NOT_COMPARED: [&str; 34] = [
+    "lolwut",
+    "spop",
+    "srandmember",
+    "hrandfield",
+    "zrandmember",
+    "randomkey",
+    "scan",
+    "sscan",
+    "hscan",
+    "zscan",
+    "keys",
+    "ttl",
+    "pttl",
+    "httl",
+    "hpttl",
+    "expiretime",
+    "pexpiretime",
+    "hexpiretime",
+    "hpexpiretime",
+    "object|idletime",
+    "object|freq",
+    "object|refcount",
+    "memory|usage",
+    "xinfo|stream",
+    "xinfo|groups",
+    "xinfo|consumers",
+    "xpending",
+    "dump",
+    "function|dump",
+    "restore",
+    "evalsha",
+    "evalsha_ro",
+    "xread",
+    "digest",
+];
+
+const UNORDERED: [&str; 4] = ["sdiff", "sinter", "smembers", "sunion"];
+
+fn sorted(reply: Value) -> Value {
+    match reply {
+        Value::Array(mut members) => {
+            members.sort_by_key(Value::text);
+            Value::Array(members)
+        }
+        other => other,
+    }
+}
+
+/// Several clients send the same commands to a leader and to a plain server, alone, in transactions, scripts and functions.
+#[test]
+fn a_leader_answers_like_a_plain_server() {
+    let _serial = serial(seconds(if full_run() { 3600 } else { 120 }));
+    let mut pair = Pair::start();
+    let plain = Server::start(Setup::plain().server_arguments("--enable-debug-command yes"));
+    let leader = pair.cluster.leader();
+    let mut clients: Vec<[Connection; 2]> =
+        (0..3).map(|_| [pair.cluster.connect(leader), plain.connect()]).collect();
+    let is_native = is_native(&mut clients[0][0]);
+    let mut commands = data_commands(&mut clients[0][1], true);
+    commands.retain(|command| {
+        let name = command.name.as_str();
+        let is_left_out =
+            NOT_CALLED.iter().any(|(left_out, _)| *left_out == name) || NOT_COMPARED.contains(&name);
+        // The graph of a vector set is drawn by chance. On Redis 7.0 a number that was set is kept as a text.
+        !is_left_out && !name.starts_with('v') && (is_native || name != "object|encoding")
+    });
+    assert!(commands.len() > 150, "only {} commands are called", commands.len());
+    let (mut compared, mut differences) = (BTreeSet::new(), Vec::new());
+    for seed in 0..if full_run() { 100 } else { 3 } {
+        for connection in clients[0].iter_mut() {
+            prepare(connection);
+        }
+        let samples = samples(&mut clients[0][1]);
+        let mut generator = Generator::new(seed);
+        for step in 0..800 {
+            let command = generator.one(&commands);
+            let words = generator.call(command, &samples);
+            if words.iter().any(|word| word == b"*" || word == b"$") {
+                continue; // an id by the clock
+            }
+            let form = *generator.one(&FORMS);
+            let client = generator.index(clients.len());
+            let [ours, theirs] = clients[client].each_mut().map(|connection| {
+                let reply = form.run(connection, &words);
+                // A set of many members has them in an order of each process's own.
+                if UNORDERED.contains(&command.name.as_str()) {
+                    sorted(reply)
+                } else {
+                    reply
+                }
+            });
+            let line: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
+            if ours != theirs {
+                let call = format!("seed {seed}, step {step}, client {client}, {form:?}: {}", line.join(" "));
+                differences.push(format!("{call}\n  leader: {ours}\n  plain:  {theirs}"));
+            }
+            compared.insert(command.name.clone());
+        }
+        let digest = plain.connect().run("DEBUG DIGEST").text();
+        if pair.cluster.wait_converged() != digest {
+            differences.push(format!("seed {seed}: the datasets differ"));
+        }
+    }
+    assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
+    assert!(
+        compared.len() * 10 > commands.len() * 9,
+        "only {} of {} commands",
+        compared.len(),
+        commands.len()
+    );
+}
+
+/// The key specifications of each command that this server lists, in the form of `raftlog-tool/src/keys.txt`.
+fn key_specifications(connection: &mut Connection) -> BTreeMap<String, String> {
+    let table = connection.run("COMMAND");
+    let mut open: Vec<&Value> = table.array().iter().collect();
+    let mut found = BTreeMap::new();
+    while let Some(entry) = open.pop() {
+        let parts = entry.array();
+        if !parts[9].array().is_empty() {
+            open.extend(parts[9].array());
+            continue;
+        }
+        let mut specs: Vec<String> = parts[8].array().iter().filter_map(specification).collect();
+        specs.dedup();
+        found.insert(parts[0].text().to_ascii_lowercase(), specs.join(" "));
+    }
+    found
+}
+
+/// `None`: it names no key, or counts from the end, as only `MIGRATE` does, which is in no log.
+fn specification(spec: &Value) -> Option<String> {
+    let part = |name: &str| {
+        let part = find(spec, name).expect("part of a key specification");
+        (find(part, "type").expect("its type").text(), find(part, "spec").cloned())
+    };
+    let numbers = |spec: &Value, names: [&str; 3]| {
+        names.map(|name| find(spec, name).expect("a number of a key specification").text()).join(",")
+    };
+    let flags = find(spec, "flags").expect("flags").array();
+    if flags.iter().any(|flag| flag.text() == "not_key") {
+        return None;
+    }
+    let begin = match part("begin_search") {
+        (kind, Some(spec)) if kind == "index" => find(&spec, "index")?.text(),
+        (kind, Some(spec)) if kind == "keyword" => {
+            let from = find(&spec, "startfrom")?.text();
+            if from.starts_with('-') {
+                return None;
+            }
+            format!("{}@{from}", find(&spec, "keyword")?.text())
+        }
+        _ => return Some("?".to_owned()),
+    };
+    let keys = match part("find_keys") {
+        (kind, Some(spec)) if kind == "range" => numbers(&spec, ["lastkey", "keystep", "limit"]),
+        (kind, Some(spec)) if kind == "keynum" => {
+            format!("n{}", numbers(&spec, ["keynumidx", "firstkey", "keystep"]))
+        }
+        _ => return Some("?".to_owned()),
+    };
+    Some(format!("{begin}:{keys}"))
+}
+
+/// The tool has no server to ask. `UPDATE=1` adds what this server knows; `scripts/keys.sh` does so with all of them.
+#[test]
+fn the_tool_knows_where_the_keys_of_each_command_stand() {
+    let _serial = serial(seconds(60));
+    let server = Server::start(Setup::plain());
+    let specifications = key_specifications(&mut server.connect());
+    assert!(specifications.len() > 300, "the server lists {} commands", specifications.len());
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/raftlog-tool/src/keys.txt");
+    let text = std::fs::read_to_string(path).expect("the tool's table");
+    let (head, lines): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.starts_with('#'));
+    let known = lines.iter().map(|line| line.split_once(' ').unwrap_or((line, "")));
+    let mut known: BTreeMap<String, String> =
+        known.map(|(name, specs)| (name.to_owned(), specs.to_owned())).collect();
+    if std::env::var_os("UPDATE").is_some() {
+        known.extend(specifications.clone());
+        let lines = known.iter().map(|(name, specs)| format!("{name} {specs}").trim_end().to_owned());
+        let lines: Vec<String> = head.iter().map(|line| (*line).to_owned()).chain(lines).collect();
+        std::fs::write(path, lines.join("\n") + "\n").expect("the tool's table is written");
+    }
+    for (name, specs) in specifications {
+        assert_eq!(known.get(&name), Some(&specs), "{name} in {path}: run scripts/keys.sh");
+    }
+}

@@ -1,0 +1,183 @@
+//! Valkey with I/O threads: no reply leaves before its commit, and no command is lost. Each test runs on every Valkey that
+//! `scripts/servers.sh` has fetched. `IO_THREADS=4` runs the other server tests with threads.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use cluster::{encode, fetched_server, millis, parse_info, seconds, serial, slow_script, wait_for};
+use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
+
+const CLIENTS: usize = 200;
+
+fn on_each_valkey(test: impl Fn(&mut Cluster)) {
+    for name in ["valkey-8.0", "valkey-8.1", "valkey-9.0", "valkey-9.1"] {
+        let Some(server) = fetched_server(name) else { continue };
+        let _serial = serial(seconds(240));
+        println!("on {name}");
+        let module_arguments = [&CALM[..], &["main-stall-limit=0", "follower-proxy=yes"]].concat();
+        test(&mut Cluster::start_with(&Options {
+            proxied: true,
+            server: Some(server),
+            io_threads: Some(4),
+            module_arguments: module_arguments.into_iter().map(str::to_owned).collect(),
+            ..Options::default()
+        }));
+    }
+}
+
+fn assert_threads_have_worked(cluster: &Cluster, node: usize) {
+    let stats = parse_info(&cluster.connect(node).run("INFO stats").text());
+    for name in ["io_threaded_reads_processed", "io_threaded_writes_processed"] {
+        assert!(stats[name].parse::<i64>().expect("a count") >= 10, "{name}: {}", stats[name]);
+    }
+}
+
+fn assert_silent(client: &mut Connection, wait: Duration) {
+    client.set_timeout(wait).expect("a timeout");
+    let reply = client.receive();
+    assert!(reply.is_err(), "answered before a majority had it: {:.80}", format!("{reply:?}"));
+    client.set_timeout(seconds(60)).expect("a timeout");
+}
+
+/// One release lets threads write a long reply, piece by piece, and lets another client serve the `BLPOP` behind that reply.
+#[test]
+fn the_end_of_an_earlier_write_sends_no_held_reply() {
+    on_each_valkey(|cluster| {
+        let (ids, leader) = (cluster.ids(), cluster.leader());
+        let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+        let mut pusher = cluster.connect(leader);
+        assert!(pusher.run(&format!("SET piece {}", "x".repeat(10_000))).is_ok());
+        for _ in 0..10 {
+            // The first commands reach the others, whose answers are kept back. `RPUSH` will not reach them.
+            cluster.stall_commits(&ids, leader);
+            let (mut waiter, long) = (cluster.connect(leader), format!("MGET{}", " piece".repeat(100)));
+            cluster.send_until_logged(leader, &mut waiter, &["INCR n", &long, "BLPOP list 0"]);
+            let last = cluster.send_until_logged(leader, &mut pusher, &["INCR n"]);
+            wait_for("the entries to reach the others", seconds(30), || {
+                others.iter().all(|other| cluster.number(*other, "raft_current_index") >= last)
+            });
+            others.iter().for_each(|other| cluster.proxy().set(ids[leader], ids[*other], Fault::Stall));
+            pusher.send(&["RPUSH", "list", "x"]).expect("sent");
+            others.iter().for_each(|other| cluster.proxy().heal(ids[*other], ids[leader]));
+            wait_for("the push", seconds(30), || cluster.number(leader, "raft_current_index") > last);
+
+            waiter.set_timeout(millis(100)).expect("a timeout");
+            let early = std::iter::from_fn(|| waiter.receive().ok()).count();
+            assert!(early < 3, "BLPOP was answered before a majority had it");
+            cluster.proxy().heal_all();
+            assert_eq!(last_of(&mut waiter, 3 - early).text(), "list x");
+            assert_eq!(last_of(&mut pusher, 2).integer(), 1);
+        }
+        assert_threads_have_worked(cluster, leader);
+    });
+}
+
+fn last_of(client: &mut Connection, replies: usize) -> Value {
+    client.set_timeout(seconds(60)).expect("a timeout");
+    (0..replies).map(|_| client.receive().expect("a reply")).last().expect("at least one")
+}
+
+/// A follower keeps the place of each reply in the client's output. A client that sends as soon as it has a reply can be faster than
+/// the main thread, which then hands that output to a thread once more.
+#[test]
+fn forwarded_commands_are_answered_behind_earlier_writes() {
+    on_each_valkey(|cluster| {
+        let follower = cluster.follower();
+        std::thread::scope(|scope| {
+            for number in 0..20 {
+                let mut client = cluster.connect(follower);
+                client.set_timeout(seconds(60)).expect("a timeout");
+                scope.spawn(move || {
+                    for count in 1..=100 {
+                        assert_eq!(client.run("PING").text(), "PONG");
+                        assert_eq!(client.run(&format!("INCR {number}")).integer(), count);
+                    }
+                });
+            }
+        });
+        assert_threads_have_worked(cluster, follower);
+    });
+}
+
+#[test]
+fn what_a_held_client_goes_on_sending_is_executed() {
+    const COMMANDS: i64 = 20;
+    on_each_valkey(|cluster| {
+        let leader = cluster.leader();
+        let mut clients: Vec<Connection> = (0..CLIENTS).map(|_| cluster.connect(leader)).collect();
+        for _ in 0..COMMANDS {
+            for (number, client) in clients.iter_mut().enumerate() {
+                client.send(&["INCR", &number.to_string()]).expect("sent");
+            }
+        }
+        for client in &mut clients {
+            (1..=COMMANDS).for_each(|count| assert_eq!(client.receive().expect("a reply").integer(), count));
+        }
+        assert_threads_have_worked(cluster, leader);
+    });
+}
+
+/// The server waits for room in the socket when the write arrives.
+#[test]
+fn a_slow_reader_gets_no_held_reply() {
+    on_each_valkey(|cluster| {
+        let (ids, leader) = (cluster.ids(), cluster.leader());
+        let (mut client, long) = (cluster.connect(leader), "x".repeat(16 << 20));
+        client.send(&["ECHO", &long]).expect("sent");
+        sleep(millis(300));
+        cluster.stall_commits(&ids, leader);
+        cluster.send_until_logged(leader, &mut client, &["INCR n"]);
+        assert_silent(&mut client, millis(300));
+        cluster.proxy().heal_all();
+        assert!(client.receive().expect("a reply").text() == long);
+        assert_eq!(client.receive().expect("a reply").integer(), 1);
+    });
+}
+
+/// The server protects the caller of a slow script itself, and lifts that at its end.
+#[test]
+fn the_caller_of_a_slow_script_stays_held_and_is_read_again() {
+    on_each_valkey(|cluster| {
+        let (ids, leader) = (cluster.ids(), cluster.leader());
+        let mut client = cluster.connect(leader);
+        assert!(client.run("CONFIG SET busy-reply-threshold 10").is_ok());
+        cluster.stall_commits(&ids, leader);
+        let script = slow_script(millis(200), "return redis.call('INCR', 'n')");
+        client.send_raw(&encode(&["EVAL", &script, "0"])).expect("sent");
+        sleep(millis(100));
+        client.send(&["INCR", "n"]).expect("sent");
+        assert_silent(&mut client, millis(600));
+        cluster.proxy().heal_all();
+        (1..=2).for_each(|count| assert_eq!(client.receive().expect("a reply").integer(), count));
+    });
+}
+
+/// Taking the socket out and putting it back costs a fifth of the main thread. The module does it after 20 ms, or if it has not
+/// found the flag of `protectClient` in this server's clients.
+#[test]
+fn a_held_client_stays_in_the_event_loop_at_first() {
+    on_each_valkey(|cluster| {
+        let (ids, leader) = (cluster.ids(), cluster.leader());
+        let mut observer = cluster.connect(leader);
+        cluster.stall_commits(&ids, leader);
+        wait_for("a held client whose socket is polled", seconds(10), || {
+            let mut client = cluster.connect(leader);
+            let id = client.run("CLIENT ID").integer();
+            client.send(&["INCR", "n"]).expect("sent");
+            sleep(millis(2));
+            let line = observer.run(&format!("CLIENT LIST ID {id}")).text();
+            line.contains(" events=r cmd=incr ")
+        });
+    });
+}
+
+#[test]
+fn the_setting_that_holds_threads_back_cannot_be_changed() {
+    on_each_valkey(|cluster| {
+        let leader = cluster.leader();
+        let mut client = cluster.connect(leader);
+        assert!(client.run("CONFIG SET appendfsync no").is_ok());
+        assert_eq!(client.run("CONFIG GET appendfsync").text(), "appendfsync always");
+        assert_eq!(client.run("CONFIG GET io-threads").text(), "io-threads 4");
+    });
+}

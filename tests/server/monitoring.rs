@@ -1,0 +1,219 @@
+//! What an operator watches: the server's log, the metrics of redis_exporter, and the alerts and queries of `monitoring/`.
+//! The ignored tests need the programs that `scripts/monitoring.sh` fetches.
+
+use cluster::load::{noise, Load};
+use cluster::{
+    free_port, holds_within, seconds, serial, wait_for, Cluster, Fault, Filler, Options, CALM, PATIENCE,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::{Child, Command, Stdio};
+
+/// Conditions of the alert rules that are commonly used with redis_exporter.
+const COMMON_RULES: [&str; 9] = [
+    "redis_up == 0",
+    "redis_cluster_state == 0",
+    "redis_cluster_slots_fail + redis_cluster_slots_pfail > 0",
+    r#"(count(redis_instance_info{role="master"}) or vector(0)) != 1"#,
+    "count(redis_connected_slaves) - sum(redis_connected_slaves) - 1 != 0",
+    "changes(redis_connected_slaves[1m]) > 0",
+    "redis_master_link_up == 0",
+    "redis_rdb_last_bgsave_status == 0",
+    "redis_rejected_connections_total > 0",
+];
+
+/// A program with an HTTP port on loopback.
+struct Service {
+    child: Child,
+    address: String,
+}
+
+impl Service {
+    fn start(program: &str, arguments: &[String]) -> Service {
+        let address = format!("127.0.0.1:{}", free_port());
+        let mut command = Command::new(program);
+        command.arg(format!("--web.listen-address={address}")).args(arguments).stderr(Stdio::null());
+        let service = Service { child: command.spawn().expect("scripts/monitoring.sh fetches it"), address };
+        wait_for(program, PATIENCE, || !service.get("metrics", "").is_empty());
+        service
+    }
+
+    fn exporter(port: u16) -> Service {
+        Service::start("prometheus-redis-exporter", &[format!("--redis.addr=redis://127.0.0.1:{port}")])
+    }
+
+    fn get(&self, path: &str, query: &str) -> String {
+        let (url, query) = (format!("http://{}/{path}", self.address), format!("query={query}"));
+        let output =
+            Command::new("curl").args(["-sG", "--noproxy", "*", "--data-urlencode", &query, &url]).output();
+        String::from_utf8_lossy(&output.expect("curl").stdout).into_owned()
+    }
+
+    fn finds(&self, query: &str) -> bool {
+        self.get("api/v1/query", query).contains("\"value\"")
+    }
+
+    fn firing(&self) -> BTreeSet<String> {
+        let found = self.get("api/v1/query", r#"ALERTS{alertstate="firing"}"#);
+        found
+            .split("\"alertname\":\"")
+            .skip(1)
+            .map(|rest| rest.split('"').next().unwrap().to_owned())
+            .collect()
+    }
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn planned_work_logs_no_warning_and_no_debug_output() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_with(&Options {
+        module_arguments: CALM.map(String::from).into(),
+        ..Options::default()
+    });
+    cluster.client().run("SET key value");
+    for node in 0..3 {
+        assert!(cluster.connect(node).run("RAFT.DEBUG COMPACT").is_ok());
+        cluster.server(node).terminate();
+        cluster.restart(node);
+        cluster.wait_converged();
+    }
+    let removed = cluster.follower();
+    assert!(cluster.client().run(&format!("RAFT.NODE REMOVE {}", cluster.id(removed))).is_ok());
+    wait_for("the removal", PATIENCE, || cluster.field(removed, "raft_state") == "removed");
+    let text: String = (0..3).map(|node| cluster.server_at(node).log_text()).collect();
+    assert!(text.contains(" * <module> <raft> this node leads"), "{text}");
+    let is_loud = |line: &&str| {
+        line.contains("<raft>") && [" # <", " { ", "Some("].iter().any(|mark| line.contains(mark))
+    };
+    assert_eq!(text.lines().filter(is_loud).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+#[ignore = "run by scripts/monitoring.sh"]
+fn the_exporter_shows_every_number_of_every_node() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(3);
+    cluster.client().run("SET key value");
+    cluster.wait_converged();
+    let (leader, fresh) = (cluster.leader(), cluster.grow());
+    for node in 0..cluster.size() {
+        let text = Service::exporter(cluster.port(node)).get("metrics", "");
+        let lines = text.lines().filter_map(|line| line.strip_prefix("redis_cluster_")?.split_once(' '));
+        let metrics: BTreeMap<&str, f64> =
+            lines.map(|(name, value)| (name, value.parse().unwrap())).collect();
+        for (name, value) in cluster.info(node) {
+            let parts =
+                value.split(',').filter_map(|pair| pair.split_once('=')).filter(|(part, _)| *part != "addr");
+            let names: Vec<String> = match name.as_str() {
+                "raft_git_sha1" | "raft_dbid" | "raft_snapshot_filename" => continue,
+                _ if value.starts_with("id=") => parts.map(|(part, _)| format!("{name}_{part}")).collect(),
+                _ => vec![name],
+            };
+            assert_eq!(names.iter().find(|name| !metrics.contains_key(name.as_str())), None, "node {node}");
+        }
+        for name in ["raft_node_id", "raft_commit_index", "raft_leader_id"] {
+            assert_eq!(metrics[name], cluster.number(node, name) as f64, "{name}");
+        }
+        let expected =
+            if node == fresh { [0., 0., 0.] } else { [3., if node == leader { 4. } else { 1. }, 1.] };
+        assert_eq!(["raft_state", "raft_role", "raft_is_voting"].map(|name| metrics[name]), expected);
+    }
+}
+
+/// Prometheus with the rules of `monitoring/`, whose minutes last four seconds.
+fn prometheus(home: &std::path::Path, exporters: &[Service]) -> Service {
+    let rules = include_str!("../../monitoring/alerts.yml").replace(" 1m", " 4s").replace(" 2m", " 8s");
+    let mut configuration = include_str!("../../monitoring/prometheus.yml").replace("15s", "1s");
+    for (node, exporter) in exporters.iter().enumerate() {
+        configuration = configuration.replace(&format!("host-{}:9121", node + 1), &exporter.address);
+    }
+    std::fs::write(home.join("alerts.yml"), rules).unwrap();
+    std::fs::write(home.join("prometheus.yml"), configuration).unwrap();
+    let home = home.display();
+    Service::start(
+        "prometheus",
+        &[format!("--config.file={home}/prometheus.yml"), format!("--storage.tsdb.path={home}/data")],
+    )
+}
+
+#[test]
+#[ignore = "run by scripts/monitoring.sh"]
+fn alerts_fire_when_and_only_when_something_is_wrong() {
+    let _serial = serial(seconds(600));
+    let module_arguments = ["log-segment-size=1mb", "append-req-max-size=4kb"].map(String::from).into();
+    let mut cluster = Cluster::start_with(&Options {
+        proxied: true,
+        disk_mb: Some(256),
+        module_arguments,
+        ..Options::default()
+    });
+    let (home, exporters) =
+        (tempfile::tempdir().unwrap(), [0, 1, 2].map(|node| Service::exporter(cluster.port(node))));
+    let prometheus = prometheus(home.path(), &exporters);
+    let expect = |alerts: &[&str]| {
+        let expected: BTreeSet<String> = alerts.iter().map(|name| name.to_string()).collect();
+        assert!(
+            holds_within(PATIENCE, || prometheus.firing() == expected),
+            "{:?} for {expected:?}",
+            prometheus.firing()
+        );
+        for _ in 0..if alerts.is_empty() { 3 } else { 10 } {
+            std::thread::sleep(seconds(1));
+            assert_eq!(prometheus.firing(), expected);
+        }
+    };
+    let write = |cluster: &Cluster| {
+        let mut client = cluster.client();
+        (0..1000).for_each(|number| drop(client.repeat(&["SET", "key", &noise(number, 4000)])));
+    };
+
+    let load = Load::start(&cluster.ports(), 1);
+    let queries = include_str!("../../monitoring/dashboard.json")
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("\"expr\": "));
+    let queries: Vec<_> = queries.map(|query| query.trim_matches('"').replace('\\', "")).collect();
+    assert!(queries.len() > 20);
+    for query in queries {
+        let query = query.replace("$job", "redis-raft").replace("$__rate_interval", "10s");
+        wait_for(&query, PATIENCE, || prometheus.finds(&query));
+    }
+    assert_eq!(COMMON_RULES.iter().find(|rule| prometheus.finds(rule)), None);
+    assert!(cluster.client().run("RAFT.TRANSFER_LEADER").is_ok());
+    std::thread::sleep(seconds(15));
+    assert!(
+        !prometheus.finds(r#"count_over_time(ALERTS{alertstate="firing"}[1h])"#),
+        "a sound cluster is quiet"
+    );
+    load.stop();
+
+    let (ids, leader, follower) = (cluster.ids(), cluster.leader(), cluster.follower());
+    cluster.isolate(&ids, follower, Fault::Cut);
+    cluster.client().run("SET key value");
+    expect(&["RaftLinkCut"]);
+    cluster.proxy().heal_all();
+    expect(&[]);
+
+    cluster.proxy().set(ids[leader], ids[follower], Fault::Throttle { bytes_per_s: 80_000 });
+    write(&cluster);
+    expect(&["RaftFollowerBehind"]);
+    cluster.proxy().heal_all();
+    expect(&[]);
+
+    let filler = Filler::on(&mut cluster, follower);
+    expect(&["RaftDiskAlmostFull"]);
+    write(&cluster);
+    expect(&["RaftDiskAlmostFull", "RaftNodeStalled"]);
+    drop(filler);
+    expect(&[]);
+
+    cluster.kill(leader);
+    expect(&["RaftNodeDown"]);
+    cluster.kill(follower);
+    expect(&["RaftNodeDown", "RaftNoLeader"]);
+}

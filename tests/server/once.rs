@@ -1,0 +1,140 @@
+//! `RAFT.ONCE`: a command that is sent again is answered again, and executed once.
+
+use cluster::{seconds, serial, wait_for, Cluster, Fault, Server, Setup, Value};
+
+#[test]
+fn a_retry_gets_the_first_reply() {
+    let _serial = serial(seconds(120));
+    let cluster = Cluster::start(1);
+    let mut connection = cluster.connect(0);
+    let fails_late = "redis.call('INCR','n');return{err='LATE\\32failure'}";
+    for (line, reply) in [
+        ("a 1 INCR n", "1"),
+        ("a 3 INCR n", "2"),
+        ("a 2 INCR n", "3"),
+        ("b 1 INCR n", "4"),
+        ("a 4 RPUSH l x y z", "3"),
+        ("a 5 LMPOP 1 l LEFT COUNT 2", "l x y"),
+        (&format!("a 6 EVAL {fails_late} 0"), "LATE failure"),
+        ("a 1 INCR n", "1"),
+        ("a 7 GET n", "5"),
+    ] {
+        let first = connection.run(&format!("RAFT.ONCE {line}"));
+        assert_eq!(first.text(), reply, "{line}");
+        assert_eq!(cluster.connect(0).run(&format!("RAFT.ONCE {line}")), first, "{line}");
+    }
+    for _ in 0..2 {
+        let replies = ["MULTI", "RAFT.ONCE a 8 INCR n", "EXEC"].map(|line| connection.run(line).text());
+        assert_eq!(replies, ["OK", "QUEUED", "6"]);
+    }
+    connection.run("SETRANGE large 2000000 x");
+    assert_eq!(connection.run("RAFT.ONCE a 9 GETDEL large").text().len(), 2_000_001);
+    assert_eq!(connection.run("RAFT.ONCE a 1025 INCR n").integer(), 7);
+    for (line, error) in [
+        ("a 9 GETDEL large", "EXECUTED"),
+        ("a 1 INCR n", "FORGOTTEN"),
+        ("a 2 DECR n", "ERR this client has used sequence 2"),
+        ("a -1 INCR n", "ERR the sequence '-1'"),
+        (&format!("{} 1 INCR n", "c".repeat(129)), "ERR the client name has 129 bytes"),
+        ("a 10", "ERR wrong number"),
+        ("a 10 INCR", "ERR RAFT.ONCE cannot execute 'INCR'"),
+        ("a 10 BLPOP l 0", "ERR RAFT.ONCE cannot execute 'BLPOP'"),
+        ("a 10 MULTI", "ERR RAFT.ONCE cannot execute 'MULTI'"),
+        ("a 10 RAFT.ONCE a 11 INCR n", "ERR RAFT.ONCE cannot execute 'RAFT.ONCE'"),
+        ("a 10 SET __raft_once__ x", "ERR RAFT.ONCE takes no command on its own table"),
+    ] {
+        let reply = connection.run(&format!("RAFT.ONCE {line}"));
+        assert!(reply.is_error(error), "{line}: {reply}");
+    }
+    assert_eq!(connection.run("GET n").text(), "7");
+    for count in 1..=2 {
+        assert!(connection.run("RAFT.ONCE a 10 FLUSHALL").is_ok());
+        assert_eq!(connection.run("INCR n").integer(), count);
+    }
+    assert!(connection.run("SET __raft_once__ mine").is_ok());
+    assert!(connection.run("RAFT.ONCE a 11 INCR n").is_error("ERR the keys __raft_once__"));
+    assert_eq!(connection.run("GET n").text(), "2");
+}
+
+#[test]
+fn a_full_table_refuses_new_commands_and_forgets_only_old_ones() {
+    let _serial = serial(seconds(120));
+    let cluster = Cluster::start(1);
+    let mut connection = cluster.connect(0);
+    assert!(connection.run("CONFIG SET raft.once-max-size 1024").is_ok());
+    let taken =
+        (1..100).take_while(|n| !connection.run(&format!("RAFT.ONCE c{n} 1 INCR n")).is_error("OOM")).count();
+    assert_eq!((taken, connection.run("GET n").text().as_str()), (11, "11"), "records of 102 bytes");
+    assert_eq!(connection.run("RAFT.ONCE c1 1 INCR n").integer(), 1);
+    assert!(connection.run("CONFIG SET raft.once-retention-ms 1").is_ok());
+    wait_for("room", seconds(10), || !connection.run("RAFT.ONCE d 1 INCR n").is_error("OOM"));
+    assert_eq!(connection.run("RAFT.ONCE c1 1 INCR n").integer(), 1, "from the previous hash");
+    let mut sequences = 2..;
+    wait_for("the first hash to be dropped", seconds(10), || {
+        connection.run(&format!("RAFT.ONCE d {} INCR n", sequences.next().unwrap()));
+        connection.run("RAFT.ONCE c1 1 INCR n").integer() > 1
+    });
+}
+
+#[test]
+fn rights_keys_and_redirections_are_those_of_the_inner_command() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(3);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let [mut admin, mut alice, mut other] = [leader, leader, follower].map(|node| cluster.connect(node));
+    assert_eq!(other.run("COMMAND GETKEYS RAFT.ONCE c 1 MSET a 1 b 2").text(), "a b");
+    assert_eq!(other.run("COMMAND GETKEYS RAFT.ONCE c 1 EVAL script 1 a b").text(), "a");
+    assert!(other.run("RAFT.ONCE c 1 INCR a").is_error("MOVED 15495 "));
+    assert!(admin.run("ACL SETUSER alice on >secret ~a %R~b +incr +get +eval").is_ok());
+    assert!(alice.run("AUTH alice secret").is_ok());
+    assert_eq!(admin.run("RAFT.ONCE c 1 INCR a").integer(), 1);
+    assert_eq!(alice.run("RAFT.ONCE c 1 INCR a").integer(), 2, "each user has its own client names");
+    assert!(alice.run("RAFT.ONCE c 2 INCR b").is_error("NOPERM"));
+    assert!(alice.run("RAFT.ONCE c 2 DEL a").is_error("NOPERM"));
+    assert!(alice.run("RAFT.ONCE c 3 EVAL redis.call('INCR','b') 0").is_error(""));
+    assert_eq!(alice.run("RAFT.ONCE c 2 GET b"), Value::Nil);
+    assert!(admin.run("ACL SETUSER alice -incr").is_ok());
+    assert!(alice.run("RAFT.ONCE c 1 INCR a").is_error("NOPERM"));
+    for connection in [&mut admin, &mut other] {
+        assert!(connection.run("CONFIG SET raft.follower-proxy yes").is_ok());
+    }
+    assert_eq!(other.run("RAFT.ONCE c 1 INCR a").integer(), 1);
+}
+
+#[test]
+fn a_record_shares_the_fate_of_its_command() {
+    let _serial = serial(seconds(240));
+    let mut cluster = Cluster::start_proxied(3);
+    let once = |cluster: &Cluster, sequence: i64| {
+        let reply = cluster.client().repeat(&["RAFT.ONCE", "c", &sequence.to_string(), "INCR", "n"]);
+        assert_eq!(reply.integer(), sequence);
+    };
+    once(&cluster, 1);
+    // An isolated leader executes the command and its retry, answers neither, and is rolled back.
+    let (leader, ids) = (cluster.leader(), cluster.ids());
+    let mut lost = [leader; 2].map(|node| cluster.connect(node));
+    cluster.isolate(&ids, leader, Fault::Cut);
+    lost.iter_mut().for_each(|connection| connection.send(&["RAFT.ONCE", "c", "3", "INCR", "n"]).unwrap());
+    lost.iter_mut().for_each(|connection| assert!(!matches!(connection.receive(), Ok(Value::Integer(_)))));
+    wait_for("another leader", seconds(60), || cluster.find_leader().is_some_and(|found| found != leader));
+    cluster.proxy().heal_all();
+    (1..=3).for_each(|sequence| once(&cluster, sequence));
+    cluster.wait_converged();
+    // Three records come from a snapshot, and one from the log.
+    (0..3).for_each(|node| assert!(cluster.connect(node).run("RAFT.DEBUG COMPACT").is_ok()));
+    once(&cluster, 4);
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..3).for_each(|node| cluster.restart(node));
+    (1..=5).rev().for_each(|sequence| once(&cluster, sequence));
+
+    let leader = cluster.leader();
+    let mut connection = cluster.connect(leader);
+    assert!(connection.run("SAVE").is_ok());
+    let name = connection.run("CONFIG GET dbfilename").array()[1].text();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::copy(cluster.server_at(leader).directory().join(name), directory.path().join("copy.rdb"))
+        .unwrap();
+    let plain =
+        Server::start(Setup::plain().directory(directory.path()).server_arguments("--dbfilename copy.rdb"));
+    assert_eq!(plain.connect().run("GET n").text(), "5");
+}

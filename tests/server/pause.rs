@@ -1,0 +1,183 @@
+//! `CLIENT PAUSE` on a leader: postponed commands are held like any other, and never run behind the end of the leadership.
+
+use std::thread::sleep;
+
+use cluster::load::Load;
+use cluster::{encode, is_native, millis, parse_info, seconds, serial, slow_script, wait_for, PATIENCE};
+use cluster::{Cluster, Connection, Options};
+
+/// Ways to write, each with the reply to its last command, which is the one that a pause of writes postpones.
+const WRITES: [(&[&[&str]], &str); 5] = [
+    (&[&["SET", "a", "1"]], "OK"),
+    (&[&["RAFT", "INCR", "b"]], "1"),
+    (&[&["EVAL", "return redis.call('INCR', 'c')", "0"]], "1"),
+    (&[&["MULTI"], &["INCR", "d"], &["EXEC"]], "1"),
+    (&[&["RAFT.ONCE", "client", "1", "INCR", "e"]], "1"),
+];
+
+/// Three nodes whose leader stays while it does not hear the others, and a connection to it. `None` on Redis 7.0.
+fn start(further: &[&str]) -> Option<(Cluster, usize, Connection)> {
+    let arguments =
+        ["election-timeout=20000", "transfer-timeout=30000", "main-stall-limit=0", "disk-stall-limit=0"];
+    let module_arguments = arguments.iter().chain(further).map(|argument| argument.to_string()).collect();
+    let mut cluster = Cluster::start_with(&Options { proxied: true, module_arguments, ..Options::default() });
+    let leader = cluster.leader();
+    let mut administrator = cluster.connect(leader);
+    assert!(administrator.run("SET old old").is_ok());
+    is_native(&mut administrator).then_some((cluster, leader, administrator))
+}
+
+fn wait_for_blocked(administrator: &mut Connection, clients: usize) {
+    wait_for("the postponed commands", PATIENCE, || {
+        parse_info(&administrator.run("INFO clients").text())["blocked_clients"] == clients.to_string()
+    });
+}
+
+/// Pauses writes, and returns a client for each form whose last command is postponed.
+fn postpone(
+    cluster: &Cluster,
+    leader: usize,
+    administrator: &mut Connection,
+    forms: &[&[&[&str]]],
+) -> Vec<Connection> {
+    let mut clients: Vec<Connection> = forms.iter().map(|_| cluster.connect(leader)).collect();
+    for (client, form) in clients.iter_mut().zip(forms) {
+        form[..form.len() - 1].iter().for_each(|command| drop(client.call(command).expect("a reply")));
+    }
+    assert!(administrator.run("CLIENT PAUSE 600000 WRITE").is_ok());
+    for (number, (client, form)) in clients.iter_mut().zip(forms).enumerate() {
+        client.send(form[form.len() - 1]).expect("sent");
+        wait_for_blocked(administrator, number + 1);
+    }
+    assert_eq!(
+        administrator.run("GET old").text(),
+        "old",
+        "reads go on, and the batches before them are released"
+    );
+    clients
+}
+
+fn assert_unanswered(clients: &mut [Connection]) {
+    for (number, client) in clients.iter_mut().enumerate() {
+        client.set_timeout(millis(50)).expect("a timeout");
+        let reply = client.receive();
+        assert!(reply.is_err(), "client {number} was answered without a majority: {reply:?}");
+        client.set_timeout(PATIENCE).expect("a timeout");
+    }
+}
+
+#[test]
+fn postponed_writes_are_answered_only_when_they_are_committed() {
+    let _serial = serial(seconds(120));
+    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    let mut clients = postpone(&cluster, leader, &mut administrator, &WRITES.map(|(form, _)| form));
+    assert_eq!(administrator.run("DBSIZE").integer(), 1);
+    assert!(administrator.run("RAFT.DEBUG COMPACT").is_ok(), "a snapshot needs a mark in the stream");
+    cluster.stall_commits(&cluster.ids(), leader);
+    assert!(administrator.run("CLIENT UNPAUSE").is_ok());
+    wait_for("the last write", PATIENCE, || cluster.local(leader, "GET e").text() == "1");
+    assert_unanswered(&mut clients);
+    cluster.proxy().heal_all();
+    for (client, (form, expected)) in clients.iter_mut().zip(WRITES) {
+        assert_eq!(client.receive().expect("a reply").text(), expected, "{form:?}");
+    }
+    cluster.wait_converged();
+}
+
+#[test]
+fn a_slow_script_that_is_resumed_lets_no_reply_out() {
+    let _serial = serial(seconds(120));
+    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    let threshold =
+        |connection: &mut Connection| connection.run("CONFIG GET busy-reply-threshold").array()[1].text();
+    let script = slow_script(millis(100), "return redis.call('INCR', 'slow')");
+    let slow: &[&[&str]] = &[&["MULTI"], &["EVAL", &script, "0"], &["EXEC"]];
+    let wrapped: &[&[&str]] = &[&["RAFT", "EVAL", &script, "0"]];
+    for (forms, count) in [([WRITES[3].0, slow, slow], "2"), ([WRITES[3].0, wrapped, wrapped], "4")] {
+        let mut clients = postpone(&cluster, leader, &mut administrator, &forms);
+        assert!(administrator.run("CONFIG SET busy-reply-threshold 10").is_ok());
+        cluster.stall_commits(&cluster.ids(), leader);
+        assert!(administrator.run("CLIENT UNPAUSE").is_ok());
+        wait_for("the scripts to end", PATIENCE, || cluster.local(leader, "GET slow").text() == count);
+        assert_unanswered(&mut clients);
+        cluster.proxy().heal_all();
+        assert_eq!(clients[2].receive().expect("a reply").text(), count);
+        wait_for("the operator's threshold", PATIENCE, || threshold(&mut administrator) == "10");
+    }
+    cluster.wait_converged();
+}
+
+#[test]
+fn a_read_behind_a_pause_of_all_clients_is_confirmed_when_that_times_out() {
+    let _serial = serial(seconds(120));
+    let Some((cluster, leader, mut administrator)) = start(&[]) else { return };
+    let (ids, mut reader) = (cluster.ids(), [cluster.connect(leader)]);
+    assert!(administrator.run("CLIENT PAUSE 3000 ALL").is_ok());
+    reader[0].send(&["GET", "old"]).expect("sent");
+    sleep(millis(200)); // the batch in which it has arrived is released
+    cluster.stall_commits(&ids, leader);
+    assert_eq!(administrator.run("PING").text(), "PONG");
+    assert_unanswered(&mut reader);
+    cluster.proxy().heal_all();
+    assert_eq!(reader[0].receive().expect("a reply").text(), "old");
+}
+
+#[test]
+fn a_hand_over_ends_the_pause_and_executes_nothing_that_it_has_postponed() {
+    let _serial = serial(seconds(120));
+    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    let mut clients = postpone(&cluster, leader, &mut administrator, &WRITES.map(|(form, _)| form));
+    assert!(administrator.run("RAFT.TRANSFER_LEADER").is_ok());
+    for (client, (form, _)) in clients.iter_mut().zip(WRITES) {
+        match client.receive() {
+            Ok(reply) => assert!(reply.is_error("MOVED "), "{form:?}: {reply}"),
+            Err(error) => assert_eq!(form[0], ["MULTI"], "{error}"),
+        }
+    }
+    assert!(administrator.run("CLIENT PAUSE 10").is_error("ERR not supported"), "it would stop the feed");
+    assert!(cluster.client().run("SET new new").is_ok());
+    cluster.wait_converged();
+    assert_eq!(cluster.local(leader, "DBSIZE").integer(), 2);
+}
+
+#[test]
+fn a_client_that_is_woken_as_a_pause_begins_is_served_after_it() {
+    let _serial = serial(seconds(120));
+    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    for pop in [&["BLPOP", "list", "0"][..], &["RAFT", "BLPOP", "list", "0"]] {
+        let mut waiting = [cluster.connect(leader)];
+        waiting[0].send(pop).expect("sent");
+        wait_for_blocked(&mut administrator, 1);
+        let commands =
+            [&["MULTI"][..], &["RPUSH", "list", "x"], &["CLIENT", "PAUSE", "600000", "WRITE"], &["EXEC"]];
+        administrator.send_raw(&commands.map(encode).concat()).expect("sent");
+        let replies = commands.map(|_| administrator.receive().expect("a reply").text());
+        assert_eq!(replies[3], "1 OK");
+        assert_eq!(administrator.run("LLEN list").integer(), 1);
+        cluster.stall_commits(&cluster.ids(), leader);
+        assert!(administrator.run("CLIENT UNPAUSE").is_ok());
+        wait_for("the pop", PATIENCE, || cluster.local(leader, "LLEN list").integer() == 0);
+        assert_unanswered(&mut waiting);
+        cluster.proxy().heal_all();
+        assert_eq!(waiting[0].receive().expect("a reply").text(), "list x");
+    }
+    cluster.wait_converged();
+}
+
+#[test]
+fn nothing_is_lost_under_load_amid_pauses_and_hand_overs() {
+    let _serial = serial(seconds(180));
+    let Some((mut cluster, ..)) = start(&["follower-proxy=yes"]) else { return };
+    let load = Load::start(&cluster.ports(), 4);
+    for round in 0..12 {
+        load.wait_for_more(50);
+        let leader = cluster.leader();
+        let mut administrator = cluster.connect(leader);
+        let pause = ["CLIENT PAUSE 30 WRITE", "CLIENT PAUSE 30 ALL", "CLIENT PAUSE 600000 WRITE"][round % 3];
+        wait_for("a pause", PATIENCE, || administrator.run(pause).is_ok());
+        if round % 3 == 2 {
+            assert!(administrator.run("RAFT.TRANSFER_LEADER").is_ok());
+        }
+    }
+    cluster.finish(load);
+}

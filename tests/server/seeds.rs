@@ -1,0 +1,230 @@
+//! Clusters that form themselves from `raft.seeds`, and `RAFT.HEALTH` on the way there.
+
+use cluster::machine::{in_private_network, name_machines, Machine};
+use cluster::{
+    holds_within, millis, module_library, number_of, seconds, serial, wait_for, Connection, Server, Setup,
+    PATIENCE,
+};
+use redisraft::random::split_mix;
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// Gives each setup the first `seeds` of them as its seeds.
+fn seeded(setups: Vec<Setup>, seeds: usize, bootstrap: usize) -> Vec<Setup> {
+    let address = |setup: &Setup| setup.module_value("addr").to_owned();
+    let seeds = format!("seeds={}", setups[..seeds].iter().map(address).collect::<Vec<_>>().join(","));
+    let arguments =
+        [&seeds, &format!("bootstrap={bootstrap}"), "log-segment-size=1mb", "election-timeout=1000"];
+    setups.into_iter().map(|setup| arguments.into_iter().fold(setup, Setup::module_argument)).collect()
+}
+
+fn local(count: usize) -> Vec<Setup> {
+    (0..count).map(|_| Setup::with_module()).collect()
+}
+
+fn wait_health(server: &Server, part: &str) {
+    let health = || {
+        Connection::open_at(server.address())
+            .and_then(|mut it| it.call(&["RAFT.HEALTH"]))
+            .map(|it| it.to_string())
+    };
+    let is_said = |text: String| if part == "ready" { text == part } else { text.contains(part) };
+    assert!(holds_within(2 * PATIENCE, || health().is_ok_and(is_said)), "{:?} instead of {part}", health());
+}
+
+fn assert_one_cluster(servers: &[Server]) {
+    servers.iter().for_each(|server| wait_health(server, "ready"));
+    assert_eq!(servers.iter().map(|server| server.field("raft_dbid")).collect::<BTreeSet<_>>().len(), 1);
+    let has_all = |name| servers.iter().all(|server| server.field(name) == servers.len().to_string());
+    wait_for("every node to vote", PATIENCE, || {
+        has_all("raft_num_nodes") && has_all("raft_num_voting_nodes")
+    });
+}
+
+#[test]
+fn seeds_form_a_cluster_that_later_nodes_join_and_removed_ones_do_not() {
+    let _serial = serial(seconds(180));
+    let setups = seeded(local(4), 3, 3);
+    let mut servers: Vec<_> = [3, 0, 1].map(|node| Server::start(setups[node].clone())).into();
+    wait_health(&servers[0], "this node is not among them");
+    wait_health(&servers[1], "NOTREADY forming a cluster: 2 of the 3 seeds");
+    assert_eq!(servers[1].connect().run("raft.health live").text(), "live");
+    assert!(servers[1].connect().run("RAFT.HEALTH sound").is_error("ERR RAFT.HEALTH takes"));
+    servers.push(Server::start(setups[2].clone()));
+    assert_one_cluster(&servers);
+    let leaders = || {
+        servers.iter().filter(|server| server.connect().run("RAFT.HEALTH LEADER").text() == "leader").count()
+    };
+    wait_for("one leader", PATIENCE, || leaders() == 1);
+
+    let mut client = cluster::Client::new(servers.iter().map(Server::port).collect());
+    let mut removed = servers.remove(0);
+    assert!(client.run(&format!("RAFT.NODE REMOVE {}", removed.field("raft_node_id"))).is_ok());
+    wait_health(&removed, "was removed");
+    removed.kill();
+    removed.restart();
+
+    // The founder loses its disk. It founds no second cluster, and joins when its former self is removed.
+    let founder =
+        servers.iter().position(|server| server.log_text().contains("a new cluster begins")).unwrap();
+    let id = servers[founder].field("raft_node_id");
+    servers[founder].kill();
+    std::fs::remove_dir_all(servers[founder].directory().join("raftlog")).unwrap();
+    servers[founder].restart();
+    wait_health(&servers[founder], &format!("is the address of node {id}"));
+    let mut client =
+        cluster::Client::new(vec![servers[(founder + 1) % 3].port(), servers[(founder + 2) % 3].port()]);
+    assert!(client.run(&format!("RAFT.NODE REMOVE {id}")).is_ok());
+    assert_one_cluster(&servers);
+    assert_eq!(removed.field("raft_state"), "removed");
+
+    servers[1..].iter_mut().for_each(Server::kill);
+    wait_health(&servers[0], "no leader is heard");
+    assert_eq!(servers[0].connect().run("RAFT.HEALTH LIVE").text(), "live");
+}
+
+#[test]
+fn a_seed_with_data_waits_for_an_administrator() {
+    let _serial = serial(seconds(120));
+    let mut plain = Server::start(Setup::plain());
+    assert!(plain.connect().run("SET key precious").is_ok() && plain.connect().run("SAVE").is_ok());
+    plain.kill();
+    let mut setups = seeded(local(3), 3, 2);
+    setups[2].directory = Some(plain.directory().into());
+    let servers: Vec<_> = setups.into_iter().rev().map(Server::start).collect();
+    servers.iter().for_each(|server| wait_health(server, "holds data"));
+    assert!(servers[0].connect().run("CONFIG SET raft.bootstrap 1").text().contains("two clusters"));
+    assert!(servers[0].connect().run("CONFIG SET raft.seeds host").text().contains("host:port"));
+    assert!(servers[0].connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    assert_one_cluster(&servers);
+    assert_eq!(servers[2].connect().run("RAFT.DEBUG EXEC GET key").text(), "precious");
+}
+
+#[test]
+fn a_pledge_outlasts_a_restart() {
+    let _serial = serial(seconds(120));
+    let mut setups = seeded(local(2), 2, 2);
+    setups.sort_by_key(|setup| setup.port);
+    // The lowest seed may not ask the other one, so it never learns of its support.
+    let lowest = Server::start(
+        setups[0].clone().module_argument("cluster-user=nobody").module_argument("cluster-password=x"),
+    );
+    let mut supporter = Server::start(setups[1].clone());
+    let pledged = format!("{} is to found", lowest.address());
+    wait_health(&supporter, &pledged);
+    wait_health(&lowest, "check raft.cluster-user");
+    drop(lowest);
+    supporter.kill();
+    supporter.restart();
+    wait_health(&supporter, &pledged);
+}
+
+/// `ROUNDS` clusters, from seed `FIRST` on.
+#[test]
+fn five_nodes_form_one_cluster_amid_kills_and_partitions() {
+    let (first, rounds) = (number_of("FIRST", 0), number_of("ROUNDS", 2));
+    let _serial = serial(seconds(120 * rounds));
+    in_private_network("five_nodes_form_one_cluster_amid_kills_and_partitions", || {
+        let machines = [1, 2, 3, 4, 5].map(Machine::new);
+        for seed in first..first + rounds {
+            let mut state = seed;
+            let mut below = |bound: u64| split_mix(&mut state) % bound;
+            let (seeds, bootstrap) = [(5, 3), (3, 2), (5, 3), (3, 3), (5, 5)][seed as usize % 5];
+            let setups =
+                machines.map(|machine| Setup::on_machine(machine).module_argument("connection-timeout=300"));
+            let setups = seeded(setups.into(), seeds, bootstrap);
+            let mut servers: [Option<Server>; 5] = Default::default();
+            let start = |server: &mut Option<Server>, node: usize| match server {
+                Some(server) if server.pid().is_none() => server.relaunch(),
+                Some(_) => {}
+                None => *server = Some(Server::spawn(setups[node].clone())),
+            };
+            for _ in 0..60 {
+                let node = below(5) as usize;
+                match below(12) {
+                    0 => servers[node].iter_mut().for_each(Server::kill),
+                    1 => machines[node].move_to_island(),
+                    2..=4 => machines[node].plug_in(),
+                    _ => start(&mut servers[node], node),
+                }
+                std::thread::sleep(millis(below(150)));
+            }
+            let has_begun = |server: &&Server| server.log_text().contains("a new cluster begins");
+            eprintln!(
+                "seed {seed}: {} founded amid the faults",
+                servers.iter().flatten().filter(has_begun).count()
+            );
+            for (node, server) in servers.iter_mut().enumerate() {
+                machines[node].plug_in();
+                start(server, node);
+            }
+            let servers = servers.map(Option::unwrap);
+            assert_one_cluster(&servers);
+            assert_eq!(servers.iter().filter(has_begun).count(), 1);
+        }
+    });
+}
+
+/// The quoted words of the first list after `key` in a file of `packaging/`, for pod `pod`.
+fn words(text: &str, key: &str, pod: usize) -> Vec<String> {
+    let list = text.split_once(key).and_then(|(_, rest)| rest.split_once(']')).expect("a list").0;
+    let list = list
+        .replace("$(POD)", &format!("redis-raft-{pod}"))
+        .replace("$(NAMESPACE)", "shop")
+        .replace("$(REDISCLI_AUTH)", "secret");
+    let list = list.replace("/usr/lib/redis/modules/libredisraft.so", module_library().to_str().unwrap());
+    list.split('"').skip(1).step_by(2).map(String::from).collect()
+}
+
+/// The output of a command that succeeds in the pod on `machine`.
+fn exec<W: AsRef<std::ffi::OsStr>>(machine: Machine, command: &[W]) -> Option<String> {
+    let [program, place] = machine.entrance();
+    let output =
+        Command::new(program).arg(place).args(command).env("REDISCLI_AUTH", "secret").output().unwrap();
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+#[test]
+fn the_pods_of_the_stateful_set_keep_their_data_when_all_addresses_change() {
+    let _serial = serial(seconds(180));
+    in_private_network("the_pods_of_the_stateful_set_keep_their_data_when_all_addresses_change", || {
+        let (image, manifest) =
+            (include_str!("../../packaging/Containerfile"), include_str!("../../packaging/kubernetes.yaml"));
+        let (machines, volumes) =
+            ([1, 2, 3, 4, 5, 6].map(Machine::new), [(); 3].map(|()| tempfile::tempdir().unwrap()));
+        let passes = |machine: &Machine, probe| exec(*machine, &words(manifest, probe, 0)).is_some();
+        name_machines(&[]);
+        // The pods get new addresses, and then each other's.
+        for (round, places) in [[0, 1, 2], [3, 4, 5], [4, 5, 3]].into_iter().enumerate() {
+            let places = places.map(|place| machines[place]);
+            let _pods = [0, 1, 2].map(|pod| {
+                let arguments =
+                    [&words(image, "ENTRYPOINT", pod)[1..], &words(manifest, "args:", pod)].concat();
+                Server::spawn(
+                    Setup { arguments, machine: Some(places[pod]), ..Setup::plain() }
+                        .directory(volumes[pod].path()),
+                )
+            });
+            wait_for("the start", PATIENCE, || places.iter().all(|machine| passes(machine, "startupProbe")));
+            assert!(places
+                .iter()
+                .all(|machine| passes(machine, "livenessProbe") && !passes(machine, "readinessProbe")));
+            // DNS follows later.
+            name_machines(&[0, 1, 2].map(|pod| {
+                (places[pod], format!("redis-raft-{pod}.redis-raft redis-raft-{pod}.redis-raft.shop.svc"))
+            }));
+            wait_for("readiness", PATIENCE, || {
+                places.iter().all(|machine| passes(machine, "readinessProbe"))
+            });
+            for (pod, machine) in places.into_iter().enumerate() {
+                let (member, count) = (format!("{round}:{pod}"), (3 * round + pod + 1).to_string());
+                wait_for("a write", PATIENCE, || {
+                    exec(machine, &["redis-cli", "-e", "SADD", "set", &member]).is_some()
+                });
+                wait_for("all writes", PATIENCE, || {
+                    exec(machine, &["redis-cli", "SCARD", "set"]) == Some(count.clone())
+                });
+            }
+        }
+    });
+}

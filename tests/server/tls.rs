@@ -1,0 +1,234 @@
+//! Nodes that talk TLS, with the certificates of their servers.
+
+use crate::certificates::{settings, text, Authority};
+use cluster::{free_port, parse_info, seconds, serial, wait_for, Connection, Server, Setup, Value};
+use redisraft::link::TlsFiles;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::CertificateDer;
+use std::process::Command;
+use std::time::Duration;
+
+const LIMIT: Duration = seconds(120);
+const PATIENCE: Duration = seconds(30);
+
+/// A server that tells clients of the port on which it talks TLS.
+fn setup(files: &TlsFiles, port: u16, arguments: &str) -> Setup {
+    let module = format!("log-filename=raftlog addr=127.0.0.1:{port} {arguments}");
+    let module = module.split_whitespace().map(str::to_owned).collect();
+    Setup { module: Some(module), ..Setup::plain() }.server_arguments(&settings(files, port))
+}
+
+/// One server, and the port on which it talks TLS.
+fn node(authority: &Authority, name: &str, arguments: &str) -> (Server, u16) {
+    let port = free_port();
+    (Server::start(setup(&authority.issue(name), port, arguments)), port)
+}
+
+/// Three servers, the first of which has begun a cluster. The authority has their certificates, as long as it lives.
+fn three_nodes(authority: &Authority, arguments: &str) -> Vec<(Server, u16)> {
+    let node = |number| node(authority, &format!("node{number}"), arguments);
+    let nodes = [0, 1, 2].map(node);
+    found(&nodes[0].0);
+    nodes.into()
+}
+
+/// All but the first join it, which is asked on this port.
+fn join(nodes: &[(Server, u16)], port: u16) {
+    for (server, _) in &nodes[1..] {
+        assert!(server.connect().run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{port}")).is_ok());
+    }
+    wait_for("all votes", PATIENCE, || {
+        let info = parse_info(&nodes[0].0.connect().run("INFO raft").text());
+        info["raft_num_voting_nodes"] == nodes.len().to_string()
+    });
+}
+
+/// Without TLS nobody gets further than a probe.
+fn assert_links_need_tls(server: &Server) {
+    let mut stranger = Connection::open(server.port() + 10_000).expect("it listens for peers");
+    assert_eq!(stranger.run("PING").text(), "PONG");
+    let refusal = stranger.run(&format!("HELLO-RAFT 1 {} 2 1 {}", "c".repeat(32), "0".repeat(32))).text();
+    assert!(refusal.contains("TLS only"), "{refusal}");
+}
+
+fn knows_tls() -> bool {
+    let known = Server::start(Setup::plain()).connect().run("CONFIG GET tls-port").array().len() == 2;
+    if !known {
+        eprintln!("this server was built without TLS: nothing to test");
+    }
+    known
+}
+
+fn found(server: &Server) {
+    let reply = server.connect().run("RAFT.CLUSTER INIT").text();
+    assert!(reply.starts_with("OK "), "{reply}");
+}
+
+/// On whoever leads, which may change: until it is done.
+fn write(nodes: &[(Server, u16)], key: &str, value: &str) {
+    wait_for("a write", PATIENCE, || {
+        let ports = nodes.iter().map(|(server, _)| server.port());
+        ports.into_iter().any(|port| {
+            let reply = Connection::open(port).and_then(|mut leader| leader.call(&["SET", key, value]));
+            reply.is_ok_and(|reply| reply.is_ok())
+        })
+    });
+}
+
+fn wait_for_all(nodes: &[(Server, u16)], key: &str, value: &str) {
+    wait_for("all nodes to have it", PATIENCE, || {
+        nodes.iter().all(|(server, _)| {
+            server.connect().run(&format!("RAFT.DEBUG EXEC GET {key}"))
+                == Value::Bulk(value.as_bytes().to_vec())
+        })
+    });
+}
+
+#[test]
+fn three_nodes_talk_tls_and_nothing_else() {
+    let _serial = serial(LIMIT);
+    if !knows_tls() {
+        return;
+    }
+    let authority = Authority::new();
+    let mut nodes = three_nodes(&authority, "tls-enabled=yes");
+    let (plain, first) = (nodes[0].0.port(), nodes[0].1);
+    let refusal = nodes[1].0.connect().run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{plain}")).text();
+    assert!(refusal.contains("a node is asked on its tls-port"), "{refusal}");
+    join(&nodes, first);
+    write(&nodes, "key", "value");
+    wait_for_all(&nodes, "key", "value");
+    // Clients are sent to where TLS is.
+    let moved = nodes[1].0.connect().run("GET key").text();
+    assert!(moved.ends_with(&format!(" 127.0.0.1:{first}")), "{moved}");
+    // Or, if they are to know one node only, by that one.
+    for (server, _) in &nodes {
+        assert!(server.connect().run("CONFIG SET raft.follower-proxy yes").is_ok());
+    }
+    assert_eq!(nodes[1].0.connect().run("GET key").text(), "value");
+    // The secret of the cluster is not said where others can read it.
+    let refusal = nodes[0].0.connect().run("RAFT.NODE INVITE 0 127.0.0.1:1").text();
+    assert!(refusal.contains("TLS only"), "{refusal}");
+    assert_links_need_tls(&nodes[0].0);
+
+    nodes[0].0.kill();
+    write(&nodes[1..], "key", "of the next leader");
+    nodes[0].0.restart();
+    wait_for_all(&nodes, "key", "of the next leader");
+}
+
+#[test]
+fn a_cluster_changes_over_to_tls_while_it_works() {
+    let _serial = serial(LIMIT);
+    if !knows_tls() {
+        return;
+    }
+    let authority = Authority::new();
+    let nodes = three_nodes(&authority, "");
+    join(&nodes, nodes[0].0.port());
+    for (round, changed) in nodes.iter().enumerate() {
+        write(&nodes, "round", &format!("before {round}"));
+        assert!(changed.0.connect().run("CONFIG SET raft.tls-enabled yes").is_ok());
+        write(&nodes, "round", &format!("after {round}"));
+        wait_for_all(&nodes, "round", &format!("after {round}"));
+    }
+    assert_links_need_tls(&nodes[2].0);
+}
+
+/// The certificate with which whoever listens on this port answers.
+fn shown_certificate(authority: &Authority, port: u16) -> Vec<u8> {
+    let tls = authority.client("visitor");
+    let name = crate::certificates::NAME.try_into().expect("a name");
+    let mut session = rustls::ClientConnection::new(tls, name).expect("a session");
+    let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+    session.complete_io(&mut stream).expect("a handshake");
+    session.peer_certificates().expect("a certificate")[0].to_vec()
+}
+
+#[test]
+fn new_certificates_are_taken_without_a_restart() {
+    let _serial = serial(LIMIT);
+    if !knows_tls() {
+        return;
+    }
+    let authority = Authority::new();
+    let (server, _) = node(&authority, "old", "tls-enabled=yes");
+    let peers = server.port() + 10_000;
+    // Before there is a cluster - the old one may be why - and in one.
+    for name in ["new", "newest"] {
+        let renewed = authority.issue(name);
+        let certificate = CertificateDer::from_pem_file(&renewed.certificate).expect("a certificate");
+        assert_ne!(shown_certificate(&authority, peers), certificate.to_vec());
+        let (path, key) = (text(&renewed.certificate), text(&renewed.key));
+        assert!(server.connect().run(&format!("CONFIG SET tls-cert-file {path} tls-key-file {key}")).is_ok());
+        wait_for("it to be shown", PATIENCE, || shown_certificate(&authority, peers) == certificate.to_vec());
+        if name == "new" {
+            found(&server);
+        }
+    }
+}
+
+/// As by a tool that renews them in place, and tells nobody.
+#[test]
+fn renewed_files_are_noticed() {
+    let _serial = serial(LIMIT);
+    if !knows_tls() {
+        return;
+    }
+    let authority = Authority::new();
+    let (server, _) = node(&authority, "node", "tls-enabled=yes");
+    found(&server);
+    let peers = server.port() + 10_000;
+    let read = || CertificateDer::from_pem_file(authority.path("node.crt")).expect("a certificate").to_vec();
+    assert_eq!(shown_certificate(&authority, peers), read());
+    // A certificate without its key is not used.
+    let key = std::fs::read(authority.path("node.key")).expect("a key");
+    authority.issue("node");
+    std::fs::write(authority.path("node.key"), key).expect("written");
+    wait_for("a line that says why", PATIENCE, || {
+        server.log_text().contains("links between nodes keep the old")
+    });
+    assert_ne!(shown_certificate(&authority, peers), read());
+    authority.issue("node");
+    wait_for("the new one to be shown", PATIENCE, || shown_certificate(&authority, peers) == read());
+}
+
+#[test]
+fn a_server_without_a_plain_port_is_a_node_as_well() {
+    let _serial = serial(LIMIT);
+    if !knows_tls() {
+        return;
+    }
+    let authority = Authority::new();
+    let (files, port) = (authority.issue("node"), free_port());
+    let mut server = Server::spawn(setup(&files, port, "tls-enabled=yes").server_arguments("--port 0"));
+    let ask = |words: &str| {
+        let mut command = Command::new("redis-cli");
+        command.args(["--tls", "-p", &port.to_string(), "--cacert"]).arg(authority.path("ca.crt"));
+        command.arg("--cert").arg(&files.certificate).arg("--key").arg(&files.key).args(words.split(' '));
+        String::from_utf8_lossy(&command.output().expect("redis-cli").stdout).trim().to_string()
+    };
+    wait_for("the server to answer", PATIENCE, || ask("PING") == "PONG");
+    assert!(ask("RAFT.CLUSTER INIT").starts_with("OK "), "{}", server.log_tail(40));
+    assert_eq!(ask("SET key value"), "OK");
+    server.kill();
+    server.relaunch();
+    wait_for("the node to lead", PATIENCE, || ask("GET key") == "value");
+    assert_eq!(ask("INCR counter"), "1");
+}
+
+#[test]
+fn tls_without_certificates_is_refused() {
+    let _serial = serial(LIMIT);
+    let mut server = Server::spawn(Setup::with_module().module_argument("tls-enabled=yes"));
+    assert_ne!(server.wait_exit(), Some(0));
+    let expected = "raft.tls-enabled is yes, but the server has no tls-cert-file";
+    assert!(server.log_text().contains(expected), "{}", server.log_tail(20));
+    let server = Server::start(Setup::with_module());
+    let mut connection = server.connect();
+    let refusal = connection.run("CONFIG SET raft.tls-enabled yes").text();
+    assert!(refusal.contains(expected), "{refusal}");
+    assert_eq!(connection.run("CONFIG GET raft.tls-enabled").array()[1].text(), "no");
+    found(&server);
+    assert!(connection.run("SET key value").is_ok());
+}

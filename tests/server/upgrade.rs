@@ -1,0 +1,146 @@
+//! A rolling upgrade from a released version while clients run that tolerate no errors. `scripts/upgrade.sh` builds
+//! that version and runs this test, which is skipped otherwise.
+
+use cluster::strict::{verify, without_errors, Manner, Strict};
+use cluster::{seconds, serial, wait_for, Cluster, Options, CALM};
+use std::path::PathBuf;
+
+/// The module of the version that the upgrade begins with.
+fn former_module() -> Option<PathBuf> {
+    let module = std::env::var_os("FORMER_MODULE").map(PathBuf::from);
+    if module.is_none() {
+        println!("not tested: scripts/upgrade.sh names the module of a released version in FORMER_MODULE");
+    }
+    module
+}
+
+/// Shuts the node down and starts it with the module of today, perhaps at another address.
+fn upgrade(cluster: &mut Cluster, node: usize, elsewhere: bool) {
+    cluster.server(node).terminate();
+    cluster.server(node).upgrade(None, None);
+    match elsewhere {
+        true => cluster.restart_elsewhere(node),
+        false => cluster.restart(node),
+    }
+}
+
+fn wait_field(cluster: &Cluster, node: usize, field: &str, value: &str) {
+    wait_for(&format!("{field} of node {node} to be {value}"), seconds(60), || {
+        cluster.try_info(node).is_ok_and(|info| info.get(field).is_some_and(|found| found == value))
+    });
+}
+
+/// The node, which leads, takes itself out; another one is to do it.
+fn remove_leader(cluster: &Cluster, node: usize) {
+    let id = cluster.id(node);
+    wait_for("the leader to remove itself", seconds(90), || {
+        let mut connection = cluster.connect(node);
+        connection.set_timeout(seconds(60)).expect("a timeout");
+        let reply = connection.run(&format!("RAFT.NODE REMOVE {id}"));
+        println!("removal of the leader, node {node}: {reply}");
+        assert!(reply.is_ok() || reply.text().contains("leads on"), "{reply}");
+        reply.is_ok()
+    });
+    wait_field(cluster, node, "raft_state", "removed");
+}
+
+fn join(cluster: &Cluster, node: usize, through: usize) {
+    let joined = cluster.join(node, through);
+    assert!(joined.is_ok(), "{joined}");
+    wait_field(cluster, node, "raft_is_voting", "yes");
+}
+
+fn lead(cluster: &mut Cluster, node: usize) {
+    let id = cluster.id(node);
+    wait_for(&format!("node {node} to lead"), seconds(60), || {
+        let leader = cluster.leader();
+        leader == node || cluster.connect(leader).run(&format!("RAFT.TRANSFER_LEADER {id}")).is_ok()
+    });
+    wait_field(cluster, node, "raft_role", "leader");
+}
+
+#[test]
+fn a_cluster_is_upgraded_node_by_node_and_no_client_notices() {
+    let _serial = serial(seconds(400));
+    let Some(former) = former_module() else { return };
+    let module_arguments = CALM.map(str::to_string).to_vec();
+    let mut cluster =
+        Cluster::start_with(&Options { library: Some(former), module_arguments, ..Options::default() });
+    lead(&mut cluster, 0);
+    // Clients that keep connections to all nodes see those end whose process is replaced.
+    let clients = Strict::start(&cluster.ports(), &[Manner::Plain, Manner::Pipelined, Manner::Plain]);
+    clients.wait_for_more(200);
+
+    println!("node 1 is upgraded and moves; nodes 0, which leads, and 2 are of the former version");
+    upgrade(&mut cluster, 1, true);
+    let moved = cluster.port(1).to_string();
+    for node in 0..3 {
+        wait_for(&format!("node {node} to know where node 1 is"), seconds(60), || {
+            let known = cluster.connect(node).run("RAFT.INFO").text();
+            known.contains(&format!("port={moved},"))
+        });
+    }
+    clients.wait_for_more(200);
+
+    println!("a leader of the former version is removed, comes back upgraded, and votes");
+    remove_leader(&cluster, 0);
+    clients.wait_for_more(200);
+    println!("a leader of today is removed beside one of the former version, and joins through it");
+    lead(&mut cluster, 1);
+    remove_leader(&cluster, 1);
+    join(&cluster, 1, 2);
+    clients.wait_for_more(200);
+    upgrade(&mut cluster, 0, false);
+    wait_field(&cluster, 0, "raft_state", "removed");
+    join(&cluster, 0, 1);
+
+    println!("the last one is upgraded");
+    upgrade(&mut cluster, 2, false);
+    clients.wait_for_more(200);
+    cluster.wait_voting(3);
+    let accounts = clients.stop_within("a rolling upgrade", seconds(60));
+    without_errors(&accounts);
+    verify(&mut cluster, &accounts);
+    for node in 0..3 {
+        let unknown = cluster.field(node, "raft_rejected_links_bad_frame");
+        assert_eq!(unknown, "0", "node {node} was sent what it does not know");
+    }
+}
+
+#[test]
+fn nodes_of_both_versions_forward_to_each_other_and_keep_the_table_of_raft_once() {
+    let _serial = serial(seconds(400));
+    let Some(former) = former_module() else { return };
+    let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|word| word.to_string()).collect();
+    let mut cluster =
+        Cluster::start_with(&Options { library: Some(former), module_arguments, ..Options::default() });
+    lead(&mut cluster, 0);
+    upgrade(&mut cluster, 1, false);
+    cluster.wait_converged();
+    let mut connections = [1, 2].map(|node| cluster.connect(node));
+    let mut counts = 1..;
+    for leader in [0, 1, 0, 1] {
+        lead(&mut cluster, leader);
+        for connection in &mut connections {
+            connection.send_raw(&b"INCR n\r\n".repeat(10)).expect("a connection");
+            for count in counts.by_ref().take(10) {
+                assert_eq!(connection.receive().expect("a reply").integer(), count);
+            }
+        }
+        if leader == 1 {
+            assert_eq!(connections[0].run("RAFT.ONCE c 1 INCR once").integer(), 1);
+        }
+    }
+    upgrade(&mut cluster, 2, false);
+    lead(&mut cluster, 2);
+    assert_eq!(cluster.connect(2).run("RAFT.ONCE c 1 INCR once").integer(), 1);
+    cluster.wait_converged();
+    lead(&mut cluster, 0);
+    let mut subscribers = [0, 1].map(|node| cluster.connect(node));
+    for subscriber in &mut subscribers {
+        assert!(subscriber.run("CONFIG SET raft.follower-proxy no").is_ok());
+        subscriber.run("SUBSCRIBE c");
+    }
+    assert_eq!(connections[0].run("PUBLISH c x").integer(), 1);
+    assert_eq!(subscribers[1].receive().expect("a message").text(), "message c x");
+}
