@@ -102,10 +102,14 @@ impl fmt::Display for HostPort<'_> {
     }
 }
 
-/// Splits addresses that are separated by commas or blanks. They are returned in lower case, sorted, and once each.
+/// Splits addresses that are separated by commas or blanks.
+pub fn split(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').flat_map(str::split_whitespace)
+}
+
+/// The addresses of [`split`] in lower case, sorted, and once each.
 pub fn list(text: &str) -> Vec<String> {
-    let words = text.split(',').flat_map(str::split_whitespace).map(str::to_ascii_lowercase);
-    words.collect::<BTreeSet<_>>().into_iter().collect()
+    split(text).map(str::to_ascii_lowercase).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn is_host_name(host: &str) -> bool {

@@ -4,22 +4,10 @@
 use super::ffi::{self, Context};
 use crate::node::settings::SETTINGS;
 use crate::resp::info_field;
-use crate::server::options;
-use std::collections::HashSet;
+pub use crate::server::config_lines::Line;
 use std::ffi::{CStr, CString};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-
-/// One directive.
-pub struct Line {
-    pub file: PathBuf,
-    /// The line number, starting at 1.
-    pub number: usize,
-    /// In lower case.
-    pub name: String,
-    /// As written, without the blanks around it.
-    pub value: String,
-}
 
 /// The path of the server's configuration file, if it has one.
 pub fn path(ctx: Context) -> Option<PathBuf> {
@@ -28,29 +16,41 @@ pub fn path(ctx: Context) -> Option<PathBuf> {
     (!path.is_empty()).then(|| path.into())
 }
 
-/// The directives of `file` and of the files it includes. Unreadable files are skipped: the server has already read
-/// them.
+/// The directives of `file` and of the files it includes, in the server's order. Unreadable files are skipped: the server
+/// has already read them.
 pub fn lines(file: &Path) -> Vec<Line> {
-    let (mut open, mut lines, mut seen) = (vec![file.to_path_buf()], Vec::new(), HashSet::new());
-    while let Some(file) = open.pop() {
-        if !seen.insert(file.clone()) {
-            continue; // it is included a second time, or by itself
+    lines_within(file, &[])
+}
+
+/// `outer` holds the files that include this one.
+fn lines_within(file: &Path, outer: &[&Path]) -> Vec<Line> {
+    let (text, mut lines) = (std::fs::read(file).unwrap_or_default(), Vec::new());
+    let outer = [outer, &[file]].concat();
+    for (position, line) in String::from_utf8_lossy(&text).lines().enumerate() {
+        let line = line.trim_ascii();
+        let (name, value) = line.split_once([' ', '\t']).unwrap_or((line, ""));
+        if name.is_empty() || name.starts_with('#') {
+            continue;
         }
-        let text = std::fs::read(&file).unwrap_or_default();
-        for (position, line) in String::from_utf8_lossy(&text).lines().enumerate() {
-            let line = line.trim();
-            let (name, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-            if name.is_empty() || name.starts_with('#') {
-                continue;
-            }
-            let (name, value) = (name.to_ascii_lowercase(), value.trim().to_string());
-            if name == "include" {
-                open.extend(matching(value.trim_matches(['"', '\''])));
-            }
-            lines.push(Line { file: file.clone(), number: position + 1, name, value });
+        let (name, value) = (name.to_ascii_lowercase(), value.trim_ascii().to_string());
+        let line = Line { file: file.into(), number: position + 1, name, value };
+        let inner = if line.name == "include" { included(&line.joined()) } else { Vec::new() };
+        lines.push(line);
+        for inner in inner.iter().filter(|inner| !outer.contains(&inner.as_path())) {
+            lines.extend(lines_within(inner, &outer));
         }
     }
     lines
+}
+
+/// An `include` before the server's `dir` was relative to the directory in which the server was started.
+fn included(pattern: &str) -> Vec<PathBuf> {
+    match (matching(pattern), std::env::var("PWD")) {
+        (found, Ok(start)) if found.is_empty() && !pattern.starts_with('/') => {
+            matching(&format!("{start}/{pattern}"))
+        }
+        (found, _) => found,
+    }
 }
 
 /// The files that match the glob pattern of an `include`.
@@ -66,18 +66,6 @@ fn matching(pattern: &str) -> Vec<PathBuf> {
         libc::globfree(&mut found);
         paths
     }
-}
-
-/// Refuses a misspelt `raft.*` setting and suggests the nearest name. Otherwise the server would exit after loading the
-/// module, and Redis 7.0 does not name the offending line.
-pub fn check_names(ctx: Context) -> Result<(), String> {
-    let Some(file) = path(ctx) else { return Ok(()) };
-    for Line { file, number, name, .. } in lines(&file) {
-        if name.starts_with("raft.") {
-            options::check_name(&name).map_err(|reason| format!("{}:{number}: {reason}", file.display()))?;
-        }
-    }
-    Ok(())
 }
 
 /// The server's process id from the module's load until the server begins to serve, and 0 otherwise.
@@ -124,6 +112,7 @@ mod tests {
                 .any(|line| (line.name.as_str(), line.value.as_str(), line.number) == (name, value, number))
         };
         assert!(has("port", "1", 2) && has("raft.addr", "h:1", 4) && has("raft.id", "7", 1));
-        assert!(!lines.iter().any(|line| line.name.contains("raft.no")));
+        let names: Vec<_> = lines.iter().map(|line| line.name.as_str()).collect();
+        assert_eq!(names, ["port", "include", "raft.id", "include", "raft.addr"]);
     }
 }

@@ -13,7 +13,7 @@ use super::sentinel::{self, port::SentinelPort};
 use super::{
     acl::privileged, addresses, admin, child, config_file, crash, data, descriptors, digest, disk_space,
     event_loop, existing_data, filter, follower_reads, foreign, forwarding, health, io_threads, logger,
-    module_settings, sender, server_settings, shutdown, signals, snapshot, symbols, tls, topology,
+    mistakes, module_settings, sender, server_settings, shutdown, signals, snapshot, symbols, tls, topology,
 };
 use crate::forming::PledgeFile;
 use crate::link::{LinkConfig, Links};
@@ -28,6 +28,7 @@ use crate::replicas;
 use crate::server::commands::{renamed, CommandTable, Tree};
 use crate::server::options::Arguments;
 use crate::server::roles::Roles;
+use crate::server::{config_lines, ignored_commands};
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
@@ -107,14 +108,15 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
     for name in &arguments.foreign {
         log::info!("{}", foreign_is_ignored(name));
     }
-    config_file::check_names(ctx)?;
+    let lines = config_file::path(ctx).map_or(Vec::new(), |file| config_file::lines(&file));
+    config_lines::check_names(&lines)?;
     symbols::find()?;
     server_settings::check(ctx)?;
     io_threads::allow(server_release(ctx), &ffi::config_get(ctx, "io-threads")?)?;
     existing_data::note(ctx)?;
     // SAFETY (both): `ctx` is that of the running OnLoad.
     unsafe { module_settings::register(ctx, &arguments)? };
-    let settings = unsafe { module_settings::load(ctx)? };
+    let (settings, mistakes) = unsafe { module_settings::load(ctx, &lines)? };
     logger::configure(&settings);
     let binds = Binds::of(ctx)?;
     let setup = setup(ctx, &settings, &binds)?;
@@ -138,6 +140,7 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
     let found = find_log(&setup, &links)?;
     register_commands(ctx)?;
     let table = command_table(ctx, &settings)?; // with the module's own: `RAFT RAFT ..` is none that is unknown
+    mistakes::at_load(ctx, mistakes, &settings, found.is_some())?;
     start(ctx, setup, links, found, table, replica_listeners)?;
     sentinel_port.map_or(Ok(()), |port| port.start(main_thread::get().bridge.clone()))
 }
@@ -221,7 +224,8 @@ fn check_directory(directory: &Path) -> Result<(), String> {
 }
 
 fn command_table(ctx: Context, settings: &Settings) -> Result<CommandTable, String> {
-    let mut table = CommandTable::parse(&ffi::call(ctx, &["COMMAND"])?.tree(), &settings.ignored_commands)
+    let ignored = ignored_commands::listed(&settings.ignored_commands);
+    let mut table = CommandTable::parse(&ffi::call(ctx, &["COMMAND"])?.tree(), &ignored)
         .map_err(|error| error.to_string())?;
     table.learn_options(&ffi::call(ctx, &["COMMAND", "DOCS", "XREAD", "XREADGROUP"])?.tree());
     let names = table.names();
@@ -547,6 +551,9 @@ fn on_settings(settings: &Settings) -> Result<(), String> {
     match command_table(state.context, settings) {
         Ok(table) => *state.table.borrow_mut() = table,
         Err(error) => log::error!("cannot read the server's commands again: {error}"),
+    }
+    if settings.ignored_commands != module_settings::previous().ignored_commands {
+        mistakes::list_ignored(state.context, settings);
     }
     if settings.follower_proxy && state.roles.is_member() {
         // Deferred, because `reserve` may itself call `CONFIG SET`.

@@ -36,6 +36,7 @@ mod logger;
 mod main_thread;
 mod marks;
 mod metrics;
+mod mistakes;
 pub mod module_settings;
 mod native_blocking;
 mod once;

@@ -7,14 +7,18 @@
 //! once all are set; in `CONFIG SET`, when the server calls *apply* after staging every pair. Valid settings are then
 //! published. If any pair is refused, the server stages the old values again, as it read them before.
 //!
+//! Times and sizes are registered as strings, because the server's own numbers take no `1s` or `1.5gb`.
+//!
 //! Secrets need care, because the server reads old values through the callback that answers `CONFIG GET`, and restores
 //! one only if it differs from the current value. So each secret is shown as a distinct [`Mask`], and staging a mask
 //! restores its secret. `CONFIG REWRITE` also writes the mask, which the next process treats as unset. The password
 //! must then be set again if it is still needed (only `RAFT.CLUSTER JOIN` uses it).
 
+use super::{main_thread, mistakes};
 use crate::node::settings::{
-    foreign_is_ignored, Kind, Setting, Settings, SettingsError, Value, FOREIGN, SETTINGS,
+    foreign_is_ignored, Kind, Setting, Settings, SettingsError, Unit, Value, FOREIGN, SETTINGS,
 };
+use crate::server::config_lines::{self, Line};
 use crate::server::options::Arguments;
 use redis_module::raw;
 use std::cell::RefCell;
@@ -110,6 +114,11 @@ impl Store {
         self.is_loaded && setting.immutable && *value != self.shown(setting)
     }
 
+    /// Whether `value` comes from a `CONFIG SET`, and is not one that the server restores.
+    fn is_new(&self, setting: &Setting, value: &Value) -> bool {
+        self.is_loaded && [&self.published, &self.previous].iter().all(|known| setting.read(known) != *value)
+    }
+
     fn shown(&self, setting: &Setting) -> Value {
         let value = setting.read(&self.staged);
         if setting.hidden {
@@ -128,6 +137,7 @@ impl Store {
         if self.staged == *self.published {
             return Ok(None);
         }
+        self.staged.unusual_times(&self.published).iter().for_each(|remark| log::info!("{remark}"));
         self.previous = std::mem::replace(&mut self.published, Arc::new(self.staged.clone()));
         Ok(self.on_change)
     }
@@ -136,6 +146,11 @@ impl Store {
 /// The settings in force. May be called from any thread.
 pub fn current() -> Arc<Settings> {
     store().published.clone()
+}
+
+/// The settings that were in force before the last change.
+pub fn previous() -> Arc<Settings> {
+    store().previous.clone()
 }
 
 /// Registers the hook that runs on the main thread after each change of the settings.
@@ -172,6 +187,7 @@ pub unsafe fn register(ctx: *mut raw::RedisModuleCtx, arguments: &Arguments) -> 
     for (setting, value) in arguments.iter() {
         setting.write(&mut given, value.clone()).map_err(|error| error.to_string())?;
     }
+    given.unusual_times(&Settings::default()).iter().for_each(|remark| log::info!("{remark}"));
     {
         let mut store = store();
         *store = Store { on_change: store.on_change, ..Store::new(given.clone()) };
@@ -226,9 +242,6 @@ unsafe fn register_one(
     if setting.hidden {
         flags |= raw::REDISMODULE_CONFIG_SENSITIVE | raw::REDISMODULE_CONFIG_HIDDEN;
     }
-    if matches!(setting.kind, Kind::Number { memory: true, .. }) {
-        flags |= raw::REDISMODULE_CONFIG_MEMORY;
-    }
     let name = c_string(setting.name)?;
     let (name, privdata) = (name.as_ptr(), position as *mut c_void);
     // SAFETY (all four): the caller vouches for `ctx`; the server copies names and defaults before it returns;
@@ -239,15 +252,15 @@ unsafe fn register_one(
             let default = c_int::from(*default);
             Ok(call(ctx, name, default, flags, Some(get_bool), Some(set_bool), Some(apply), privdata))
         },
-        (Kind::Number { min, max, .. }, Value::Number(default)) => unsafe {
+        (Kind::Number { min, max, unit: Unit::Count, .. }, Value::Number(default)) => unsafe {
             let call = raw::RedisModule_RegisterNumericConfig.ok_or(NO_MODULE_CONFIGS)?;
             let (default, min, max) = (to_signed(*default), to_signed(min), to_signed(max));
             let (get, set) = (Some(get_number as _), Some(set_number as _));
             Ok(call(ctx, name, default, flags, min, max, get, set, Some(apply), privdata))
         },
-        (Kind::Text { .. }, Value::Text(default)) => unsafe {
+        (Kind::Text { .. } | Kind::Number { .. }, default) => unsafe {
             let call = raw::RedisModule_RegisterStringConfig.ok_or(NO_MODULE_CONFIGS)?;
-            let default = c_string(default)?;
+            let default = c_string(&default.to_string())?;
             let (get, set) = (Some(get_text as _), Some(set_text as _));
             Ok(call(ctx, name, default.as_ptr(), flags, get, set, Some(apply), privdata))
         },
@@ -285,22 +298,30 @@ fn c_string(text: &str) -> Result<CString, String> {
 }
 
 /// Loads the values from `redis.conf` and the command line, and publishes them. Call this in OnLoad, after
-/// [`register`].
+/// [`register`]. Also returns the mistakes that the server has let pass.
 ///
 /// # Safety
 /// `ctx` must be the context of the running OnLoad.
-pub unsafe fn load(ctx: *mut raw::RedisModuleCtx) -> Result<Arc<Settings>, String> {
+pub unsafe fn load(
+    ctx: *mut raw::RedisModuleCtx,
+    lines: &[Line],
+) -> Result<(Arc<Settings>, Vec<String>), String> {
     // SAFETY: the caller vouches for `ctx`; the callbacks that the server calls take the lock, which is free here.
     let status = unsafe { raw::RedisModule_LoadConfigs.map(|call| call(ctx)) };
     match status {
         Some(status) if status == raw::REDISMODULE_OK as c_int => {
             store().is_loaded = true;
-            update(|_| Ok(())).map_err(|error| error.to_string())
+            let mut mistakes = Vec::new();
+            let review = |settings: &mut Settings| {
+                mistakes = config_lines::review(lines, settings);
+                Ok(())
+            };
+            Ok((update(review).map_err(|error| error.to_string())?, mistakes))
         }
         // The server has logged the setting and the reason.
-        Some(_) => {
-            Err("a raft.* value in redis.conf or on the command line was refused: see the line above".into())
-        }
+        Some(_) => Err(config_lines::refused(lines).unwrap_or_else(|| {
+            "a raft.* value in redis.conf or on the command line was refused: see the line above".into()
+        })),
         None => Err(NO_MODULE_CONFIGS.into()),
     }
 }
@@ -340,10 +361,8 @@ thread_local! {
 }
 
 unsafe extern "C" fn get_text(_name: *const c_char, privdata: *mut c_void) -> *mut raw::RedisModuleString {
-    match store().shown(setting_of(privdata)) {
-        Value::Text(text) => given(&text, privdata),
-        _ => given("", privdata),
-    }
+    let value = store().shown(setting_of(privdata));
+    given(&value.to_string(), privdata)
 }
 
 /// Returns the value as it was set, so that `CONFIG REWRITE` preserves it.
@@ -419,9 +438,11 @@ unsafe extern "C" fn set_text(
     privdata: *mut c_void,
     error: *mut *mut raw::RedisModuleString,
 ) -> c_int {
-    match std::str::from_utf8(&bytes_of(value)) {
-        Ok(text) => stage(privdata, Value::Text(text.to_owned()), error),
-        Err(_) => refuse(error, &format!("{} must be valid UTF-8", setting_of(privdata).name)),
+    let setting = setting_of(privdata);
+    match std::str::from_utf8(&bytes_of(value)).map(|text| setting.parse(text)) {
+        Ok(Ok(value)) => stage(privdata, value, error),
+        Ok(Err(reason)) => refuse(error, &reason.to_string()),
+        Err(_) => refuse(error, &format!("{} must be valid UTF-8", setting.name)),
     }
 }
 
@@ -444,6 +465,11 @@ fn stage(privdata: *mut c_void, value: Value, error: *mut *mut raw::RedisModuleS
     let setting = setting_of(privdata);
     if store().is_fixed(setting, &value) {
         return refuse(error, "can't set immutable config"); // the server's own text
+    }
+    if setting.name == "ignored-commands" && store().is_new(setting, &value) {
+        if let Err(reason) = mistakes::check_ignored(main_thread::get().context, &value.to_string()) {
+            return refuse(error, &reason);
+        }
     }
     let staged = store().stage(setting, value);
     match staged {

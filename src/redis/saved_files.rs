@@ -7,6 +7,7 @@
 use super::ffi::{self, Context, Text};
 use super::{acl, config_file, server_settings};
 use crate::server::commands::Tree;
+use crate::server::config_lines::unquoted_number;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -76,6 +77,7 @@ fn own_line(ctx: Context) -> Option<OwnLine> {
 }
 
 /// Rewrites the file without the rights to the wrappers and without duplicate `loadmodule` lines for this module.
+/// Times and sizes lose the quotes that the server has put around them.
 fn clean(path: &Path, module: Option<&OwnLine>) -> io::Result<()> {
     let text = fs::read(path)?;
     match cleaned(&text, module) {
@@ -86,7 +88,8 @@ fn clean(path: &Path, module: Option<&OwnLine>) -> io::Result<()> {
 
 /// Returns the cleaned text, or `None` if there is nothing to remove.
 fn cleaned(text: &[u8], module: Option<&OwnLine>) -> Option<Vec<u8>> {
-    let mut lines: Vec<Vec<u8>> = text.split(|byte| *byte == b'\n').map(without_rights).collect();
+    let clean_line = |line: &[u8]| unquoted_number(line).unwrap_or_else(|| without_rights(line));
+    let mut lines: Vec<Vec<u8>> = text.split(|byte| *byte == b'\n').map(clean_line).collect();
     if let Some(OwnLine { path, arguments }) = module {
         // The server writes every `loadmodule` that it was started with, including those of included files and the
         // command line.

@@ -3,10 +3,12 @@
 
 pub mod cluster_views;
 pub mod commands;
+pub mod config_lines;
 pub mod forwarding;
 pub mod gate;
 pub mod glob;
 pub mod health;
+pub mod ignored_commands;
 pub mod once;
 pub mod options;
 pub mod pause;

@@ -1,9 +1,12 @@
 //! The arguments of `loadmodule`: `key=value`, `raft-key=value`, `key value`, `--raft.key value`, in any case.
 
-use crate::node::settings::{shortened, Setting, SettingsError, Value, FOREIGN, SETTINGS};
+use crate::node::settings::{
+    shortened, Kind, Setting, SettingsError, Syntax, Value, COMMENT, FOREIGN, SETTINGS,
+};
 use std::fmt;
 
-/// The parsed arguments in their original order. Each setting occurs at most once.
+/// The parsed arguments in their original order. Each setting occurs at most once: several lists of addresses are
+/// joined into one.
 #[derive(Default)]
 pub struct Arguments {
     values: Vec<(&'static Setting, Value)>,
@@ -27,6 +30,8 @@ pub enum OptionError {
     NoValue { name: &'static str, expected: String },
     #[error("module argument {name} is given twice")]
     Twice { name: &'static str },
+    #[error("module argument {position} begins with #: {COMMENT}")]
+    Comment { position: usize },
     #[error("module argument {0}")]
     Invalid(SettingsError),
 }
@@ -48,6 +53,9 @@ impl Arguments {
         let mut position = 0;
         while position < arguments.len() {
             let argument = text(arguments, position)?;
+            if argument.starts_with('#') {
+                return Err(OptionError::Comment { position: position + 1 });
+            }
             let (key, inline) = match argument.split_once('=') {
                 Some((key, value)) => (key, Some(value)),
                 None => (argument, None),
@@ -71,10 +79,14 @@ impl Arguments {
                     return Err(OptionError::NoValue { name: setting.name, expected: setting.expected() })
                 }
             };
-            if parsed.values.iter().any(|(given, _)| given.name == setting.name) {
-                return Err(OptionError::Twice { name: setting.name });
+            let parse = |text: &str| setting.parse(text).map_err(OptionError::Invalid);
+            match (parsed.values.iter_mut().find(|(given, _)| given.name == setting.name), setting.kind) {
+                (None, _) => parsed.values.push((setting, parse(value)?)),
+                (Some((_, list)), Kind::Text { syntax: Syntax::Addresses, .. }) => {
+                    *list = parse(&format!("{list},{value}"))?
+                }
+                (Some(_), _) => return Err(OptionError::Twice { name: setting.name }),
             }
-            parsed.values.push((setting, setting.parse(value).map_err(OptionError::Invalid)?));
         }
         Ok(parsed)
     }
@@ -212,6 +224,11 @@ mod tests {
     }
 
     #[test]
+    fn several_lists_of_seeds_add_up() {
+        assert_eq!(parse("seeds=a:1 seeds b:1,c:1").unwrap(), vec![("seeds", "a:1,b:1,c:1".to_owned())]);
+    }
+
+    #[test]
     fn a_value_may_hold_an_equals_sign_and_be_empty() {
         assert_eq!(parse("cluster-password=a=b").unwrap(), vec![("cluster-password", "a=b".to_owned())]);
         assert_eq!(parse("cluster-password a=b").unwrap(), vec![("cluster-password", "a=b".to_owned())]);
@@ -233,6 +250,10 @@ mod tests {
                 "id=x",
                 "module argument id: 'x' is not allowed, it must be a number from 0 to 9223372036854775807",
             ),
+            (
+                "id=1 # the first",
+                "module argument 2 begins with #: a comment must stand on a line of its own",
+            ),
             ("id=1 raft-id=1", "module argument id is given twice"),
             (
                 "persist",
@@ -241,7 +262,7 @@ mod tests {
             (
                 "append-req-max-size=1",
                 "module argument append-req-max-size: '1' is not allowed, \
-                 it must be a number of bytes from 1024 to 1073741824, units as in 64mb",
+                 it must be a number of bytes from 1024 to 1073741824, units as in 64mb, 1.5gb or 10Gi",
             ),
         ] {
             assert_eq!(parse(line).unwrap_err(), message);

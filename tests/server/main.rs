@@ -8,6 +8,7 @@ mod raw_replies;
 mod clients;
 mod clock;
 mod commands;
+mod config_files;
 mod crash;
 mod damage;
 mod determinism;
