@@ -10,6 +10,9 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+/// How long after the first reply of a pipeline the second one is awaited.
+const SECOND_REPLY: Duration = Duration::from_millis(100);
+
 /// Why there is no reply.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
@@ -68,6 +71,25 @@ impl JoinClient {
             other => other.map(|(_, reply)| reply),
         }
     }
+
+    /// Whether the server postpones this command, as it does with a write during `CLIENT PAUSE`.
+    ///
+    /// A `PING` goes before it in the same packet. A server that is only slow sends both replies together.
+    pub fn is_postponed(&self, address: &str, words: &[&str]) -> Result<bool, JoinError> {
+        let deadline = Instant::now() + self.timeout;
+        let mut connection = JoinConnection::open(address, self.tls.as_ref(), deadline, self.timeout)?;
+        if let Some((user, password)) = &self.credentials {
+            connection.authenticate(user, password)?;
+        }
+        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        connection.send(&[&[b"PING"], &words])?;
+        connection.receive()?;
+        connection.deadline = Instant::now() + SECOND_REPLY;
+        match connection.receive() {
+            Err(JoinError::Timeout { .. }) => Ok(true),
+            other => other.map(|_| false),
+        }
+    }
 }
 
 /// Sends `args` to the server at `address` (`host:port`), over TLS if `tls` is given. Returns the reply, which may be
@@ -88,16 +110,7 @@ pub fn request(
     loop {
         let mut connection = JoinConnection::open(&address, tls, deadline, timeout)?;
         if let Some((user, password)) = credentials {
-            let mut reply = connection.exchange(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
-            // The source of an import may be older than Redis 6, and know no users.
-            if user == "default"
-                && matches!(&reply, Reply::Error(error) if error.starts_with("ERR wrong number"))
-            {
-                reply = connection.exchange(&[b"AUTH", password.as_bytes()])?;
-            }
-            if let Reply::Error(error) = reply {
-                return Err(JoinError::Credentials { address, error });
-            }
+            connection.authenticate(user, password)?;
         }
         let error = match connection.exchange(args)? {
             Reply::Error(error) if error.starts_with("MOVED ") => error,
@@ -166,18 +179,39 @@ impl<'a> JoinConnection<'a> {
         }
     }
 
+    fn authenticate(&mut self, user: &str, password: &str) -> Result<(), JoinError> {
+        let mut reply = self.exchange(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
+        // The source of an import may be older than Redis 6, and know no users.
+        if user == "default" && matches!(&reply, Reply::Error(error) if error.starts_with("ERR wrong number"))
+        {
+            reply = self.exchange(&[b"AUTH", password.as_bytes()])?;
+        }
+        match reply {
+            Reply::Error(error) => Err(JoinError::Credentials { address: self.address.into(), error }),
+            _ => Ok(()),
+        }
+    }
+
     /// Sends one command and waits for its reply.
     fn exchange(&mut self, args: &[&[u8]]) -> Result<Reply, JoinError> {
-        let mut command = Vec::new();
-        encode_command(&mut command, args);
+        self.send(&[args])?;
+        self.receive()
+    }
+
+    fn send(&mut self, commands: &[&[&[u8]]]) -> Result<(), JoinError> {
+        let mut bytes = Vec::new();
+        commands.iter().for_each(|args| encode_command(&mut bytes, args));
         let left = self.left()?;
         let sent = self
             .stream
             .socket
             .set_write_timeout(Some(left))
-            .and_then(|()| self.stream.write_all(&command))
+            .and_then(|()| self.stream.write_all(&bytes))
             .and_then(|()| self.stream.flush());
-        sent.map_err(|error| self.failed(error))?;
+        sent.map_err(|error| self.failed(error))
+    }
+
+    fn receive(&mut self) -> Result<Reply, JoinError> {
         let mut piece = [0; 4096];
         loop {
             let protocol = |source| JoinError::Protocol { address: self.address.into(), source };

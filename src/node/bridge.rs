@@ -154,6 +154,8 @@ pub enum ToRuntime {
         /// the first snapshot.
         data: Option<(String, u64)>,
     },
+    /// A step of `RAFT.CLUSTER INIT TAKEOVER`.
+    Takeover(super::runtime::takeover::Request),
     /// `RAFT.CLUSTER JOIN`.
     Join {
         ticket: Ticket,

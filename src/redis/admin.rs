@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Added to a request's own time limit, so that the client gets an error even if a defect loses the answer.
 pub(super) const GRACE_MS: u64 = 10_000;
 /// The timeout of requests whose duration depends on the size of the dataset.
-const LONG_MS: u64 = 3_600_000;
+pub(super) const LONG_MS: u64 = 3_600_000;
 
 const SUBSCRIBED: &str = "not allowed here: this connection has subscribed to messages";
 
@@ -107,6 +107,11 @@ impl Tickets {
     pub fn give_up(&self) {
         let tickets: Vec<Ticket> = self.waiting.borrow().keys().copied().collect();
         tickets.into_iter().for_each(|ticket| self.answer(ticket, None));
+    }
+
+    /// Whether the client of this request still waits for it.
+    pub fn is_awaited(&self, ticket: Ticket) -> bool {
+        self.waiting.borrow().contains_key(&ticket)
     }
 
     /// Whether any client is still blocked on a request.
@@ -200,7 +205,7 @@ pub(super) fn is(word: Text, name: &str) -> bool {
     ffi::bytes(word).eq_ignore_ascii_case(name.as_bytes())
 }
 
-/// `RAFT.CLUSTER INIT [id] [FORCE]`, `RAFT.CLUSTER JOIN host:port [host:port ..] [FORCE]`.
+/// `RAFT.CLUSTER INIT [id] [FORCE|TAKEOVER]`, `RAFT.CLUSTER JOIN host:port [host:port ..] [FORCE]`.
 pub unsafe extern "C" fn cluster_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
     let state = main_thread::get();
     match ffi::arguments(argv, argc) {
@@ -221,9 +226,13 @@ fn shown(word: Text) -> String {
 }
 
 fn init_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
-    let force = words.last().is_some_and(|word| is(*word, "force"));
-    let id = match &words[..words.len() - usize::from(force)] {
+    let [force, takeover] =
+        ["force", "takeover"].map(|name| words.last().is_some_and(|word| is(*word, name)));
+    let id = match &words[..words.len() - usize::from(force || takeover)] {
         [] => None,
+        [word] if takeover && is(*word, "force") || force && is(*word, "takeover") => {
+            return ffi::reply_error(ctx, "ERR FORCE and TAKEOVER exclude each other")
+        }
         [id] => Some(ffi::lossy(*id)),
         _ => return ffi::wrong_arity(ctx),
     };
@@ -237,6 +246,10 @@ fn init_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
     // A member, a load and a client that cannot wait each have their own error.
     let may_wait = wait::is_possible(ctx) && !wait::is_loading(ctx, state);
     let is_outside = matches!(state.bridge.status().state, State::Uninitialized | State::Removed);
+    if takeover && may_wait && is_outside {
+        let begun = check_unattached(ctx, state).and_then(|()| state.import.takeover.begin(ctx, state, id));
+        return begun.unwrap_or_else(|reason| ffi::reply_error(ctx, &format!("ERR {reason}")));
+    }
     let data = match may_wait && is_outside {
         true => prepare_init(ctx, state, force),
         false => Ok(None),
@@ -255,14 +268,19 @@ fn init_cluster(ctx: Context, state: &MainThread, words: &[Text]) -> c_int {
     })
 }
 
-/// Checks that the new cluster would lack no data. Returns the position of the frozen dataset, unless it is empty.
-fn prepare_init(ctx: Context, state: &MainThread, force: bool) -> Result<Option<(String, u64)>, String> {
+fn check_unattached(ctx: Context, state: &MainThread) -> Result<(), String> {
     if ffi::is_subscribed(ffi::client_id(ctx)) {
         return Err(SUBSCRIBED.into());
     }
-    if !founding::is_unattached(state) {
-        return Err("this node is creating a cluster, or joining one".into());
+    match founding::is_unattached(state) {
+        true => Ok(()),
+        false => Err("this node is creating a cluster, or joining one".into()),
     }
+}
+
+/// Checks that the new cluster would lack no data. Returns the position of the frozen dataset, unless it is empty.
+fn prepare_init(ctx: Context, state: &MainThread, force: bool) -> Result<Option<(String, u64)>, String> {
+    check_unattached(ctx, state)?;
     let with_data = existing_data::has_none(ctx).is_err();
     match () {
         _ if force => {}

@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(5);
 const PATIENCE: Duration = Duration::from_secs(10);
 
 pub struct Founding {
-    feed_port: u16,
+    pub feed_port: u16,
     /// The `INIT` for which the dataset is frozen.
     ticket: Cell<Option<Ticket>>,
 }
@@ -29,6 +29,18 @@ pub fn is_unattached(state: &MainThread) -> bool {
         && !state.tickets.are_waiting()
         && !state.seeds.is_asking()
         && state.founding.ticket.get().is_none()
+        && !state.import.takeover.is_running()
+}
+
+/// Checks that the server can fork for a dump.
+pub fn check_no_child(ctx: Context) -> Result<(), String> {
+    match ffi::context_flags(ctx) & raw::REDISMODULE_CTX_FLAGS_ACTIVE_CHILD {
+        0 => Ok(()),
+        _ => {
+            Err("this server's data cannot be saved while another child of it is running: ask again later"
+                .into())
+        }
+    }
 }
 
 impl Founding {
@@ -38,13 +50,8 @@ impl Founding {
 
     /// Freezes the dataset, and returns the id and offset with which the server will ask the feed to continue.
     pub fn freeze(&self, ctx: Context, state: &MainThread) -> Result<(String, u64), String> {
-        if ffi::context_flags(ctx) & raw::REDISMODULE_CTX_FLAGS_ACTIVE_CHILD != 0 {
-            return Err(
-                "this server's data cannot be saved while another child of it is running: ask again later"
-                    .into(),
-            );
-        }
-        state.import.end(ctx)?;
+        check_no_child(ctx)?;
+        state.import.cut(ctx, ffi::client_id(ctx))?;
         ffi::call(ctx, &["REPLICAOF", "127.0.0.1", &self.feed_port.to_string()])?;
         replication_position(ctx)
     }
@@ -53,14 +60,15 @@ impl Founding {
         self.ticket.set(Some(ticket));
     }
 
-    /// Returns whether the answer was to the `INIT` of a frozen dataset.
+    /// Returns whether the answer was to the `INIT` of a frozen dataset, or to a takeover.
     pub fn answer(&self, ctx: Context, state: &MainThread, ticket: Ticket, answer: &Answer) -> bool {
         if self.ticket.get() != Some(ticket) {
-            return false;
+            return state.import.takeover.answer(ctx, state, ticket, answer);
         }
         self.ticket.set(None);
         let (changed, patience) = match answer {
             Answer::Created { .. } => {
+                state.import.forget_source();
                 (state.roles.follows_already(&mut Host { ctx, state }, self.feed_port), PATIENCE)
             }
             _ => (ffi::call(ctx, &["REPLICAOF", "NO", "ONE"]).map(drop), Duration::ZERO),

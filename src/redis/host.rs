@@ -124,7 +124,7 @@ impl roles::Host for Host<'_> {
         state.gate.fail(ctx);
         state.sentinel.step_down(ctx, state);
         // The queued commands of a transaction could now only fail inside the reply to `EXEC`.
-        close_clients(ctx, &['x']);
+        close_clients(ctx, &['x'], 0);
         state.transactions.end_leading(ctx);
         state.pause.refuse_all(ctx, state);
         state.blocked.redirect_all(ctx);
@@ -198,11 +198,14 @@ pub fn capabilities(ctx: Context) -> Capabilities {
     Capabilities::of(|words| ffi::call(ctx, words).ok()?.reply())
 }
 
-/// Disconnects the clients that have one of these flags in `CLIENT LIST`: `x` in a transaction, `b` blocked.
-pub fn close_clients(ctx: Context, wanted: &[char]) {
+/// Disconnects the clients that have one of these flags in `CLIENT LIST`: `x` in a transaction, `b` blocked. The client
+/// `spared` stays; no client has the id 0.
+pub fn close_clients(ctx: Context, wanted: &[char], spared: u64) {
     // A RESP3 client can run transactions while it is subscribed.
     let clients = ["normal", "pubsub"].map(|kind| client_list::of_type(ctx, kind));
-    for client in clients.iter().flatten().filter(|client| client.flags.contains(wanted)) {
+    for client in
+        clients.iter().flatten().filter(|client| client.flags.contains(wanted) && client.id != spared)
+    {
         gate::cut_off(ctx, client.id);
     }
 }

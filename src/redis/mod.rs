@@ -54,6 +54,7 @@ mod shutdown;
 mod signals;
 mod snapshot;
 mod symbols;
+mod takeover;
 mod timers;
 mod tls;
 mod topology;

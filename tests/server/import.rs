@@ -1,16 +1,34 @@
 //! Moving in from a live server: `REPLICAOF`, then `RAFT.CLUSTER INIT`.
 
-use cluster::{fetched_server, free_port, is_native, number_of, seconds, serial, wait_for};
+use cluster::{fetched_server, free_port, is_native, seconds, serial, wait_for};
 use cluster::{millis, Cluster, Connection, Options, Server, Setup, Value, PATIENCE};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Instant;
 
-fn source() -> Server {
+pub fn source() -> Server {
     Server::start(Setup::plain().server_arguments("--repl-diskless-sync-delay 0"))
 }
 
 fn copy(node: &mut Connection, port: u16) -> Value {
     node.run(&format!("REPLICAOF 127.0.0.1 {port}"))
+}
+
+/// Makes `new` a replica of `old`, and returns a connection to it when it has the data.
+pub fn copied(new: &Server, old: &Server) -> Connection {
+    let mut node = new.connect();
+    wait_for("REPLICAOF", PATIENCE, || copy(&mut node, old.port()).is_ok());
+    wait_for("the copy", seconds(300), || new.field("master_link_status") == "up");
+    node
+}
+
+/// Repeats `INIT` while the last writes of a stopped source are on their way.
+fn init(node: &mut Connection) -> String {
+    let mut reply = String::new();
+    wait_for("the last writes", PATIENCE, || {
+        reply = node.run("RAFT.CLUSTER INIT").text();
+        !reply.contains("this server lacks")
+    });
+    reply
 }
 
 /// Sends 5,000 writes a second until the connection ends, and counts the answered rounds.
@@ -25,12 +43,11 @@ fn write(mut connection: Connection, answered: &AtomicI64) {
     }
 }
 
-/// `MEGABYTES=1000` measures the pause of a large move.
 #[test]
 fn a_live_server_moves_in_without_a_loss_or_a_second_load() {
     let _serial = serial(seconds(300));
     let (mut old, mut cluster) = (source(), Cluster::start_apart(&Options { size: 2, ..Options::default() }));
-    let (mut admin, mut node, keys) = (old.connect(), cluster.connect(0), 1000 * number_of("MEGABYTES", 5));
+    let (mut admin, mut node, keys) = (old.connect(), cluster.connect(0), 5000);
     admin.call(&["CONFIG", "SET", "save", ""]).unwrap();
     let fill = "for i=ARGV[1],ARGV[1]+999 do redis.call('SET','key:'..i,ARGV[2]) end";
     for first in (0..keys).step_by(1000) {
@@ -39,26 +56,23 @@ fn a_live_server_moves_in_without_a_loss_or_a_second_load() {
     static ANSWERED: AtomicI64 = AtomicI64::new(0);
     let connection = old.connect();
     let writer = std::thread::spawn(move || write(connection, &ANSWERED));
-    let started = Instant::now();
     assert!(copy(&mut node, old.port()).is_ok());
     wait_for("the copy", PATIENCE, || cluster.server_at(0).field("master_link_status") == "up");
-    let copied = started.elapsed();
     assert!(node.run("SET key value").is_error("READONLY"));
     for line in ["SELECT 3", "MULTI", "SET elsewhere 1", "PUBLISH channel message", "EXEC"] {
         admin.run(line);
     }
     wait_for("the stream", PATIENCE, || cluster.connect(0).run("INFO keyspace").text().contains("db3:"));
 
-    let paused = Instant::now();
     assert!(admin.run("CLIENT PAUSE 600000 WRITE").is_ok());
     wait_for("INIT", PATIENCE, || node.run("RAFT.CLUSTER INIT").text().starts_with("OK"));
     assert_eq!(cluster.field(0, "raft_state"), "up");
     let rounds = node.run("INCR rounds").integer() - 1;
-    eprintln!("{keys} keys copied in {copied:.1?}; writes paused for {:.2?}", paused.elapsed());
     old.kill();
     writer.join().unwrap();
     assert_eq!(rounds, ANSWERED.load(Relaxed));
-    assert!(!cluster.server_at(0).log_text().contains("is given the whole dataset"));
+    let log = cluster.server_at(0).log_text();
+    assert!(!log.contains("is given the whole dataset") && !log.contains("not paused"));
     assert!(copy(&mut node, old.port()).is_error("ERR not supported"));
 
     // Keys have expired all the while, and each of them must have gone by way of the log.
@@ -101,6 +115,47 @@ fn an_incomplete_copy_founds_no_cluster() {
     assert!(node.run("RAFT.CLUSTER INIT").text().contains("add FORCE"));
     assert!(node.run("RAFT.CLUSTER INIT FORCE").text().starts_with("OK"));
     assert_eq!(node.run("GET key").text(), "value");
+}
+
+#[test]
+fn a_copy_of_a_replica_founds_no_cluster_until_it_follows_the_master() {
+    let _serial = serial(seconds(120));
+    let (old, replica, new) = (source(), source(), Server::start(Setup::with_module()));
+    copied(&replica, &old);
+    let (mut admin, mut node) = (old.connect(), copied(&new, &replica));
+    replica.connect().run("CLIENT PAUSE 600000 WRITE");
+    assert!(admin.run("SET key value").is_ok());
+    for command in ["RAFT.CLUSTER INIT", "RAFT.CLUSTER INIT TAKEOVER"] {
+        let reply = node.run(command).text();
+        assert!(reply.contains(&format!("run REPLICAOF 127.0.0.1 {} here", old.port())), "{reply}");
+    }
+    copied(&new, &old);
+    assert_eq!(old.field("sync_partial_ok"), "1");
+    admin.run("CLIENT PAUSE 600000 WRITE");
+    assert!(init(&mut node).starts_with("OK"));
+    assert_eq!(node.run("GET key").text(), "value");
+}
+
+#[test]
+fn a_source_that_is_not_paused_must_be_idle() {
+    let _serial = serial(seconds(120));
+    let (old, new) = (source(), Server::start(Setup::with_module()));
+    let (mut admin, mut node) = (old.connect(), copied(&new, &old));
+    node.send(&["RAFT.CLUSTER", "INIT"]).unwrap();
+    node.set_timeout(seconds(1)).unwrap();
+    let reply = loop {
+        match node.receive() {
+            Ok(reply) => break reply.text(),
+            Err(_) => admin.run("INCR writes"),
+        };
+    };
+    assert!(reply.contains("stop its writers"), "{reply}");
+
+    // Expiry is no write.
+    admin.run("SET short 1 PX 1000");
+    let (writes, mut node) = (admin.run("GET writes"), new.connect());
+    assert!(init(&mut node).starts_with("OK"));
+    assert_eq!(node.run("GET writes"), writes);
 }
 
 #[test]

@@ -45,6 +45,7 @@ mod sentinel;
 mod snapshot;
 mod space;
 mod start;
+mod takeover;
 mod tls;
 mod upgrade;
 mod vanish;

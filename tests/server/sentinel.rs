@@ -237,14 +237,14 @@ fn the_sentinel_port_answers_as_a_stock_sentinel() {
 }
 
 /// The server under test in Sentinel mode, monitoring the master `shop`.
-struct StockSentinel {
+pub struct StockSentinel {
     process: std::process::Child,
-    port: u16,
+    pub port: u16,
     _directory: tempfile::TempDir,
 }
 
 impl StockSentinel {
-    fn start(master_port: u16) -> Self {
+    pub fn start(master_port: u16) -> Self {
         let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
         let file = directory.path().join("sentinel.conf");
         let text = format!("bind 127.0.0.1\nport {port}\nlogfile /dev/null\nsentinel monitor shop 127.0.0.1 {master_port} 1\n");

@@ -11,6 +11,7 @@ mod replicas;
 mod retire;
 mod snapshots;
 mod start;
+pub mod takeover;
 mod world;
 
 use super::address::Addresses;
@@ -73,7 +74,7 @@ pub fn find_log(setup: &Setup, links: &Links) -> Result<Option<Found>, String> {
         return Ok(None);
     }
     let log = start::open(setup, links).map_err(|error| error.to_string())?;
-    if log.last_index() > 0 {
+    if log.last_index() > 0 && !takeover::is_unfinished(setup) {
         let on_disk = snapshots::open_beside(setup, links, log).map_err(|error| error.to_string())?;
         let OnDisk { log, snapshot, .. } = &on_disk;
         start::check(&setup.log_directory, log, snapshot.as_ref(), &log.holes())
@@ -91,6 +92,7 @@ pub struct Runtime {
     node: Option<Node>,
     /// INIT waits for the dump of the server's data.
     founding: Option<Founding>,
+    takeover: Option<takeover::Takeover>,
     /// The local server's `PSYNC`, if it came before there was a node.
     early_psync: Option<(String, i64)>,
     replicas: replicas::Replicas,
@@ -129,6 +131,7 @@ impl Runtime {
             found,
             node: None,
             founding: None,
+            takeover: None,
             early_psync: None,
             replicas: Default::default(),
             without_cluster,
@@ -161,6 +164,7 @@ impl Runtime {
                 self.on_message(message)?;
             }
             self.on_joined()?;
+            self.pump_takeover();
             self.turn()?;
             self.pump_first_contact();
             self.retire_if_removed();
@@ -206,6 +210,9 @@ impl Runtime {
             match event {
                 Event::FeedPsync { replid, offset } => self.early_psync = Some((replid, offset)),
                 Event::FeedLost => self.early_psync = None,
+                Event::CaptureLost { reason, .. } => {
+                    self.takeover.iter_mut().for_each(|it| it.on_stream_lost(&reason))
+                }
                 _ => {}
             }
             return Ok(());
@@ -280,6 +287,7 @@ impl Runtime {
                 bridge.answer(ticket, Answer::Refused("this node is joining a cluster".into()))
             }
             (None, ToRuntime::Init { ticket, cluster_id, data }) => self.init(ticket, cluster_id, data)?,
+            (_, ToRuntime::Takeover(request)) => self.on_takeover(request)?,
             (None, ToRuntime::Join { ticket, addresses, capabilities }) => {
                 self.join(ticket, addresses, capabilities)
             }

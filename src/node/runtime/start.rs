@@ -5,7 +5,7 @@ use super::invitation::{ask, Invitation, Joiner};
 use super::leftovers::half_written_dumps;
 use super::snapshots::{OnDisk, Worker};
 use super::world::random_hex;
-use super::{snapshots, Runtime, Setup};
+use super::{snapshots, takeover, Runtime, Setup};
 use crate::consensus::{EntryMeta, NodeId, Position};
 use crate::limits::SECRET_BYTES;
 use crate::link::join::JoinClient;
@@ -52,14 +52,14 @@ pub(super) fn open(setup: &Setup, links: &Links) -> Result<Log, LogError> {
     Ok(log)
 }
 
-/// Moves an empty log aside. A node that stopped between its invitation and its first entry has promised nothing and
-/// does not know its peers, so it may join again under a new id.
+/// Moves the log of an unfinished `JOIN` or `INIT` aside. Its node has promised nothing and answered no client, so the
+/// server may begin again under a new id.
 pub(super) fn set_aside(setup: &Setup) -> Result<(), String> {
     let done = put_away(setup, "incomplete").map_err(|error| {
         let directory = setup.log_directory.display();
-        format!("cannot move the log of an unfinished join aside, {directory}: {error}")
+        format!("cannot move the log of an unfinished JOIN or INIT aside, {directory}: {error}")
     })?;
-    log::info!("an unfinished join left a log without an entry; it was {done}");
+    log::info!("an unfinished join or INIT left a log; it was {done}");
     Ok(())
 }
 
@@ -114,7 +114,7 @@ fn move_aside(disk: &dyn Disk, directory: &Path, why: &str) -> std::io::Result<P
     }
 }
 
-fn options(setup: &Setup) -> Options {
+pub(super) fn options(setup: &Setup) -> Options {
     let defaults = Options::default();
     let (segment_bytes, fsync) = (setup.settings.log_segment_bytes, setup.settings.log_fsync);
     match setup.settings.persist {
@@ -149,7 +149,7 @@ pub(super) fn replacer(setup: &Setup, links: &Links) -> Replace {
     })
 }
 
-fn notify(links: &Links) -> Box<dyn Fn() + Send + Sync> {
+pub(super) fn notify(links: &Links) -> Box<dyn Fn() + Send + Sync> {
     waking(links.waker())
 }
 
@@ -161,9 +161,15 @@ fn waking(waker: Arc<Waker>) -> Box<dyn Fn() + Send + Sync> {
     })
 }
 
+/// The snapshot of entry 1, with which a cluster begins that has data.
+pub(super) fn first_draft(identity: &Identity, members: &Members) -> Draft {
+    Draft { index: 1, term: 1, members: members.encode().into(), used_ids: vec![identity.node_id] }
+}
+
 impl Runtime {
-    /// Starts a node on a log that was just made. With a `position` the server holds its snapshot, and follows already.
+    /// Starts a node on a log that was just made. With a `position` the server holds all its data.
     fn start_new_node(&mut self, log: Log, position: Option<(String, u64)>) -> Result<(), Fatal> {
+        let last_index = log.last_index();
         let on_disk = snapshots::open_beside(&self.setup, &self.world.links, log)?;
         self.start_node(on_disk)?;
         let Some((replid, offset)) = position else {
@@ -173,7 +179,7 @@ impl Runtime {
         };
         self.world.snapshot(Job::Proven); // the store has read all of it a moment ago
         let node = self.node.as_mut().expect("just started");
-        node.server_holds_snapshot(replid, offset);
+        node.server_holds(last_index, replid, offset);
         if let Some((replid, offset)) = self.early_psync.take() {
             node.on_feed_psync(&mut self.world, &replid, offset);
         }
@@ -237,16 +243,8 @@ impl Runtime {
         Ok(())
     }
 
-    /// Creates a cluster with this node as its only member. If the server holds data, a dump is made first, and
-    /// becomes the snapshot of entry 1.
-    pub(super) fn init(
-        &mut self,
-        ticket: Ticket,
-        cluster_id: Option<String>,
-        position: Option<(String, u64)>,
-    ) -> Result<(), Fatal> {
-        let data = if position.is_some() { "the data that this server has loaded" } else { "no data" };
-        log::info!("a new cluster begins with {data}");
+    /// The identity of a new cluster's first node, which is its only member.
+    pub(super) fn new_cluster(&mut self, cluster_id: Option<String>) -> (Identity, Members) {
         let member = Member {
             voting: true,
             address: self.setup.addresses.clients.clone(),
@@ -258,9 +256,22 @@ impl Runtime {
         let id = self.own_id();
         let cluster_id = cluster_id.unwrap_or_else(|| random_hex(16));
         let members = Members(BTreeMap::from([(id, member)]));
-        let identity = Identity { cluster_id, node_id: id, secret };
+        (Identity { cluster_id, node_id: id, secret }, members)
+    }
+
+    /// Creates a cluster with this node as its only member. If the server holds data, a dump is made first, and
+    /// becomes the snapshot of entry 1.
+    pub(super) fn init(
+        &mut self,
+        ticket: Ticket,
+        cluster_id: Option<String>,
+        position: Option<(String, u64)>,
+    ) -> Result<(), Fatal> {
+        let data = if position.is_some() { "the data that this server has loaded" } else { "no data" };
+        log::info!("a new cluster begins with {data}");
+        let (identity, members) = self.new_cluster(cluster_id);
         if let Some(position) = position {
-            let file = dump_name(&identity.cluster_id, id);
+            let file = dump_name(&identity.cluster_id, identity.node_id);
             self.world.bridge.tell_main(ToMain::Snapshot { epoch: 0, attempt: 0, file });
             self.founding = Some(Founding { ticket, identity, members, position });
             return Ok(());
@@ -273,6 +284,10 @@ impl Runtime {
     /// Continues `INIT` with the finished dump. The cluster exists only once the log starts after the dump; a restart
     /// before that sets the directory aside.
     pub(super) fn found_with_data(&mut self, file: PathBuf) -> Result<(), Fatal> {
+        if let Some(takeover) = &mut self.takeover {
+            takeover.on_dump(Ok(file));
+            return Ok(());
+        }
         let Some(Founding { ticket, identity, members, position }) = self.founding.take() else {
             // The dump was made for a node that has since been removed.
             if let Err(error) = std::fs::remove_file(&file) {
@@ -280,9 +295,8 @@ impl Runtime {
             }
             return Ok(());
         };
-        let (cluster_id, node_id) = (identity.cluster_id.clone(), identity.node_id);
+        let (cluster_id, draft) = (identity.cluster_id.clone(), first_draft(&identity, &members));
         let log = self.create_log(identity, Some(HardState { term: 1, vote: None }), Vec::new());
-        let draft = Draft { index: 1, term: 1, members: members.encode().into(), used_ids: vec![node_id] };
         let log = log.map_err(|error| error.to_string()).and_then(|log| {
             let opened = Store::open(self.setup.disk.clone(), &self.setup.log_directory, &cluster_id);
             let (mut store, _) = opened.map_err(|error| error.to_string())?;
@@ -297,14 +311,15 @@ impl Runtime {
 
     /// The server's data could not be dumped: there is no cluster.
     pub(super) fn founding_failed(&mut self, reason: String) {
-        if let Some(Founding { ticket, .. }) = self.founding.take() {
-            self.world
-                .bridge
-                .answer(ticket, Answer::Refused(format!("this server's data cannot be saved: {reason}")));
+        let reason = format!("this server's data cannot be saved: {reason}");
+        if let Some(takeover) = &mut self.takeover {
+            takeover.on_dump(Err(reason));
+        } else if let Some(Founding { ticket, .. }) = self.founding.take() {
+            self.world.bridge.answer(ticket, Answer::Refused(reason));
         }
     }
 
-    fn founded(
+    pub(super) fn founded(
         &mut self,
         ticket: Ticket,
         log: Result<Log, String>,
@@ -318,17 +333,21 @@ impl Runtime {
                 self.world.bridge.answer(ticket, Answer::Created { cluster_id });
             }
             Err(reason) => {
-                // Set the incomplete log aside, so that INIT can be tried again.
-                let Setup { disk, log_directory, .. } = &self.setup;
-                if Log::exists_on(disk.as_ref(), log_directory) {
-                    if let Err(error) = set_aside(&self.setup) {
-                        log::error!("{error}");
-                    }
-                }
+                self.discard_new_log();
                 self.world.bridge.answer(ticket, Answer::Refused(reason));
             }
         }
         Ok(())
+    }
+
+    /// Sets an incomplete log aside, so that `INIT` can be tried again.
+    pub(super) fn discard_new_log(&self) {
+        let Setup { disk, log_directory, .. } = &self.setup;
+        if Log::exists_on(disk.as_ref(), log_directory) {
+            if let Err(error) = set_aside(&self.setup) {
+                log::error!("{error}");
+            }
+        }
     }
 
     fn own_id(&mut self) -> NodeId {
@@ -339,7 +358,7 @@ impl Runtime {
     }
 
     /// Creates the log with its first entries on disk, then opens it the way any later start does.
-    fn create_log(
+    pub(super) fn create_log(
         &mut self,
         identity: Identity,
         hard_state: Option<HardState>,
@@ -348,6 +367,8 @@ impl Runtime {
         let directory = &self.setup.log_directory;
         let (disk, options) = (self.setup.disk.clone(), options(&self.setup));
         let mut log = Log::create_on(disk, directory, identity, options, notify(&self.world.links))?;
+        // If the files of an unfinished takeover were removed by hand, its mark must not apply to this log.
+        takeover::clear_unfinished(&self.setup)?;
         if hard_state.is_some() {
             log.submit(WriteRequest { id: 1, hard_state, entries, ..WriteRequest::default() });
             // A second line of defence that no test can reach, because closing the log also waits for the disk.

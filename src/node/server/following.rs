@@ -51,10 +51,10 @@ impl Node {
         }
     }
 
-    /// The server's dataset is the newest snapshot, at `offset` of stream `replid`, so it need not load it.
-    pub fn server_holds_snapshot(&mut self, replid: String, offset: u64) {
+    /// The server's dataset holds the log up to `index`, at `offset` of stream `replid`, so it need not be loaded.
+    pub fn server_holds(&mut self, index: u64, replid: String, offset: u64) {
         if let ServerRole::Following(following) = &mut self.server.role {
-            following.holds = Some(DatasetPosition { replid, index: self.snapshots.newest_index(), offset });
+            following.holds = Some(DatasetPosition { replid, index, offset });
         }
     }
 

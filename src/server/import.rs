@@ -1,0 +1,170 @@
+//! Judges the source of an import: the server that this one replicates before `RAFT.CLUSTER INIT`.
+//!
+//! A copy holds every answered write only if its source is the master, stays the master, and answers no further write.
+
+use crate::node::server::{Kind, Server};
+use crate::node::timeline::Timestamp;
+use crate::resp::info_field;
+
+/// The length of a master's ping. Every write is longer.
+const PING_BYTES: u64 = 14;
+
+/// The id of a replication stream, and an offset in it.
+pub type Position = (String, u64);
+
+/// One reply of the source to `INFO`.
+pub struct Source {
+    pub address: String,
+    pub info: String,
+}
+
+impl Source {
+    fn field(&self, name: &str) -> Option<&str> {
+        info_field(&self.info, name)
+    }
+
+    /// Checks that the server `own` can be a replica of the source.
+    pub fn check_kind(&self, own: Option<Server>) -> Result<(), String> {
+        let address = &self.address;
+        if self.info.lines().any(|line| line.starts_with("module:name=raft,")) {
+            return Err(format!(
+                "{address} is a raft node: use RAFT.CLUSTER JOIN to join its cluster, or name its raft.replication-port to copy it"
+            ));
+        }
+        if self.field("cluster_enabled") == Some("1") {
+            return Err(format!("{address} is part of a Redis Cluster, whose nodes each hold a part of the keys: copy them by DUMP and RESTORE"));
+        }
+        match Server::from_info(&self.info).zip(own).filter(|(source, own)| is_newer(*source, *own)) {
+            Some((source, own)) => Err(format!(
+                "{address} runs {source}, whose data {own} may not understand: use that version here, or a newer one"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the source can be taken over. Before Redis 7.0 scripts ignore `min-replicas-to-write`, and times to
+    /// live are replicated as durations, which would begin anew at each replay of the log.
+    pub fn check_takeover(&self) -> Result<(), String> {
+        match Server::from_info(&self.info) {
+            Some(server) if server.version[0] >= 7 => Ok(()),
+            _ => Err(format!(
+                "{} is older than Redis 7.0, which TAKEOVER needs: stop its writers, and run INIT without TAKEOVER",
+                self.address
+            )),
+        }
+    }
+
+    /// The end of the source's stream, if the source is a master and its stream is `replid`.
+    pub fn end_of(&self, replid: &str) -> Result<u64, String> {
+        let address = &self.address;
+        if self.field("role") != Some("master") {
+            let [host, port] = ["master_host", "master_port"].map(|name| self.field(name).unwrap_or("?"));
+            return Err(format!(
+                "{address} is a replica, and may lack writes that its master has answered: run REPLICAOF {host} {port} here, which needs no new copy"
+            ));
+        }
+        let offset = self.field("master_repl_offset").and_then(|offset| offset.parse().ok());
+        offset.filter(|_| self.field("master_replid") == Some(replid)).ok_or_else(|| {
+            format!("{address} is not at the replication stream that this server has copied: ask again")
+        })
+    }
+
+    /// Checks that a copy at this position holds every write of the source.
+    pub fn check_copied(&self, (replid, offset): &Position) -> Result<(), String> {
+        match self.end_of(replid)?.saturating_sub(*offset) {
+            0 | PING_BYTES => Ok(()),
+            missing => {
+                Err(format!("{} has {missing} bytes of writes that this server lacks: {STOP}", self.address))
+            }
+        }
+    }
+
+    /// Checks that the source has taken no write since `earlier`. Expiry and messages do not count.
+    pub fn check_quiet(&self, earlier: &Source, replid: &str) -> Result<(), String> {
+        let bytes = self.end_of(replid)?.saturating_sub(earlier.end_of(replid)?);
+        // A dump resets the count, which could then reach its former value again.
+        let changes = ["rdb_changes_since_last_save", "rdb_last_save_time"];
+        let is_quiet = match self.field(changes[0]) {
+            Some(_) => changes.iter().all(|name| self.field(name) == earlier.field(name)),
+            // The replication port of another cluster counts no changes, and pings with timestamps.
+            None => bytes == 0 || bytes == Timestamp::BYTES as u64,
+        };
+        is_quiet.then_some(()).ok_or_else(|| format!("{} still takes writes: {STOP}", self.address))
+    }
+}
+
+const STOP: &str =
+    "run RAFT.CLUSTER INIT TAKEOVER, or stop its writers (CLIENT PAUSE 600000 WRITE) and ask again";
+
+/// Valkey was forked from Redis 7.2, and has kept its dump format up to Valkey 8.
+fn is_newer(source: Server, own: Server) -> bool {
+    let release = |server: Server| [server.version[0], server.version[1]];
+    match (source.kind, own.kind) {
+        (Kind::Redis, Kind::Valkey) => release(source) > [7, 2],
+        (Kind::Valkey, Kind::Redis) => release(source) >= [9, 0] || release(own) < [7, 2],
+        _ => release(source) > release(own),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source(lines: &str) -> Source {
+        Source { address: "old:6379".into(), info: lines.replace(' ', "\r\n") }
+    }
+
+    fn master(offset: u64, more: &str) -> Source {
+        source(&format!("role:master master_replid:r master_repl_offset:{offset} {more}"))
+    }
+
+    #[test]
+    fn a_source_may_be_older_but_not_newer() {
+        for (source, own, is_newer) in [
+            ("redis 6.2.14", "redis 7.0.6", false),
+            ("redis 7.0.15", "redis 7.0.6", false),
+            ("redis 7.2.0", "redis 7.0.15", true),
+            ("redis 7.2.6", "valkey 9.1.0", false),
+            ("redis 7.4.0", "valkey 9.1.0", true),
+            ("valkey 8.0.1", "redis 7.0.15", true),
+            ("valkey 8.1.1", "redis 8.0.2", false),
+            ("valkey 9.0.0", "redis 8.8.0", true),
+        ] {
+            assert_eq!(
+                super::is_newer(source.parse().unwrap(), own.parse().unwrap()),
+                is_newer,
+                "{source} to {own}"
+            );
+        }
+    }
+
+    #[test]
+    fn takeover_needs_redis_7() {
+        assert!(source("redis_version:7.0.0").check_takeover().is_ok());
+        assert!(source("redis_version:6.2.14").check_takeover().is_err());
+        assert!(source("").check_takeover().is_err());
+    }
+
+    #[test]
+    fn a_copy_is_complete_only_at_the_end_of_a_masters_stream() {
+        let own = ("r".to_string(), 100);
+        assert!(master(100, "").check_copied(&own).is_ok());
+        assert!(master(114, "").check_copied(&own).is_ok());
+        assert!(master(127, "").check_copied(&own).unwrap_err().contains("27 bytes"));
+        assert!(master(100, "").check_copied(&("other".into(), 100)).is_err());
+        let replica = source("role:slave master_host:h master_port:1 master_replid:r master_repl_offset:100");
+        assert!(replica.check_copied(&own).unwrap_err().contains("REPLICAOF h 1"));
+    }
+
+    #[test]
+    fn expiry_is_quiet_and_a_write_is_not() {
+        let at = |offset, changes, saved| {
+            master(offset, &format!("rdb_changes_since_last_save:{changes} rdb_last_save_time:{saved}"))
+        };
+        assert!(at(900, 1, 5).check_quiet(&at(100, 1, 5), "r").is_ok());
+        assert!(at(127, 2, 5).check_quiet(&at(100, 1, 5), "r").is_err());
+        assert!(at(127, 1, 6).check_quiet(&at(100, 1, 5), "r").is_err());
+        assert!(master(207, "").check_quiet(&master(100, ""), "r").is_ok());
+        assert!(master(234, "").check_quiet(&master(100, ""), "r").is_err());
+    }
+}

@@ -1,0 +1,266 @@
+//! `RAFT.CLUSTER INIT TAKEOVER`: moving in from a master that takes writes up to the last moment.
+
+use super::import::{copied, source};
+use super::sentinel::StockSentinel;
+use cluster::{millis, number_of, seconds, serial, wait_for};
+use cluster::{Cluster, Connection, Options, Server, Setup, Value, PATIENCE};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+const TAKEOVER: [&str; 3] = ["RAFT.CLUSTER", "INIT", "TAKEOVER"];
+
+/// Makes 5,000 writes a second in database 3, of keys that expire soon. It retries an error at the port that `locate`
+/// names, and ends after ten rounds there.
+struct Writer {
+    answered: Arc<AtomicI64>,
+    /// Returns the longest time between two answers.
+    thread: JoinHandle<Duration>,
+}
+
+impl Writer {
+    fn start(old: u16, locate: impl Fn() -> Option<u16> + Send + 'static) -> Writer {
+        const ROUND: &str =
+            "redis.call('SELECT',3) for i=1,49 do redis.call('SET',i..':'..ARGV[1],1,'PX',20*i) end \
+                             return redis.call('INCR','rounds')";
+        let answered = Arc::new(AtomicI64::new(0));
+        let count = answered.clone();
+        let thread = std::thread::spawn(move || {
+            let (mut port, mut connection, mut left) = (old, Connection::open(old).unwrap(), 10);
+            let (started, mut last, mut longest) = (Instant::now(), Instant::now(), Duration::ZERO);
+            while left > 0 && last.elapsed() < PATIENCE {
+                let next = count.load(Relaxed) + 1;
+                let Value::Integer(round) =
+                    connection.call(&["EVAL", ROUND, "0", &next.to_string()]).unwrap()
+                else {
+                    std::thread::sleep(millis(2));
+                    port = locate().unwrap_or(port);
+                    connection = Connection::open(port).unwrap();
+                    continue;
+                };
+                assert_eq!(round, next, "a write was lost or doubled");
+                count.store(round, Relaxed);
+                (longest, last) = (longest.max(last.elapsed()), Instant::now());
+                left -= i32::from(port != old);
+                std::thread::sleep(millis(10 * round as u64).saturating_sub(started.elapsed()));
+            }
+            assert_eq!(left, 0, "the writer has not reached the new node");
+            longest
+        });
+        wait_for("the first write", PATIENCE, || answered.load(Relaxed) > 0);
+        Writer { answered, thread }
+    }
+
+    /// The number of rounds, and the longest wait.
+    fn finish(self) -> (i64, Duration) {
+        let longest = self.thread.join().unwrap();
+        (self.answered.load(Relaxed), longest)
+    }
+}
+
+fn rounds(mut connection: Connection) -> String {
+    connection.run("SELECT 3");
+    connection.run("GET rounds").text()
+}
+
+fn log_directory(server: &Server) -> PathBuf {
+    server.directory().join(server.setup().module_value("log-filename"))
+}
+
+/// `MEGABYTES=1000` measures the writers' wait in a large move.
+#[test]
+fn a_master_under_load_is_taken_over_without_a_loss_or_a_second_load() {
+    let _serial = serial(seconds(900));
+    let (old, mut cluster) = (source(), Cluster::start_apart(&Options { size: 2, ..Options::default() }));
+    let (mut admin, keys, new) = (old.connect(), 1000 * number_of("MEGABYTES", 2), cluster.port(0));
+    admin.call(&["CONFIG", "SET", "save", ""]).unwrap();
+    let fill = "for i=ARGV[1],ARGV[1]+999 do redis.call('SET','key:'..i,ARGV[2]) end";
+    for first in (0..keys).step_by(1000) {
+        admin.call(&["EVAL", fill, "0", &first.to_string(), &cluster::load::noise(first, 1000)]).unwrap();
+    }
+    let started = Instant::now();
+    let mut node = copied(cluster.server_at(0), &old);
+    let copy_time = started.elapsed();
+    // A small dump is slowed down, so that writes arrive meanwhile.
+    assert!(node.run(&format!("CONFIG SET rdb-key-save-delay {}", 200_000 / keys)).is_ok());
+    let writer = Writer::start(old.port(), move || Some(new));
+    wait_for("database 3", PATIENCE, || node.run("INFO keyspace").text().contains("db3:"));
+    // The fence does not stop messages, so the stream never rests.
+    let mut publisher = old.connect();
+    let publisher = std::thread::spawn(move || {
+        publisher.run("SELECT 3");
+        while publisher.call(&["PUBLISH", "channel", "message"]).is_ok() {
+            std::thread::sleep(Duration::from_micros(200));
+        }
+    });
+
+    let started = Instant::now();
+    node.set_timeout(seconds(300)).unwrap();
+    let reply = node.call(&TAKEOVER).unwrap();
+    assert!(reply.text().starts_with("OK "), "{reply}");
+    let init_time = started.elapsed();
+    let (answered, wait) = writer.finish();
+    eprintln!(
+        "{keys} keys: copy {copy_time:.1?}, INIT {init_time:.1?}, longest wait of the writer {wait:.2?}"
+    );
+    assert!(admin.run("SET late 1").is_error("NOREPLICAS"));
+    assert!(!cluster.server_at(0).log_text().contains("is given the whole dataset"));
+    drop(old);
+    publisher.join().unwrap();
+
+    // The other node has only the dump and the log, and so has this one after a crash.
+    assert!(cluster.join(1, 0).is_ok());
+    cluster.wait_voting(2);
+    wait_for("the last expiry", PATIENCE, || {
+        cluster.connect(1).run("INFO keyspace").text().contains("db3:keys=1,")
+    });
+    let digest = cluster.wait_converged();
+    cluster.kill(0);
+    cluster.restart(0);
+    assert_eq!(cluster.wait_converged(), digest);
+    let leader = cluster.leader();
+    assert_eq!(rounds(cluster.connect(leader)), answered.to_string());
+}
+
+/// Plays the steps of docs/data.md.
+#[test]
+fn clients_of_a_sentinel_follow_a_takeover() {
+    let _serial = serial(seconds(180));
+    let (old, new) = (source(), Server::start(Setup::with_module()));
+    let spare =
+        Server::start(Setup::plain().server_arguments(&format!("--replicaof 127.0.0.1 {}", old.port())));
+    let mut node = copied(&new, &old);
+    wait_for("the spare", PATIENCE, || spare.field("master_link_status") == "up");
+    let stock = StockSentinel::start(old.port());
+    let (port, mut sentinel) = (stock.port, Connection::open(stock.port).unwrap());
+    let writer = Writer::start(old.port(), move || {
+        let master = Connection::open(port).unwrap().run("SENTINEL GET-MASTER-ADDR-BY-NAME shop");
+        let Value::Array(address) = master else { return None };
+        address.get(1)?.text().parse().ok()
+    });
+    wait_for("the Sentinel", PATIENCE, || {
+        node.run("PUBSUB NUMSUB __sentinel__:hello").array()[1].integer() == 1
+    });
+    assert!(node.run("RAFT.CLUSTER INIT").text().contains("a Sentinel watches"));
+    assert_eq!(new.field("slave_priority"), "0");
+
+    assert!(sentinel.run("SENTINEL SET shop quorum 1000").is_ok());
+    let reply = node.call(&TAKEOVER).unwrap();
+    assert!(reply.text().starts_with("OK "), "{reply}");
+    assert!(sentinel.run("SENTINEL REMOVE shop").is_ok());
+    assert!(sentinel.run(&format!("SENTINEL MONITOR shop 127.0.0.1 {} 1000", new.port())).is_ok());
+    let (answered, _) = writer.finish();
+    assert_eq!(rounds(new.connect()), answered.to_string());
+    assert_eq!(spare.field("role"), "slave");
+    wait_for("the Sentinel to accept the node", PATIENCE, || {
+        let master = sentinel.run("SENTINEL MASTER shop");
+        let field = |name| master.array().chunks(2).find(|pair| pair[0].text() == name).unwrap()[1].text();
+        field("flags") == "master"
+            && node.run("INFO server").text().contains(&format!("run_id:{}\r", field("runid")))
+    });
+}
+
+/// A takeover whose dump is durable. It waits for a Sentinel's hello, as the source has a subscriber to those.
+struct Waiting {
+    node: Connection,
+    _subscriber: Connection,
+}
+
+impl Waiting {
+    fn start(new: &Server, old: &Server) -> Waiting {
+        let (mut node, mut subscriber) = (copied(new, old), old.connect());
+        subscriber.run("SUBSCRIBE __sentinel__:hello");
+        node.send(&TAKEOVER).unwrap();
+        wait_for("the dump", PATIENCE, || {
+            let mut files = std::fs::read_dir(log_directory(new)).into_iter().flatten().flatten();
+            files.any(|file| file.path().extension().is_some_and(|end| end == "about"))
+        });
+        Waiting { node, _subscriber: subscriber }
+    }
+
+    /// Sends `line` to the source until the takeover ends, and returns its reply.
+    fn end_by(mut self, old: &Server, line: &str) -> String {
+        self.node.set_timeout(millis(20)).unwrap();
+        let mut reply = None;
+        wait_for("the reply", PATIENCE, || {
+            old.connect().run(line);
+            reply = self.node.receive().ok();
+            reply.is_some()
+        });
+        reply.unwrap().text()
+    }
+}
+
+fn hello(master: u16) -> String {
+    format!("PUBLISH __sentinel__:hello 127.0.0.1,1,id,0,shop,127.0.0.1,{master},0")
+}
+
+#[test]
+fn a_takeover_that_fails_leaves_the_source_in_service_and_no_cluster() {
+    let _serial = serial(seconds(180));
+    let (old, mut new) = (source(), Server::start(Setup::with_module()));
+    let mut admin = old.connect();
+    admin.run("CONFIG SET min-replicas-max-lag 0");
+    admin.run("SADD set 1 2");
+    let mut writes = 0;
+    let mut assert_as_before = |new: &Server| {
+        writes += 1;
+        assert_eq!(admin.run("INCR writes"), Value::Integer(writes));
+        assert_eq!(admin.run("CONFIG GET min-replicas-max-lag").array()[1].text(), "0");
+        assert_eq!(new.field("raft_state"), "uninitialized");
+    };
+
+    let waiting = Waiting::start(&new, &old);
+    new.kill();
+    drop(waiting);
+    new.restart();
+    assert_as_before(&new);
+
+    drop(Waiting::start(&new, &old));
+    wait_for("the abort", PATIENCE, || !log_directory(&new).exists());
+    assert!(new.log_text().contains("its client has left"));
+    assert_as_before(&new);
+
+    for (line, reason) in
+        [("SORT set STORE list".to_string(), "has run SORT"), (hello(1), "run REPLICAOF 127.0.0.1 1 here")]
+    {
+        let reply = Waiting::start(&new, &old).end_by(&old, &line);
+        assert!(reply.contains(reason), "{reply}");
+        assert_as_before(&new);
+    }
+
+    // The last step fails, after the fence and after the copy has ended.
+    let (waiting, mark) = (Waiting::start(&new, &old), log_directory(&new).join("snapshot-unfinished"));
+    std::fs::remove_file(&mark).and_then(|()| std::fs::create_dir(&mark)).unwrap();
+    assert!(waiting.end_by(&old, &hello(old.port())).contains("cannot remove"));
+    assert_as_before(&new);
+    wait_for("a refusal", PATIENCE, || {
+        new.connect().run("RAFT.CLUSTER INIT").text().contains("this server lacks")
+    });
+
+    assert!(Waiting::start(&new, &old).end_by(&old, &hello(old.port())).starts_with("OK "));
+    new.kill();
+    new.restart();
+    new.wait_leading();
+    assert_eq!(new.connect().run("GET writes").text(), "5");
+}
+
+#[test]
+fn a_takeover_is_refused_with_the_reason() {
+    let _serial = serial(seconds(120));
+    let (old, new) = (source(), Server::start(Setup::with_module()));
+    let (mut admin, mut node) = (old.connect(), new.connect());
+    assert!(node.call(&TAKEOVER).unwrap().text().contains("run REPLICAOF first"));
+    assert!(node.run("RAFT.CLUSTER INIT FORCE TAKEOVER").text().contains("exclude each other"));
+    admin.run("ACL SETUSER mover on >secret +info +ping +replconf +psync +pubsub|numsub +config|get");
+    node.run("CONFIG SET masteruser mover masterauth secret");
+    let mut node = copied(&new, &old);
+    assert!(node.call(&TAKEOVER).unwrap().text().contains("refuses CONFIG"));
+    admin.run("ACL SETUSER mover +config|set");
+    let id = "a".repeat(32);
+    assert_eq!(node.run(&format!("RAFT.CLUSTER INIT {id} TAKEOVER")).text(), format!("OK {id}"));
+    assert!(node.run("SET key value").is_ok());
+    assert!(node.call(&TAKEOVER).unwrap().text().contains("is a member of cluster"));
+}
