@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ColorChoice, Parser, Subcommand, ValueEnum};
 
+use crate::given_time::GivenTime;
 use crate::select::Selection;
 
 pub const EXIT_CODES: &str = "\
@@ -302,9 +303,10 @@ pub struct ExportArguments {
     /// Up to this index, included
     #[arg(long, value_name = "INDEX")]
     pub to: Option<u64>,
-    /// All writes before this time: 2026-12-23T14:05, in the local time zone unless it has an offset
-    #[arg(long, value_name = "TIME", value_parser = crate::time::parse)]
-    pub until: Option<jiff::Timestamp>,
+    /// All writes before this time: 2026-12-23T14:05, '10 minutes ago', or as a log prints it; in the local time zone
+    /// unless it names another
+    #[arg(long, value_name = "TIME", value_parser = GivenTime::parse)]
+    pub until: Option<GivenTime>,
     /// Begin with this backup, or with the log's snapshot if FILE is DIR. The output is then an append only file
     #[arg(long, value_name = "FILE", conflicts_with = "from")]
     pub base: Option<PathBuf>,

@@ -20,6 +20,7 @@ use redisraft::log::Hole;
 pub fn run(arguments: &DumpArguments, output: &mut Output) -> Result<u8, Failure> {
     check(arguments)?;
     let mut source = Source::open(&arguments.directory, Progress::beside_data(&arguments.directory))?;
+    arguments.selection.say_times(&mut source)?;
     let filter = filter(arguments, &mut source)?;
     source.outline.narrow(filter.filter.indexes());
     let mut printer = Printer::new(arguments, filter);

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use jiff::{SignedDuration, Timestamp};
 use redisraft::log::record::RecordType;
 
 use crate::base::Base;
@@ -14,12 +15,19 @@ use crate::progress::Progress;
 use crate::resp_stream::RespStream;
 use crate::source::{Source, HOLE_ADVICE};
 use crate::text::{grouped, Output};
-use crate::time;
+use crate::time::{self, Crossings};
+
+/// How far the leader's clock may be ahead of this machine's without being taken for wrong.
+const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(10);
+/// The most ends that are offered for a time that is ambiguous.
+const MAX_CHOICES: usize = 8;
 
 pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failure> {
+    arguments.until.inspect(|until| until.say("--until"));
     let mut source = Source::open(&arguments.directory, Progress::beside_data(&arguments.directory))?;
     let base = arguments.base.as_ref().map(|path| Base::open(path, &source)).transpose()?;
-    let to = arguments.until.map(|until| last_before(until, &mut source)).transpose()?.or(arguments.to);
+    let to =
+        arguments.until.map(|until| last_before(until.second, &mut source)).transpose()?.or(arguments.to);
     let from = base.as_ref().map(|base| first_after(base, to, &source)).transpose()?.or(arguments.from);
     let (from, to) = range(from, to, &source)?;
     if let Some(base) = &base {
@@ -64,35 +72,40 @@ pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failu
     Ok(CLEAN)
 }
 
-/// The last entry before the leader's clock first reached `until`.
-fn last_before(until: jiff::Timestamp, source: &mut Source) -> Result<u64, Failure> {
-    // The last write so far that has no time. Purged entries may have been such writes.
-    let mut untimed = Some(source.outline.first_index - 1).filter(|purged| *purged > 0);
-    let (mut latest, mut found) = (None, None);
-    source.read("searching", &mut |item| {
-        let (index, is_write) =
-            (item.read.record.header.index, item.read.record.record_type == RecordType::Normal);
-        match item.time {
-            _ if !item.is_live() || !is_write => {}
-            Some(time) if time >= until => {
-                found = Some((index, time));
-                return Ok(ControlFlow::Break(()));
-            }
-            Some(time) => (latest, untimed) = (Some(time), None),
-            None => untimed = Some(index),
-        }
-        Ok(ControlFlow::Continue(()))
-    })?;
-    let (directory, until) = (source.directory.display(), time::local(until));
-    Err(Failure::Usage(match (found, untimed, latest) {
-        (Some((index, _)), None, _) => return Ok(index - 1),
-        (Some((_, next)), Some(index), _) => format!(
-            "{directory} does not say whether entry {index} was before {until}: that entry is purged or has no time, and the next known time is {}; name a later time, or use --to",
-            time::local(next)
+/// The last entry before the leader's clock reached `until`, if it did so exactly once.
+fn last_before(until: Timestamp, source: &mut Source) -> Result<u64, Failure> {
+    let crossings = Crossings::of(until, source)?;
+    let horizon = Timestamp::now() + CLOCK_TOLERANCE;
+    let (directory, wanted) = (source.directory.display(), time::local(until));
+    if let Some(step) = crossings.step_back() {
+        let ends = crossings.forward.iter().take(MAX_CHOICES).map(|next| format!("--to {}", next.index - 1));
+        let all = crossings.last.filter(|last| last.time < until).map(|_| "--all".to_string());
+        return Err(Failure::Usage(format!(
+            "{directory} does not say which writes were before {wanted}: {step}, and either time may be the wrong one. \
+             Look at the entries with `dump`, and choose: {}",
+            ends.chain(all).collect::<Vec<_>>().join(" or ")
+        )));
+    }
+    Err(Failure::Usage(match (crossings.forward.first(), crossings.untimed, crossings.last) {
+        (Some(next), Some(index), _) => format!(
+            "{directory} does not say whether entry {index} was before {wanted}: that entry is purged or has no time, and the next known time is {}; name a later time, or use --to",
+            time::local(next.time)
         ),
-        (None, _, Some(latest)) => format!(
-            "the last time in {directory} is {}, before {until}; take the log of a node that is up to date, or use --all if nothing was written since",
-            time::local(latest)
+        (Some(next), None, _) if until <= horizon && next.time > horizon => format!(
+            "{directory} does not say whether entry {} was before {wanted}: its time, {}, has not come yet, so the leader's clock \
+             or this machine's is wrong. Look at the entries with `dump`, and use --to",
+            next.index,
+            time::local(next.time)
+        ),
+        (Some(next), None, _) => {
+            let last = crossings.before.map(|last| format!("entry {}, of {}", last.index, time::local(last.time)));
+            let (last, time) = (last.unwrap_or("no entry".into()), time::local(next.time));
+            eprintln!("raftlog-tool: the export ends with {last}; the next is of {time}");
+            return Ok(next.index - 1);
+        }
+        (None, _, Some(last)) => format!(
+            "the last time in {directory} is {}, before {wanted}; take the log of a node that is up to date, or use --all if nothing was written since",
+            time::local(last.time)
         ),
         (None, _, None) => format!("{directory} holds no times, as leaders of release 0.1 log none; use --to"),
     }))

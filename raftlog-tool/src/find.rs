@@ -33,6 +33,7 @@ struct FoundCommand<'r> {
 
 pub fn run(arguments: &FindArguments, output: &mut Output) -> Result<u8, Failure> {
     let mut source = Source::open(&arguments.directory, Progress::beside_data(&arguments.directory))?;
+    arguments.selection.say_times(&mut source)?;
     let filter = Filter::new(&arguments.selection, Some(&arguments.key), false);
     let mut skip = 0;
     if let Some(last) = arguments.last {

@@ -13,6 +13,7 @@ mod failure;
 mod find;
 mod follow;
 mod generate;
+mod given_time;
 mod holder;
 mod keys;
 mod lock;

@@ -8,8 +8,10 @@ use redisraft::log::record::RecordType;
 use redisraft::server::glob::Glob;
 
 use crate::effects::{Effect, EffectWalk};
-use crate::source::{Item, Outline};
-use crate::time;
+use crate::failure::{despite_damage, Failure};
+use crate::given_time::GivenTime;
+use crate::source::{Item, Outline, Source};
+use crate::time::Crossings;
 
 /// Options that choose entries.
 #[derive(Args, Clone, Debug, Default)]
@@ -20,12 +22,13 @@ pub struct Selection {
     /// Up to this index, included
     #[arg(long, value_name = "INDEX", help_heading = "Which entries")]
     pub to: Option<u64>,
-    /// Only writes from this time on: 2026-12-23T14:05, in the local time zone unless it has an offset
-    #[arg(long, value_name = "TIME", value_parser = time::parse, help_heading = "Which entries")]
-    pub since: Option<Timestamp>,
+    /// Only writes from this time on: 2026-12-23T14:05, '10 minutes ago', or as a log prints it; in the local time
+    /// zone unless it names another
+    #[arg(long, value_name = "TIME", value_parser = GivenTime::parse, help_heading = "Which entries")]
+    pub since: Option<GivenTime>,
     /// Only writes before this time
-    #[arg(long, value_name = "TIME", value_parser = time::parse, help_heading = "Which entries")]
-    pub until: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", value_parser = GivenTime::parse, help_heading = "Which entries")]
+    pub until: Option<GivenTime>,
     /// Only entries of this term
     #[arg(long, value_name = "TERM", help_heading = "Which entries")]
     pub term: Option<u64>,
@@ -35,6 +38,25 @@ pub struct Selection {
     /// Only commands that work in this database
     #[arg(long, value_name = "NUMBER", help_heading = "Which entries")]
     pub db: Option<u64>,
+}
+
+impl Selection {
+    /// Says on stderr how the times were understood, and whether the log's clock passes one of them more than once.
+    pub fn say_times(&self, source: &mut Source) -> Result<(), Failure> {
+        for (flag, given) in [("--since", self.since), ("--until", self.until)] {
+            let Some(given) = given else { continue };
+            given.say(flag);
+            despite_damage(Crossings::of(given.second, source).map(|crossings| {
+                if let Some(step) = crossings.step_back() {
+                    eprintln!(
+                        "raftlog-tool: {step}, across {flag}: entries are chosen by their own times, and some of those \
+                         are wrong; choose by --from and --to instead"
+                    );
+                }
+            }))?;
+        }
+        Ok(())
+    }
 }
 
 /// The type of a record, by the name that the tool prints.
@@ -99,7 +121,8 @@ impl Filter {
         Filter {
             indexes: selection.from.unwrap_or(0)..=selection.to.unwrap_or(u64::MAX),
             times: selection.since.or(selection.until).map(|_| {
-                selection.since.unwrap_or(Timestamp::MIN)..selection.until.unwrap_or(Timestamp::MAX)
+                selection.since.map_or(Timestamp::MIN, |since| since.second)
+                    ..selection.until.map_or(Timestamp::MAX, |until| until.second)
             }),
             term: selection.term,
             types: selection.types.clone(),

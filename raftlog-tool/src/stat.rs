@@ -253,6 +253,7 @@ fn prefix<'k>(key: &'k [u8], delimiter: &[u8], depth: usize) -> Option<&'k [u8]>
 
 pub fn run(arguments: &StatArguments, output: &mut Output) -> Result<u8, Failure> {
     let mut source = Source::open(&arguments.directory, Progress::new(&arguments.directory))?;
+    arguments.selection.say_times(&mut source)?;
     let mut count = Count::new(arguments);
     let read = source.read("counting", &mut |item| {
         count.take(&item);

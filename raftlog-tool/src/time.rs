@@ -1,11 +1,16 @@
-//! The times of entries: taken from the leader's timestamps, read from the command line, and printed.
+//! The times of entries: taken from the leader's timestamps, compared with a given time, and printed.
 
-use jiff::civil::{DateTime, Time};
+use std::ops::ControlFlow;
+use std::sync::OnceLock;
+
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::Timestamp;
 use redisraft::log::record::RecordType;
 use redisraft::log::ReadRecord;
 use redisraft::node::timeline;
+
+use crate::failure::{despite_damage, Failure};
+use crate::source::Source;
 
 /// Follows the records of a log, and knows the second in which each write was logged.
 #[derive(Default)]
@@ -36,67 +41,86 @@ pub fn is_timestamp(payload: &[u8]) -> bool {
     timeline::Timestamp::decode(payload).is_some()
 }
 
+/// This machine's time zone. Without `TZ` and `/etc/localtime` it is UTC, as for other programs.
+pub fn zone() -> Result<TimeZone, String> {
+    TimeZone::try_system().or_else(|_| match std::env::var_os("TZ") {
+        Some(name) => Err(format!(
+            "TZ is {name:?}, which is no time zone known here (such as Europe/Berlin, from tzdata)"
+        )),
+        None => Ok(TimeZone::UTC),
+    })
+}
+
 /// The time in this machine's zone, with its offset.
 pub fn local(time: Timestamp) -> String {
-    time.display_with_offset(TimeZone::system().to_offset(time)).to_string()
+    static ZONE: OnceLock<TimeZone> = OnceLock::new();
+    let zone = ZONE.get_or_init(|| {
+        zone()
+            .inspect_err(|reason| eprintln!("raftlog-tool: {reason}; times are shown in UTC"))
+            .unwrap_or(TimeZone::UTC)
+    });
+    time.display_with_offset(zone.to_offset(time)).to_string()
 }
 
-/// Reads a time of the command line.
-pub fn parse(text: &str) -> Result<Timestamp, String> {
-    parse_at(text.trim(), &Zoned::now())
+/// An entry that has a time.
+#[derive(Clone, Copy)]
+pub struct Timed {
+    pub index: u64,
+    pub time: Timestamp,
 }
 
-fn parse_at(text: &str, now: &Zoned) -> Result<Timestamp, String> {
-    let since_1970 =
-        text.strip_prefix('@').and_then(|seconds| Timestamp::from_second(seconds.parse().ok()?).ok());
-    let text = text.to_ascii_uppercase().replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
-    // `Time` alone would also read "1405", and ignore an offset.
-    let is_clock = text.contains(':') && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b':');
-    let today = text.parse::<Time>().ok().filter(|_| is_clock).map(|time| now.date().to_datetime(time));
-    let time = match (since_1970.or(text.parse().ok()), today.or(text.parse::<DateTime>().ok())) {
-        (Some(time), _) => time,
-        (None, Some(civil)) if !text.contains('[') => now.time_zone().to_ambiguous_timestamp(civil).unambiguous().map_err(|_| {
-            format!("clocks were changed at {civil} in this machine's time zone: add the offset, as in {civil}+01:00")
-        })?,
-        _ => return Err("write 2026-12-23T14:05, 2026-12-23T14:05:30+01:00, 14:05 for today, or @1798034700".into()),
-    };
-    match time.subsec_nanosecond() {
-        0 => Ok(time),
-        _ => Err("the log knows whole seconds: leave the fraction out".into()),
+/// The places at which the log's clock passes one time. A clock that is set back, or a new leader's clock that is
+/// behind, makes it pass that time more than once.
+#[derive(Default)]
+pub struct Crossings {
+    /// The first entry of each run of entries at or after that time.
+    pub forward: Vec<Timed>,
+    /// The entries before and after the first step back across that time.
+    pub back: Option<[Timed; 2]>,
+    /// The last entry before the first of `forward`, if its time is known.
+    pub before: Option<Timed>,
+    /// The last write before the first of `forward`, if it has no time. Purged entries may have been such writes.
+    pub untimed: Option<u64>,
+    pub last: Option<Timed>,
+}
+
+impl Crossings {
+    /// Reads the whole log. Damage is an error only if it comes before `bound` is first reached.
+    pub fn of(bound: Timestamp, source: &mut Source) -> Result<Crossings, Failure> {
+        let untimed = Some(source.outline.first_index - 1).filter(|purged| *purged > 0);
+        let mut crossings = Crossings { untimed, ..Crossings::default() };
+        let read = source.read("searching", &mut |item| {
+            if item.is_live() && item.read.record.record_type == RecordType::Normal {
+                crossings.take(item.read.record.header.index, item.time, bound);
+            }
+            Ok(ControlFlow::Continue(()))
+        });
+        match crossings.forward.is_empty() {
+            true => read?,
+            false => despite_damage(read)?,
+        }
+        Ok(crossings)
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    fn take(&mut self, index: u64, time: Option<Timestamp>, bound: Timestamp) {
+        let Some(entry) = time.map(|time| Timed { index, time }) else {
+            if self.forward.is_empty() {
+                self.untimed = Some(index);
+            }
+            return;
+        };
+        match (self.last.replace(entry).filter(|last| last.time >= bound), entry.time >= bound) {
+            (None, true) => self.forward.push(entry),
+            (Some(last), false) => self.back = self.back.or(Some([last, entry])),
+            (None, false) if self.forward.is_empty() => (self.before, self.untimed) = (Some(entry), None),
+            _ => {}
+        }
+    }
 
-    #[test]
-    fn times_are_understood_or_refused() {
-        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let wanted: Timestamp = "2026-12-23T13:05Z".parse().unwrap();
-        let now = wanted.to_zoned(zone);
-        for text in [
-            "2026-12-23T14:05",
-            "2026-12-23 14:05:00",
-            "2026-12-23t13:05z",
-            "2026-12-23 13:05 UTC",
-            "2026-12-23 08:05 -05:00",
-            "14:05",
-            "@1798031100",
-        ] {
-            assert_eq!(parse_at(text, &now), Ok(wanted), "{text}");
-        }
-        for text in [
-            "",
-            "1405",
-            "14:05+03",
-            "23.12.2026 14:05",
-            "2026-02-30",
-            "2026-10-25T02:30",
-            "2026-12-23T14:05:00.5",
-            "2026-12-23T14:05[Asia/Tokyo]",
-        ] {
-            assert!(parse_at(text, &now).is_err(), "{text}");
-        }
+    /// Describes the first step back across the time.
+    pub fn step_back(&self) -> Option<String> {
+        let [from, to] = self.back?;
+        let (index, from, to) = (to.index, local(from.time), local(to.time));
+        Some(format!("the leader's clock went back from {from} to {to} at entry {index}"))
     }
 }
