@@ -27,6 +27,8 @@ install_missing_packages() {
         command -v tclsh >/dev/null || missing+=(tcl) # for the tests of Redis itself
         command -v curl >/dev/null || missing+=(curl)
         command -v ip >/dev/null || missing+=(iproute2)
+        [ -x /sbin/mkfs.btrfs ] || missing+=(btrfs-progs) # for the tests of full disks
+        [ -x /sbin/mkfs.xfs ] || missing+=(xfsprogs)
     fi
     install_packages "${missing[@]}"
 }

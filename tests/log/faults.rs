@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::support::mount::Mount;
 use crate::support::power::{PowerDisk, Random};
 use crate::support::promise::{run, Promise, Threads};
 use crate::support::*;
@@ -43,6 +44,7 @@ fn the_nth_call_fails() {
             }
             match result {
                 Ok(helped) if helped.failures > 0 => counted += 1,
+                Ok(_) if errno == libc::ENOSPC => {} // a write has waited for space
                 Ok(_) => unnoticed += 1,
                 Err(error @ (LogError::Io { .. } | LogError::InUse { .. })) => {
                     failures += 1;
@@ -59,7 +61,7 @@ fn the_nth_call_fails() {
     // What the helper fails at is counted and tried again; a read is tried again; the last syncs come after the last
     // answer.
     let numbers = format!("{failures} failures, {counted} counted, {unnoticed} without effect");
-    assert!(failures > 500 && counted > 200 && unnoticed < 200, "{numbers}");
+    assert!(failures > 500 && counted > 200 && unnoticed < 150, "{numbers}");
 }
 
 /// The page cache may say "clean" of what a failed sync never wrote: asking again proves nothing.
@@ -245,7 +247,7 @@ fn without_fsync_a_loss_of_power_tears_and_does_not_damage() {
 }
 
 #[test]
-fn a_disk_that_stays_full_refuses_and_recovers_with_space() {
+fn a_full_disk_that_cannot_be_waited_for_refuses_and_recovers_with_space() {
     let directory = fast_directory();
     let path = directory.path().join("log");
     let mut harness = Harness::create(&path);
@@ -259,6 +261,7 @@ fn a_disk_that_stays_full_refuses_and_recovers_with_space() {
         }
         Ok(())
     }));
+    let disk = Arc::new(ClockedDisk(disk, Mutex::default()));
     let mut harness = Harness::open_on(disk, &path).expect("open");
     *writes.lock().expect("full") = true;
     let error = harness.append(1, 100, 500).expect_err("full");
@@ -440,48 +443,15 @@ fn free_segments_give_their_space_to_a_long_entry() {
     assert_eq!(contents(&harness.log).last(), Some(&(72, 1, 10)));
 }
 
-/// A tiny file system of its own, where the rights for that are there; the same faults by hook are above.
-struct Mount(tempfile::TempDir);
-
-impl Mount {
-    fn tmpfs(options: &str) -> Option<Mount> {
-        Mount::of(&["-t", "tmpfs", "-o", options, "tmpfs"])
-    }
-
-    /// ext4 in a file of this many bytes, which must stay as long as the mount.
-    fn ext4(image: &Path, bytes: u64) -> Option<Mount> {
-        std::fs::File::create(image).and_then(|file| file.set_len(bytes)).expect("an image");
-        let made = std::process::Command::new("/sbin/mkfs.ext4").arg("-q").arg(image).status();
-        made.is_ok_and(|status| status.success())
-            .then(|| Mount::of(&["-o", "loop", image.to_str().expect("UTF-8")]))?
-    }
-
-    fn of(arguments: &[&str]) -> Option<Mount> {
-        let directory = tempfile::tempdir().expect("tempdir");
-        let mount = std::process::Command::new("mount")
-            .args(arguments)
-            .arg(directory.path())
-            .stderr(std::process::Stdio::null())
-            .status();
-        mount.is_ok_and(|status| status.success()).then_some(Mount(directory))
-    }
-}
-
-impl Drop for Mount {
-    fn drop(&mut self) {
-        let _ = std::process::Command::new("umount").arg(self.0.path()).status();
-    }
-}
-
 /// ext4 gives such a file all that is left, and leaves it there.
 #[test]
 fn space_that_does_not_suffice_is_given_back() {
     let home = tempfile::tempdir().expect("tempdir");
-    let Some(disk) = Mount::ext4(&home.path().join("image"), 40 << 20) else {
+    let Some(disk) = Mount::image("ext4", &home.path().join("image"), 40 << 20) else {
         println!("no right to mount, or no ext4: skipped");
         return;
     };
-    let file = |name| SystemDisk.open(&disk.0.path().join(name), Mode::CreateNew).expect("created");
+    let file = |name| SystemDisk.open(&disk.path().join(name), Mode::CreateNew).expect("created");
     let (long, short) = (file("long"), file("short"));
     long.allocate(4096).expect("there is room");
     let error = long.allocate(100 << 20).expect_err("there is not");
@@ -495,7 +465,7 @@ fn a_full_disk_and_a_read_only_one() {
         println!("no right to mount: skipped");
         return;
     };
-    let path = disk.0.path().join("log");
+    let path = disk.path().join("log");
     let mut harness = Harness::create(&path);
     let mut acknowledged = 0;
     let waits = |harness: &mut Harness| {
@@ -521,7 +491,7 @@ fn a_full_disk_and_a_read_only_one() {
     };
     assert!(harness.log.prepare_last_error().is_some_and(|text| text.contains("free space")));
     let remount = |options: &str| {
-        let status = std::process::Command::new("mount").args(["-o", options]).arg(disk.0.path()).status();
+        let status = std::process::Command::new("mount").args(["-o", options]).arg(disk.path()).status();
         assert!(status.expect("mount").success());
     };
     remount("remount,size=200k");
@@ -531,8 +501,7 @@ fn a_full_disk_and_a_read_only_one() {
     remount("remount,ro");
     let error = Harness::open(&path).err().expect("read-only");
     assert!(error.to_string().contains("writable"), "{error}");
-    let error =
-        Harness::create_on(HookedDisk::new(Box::new(|_, _| Ok(()))), &disk.0.path().join("new")).err();
+    let error = Harness::create_on(HookedDisk::new(Box::new(|_, _| Ok(()))), &disk.path().join("new")).err();
     assert!(error.expect("read-only").to_string().contains("writable"));
     remount("remount,rw,size=1m");
     let mut harness = Harness::open(&path).expect("open");

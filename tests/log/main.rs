@@ -6,6 +6,7 @@ mod damage;
 mod direct;
 mod faults;
 mod format;
+mod full_disk;
 mod holes;
 mod inline;
 mod large;

@@ -103,7 +103,7 @@ pub fn zero(file: &Path, offset: u64, end: u64) -> Result<(), Failure> {
 
 /// Zeros behind the end, up to this length.
 pub fn lengthen(file: &Path, length: u64) -> Result<(), Failure> {
-    // With its space: the log never meets a full disk where it writes records.
+    // With its space, as the log prepares its own segments.
     let handle = SystemDisk.open(file, Mode::Write).map_err(failed("open", file))?;
     handle.allocate(length).map_err(failed("lengthen", file))?;
     handle.sync_all().map_err(failed("fsync", file))

@@ -1,10 +1,12 @@
 //! The segment that is being written: records are encoded into a buffer of whole blocks, and go to the disk from it.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::Arc;
 
 use super::buffer::Buffer;
+use super::full_disk::FullDisk;
+use super::helper::Helper;
 use super::prepare::Prepared;
 use crate::log::disk::{Disk, FileHandle, Mode};
 use crate::log::error::LogError;
@@ -15,12 +17,26 @@ use crate::log::format::segment::*;
 /// A long record is synced in pieces of this many bytes: the last sync of a gigabyte would look like a disk that hangs.
 const SYNCED_BYTES: usize = 8 << 20;
 
-/// How records are written that are longer than the buffer.
+/// How a batch is written.
 pub struct Pace<'a> {
     /// The batch will be synced.
     pub fsync: bool,
-    /// Rises with each piece that the disk has taken.
-    pub progress: &'a AtomicU64,
+    /// Waits for space, and counts each piece that the disk has taken.
+    pub full_disk: &'a mut FullDisk,
+    pub helper: &'a mut Helper,
+}
+
+impl Pace<'_> {
+    /// Calls `write` for this place of a segment until the disk has room for it.
+    fn write(
+        &mut self,
+        operation: &'static str,
+        (path, offset): (&Path, u64),
+        write: impl Fn() -> std::io::Result<()>,
+    ) -> Result<(), LogError> {
+        let failed = |source| LogError::io(operation, path, offset, source);
+        self.full_disk.overwrite(self.helper, || write().map_err(failed))
+    }
 }
 
 /// A segment, for reading.
@@ -148,7 +164,7 @@ impl Active {
         position: (u64, u64),
         (payload, payload_crc): (&[u8], u32),
         prev_crc: u32,
-        pace: &Pace,
+        pace: &mut Pace,
     ) -> Result<(u32, u32), LogError> {
         let offset = self.cursor();
         let place = Place { salt: self.view.salt, offset };
@@ -175,7 +191,7 @@ impl Active {
     }
 
     /// Adds bytes, and flushes the buffer whenever it is full.
-    fn push(&mut self, mut bytes: &[u8], pace: &Pace) -> Result<(), LogError> {
+    fn push(&mut self, mut bytes: &[u8], pace: &mut Pace) -> Result<(), LogError> {
         while !bytes.is_empty() {
             if self.buffer.room() == 0 {
                 self.flush(pace)?;
@@ -188,12 +204,11 @@ impl Active {
     }
 
     /// Writes the full blocks of the buffer, in the middle of a batch.
-    fn flush(&mut self, pace: &Pace) -> Result<(), LogError> {
+    fn flush(&mut self, pace: &mut Pace) -> Result<(), LogError> {
         self.unsynced = true;
         let (bytes, offset) = (self.buffer.whole_blocks(), self.block_offset);
         assert!(offset + bytes.len() as u64 <= self.capacity, "a write stays inside its segment");
-        let written = self.file.write_at(bytes, offset);
-        written.map_err(|source| LogError::io("write", &self.view.path, offset, source))?;
+        pace.write("write", (&self.view.path, offset), || self.file.write_at(bytes, offset))?;
         self.written_bytes += bytes.len() as u64;
         self.unsynced_bytes += bytes.len();
         self.block_offset += self.buffer.keep_partial_block() as u64;
@@ -202,28 +217,25 @@ impl Active {
             sync.map_err(|source| LogError::io("fdatasync", &self.view.path, self.durable_offset, source))?;
             self.unsynced_bytes = 0;
         }
-        pace.progress.fetch_add(1, Ordering::Relaxed);
+        pace.full_disk.progress().fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Ends a batch: writes what is buffered, padded with zeros to a whole block, and makes it durable if `durable`.
-    pub fn write(&mut self, durable: bool) -> Result<(), LogError> {
+    /// Ends a batch: writes what is buffered, padded with zeros to a whole block, and makes it durable if `pace.fsync`.
+    pub fn write(&mut self, pace: &mut Pace) -> Result<(), LogError> {
         let offset = self.block_offset;
         let bytes = self.buffer.padded();
         assert!(offset + bytes.len() as u64 <= self.capacity, "a write stays inside its segment");
-        let path = &self.view.path;
-        if durable && !self.unsynced {
-            let written = self.file.write_durable_at(bytes, offset);
-            written.map_err(|source| LogError::io("write and sync", path, offset, source))?;
+        let place = (self.view.path.as_path(), offset);
+        if pace.fsync && !self.unsynced {
+            pace.write("write and sync", place, || self.file.write_durable_at(bytes, offset))?;
         } else {
             self.unsynced = true;
-            self.file
-                .write_at(bytes, offset)
-                .map_err(|source| LogError::io("write", path, offset, source))?;
+            pace.write("write", place, || self.file.write_at(bytes, offset))?;
         }
         self.written_bytes += bytes.len() as u64;
         self.block_offset += self.buffer.keep_partial_block() as u64;
-        if !durable {
+        if !pace.fsync {
             return Ok(());
         }
         self.sync()

@@ -1,13 +1,18 @@
 //! Waiting while the disk is full. Acknowledged entries are safe, and pending ones are acknowledged once there is
 //! space.
 //!
-//! Only steps that can be retried wait here: creating or growing an unused segment, and writing the index file. Records
-//! go into preallocated space, so they never meet a full disk.
+//! Creating or growing an unused segment and writing the index file take new space on every file system. Records and
+//! META overwrite allocated blocks, which takes new space only where blocks are copied on write: on btrfs, and on XFS
+//! while a copy of the file shares them.
+//!
+//! A sync is never repeated by itself, because the kernel may show the pages of a failed one as written. A step waits
+//! here only if each attempt writes again every byte that its sync is to make durable.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::helper::Helper;
 use super::queue::{Purge, Shared};
 use crate::log::disk::Disk;
 use crate::log::error::LogError;
@@ -49,6 +54,26 @@ impl FullDisk {
             ::log::error!("{error}; until then nothing new is acknowledged by this node");
         }
         self.disk.pause(PAUSE)
+    }
+
+    /// Repeats `overwrite` while it fails because the disk is full. Returns any other error, and this one too if
+    /// waiting is not possible.
+    ///
+    /// No purge runs meanwhile. It would write META, and so need the same space.
+    pub fn overwrite(
+        &mut self,
+        helper: &mut Helper,
+        mut overwrite: impl FnMut() -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        let mut result = overwrite();
+        while let Some(error) = result.as_ref().err().filter(|error| error.is_for_want_of_space()) {
+            helper.give_up_free();
+            if !self.pause(error) {
+                break;
+            }
+            result = overwrite().inspect(|()| self.ended());
+        }
+        result
     }
 
     /// Called when the step that waited has succeeded.

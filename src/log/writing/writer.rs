@@ -192,26 +192,13 @@ impl LogWriter {
 
     /// Rewrites damaged records and syncs them. Records that were purged meanwhile are skipped.
     pub fn mend<'r>(&mut self, rewrites: impl Iterator<Item = &'r Rewrite>) -> Result<(), LogError> {
-        let mut files: BTreeMap<&PathBuf, FileHandle> = BTreeMap::new();
-        for Rewrite { file: path, sequence, offset, bytes, .. } in rewrites {
-            if *sequence < self.meta.first_sequence {
-                continue;
-            }
-            let file = match files.entry(path) {
-                btree_map::Entry::Occupied(open) => open.into_mut(),
-                btree_map::Entry::Vacant(place) => {
-                    let open = self.disk.open(path, Mode::Write);
-                    place.insert(open.map_err(|source| LogError::io("open", path, None, source))?)
-                }
-            };
-            bad_blocks::write_past(file.as_ref(), bytes, *offset)
-                .map_err(|source| LogError::io("write", path, *offset, source))?;
+        let rewrites: Vec<_> =
+            rewrites.filter(|rewrite| rewrite.sequence >= self.meta.first_sequence).collect();
+        self.full_disk.overwrite(&mut self.helper, || rewrite_all(self.disk.as_ref(), &rewrites))?;
+        for Rewrite { sequence, offset, bytes, .. } in rewrites {
             if let Some(active) = self.active.as_mut().filter(|active| active.view.sequence == *sequence) {
                 active.patch(*offset, bytes);
             }
-        }
-        for (path, file) in files {
-            file.sync_data().map_err(|source| LogError::io("fdatasync", path, None, source))?;
         }
         Ok(())
     }
@@ -270,7 +257,8 @@ impl LogWriter {
     fn write_meta(&mut self) -> Result<(), LogError> {
         self.meta.generation += 1;
         let started = self.disk.now();
-        meta::write(self.meta_file.as_ref(), &self.meta_path, &self.meta)?;
+        let write = || meta::write(self.meta_file.as_ref(), &self.meta_path, &self.meta);
+        self.full_disk.overwrite(&mut self.helper, write)?;
         let duration = self.disk.now().saturating_sub(started);
         self.note(|stats| {
             stats.record_sync(duration);
@@ -331,9 +319,8 @@ impl LogWriter {
         payload_crc: u32,
     ) -> Result<u32, LogError> {
         let active = self.active.as_mut().expect("records are put into an active segment");
-        let pace = Pace { fsync: self.fsync, progress: self.full_disk.progress() };
-        let (offset, crc) =
-            active.put(record_type, position, (payload, payload_crc), self.prev_crc, &pace)?;
+        let pace = &mut Pace { fsync: self.fsync, full_disk: &mut self.full_disk, helper: &mut self.helper };
+        let (offset, crc) = active.put(record_type, position, (payload, payload_crc), self.prev_crc, pace)?;
         self.prev_crc = crc;
         Ok(offset)
     }
@@ -341,7 +328,8 @@ impl LogWriter {
     /// Writes the rest of the batch, and syncs it if `fsync`.
     fn finish(&mut self, fsync: bool) -> Result<(), LogError> {
         let started = self.disk.now();
-        self.active.as_mut().expect("something was put").write(fsync)?;
+        let pace = &mut Pace { fsync, full_disk: &mut self.full_disk, helper: &mut self.helper };
+        self.active.as_mut().expect("something was put").write(pace)?;
         if fsync {
             self.synced(started)?;
         } else {
@@ -455,4 +443,24 @@ impl LogWriter {
             self.helper.keep_ahead(self.next_sequence, self.disk.now());
         }
     }
+}
+
+/// Writes each range in its place, and syncs the files.
+fn rewrite_all(disk: &dyn Disk, rewrites: &[&Rewrite]) -> Result<(), LogError> {
+    let mut files: BTreeMap<&PathBuf, FileHandle> = BTreeMap::new();
+    for Rewrite { file: path, offset, bytes, .. } in rewrites {
+        let file = match files.entry(path) {
+            btree_map::Entry::Occupied(open) => open.into_mut(),
+            btree_map::Entry::Vacant(place) => {
+                let open = disk.open(path, Mode::Write);
+                place.insert(open.map_err(|source| LogError::io("open", path, None, source))?)
+            }
+        };
+        bad_blocks::write_past(file.as_ref(), bytes, *offset)
+            .map_err(|source| LogError::io("write", path, *offset, source))?;
+    }
+    for (path, file) in files {
+        file.sync_data().map_err(|source| LogError::io("fdatasync", path, None, source))?;
+    }
+    Ok(())
 }

@@ -1,5 +1,6 @@
 //! What the tests of the log share: a log with a waiting room, and disks that do as they are told.
 
+pub mod mount;
 pub mod power;
 pub mod promise;
 pub mod sample;
@@ -190,7 +191,7 @@ pub fn snapshot(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files: Vec<_> = std::fs::read_dir(directory)
         .expect("list")
         .map(|item| item.expect("list").path())
-        .filter(|path| !path.ends_with("LOCK"))
+        .filter(|path| !path.ends_with("LOCK") && !path.is_dir())
         .filter_map(|path| match std::fs::read(&path) {
             Ok(bytes) => Some((path, bytes)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
@@ -209,6 +210,13 @@ pub fn fast_directory() -> tempfile::TempDir {
     } else {
         tempfile::tempdir().expect("tempdir")
     }
+}
+
+/// Makes `log` in `root` a link to another directory. Like a mount point it is not renamed, and it needs no rights.
+pub fn linked_directory(root: &Path) -> PathBuf {
+    std::fs::create_dir_all(root.join("disk")).expect("create");
+    std::os::unix::fs::symlink("disk", root.join("log")).expect("link");
+    root.join("log")
 }
 
 /// Called with the number and the name of a system call before it is made; may make it fail.
@@ -287,7 +295,7 @@ impl Disk for HookedDisk {
         self.hook.call("lock", || self.disk.lock(path), || ())
     }
     fn pause(&self, duration: Duration) -> bool {
-        self.disk.pause(duration)
+        self.disk.pause(duration / 50)
     }
 }
 
