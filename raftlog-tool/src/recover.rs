@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use redisraft::limits::{CLUSTER_ID_BYTES, SECRET_BYTES};
+use redisraft::log::directory::{Directory, OWN, RECOVERED};
 use redisraft::log::disk::{Disk, SystemDisk};
 use redisraft::log::{Identity, Options};
 use redisraft::node::members::{Member, Members};
@@ -69,8 +70,8 @@ struct Other {
 pub fn run(arguments: &RecoverArguments, output: &mut Output) -> Result<u8, Failure> {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     let directory = whole(&arguments.directory)?;
-    if recovery::is_interrupted(&directory) {
-        return finish(arguments, &disk, &directory, output);
+    if let Some(place) = Directory::in_recovery(&directory) {
+        return finish(arguments, &disk, (&directory, &place), output);
     }
     if !directory.join(redisraft::log::meta::META_NAME).exists() {
         redisraft::log::Reader::open(&directory)?;
@@ -226,7 +227,7 @@ fn notes(found: &Found) -> Vec<String> {
 fn finish(
     arguments: &RecoverArguments,
     disk: &Arc<dyn Disk>,
-    directory: &Path,
+    (directory, place): (&Path, &Directory),
     output: &mut Output,
 ) -> Result<u8, Failure> {
     let shown = directory.display();
@@ -237,19 +238,19 @@ fn finish(
     }
     writeln!(output, "interrupted: a recovery of {shown} was complete but for its last step")?;
     if !arguments.apply {
-        writeln!(
-            output,
-            "dry run: nothing was changed; add --apply to put {shown}.recovered/self in its place"
-        )?;
+        let made = place.aside(RECOVERED).join(OWN);
+        writeln!(output, "dry run: nothing was changed; add --apply to put {} in its place", made.display())?;
         return Ok(CLEAN);
     }
     let Recovered { others, .. } = recovery::finish(disk, directory)?;
     for (id, path) in others {
         writeln!(output, "made: the directory of node {id} is {}", path.display())?;
     }
+    let kept = place.aside(recovery::KEPT);
     writeln!(
         output,
-        "done: what was there before is in a directory whose name begins with {shown}.before-recovery-"
+        "done: what was there before is in a directory whose name begins with {}-",
+        kept.display()
     )?;
     Ok(LOSS)
 }

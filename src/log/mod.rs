@@ -10,7 +10,8 @@
 //!   later record, the index file, a later segment or META proves that it was.
 //! * A damaged record is rewritten if all its bytes can be reconstructed. An entry that lacks only its payload is a
 //!   *hole*, which another node's copy fills. A log with damage that cannot be identified does not open.
-//! * A failed write or sync is final. The next start judges what it left on the disk.
+//! * A failed write or sync is final, and the next start judges what it left on the disk. Only a write that found the
+//!   disk full waits for space.
 //!
 //! Threads: [`Log`] lives in the raft thread. It waits for the disk only to read an entry that is not cached, and
 //! [`Log::read_soon`] avoids even that for long entries. The sync thread owns the files, the helper thread prepares and
@@ -21,6 +22,7 @@
 //! and `stats` lie below these four folders. The other files lie above them and make up [`Log`]: start at `store.rs`.
 
 mod background_free;
+pub mod directory;
 pub mod disk;
 mod entry;
 mod error;

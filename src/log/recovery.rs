@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::directory::finish_moving_out;
 use super::disk::bad_blocks;
 use super::disk::{parent_of, Disk, FileHandle, Guard, Mode};
 use super::error::{Hole, LogError};
@@ -125,7 +126,11 @@ pub fn create(disk: &dyn Disk, directory: &Path, meta: &Meta, segment_bytes: u64
     if disk.exists(&path) {
         return Err(LogError::AlreadyExists { directory: directory.to_path_buf() });
     }
-    let names = disk.list(directory).map_err(|source| LogError::io("list", directory, None, source))?;
+    let list = || disk.list(directory).map_err(|source| LogError::io("list", directory, None, source));
+    let mut names = list()?;
+    if finish_moving_out(disk, directory, &names)? {
+        names = list()?;
+    }
     let mut leftovers = Vec::new();
     for name in names {
         let file = directory.join(&name);

@@ -2,6 +2,7 @@
 
 use super::members_file::MembersFileError;
 use crate::consensus::NodeId;
+use crate::log::meta::META_NAME;
 use crate::log::LogError;
 use crate::node::members::MembersError;
 use crate::snapshot::SnapshotError;
@@ -47,8 +48,8 @@ pub enum RecoverError {
     OtherDisk { directory: PathBuf, backup: PathBuf },
     #[error(
         "{reason}. The old log is in {}, the new one in {} or already in {}. If there is no {}, run the \
-         command again to finish, or rename the log back",
-        .kept.display(), .made.display(), .directory.display(), .directory.display()
+         command again to finish",
+        .kept.display(), .made.display(), .directory.display(), .directory.join(META_NAME).display()
     )]
     HalfPlaced { made: PathBuf, directory: PathBuf, kept: PathBuf, reason: String },
 }

@@ -2,7 +2,7 @@
 //! is `raftlog-tool recover`, and docs/troubleshooting.md has the steps.
 //!
 //! The existing files are never changed. `examine.rs` reads them, `build.rs` writes complete new directories through
-//! the log and the snapshot store, and `place.rs` renames these into place:
+//! the log and the snapshot store, and `place.rs` moves these into place:
 //!
 //! ```text
 //!   DIR                 the node's log        DIR.before-recovery-<time>      the same, untouched
@@ -31,4 +31,4 @@ pub use build::{build, Beginning};
 pub use error::RecoverError;
 pub use examine::{examine, Found};
 pub use members_file::{parse as parse_members, Line, MembersFileError};
-pub use place::{finish, is_interrupted, recover, Recovered};
+pub use place::{finish, is_interrupted, recover, Recovered, KEPT};

@@ -1,27 +1,29 @@
-//! Renames the new directories into place. Each rename leaves either the old state or the new one.
+//! Moves the new directories into place. Each step leaves either the old state or the new one.
 //!
 //! | step | a crash after it leaves |
 //! |---|---|
 //! | all directories are made in `DIR.recovering` | `DIR` unchanged; the next attempt removes the rest |
 //! | `DIR.recovering` becomes `DIR.recovered` | the same |
-//! | `DIR` becomes `DIR.before-recovery-<time>` | no `DIR`: the next attempt finishes the work |
-//! | `DIR.recovered/self` becomes `DIR` | the finished recovery |
+//! | the log moves to `DIR.before-recovery-<time>` | no log: no node starts, and the next attempt finishes the work |
+//! | `DIR.recovered/self` moves to `DIR` | the finished recovery |
+//!
+//! If `DIR` cannot be renamed, these are `DIR/recovering` and so on: see `log/directory.rs`.
 
 use super::build::{build, Beginning};
 use super::error::RecoverError;
 use super::examine::Found;
 use crate::consensus::NodeId;
+use crate::log::directory::{is_same_mount, Directory, OWN, RECOVERED};
 use crate::log::disk::{parent_of, Disk};
+use crate::log::meta::META_NAME;
 use crate::log::Identity;
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The name of the new directory for the node whose log is recovered.
-const OWN: &str = "self";
+/// The beginning of the name under which the old log is kept.
+pub const KEPT: &str = "before-recovery";
 
 /// The directories that a recovery leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,23 +34,13 @@ pub struct Recovered {
     pub others: Vec<(NodeId, PathBuf)>,
 }
 
-/// Appends `ending` to the name of `directory`. Fails if the path has no name.
-fn beside(directory: &Path, ending: &str) -> Result<PathBuf, RecoverError> {
-    let name = directory.file_name();
-    let mut name =
-        name.ok_or_else(|| RecoverError::NoName { directory: directory.to_path_buf() })?.to_os_string();
-    name.push(ending);
-    Ok(directory.with_file_name(name))
-}
-
-/// Whether an earlier attempt was interrupted right before its last step.
+/// Whether an earlier attempt was interrupted after it had moved the old log away.
 pub fn is_interrupted(directory: &Path) -> bool {
-    let made = beside(directory, ".recovered").map(|made| made.join(OWN));
-    !directory.exists() && made.is_ok_and(|made| made.is_dir())
+    Directory::in_recovery(directory).is_some()
 }
 
-/// Creates the directories of all members of the new cluster, and renames them into place. The caller holds the log's
-/// lock. The old log is moved to `backup`, which must be on the same file system, or else beside `directory`.
+/// Creates the directories of all members of the new cluster, and moves them into place. The caller holds the log's
+/// lock. The old log is moved below `backup`, which must be on the same mount, or else aside.
 ///
 /// Fails on an I/O error or on new damage. The log is then unchanged, unless the error says otherwise.
 pub fn recover(
@@ -58,13 +50,23 @@ pub fn recover(
     beginning: &Beginning,
     backup: Option<&Path>,
 ) -> Result<Recovered, RecoverError> {
-    let (half_made, made) = (beside(directory, ".recovering")?, beside(directory, ".recovered")?);
-    let kept = kept_name(directory, backup)?;
+    if directory.file_name().is_none() {
+        return Err(RecoverError::NoName { directory: directory.to_path_buf() });
+    }
+    let place = Directory::at(directory);
+    let (half_made, made) = (place.aside("recovering"), place.aside(RECOVERED));
+    let own = made.join(OWN);
+    if let Some(backup) = backup {
+        prepare_backup(directory, backup)?;
+    }
     // An interrupted attempt leaves only copies, which are made again.
     remove(&half_made)?;
-    if made.join(OWN).is_dir() {
-        remove(&made)?;
+    if own.join(META_NAME).exists() {
+        rename(disk, &made, &half_made)?;
+        remove(&half_made)?;
     }
+    // One that was interrupted at its very end leaves empty directories. Others are not removed by this.
+    let _ = (fs::remove_dir(&own), fs::remove_dir(&made));
     if made.exists() {
         return Err(RecoverError::InTheWay { path: made });
     }
@@ -75,24 +77,26 @@ pub fn recover(
         let _ = remove(&half_made);
     }
     named?;
-    disk.rename(directory, &kept).map_err(RecoverError::io("rename", directory))?;
-    let placed = sync(disk, [&kept, directory]).and_then(|()| rename(disk, &made.join(OWN), directory));
-    if let Err(error) = placed {
-        let reason = error.to_string();
-        return Err(RecoverError::HalfPlaced {
-            made: made.join(OWN),
-            directory: directory.to_path_buf(),
-            kept,
-            reason,
-        });
+    let kept = place.unused_name(KEPT, backup);
+    let moved_out = place.move_out(disk.as_ref(), &kept);
+    if directory.join(META_NAME).exists() {
+        return Err(moved_out.expect_err("a log that was moved is gone").into());
+    }
+    if let Err(error) = moved_out.and_then(|()| place.move_in(disk.as_ref(), &own)) {
+        let (directory, reason) = (directory.to_path_buf(), error.to_string());
+        return Err(RecoverError::HalfPlaced { made: own, directory, kept, reason });
     }
     Ok(Recovered { kept: Some(kept), others: others(&made)? })
 }
 
-/// Does the last step of an interrupted attempt. Fails on an I/O error.
+/// Does the last step of an interrupted attempt. Fails on an I/O error, or if no attempt was interrupted.
 pub fn finish(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Recovered, RecoverError> {
-    let made = beside(directory, ".recovered")?;
-    rename(disk, &made.join(OWN), directory)?;
+    let missing =
+        || RecoverError::io("find an interrupted recovery of", directory)(io::ErrorKind::NotFound.into());
+    let place = Directory::in_recovery(directory).ok_or_else(missing)?;
+    let _lock = place.lock(disk.as_ref())?;
+    let made = place.aside(RECOVERED);
+    place.move_in(disk.as_ref(), &made.join(OWN))?;
     Ok(Recovered { kept: None, others: others(&made)? })
 }
 
@@ -112,35 +116,22 @@ fn build_all(
     disk.sync_directory(to).map_err(RecoverError::io("fsync", to))
 }
 
-/// A name that is free, on the disk of `directory`.
-fn kept_name(directory: &Path, backup: Option<&Path>) -> Result<PathBuf, RecoverError> {
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
-    let first = beside(directory, &format!(".before-recovery-{seconds}"))?;
-    let parent = backup.unwrap_or(parent_of(&first));
-    fs::create_dir_all(parent).map_err(RecoverError::io("create", parent))?;
-    let device = |path: &Path| fs::metadata(path).map(|found| found.dev());
-    let (here, there) = (device(directory), device(parent));
-    let same = here.and_then(|here| there.map(|there| here == there));
-    if !same.map_err(RecoverError::io("look at", parent))? {
-        let (directory, backup) = (directory.to_path_buf(), parent.to_path_buf());
-        return Err(RecoverError::OtherDisk { directory, backup });
+/// Creates `backup`, and checks that the log can be renamed to there.
+fn prepare_backup(directory: &Path, backup: &Path) -> Result<(), RecoverError> {
+    fs::create_dir_all(backup).map_err(RecoverError::io("create", backup))?;
+    match is_same_mount(directory, backup).map_err(RecoverError::io("look at", backup))? {
+        true => Ok(()),
+        false => {
+            Err(RecoverError::OtherDisk { directory: directory.to_path_buf(), backup: backup.to_path_buf() })
+        }
     }
-    let first = parent.join(first.file_name().unwrap_or_default());
-    let names = (1..).map(|number| first.with_extension(format!("before-recovery-{seconds}-{number}")));
-    Ok([first.clone()].into_iter().chain(names).find(|name| !name.exists()).expect("some number is free"))
 }
 
-/// Renames a directory. The new name is durable on return.
+/// Renames a directory within its parent. The new name is durable on return.
 fn rename(disk: &Arc<dyn Disk>, from: &Path, to: &Path) -> Result<(), RecoverError> {
     disk.rename(from, to).map_err(RecoverError::io("rename", from))?;
-    sync(disk, [to, from])
-}
-
-/// Makes the creation or removal of these names durable.
-fn sync(disk: &Arc<dyn Disk>, names: [&Path; 2]) -> Result<(), RecoverError> {
-    names.map(parent_of).into_iter().try_for_each(|directory| {
-        disk.sync_directory(directory).map_err(RecoverError::io("fsync", directory))
-    })
+    let parent = parent_of(to);
+    disk.sync_directory(parent).map_err(RecoverError::io("fsync", parent))
 }
 
 /// Removes what an interrupted try has made.

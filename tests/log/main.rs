@@ -4,6 +4,7 @@ mod support;
 
 mod damage;
 mod direct;
+mod directory;
 mod faults;
 mod format;
 mod full_disk;

@@ -360,6 +360,10 @@ fn copy_tree(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("create");
     for item in std::fs::read_dir(from).expect("list") {
         let item = item.expect("an entry");
+        if let Ok(target) = item.path().read_link() {
+            std::os::unix::fs::symlink(target, to.join(item.file_name())).expect("link");
+            continue;
+        }
         match item.path().is_dir() {
             true => copy_tree(&item.path(), &to.join(item.file_name())),
             false => drop(std::fs::copy(item.path(), to.join(item.file_name())).expect("copy")),
@@ -370,30 +374,30 @@ fn copy_tree(from: &Path, to: &Path) {
 /// Whatever was left: the old log as it was, in its place or aside, and from there all can be done.
 fn assert_can_go_on(root: &Path, before: &BTreeMap<PathBuf, Vec<u8>>, old: &Entries, what: &str) {
     let path = root.join("log");
-    let aside =
-        std::fs::read_dir(root).expect("list").map(|item| item.expect("an entry").path()).find(|path| {
-            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log.before-recovery-"))
-        });
-    let kept = aside.clone().unwrap_or(path.clone());
-    let found: BTreeMap<PathBuf, Vec<u8>> = snapshot(&kept)
-        .into_iter()
-        .map(|(path, bytes)| (PathBuf::from(path.file_name().expect("a name")), bytes))
-        .collect();
-    assert!(&found == before, "{what}: the old log has changed");
-    match (aside.is_some(), path.exists()) {
-        (true, true) => {}
-        (true, false) => {
-            assert!(recover::is_interrupted(&path), "{what}");
-            recover::finish(&system(), &path).unwrap_or_else(|error| panic!("{what}: {error}"));
-        }
-        (false, _) => {
-            assert!(!recover::is_interrupted(&path), "{what}");
-            recover_on(&system(), &path, &[7, 21]).unwrap_or_else(|error| panic!("{what}: {error}"));
-        }
+    let (home, prefix) = if path.is_symlink() { (path.as_path(), "") } else { (root, "log.") };
+    let aside = |name: &str| home.join(format!("{prefix}{name}"));
+    let assert_unchanged = |log: &Path| {
+        let name = |path: PathBuf| PathBuf::from(path.file_name().expect("a name"));
+        let found: BTreeMap<_, _> =
+            snapshot(log).into_iter().map(|(path, bytes)| (name(path), bytes)).collect();
+        assert!(&found == before, "{what}: the old log has changed");
+    };
+    assert_eq!(recover::is_interrupted(&path), !Log::exists(&path), "{what}");
+    if recover::is_interrupted(&path) {
+        recover::finish(&system(), &path).unwrap_or_else(|error| panic!("{what}: {error}"));
+    } else if std::fs::read(path.join("META")).expect("read") == before[Path::new("META")] {
+        assert_unchanged(&path);
+        recover_on(&system(), &path, &[7, 21]).unwrap_or_else(|error| panic!("{what}: {error}"));
     }
+    let start = aside("before-recovery-").display().to_string();
+    let names = std::fs::read_dir(home).expect("list").map(|item| item.expect("an entry").path());
+    let kept: Vec<_> = names.filter(|path| path.display().to_string().starts_with(&start)).collect();
+    assert_eq!(kept.len(), 1, "{what}: {kept:?}");
+    assert_unchanged(&kept[0]);
     assert_recovered(&path, 7, &[7, 21], old, what);
-    assert_recovered(&root.join("log.recovered/member-21"), 21, &[7, 21], old, what);
-    assert!(!root.join("log.recovering").exists() && !root.join("log.recovered/self").exists(), "{what}");
+    assert_recovered(&aside("recovered/member-21"), 21, &[7, 21], old, what);
+    let left = std::fs::read_dir(aside("recovered/self")).map_or(0, Iterator::count);
+    assert!(!aside("recovering").exists() && left == 0, "{what}");
 }
 
 /// A log in `root`, and what a test must find of it.
@@ -447,13 +451,44 @@ fn the_nth_call_fails() {
 #[test]
 fn a_crash_before_every_call() {
     let whole = fast_directory();
-    let (before, old) = prepared(whole.path());
+    crash_before_every_call(&whole.path().join("work"));
+}
+
+#[test]
+fn a_crash_before_every_call_in_a_directory_that_cannot_be_renamed() {
+    let whole = fast_directory();
     let root = whole.path().join("work");
-    std::fs::create_dir(&root).expect("create");
-    std::fs::rename(whole.path().join("log"), root.join("log")).expect("rename");
+    std::fs::create_dir(linked_directory(&root).join("lost+found")).expect("create");
+    crash_before_every_call(&root);
+    assert!(root.join("log").is_symlink() && root.join("log/lost+found").exists());
+}
+
+#[test]
+fn a_log_on_a_mount_point_is_recovered_and_kept_on_its_disk() {
+    let Some(disk) = mount::Mount::tmpfs("size=16m") else { return println!("no right to mount: skipped") };
+    let (path, elsewhere) = (disk.path(), tempfile::tempdir().expect("tempdir"));
+    old_log(path);
+    let old = entries(&open(path).log);
+    let found = recover::examine(&system(), path).expect("examine");
+    let beginning = Beginning {
+        identity: identity_of(&found),
+        members: members(&[7]),
+        term: found.next_term(),
+        options: options(),
+    };
+    let recover = |backup: &Path| recover::recover(&system(), path, &found, &beginning, Some(backup));
+    assert!(matches!(recover(elsewhere.path()), Err(RecoverError::OtherDisk { .. })));
+    let kept = recover(&path.join("backups")).expect("recover").kept.expect("kept");
+    assert_eq!(kept.parent(), Some(path.join("backups").as_path()));
+    assert!(entries(&open(&kept).log) == old && !path.join("recovered").exists());
+    assert_recovered(path, 7, &[7], &old, "on a mount point");
+}
+
+fn crash_before_every_call(root: &Path) {
+    let (before, old) = prepared(root);
     let images: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
     let hook = {
-        let (root, images) = (root.clone(), images.clone());
+        let (root, images) = (root.to_path_buf(), images.clone());
         move |call, name: &'static str| {
             // Reading leaves what was there.
             if name != "read_at" && name != "list" && name != "length" {

@@ -1,7 +1,7 @@
 //! Nodes join, leave, move and are replaced while clients run that tolerate no errors.
 
 use cluster::strict::{verify, without_errors, Manner, Strict};
-use cluster::{seconds, serial, wait_for, Cluster, Fault, Options, Value, CALM};
+use cluster::{can_mount, seconds, serial, wait_for, Cluster, Fault, Options, Server, Setup, Value, CALM};
 
 const CLIENTS: [Manner; 3] = [Manner::Plain, Manner::Cluster, Manner::Pipelined];
 
@@ -447,4 +447,36 @@ fn members_survive_two_generations_of_snapshots_with_a_removal_between() {
     assert!(cluster.number(added, "raft_snapshots_received") > 0, "what the log began with was given away");
     cluster.wait_converged();
     assert_eq!(cluster.local(added, "GET round").text(), "3");
+}
+
+#[test]
+fn a_node_whose_log_is_a_mount_point_is_removed_and_joins_again() {
+    let _serial = serial(seconds(120));
+    if !can_mount() {
+        return eprintln!("skipped: this account may not mount");
+    }
+    let cluster = calm(1);
+    let mounts = Some("mkdir -p raftlog/lost+found && mount --bind raftlog raftlog".to_string());
+    let mut node = Server::start(Setup { mounts, ..Setup::with_module() });
+    assert!(cluster.client().run("SET key value").is_ok());
+    for restarts in [false, true, false] {
+        let reply = node.connect().run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(0)));
+        assert!(reply.is_ok(), "{reply}");
+        wait_members(&cluster, &[0], 2);
+        let id = node.field("raft_node_id");
+        wait_for("the removal", seconds(60), || remove(&cluster, 0, id.parse().expect("an id")).is_ok());
+        wait_for("the node to know", seconds(60), || node.field("raft_state") == "removed");
+        let log = node.directory().join("raftlog");
+        let mut names = std::fs::read_dir(&log).expect("the log's directory").flatten();
+        let kept =
+            names.find(|name| name.file_name().to_string_lossy().starts_with(&format!("removed-{id}-")));
+        assert!(
+            kept.is_some_and(|kept| kept.path().join("META").exists()) && log.join("lost+found").exists()
+        );
+        if restarts {
+            node.kill();
+            node.restart();
+            assert_eq!(node.field("raft_state"), "removed");
+        }
+    }
 }

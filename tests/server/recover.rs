@@ -255,3 +255,24 @@ fn named_members_begin_together() {
     assert_eq!(client.run("GET two").text(), "of-three");
     report.verify(&mut |command| client.repeat(command));
 }
+
+/// It could otherwise found an empty cluster in place of the recovered one.
+#[test]
+fn a_node_does_not_start_in_the_middle_of_a_recovery() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start(1);
+    assert!(cluster.client().run("SET key value").is_ok());
+    cluster.kill(0);
+    let log = cluster.log_directory(0);
+    recover(6, &["--single", "--apply"], &log);
+    let made = log.with_extension("recovered");
+    fs::create_dir(&made)
+        .and_then(|()| fs::rename(&log, made.join("self")))
+        .expect("the last step is undone");
+    cluster.server(0).relaunch();
+    assert_eq!(cluster.server(0).wait_exit(), Some(1));
+    assert!(cluster.server(0).log_text().contains("was interrupted: finish it with `raftlog-tool recover"));
+    recover(6, &["--single", "--apply"], &log);
+    cluster.restart(0);
+    assert_eq!(cluster.client().repeat(&["GET", "key"]).text(), "value");
+}

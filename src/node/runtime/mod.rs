@@ -71,7 +71,7 @@ pub fn find_log(setup: &Setup, links: &Links) -> Result<Option<Found>, String> {
         return start::refuse_persistent_log(&setup.log_directory).map(|()| None);
     }
     if !Log::exists(&setup.log_directory) {
-        return Ok(None);
+        return retire::check_vacant(setup).map(|()| None);
     }
     let log = start::open(setup, links).map_err(|error| error.to_string())?;
     if log.last_index() > 0 && !takeover::is_unfinished(setup) {

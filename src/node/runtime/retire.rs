@@ -1,24 +1,53 @@
 //! Retires a removed node: its log is moved aside, and the process continues without a node.
 
 use super::snapshots::Worker;
-use super::{start, Runtime};
+use super::{Runtime, Setup};
+use crate::log::directory::{Directory, RECOVERED};
 use crate::node::bridge::ToMain;
 use crate::node::status::{State, Status};
 use crate::node::World;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Whether the renamed log of a removed node lies next to `directory`.
+/// Whether the log of a removed node is kept with `directory`.
 pub(super) fn was_removed(directory: &Path) -> bool {
-    let (Some(parent), Some(name)) = (directory.parent(), directory.file_name()) else { return false };
-    let archive = format!("{}.removed-", name.to_string_lossy());
-    // An unreadable directory would already have made the load fail.
-    let entries = std::fs::read_dir(parent).into_iter().flatten().flatten();
-    entries.into_iter().any(|entry| entry.file_name().to_string_lossy().starts_with(&archive))
+    Directory::keeps(directory, "removed-")
+}
+
+/// Moves an unused log aside, or drops it if it is in memory. Returns a description of what was done.
+///
+/// The move is durable: otherwise a power loss could bring a removed node back in place of the one that joined after it.
+pub(super) fn put_away(setup: &Setup, why: &str) -> io::Result<String> {
+    let Setup { log_directory, disk, .. } = setup;
+    if setup.settings.persist {
+        let directory = Directory::at(log_directory);
+        let kept = directory.unused_name(why, None);
+        directory.move_out(disk.as_ref(), &kept).map_err(io::Error::other)?;
+        return Ok(format!("moved to {}", kept.display()));
+    }
+    for name in disk.list(log_directory)? {
+        disk.remove(&log_directory.join(name))?;
+    }
+    Ok("in memory, and is dropped".to_string())
+}
+
+/// Checks that a directory without a log is meant to have none, and finishes a move that a crash has interrupted.
+pub(super) fn check_vacant(setup: &Setup) -> Result<(), String> {
+    let path = &setup.log_directory;
+    if let Some(directory) = Directory::in_recovery(path) {
+        return Err(format!(
+            "a recovery of {0} was interrupted: finish it with `raftlog-tool recover --single --apply {0}`, or remove \
+             {1} to start without a log",
+            path.display(),
+            directory.aside(RECOVERED).display()
+        ));
+    }
+    Directory::tidy_up(setup.disk.as_ref(), path).map_err(|error| error.to_string())
 }
 
 impl Runtime {
-    /// Retires the node once it is removed. Its log is renamed, not deleted, so that no later start takes it for a
+    /// Retires the node once it is removed. Its log is moved, not deleted, so that no later start takes it for a
     /// member's.
     pub(super) fn retire_if_removed(&mut self) {
         let Some(node) = self.node.as_mut().filter(|node| node.is_removed() && self.first_contact.is_none())
@@ -30,7 +59,7 @@ impl Runtime {
         node.retire(&mut self.world);
         self.drop_node();
         let directory = &self.setup.log_directory;
-        match start::put_away(&self.setup, &format!("removed-{id}")) {
+        match put_away(&self.setup, &format!("removed-{id}")) {
             Ok(done) => log::info!(
                 "node {id} was removed from cluster {cluster_id}: its log was {done}, its data is dropped, and it takes no \
                  commands. RAFT.CLUSTER JOIN makes it a new node"

@@ -3,6 +3,7 @@
 use super::first_contact::FirstContact;
 use super::invitation::{ask, Invitation, Joiner};
 use super::leftovers::half_written_dumps;
+use super::retire::put_away;
 use super::snapshots::{OnDisk, Worker};
 use super::world::random_hex;
 use super::{snapshots, takeover, Runtime, Setup};
@@ -10,7 +11,6 @@ use crate::consensus::{EntryMeta, NodeId, Position};
 use crate::limits::SECRET_BYTES;
 use crate::link::join::JoinClient;
 use crate::link::{Links, PeerIdentity};
-use crate::log::disk::{parent_of, Disk};
 use crate::log::{Entry, HardState, Hole, Identity, Kind, Log, LogError, Options, WriteRequest};
 use crate::node::bridge::{Answer, Ticket, ToMain};
 use crate::node::frames::entry_meta;
@@ -27,7 +27,7 @@ use mio::Waker;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// `RAFT.CLUSTER JOIN` is asking these addresses.
 pub(super) struct Joining {
@@ -73,44 +73,6 @@ pub(super) fn refuse_persistent_log(directory: &Path) -> Result<(), String> {
              raft.persist at yes",
             directory.display()
         )),
-    }
-}
-
-/// Moves an unused log aside, or drops it if it is in memory. Returns a description of what was done.
-pub(super) fn put_away(setup: &Setup, why: &str) -> std::io::Result<String> {
-    let Setup { log_directory, disk, .. } = setup;
-    if setup.settings.persist {
-        return Ok(format!("moved to {}", move_aside(disk.as_ref(), log_directory, why)?.display()));
-    }
-    for name in disk.list(log_directory)? {
-        disk.remove(&log_directory.join(name))?;
-    }
-    Ok("in memory, and is dropped".to_string())
-}
-
-/// Renames a directory to an unused name that contains `why`, and returns that name. The rename is synced: otherwise
-/// a power loss could bring a removed node back in place of the one that joined after it.
-fn move_aside(disk: &dyn Disk, directory: &Path, why: &str) -> std::io::Result<PathBuf> {
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let mut number = 0;
-    loop {
-        let mut name = directory.as_os_str().to_owned();
-        name.push(match number {
-            0 => format!(".{why}-{seconds}"),
-            number => format!(".{why}-{seconds}-{number}"),
-        });
-        let name = PathBuf::from(name);
-        if name.symlink_metadata().is_err() {
-            std::fs::rename(directory, &name)?;
-            disk.sync_directory(parent_of(directory)).map_err(|error| {
-                let name = name.display();
-                std::io::Error::other(format!(
-                    "it was renamed to {name}, but a loss of power may undo that: {error}"
-                ))
-            })?;
-            return Ok(name);
-        }
-        number += 1;
     }
 }
 
