@@ -1,6 +1,6 @@
 //! Nodes compare their datasets, and a node that differs loads the majority's dataset.
 
-use cluster::{seconds, serial, wait_for, Cluster, Options, Value, PATIENCE};
+use cluster::{millis, parse_info, seconds, serial, wait_for, Cluster, Options, Value, PATIENCE};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -133,4 +133,59 @@ fn nodes_agree_about_data_that_has_expired_and_about_vector_sets() {
         assert!(!reply.text().contains("differ"), "{reply}");
         reply.text().starts_with("3 of 3 nodes agree")
     });
+}
+
+/// The child's own pages are those that it has copied.
+#[test]
+fn the_child_copies_little_of_the_dataset() {
+    let _serial = serial(seconds(240));
+    let cluster = Cluster::start_calm(1);
+    let fill = "for i = 1, 2e4 do redis.call('SET', ARGV[1] .. i, string.rep('v', i % 400), 'EX', 9999) end";
+    for round in 0..8 {
+        cluster.client().repeat(&["EVAL", fill, "0", &format!("{round}:")]);
+    }
+    let (pid, mut connection) = (cluster.server_at(0).pid().expect("running"), cluster.connect(0));
+    let read = |file: String| std::fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
+    let (mut most_kb, mut is_ended_first) = (0, false);
+    wait_for("a child that is seen at work", PATIENCE, || {
+        std::thread::scope(|scope| {
+            let comparison = scope.spawn(|| connection.run("RAFT.DEBUG DIGEST"));
+            while !comparison.is_finished() {
+                for child in read(format!("{pid}/task/{pid}/children")).split_whitespace() {
+                    let memory = parse_info(&read(format!("{child}/smaps_rollup")));
+                    let copied =
+                        memory.get("Private_Dirty").and_then(|kb| kb.split_whitespace().next()?.parse().ok());
+                    most_kb = most_kb.max(copied.unwrap_or(0_u64));
+                    is_ended_first |= read(format!("{child}/oom_score_adj")) == "1000\n";
+                }
+                std::thread::sleep(millis(5));
+            }
+        });
+        most_kb > 0
+    });
+    let used_kb =
+        parse_info(&connection.run("INFO memory").text())["used_memory"].parse::<u64>().expect("a number")
+            >> 10;
+    assert!(most_kb < used_kb / 4, "the child has copied {most_kb} of {used_kb} kB");
+    assert!(is_ended_first, "the kernel would end the server before its child");
+}
+
+/// Nodes of release 0.2 use `DEBUG DIGEST`. So does a node that does not know its server, and says so in its log.
+#[test]
+fn the_digest_is_that_of_the_server_for_every_kind_of_value() {
+    let _serial = serial(seconds(240));
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cluster = start(&directory);
+    let fill = "for _, db in ipairs({0, 3, 15}) do redis.call('SELECT', db) for i = 1, 600 do \
+        redis.call('SET', 'number' .. i, i * i) redis.call('SET', 'text' .. i, string.rep('t', i - 1), 'EX', 9999) \
+        redis.call('RPUSH', 'long list', i) redis.call('SADD', 'long set', 'm' .. i) \
+        redis.call('HSET', 'long hash', i, i) redis.call('ZADD', 'long sorted', i / 7, i) end \
+        redis.call('SETRANGE', 'huge', 300000, 'x') redis.call('EXPIRE', 'long set', 9999) end return 1";
+    assert_eq!(cluster.client().repeat(&["EVAL", fill, "0"]).integer(), 1);
+    let (expected, leader) = (cluster.wait_converged(), cluster.leader());
+    assert!(cluster.connect(leader).run("CONFIG SET loglevel verbose raft.loglevel verbose").is_ok());
+    assert_agreement(&cluster, leader);
+    let log = cluster.server_at(leader).log_text();
+    assert!(log.contains(&format!("the digest of the dataset is {expected}")), "{expected} is not in {log}");
+    assert!(!log.contains("comparing by DEBUG DIGEST"), "{log}");
 }

@@ -63,6 +63,14 @@ struct Difference {
     ask_again_us: u64,
 }
 
+/// The time from one comparison, or from the beginning of a leadership, to the next comparison.
+#[derive(Clone, Copy)]
+struct Interval {
+    began_us: u64,
+    /// 0: there is no next comparison.
+    length_us: u64,
+}
+
 #[derive(Default)]
 pub(crate) struct Comparisons {
     current: Option<Comparison>,
@@ -72,6 +80,8 @@ pub(crate) struct Comparisons {
     difference: Option<Difference>,
     /// On a leader, when the next comparison is due.
     next_us: Option<u64>,
+    /// On a leader, the interval that is running.
+    interval: Option<Interval>,
     waiting: Vec<Ticket>,
     last: ComparisonStatus,
 }
@@ -124,6 +134,19 @@ impl Comparisons {
         ComparisonStatus { differs: self.differs(), ..self.last }
     }
 
+    /// Moves the next comparison if `raft.digest-interval` has changed. One that an administrator waits for stays due.
+    fn set_interval(&mut self, length_us: u64, now_us: u64) {
+        let began_us = match self.interval {
+            Some(interval) if interval.length_us == length_us => return,
+            Some(interval) if interval.length_us > 0 => interval.began_us,
+            _ => now_us,
+        };
+        self.interval = Some(Interval { began_us, length_us });
+        if self.waiting.is_empty() {
+            self.next_us = (length_us > 0).then_some(began_us + length_us);
+        }
+    }
+
     fn take_digest(&mut self, from: NodeId, at: Position, digest: Option<Digest>) {
         if let Some(comparison) = self.current.as_mut().filter(|c| c.at == Some(at)) {
             comparison.digests.insert(from, digest);
@@ -140,6 +163,7 @@ impl Comparisons {
     pub fn abandon_comparison<W: World>(&mut self, world: &W, own_id: NodeId) {
         self.current = None;
         self.next_us = None;
+        self.interval = None;
         self.own.take_if(|own| own.asked_by == own_id);
         self.answer_comparison(
             world,
@@ -176,6 +200,7 @@ impl Node {
             self.judge(world)?;
         }
         let period_us = self.settings.digest_interval_secs * 1_000_000;
+        self.repair.datasets.set_interval(period_us, now_us);
         let is_asked = !self.repair.datasets.waiting.is_empty();
         if period_us == 0 && !is_asked {
             self.repair.datasets.next_us = None;
@@ -198,6 +223,7 @@ impl Node {
             return Ok(());
         }
         self.repair.datasets.next_us = (period_us > 0).then_some(now_us + period_us);
+        self.repair.datasets.interval = Some(Interval { began_us: now_us, length_us: period_us });
         let attempt = self.snapshots.next_attempt();
         let digests = BTreeMap::new();
         self.repair.datasets.current =
@@ -225,6 +251,9 @@ impl Node {
     pub fn on_digest<W: World>(&mut self, world: &mut W, attempt: u64, digest: Result<Digest, String>) {
         let Some(own) = self.repair.datasets.own.take_if(|own| own.attempt == attempt) else { return };
         self.repair.datasets.own_load = self.server.loads;
+        if let Ok(digest) = digest {
+            log::debug!("the digest of the dataset is {}", digest.map(|byte| format!("{byte:02x}")).concat());
+        }
         if own.asked_by != self.id {
             let at = own.at.expect("a follower is asked for the digest of an entry");
             return world

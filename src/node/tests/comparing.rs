@@ -194,3 +194,19 @@ fn a_dataset_that_was_loaded_since_is_not_called_wrong() {
     driven.compare(2, ComparisonFrame::Differs { at: AT });
     assert!(!driven.world.bridge.status().comparison.differs);
 }
+
+#[test]
+fn another_interval_moves_the_next_comparison() {
+    let mut driven = Driven::leader_of_three();
+    let mut compares_within = |interval_secs, heartbeats| {
+        let settings =
+            Settings { digest_interval_secs: interval_secs, ..Settings::clone(&driven.node.settings) };
+        driven.node.on_settings(&mut driven.world, Arc::new(settings)).expect("no failure");
+        driven.pass(heartbeats);
+        driven.told().iter().any(|told| matches!(told, ToMain::Digest { .. }))
+    };
+    // The hour has begun at the election.
+    assert!(!compares_within(10, 10));
+    assert!(!compares_within(20, 20), "a longer interval moves it, too");
+    assert!(compares_within(12, 2), "the time that has passed counts");
+}

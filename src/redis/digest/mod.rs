@@ -2,6 +2,9 @@
 //!
 //! The server's `DEBUG DIGEST` covers keys and values regardless of their encoding, and whether a key expires, but not
 //! when. It reads the whole dataset, so it runs in a forked child, which returns the digest through a pipe.
+//! `scan.rs` computes the same value in less memory.
+
+mod scan;
 
 use super::ffi::{self, api, Context, Text};
 use super::main_thread;
@@ -71,10 +74,17 @@ fn tell_failure(bridge: &Bridge, attempt: u64, forked: Result<(), String>) -> bo
 
 /// The main function of the child.
 fn compute(ctx: Context, mut writer: std::io::PipeWriter) -> ! {
+    // Each write of the server copies a page while the child lives. If memory runs out, the kernel ends the child
+    // first. Without this file it chooses by size.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     // On any failure the child exits without a digest, which the parent reports.
-    let digest =
-        main_thread::get().quirks.prepare_digest().and_then(|()| ffi::call(ctx, &["DEBUG", "DIGEST"]));
-    let is_written = digest.is_ok_and(|digest| writer.write_all(digest.text().as_bytes()).is_ok());
+    let digest = main_thread::get().quirks.prepare_digest().and_then(|()| {
+        scan::digest(ctx).or_else(|reason| {
+            log::warn!("comparing by DEBUG DIGEST, which may copy the dataset: {reason}");
+            parse(&ffi::call(ctx, &["DEBUG", "DIGEST"])?.text()).ok_or(reason)
+        })
+    });
+    let is_written = digest.is_ok_and(|digest| writer.write_all(&digest).is_ok());
     // SAFETY: this is the child that the server has forked; the call ends it.
     unsafe { api!(RedisModule_ExitFromChild)(i32::from(!is_written)) };
     std::process::abort()
@@ -83,10 +93,10 @@ fn compute(ctx: Context, mut writer: std::io::PipeWriter) -> ! {
 unsafe extern "C" fn on_child_done(_: c_int, _: c_int, _: *mut c_void) {
     let state = main_thread::get();
     let Some((attempt, mut reader)) = state.digester.running.take() else { return };
-    let mut text = String::new();
+    let mut digest = [0; DIGEST_BYTES];
     // The child is gone, so this does not wait.
-    let read = reader.read_to_string(&mut text).map_err(|error| error.to_string());
-    let digest = read.and_then(|_| parse(&text).ok_or_else(|| "the server computed no digest".to_string()));
+    let digest =
+        reader.read_exact(&mut digest).map(|()| digest).map_err(|_| "the server computed no digest".into());
     state.bridge.tell_raft(ToNode::Digested { attempt, digest });
 }
 
