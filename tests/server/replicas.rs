@@ -342,3 +342,41 @@ fn the_dataset_of_a_past_second_comes_back_in_a_plain_server_and_a_new_cluster()
     let refused = export(&chosen);
     assert_eq!((refused.status.code(), refused.stdout.len()), (Some(1), 0));
 }
+
+/// The former cluster's id is given to `INIT` after a restore, and to two recoveries of one log.
+#[test]
+fn a_replica_starts_over_in_another_history_with_the_same_cluster_id() {
+    let _serial = serial(seconds(120));
+    let mut node = Server::start(Setup::with_module().with_replication_port());
+    let (log, replica) = (node.directory().join("raftlog"), Server::start(Setup::plain()));
+    let (backup, id) = (node.directory().join("backup"), |digit: &str| digit.repeat(32));
+    let copy = |from: &Path, to: &Path| {
+        assert!(Command::new("cp").arg("-r").args([from, to]).status().unwrap().success())
+    };
+    for history in 1..=4 {
+        // The replica returns only when the new history has passed its offset.
+        assert!(replica.connect().run("REPLICAOF 127.0.0.1 0").is_ok());
+        node.kill();
+        if history == 3 {
+            copy(&log, &backup);
+        }
+        if history > 1 {
+            std::fs::remove_dir_all(&log).unwrap();
+        }
+        if history >= 3 {
+            copy(&backup, &log);
+            let new_id = format!("--new-cluster-id={}", id("b"));
+            let output = raftlog_tool(&["recover", "--single", "--apply", &new_id, log.to_str().unwrap()]);
+            assert_eq!(output.status.code(), Some(6), "{output:?}");
+        }
+        node.restart();
+        if history < 3 {
+            assert!(node.connect().run(&format!("RAFT.CLUSTER INIT {}", id("a"))).text().starts_with("OK"));
+        }
+        node.wait_leading();
+        assert!(node.connect().run(&format!("SET {history} {}", "v".repeat(1000 * history))).is_ok());
+        follow(&replica, &node);
+        wait_for("the link", PATIENCE, || replica.field("master_link_status") == "up");
+        assert_eq!(full_syncs(&replica), history, "{}", replica.log_text());
+    }
+}

@@ -3,6 +3,7 @@
 //! A leader puts a [`Timestamp`] before the first write of each second. `raftlog-tool` finds the entry of a given time
 //! by them, and any node can continue the stream of an external replica at the offset that another node has reached.
 
+pub mod origin;
 pub mod replicas;
 mod timestamp;
 
@@ -40,10 +41,12 @@ impl Node {
         let previous = match leading.timestamp {
             Some(own) if is_recent(own) => return Ok(None),
             Some(own) => Some(own).filter(|(index, _)| *index >= self.raft.base().index),
-            None => self.timestamp_up_to(world, last)?,
+            None => self
+                .timestamp_up_to(world, last)?
+                .filter(|(_, found)| origin::is_own(&self.secret, found.origin)),
         };
         // A new origin costs each external replica a full resync at its next connection.
-        let (origin, offset) = previous.map_or((last, 0), |(index, previous)| {
+        let (origin, offset) = previous.map_or((origin::at(&self.secret, last), 0), |(index, previous)| {
             (previous.origin, previous.offset + self.raft.bytes_after(index))
         });
         let timestamp = Timestamp { time_ms, origin, offset: offset + Timestamp::BYTES as u64 };

@@ -173,7 +173,7 @@ impl Node {
             return Ok(None);
         };
         let offset = (offset + self.raft.bytes_after(at)).checked_sub(self.raft.bytes_after(index));
-        // A recovered cluster has another id, because its log may lack entries that a replica has.
+        // Nodes of all releases compute the id in this way. Another history has another cluster id or origin.
         let hash = Sha256::new().chain_update(&self.cluster_id).chain_update(origin.to_le_bytes()).finalize();
         Ok(offset.map(|offset| (hash[..20].iter().map(|byte| format!("{byte:02x}")).collect(), offset)))
     }

@@ -3,8 +3,6 @@
 //! It is a normal entry with one `PING`, so servers, nodes and tools that do not know it execute it without harm. No
 //! client can forge one, because the capture never stores a `PING`.
 
-use crate::consensus::Index;
-
 const HEAD: &str = "*2\r\n$4\r\nPING\r\n$86\r\nraft ";
 
 /// The leader's clock, and the position of the entry in the stream that external replicas receive.
@@ -12,9 +10,9 @@ const HEAD: &str = "*2\r\n$4\r\nPING\r\n$86\r\nraft ";
 pub struct Timestamp {
     /// Milliseconds since 1970. The writes up to the next timestamp of the same term were logged in the same second.
     pub time_ms: u64,
-    /// The entry from which offsets count.
-    pub origin: Index,
-    /// The payload bytes of all entries after `origin`, up to and including this one.
+    /// The name of the stream, see `origin.rs`.
+    pub origin: u64,
+    /// The payload bytes of all entries after the origin's, up to and including this one.
     pub offset: u64,
 }
 

@@ -150,6 +150,7 @@ impl Judge {
         let end = self.ends.last().unwrap_or(&0) + entry.payload.len() as u64;
         self.ends.push(end);
         if let Some(Timestamp { origin, offset, .. }) = Timestamp::decode(&entry.payload) {
+            let origin = redisraft::node::timeline::origin::entry(origin);
             assert_eq!(offset, end - self.ends[origin as usize - 1], "the offset in entry {}", entry.index);
             if self.decided[origin as usize].term < entry.term {
                 coverage::mark("offsets continued by another leader");
