@@ -6,7 +6,7 @@
 //! new    10.0.0.4:6379        10.0.0.4:16379
 //! ```
 //!
-//! One voter a line, three words, separated by blanks or tabs; empty lines and lines that begin with `#` do not count.
+//! One voter a line, three words, separated by blanks or tabs; a word that begins with `#` starts a comment.
 //! One of them is the node whose log is recovered, under its own id. The others have ids that were never given out;
 //! `new` stands for such a one.
 
@@ -65,14 +65,14 @@ pub fn parse(
             format!("{} bytes", text.len()),
         );
     }
-    let Ok(text) = std::str::from_utf8(text) else {
+    let Some(text) = decode(text) else {
         return wrong(None, "a text", "bytes that are not UTF-8".into());
     };
     let mut lines: Vec<Line> = Vec::new();
     for (number, line) in text.lines().enumerate() {
         let number = Some(number + 1);
-        let words: Vec<&str> = line.split_ascii_whitespace().collect();
-        if words.first().is_none_or(|word| word.starts_with('#')) {
+        let words: Vec<&str> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
+        if words.is_empty() {
             continue;
         }
         let [id, address, peer_address] = words[..] else {
@@ -121,6 +121,22 @@ pub fn parse(
     }
 }
 
+/// UTF-8, or the UTF-16 that a byte order mark announces. Lines may also end with a lone carriage return.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks();
+        String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>())
+            .ok()
+            .filter(|_| rest.is_empty())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        _ => String::from_utf8(bytes.to_vec()).ok(),
+    };
+    Some(text?.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n"))
+}
+
 /// Decimal digits only, without a leading zero: `u64::from_str` would also take a plus sign.
 fn parse_id(text: &str) -> Option<NodeId> {
     let digits = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.starts_with('0');
@@ -150,6 +166,20 @@ mod tests {
             line(Some(9), "a:1", "b:1"),
         ];
         assert_eq!(read(text).unwrap(), expected);
+    }
+
+    #[test]
+    fn the_file_is_read_as_editors_save_it() {
+        let plain = read("7 a:1 a:2\nnew b:1 b:2\n").unwrap();
+        let marked = "\u{feff}7 a:1 a:2\r\nnew b:1 b:2\r\n";
+        for bytes in [
+            marked.as_bytes().to_vec(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            "# ids\r7\u{a0}a:1 a:2 # this node\rnew b:1 b:2".as_bytes().to_vec(),
+        ] {
+            assert_eq!(parse(Path::new("m"), &bytes, 7, &BTreeSet::new()).as_ref(), Ok(&plain), "{bytes:?}");
+        }
     }
 
     #[test]

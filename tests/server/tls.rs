@@ -232,3 +232,56 @@ fn tls_without_certificates_is_refused() {
     found(&server);
     assert!(connection.run("SET key value").is_ok());
 }
+
+/// Rewrites a certificate as a `TRUSTED CERTIFICATE`.
+fn add_trust(path: &std::path::Path, options: &str) {
+    let mut openssl = Command::new("openssl");
+    let made =
+        openssl.args(["x509", "-trustout", "-in", &text(path)]).args(options.split(' ')).output().unwrap();
+    assert!(made.stdout.starts_with(b"-----BEGIN TRUSTED CERTIFICATE"), "{made:?}");
+    std::fs::write(path, made.stdout).unwrap();
+}
+
+#[test]
+fn files_with_byte_order_marks_and_trust_settings_work_as_in_the_server() {
+    let _serial = serial(LIMIT);
+    if !knows_tls() {
+        return;
+    }
+    let authority = Authority::new();
+    let files = [authority.issue("one"), authority.issue("two")];
+    add_trust(&authority.path("ca.crt"), "-addtrust serverAuth -addtrust clientAuth -addreject codeSigning");
+    add_trust(&files[0].certificate, "-setalias one");
+    for path in [&authority.path("ca.crt"), &files[1].certificate, &files[1].key] {
+        let saved = format!("\u{feff}{}", std::fs::read_to_string(path).unwrap().replace('\n', "\r\n"));
+        std::fs::write(path, saved).unwrap();
+    }
+    let nodes = files.map(|files| {
+        let port = free_port();
+        (Server::start(setup(&files, port, "tls-enabled=yes")), port)
+    });
+    found(&nodes[0].0);
+    join(&nodes, nodes[0].1);
+    assert_links_need_tls(&nodes[0].0);
+    write(&nodes, "k", "v");
+}
+
+#[test]
+fn an_authority_is_not_trusted_beyond_its_trust_settings() {
+    for (options, is_trusted) in [
+        ("-addtrust anyExtendedKeyUsage", true),
+        ("-addreject emailProtection", true),
+        ("-addtrust serverAuth", false),
+        ("-addreject serverAuth", false),
+        ("-addtrust serverAuth -addtrust clientAuth -addreject anyExtendedKeyUsage", false),
+    ] {
+        let authority = Authority::new();
+        add_trust(&authority.path("ca.crt"), options);
+        match redisraft::link::Tls::load(&authority.issue("node")) {
+            Ok(tls) => assert!(is_trusted && tls.doubt.is_none(), "{options}"),
+            Err(error) => {
+                assert!(!is_trusted && error.to_string().contains("trust settings"), "{options}: {error}")
+            }
+        }
+    }
+}

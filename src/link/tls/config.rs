@@ -1,9 +1,10 @@
 //! Reads the certificates and keys, and builds the configurations of both sides.
 
+use super::pem::{self, Certificate, CLIENT_AUTH, SERVER_AUTH};
 use super::{AskCallers, TlsFiles};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier};
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem::Error as PemError;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{
@@ -20,7 +21,7 @@ use std::sync::Arc;
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("{setting} {path}: {source}")]
-    Unreadable { setting: &'static str, path: PathBuf, source: pem::Error },
+    Unreadable { setting: &'static str, path: PathBuf, source: PemError },
     #[error("{setting} {path}: {expected} is not in it")]
     Missing { setting: &'static str, path: PathBuf, expected: &'static str },
     #[error("tls-ca-cert-dir {path}: {source}")]
@@ -29,6 +30,8 @@ pub enum TlsError {
         "neither tls-ca-cert-file nor tls-ca-cert-dir names an authority that signs the nodes' certificates"
     )]
     NoAuthority,
+    #[error("the trust settings of each authority rule out serverAuth or clientAuth, and a node is server and client")]
+    Distrusted,
     #[error("{path}: {source}")]
     Unusable { path: PathBuf, source: rustls::Error },
     #[error("the authorities cannot be used: {0}")]
@@ -62,12 +65,10 @@ impl Tls {
             .clear_root_hint_subjects();
         let check_caller = verifier.clone().build().map_err(failed)?;
 
-        let (called_path, called) = (&files.certificate, certificates(CERTIFICATE, &files.certificate)?);
+        let (called_path, called) = (&files.certificate, chain(CERTIFICATE, &files.certificate)?);
         let called_key = private_key(KEY, &files.key)?;
         let (caller_path, caller, caller_key) = match &files.caller {
-            Some((path, key)) => {
-                (path, certificates(CALLER_CERTIFICATE, path)?, private_key(CALLER_KEY, key)?)
-            }
+            Some((path, key)) => (path, chain(CALLER_CERTIFICATE, path)?, private_key(CALLER_KEY, key)?),
             None => (called_path, called.clone(), called_key.clone_key()),
         };
         let (name, now) = (ServerName::from(IpAddr::from(Ipv4Addr::LOCALHOST)), UnixTime::now());
@@ -110,12 +111,16 @@ impl Tls {
     }
 }
 
-fn certificates(setting: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let unreadable = |source| TlsError::Unreadable { setting, path: path.into(), source };
-    let found: Vec<_> = CertificateDer::pem_file_iter(path)
-        .map_err(unreadable)?
-        .collect::<Result<_, _>>()
-        .map_err(unreadable)?;
+fn chain(setting: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    Ok(certificates(setting, path)?.into_iter().map(|certificate| certificate.der).collect())
+}
+
+fn certificates(setting: &'static str, path: &Path) -> Result<Vec<Certificate>, TlsError> {
+    let found = pem::certificates(path).map_err(|source| TlsError::Unreadable {
+        setting,
+        path: path.into(),
+        source,
+    })?;
     match found.is_empty() {
         true => Err(TlsError::Missing { setting, path: path.into(), expected: "a certificate" }),
         false => Ok(found),
@@ -123,8 +128,8 @@ fn certificates(setting: &'static str, path: &Path) -> Result<Vec<CertificateDer
 }
 
 fn private_key(setting: &'static str, path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|source| match source {
-        pem::Error::NoItemsFound => {
+    pem::private_key(path).map_err(|source| match source {
+        PemError::NoItemsFound => {
             TlsError::Missing { setting, path: path.into(), expected: "a key that no password protects" }
         }
         source => TlsError::Unreadable { setting, path: path.into(), source },
@@ -132,9 +137,9 @@ fn private_key(setting: &'static str, path: &Path) -> Result<PrivateKeyDer<'stat
 }
 
 fn authorities(files: &TlsFiles) -> Result<RootCertStore, TlsError> {
-    let mut store = RootCertStore::empty();
+    let mut found = Vec::new();
     if let Some(path) = &files.authorities_file {
-        store.add_parsable_certificates(certificates("tls-ca-cert-file", path)?);
+        found.extend(certificates("tls-ca-cert-file", path)?);
     }
     if let Some(path) = &files.authorities_directory {
         let failed = |source| TlsError::Directory { path: path.clone(), source };
@@ -142,11 +147,19 @@ fn authorities(files: &TlsFiles) -> Result<RootCertStore, TlsError> {
             let path = entry.map_err(failed)?.path();
             // Like OpenSSL, trust only the files that are named by a hash.
             if is_hashed(&path) {
-                store.add_parsable_certificates(certificates("tls-ca-cert-dir", &path)?);
+                found.extend(certificates("tls-ca-cert-dir", &path)?);
             }
         }
     }
+    let is_trusted = |authority: &Certificate| {
+        authority.is_trusted_for(SERVER_AUTH)
+            && (files.ask_callers == AskCallers::Nothing || authority.is_trusted_for(CLIENT_AUTH))
+    };
+    let (trusted, distrusted): (Vec<_>, Vec<_>) = found.into_iter().partition(is_trusted);
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(trusted.into_iter().map(|authority| authority.der));
     match store.is_empty() {
+        true if !distrusted.is_empty() => Err(TlsError::Distrusted),
         true => Err(TlsError::NoAuthority),
         false => Ok(store),
     }

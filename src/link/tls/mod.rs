@@ -9,6 +9,8 @@ mod absent;
 #[cfg(feature = "tls")]
 mod config;
 #[cfg(feature = "tls")]
+mod pem;
+#[cfg(feature = "tls")]
 mod session;
 
 use std::path::PathBuf;
