@@ -5,19 +5,21 @@ use crate::input::Input;
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::node::address::HostPort;
-use redisraft::node::settings::{Kind, Settings, Value, SETTINGS};
+use redisraft::node::settings::{Kind, Setting, Settings, Value, SETTINGS};
 use redisraft::recover::parse_members;
-use redisraft::server::options;
+use redisraft::server::config_lines::{self, Line};
+use redisraft::server::{ignored_commands, options};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// A form, and then an address, arguments with a zero byte between two, a setting and its value, or the file that names members.
+/// A form, and then an address, arguments with a zero byte between two, a setting and its value, the file that names members, or lines of a configuration file.
 pub fn check(data: &[u8]) {
     let mut input = Input(data);
-    within((64 << 10) + 64 * data.len(), || match input.u8() % 4 {
+    within((64 << 10) + 64 * data.len(), || match input.u8() % 5 {
         0 => address(input.rest()),
         1 => arguments(input.rest()),
         3 => members(input.rest()),
+        4 => configuration(input.rest()),
         _ => value(input),
     });
 }
@@ -46,6 +48,19 @@ fn members(text: &[u8]) {
         }
         Err(error) => one_short_line(&error.to_string()),
     }
+}
+
+fn configuration(bytes: &[u8]) {
+    let (text, mut settings) = (String::from_utf8_lossy(bytes), Settings::default());
+    let line = |(number, (name, value)): (usize, (&str, &str))| Line { file: "f".into(), number, name: name.into(), value: value.into() };
+    let lines: Vec<Line> = text.lines().filter_map(|line| line.split_once(' ')).take(20).enumerate().map(line).collect();
+    config_lines::refused(&lines).iter().for_each(|reason| one_short_line(reason));
+    for line in &lines {
+        let setting = line.name.strip_prefix("raft.").and_then(Setting::find);
+        let _ = setting.map(|it| it.parse(&line.joined()).and_then(|value| it.write(&mut settings, value)));
+    }
+    config_lines::review(&lines, &mut settings).iter().for_each(|mistake| one_short_line(mistake));
+    assert!(!ignored_commands::listed(&settings.ignored_commands).contains('#'));
 }
 
 fn one_short_line(text: &str) {
@@ -111,6 +126,8 @@ pub fn seeds() -> Seeds {
         ("words", b"\x01--raft.id\x007\0persist\0no".to_vec()),
         ("secret", b"\x01cluster-password=hunter2".to_vec()),
         ("members", b"\x03# id\n7 10.0.0.3:6379 10.0.0.3:16379\nnew [::1]:6379\t[::1]:16379\n".to_vec()),
+        ("lines", b"\x04raft.seeds a:1\nraft.seeds \"b:1\"\nraft.log-filename log # fast\n".to_vec()),
+        ("time", set("join-timeout", "1h 1.5m")),
         ("memory", set("log-max-file-size", "64mb")),
         ("address", set("addr", "10.0.0.1:6379")),
     ]
