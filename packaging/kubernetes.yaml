@@ -1,4 +1,6 @@
-# A cluster of three that forms itself. See docs/containers.md; tests/server/seeds.rs runs the arguments and probes below.
+# A cluster of three. Create it once, when the pods run: kubectl exec redis-raft-0 -- redis-cli RAFT.CLUSTER INIT
+# No argument here creates one, so pods that miss their volumes wait instead of serving an empty dataset.
+# See docs/containers.md; tests/server/seeds.rs runs the arguments and probes below.
 apiVersion: v1
 kind: Service
 metadata:
@@ -38,7 +40,7 @@ metadata:
 spec:
   serviceName: redis-raft
   replicas: 3
-  # No node becomes ready alone.
+  # After a stop of all pods, none becomes ready alone.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: redis-raft}
@@ -68,7 +70,7 @@ spec:
             "--raft.cluster-password", "$(REDISCLI_AUTH)",
             "--raft.addr", "$(POD).redis-raft.$(NAMESPACE).svc:6379",
             "--raft.seeds", "redis-raft-0.redis-raft:6379,redis-raft-1.redis-raft:6379,redis-raft-2.redis-raft:6379",
-            "--raft.bootstrap", "3",
+            "--raft.cluster-name", "redis-raft.$(NAMESPACE)",
             "--raft.follower-proxy", "yes",
             "--raft.replication-port", "6380",
             "--raft.election-timeout", "1000"]

@@ -1,6 +1,7 @@
 //! Decides the next step of a fresh node from the answers of its seeds. `mod.rs` has the rules.
 
 use super::{Stage, Standing};
+use crate::node::settings::check_cluster_name;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The standing of each seed, or why it is unknown.
@@ -16,27 +17,38 @@ pub enum Step {
     Wait(String),
 }
 
+const NO_BOOTSTRAP: &str =
+    "no seed is a member of a cluster, and raft.bootstrap is 0. For a new cluster, run RAFT.CLUSTER \
+     INIT on one seed. If the cluster exists, check dir, raft.log-filename and the mounts";
+
 pub fn next_step(own: &Standing, bootstrap: usize, answers: &Answers) -> Step {
     let (mut members, mut clusters, mut fresh, mut obstacles) =
         (Vec::new(), BTreeSet::new(), Vec::new(), Vec::new());
     for (seed, standing) in answers.iter().filter_map(|(seed, answer)| Some((seed, answer.as_ref().ok()?))) {
+        let names = own.name.as_ref().zip(standing.name.as_ref());
+        if let Some(Err(reason)) = names.map(|(own, theirs)| check_cluster_name(own, theirs)) {
+            // The mistake may be in this node's name, and that seed a member of its cluster.
+            obstacles.push(format!("{seed} {reason}"));
+            continue;
+        }
         match &standing.stage {
             Stage::Member(cluster_id) => {
                 members.push(seed.clone());
                 clusters.extend(cluster_id);
             }
-            Stage::Busy(reason) => obstacles.push(format!("{seed} {reason}")),
+            Stage::Busy(reason) | Stage::Former(reason) => obstacles.push(format!("{seed} {reason}")),
             Stage::Fresh if standing.terms != own.terms && bootstrap > 0 => {
                 obstacles.push(format!("{seed} has other raft.seeds or raft.bootstrap ({})", standing.terms))
             }
             Stage::Fresh => fresh.push((seed, standing)),
         }
     }
-    let step = match () {
+    let step = match &own.stage {
         _ if clusters.len() > 1 => Err(format!("{} belong to different clusters", members.join(", "))),
         _ if !members.is_empty() => Ok(Step::Join(members)),
+        Stage::Former(reason) => Err(format!("this node {reason}")),
         _ if !obstacles.is_empty() => Err(obstacles.join("; ")),
-        _ if bootstrap == 0 => Err("no seed is a member of a cluster, and raft.bootstrap is 0".into()),
+        _ if bootstrap == 0 => Err(NO_BOOTSTRAP.into()),
         _ => elect(own, bootstrap, &fresh),
     };
     let failures = answers.values().filter_map(|answer| answer.as_ref().err());
@@ -147,5 +159,41 @@ mod tests {
         );
         let [a, b] = ["a", "b"].map(|id| at(Stage::Member(Some(id.into()))));
         assert!(step(2, [&a, &b]).contains("different clusters"));
+        let former = at(Stage::Former("had a log".into()));
+        assert!(step(2, [&supporter, &former]).contains("2 had a log"));
+    }
+
+    fn step_among(own: &Standing, others: [Standing; 2]) -> Step {
+        let seeds = [own.clone()].into_iter().chain(others).enumerate();
+        next_step(own, 2, &seeds.map(|(seed, standing)| (seed.to_string(), Ok(standing))).collect())
+    }
+
+    #[test]
+    fn a_former_member_joins_and_never_founds() {
+        let own = Standing { stage: Stage::Former("had a log".into()), ..fresh(0) };
+        let supporter = |process| Standing { pledge: Some("0".into()), ..fresh(process) };
+        assert_eq!(step_among(&own, [supporter(1), supporter(2)]), Step::Wait("this node had a log".into()));
+        let member = Standing { stage: Stage::Member(None), ..fresh(2) };
+        assert_eq!(step_among(&own, [supporter(1), member]), Step::Join(vec!["2".into()]));
+    }
+
+    #[test]
+    fn a_seed_of_another_name_is_not_joined_and_nothing_is_founded_beside_it() {
+        let named = |name: Option<&str>, standing| Standing { name: name.map(String::from), ..standing };
+        let member = |id: &str, process| Standing { stage: Stage::Member(Some(id.into())), ..fresh(process) };
+        let (own, join) = (named(Some("shop"), fresh(0)), Step::Join(vec!["2".into()]));
+        let supporter = named(Some("shop"), Standing { pledge: Some("0".into()), ..fresh(1) });
+        for (name, said) in
+            [("mail", "2 has raft.cluster-name 'mail', not 'shop'"), ("", "2 has no raft.cluster-name")]
+        {
+            for other in [member("a", 2), fresh(2)] {
+                let step = step_among(&own, [supporter.clone(), named(Some(name), other)]);
+                assert!(matches!(&step, Step::Wait(reason) if reason.starts_with(said)), "{step:?}");
+            }
+        }
+        let (foreign, mine) = (named(Some("mail"), member("a", 1)), named(Some("shop"), member("b", 2)));
+        assert_eq!(step_among(&own, [foreign, mine.clone()]), join);
+        assert_eq!(step_among(&own, [supporter.clone(), named(None, member("a", 2))]), join, "release 0.2");
+        assert_eq!(step_among(&named(Some(""), fresh(0)), [supporter, mine]), join, "a node without a name");
     }
 }

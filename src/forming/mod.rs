@@ -11,19 +11,28 @@
 //!
 //! Two founders would have a supporter in common (F4). It has left the one for the other, so the former had pledged
 //! (F3), and has not founded (F2). The argument needs no clock, and holds however old the answers are.
+//!
+//! A seed that has been a member is not fresh, even without its log ([`Traces`]). No cluster is founded beside such a
+//! seed, nor beside one with another `raft.cluster-name`.
 
 mod election;
 mod pledge;
 mod standing;
+mod traces;
 
 pub use election::Step;
 pub use pledge::PledgeFile;
 pub use standing::{Stage, Standing};
+pub use traces::Traces;
 
 use crate::link::join::JoinClient;
+use crate::log::disk::parent_of;
 use crate::node::address;
 use crate::node::settings::Settings;
 use crate::resp::Reply;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
 
 /// The settings that all electors must share. Pledges hold only under the terms under which they were made.
 pub fn terms(settings: &Settings) -> String {
@@ -65,4 +74,18 @@ fn ask(seed: &str, client: &JoinClient) -> Result<Standing, String> {
         Reply::Error(error) => unknown(format!("refuses: {error}")),
         _ => unknown("gives an unreadable answer".into()),
     })
+}
+
+/// Replaces a small file as a whole.
+fn write_durably(path: &Path, text: &[u8]) -> Result<(), String> {
+    let write = || -> io::Result<()> {
+        let mut temporary = path.as_os_str().to_owned();
+        temporary.push("-tmp");
+        let mut file = File::create(&temporary)?;
+        file.write_all(text)?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)?;
+        File::open(parent_of(path))?.sync_all()
+    };
+    write().map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

@@ -1,8 +1,8 @@
 //! Keeps a pledge across restarts (F1), in `<log-filename>.pledge`: the terms, the seed and a checksum, in one line.
 
-use crate::log::disk::parent_of;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use super::write_durably;
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone)]
@@ -30,15 +30,7 @@ impl PledgeFile {
     }
 
     pub fn write(&self, terms: &str, seed: &str) -> Result<(), String> {
-        let write = || -> io::Result<()> {
-            let temporary = self.0.with_extension("pledge-tmp");
-            let mut file = File::create(&temporary)?;
-            file.write_all(line(terms, seed).as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&temporary, &self.0)?;
-            File::open(parent_of(&self.0))?.sync_all()
-        };
-        write().map_err(|error| format!("cannot write {}: {error}", self.0.display()))
+        write_durably(&self.0, line(terms, seed).as_bytes())
     }
 }
 

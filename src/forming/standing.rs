@@ -12,6 +12,8 @@ pub enum Stage {
     Member(Option<String>),
     /// The node is neither, as the text explains after its address. No cluster is founded beside it.
     Busy(String),
+    /// The node has been a member, and has no log. It may join a cluster, and otherwise counts as busy.
+    Former(String),
 }
 
 /// The state that a node reports to the nodes that list it as a seed.
@@ -21,6 +23,8 @@ pub struct Standing {
     pub process: String,
     /// See [`super::terms`].
     pub terms: String,
+    /// The node's `raft.cluster-name`, or `None` if its release has no such setting.
+    pub name: Option<String>,
     /// The seed that this one supports as the founder.
     pub pledge: Option<String>,
     pub stage: Stage,
@@ -32,9 +36,11 @@ impl Standing {
             Stage::Fresh => ("fresh", ""),
             Stage::Member(cluster_id) => ("member", cluster_id.as_deref().unwrap_or_default()),
             Stage::Busy(reason) => ("busy", reason.as_str()),
+            Stage::Former(reason) => ("former", reason.as_str()),
         };
         let (Standing { process, terms, .. }, pledge) = (self, self.pledge.as_deref().unwrap_or_default());
-        format!("process:{process}\nterms:{terms}\npledge:{pledge}\nstage:{stage}\ndetail:{detail}\n")
+        let name = self.name.as_ref().map_or(String::new(), |name| format!("name:{name}\n"));
+        format!("{name}process:{process}\nterms:{terms}\npledge:{pledge}\nstage:{stage}\ndetail:{detail}\n")
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Standing> {
@@ -44,11 +50,13 @@ impl Standing {
         let stage = match field("stage")?.as_str() {
             "fresh" => Stage::Fresh,
             "member" => Stage::Member(optional("detail")?),
+            "former" => Stage::Former(field("detail")?),
             _ => Stage::Busy(field("detail")?),
         };
         Some(Standing {
             process: field("process")?,
             terms: field("terms")?,
+            name: field("name"),
             pledge: optional("pledge")?,
             stage,
         })
@@ -63,10 +71,11 @@ mod tests {
     proptest! {
         #[test]
         fn a_standing_is_read_back_and_a_part_of_one_is_not(
-            detail in "[ -~]{1,20}", pledge in proptest::option::of("[a-z]{1,5}:1"), kind in 0..3usize, cut in 0..30usize,
+            detail in "[ -~]{1,20}", pledge in proptest::option::of("[a-z]{1,5}:1"), kind in 0..4usize, cut in 0..30usize,
+            name in proptest::option::of("[!-~]{0,5}"),
         ) {
-            let stage = [Stage::Fresh, Stage::Member(Some(detail.clone())), Stage::Busy(detail)][kind].clone();
-            let standing = Standing { process: "p".into(), terms: "a:1,b:1/2".into(), pledge, stage };
+            let stage = [Stage::Fresh, Stage::Member(Some(detail.clone())), Stage::Busy(detail.clone()), Stage::Former(detail)][kind].clone();
+            let standing = Standing { process: "p".into(), terms: "a:1,b:1/2".into(), name, pledge, stage };
             let text = standing.encode() + "later:field\n";
             prop_assert_eq!(Standing::decode(text.as_bytes()), Some(standing));
             prop_assert_eq!(Standing::decode(&text.as_bytes()[..cut]), None);

@@ -131,6 +131,19 @@ impl Settings {
     }
 }
 
+/// Refuses `theirs`, the `raft.cluster-name` of another node, if a node named `own` must not join it. The text follows
+/// the other node's address.
+pub fn check_cluster_name(own: &str, theirs: &str) -> Result<(), String> {
+    match theirs {
+        _ if own.is_empty() || own == theirs => Ok(()),
+        "" => Err(format!(
+            "has no raft.cluster-name: set it to '{}' there if that is its cluster",
+            shortened(own)
+        )),
+        _ => Err(format!("has raft.cluster-name '{}', not '{}'", shortened(theirs), shortened(own))),
+    }
+}
+
 impl fmt::Debug for Settings {
     /// Without the values of hidden settings.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

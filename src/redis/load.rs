@@ -15,7 +15,7 @@ use super::{
     event_loop, existing_data, filter, follower_reads, foreign, forwarding, health, io_threads, logger,
     mistakes, module_settings, sender, server_settings, shutdown, signals, snapshot, symbols, tls, topology,
 };
-use crate::forming::PledgeFile;
+use crate::forming::{PledgeFile, Traces};
 use crate::link::{LinkConfig, Links};
 use crate::log::disk::{Disk, SystemDisk};
 use crate::log::memory::MemoryDisk;
@@ -309,7 +309,10 @@ fn start(
     replica_listeners: Vec<TcpListener>,
 ) -> Result<(), String> {
     let pledges = setup.settings.persist && found.is_none();
-    let seeds = Seeds::new(random_hex()?, pledges.then(|| PledgeFile::beside(&setup.log_directory)))?;
+    let pledge = pledges.then(|| PledgeFile::beside(&setup.log_directory));
+    let directory = ffi::config_get(ctx, "dir")?;
+    let traces = Traces::new(Path::new(&directory), setup.server.port(), &setup.log_directory);
+    let seeds = Seeds::new(random_hex()?, pledge, setup.settings.persist.then_some(traces))?;
     let wake_fd = event_fd()?;
     let waker = links.waker();
     let bridge = Arc::new(Bridge::new(

@@ -4,7 +4,7 @@
 use super::ffi::Context;
 use super::main_thread::{self, MainThread};
 use super::{existing_data, host, module_settings, tls, wait};
-use crate::forming::{self, PledgeFile, Stage, Standing, Step};
+use crate::forming::{self, PledgeFile, Stage, Standing, Step, Traces};
 use crate::link::join::JoinClient;
 use crate::node::bridge::{Answer, Ticket, ToRuntime};
 use crate::node::settings::Settings;
@@ -30,6 +30,8 @@ enum Activity {
     },
     /// The raft thread works on an `INIT` or `JOIN`.
     Asking(Ticket),
+    /// A thread records that this server is a member.
+    LeavingTraces(JoinHandle<()>),
 }
 
 pub struct Seeds {
@@ -44,10 +46,13 @@ pub struct Seeds {
     /// Why the node is in no cluster yet, or why the one that it has founded is incomplete.
     obstacle: RefCell<Option<String>>,
     has_founded: Cell<bool>,
+    /// `None` if the log is in memory.
+    traces: Option<Traces>,
+    has_left_traces: Cell<bool>,
 }
 
 impl Seeds {
-    pub fn new(process: String, file: Option<PledgeFile>) -> Result<Seeds, String> {
+    pub fn new(process: String, file: Option<PledgeFile>, traces: Option<Traces>) -> Result<Seeds, String> {
         Ok(Seeds {
             process,
             pledge: RefCell::new(file.as_ref().map_or(Ok(None), PledgeFile::read)?),
@@ -56,6 +61,8 @@ impl Seeds {
             pause: Cell::default(),
             obstacle: RefCell::default(),
             has_founded: Cell::default(),
+            traces,
+            has_left_traces: Cell::default(),
         })
     }
 
@@ -76,17 +83,23 @@ impl Seeds {
     }
 
     pub fn standing(&self, ctx: Context, state: &MainThread) -> Standing {
-        let (status, terms) = (state.bridge.status(), forming::terms(&module_settings::current()));
+        let (status, settings) = (state.bridge.status(), module_settings::current());
+        let (terms, name) = (forming::terms(&settings), Some(settings.cluster_name.clone()));
         let stage = match status.state {
             State::Loading | State::Up => Stage::Member(Some(status.cluster_id.clone())),
             State::Removed => Stage::Busy("was removed from its cluster".into()),
             State::Uninitialized if !self.is_asking() && !state.tickets.are_waiting() => {
-                data_at_stake(ctx, state).map_or(Stage::Fresh, Stage::Busy)
+                match (self.traces.as_ref().and_then(Traces::find), data_at_stake(ctx, state)) {
+                    (None, None) => Stage::Fresh,
+                    (Some(former), None) => Stage::Former(former),
+                    (None, Some(data)) => Stage::Busy(data),
+                    (Some(former), Some(data)) => Stage::Busy(format!("{former}. It also {data}")),
+                }
             }
             State::Uninitialized | State::Joining => Stage::Busy("is founding or joining a cluster".into()),
         };
         let pledge = self.pledge.borrow().clone().filter(|(then, _)| *then == terms).map(|(_, seed)| seed);
-        Standing { process: self.process.clone(), terms, pledge, stage }
+        Standing { process: self.process.clone(), terms, name, pledge, stage }
     }
 
     /// Returns whether the answer was to this node's own `INIT` or `JOIN`.
@@ -119,6 +132,7 @@ impl Seeds {
             Some(Activity::Surveying { terms, thread }) if thread.is_finished() => {
                 Some(self.take_step(ctx, state, terms, thread.join().expect("a panic ends the process")))
             }
+            Some(Activity::LeavingTraces(thread)) if thread.is_finished() => self.look(ctx, state),
             unchanged => unchanged,
         };
         self.go_on(ctx, next);
@@ -133,6 +147,12 @@ impl Seeds {
         let own = self.standing(ctx, state);
         let voters = status.members.iter().filter(|member| member.voting).count() as u64;
         let reason = match &own.stage {
+            Stage::Member(_) if self.traces.is_some() && !self.has_left_traces.get() => {
+                match self.leave_traces(&settings) {
+                    Ok(activity) => return Some(activity),
+                    Err(reason) => reason,
+                }
+            }
             Stage::Member(_) if !self.has_founded.get() || voters >= settings.bootstrap => {
                 self.has_founded.set(false);
                 return None;
@@ -141,12 +161,28 @@ impl Seeds {
                 format!("{voters} of the {} nodes of raft.bootstrap vote", settings.bootstrap)
             }
             Stage::Busy(reason) => format!("this node {reason}"),
-            Stage::Fresh => match self.survey(ctx, own, settings) {
+            Stage::Fresh | Stage::Former(_) => match self.survey(ctx, own, settings) {
                 Ok(activity) => return Some(activity),
                 Err(reason) => reason,
             },
         };
         Some(rest(self.wait(reason)))
+    }
+
+    fn leave_traces(&self, settings: &Settings) -> Result<Activity, String> {
+        let (traces, bootstrap) = (self.traces.clone(), settings.bootstrap);
+        let leave =
+            move || traces.iter().filter_map(|it| it.leave().err()).for_each(|reason| log::warn!("{reason}"));
+        let thread = std::thread::Builder::new().name("raft-seeds".into()).spawn(leave);
+        let thread = thread.map_err(|error| format!("cannot start a thread: {error}"))?;
+        self.has_left_traces.set(true);
+        if bootstrap > 0 {
+            log::warn!(
+                "this node is a member: take raft.bootstrap out of its configuration. Otherwise {bootstrap} seeds that \
+                 start with a wrong dir or without their volumes form a new, empty cluster"
+            );
+        }
+        Ok(Activity::LeavingTraces(thread))
     }
 
     fn survey(&self, ctx: Context, own: Standing, settings: Arc<Settings>) -> Result<Activity, String> {
@@ -169,6 +205,7 @@ impl Seeds {
 
     fn take_step(&self, ctx: Context, state: &MainThread, terms: String, step: Step) -> Activity {
         let (own, ticket) = (self.standing(ctx, state), state.tickets.number());
+        let may_go_on = matches!((&own.stage, &step), (Stage::Fresh, _) | (Stage::Former(_), Step::Join(_)));
         let request = match step {
             Step::Wait(reason) => return rest(self.wait(reason)),
             Step::Pledge(seed) => {
@@ -176,7 +213,7 @@ impl Seeds {
                 return rest(Duration::ZERO);
             }
             // An administrator has stepped in during the survey.
-            _ if own.stage != Stage::Fresh || own.terms != terms => return rest(Duration::ZERO),
+            _ if !may_go_on || own.terms != terms => return rest(Duration::ZERO),
             Step::Found => {
                 self.wait("the seeds have chosen this node as the founder".into());
                 ToRuntime::Init { ticket, cluster_id: None, data: None }

@@ -14,7 +14,7 @@ ls /usr/share/man/man1/raftlog-tool{,-export}.1.gz /usr/share/bash-completion/co
 
 hosts=(127.0.0.11 127.0.0.12 127.0.0.13) units=(redis-server redis-server@b redis-server@c)
 example() {
-    sed "s/THIS_HOST/$1/; s/PASSWORD/secret/; s/HOST_/127.0.0.1/g" /usr/share/redis-raft/raft.conf
+    sed "s/THIS_HOST/$1/; s/PASSWORD/secret/; s/NAME/trial/; s/HOST_/127.0.0.1/g" /usr/share/redis-raft/raft.conf
 }
 # The three "machines" share 127.0.0.1 and a directory here.
 for node in 1 2; do
@@ -35,6 +35,7 @@ cli() { redis-cli -e -c -h "${hosts[0]}" "$@"; }
 
 systemctl restart "${units[@]}"
 for unit in "${units[@]}"; do [ "$(systemctl show --value -p TimeoutStartUSec "$unit")" = infinity ]; done
+cli RAFT.CLUSTER INIT
 all_ready
 cli INFO raft | grep "raft_version:$version"
 cli INFO server | grep redis_version

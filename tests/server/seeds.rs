@@ -119,6 +119,77 @@ fn a_pledge_outlasts_a_restart() {
     wait_health(&supporter, &pledged);
 }
 
+fn set_log(server: &mut Server, path: &str) {
+    let mut arguments = server.setup().module.clone().unwrap();
+    arguments[0] = format!("log-filename={path}");
+    server.kill();
+    server.set_module_arguments(arguments);
+}
+
+#[test]
+fn members_that_miss_their_logs_found_no_cluster() {
+    let _serial = serial(seconds(120));
+    let mut setups = seeded(local(3), 3, 2);
+    let disk = tempfile::tempdir().unwrap();
+    let on_disk = |node: usize| disk.path().join(node.to_string()).display().to_string();
+    for (node, setup) in setups.iter_mut().enumerate() {
+        setup.module.as_mut().unwrap()[0] = format!("log-filename={}", on_disk(node));
+    }
+    let mut servers: Vec<_> = setups.into_iter().map(Server::start).collect();
+    assert_one_cluster(&servers);
+    let mut client = cluster::Client::new(servers.iter().map(Server::port).collect());
+    assert!(client.run("SET key precious").is_ok());
+    let notes: Vec<_> =
+        servers.iter().map(|it| it.directory().join(format!("raft-{}.member", it.port()))).collect();
+    wait_for("the notes", PATIENCE, || notes.iter().all(|note| note.exists()));
+    assert!(servers[0].log_text().contains("take raft.bootstrap out"));
+
+    // Only the first remembers its log. The other two would be enough to found a cluster.
+    servers.iter_mut().for_each(|server| set_log(server, "raftlog"));
+    notes[1..].iter().for_each(|note| std::fs::remove_file(note).unwrap());
+    servers.iter_mut().for_each(Server::restart);
+    servers.iter().for_each(|server| wait_health(server, &format!("says that it had one at {}", on_disk(0))));
+
+    // Release 0.2 has left no note, and its log is beside the misspelt name.
+    servers[0].kill();
+    std::fs::remove_file(&notes[0]).unwrap();
+    std::fs::rename(on_disk(0), servers[0].directory().join("raft-log")).unwrap();
+    servers[0].restart();
+    servers.iter().for_each(|server| wait_health(server, "but there is one at"));
+
+    for (server, path) in servers.iter_mut().zip(["raft-log".to_owned(), on_disk(1), on_disk(2)]).rev() {
+        set_log(server, &path);
+    }
+    servers.iter_mut().for_each(Server::restart);
+    assert_one_cluster(&servers);
+    let mut client = cluster::Client::new(servers.iter().map(Server::port).collect());
+    assert_eq!(client.run("GET key").text(), "precious");
+}
+
+#[test]
+fn a_named_node_joins_only_a_cluster_of_its_name() {
+    let _serial = serial(seconds(120));
+    let mut setups = seeded(local(4), 3, 2).into_iter();
+    let mut start =
+        |name: &str| Server::start(setups.next().unwrap().module_argument(&format!("cluster-name={name}")));
+    let foreign = start("mail");
+    assert!(foreign.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    let mut servers = vec![start("shop"), start("shop")];
+    servers.iter().for_each(|server| wait_health(server, "has raft.cluster-name 'mail', not 'shop'"));
+    let join = format!("RAFT.CLUSTER JOIN {} FORCE", foreign.address());
+    let refusal = servers[0].connect().run(&join).text();
+    assert!(refusal.contains("has raft.cluster-name 'mail', not 'shop'"), "{refusal}");
+
+    assert!(servers[0].connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    let nameless = start("");
+    wait_health(&servers[1], "ready");
+    wait_health(&nameless, "belong to different clusters");
+    assert!(nameless.connect().run(&format!("RAFT.CLUSTER JOIN {}", servers[1].address())).is_ok());
+    servers.push(nameless);
+    assert_one_cluster(&servers);
+    assert_eq!(foreign.field("raft_num_nodes"), "1");
+}
+
 /// `ROUNDS` clusters, from seed `FIRST` on.
 #[test]
 fn five_nodes_form_one_cluster_amid_kills_and_partitions() {
@@ -213,6 +284,13 @@ fn the_pods_of_the_stateful_set_keep_their_data_when_all_addresses_change() {
             name_machines(&[0, 1, 2].map(|pod| {
                 (places[pod], format!("redis-raft-{pod}.redis-raft redis-raft-{pod}.redis-raft.shop.svc"))
             }));
+            if round == 0 {
+                wait_for("the pods to ask for INIT", PATIENCE, || {
+                    exec(places[0], &["redis-cli", "RAFT.HEALTH"])
+                        .is_some_and(|said| said.contains("INIT on one seed"))
+                });
+                assert!(exec(places[0], &["redis-cli", "-e", "RAFT.CLUSTER", "INIT"]).is_some());
+            }
             wait_for("readiness", PATIENCE, || {
                 places.iter().all(|machine| passes(machine, "readinessProbe"))
             });

@@ -9,6 +9,7 @@ use crate::link::join::{try_port, JoinClient, JoinError};
 use crate::node::address::Addresses;
 use crate::node::members::Members;
 use crate::node::server::capabilities::Capabilities;
+use crate::node::settings::check_cluster_name;
 use crate::resp::{info_field, Reply};
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,8 @@ pub(super) struct Joiner {
     pub id: NodeId,
     pub addresses: Addresses,
     pub in_memory: bool,
+    /// Its `raft.cluster-name`.
+    pub cluster_name: String,
     /// The capabilities of its server, or `None` to join without checking them.
     pub capabilities: Option<Capabilities>,
 }
@@ -92,28 +95,38 @@ pub(super) fn ask(addresses: &[String], client: &JoinClient, joiner: &Joiner, wh
 }
 
 fn ask_one(address: &str, client: &JoinClient, joiner: &Joiner) -> Result<Invitation, Obstacle> {
+    let named_cluster = check_name(address, client, &joiner.cluster_name)?;
     if let Some(own) = &joiner.capabilities {
         compare(address, client, own)?;
     }
     let id = joiner.id.to_string();
     let words = ["RAFT.NODE", "INVITE", &id, &joiner.addresses.clients, &joiner.addresses.peers, "MEMORY"];
     match client.call(address, if joiner.in_memory { &words } else { &words[..5] }) {
-        Ok((address, Reply::Error(error))) => {
-            // A missing leader or a load in progress will pass.
-            let passing = error.starts_with("CLUSTERDOWN") || error.starts_with("LOADING");
-            let missing = error.starts_with("NOAUTH") || error.starts_with("NOPERM");
-            let hint = if missing { "; set raft.cluster-user and raft.cluster-password" } else { "" };
-            let text = format!("{address} refused: {error}{hint}");
-            Err(if passing { Obstacle::Temporary(text) } else { Obstacle::Permanent(text) })
-        }
+        Ok((address, Reply::Error(error))) => Err(refusal(&address, &error)),
         Ok((address, reply)) => {
             let no_invitation =
                 || Obstacle::Permanent(format!("{address} gave an answer that is not an invitation"));
             let invitation = decode(reply).ok_or_else(no_invitation)?;
+            if named_cluster.is_some_and(|cluster_id| cluster_id != invitation.cluster_id) {
+                // A redirect has led to an address that a node of another cluster has taken over.
+                let reason = format!("{address} belongs to another cluster than the node that was asked");
+                return Err(Obstacle::Permanent(withdraw(&[address], client, invitation.id, reason)));
+            }
             check_inviters_port(&address, client, &invitation, joiner.id)?;
             Ok(invitation)
         }
         Err(error) => Err(obstacle(&error)),
+    }
+}
+
+fn refusal(address: &str, error: &str) -> Obstacle {
+    let missing = error.starts_with("NOAUTH") || error.starts_with("NOPERM");
+    let hint = if missing { "; set raft.cluster-user and raft.cluster-password" } else { "" };
+    let text = format!("{address} refused: {error}{hint}");
+    // A missing leader or a load in progress will pass.
+    match error.starts_with("CLUSTERDOWN") || error.starts_with("LOADING") {
+        true => Obstacle::Temporary(text),
+        false => Obstacle::Permanent(text),
     }
 }
 
@@ -124,6 +137,27 @@ fn obstacle(error: &JoinError) -> Obstacle {
     } else {
         Obstacle::Permanent(text)
     }
+}
+
+/// Checks that the node at `address` has the joiner's `raft.cluster-name`, and returns the id of its cluster. Returns
+/// `None` if the joiner has no name, or if the node's release knows no names.
+fn check_name(address: &str, client: &JoinClient, own: &str) -> Result<Option<String>, Obstacle> {
+    if own.is_empty() {
+        return Ok(None);
+    }
+    let standing = match client.call(address, &["RAFT.NODE", "STANDING"]).map_err(|error| obstacle(&error))? {
+        (_, Reply::Bulk(text)) => String::from_utf8_lossy(&text).into_owned(),
+        (_, Reply::Error(error)) if error.starts_with("ERR unknown subcommand") => String::new(),
+        (_, Reply::Error(error)) => return Err(refusal(address, &error)),
+        _ => return Err(Obstacle::Permanent(format!("{address} gave an unexpected answer"))),
+    };
+    let Some(theirs) = info_field(&standing, "name") else {
+        log::info!("{address} runs a release without raft.cluster-name, so its name is not checked");
+        return Ok(None);
+    };
+    check_cluster_name(own, theirs).map_err(|reason| Obstacle::Permanent(format!("{address} {reason}")))?;
+    let is_member = info_field(&standing, "stage") == Some("member");
+    Ok(info_field(&standing, "detail").filter(|_| is_member).map(String::from))
 }
 
 /// Checks that this server can hold the dataset of the one at `address`, as far as that one reports its capabilities.
@@ -242,7 +276,13 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(60);
 
     fn joiner() -> Joiner {
-        Joiner { id: 0, addresses: Addresses::new("h:1", "h:2"), in_memory: false, capabilities: None }
+        Joiner {
+            id: 0,
+            addresses: Addresses::new("h:1", "h:2"),
+            in_memory: false,
+            cluster_name: String::new(),
+            capabilities: None,
+        }
     }
 
     fn client() -> JoinClient {
@@ -311,6 +351,22 @@ mod tests {
         let down = answering(vec![b"-CLUSTERDOWN No Raft leader\r\n".to_vec(), invitation()]);
         let plain = answering(vec![b"-ERR unknown command\r\n".to_vec(); 2]);
         assert_eq!(ask_these(&[plain, down]).expect("an invitation").id, 9);
+    }
+
+    #[test]
+    fn a_named_node_takes_no_invitation_of_another_cluster() {
+        let standing = |lines: &str| format!("${}\r\n{lines}\r\n", lines.len()).into_bytes();
+        let member = |id: &str| standing(&format!("name:shop\nstage:member\ndetail:{}\n", id.repeat(32)));
+        let named = Joiner { cluster_name: "shop".into(), ..joiner() };
+        let ask_it = |answers| ask(&[answering(answers)], &client(), &named, TIMEOUT);
+        let (release_0_1, release_0_2) =
+            (b"-ERR unknown subcommand\r\n".to_vec(), standing("stage:member\n"));
+        for first in [member("c"), release_0_1, release_0_2] {
+            assert_eq!(ask_it(vec![first, invitation()]).expect("an invitation").id, 9);
+        }
+        assert!(ask_it(vec![standing("name:mail\n")]).unwrap_err().ends_with("'mail', not 'shop'"));
+        let redirected = ask_it(vec![member("d"), invitation(), b"+OK\r\n".to_vec()]).unwrap_err();
+        assert!(redirected.ends_with("another cluster than the node that was asked"), "{redirected}");
     }
 
     #[test]

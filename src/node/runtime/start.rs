@@ -367,6 +367,7 @@ impl Runtime {
             id,
             addresses: self.setup.addresses.clone(),
             in_memory: !settings.persist,
+            cluster_name: settings.cluster_name.clone(),
             capabilities,
         };
         let whole = Duration::from_millis(settings.join_timeout_ms);
