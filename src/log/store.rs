@@ -47,6 +47,8 @@ pub struct Log {
     /// `None` for a log without threads.
     long_reads: Option<LongReads>,
     last_request: u64,
+    /// Added to the ids of the caller's requests, see [`Log::restart_ids`].
+    id_base: u64,
     /// Whether a request was enqueued without waking the sync thread.
     unstarted: bool,
     pub(super) shared: Arc<Shared>,
@@ -205,6 +207,7 @@ impl Log {
             files,
             long_reads,
             last_request: 0,
+            id_base: 0,
             unstarted: false,
             shared: shared.clone(),
             scrub,
@@ -280,6 +283,7 @@ impl Log {
     /// # Panics
     /// As `submit`.
     pub fn enqueue(&mut self, request: WriteRequest) {
+        let request = WriteRequest { id: self.id_base + request.id, ..request };
         assert!(request.id > self.last_request, "request {} after {}", request.id, self.last_request);
         self.last_request = request.id;
         if let Some(hard_state) = request.hard_state {
@@ -352,7 +356,16 @@ impl Log {
         let placed = self.shared.take_placed();
         self.segments.extend(placed.segments);
         self.table.place(&placed.placements);
-        Ok(durable)
+        Ok(durable - self.id_base)
+    }
+
+    /// Lets the ids of requests begin at 1 again, for a new caller. Opening the log anew would read all of it.
+    ///
+    /// Panics unless every request is durable.
+    pub(crate) fn restart_ids(&mut self) -> Result<(), LogError> {
+        assert_eq!(self.id_base + self.durable()?, self.last_request, "a request is not durable yet");
+        self.id_base = self.last_request;
+        Ok(())
     }
 
     /// A counter that rises while a long request is being written. It shows that the disk works although nothing is

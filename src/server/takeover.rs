@@ -98,7 +98,7 @@ impl Stage {
                 fence(host, report)
             }
             Stage::CatchingUp { until_ms, .. } if now_ms >= until_ms => {
-                Err("this node does not keep up with the source's writes: ask again when there are fewer".into())
+                Err("this node does not keep up with the source's writes: see whether its disk is full, or ask again when there are fewer".into())
             }
             Stage::CatchingUp { offset, until_ms, .. } if report.durable >= offset => catch_up(host, until_ms),
             Stage::Fenced { offset, until_ms } if host.own_offset()? >= offset => {

@@ -32,8 +32,7 @@ impl Writer {
             let (started, mut last, mut longest) = (Instant::now(), Instant::now(), Duration::ZERO);
             while left > 0 && last.elapsed() < PATIENCE {
                 let next = count.load(Relaxed) + 1;
-                let Value::Integer(round) =
-                    connection.call(&["EVAL", ROUND, "0", &next.to_string()]).unwrap()
+                let Ok(Value::Integer(round)) = connection.call(&["EVAL", ROUND, "0", &next.to_string()])
                 else {
                     std::thread::sleep(millis(2));
                     port = locate().unwrap_or(port);
@@ -106,7 +105,9 @@ fn a_master_under_load_is_taken_over_without_a_loss_or_a_second_load() {
         "{keys} keys: copy {copy_time:.1?}, INIT {init_time:.1?}, longest wait of the writer {wait:.2?}"
     );
     assert!(admin.run("SET late 1").is_error("NOREPLICAS"));
-    assert!(!cluster.server_at(0).log_text().contains("is given the whole dataset"));
+    let log = cluster.server_at(0).log_text();
+    let (_, since_fence) = log.split_once("refuses writes from now on").unwrap();
+    assert!(!since_fence.contains("is given the whole dataset") && !since_fence.contains("log opened"));
     drop(old);
     publisher.join().unwrap();
     if keys > 100_000 {

@@ -215,9 +215,8 @@ impl Runtime {
         marked
             .and_then(|()| disk.sync_directory(directory))
             .map_err(|error| format!("cannot create {UNFINISHED} in {}: {error}", directory.display()))?;
-        // The source is still in service, so a full disk ends the takeover instead of making it wait.
-        let options =
-            Options { fsync: true, wait_for_space: false, cache_bytes: 0, ..start::options(&self.setup) };
+        // The node's own settings apply when it starts.
+        let options = Options { fsync: true, cache_bytes: 0, ..start::options(&self.setup) };
         let (log, _) = crate::log::replace(disk.as_ref(), directory, (1, 1), options.segment_bytes)
             .and_then(|()| Log::open_on(disk.clone(), directory, options, start::notify(&self.world.links)))
             .map_err(|error| error.to_string())?;
@@ -262,14 +261,16 @@ impl Runtime {
         let Takeover { ticket, report, files, .. } = self.takeover.take().expect("the caller has seen it");
         assert!(report.is_dump_durable && report.durable == position.1, "T2: {report:?} at {position:?}");
         self.world.capture_stop();
-        let Files { log, snapshots, .. } = files.expect("they hold the dump");
-        drop(log);
+        let Files { mut log, snapshots, .. } = files.expect("they hold the dump");
         snapshots.finish();
-        let log = start::open(&self.setup, &self.world.links).and_then(|log| {
-            clear_unfinished(&self.setup)?;
-            log::info!("a new cluster begins with the data of the source, up to entry {}", log.last_index());
-            Ok(log)
-        });
+        // The source is fenced, so nothing here may take time in proportion to the data.
+        let log =
+            log.restart_ids().and_then(|()| clear_unfinished(&self.setup)).map(|()| log).inspect(|log| {
+                log::info!(
+                    "a new cluster begins with the data of the source, up to entry {}",
+                    log.last_index()
+                );
+            });
         self.founded(ticket, log.map_err(|error| error.to_string()), Some(position))
     }
 }
