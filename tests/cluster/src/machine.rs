@@ -36,6 +36,9 @@ pub fn in_private_network(name: &str, test: impl FnOnce()) {
         return;
     }
     let program = env::current_exe().expect("the path of this test");
+    // The test's thread has the full name, with the module. Another name would select no test, and pass.
+    let thread = std::thread::current();
+    let name = thread.name().filter(|full| full.ends_with(name)).expect("the name of the running test");
     let status = unshare()
         .args([&format!("{MAKE_SWITCH} && exec \"$@\""), "sh"])
         .arg(program)
