@@ -147,6 +147,7 @@ pub unsafe extern "C" fn on_client(_: Context, _: raw::RedisModuleEvent, subeven
 /// Called at server shutdown. Waits until the raft thread has finished its writes and stopped.
 pub unsafe extern "C" fn on_shutdown(_: Context, _: raw::RedisModuleEvent, _: u64, _: *mut c_void) {
     let state = main_thread::get();
+    state.saver.abandon();
     state.bridge.tell_raft(ToRuntime::Shutdown);
     if let Some(thread) = state.raft_thread.borrow_mut().take() {
         if thread.join().is_err() {

@@ -140,6 +140,7 @@ impl roles::Host for Host<'_> {
         if let Err(error) = ffi::call(ctx, &["REPLICAOF", "NO", "ONE"]) {
             log::error!("cannot stop being a replica of the raft log: {error}");
         }
+        state.saver.abandon();
         ffi::reset_dataset();
         if let Err(error) = ffi::call(ctx, &["FUNCTION", "FLUSH"]) {
             log::error!("cannot drop the functions: {error}");
@@ -151,6 +152,7 @@ impl roles::Host for Host<'_> {
         if is_long {
             state.shutdown.hurry(ctx);
         }
+        state.saver.abandon();
         ffi::reset_dataset();
         state.feed_errors.begin(ctx, state);
     }

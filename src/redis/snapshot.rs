@@ -1,13 +1,14 @@
 //! Makes the dump for a snapshot: the server forks a child that writes the dataset at an exact position of the log.
 //!
 //! A follower forks when the feed sends `RAFT.SNAPSHOT`. A leader forks at the end of a turn of the event loop, and
-//! writes a mark to the stream. The dump has its own file, so `dbfilename`, `SAVE` and `BGSAVE` work as usual, except
-//! that the server runs only one child at a time.
+//! writes a mark to the stream. The dump has its own file and a child of the module, so `dbfilename`, `SAVE`, `BGSAVE` and
+//! `LASTSAVE` work as usual, except that the server runs only one child at a time.
 
-use super::ffi::{self, Context, Text};
+use super::ffi::{self, api, Context, Text};
 use super::main_thread::{self, MainThread};
 use super::symbols;
 use crate::node::bridge::{Bridge, Epoch, ToNode};
+use redis_module::raw;
 use std::cell::RefCell;
 use std::ffi::{c_int, CString};
 use std::path::PathBuf;
@@ -26,6 +27,14 @@ struct Due {
 struct Running {
     attempt: u64,
     path: PathBuf,
+    child: c_int,
+}
+
+impl Running {
+    /// Removes what a killed child has left.
+    fn remove_temporary_file(&self) {
+        let _ = std::fs::remove_file(self.path.with_file_name(format!("temp-{}.rdb", self.child)));
+    }
 }
 
 #[derive(Default)]
@@ -69,25 +78,33 @@ impl Saver {
             _ => {}
         }
         let name = CString::new(file).map_err(|error| error.to_string())?;
-        if !symbols::save_in_background(&name) {
-            return Err(
-                "the server cannot fork now: another child of it is running, or memory is short".into()
-            );
-        }
-        *self.running.borrow_mut() = Some(Running { attempt, path });
+        let child = save_in_child(ctx, &name)
+            .ok_or("the server cannot fork now: another child of it is running, or memory is short")?;
+        *self.running.borrow_mut() = Some(Running { attempt, path, child });
         bridge.tell_raft(ToNode::SnapshotForked { attempt });
         look_again(ctx);
         Ok(())
     }
 
+    /// Kills the child, whose dataset is about to be dropped. The next poll reports the result.
+    pub fn abandon(&self) {
+        if let Some(running) = &*self.running.borrow() {
+            // SAFETY: plain value; the server checks that this is its child.
+            unsafe { api!(RedisModule_KillForkChild)(running.child) };
+            running.remove_temporary_file();
+        }
+    }
+
     /// Reports the result to the raft thread if the child has finished, and otherwise polls again later.
     fn poll(&self, ctx: Context, bridge: &Bridge) {
-        let Some(Running { attempt, path }) = self.running.take() else { return };
+        let Some(running) = self.running.take() else { return };
         // Wait even if the file exists: the server cannot fork again until it has reaped this child.
         if child_is_running(ctx) {
-            *self.running.borrow_mut() = Some(Running { attempt, path });
+            *self.running.borrow_mut() = Some(running);
             return look_again(ctx);
         }
+        running.remove_temporary_file();
+        let Running { attempt, path, .. } = running;
         bridge.tell_raft(match path.exists() {
             true => ToNode::SnapshotSaved { attempt, file: path },
             false => {
@@ -98,9 +115,25 @@ impl Saver {
     }
 }
 
+/// Forks a child that dumps the dataset to `file`, and returns its process id.
+fn save_in_child(ctx: Context, file: &CString) -> Option<c_int> {
+    // The server would log its refusal as a warning.
+    if ffi::context_flags(ctx) & raw::REDISMODULE_CTX_FLAGS_ACTIVE_CHILD != 0 {
+        return None;
+    }
+    // SAFETY: the server takes a fork without a callback.
+    let child = unsafe { api!(RedisModule_Fork)(None, std::ptr::null_mut()) };
+    if child == 0 {
+        let is_saved = symbols::save(file);
+        // SAFETY: this is the child that the server has forked; the call ends it.
+        unsafe { api!(RedisModule_ExitFromChild)(i32::from(!is_saved)) };
+    }
+    (child > 0).then_some(child)
+}
+
 fn child_is_running(ctx: Context) -> bool {
     let info = ffi::call(ctx, &["INFO", "persistence"]).map(|reply| reply.text()).unwrap_or_default();
-    info.lines().any(|line| line.trim() == "rdb_bgsave_in_progress:1")
+    info.lines().any(|line| line.trim() == "module_fork_in_progress:1")
 }
 
 fn look_again(ctx: Context) {

@@ -5,7 +5,7 @@
 //! `EXEC`. The server's own `protectClient` has done exactly that since Redis 4, for slow scripts and `DEBUG RELOAD`.
 //!
 //! A snapshot must not overwrite the user's `dbfilename`. `BGSAVE` takes no file name, and the setting is protected
-//! since 7.0, so the module calls `rdbSaveBackground`, which takes one.
+//! since 7.0, so the module calls `rdbSave`, which takes one.
 //!
 //! A `MULTI` or `WATCH` that has waited for a leader resumes in a module callback, where no command can begin a
 //! transaction for the client. So the module calls `multiCommand`, `initClientMultiState` and `watchForKey`, as the
@@ -60,7 +60,7 @@ pub fn find() -> Result<(), String> {
             unblock: symbol(c"unblockClientOnError")
                 .ok()
                 .map(|found| std::mem::transmute::<*mut c_void, Unblock>(found)),
-            save: std::mem::transmute::<*mut c_void, Save>(symbol(c"rdbSaveBackground")?),
+            save: std::mem::transmute::<*mut c_void, Save>(symbol(c"rdbSave")?),
             multi: std::mem::transmute::<*mut c_void, Act>(symbol(c"multiCommand")?),
             discard: std::mem::transmute::<*mut c_void, Act>(symbol(c"discardTransaction")?),
             make_watching: std::mem::transmute::<*mut c_void, Act>(symbol(c"initClientMultiState")?),
@@ -115,10 +115,10 @@ fn with_client(id: u64, act: impl FnOnce(&Symbols) -> Act) -> bool {
     true
 }
 
-/// Forks a child that dumps the current dataset to `file`. Returns `false` if another child runs or the fork fails.
-pub fn save_in_background(file: &CStr) -> bool {
+/// Dumps the dataset to `file`, and returns whether that has succeeded. To be called in a forked child.
+pub fn save(file: &CStr) -> bool {
     let symbols = SYMBOLS.get().expect("found at load");
-    // SAFETY: the server's main thread; the name is copied by the fork, the null position is allowed.
+    // SAFETY: the child has no other thread that uses the dataset; the null position is allowed.
     unsafe { (symbols.save)(0, file.as_ptr(), std::ptr::null_mut(), 0) == 0 }
 }
 

@@ -362,7 +362,31 @@ fn a_large_snapshot_goes_on_after_the_link_was_cut_and_disturbs_nobody() {
 
 /// A child of the server is at work on a dump.
 fn writes_a_dump(connection: &mut Connection) -> bool {
-    connection.run("INFO persistence").text().contains("rdb_bgsave_in_progress:1")
+    let info = connection.run("INFO persistence").text();
+    info.contains("rdb_bgsave_in_progress:1") || info.contains("module_fork_in_progress:1")
+}
+
+/// A backup script waits for `LASTSAVE` to move, and then copies the user's dump.
+#[test]
+fn a_snapshot_is_no_save_of_the_user() {
+    let _serial = serial(LIMIT);
+    let mut cluster = Cluster::start_with(&options(1, NEVER));
+    let mut connection = cluster.connect(0);
+    write_keys(&mut connection, 0, 200);
+    let started = connection.run("LASTSAVE").integer();
+    wait_for("the next second", PATIENCE, || connection.run("TIME").array()[0].text() != started.to_string());
+    compact(&cluster, 0);
+    assert_eq!(connection.run("LASTSAVE").integer(), started);
+    assert!(connection.run("INFO persistence").text().contains("rdb_saves:0"));
+    // The server leaves the file of a module's child behind when it kills that.
+    assert!(connection.run("CONFIG SET rdb-key-save-delay 500000").is_ok());
+    write_keys(&mut connection, 200, 1);
+    assert!(connection.run("RAFT.DEBUG COMPACT ASYNC 1").is_ok());
+    let directory = cluster.server(0).directory().to_owned();
+    let has_temporary_file = || dumps(&directory).iter().any(|name| name.starts_with("temp-"));
+    wait_for("the child's file", PATIENCE, has_temporary_file);
+    cluster.server(0).terminate();
+    assert!(!has_temporary_file());
 }
 
 #[test]
