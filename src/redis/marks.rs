@@ -59,6 +59,17 @@ pub fn survive_pauses() -> bool {
     functions().is_some()
 }
 
+/// Puts the effects so far into the stream. To be called by the callback at the end of a turn.
+pub fn flush_effects() {
+    let Some(functions) = functions() else { return };
+    // SAFETY: the server's main thread. The callback is the only execution unit, and is one again afterwards.
+    unsafe {
+        (functions.exit_unit)();
+        (functions.finish_unit)();
+        (functions.enter_unit)(0, 0);
+    }
+}
+
 /// Appends the mark behind all effects so far. `ctx` must be that of the callback at the end of a turn.
 pub fn write(ctx: Context, mark: Mark) {
     let numbers = mark.words();

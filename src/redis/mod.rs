@@ -42,6 +42,7 @@ mod native_blocking;
 mod once;
 mod open_files;
 mod pause;
+mod paused_expiry;
 mod placeholder;
 mod quirks;
 mod reload;

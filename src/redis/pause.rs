@@ -6,6 +6,7 @@
 
 use super::ffi::{self, Context};
 use super::main_thread::MainThread;
+use super::paused_expiry::PausedExpiry;
 use super::{data, gate, marks, sender, symbols};
 use crate::server::gate::Access;
 use crate::server::pause::{Ending, Postponed};
@@ -16,6 +17,7 @@ const THRESHOLD: &str = "busy-reply-threshold";
 
 #[derive(Default)]
 pub struct Pause {
+    pub expiry: PausedExpiry,
     postponed: RefCell<Postponed>,
     /// The operator's [`THRESHOLD`], while the server's is 0. No callback precedes a resumed script, so the module could not
     /// protect the held clients before that script lets the server write to them.
@@ -48,6 +50,7 @@ impl Pause {
 
     /// Registers a native command that arrives during a pause.
     pub fn add(&self, state: &MainThread, client: u64, ending: Ending, has_script: bool) {
+        self.expiry.watch(state.context);
         self.postponed.borrow_mut().add(client, ending, has_script);
         if has_script && self.threshold.borrow().is_none() {
             self.keep_scripts_from_yielding(state.context);
@@ -74,6 +77,7 @@ impl Pause {
 
     /// Must be the first step at the end of a turn, before a client is released.
     pub fn end_turn(&self, ctx: Context, state: &MainThread) {
+        self.expiry.end_turn(ctx, state.gate.is_open());
         if self.has_commands() {
             let resumed = self.postponed.borrow_mut().end_turn(ffi::is_paused(), ffi::is_blocked);
             resumed.into_iter().for_each(|client| hold(state, client));

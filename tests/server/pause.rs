@@ -181,3 +181,35 @@ fn nothing_is_lost_under_load_amid_pauses_and_hand_overs() {
     }
     cluster.finish(load);
 }
+
+#[test]
+fn a_key_that_a_paused_leader_shows_as_expired_is_gone_on_all_nodes() {
+    let _serial = serial(seconds(120));
+    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    let follower = cluster.follower();
+    let mut reader = cluster.connect(follower);
+    for line in ["READONLY", "SELECT 1"] {
+        assert!(reader.run(line).is_ok());
+    }
+    assert!(administrator.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());
+    assert!(administrator.run("SELECT 1").is_ok());
+    for key in ["read", "scripted", "queued", "unread"] {
+        assert!(administrator.run(&format!("SET {key} v PX 1")).is_ok());
+    }
+    sleep(millis(2));
+    let mut writers = postpone(&cluster, leader, &mut cluster.connect(leader), &[WRITES[0].0]);
+    for (key, lines) in [
+        ("read", &["EXISTS read"][..]),
+        ("scripted", &["EVAL_RO return(redis.call('EXISTS','scripted')) 0"]),
+        ("queued", &["MULTI", "EXISTS queued", "EXEC"]),
+    ] {
+        assert_eq!(reader.run(&format!("EXISTS {key}")).integer(), 1);
+        assert_eq!(lines.iter().map(|line| administrator.run(line).text()).last().expect("a reply"), "0");
+        assert_eq!(reader.run(&format!("EXISTS {key}")).integer(), 0, "{key} has come back");
+    }
+    assert_eq!(administrator.run("DBSIZE").integer(), 1, "a key that nobody reads stays");
+    assert_unanswered(&mut writers);
+    assert!(administrator.run("CLIENT UNPAUSE").is_ok());
+    assert!(writers[0].receive().expect("a reply").is_ok());
+    cluster.wait_converged();
+}
