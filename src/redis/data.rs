@@ -253,6 +253,9 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
 /// Answers `WAIT` with half the voters: when the reply leaves, a majority has the connection's earlier writes on disk.
 /// Calling the server's own `WAIT` would abort the process.
 fn execute_wait(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
+    if let Some(refusal) = acl::refusal_of_known(ctx, command) {
+        return ffi::reply_error(ctx, &refusal);
+    }
     let voters = state.bridge.status().members.iter().filter(|member| member.voting).count();
     let replicas = (voters / 2) as i64;
     if ffi::bytes(command[0]).eq_ignore_ascii_case(b"waitaof") {

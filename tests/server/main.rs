@@ -40,6 +40,7 @@ mod reads;
 mod recover;
 mod reload;
 mod replicas;
+mod rights;
 mod seeds;
 mod sentinel;
 mod snapshot;

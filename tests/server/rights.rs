@@ -1,0 +1,52 @@
+//! A user without rights gets nothing but errors, also for the commands that the module answers in the server's place.
+
+use cluster::{seconds, serial, Cluster, Connection, Value};
+
+/// The server allows these to every user, or they end the connection.
+const FOR_EVERYBODY: [&str; 4] = ["auth", "hello", "quit", "reset"];
+
+/// A call of each command and subcommand, with as many arguments as it needs.
+fn calls(connection: &mut Connection) -> Vec<String> {
+    let table = connection.run("COMMAND");
+    let (mut open, mut calls): (Vec<&Value>, _) = (table.array().iter().collect(), Vec::new());
+    while let Some(entry) = open.pop() {
+        let parts = entry.array();
+        open.extend(parts[9].array());
+        let mut words: Vec<String> =
+            parts[0].text().to_ascii_lowercase().split('|').map(Into::into).collect();
+        words.resize(words.len().max(parts[1].integer().unsigned_abs() as usize), "0".into());
+        if !FOR_EVERYBODY.contains(&words[0].as_str()) && !words[0].starts_with("raft") {
+            calls.push(words.join(" "));
+        }
+    }
+    let more =
+        ["RAFT WAIT 0 0", "RAFT MULTI", "XREAD BLOCK 1 STREAMS s $", "DEBUG RELOAD", "REPLICAOF NO ONE"];
+    calls.into_iter().chain(more.map(Into::into)).collect()
+}
+
+#[test]
+fn no_command_is_answered_to_a_user_without_rights() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(2);
+    let nodes = [cluster.leader(), cluster.follower()];
+    let mut administrators = nodes.map(|node| cluster.connect(node));
+    let calls = calls(&mut administrators[0]);
+    let mut answered = Vec::new();
+    for proxy in ["no", "yes"] {
+        for administrator in &mut administrators {
+            assert!(administrator.run("ACL SETUSER nobody on >secret allkeys allchannels").is_ok());
+            assert!(administrator.run(&format!("CONFIG SET raft.follower-proxy {proxy}")).is_ok());
+        }
+        for (node, role) in nodes.into_iter().zip(["leader", "follower"]) {
+            for call in &calls {
+                let mut connection = cluster.connect(node);
+                assert!(connection.run("AUTH nobody secret").is_ok());
+                let reply = connection.run(call);
+                if !reply.is_error("") {
+                    answered.push(format!("{call} at the {role}, proxy {proxy}: {reply}"));
+                }
+            }
+        }
+    }
+    assert!(answered.is_empty(), "{}", answered.join("\n"));
+}
