@@ -189,12 +189,25 @@ pub fn call(ctx: Context, command: &[Text]) -> Result<ffi::CallReply, String> {
 
 /// As [`call`]; a command of another module may be answered later.
 fn call_or_promise(ctx: Context, command: &[Text]) -> Result<ffi::CallReply, String> {
-    let reply = call_as(ctx, command, CALL_FORMAT)?;
-    // Redis 7.0 uses another text for ACL errors inside a module.
+    with_usual_refusal(ctx, command, call_as(ctx, command, CALL_FORMAT)?)
+}
+
+/// Redis 7.0 uses another text for ACL errors inside a module.
+fn with_usual_refusal(
+    ctx: Context,
+    command: &[Text],
+    reply: ffi::CallReply,
+) -> Result<ffi::CallReply, String> {
     match reply.is_error() && !reply.text().starts_with("NOPERM") {
         true => acl::refusal_of_known(ctx, command).map_or(Ok(reply), Err),
         false => Ok(reply),
     }
+}
+
+/// As [`call`], for a command of a script. The server has already decided whether it may take memory.
+pub fn call_in_script(ctx: Context, command: &[Text]) -> Result<ffi::CallReply, String> {
+    let reply = call_as(ctx, command, c"!E0Cv").and_then(without_promise)?;
+    with_usual_refusal(ctx, command, reply)
 }
 
 /// Runs a read as the context's user, whose right to the command has already been checked.
@@ -231,9 +244,9 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
     let outer = state.executing.replace(true);
     let outer_script = state.in_script.replace(scripts::is_writing(name.to_bytes()));
     let reply = state.quirks.prepare(ctx, command).map(|()| {
-        match is_foreign(command) && !super::once::is_named(name.to_bytes()) {
-            true => foreign::call(ctx, name, format == CALL_FORMAT, &command[1..]),
-            false => ffi::call_vector(ctx, name, format, &command[1..]),
+        match is_foreign(command) && !once::is_named(name.to_bytes()) {
+            true => foreign::call(ctx, name, format != READ_FORMAT, &command[1..]),
+            false => state.quirks.call(ctx, name, format, command),
         }
     });
     state.executing.set(outer);
@@ -405,19 +418,6 @@ fn refuse_unknown(ctx: Context, command: &[Text]) -> c_int {
     let name: String = ffi::lossy(command[0]).chars().take(64).collect();
     let reason = format!("ERR unknown command '{name}', or wrong subcommand or number of arguments for it");
     ffi::reply_error(ctx, &reason)
-}
-
-/// `RAFT.EFFECT <command ..>`: the filter's wrapper for a script's command that the server would replicate wrongly.
-pub unsafe extern "C" fn effect_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
-    let words = ffi::arguments(argv, argc);
-    let is_called_by_script = ffi::context_flags(ctx) & raw::REDISMODULE_CTX_FLAGS_LUA != 0;
-    if words.len() < 2 || !main_thread::get().in_script.get() || !is_called_by_script {
-        return ffi::reply_error(ctx, "ERR RAFT.EFFECT is the module's own");
-    }
-    match call(ctx, &words[1..]) {
-        Ok(reply) => reply.forward(ctx),
-        Err(message) => ffi::reply_error(ctx, &message),
-    }
 }
 
 /// `RAFT.DEBUG EXEC <command ..>`: a read of this node's own dataset, without Raft. `RAFT.DEBUG COMPACT`: a snapshot now.

@@ -191,8 +191,8 @@ pub fn replication_position(ctx: Context) -> Result<(String, u64), String> {
 /// Whether any hash field has a time to live.
 fn has_field_expiry(ctx: Context) -> bool {
     let info = ffi::call(ctx, &["INFO", "keyspace"]).map(|info| info.text()).unwrap_or_default();
-    info.split([',', '\n'])
-        .any(|part| part.trim().strip_prefix("subexpiry=").is_some_and(|count| count != "0"))
+    let mut counts = info.split([',', '\n']).filter_map(|part| part.trim().split_once('='));
+    counts.any(|(name, count)| matches!(name, "subexpiry" | "keys_with_volatile_items") && count != "0")
 }
 
 /// The capabilities of this server.

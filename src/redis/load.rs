@@ -103,6 +103,7 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
     if let Some(reason) = server_release(ctx).and_then(Server::refusal) {
         return Err(reason);
     }
+    super::removed::check(ctx)?;
     let arguments: Vec<&[u8]> = words.iter().map(|word| ffi::bytes(*word)).collect();
     let arguments = Arguments::parse(&arguments).map_err(|error| error.to_string())?;
     for name in &arguments.foreign {
@@ -262,7 +263,7 @@ fn register_commands(ctx: Context) -> Result<(), String> {
     ffi::create_command(ctx, c"RAFT.DIGEST", digest::digest_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.ACL", acl::acl_command, anytime)?;
     ffi::create_command(ctx, c"RAFT.SHUTDOWN", shutdown::shutdown_command, anytime)?;
-    ffi::create_command(ctx, c"RAFT.EFFECT", data::effect_command, c"write")?;
+    super::effect::register(ctx)?;
     ffi::create_command(ctx, c"RAFT.GUARDED", foreign::guarded_command, c"allow-stale allow-loading")?;
     ffi::create_command(
         ctx,
@@ -360,7 +361,6 @@ fn start(
         words: Words {
             raft: OwnedText::new(b"RAFT"),
             raft_denyoom: OwnedText::new(b"RAFT.DENYOOM"),
-            effect: OwnedText::new(b"RAFT.EFFECT"),
             psync: OwnedText::new(b"PSYNC"),
             denied: OwnedText::new(b"RAFT.DENIED"),
             acl: OwnedText::new(b"RAFT.ACL"),

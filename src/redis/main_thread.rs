@@ -42,7 +42,6 @@ use std::sync::{Arc, OnceLock};
 pub struct Words {
     pub raft: OwnedText,
     pub raft_denyoom: OwnedText,
-    pub effect: OwnedText,
     pub psync: OwnedText,
     pub denied: OwnedText,
     pub acl: OwnedText,

@@ -3,19 +3,23 @@
 //! this module.
 
 use super::ffi::{self, CallReply, Context, Text};
+use super::{main_thread, results};
+use crate::node::server::stream_options::is_option;
 use crate::node::server::{Kind, Server};
-use crate::server::commands::Tree;
+use crate::server::results::{Needs, Plan, Planner, COPIES};
 use crate::server::scripts;
 use redis_module::raw;
+use std::ffi::{c_int, CStr};
 
 /// Which defects the server has.
 pub struct Quirks {
+    planner: Planner,
     /// Valkey since 8.1: if `MOVE` or `COPY` finds an expired key in the target database, its `DEL` is replicated in
     /// the wrong database. This also affects native commands and scripts.
     misplaces_expiry: bool,
-    /// Redis 8.0 (not 7.4.7 or 8.6) replicates `HINCRBYFLOAT` as an `HSET`, which removes the field's time to live.
-    /// This also affects native commands and scripts.
-    forgets_field_expiry: bool,
+    /// Valkey since 9.0 leaves expired fields out of the `COPY` of a hash, but its followers do not. This also affects native
+    /// commands and scripts.
+    copies_by_clock: bool,
     /// Redis 8.0 does not replicate a `VADD` that changes an existing element, and later versions are treated alike.
     /// This also affects native commands and scripts.
     hides_changed_vectors: bool,
@@ -39,8 +43,9 @@ impl Quirks {
         };
         const LATER: [u32; 3] = [u32::MAX; 3];
         Quirks {
+            planner: Planner::of(server),
             misplaces_expiry: has(Kind::Valkey, [8, 1, 0], LATER),
-            forgets_field_expiry: has(Kind::Redis, [8, 0, 0], [8, 6, 0]),
+            copies_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
             hides_changed_vectors: has(Kind::Redis, [8, 0, 0], LATER),
             deletes_hashes_silently: has(Kind::Redis, [7, 4, 0], LATER),
             digests_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
@@ -48,13 +53,29 @@ impl Quirks {
     }
 
     /// Whether the server replicates this command wrongly or not at all. Such a command runs inside the module, even
-    /// when a script calls it.
-    pub fn replicates_wrongly(&self, name: &[u8]) -> bool {
-        match name.len() {
-            4 if is(name, b"move") || is(name, b"copy") => self.misplaces_expiry,
-            4 if is(name, b"vadd") => self.hides_changed_vectors,
-            12 if is(name, b"hincrbyfloat") => self.forgets_field_expiry,
-            _ => false,
+    /// when a script calls it. `word` returns a word by its position. `is_queued`: the command runs at a later `EXEC`.
+    pub fn replicates_wrongly<'a>(
+        &self,
+        word: impl Fn(usize) -> Option<&'a [u8]> + Copy,
+        is_queued: bool,
+    ) -> bool {
+        match word(0).unwrap_or_default() {
+            name if is(name, b"move") || is(name, b"copy") => self.misplaces_expiry,
+            name if is(name, b"vadd") => self.hides_changed_vectors,
+            _ => self.plan(word, is_queued).is_some(),
+        }
+    }
+
+    fn plan<'a>(&self, word: impl Fn(usize) -> Option<&'a [u8]> + Copy, is_queued: bool) -> Option<Plan> {
+        let fields_expire = is_queued || main_thread::get().has_field_expiry.get();
+        self.planner.plan(word, fields_expire).filter(|plan| has_all(&plan.needs()))
+    }
+
+    /// Like `ffi::call_vector` for `command`, one of the server's own, whose first word is `name`.
+    pub fn call(&self, ctx: Context, name: &CStr, format: &CStr, command: &[Text]) -> Option<CallReply> {
+        match self.plan(|at| command.get(at).map(|word| ffi::bytes(*word)), false) {
+            Some(plan) => results::call(ctx, plan, name, format, command),
+            None => ffi::call_vector(ctx, name, format, &command[1..]),
         }
     }
 
@@ -78,8 +99,8 @@ impl Quirks {
 
     /// Applies the workarounds that precede `command`. On `Err`, reply with the error instead of calling the command.
     pub fn prepare(&self, ctx: Context, command: &[Text]) -> Result<(), &'static str> {
-        if self.misplaces_expiry {
-            expire_target(ctx, command);
+        if let Some((key, database)) = self.misplaces_expiry.then(|| target(command)).flatten() {
+            ffi::kind_of(ctx, database, key); // deletes an expired key before the command finds it
         }
         match takes_text_only(command) && !holds_text(ctx, command[1]) {
             true => Err(WRONG_TYPE),
@@ -93,8 +114,13 @@ impl Quirks {
         if self.hides_changed_vectors && is(name, b"vadd") && reply.is_no() {
             ffi::replicate(ctx, c"VADD", &command[1..]);
         }
-        if self.forgets_field_expiry && is(name, b"hincrbyfloat") && !reply.is_error() {
-            keep_field_alive(ctx, command);
+        let has_copied = || is(name, b"copy") && !reply.is_error() && !reply.is_no();
+        if self.copies_by_clock
+            && has_copied()
+            && main_thread::get().has_field_expiry.get()
+            && has_all(&COPIES)
+        {
+            results::complete_copy(ctx, command, target(command).map(|(_, database)| database));
         }
         self.may_delete(name) && (!is(name, b"hmget") || reply.has_null())
     }
@@ -112,27 +138,21 @@ fn holds_text(ctx: Context, key: Text) -> bool {
     [raw::REDISMODULE_KEYTYPE_STRING, raw::REDISMODULE_KEYTYPE_EMPTY].contains(&(kind as isize))
 }
 
-/// Looks up the target key of `MOVE` or `COPY`, so that an expired one is deleted before the command finds it.
-fn expire_target(ctx: Context, command: &[Text]) {
-    let is = |word: &Text, name: &[u8]| is(ffi::bytes(*word), name);
-    let (key, database) = match command {
-        [name, key, database] if is(name, b"move") => (key, database),
-        [name, _, key, option, database, ..] if is(name, b"copy") && is(option, b"db") => (key, database),
-        [name, _, key, _, option, database] if is(name, b"copy") && is(option, b"db") => (key, database),
-        _ => return,
-    };
-    if let Ok(database) = ffi::lossy(*database).parse() {
-        ffi::kind_of(ctx, database, *key);
-    }
+/// Whether `rename-command` has left these commands. The load has warned of any that it has not.
+fn has_all(needs: &Needs) -> bool {
+    let table = main_thread::get().table.borrow();
+    needs.commands.iter().all(|name| table.has(name))
 }
 
-fn keep_field_alive(ctx: Context, command: &[Text]) {
-    let [_, key, field, ..] = *command else { return };
-    let [fields, one] = [b"FIELDS".as_slice(), b"1"].map(ffi::OwnedText::new);
-    let times = ffi::call_vector(ctx, c"HPEXPIRETIME", c"Ev", &[key, fields.0, one.0, field]);
-    let Some(Tree::Array(times)) = times.map(|times| times.tree()) else { return };
-    if let Some(Tree::Integer(at @ 1..)) = times.first() {
-        let at = ffi::OwnedText::new(at.to_string().as_bytes());
-        ffi::replicate(ctx, c"HPEXPIREAT", &[key, at.0, fields.0, one.0, field]);
-    }
+/// The target key of `MOVE` or `COPY` and its database, if the command names one.
+fn target(command: &[Text]) -> Option<(Text, c_int)> {
+    let is = |word: &Text, name: &str| is_option(ffi::bytes(*word), name);
+    let (key, database) = match command {
+        [name, key, database] if is(name, "move") => (key, database),
+        [name, _, key, options @ ..] if is(name, "copy") => {
+            (key, &options.windows(2).rfind(|pair| is(&pair[0], "db"))?[1])
+        }
+        _ => return None,
+    };
+    Some((*key, ffi::lossy(*database).parse().ok()?))
 }

@@ -65,7 +65,7 @@ pub fn owned() -> impl Iterator<Item = (&'static str, &'static str, &'static str
     let listening = LISTENING.get().into_iter().flatten();
     let listening = listening.map(|(name, value)| (*name, value.as_str(), AS_AT_START));
     let threads = if io_threads::are_on() { WITH_THREADS } else { WITHOUT_THREADS };
-    OWNED.iter().copied().chain([threads]).chain(listening)
+    OWNED.iter().copied().chain([threads]).chain(listening).chain(super::removed::owned_settings())
 }
 
 /// Applies the owned settings. Called when the node first follows a cluster's log.

@@ -5,7 +5,7 @@
 //! whose flags are not enough, with reasons. Every command of every client is classified, so this takes one hash lookup
 //! (two with a subcommand) and no allocation.
 
-use super::scripts;
+use super::{results, scripts};
 use rustc_hash::FxHashMap;
 
 /// A reply of the server, independent of the module API.
@@ -55,18 +55,10 @@ pub enum TableError {
     NotATable,
     #[error("entry {position} in the reply of COMMAND is not [name, arity, [flag ..], ..]")]
     InvalidEntry { position: usize },
-    #[error(
-        "the reply of COMMAND does not list {name}: the module needs it, do not remove it by rename-command"
-    )]
-    Missing { name: &'static str },
 }
 
 /// The longest name that is looked up by its hash. Only a module can bring a longer one.
 const MAX_NAME_BYTES: usize = 64;
-
-/// Commands that the module itself calls or sends to its server: without them it cannot work.
-const NEEDED: &[&str] =
-    &["bgsave", "client", "config", "exec", "info", "mset", "multi", "psync", "replconf", "replicaof"];
 
 /// The properties of a command in the table.
 #[derive(Clone, Copy, Debug)]
@@ -78,13 +70,21 @@ pub struct Known {
     pub is_foreign: bool,
     /// An ordinary read or write, which can take the filter's fast path.
     pub is_plain: bool,
+    /// Some forms of the command are replicated by their result.
+    pub may_need_plan: bool,
     /// The positions of the first and last key (from the end, if negative), and the step between keys. `None` if the
     /// command has no keys, or their positions depend on its options.
     keys: Option<(usize, i64, usize)>,
 }
 
-const UNKNOWN: Known =
-    Known { class: Class::Unknown, denies_oom: false, is_foreign: false, is_plain: false, keys: None };
+const UNKNOWN: Known = Known {
+    class: Class::Unknown,
+    denies_oom: false,
+    is_foreign: false,
+    is_plain: false,
+    may_need_plan: false,
+    keys: None,
+};
 
 impl Known {
     /// The positions of the keys among `count` words, including the name. Returns `None` if the table does not give
@@ -116,7 +116,7 @@ pub fn lets_fields_expire(name: &[u8]) -> bool {
 /// replicated wrongly by some servers, and the flushes, which block their client since Redis 7.4.
 fn is_looked_for(name: &str) -> bool {
     let bytes = name.as_bytes();
-    let is_replicated_wrongly = matches!(name, "hmget" | "hincrbyfloat" | "move" | "copy" | "vadd");
+    let is_replicated_wrongly = matches!(name, "hmget" | "move" | "copy" | "vadd");
     let is_script = scripts::is_writing(bytes) || scripts::is_read_only(bytes) || name == "function";
     matches!(name, "flushall" | "flushdb") || is_script || is_replicated_wrongly || lets_fields_expire(bytes)
 }
@@ -157,11 +157,6 @@ impl CommandTable {
             let (name, entry) =
                 parse_entry(command, &ignored).ok_or(TableError::InvalidEntry { position })?;
             entries.insert(name.into_bytes().into(), entry);
-        }
-        for name in NEEDED {
-            if !entries.contains_key(name.as_bytes()) {
-                return Err(TableError::Missing { name });
-            }
         }
         let stream_options =
             STREAM_OPTIONS.map(|(name, words)| (name.as_bytes().into(), words)).into_iter().collect();
@@ -245,6 +240,10 @@ impl CommandTable {
         } else {
             UNKNOWN
         }
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        lookup(&self.entries, name.as_bytes()).is_some()
     }
 
     /// Whether the command belongs to a module.
@@ -358,8 +357,14 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
     let container = name.split('|').next().unwrap_or(&name);
     let is_plain =
         matches!(class, Class::Read | Class::Write) && !has_flag("module") && !is_looked_for(container);
-    let known =
-        Known { class, denies_oom: has_flag("denyoom"), is_foreign: has_flag("module"), is_plain, keys };
+    let known = Known {
+        class,
+        denies_oom: has_flag("denyoom"),
+        is_foreign: has_flag("module"),
+        is_plain,
+        may_need_plan: results::may_need_plan(&name),
+        keys,
+    };
     Some((name, Entry { arity: *arity, known, subcommands }))
 }
 
@@ -645,13 +650,6 @@ mod tests {
         assert_eq!(error, TableError::NotATable);
         let Err(error) = CommandTable::parse(&Tree::Array(vec![Tree::Integer(1)]), "") else { panic!() };
         assert_eq!(error, TableError::InvalidEntry { position: 0 });
-        let without: String = FIXTURE
-            .lines()
-            .filter(|line| !line.starts_with("psync "))
-            .map(|line| format!("{line}\n"))
-            .collect();
-        let Err(error) = CommandTable::parse(&tree_of(&without), "") else { panic!() };
-        assert_eq!(error, TableError::Missing { name: "psync" });
     }
 
     #[test]

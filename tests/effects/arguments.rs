@@ -75,6 +75,24 @@ const WORDS: [(&str, &[&str]); 48] = [
     ("value", &["10", "text", "1"]),
 ];
 
+/// Words of a hard call, which make its result depend on an order or on the clock if they can.
+const HARD_WORDS: [(&str, &[&str]); 10] = [
+    ("by-pattern", &["weight:*", "nothing:*", "hash:*->a"]),
+    ("field", &["a", "b", "n", "gone", "gone"]),
+    ("get-pattern", &["#", "weight:*", "hash:*->gone"]),
+    // Redis 8.8 replies twice to a `SET` with `GET` and a malformed digest.
+    ("ifdeq-digest", &["0123456789abcdef"]),
+    ("ifdne-digest", &["0123456789abcdef"]),
+    ("max", &["+inf", "+", "[t", "2"]),
+    ("milliseconds", &["1", "3", "900000"]),
+    ("min", &["-inf", "-", "[f", "0"]),
+    ("pattern", &["weight:*", "nothing:*", "#", "hash:*->gone"]),
+    ("threshold", &["0", "2", "3-1"]),
+];
+
+/// The longest of the short times to live that hard calls and their dataset have.
+pub const SHORT_LIFE_MS: u64 = 3;
+
 /// Commands whose documentation does not tell what they take. `|` stands between alternatives.
 const TEMPLATES: [(&str, &str); 8] = [
     ("vadd", "VADD vectorset:0|vectorset:1|vectorset:9 VALUES 2 1|3 0|2 a|b|n"),
@@ -128,11 +146,17 @@ pub struct Generator {
     state: u64,
     /// How often everything is repeated that may be, in the command that is being drawn: as the numbers in it say.
     repetitions: usize,
+    /// Calls have more options, and [`HARD_WORDS`].
+    is_hard: bool,
 }
 
 impl Generator {
     pub fn new(seed: u64) -> Self {
-        Self { state: seed ^ 0x9e37_79b9_7f4a_7c15, repetitions: 1 }
+        Self { state: seed ^ 0x9e37_79b9_7f4a_7c15, repetitions: 1, is_hard: false }
+    }
+
+    pub fn hard(seed: u64) -> Self {
+        Self { is_hard: true, ..Self::new(seed) }
     }
 
     fn below(&mut self, limit: u64) -> u64 {
@@ -177,7 +201,7 @@ impl Generator {
     }
 
     fn argument(&mut self, command: &Command, argument: &Argument, words: &mut Vec<String>) {
-        if argument.has("optional") && self.below(3) > 0 {
+        if argument.has("optional") && self.below(3) > u64::from(self.is_hard) {
             return;
         }
         let repetitions = if argument.has("multiple") { self.repetitions } else { 1 };
@@ -220,11 +244,15 @@ impl Generator {
         }
         if argument.kind == "unix-time" || argument.name.starts_with("unix-time") {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
+            if self.is_hard && argument.name.contains("milliseconds") && self.below(2) == 0 {
+                return (now.as_millis() as u64 + self.below(SHORT_LIFE_MS)).to_string();
+            }
             let later = now.as_secs() + 1000 + self.below(1000);
             let factor = if argument.name.contains("milliseconds") { 1000 } else { 1 };
             return (later * factor).to_string();
         }
-        if let Some((_, words)) = WORDS.iter().find(|(name, _)| *name == argument.name) {
+        let hard_words = HARD_WORDS.iter().filter(|_| self.is_hard);
+        if let Some((_, words)) = hard_words.chain(&WORDS).find(|(name, _)| *name == argument.name) {
             return self.one_of(words).to_owned();
         }
         match argument.kind.as_str() {

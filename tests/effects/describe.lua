@@ -57,7 +57,8 @@ local describe = {
             local ends = redis.pcall('HPEXPIRETIME', key, 'FIELDS', 1, name)
             parts[i] = name .. '=' .. redis.call('HGET', key, name) .. (ends.err and '' or '@' .. text(ends))
         end
-        return table.concat(parts, ' ')
+        -- The length counts the fields that have expired, and are not deleted yet.
+        return table.concat(parts, ' ') .. ' of ' .. redis.call('HLEN', key)
     end,
     stream = function(key)
         return text(redis.call('XRANGE', key, '-', '+')) .. fields(redis.call('XINFO', 'STREAM', key, 'FULL', 'COUNT', 0))

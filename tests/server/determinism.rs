@@ -339,6 +339,23 @@ fn a_field_that_is_increased_keeps_its_time_to_live() {
     assert_eq!(client.run("HMGET hash field other").text(), "2.5 2.5");
 }
 
+/// Such a command runs inside the module, where the server does not know that a script has begun to write.
+#[test]
+fn a_script_that_has_begun_to_write_may_store_a_sort_while_memory_is_full() {
+    let _serial = serial(seconds(60));
+    let cluster = Cluster::start(1);
+    let mut connection = cluster.connect(0);
+    connection.run("RPUSH list 2 1");
+    connection.run("SET other 1");
+    assert!(connection.run("CONFIG SET maxmemory 1").is_ok());
+    let sort = "return(redis.call('SORT','list','STORE','sorted'))";
+    for refused in ["SORT list STORE sorted", &format!("EVAL {sort} 0")] {
+        assert!(connection.run(refused).text().contains("OOM"), "{refused}");
+    }
+    assert_eq!(connection.run("EVAL return(redis.call('ZREMRANGEBYLEX','z','-','+')) 0"), Value::Integer(0));
+    assert_eq!(connection.run(&format!("EVAL redis.call('DEL','other'){sort} 0")), Value::Integer(2));
+}
+
 /// By the command that tells whether the server has them: what came with servers that are newer than Redis 7.0.
 const NEWER: &[(&str, &[&str])] = &[
     ("HSETEX", &["HSETEX hash EX 1000 FIELDS 2 a 1 b 2", "HSETEX hash PX 20 FIELDS 1 soon 1"]),

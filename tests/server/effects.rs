@@ -3,14 +3,16 @@
 
 #[path = "../effects/arguments.rs"]
 mod arguments;
+#[path = "../effects/cases.rs"]
+mod cases;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use arguments::{find, Command, Generator, Samples};
+use arguments::{find, Command, Generator, Samples, SHORT_LIFE_MS};
 use cluster::{
-    full_run, is_native, parse_info, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup,
-    Value,
+    full_run, is_native, millis, number_of, parse_info, seconds, serial, wait_for, Cluster, Connection,
+    Options, Server, Setup, Value,
 };
 
 const DESCRIBE: &str = include_str!("../effects/describe.lua");
@@ -31,6 +33,13 @@ const PREPARE: &str = "FLUSHALL;FUNCTION FLUSH;SET string:0 10;SET string:1 10 P
     PFADD hyperloglog:1 a;PFADD hyperloglog:2 x y;VADD vectorset:0 VALUES 2 1 0 a;VADD vectorset:0 VALUES 2 0 1 b;\
     VADD vectorset:1 VALUES 2 1 1 a;ARSET array:0 0 a b c;ARSET array:1 5 a;ARSET array:2 0 x;PEXPIRE list:1 9000000;\
     PEXPIRE set:1 9000000;PEXPIRE zset:1 9000000;PEXPIRE hash:1 9000000;PEXPIRE stream:1 9000000";
+
+/// Added for hard calls: equal weights, members whose scores contradict their names, and keys and fields that are about to expire.
+const HARD: &str = "SADD set:2 d e f g h i j k l m 0;MSET weight:a x weight:b x weight:d x weight:e y weight:f y weight:g x;\
+    ZADD zset:2 1 q 2 d 3 w 4 h 5 e 6 r 7 t 8 z 9 i 10 o 11 p 12 s 13 f 14 g 15 j 16 k 17 l 18 y 19 x 20 v 21 m;\
+    HSET hash:0 gone 1;HSET hash:1 gone 1;HSET hash:2 gone 1;HPEXPIRE hash:0 1 FIELDS 1 gone;HPEXPIRE hash:1 3 FIELDS 2 gone a;\
+    HPEXPIRE hash:2 1 FIELDS 2 gone a;PEXPIRE hash:2 9000000;PEXPIRE string:1 3;PEXPIRE list:1 3;PEXPIRE set:1 3;PEXPIRE zset:1 3;\
+    PEXPIRE stream:1 3;PEXPIRE geo:1 3;PEXPIRE hyperloglog:1 3;PEXPIRE weight:a 1";
 
 /// Writing commands that are not called here, each with the reason.
 const NOT_CALLED: [(&str, &str); 4] = [
@@ -82,6 +91,20 @@ struct Difference {
     follower: String,
 }
 
+impl Difference {
+    fn between(calls: Vec<String>, [leader, follower]: [Vec<String>; 2]) -> Option<Self> {
+        let only = |lines: &[String], others: &[String]| -> String {
+            let lines = lines.iter().filter(|line| !others.contains(line));
+            lines.map(|line| format!("{line:.400}")).collect::<Vec<_>>().join("\n            ")
+        };
+        (leader != follower).then(|| Self {
+            calls,
+            leader: only(&leader, &follower),
+            follower: only(&follower, &leader),
+        })
+    }
+}
+
 impl fmt::Display for Difference {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { calls, leader, follower } = self;
@@ -89,11 +112,19 @@ impl fmt::Display for Difference {
     }
 }
 
-fn prepare(connection: &mut Connection) {
-    let commands: Vec<Vec<&str>> = PREPARE.split(';').map(|line| line.split(' ').collect()).collect();
+fn commands_of(lines: &str) -> Vec<Vec<Vec<u8>>> {
+    lines.split_terminator(';').map(|line| line.split(' ').map(Into::into).collect()).collect()
+}
+
+fn send_all(connection: &mut Connection, lines: &str) {
+    let commands = commands_of(lines);
     commands.iter().for_each(|command| connection.send(command).expect("sent"));
     // Some servers do not know some of them.
     commands.iter().for_each(|_| drop(connection.receive().expect("a reply")));
+}
+
+fn prepare(connection: &mut Connection) {
+    send_all(connection, PREPARE);
     let loaded = connection.call(&["FUNCTION", "LOAD", "REPLACE", LIBRARY]).expect("a reply");
     assert_eq!(loaded.text(), "effects");
 }
@@ -105,13 +136,15 @@ struct Pair {
     barriers: u64,
     /// Fields of streams and groups that the server does not replicate.
     left_out: Vec<&'static str>,
+    /// The follower, if it is to execute the calls late. A third node commits them meanwhile.
+    late: Option<usize>,
     cluster: Cluster,
 }
 
 impl Pair {
-    fn start() -> Self {
+    fn start(size: usize) -> Self {
         let module_arguments = vec!["log-fsync=no".to_owned()]; // it is quicker, and nothing crashes here
-        let mut cluster = Cluster::start_with(&Options { size: 2, module_arguments, ..Options::default() });
+        let mut cluster = Cluster::start_with(&Options { size, module_arguments, ..Options::default() });
         cluster.calm();
         let (leader, follower) = (cluster.leader(), cluster.follower());
         let views = [cluster.connect(leader), cluster.connect(follower)];
@@ -123,7 +156,31 @@ impl Pair {
             }
             _ => Vec::new(),
         };
-        Self { leader, views, barriers: 0, left_out, cluster }
+        Self { leader, views, barriers: 0, left_out, late: (size > 2).then_some(follower), cluster }
+    }
+
+    /// A pair whose nodes keep their values in different forms, and whose leader deletes only the expired keys and fields that a
+    /// command meets.
+    fn start_hard() -> Self {
+        let mut pair = Self::start(3);
+        for setting in ["set", "zset", "hash"].map(|kind| format!("{kind}-max-listpack-entries 0")) {
+            pair.leader.run(&format!("CONFIG SET {setting}")); // Redis 7.0 lacks the first
+        }
+        assert!(pair.leader.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());
+        for view in &mut pair.views {
+            assert!(view.run("CONFIG SET stream-node-max-entries 2").is_ok());
+        }
+        pair
+    }
+
+    /// Runs `work` on the leader. The follower of a hard pair executes it only when all short times to live are over.
+    fn lead<T>(&mut self, work: impl FnOnce(&mut Connection) -> T) -> T {
+        let Some(late) = self.late else { return work(&mut self.leader) };
+        self.cluster.server(late).pause();
+        let result = work(&mut self.leader);
+        std::thread::sleep(millis(SHORT_LIFE_MS + 1));
+        self.cluster.server(late).resume();
+        result
     }
 
     /// What the leader and the follower hold when both have executed the same.
@@ -132,7 +189,8 @@ impl Pair {
         let barrier = self.barriers.to_string();
         // With the second one the follower hears that the first is committed.
         for key in ["barrier", "next"] {
-            assert!(self.leader.call(&["SET", key, &barrier]).expect("a reply").is_ok());
+            let reply = self.leader.call(&["SET", key, &barrier]).expect("a reply");
+            assert!(reply.is_ok(), "after {command}: {reply}");
         }
         let follower = &mut self.views[1];
         wait_for("the follower to have executed it", seconds(20), || {
@@ -143,11 +201,11 @@ impl Pair {
             // A consumer that gets nothing, or again what it has, does so on the leader alone.
             "xreadgroup" => &["deliveries", "consumers"][..],
             "xclaim" | "xautoclaim" => &["consumers"],
-            // The entries are from 1970, so the leader forgets at once whose they are.
-            "xidmprecord" => &["pids-tracked", "iids-tracked"],
+            // Each node forgets the names of messages by its own clock and settings.
+            "xidmprecord" | "xadd" => &["pids-tracked", "iids-tracked", "iids-added", "iids-duplicates"],
             _ => &[],
         };
-        let question = [&question[..], &self.left_out, of_command].concat();
+        let question = [&question[..], &self.left_out, of_command, &["idmp-maxsize"]].concat();
         self.views.each_mut().map(|view| {
             let lines = view.call(&question).expect("a reply");
             let libraries = view.run("RAFT.DEBUG EXEC FUNCTION LIST WITHCODE");
@@ -231,75 +289,109 @@ fn try_command(
     const TRIES: usize = 40;
     const WANTED: usize = 3;
     prepare(&mut pair.leader);
-    let [before, _] = pair.describe(&command.name);
-    let mut calls = Vec::new();
-    for form in forms {
-        let mut answered = 0;
-        for _ in 0..TRIES {
-            let words = generator.call(command, samples);
-            match form.run(&mut pair.leader, &words) {
-                Value::Error(error) => drop(coverage.errors.insert(command.name.clone(), error)),
-                _ => {
-                    let line: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
-                    calls.push(format!("{form:?}: {}", line.join(" ")));
-                    answered += 1;
+    let is_hard = pair.late.is_some();
+    let before = (!is_hard).then(|| pair.describe(&command.name));
+    let calls = pair.lead(|leader| {
+        let mut calls = Vec::new();
+        for form in forms {
+            if is_hard {
+                send_all(leader, HARD);
+            }
+            let wanted = calls.len() + WANTED;
+            for _ in 0..TRIES {
+                let words = generator.call(command, samples);
+                match form.run(leader, &words) {
+                    Value::Error(error) => drop(coverage.errors.insert(command.name.clone(), error)),
+                    _ => calls.push(format!("{form:?}: {}", String::from_utf8_lossy(&words.join(&b' ')))),
+                }
+                if calls.len() == wanted {
+                    break;
                 }
             }
-            if answered == WANTED {
-                break;
-            }
         }
-    }
+        calls
+    });
     if calls.is_empty() {
         return None;
     }
     coverage.answered.insert(command.name.clone());
-    let [leader, follower] = pair.describe(&command.name);
-    if before != leader {
+    let held = pair.describe(&command.name);
+    if before.is_some_and(|[before, _]| before != held[0]) {
         coverage.changed.insert(command.name.clone());
     }
-    if leader == follower {
-        return None;
-    }
-    let only = |lines: &[String], others: &[String]| -> String {
-        lines.iter().filter(|line| !others.contains(line)).cloned().collect::<Vec<_>>().join("\n            ")
-    };
-    let (leader, follower) = (only(&leader, &follower), only(&follower, &leader));
-    Some(Difference { calls, leader, follower })
+    Difference::between(calls, held)
 }
 
-#[test]
-fn every_command_that_writes_has_the_same_effect_everywhere() {
-    let _serial = serial(seconds(if full_run() { 3600 } else { 600 }));
-    let mut pair = Pair::start();
-    let commands = data_commands(&mut pair.leader, false);
+/// Tries every command that writes.
+fn try_all(pair: &mut Pair, generator_of: fn(u64) -> Generator) -> (BTreeSet<String>, Coverage) {
+    let mut commands = data_commands(&mut pair.leader, false);
     assert!(commands.len() > 100, "the server lists {} commands that write", commands.len());
+    commands.retain(|command| NOT_CALLED.iter().all(|(name, _)| *name != command.name));
     prepare(&mut pair.leader);
     let samples = samples(&mut pair.leader);
     let (mut coverage, mut differences) = (Coverage::default(), Vec::new());
-    for seed in 0..if full_run() { 30 } else { 1 } {
-        let mut generator = Generator::new(seed);
-        for command in commands.iter().filter(|one| NOT_CALLED.iter().all(|(name, _)| *name != one.name)) {
+    for seed in 0..number_of("SEEDS", if full_run() { 30 } else { 1 }) {
+        let mut generator = generator_of(seed);
+        for command in &commands {
             // All at once takes a quarter of the time; one by one each form meets the whole dataset.
             for forms in FORMS.chunks(if full_run() { 1 } else { FORMS.len() }) {
-                let drawn = (&mut generator, &samples);
-                let difference = try_command(&mut pair, command, forms, drawn, &mut coverage);
+                let difference = try_command(pair, command, forms, (&mut generator, &samples), &mut coverage);
                 // A long run need not end before it is known.
                 difference.iter().for_each(|difference| println!("seed {seed}: {difference}"));
                 differences.extend(difference);
             }
         }
     }
-    let called = commands.iter().filter(|one| NOT_CALLED.iter().all(|(name, _)| *name != one.name));
-    let called: BTreeSet<String> = called.map(|command| command.name.clone()).collect();
+    assert_none(&differences);
+    (commands.into_iter().map(|command| command.name).collect(), coverage)
+}
+
+fn assert_none(differences: &[Difference]) {
+    let found: Vec<String> = differences.iter().map(Difference::to_string).collect();
+    assert!(found.is_empty(), "{} differences:\n{}", found.len(), found.join("\n"));
+}
+
+#[test]
+fn every_command_that_writes_has_the_same_effect_everywhere() {
+    let _serial = serial(seconds(if full_run() { 3600 } else { 600 }));
+    let (called, coverage) = try_all(&mut Pair::start(2), Generator::new);
     let unanswered: Vec<_> = called.difference(&coverage.answered).collect();
     let without_effect: Vec<_> = called.difference(&coverage.changed).collect();
     println!("{} commands; without any effect: {without_effect:?}", called.len());
     let errors = &coverage.errors;
     assert!(unanswered.is_empty(), "no call succeeded of {unanswered:?}: the last errors were {errors:?}");
     assert!(without_effect.len() <= MOST_WITHOUT_EFFECT, "too few calls do anything: {without_effect:?}");
-    let found: Vec<String> = differences.iter().map(Difference::to_string).collect();
-    assert!(found.is_empty(), "{} differences:\n{}", found.len(), found.join("\n"));
+}
+
+#[test]
+fn ties_patterns_and_short_lives_give_a_late_follower_the_same_result() {
+    let _serial = serial(seconds(if full_run() { 3600 } else { 600 }));
+    let (mut pair, mut differences) = (Pair::start_hard(), Vec::new());
+    for case in &cases::CASES {
+        if pair.leader.run(&format!("COMMAND INFO {}", case.needs)).array() == [Value::Nil] {
+            continue;
+        }
+        for (view, setting) in pair.views.iter_mut().zip(case.settings).filter(|(_, one)| !one.is_empty()) {
+            assert!(view.run(&format!("CONFIG SET {setting}")).is_ok(), "{setting}");
+        }
+        // A function calls the server as a script does.
+        for form in [Form::Alone, Form::Transaction, Form::Script] {
+            pair.lead(|leader| {
+                prepare(leader);
+                send_all(leader, &format!("{HARD};{}", case.setup));
+                std::thread::sleep(millis(SHORT_LIFE_MS + 1));
+                for words in commands_of(case.calls) {
+                    let reply = form.run(leader, &words);
+                    assert!(!reply.is_error(""), "{form:?}: {}: {reply}", case.calls);
+                }
+            });
+            let calls = vec![format!("{form:?}: {}", case.calls)];
+            differences.extend(Difference::between(calls, pair.describe(case.needs)));
+        }
+    }
+    assert_none(&differences);
+    let (called, coverage) = try_all(&mut pair, Generator::hard);
+    assert!(coverage.answered.len() * 10 > called.len() * 9, "too many errors: {:?}", coverage.errors);
 }
 
 /// Their replies depend on chance, on the moment, or on the memory of one process.
@@ -356,7 +448,7 @@ fn sorted(reply: Value) -> Value {
 #[test]
 fn a_leader_answers_like_a_plain_server() {
     let _serial = serial(seconds(if full_run() { 3600 } else { 120 }));
-    let mut pair = Pair::start();
+    let mut pair = Pair::start(2);
     let plain = Server::start(Setup::plain().server_arguments("--enable-debug-command yes"));
     let leader = pair.cluster.leader();
     let mut clients: Vec<[Connection; 2]> =

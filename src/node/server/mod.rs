@@ -10,6 +10,7 @@ mod leading;
 mod load_snapshot;
 pub mod outage;
 pub(super) mod role;
+pub mod stream_options;
 mod translator;
 mod version;
 

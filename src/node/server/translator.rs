@@ -6,12 +6,15 @@
 //!   the same: its time to live is removed, and a `set` event is sent.
 //! * `HPERSIST` is preceded by a far-away expiry for its fields. Otherwise a field that has since expired by this
 //!   server's clock would be ignored, and lost.
+//! * Each server forgets the names of idempotent messages (Redis 8.6) by its own clock, so it may take another `XADD` for a
+//!   duplicate than the leader did. The leader's duplicates are left out, and its new entries are added even if the name is known.
 //! * Pub/Sub messages of replayed or old entries are left out, because subscribers would get them twice or from the
 //!   past.
 //!
 //! Each call does a bounded amount of work, however long an entry is. Long commands are shared with the log, not
 //! copied.
 
+use super::stream_options::StreamOptions;
 use crate::limits::LONG_COMMAND_BYTES;
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
@@ -163,7 +166,8 @@ impl Translator {
         let used = resp::parse_command(near, &resp::Limits::STREAM, &mut self.args).expect(WHOLE);
         let name = self.args.first().map_or(&[][..], |range| &near[range.clone()]);
         // These commands must be parsed whole, however long they are.
-        if used.is_none() && (name.is_empty() || name.eq_ignore_ascii_case(PERSIST)) {
+        let is_rewritten = || name.eq_ignore_ascii_case(PERSIST) || idempotent(near, &self.args).is_some();
+        if used.is_none() && (name.is_empty() || is_rewritten()) {
             return Some(
                 resp::parse_command(rest, &resp::Limits::STREAM, &mut self.args).expect(WHOLE).expect(WHOLE),
             );
@@ -189,11 +193,40 @@ impl Translator {
             return;
         }
         self.end_sets(sets, out);
+        if self.translate_idempotent(command, out) {
+            return;
+        }
         self.keep_fields(command, out);
         let first = self.args.first().map_or(0, |range| range.start);
         let header = command[..first].iter().position(|b| *b == b'\n').map_or(0, |n| n + 1);
         self.start_command(self.args.len(), out);
         out.copy(&command[header..]);
+    }
+
+    /// Translates an `XADD` that names its message, or an `XIDMPRECORD`. Returns `false` for any other command.
+    fn translate_idempotent(&self, command: &[u8], out: &mut Output) -> bool {
+        let words = || self.args.iter().map(|range| &command[range.clone()]);
+        let tried = [&b"RAFT.EFFECT"[..], b"TRY"].into_iter();
+        if words().next().is_some_and(|name| name.eq_ignore_ascii_case(b"XIDMPRECORD")) {
+            self.write(tried.chain(words()), out);
+            return true;
+        }
+        let Some(options) = idempotent(command, &self.args) else { return false };
+        // The leader has replaced `*` by the id of a new entry.
+        if words().nth(options.end).is_some_and(|id| !id.starts_with(b"*")) {
+            self.write(words(), out);
+            // This fails unless the server has skipped the entry. Only its master may give it a `LIMIT` with an exact trim.
+            let left_out = || options.idempotence.iter().chain(&options.limits);
+            let plain = words().enumerate().filter(|(at, _)| !left_out().any(|option| option.contains(at)));
+            self.write(tried.chain(plain.map(|(_, word)| word)), out);
+        }
+        true
+    }
+
+    fn write<'a>(&'a self, words: impl Iterator<Item = &'a [u8]>, out: &mut Output) {
+        let mut command = Vec::new();
+        resp::encode_command(&mut command, &[self.token()].into_iter().chain(words).collect::<Vec<_>>());
+        out.share(command.into());
     }
 
     /// Writes the collected `sets`, each a key and a value as encoded in the log, as one command.
@@ -226,6 +259,13 @@ impl Translator {
         out.copy(&self.token);
         out.copy(b"\r\n");
     }
+}
+
+/// The options of an `XADD` that names its message, or `None` for any other command.
+fn idempotent(command: &[u8], args: &[Range<usize>]) -> Option<StreamOptions> {
+    let word = |at: usize| args.get(at).map(|range| &command[range.clone()]);
+    word(0).filter(|name| name.eq_ignore_ascii_case(b"XADD"))?;
+    Some(StreamOptions::of(word)).filter(|options| options.idempotence.is_some())
 }
 
 fn is_message(command: &[u8], args: &[Range<usize>]) -> bool {
@@ -297,6 +337,27 @@ mod tests {
             encoded(&[b"tok", b"hpersist", b"k", b"FIELDS", b"1", b"f"]),
         ];
         assert_eq!(bytes, expected.concat());
+    }
+
+    #[test]
+    fn a_named_message_is_added_exactly_if_the_leader_added_it() {
+        let lines = |text: &str| -> Vec<u8> {
+            let words = |line: &str| encoded(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            text.split_terminator(';').flat_map(words).collect()
+        };
+        let long = "v".repeat(LONG_COMMAND_BYTES);
+        for (logged, fed) in [
+            ("XADD s IDMP p i * f v", ""),
+            (&format!("XADD s IDMPAUTO p * f {long}"), ""),
+            ("XADD s 1-1 IDMP v", "tok XADD s 1-1 IDMP v"),
+            (
+                "XADD s IDMP p * MAXLEN = 2 LIMIT 9 1-1 f v",
+                "tok XADD s IDMP p * MAXLEN = 2 LIMIT 9 1-1 f v;tok RAFT.EFFECT TRY XADD s MAXLEN = 2 1-1 f v",
+            ),
+            ("XIDMPRECORD s p i 1-1", "tok RAFT.EFFECT TRY XIDMPRECORD s p i 1-1"),
+        ] {
+            assert!(translated(&[lines(logged).into()]) == lines(fed), "{logged:.60}");
+        }
     }
 
     #[test]

@@ -20,7 +20,7 @@
 //! | `CLUSTER`, `READONLY`, `ROLE`, `INFO`, .. | `RAFT.TOPOLOGY CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | a name with a zero byte in it | `RAFT.DENIED ..`, by [`see_all`] |
-//! | in a script: a command that the server replicates wrongly | `RAFT.EFFECT <command>`, which corrects that, by [`see_all`] |
+//! | in a script: a command that the server replicates wrongly | `RAFT.EFFECT ..`, which corrects that, by [`see_all`] |
 //! | `PUBLISH` on a leader whose disk is far behind | `RAFT PUBLISH ..`, whose reply waits for the disk |
 //! | `CLIENT UNBLOCK <id>` of a client that was just served | `CLIENT UNBLOCK 0`, which matches no client |
 //! | any other command, and one that the server will refuse itself | untouched |
@@ -35,14 +35,14 @@ mod words;
 
 use super::ffi::{self, OwnedText, Text};
 use super::main_thread::{self, MainThread};
-use super::{forwarding, sender, topology, transactions};
+use super::{effect, forwarding, once, sender, topology, transactions};
 use crate::server::commands::{Class, Known};
 use crate::server::scripts;
 use mirror::note;
 use native::{note_postponed, runs_as_it_is, runs_plainly};
 use refusals::{is_refused, is_refused_when_queued, refuse};
 use std::ffi::c_int;
-use words::{argument, count, delete, insert, insert_at, replace, Filtered};
+use words::{argument, count, delete, insert, insert_at, reader, replace, Filtered};
 
 const CAPTURE_PSYNC: &[u8] = b"RAFT.PSYNC";
 
@@ -184,14 +184,24 @@ pub unsafe extern "C" fn see_all(command: Filtered) {
         if scripts::is_writing(name) || scripts::is_read_only(name) {
             state.prepare_for_yield();
         }
-        if state.in_script.get() && state.quirks.replicates_wrongly(name) && state.is_in_command() {
-            return insert(command, &state.words.effect);
+        let is_corrected = || state.quirks.replicates_wrongly(reader(command), false);
+        if state.in_script.get() && count > 1 && is_corrected() && state.is_in_command() {
+            return wrap_in_script(state, command);
         }
     }
     let has_zero = |position| position < count && ffi::bytes(argument(command, position)).contains(&0);
     let is_found_by_second = || state.table.borrow().has_subcommands(ffi::bytes(argument(command, 0)));
     if has_zero(0) || has_zero(1) && is_found_by_second() {
         refuse(state, command, state.queued.client(|| sender::of(command)).is_some());
+    }
+}
+
+/// Turns a script's command into `RAFT.EFFECT`, unless the server will refuse it.
+fn wrap_in_script(state: &MainThread, command: Filtered) {
+    let words = [0, 1].map(|at| ffi::bytes(argument(command, at)));
+    let known = state.table.borrow().look_up(words[0], || None, count(command) as usize);
+    if known.class != Class::Unknown {
+        (0..).zip(&effect::wrap(words, known.denies_oom)).for_each(|(at, word)| replace(command, at, word));
     }
 }
 

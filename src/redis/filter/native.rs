@@ -1,6 +1,6 @@
 //! The data commands that a leader's server executes as they came. The filter only holds their clients.
 
-use super::words::{argument, count, Filtered};
+use super::words::{argument, count, reader, Filtered};
 use crate::node::server::outage::name_of;
 use crate::redis::ffi::{self, Text};
 use crate::redis::main_thread::MainThread;
@@ -19,7 +19,8 @@ pub fn runs_plainly(state: &MainThread, command: Filtered, known: Known) -> bool
         return false;
     }
     let Some(client) = sender::client(command) else { return false };
-    if state.queued.has(client) || state.pause.is_felt() {
+    let is_corrected = known.may_need_plan && state.quirks.replicates_wrongly(reader(command), false);
+    if state.queued.has(client) || state.pause.is_felt() || is_corrected {
         return false;
     }
     hold(state, command, client, known, writes);
@@ -114,7 +115,7 @@ pub fn runs_as_it_is(state: &MainThread, command: Filtered, known: Known, queues
         || state.is_in_command()
         || is_write && !is_script && ffi::is_paused()
         || writes && !is_queued && state.gate.refuses_writes()
-        || state.quirks.replicates_wrongly(name)
+        || state.quirks.replicates_wrongly(word, is_queued)
         || may_block && !blocks_natively()
     {
         return false;

@@ -16,6 +16,12 @@ pub fn argument(command: Filtered, position: c_int) -> Text {
     unsafe { api!(RedisModule_CommandFilterArgGet)(command, position) as Text }
 }
 
+/// Returns the words of the command by their position.
+pub fn reader<'a>(command: Filtered) -> impl Fn(usize) -> Option<&'a [u8]> + Copy {
+    let count = count(command) as usize;
+    move |at| (at < count).then(|| crate::redis::ffi::bytes(argument(command, at as c_int)))
+}
+
 pub fn replace(command: Filtered, position: c_int, word: &OwnedText) {
     // SAFETY: `position` is below the count; the string is given away with a reference of its own.
     unsafe { api!(RedisModule_CommandFilterArgReplace)(command, position, word.share()) };
