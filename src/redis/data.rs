@@ -9,6 +9,7 @@ use super::ffi::{self, Context, Text};
 use super::foreign;
 use super::forwarding;
 use super::main_thread::{self, MainThread};
+use super::once;
 use super::symbols;
 use super::transactions;
 use super::wait;
@@ -115,7 +116,8 @@ pub fn execute(
             };
         }
         Class::Write | Class::Publish | Class::Blocking { write: true } if state.gate.refuses_writes() => {
-            return ffi::reply_error(ctx, NO_MAJORITY_WRITES);
+            return once::answer_retry(ctx, state, command)
+                .unwrap_or_else(|| ffi::reply_error(ctx, NO_MAJORITY_WRITES));
         }
         // Unlike a fresh command, one that has waited for a leader is not postponed by the server.
         Class::Write | Class::Publish | Class::Blocking { write: true }
@@ -162,6 +164,9 @@ fn call_and_hold(
     let result = match reply {
         Ok(reply) if reply.is_promise() => {
             foreign::wait_for(ctx, state, reply, patience == wait::Patience::Fresh)
+        }
+        Ok(reply) if reply.is_error() && reply.bytes().starts_with(b"OOM") => {
+            once::answer_retry(ctx, state, command).unwrap_or_else(|| reply.forward(ctx))
         }
         Ok(reply) => reply.forward(ctx),
         Err(message) => ffi::reply_error(ctx, &message),

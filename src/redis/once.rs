@@ -6,8 +6,11 @@
 use super::ffi::{self, api, CallReply, Context, OwnedText, Text};
 use super::main_thread::{self, MainThread};
 use super::{acl, data, encoded_reply, module_settings};
-use crate::server::commands::Class;
+use crate::node::server::outage::name_of;
+use crate::server::commands::{Class, Tree};
+use crate::server::gate::Access;
 use crate::server::once::{Request, Usage, DAMAGED, KEYS, USAGE};
+use crate::server::removed::ONCE_NEEDS;
 use redis_module::raw;
 use std::ffi::{c_int, CStr};
 use std::time::SystemTime;
@@ -63,6 +66,32 @@ fn run(ctx: Context, state: &MainThread, words: &[Text]) -> Result<c_int, String
             "ERR RAFT.ONCE must be sent by a client, and must not be among raft.ignored-commands".into()
         );
     }
+    let (request, first_reply) = look_up(ctx, state, words)?;
+    if let Some(reply) = first_reply {
+        return reply.map(|reply| send(ctx, &reply));
+    }
+    let command = &words[INNER..];
+    make_room(ctx)?;
+    let reply = data::call(ctx, command);
+    if let Some(reply) = reply.as_ref().ok().filter(|reply| lacks_script(ctx, command, reply)) {
+        return Ok(reply.forward(ctx)); // the client loads the script, and sends the same sequence again
+    }
+    // Other errors are recorded: a script may have written before it failed.
+    let record = match &reply {
+        Ok(reply) => request.record(reply.encoded()),
+        Err(reason) => request.record(format!("-{}\r\n", reason.replace(['\r', '\n'], " ")).as_bytes()),
+    };
+    if let Err(error) = store(ctx, &request.field, &record) {
+        log::warn!("a command has overwritten the table of RAFT.ONCE, and is not recorded: {error}");
+    }
+    reply.map(|reply| reply.forward(ctx))
+}
+
+/// The answer to a sequence that the table knows: the first reply, or an error.
+type Known = Result<Vec<u8>, String>;
+
+/// Checks the request, and looks for it in the table.
+fn look_up(ctx: Context, state: &MainThread, words: &[Text]) -> Result<(Request, Option<Known>), String> {
     let command = &words[INNER..];
     let texts: Vec<&[u8]> = command.iter().map(|word| ffi::bytes(*word)).collect();
     check(state, &texts)?;
@@ -79,25 +108,58 @@ fn run(ctx: Context, state: &MainThread, words: &[Text]) -> Result<c_int, String
         None => get(ctx, KEYS[1], &request.field)?,
         found => found,
     };
-    if let Some(reply) = record.as_ref().map(|record| request.first_reply(record)).transpose()?.flatten() {
-        encoded_reply::send(ctx, reply);
-        return Ok(ffi::OK);
+    let known = record
+        .and_then(|record| request.first_reply(&record).map(|reply| reply.map(<[u8]>::to_vec)).transpose());
+    Ok((request, known))
+}
+
+/// To be called before a leader refuses a write, because that would tell a retry that its command was not executed. Answers
+/// `command` if it is a `RAFT.ONCE` that the table knows.
+pub fn answer_retry(ctx: Context, state: &MainThread, command: &[Text]) -> Option<c_int> {
+    if !is_named(ffi::bytes(command[0])) || command.len() <= INNER {
+        return None;
     }
-    make_room(ctx)?;
-    let reply = data::call(ctx, command);
-    // Errors are recorded too: a script may have written before it failed.
-    let record = match &reply {
-        Ok(reply) => request.record(reply.encoded()),
-        Err(reason) => request.record(format!("-{}\r\n", reason.replace(['\r', '\n'], " ")).as_bytes()),
-    };
-    if let Err(error) = store(ctx, &request.field, &record) {
-        log::warn!("a command has overwritten the table of RAFT.ONCE, and is not recorded: {error}");
+    let known = look_up(ctx, state, command).ok()?.1?;
+    // The record may not be committed yet.
+    let client = ffi::client_id(ctx);
+    state.gate.hold(client, Access::Reads);
+    state.gate.has_read(client, || Some(KEYS.map(name_of).to_vec()));
+    Some(known.map_or_else(|reason| ffi::reply_error(ctx, &reason), |reply| send(ctx, &reply)))
+}
+
+fn send(ctx: Context, reply: &[u8]) -> c_int {
+    encoded_reply::send(ctx, reply);
+    ffi::OK
+}
+
+/// Whether the command has failed because the server lacks its script or function. A script can imitate these errors after it has
+/// written, so the server is asked again.
+fn lacks_script(ctx: Context, command: &[Text], reply: &CallReply) -> bool {
+    const NO_FUNCTION: &str = "ERR Function not found";
+    let [name, script, ..] = command else { return false };
+    if !reply.is_error() {
+        return false;
     }
-    reply.map(|reply| reply.forward(ctx))
+    let (name, script) = (ffi::bytes(*name), ffi::bytes(*script));
+    match name.to_ascii_lowercase().as_slice() {
+        b"evalsha" | b"evalsha_ro" if reply.bytes().starts_with(b"NOSCRIPT") => {
+            let exists = ffi::call(ctx, &[b"SCRIPT".as_slice(), b"EXISTS", &script.to_ascii_lowercase()]);
+            !exists.is_ok_and(|exists| exists.tree() == Tree::Array(vec![Tree::Integer(1)]))
+        }
+        // The server looks for the function before it refuses the number of keys.
+        b"fcall" | b"fcall_ro" if reply.text() == NO_FUNCTION => {
+            ffi::call(ctx, &[name, script, b"-1"]).is_err_and(|error| error.ends_with(NO_FUNCTION))
+        }
+        _ => false,
+    }
 }
 
 fn check(state: &MainThread, command: &[&[u8]]) -> Result<(), String> {
     let table = state.table.borrow();
+    if let Some(name) = ONCE_NEEDS.iter().find(|name| !table.has(name)) {
+        let name = name.to_ascii_uppercase();
+        return Err(format!("ERR RAFT.ONCE needs {name}, which rename-command has removed from this server"));
+    }
     let reason = match table.classify(command[0], command.get(1).copied(), command.len()) {
         _ if command[0].get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"raft.")) => {
             "is the module's own"
@@ -117,7 +179,10 @@ fn make_room(ctx: Context) -> Result<(), String> {
     let usage = Usage::parse(get(ctx, KEYS[0], USAGE)?.as_deref(), now_ms)?;
     let left_ms = (usage.begun_ms + settings.once_retention_ms).saturating_sub(now_ms);
     if left_ms == 0 {
-        call(ctx, c"UNLINK", &[KEYS[1]])?;
+        // `RENAME` would free the hash as well, but not in the background.
+        if main_thread::get().table.borrow().has("unlink") {
+            call(ctx, c"UNLINK", &[KEYS[1]])?;
+        }
         call(ctx, c"RENAME", &KEYS)?;
     } else if usage.bytes >= settings.once_max_bytes {
         return Err(format!(

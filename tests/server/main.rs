@@ -39,6 +39,7 @@ mod readonly;
 mod reads;
 mod recover;
 mod reload;
+mod removed;
 mod replicas;
 mod rights;
 mod seeds;

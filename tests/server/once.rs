@@ -77,6 +77,43 @@ fn a_full_table_refuses_new_commands_and_forgets_only_old_ones() {
 }
 
 #[test]
+fn a_retry_is_answered_while_memory_is_full() {
+    let _serial = serial(seconds(120));
+    let cluster = Cluster::start(1);
+    let mut connection = cluster.connect(0);
+    assert_eq!(connection.run("RAFT.ONCE c 1025 INCR n").integer(), 1);
+    assert!(connection.run("CONFIG SET maxmemory 1").is_ok());
+    assert_eq!(connection.run("RAFT.ONCE c 1025 INCR n"), Value::Integer(1));
+    assert!(connection.run("RAFT.ONCE c 1 INCR n").is_error("FORGOTTEN"));
+    assert!(connection.run("RAFT.ONCE c 1026 INCR n").is_error("OOM"));
+    assert!(connection.run("CONFIG SET maxmemory 0").is_ok());
+    assert_eq!(connection.run("RAFT.ONCE c 1026 INCR n"), Value::Integer(2), "the refusal is not recorded");
+}
+
+#[test]
+fn a_missing_script_is_no_result() {
+    let _serial = serial(seconds(120));
+    let cluster = Cluster::start(1);
+    let mut connection = cluster.connect(0);
+    let sha = connection.run("SCRIPT LOAD return(redis.call('INCR','n'))").text();
+    assert!(connection.run("SCRIPT FLUSH").is_ok());
+    let calls = [format!("RAFT.ONCE c 1 EVALSHA {sha} 0"), "RAFT.ONCE c 2 FCALL count 0".to_owned()];
+    assert!(connection.run(&calls[0]).is_error("NOSCRIPT"));
+    assert!(connection.run(&calls[1]).is_error("ERR Function not found"));
+    connection.run("SCRIPT LOAD return(redis.call('INCR','n'))");
+    let library = "#!lua name=l\nredis.register_function('count', function() return redis.call('INCR','n') end)\n\
+        redis.register_function('lie', function() redis.call('INCR','n') return {err='ERR Function not found'} end)";
+    assert_eq!(connection.call(&["FUNCTION", "LOAD", library]).unwrap().text(), "l");
+    let lie = connection.run("SCRIPT LOAD redis.call('INCR','n')return{err='NOSCRIPT\\32lie'}").text();
+    for _ in 0..2 {
+        assert_eq!(calls.each_ref().map(|line| connection.run(line).text()), ["1", "2"]);
+        assert!(connection.run(&format!("RAFT.ONCE c 3 EVALSHA {lie} 0")).is_error("NOSCRIPT"));
+        assert!(connection.run("RAFT.ONCE c 4 FCALL lie 0").is_error("ERR Function not found"));
+        assert_eq!(connection.run("GET n").text(), "4");
+    }
+}
+
+#[test]
 fn rights_keys_and_redirections_are_those_of_the_inner_command() {
     let _serial = serial(seconds(120));
     let mut cluster = Cluster::start_calm(3);

@@ -48,6 +48,8 @@ fn read_on(cluster: &Cluster, leader: usize, held: &str) -> Connection {
     for command in ["SET before 2", "INCR other", "LPUSH l x", "EVAL return(1) 0", "BLPOP l 0", "PFCOUNT p"] {
         assert!(reader.run(command).is_error(REFUSED), "{command}");
     }
+    assert_eq!(reader.run("RAFT.ONCE c 1 INCR once"), Value::Integer(1), "a retry gets its first reply");
+    assert!(reader.run("RAFT.ONCE c 2 INCR once").is_error(REFUSED));
     reader.run("MULTI");
     reader.run("SET before 3");
     reader.run("SET other 3");
@@ -75,6 +77,7 @@ fn read_on(cluster: &Cluster, leader: usize, held: &str) -> Connection {
 fn full_disks(size: usize, full: &[usize]) {
     let Some(mut cluster) = start(size) else { return };
     assert!(cluster.client().run("SET before 1").is_ok());
+    assert_eq!(cluster.client().run("RAFT.ONCE c 1 INCR once").integer(), 1);
     cluster.wait_converged();
     let leader = cluster.leader();
     // Positions among the others, 0 is the leader.
@@ -93,7 +96,7 @@ fn full_disks(size: usize, full: &[usize]) {
     cluster.wait_converged();
     assert_eq!(cluster.client().run("GET before").text(), "1", "what was refused was not executed");
     assert_eq!(cluster.client().run("EXISTS other l").integer(), 0);
-    assert_eq!(cluster.client().run("DBSIZE").integer(), number as i64 + 3);
+    assert_eq!(cluster.client().run("DBSIZE").integer(), number as i64 + 5);
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn settings_are_read_and_changed_at_run_time() {
 }
 
 /// Starts a server that must refuse to load, and returns the line that says why: one that names all of `names`.
-fn refused(setup: Setup, names: &[&str]) -> String {
+pub fn refused(setup: Setup, names: &[&str]) -> String {
     let what = format!("{:?} {:?}", setup.arguments, setup.module);
     let mut server = Server::spawn(setup);
     let code = server.wait_exit();

@@ -148,6 +148,7 @@ fn route(state: &MainThread, command: Filtered, known: Known, forwarding_word: O
         }
         // At `EXEC` the server checks the flags of the queued commands, so that half a transaction never runs. A node
         // that does not lead must redirect even if its own memory is full.
+        Class::Write if queues.is_none() && once::is_named(name) => insert(command, &state.words.raft), // a retry takes no memory
         Class::Write | Class::Blocking { write: true } if state.gate.leads() && known.denies_oom => {
             insert(command, &state.words.raft_denyoom)
         }
