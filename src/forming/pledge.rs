@@ -1,6 +1,7 @@
 //! Keeps a pledge across restarts (F1), in `<log-filename>.pledge`: the terms, the seed and a checksum, in one line.
 
 use super::write_durably;
+use crate::log::directory::has_read_only_parent;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -9,8 +10,13 @@ use std::path::{Path, PathBuf};
 pub struct PledgeFile(PathBuf);
 
 impl PledgeFile {
+    /// If only the log's directory is writable, as that of a disk below `/mnt`, the file is `pledge` in there.
     pub fn beside(log_directory: &Path) -> PledgeFile {
-        let mut path = log_directory.components().collect::<PathBuf>().into_os_string();
+        let path = log_directory.components().collect::<PathBuf>();
+        if has_read_only_parent(&path) {
+            return PledgeFile(path.join("pledge"));
+        }
+        let mut path = path.into_os_string();
         path.push(".pledge");
         PledgeFile(path.into())
     }
@@ -42,6 +48,12 @@ fn line(terms: &str, seed: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pledge_is_inside_a_directory_whose_parent_is_read_only() {
+        // Not even root may write to this parent.
+        assert_eq!(PledgeFile::beside(Path::new("/proc/self/cwd")).0, Path::new("/proc/self/cwd/pledge"));
+    }
 
     #[test]
     fn a_pledge_is_read_back_or_refused() {

@@ -48,14 +48,13 @@ pub struct Directory {
 impl Directory {
     pub fn at(given: &Path) -> Directory {
         let path: PathBuf = given.components().collect();
-        let parent = parent_of(&path);
         // `raft.log-filename .` names the server's own directory.
         let has_name =
             path.file_name().is_some() && !given.to_string_lossy().trim_end_matches('/').ends_with("/.");
         let is_fixed = !has_name
             || path.is_symlink()
-            || is_same_mount(&path, parent).is_ok_and(|is_same| !is_same)
-            || path.exists() && access(parent, AccessFlags::W_OK).is_err();
+            || is_same_mount(&path, parent_of(&path)).is_ok_and(|is_same| !is_same)
+            || has_read_only_parent(&path);
         Directory { path, is_fixed }
     }
 
@@ -207,6 +206,11 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()
+}
+
+/// Whether the directory exists, and nothing can be made beside it.
+pub fn has_read_only_parent(path: &Path) -> bool {
+    path.exists() && access(parent_of(path), AccessFlags::W_OK).is_err()
 }
 
 /// Whether a file can be renamed from one directory into the other. The device alone does not tell: a bind mount, as

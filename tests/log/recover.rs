@@ -451,7 +451,7 @@ fn the_nth_call_fails() {
 #[test]
 fn a_crash_before_every_call() {
     let whole = fast_directory();
-    crash_before_every_call(&whole.path().join("work"));
+    crash_before_every_call(&whole.path().join("work"), "log", 100);
 }
 
 #[test]
@@ -459,7 +459,8 @@ fn a_crash_before_every_call_in_a_directory_that_cannot_be_renamed() {
     let whole = fast_directory();
     let root = whole.path().join("work");
     std::fs::create_dir(linked_directory(&root).join("lost+found")).expect("create");
-    crash_before_every_call(&root);
+    // The new directories are made in the same way as beside the log.
+    crash_before_every_call(&root, "log/recovered", 30);
     assert!(root.join("log").is_symlink() && root.join("log/lost+found").exists());
 }
 
@@ -484,14 +485,16 @@ fn a_log_on_a_mount_point_is_recovered_and_kept_on_its_disk() {
     assert_recovered(path, 7, &[7], &old, "on a mount point");
 }
 
-fn crash_before_every_call(root: &Path) {
+/// Only the calls count that are made while `from` exists, or the log does not. There must be more than `least`.
+fn crash_before_every_call(root: &Path, from: &'static str, least: usize) {
     let (before, old) = prepared(root);
     let images: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
     let hook = {
         let (root, images) = (root.to_path_buf(), images.clone());
         move |call, name: &'static str| {
             // Reading leaves what was there.
-            if name != "read_at" && name != "list" && name != "length" {
+            let counts = root.join(from).exists() || !root.join("log").exists();
+            if counts && name != "read_at" && name != "list" && name != "length" {
                 let image = root.with_file_name(format!("image-{call}"));
                 copy_tree(&root, &image);
                 images.lock().expect("images").push(image);
@@ -502,7 +505,7 @@ fn crash_before_every_call(root: &Path) {
     let disk: Arc<dyn Disk> = HookedDisk::new(Box::new(hook));
     recover_on(&disk, &root.join("log"), &[7, 21]).expect("recover");
     let images = std::mem::take(&mut *images.lock().expect("images"));
-    assert!(images.len() > 100, "{}", images.len());
+    assert!(images.len() > least, "{}", images.len());
     for image in images {
         assert_can_go_on(&image, &before, &old, &image.display().to_string());
         std::fs::remove_dir_all(&image).expect("remove");
