@@ -398,7 +398,8 @@ come back must not be started, or clients that know them would be served by two 
 With --single, start this node and let the others join it, each with an empty directory. With --members, directories for the \
 other members are made in DIR.recovered: move each to its machine, start all of them, and start none of them twice.
 
-Without --apply nothing is changed. With it, the old log is kept in DIR.before-recovery-<seconds since 1970>. The lock \
+Without --apply nothing is changed. With it, the old log is kept in DIR.before-recovery-<seconds since 1970>. If DIR \
+is a mount point, these directories are inside it: DIR/recovered and DIR/before-recovery-<seconds since 1970>. The lock \
 of the log is taken, also for the dry run; there is no way around it.";
 
 /// Begin a new cluster with the log of one node, when the others are lost for good: a dry run unless --apply is given
