@@ -215,6 +215,13 @@ mod tests {
 
     /// A handshake between servers of a released version, as it was recorded; the secret is that of their cluster.
     fn check_recording(dialler: &str, acceptor: &str, secret: &str) {
+        let (dialler, acceptor, version) = match acceptor.strip_prefix("+PONG ") {
+            Some(rest) => {
+                let (version, acceptor) = rest.split_once("\r\n").expect("a line");
+                (&dialler[dialler.find("*6").expect("a hello")..], acceptor, version.parse().expect(version))
+            }
+            None => (dialler, acceptor, FIRST_VERSION),
+        };
         let [said, answered] = [dialler, acceptor].map(|text| text.split("\r\n").collect::<Vec<_>>());
         let number = |word: &str| word.parse::<u64>().expect(word);
         let identity = PeerIdentity {
@@ -223,7 +230,7 @@ mod tests {
             secret: from_hex(secret.trim().as_bytes()).expect("a secret"),
         };
         let transcript = Transcript {
-            version: FIRST_VERSION,
+            version,
             dialler_nonce: from_hex(said[12].as_bytes()).expect("a nonce"),
             acceptor_nonce: from_hex(answered[2].as_bytes()).expect("a nonce"),
             dialler_id: identity.node_id,
@@ -254,6 +261,11 @@ mod tests {
             recording!("7d78648", "handshake-dialler"),
             recording!("7d78648", "handshake-acceptor"),
             recording!("7d78648", "secret"),
+        );
+        check_recording(
+            recording!("57a3e76", "handshake-dialler"),
+            recording!("57a3e76", "handshake-acceptor"),
+            recording!("57a3e76", "secret"),
         );
     }
 

@@ -39,7 +39,7 @@ fn open(directory: &Path) -> Log {
     log
 }
 
-fn opens_whole_and_goes_on(version: &str) {
+fn opens_whole_and_goes_on(version: &str, snapshot_index: u64) {
     let home = tempfile::tempdir().expect("a directory");
     let directory = left_by(version, home.path());
     let mut log = open(&directory);
@@ -55,7 +55,10 @@ fn opens_whole_and_goes_on(version: &str) {
     let (_, opened) = Store::open(Arc::new(SystemDisk), &directory, &cluster_id).expect("snapshots");
     let [about] = &opened.intact[..] else { panic!("{:?}", opened.damaged) };
     assert!(opened.damaged.is_empty() && opened.leftovers.is_empty());
-    assert_eq!((about.id.index, Members::decode(&about.members).expect("members").0.len()), (18, 3));
+    assert_eq!(
+        (about.id.index, Members::decode(&about.members).expect("members").0.len()),
+        (snapshot_index, 3)
+    );
     let (metas, members) = read_back(&log, Some(about)).expect("all that a node needs of its log");
     assert_eq!(metas.len(), entries.len());
     assert!(members.last().expect("members").1 .0.contains_key(&log.identity().node_id));
@@ -73,10 +76,15 @@ fn opens_whole_and_goes_on(version: &str) {
 
 #[test]
 fn the_log_of_the_first_release_opens_whole_and_goes_on() {
-    opens_whole_and_goes_on("1903a46");
+    opens_whole_and_goes_on("1903a46", 18);
 }
 
 #[test]
 fn the_log_of_the_second_release_opens_whole_and_goes_on() {
-    opens_whole_and_goes_on("7d78648");
+    opens_whole_and_goes_on("7d78648", 18);
+}
+
+#[test]
+fn the_log_of_release_0_2_opens_whole_and_goes_on() {
+    opens_whole_and_goes_on("57a3e76", 11);
 }

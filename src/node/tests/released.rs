@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 const FIRST: &[u8] = include_bytes!("../../../tests/fixtures/released/1903a46/frames");
 const SECOND: &[u8] = include_bytes!("../../../tests/fixtures/released/7d78648/frames");
+const RELEASE_0_2: &[u8] = include_bytes!("../../../tests/fixtures/released/57a3e76/frames");
 
 /// The frames of a recording, each with its bytes on the wire.
 fn frames(recording: &'static [u8]) -> Vec<(link::Frame, &'static [u8])> {
@@ -86,14 +87,34 @@ fn frames_of_the_second_release_are_understood_and_spoken() {
     );
 }
 
+#[test]
+fn frames_of_release_0_2_are_understood_and_spoken() {
+    for (frame, bytes) in frames(RELEASE_0_2) {
+        let kind = frame.kind;
+        let decoded = Frame::decode(kind, &frame.header, &frame.payload);
+        let again = decoded.unwrap_or_else(|error| panic!("kind {kind}: {error}")).encode();
+        if kind == kinds::FACTS {
+            // Later releases tell more facts.
+            let lines = |header: &[u8]| String::from_utf8_lossy(header).lines().map(str::to_owned).collect();
+            let [recorded, own]: [BTreeSet<String>; 2] = [lines(&frame.header), lines(&again.header)];
+            assert!(recorded.is_subset(&own), "{recorded:?} {own:?}");
+        } else {
+            assert_eq!(to_wire(again), bytes, "kind {kind}");
+        }
+    }
+}
+
 /// A new kind that is missing in `kinds::since` would be sent to peers that cannot read it.
 #[test]
-fn version_1_has_exactly_the_kinds_of_the_second_release() {
+fn each_released_version_has_exactly_the_kinds_that_were_recorded() {
     // Long enough, and terminated, so that every family's decoder gets as far as the kind.
     let header = [b'\n'; 64];
     let exists = |kind| Frame::decode(kind, &header, &Bytes::new()) != Err(WireError::UnknownKind { kind });
-    let claimed: BTreeSet<u8> =
-        (0..=u8::MAX).filter(|kind| exists(*kind) && kinds::since(*kind) == 1).collect();
-    let recorded: BTreeSet<u8> = frames(SECOND).iter().map(|(frame, _)| frame.kind).collect();
-    assert_eq!(claimed, recorded, "list each new kind in `kinds::since`");
+    let mut recorded = BTreeSet::new();
+    for (version, recording) in [(1, SECOND), (2, RELEASE_0_2)] {
+        let claimed: BTreeSet<u8> =
+            (0..=u8::MAX).filter(|kind| exists(*kind) && kinds::since(*kind) <= version).collect();
+        recorded.extend(frames(recording).iter().map(|(frame, _)| frame.kind));
+        assert_eq!(claimed, recorded, "list each new kind in `kinds::since`");
+    }
 }
