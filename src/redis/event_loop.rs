@@ -96,6 +96,7 @@ pub unsafe extern "C" fn on_event_loop(
             state.roles.end_turn(&mut Host { ctx, state });
             state.timers.turn(ctx);
             state.forwarding.follower.end_turn(ctx, state);
+            state.tracking.end_turn(state);
             state.gate.tell_reads(&state.bridge, || replication_position(ctx).map(|(_, offset)| offset));
             let epoch = state.gate.epoch();
             let forked = state.saver.fork_if_due(ctx, &state.bridge, epoch);
@@ -139,7 +140,7 @@ pub unsafe extern "C" fn on_client(_: Context, _: raw::RedisModuleEvent, subeven
         state.pause.forget(client.id);
         state.follower_reads.end(client.id);
         state.users.forget(client.id);
-        state.trackers.borrow_mut().remove(&client.id);
+        state.tracking.forget(client.id);
         state.forwarding.forget(state, client.id);
     }
 }

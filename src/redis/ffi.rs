@@ -342,6 +342,10 @@ pub fn is_subscribed(client: u64) -> bool {
     has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_PUBSUB)
 }
 
+pub fn is_tracking(client: u64) -> bool {
+    has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_TRACKING)
+}
+
 /// Whether a connected client has subscribed or tracks keys, so that the server sends it more than replies.
 pub fn gets_pushes(client: u64) -> bool {
     has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_PUBSUB | raw::REDISMODULE_CLIENTINFO_FLAG_TRACKING)

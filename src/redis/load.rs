@@ -384,7 +384,7 @@ fn start(
         script_caller: Cell::new(0),
         passed: Cell::new(0),
         has_field_expiry: Cell::new(true),
-        trackers: Default::default(),
+        tracking: super::tracking::Tracking::new()?,
         quirks: Quirks::of(setup.server_release),
         shutdown: Default::default(),
         tls_enabled: Cell::new(setup.settings.tls_enabled),

@@ -25,6 +25,7 @@ use super::shutdown::Shutdown;
 use super::snapshot::Saver;
 use super::symbols;
 use super::timers::Timers;
+use super::tracking::Tracking;
 use super::transactions::Transactions;
 use super::wait::Waiters;
 use crate::node::bridge::Bridge;
@@ -35,7 +36,6 @@ use crate::server::queued::Queued;
 use crate::server::roles::Roles;
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
-use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 
 /// Strings that the filter puts into commands; made once.
@@ -108,8 +108,7 @@ pub struct MainThread {
     /// Fields of hashes may expire.
     pub has_field_expiry: Cell<bool>,
     pub quirks: Quirks,
-    /// Clients that have `CLIENT TRACKING` on for the keys they read.
-    pub trackers: RefCell<HashSet<u64>>,
+    pub tracking: Tracking,
     pub shutdown: Shutdown,
     /// The value of `raft.tls-enabled` that was last sent to the links.
     pub tls_enabled: Cell<bool>,
@@ -171,7 +170,7 @@ impl MainThread {
     /// Whether the client uses `CLIENT TRACKING`. It would get no invalidations for keys that it reads inside the
     /// module.
     pub fn tracks(&self, client: u64) -> bool {
-        self.trackers.borrow().contains(&client)
+        self.tracking.tracks_keys(client)
     }
 }
 

@@ -62,5 +62,6 @@ mod takeover;
 mod timers;
 mod tls;
 mod topology;
+mod tracking;
 mod transactions;
 mod wait;

@@ -22,5 +22,6 @@ pub mod routing;
 pub mod scripts;
 pub mod sentinel;
 pub mod takeover;
+pub mod tracking;
 pub mod vector_sets;
 pub mod views;

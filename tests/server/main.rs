@@ -49,6 +49,7 @@ mod space;
 mod start;
 mod takeover;
 mod tls;
+mod tracking;
 mod upgrade;
 mod vanish;
 mod versions;

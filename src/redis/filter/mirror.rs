@@ -34,15 +34,12 @@ pub fn note(state: &MainThread, command: Filtered, name: &[u8], count: c_int) {
             }
         }
         4 if is(b"exec") => execute_transaction(state, command),
-        5 if is(b"reset") && count == 1 => {
-            note_tracking(state, command, false);
-            end_transaction(state, command);
-        }
+        5 if is(b"reset") && count == 1 => end_transaction(state, command),
         6 if is(b"client")
             && count > 2
             && ffi::bytes(argument(command, 1)).eq_ignore_ascii_case(b"tracking") =>
         {
-            note_tracking(state, command, begins_tracking(command, count));
+            note_tracking(state, command, count);
         }
         7 if is(b"discard") && count == 1 => end_transaction(state, command),
         _ if commands::lets_fields_expire(name) => state.has_field_expiry.set(true),
@@ -50,12 +47,10 @@ pub fn note(state: &MainThread, command: Filtered, name: &[u8], count: c_int) {
     }
 }
 
-fn note_tracking(state: &MainThread, command: Filtered, tracks: bool) {
-    let mut trackers = state.trackers.borrow_mut();
-    match sender::of(command) {
-        Some(client) if tracks => drop(trackers.insert(client)),
-        Some(client) => drop(trackers.remove(&client)),
-        None => {}
+fn note_tracking(state: &MainThread, command: Filtered, count: c_int) {
+    let turns_on = ffi::bytes(argument(command, 2)).eq_ignore_ascii_case(b"on");
+    if let Some(client) = sender::of(command).filter(|_| turns_on) {
+        state.tracking.turn_on(client, !begins_tracking(command, count));
     }
 }
 

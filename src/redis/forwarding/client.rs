@@ -107,6 +107,12 @@ impl Client {
             self.pipeline.transaction.spoil();
             return Err(refusal);
         }
+        // The client has begun to track keys behind forwarded commands, or inside a `WATCH`.
+        if class != Class::Transaction && super::is_for_tracker(state, self.id, class) {
+            self.pipeline.transaction.spoil();
+            let leader = state.bridge.status().leader_addr.clone();
+            return Err(leader.map_or(data::NO_LEADER.into(), |at| moved(data::slot_of(ctx, command), &at)));
+        }
         let may_block = matches!(class, Class::Blocking { .. }) && !self.pipeline.transaction.is_queuing();
         if may_block && state.table.borrow().blocks(&words) {
             verb = Verb::Block;
@@ -178,7 +184,11 @@ impl Client {
 
     /// Answers the first command.
     pub fn answer(&mut self, state: &MainThread, reply: &[u8]) -> Result<(), Disconnect> {
+        let waits_for_key = self.pipeline.first().is_some_and(|first| first.verb == Verb::Block);
         let (slot, reply) = self.pipeline.answer(reply)?;
+        if matches!(slot, Slot::Blocked(_) | Slot::Parked) && !waits_for_key {
+            state.tracking.note_late_reply(self.id);
+        }
         slot.fill(state, self.id, &mut self.joined, reply);
         Ok(())
     }

@@ -18,6 +18,7 @@ use super::wait::{self, Patience};
 use super::{data, gate, module_settings, sender, symbols};
 use crate::server::commands::Class;
 use crate::server::routing::{self, Elsewhere};
+use crate::server::scripts;
 use follower_side::FollowerSide;
 use leader_side::LeaderSide;
 use redis_module::raw;
@@ -50,6 +51,11 @@ fn is_on(state: &MainThread) -> bool {
 pub fn is_data(class: Class) -> bool {
     use Class::{Blocking, Publish, Read, Transaction, Wait, Write};
     matches!(class, Read | Write | Publish | Blocking { .. } | Wait | Transaction)
+}
+
+/// Whether the command is redirected although this node forwards, because its client tracks keys: see `server/tracking.rs`.
+fn is_for_tracker(state: &MainThread, client: u64, class: Class) -> bool {
+    is_data(class) && class != Class::Publish && state.tracks(client)
 }
 
 /// Whether the command is about the script cache, which matters on the node that executes the scripts.
@@ -130,6 +136,10 @@ pub fn run(
         return Some(follower.accept(ctx, state, command, class, patience));
     }
     if state.gate.is_open() {
+        // A script that has waited would run inside the module, and the keys that it reads would not be tracked.
+        if patience == Patience::Over && scripts::is_writing(name) && state.tracks(client) {
+            return Some(data::send_here(ctx, state, command));
+        }
         return is_for_scripts.then(|| data::execute(ctx, state, command, class, patience));
     }
     if class == Class::Publish && !is_connected(ctx) {
@@ -138,7 +148,10 @@ pub fn run(
         return Some(reply.map_or_else(|| ffi::wrong_arity(ctx), |reply| reply.forward(ctx)));
     }
     let is_wanted = class == Class::Publish || (is_data(class) || is_for_scripts) && is_on(state);
-    if !is_wanted || patience == Patience::Fresh && data::is_read_here(ctx, state, command, class) {
+    if !is_wanted
+        || is_for_tracker(state, client, class)
+        || patience == Patience::Fresh && data::is_read_here(ctx, state, command, class)
+    {
         return None;
     }
     if patience == Patience::Fresh {
@@ -164,6 +177,7 @@ pub fn redirect(ctx: Context, state: &MainThread, command: &[Text]) -> Option<c_
         let waits_on = matches!(class, Class::Blocking { .. })
             && !state.queued.has(ffi::client_id(ctx))
             && is_on(state)
+            && !state.tracks(ffi::client_id(ctx))
             && is_possible(ctx, state);
         waits_on.then(|| follower.accept(ctx, state, command, class, Patience::Over))
     })
