@@ -8,10 +8,16 @@ pub struct Client {
     /// The name of the last command, in lower case.
     pub command: String,
     pub idle_s: u64,
+    /// The bytes in its input buffer, and those of the arguments that were taken from there.
+    pub input_bytes: usize,
 }
 
 pub fn all(ctx: Context) -> Vec<Client> {
     list(ctx, &["CLIENT", "LIST"])
+}
+
+pub fn one(ctx: Context, id: u64) -> Option<Client> {
+    list(ctx, &["CLIENT", "LIST", "ID", &id.to_string()]).pop()
 }
 
 /// `kind` is `normal`, `pubsub` or `replica`.
@@ -31,5 +37,6 @@ fn parse(line: &str) -> Option<Client> {
         flags: field("flags=").to_string(),
         command: field("cmd=").to_ascii_lowercase(),
         idle_s: field("idle=").parse().unwrap_or(0),
+        input_bytes: ["qbuf=", "argv-mem="].iter().map(|name| field(name).parse().unwrap_or(0)).sum(),
     })
 }

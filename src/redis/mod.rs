@@ -34,6 +34,7 @@ pub mod info;
 mod io_threads;
 mod load;
 mod logger;
+mod lone_multi;
 mod main_thread;
 mod marks;
 mod metrics;

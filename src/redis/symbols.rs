@@ -258,6 +258,13 @@ pub fn has_replies(id: u64) -> bool {
     Client::find(id).is_some_and(|client| unsafe { client.has_replies() })
 }
 
+/// Whether a reply would reach the client. It would not after `CLIENT REPLY OFF` or `SKIP`.
+pub fn takes_replies(id: u64) -> bool {
+    let symbols = SYMBOLS.get().expect("found at load");
+    // SAFETY: the server's main thread; the client was just found. The server skips a client that then has nothing to write.
+    Client::find(id).is_some_and(|client| unsafe { (symbols.prepare_reply)(client.0) } == 0)
+}
+
 /// Whether this server can do [`unblock_with_error`].
 pub fn can_unblock() -> bool {
     SYMBOLS.get().expect("found at load").unblock.is_some()

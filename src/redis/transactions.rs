@@ -3,7 +3,8 @@
 //! Such a node answers as a replica of a Redis Cluster does, because libraries send a whole transaction at once and follow a
 //! redirection only if `EXEC` says `-EXECABORT`. `MULTI` begins a transaction of the server. Its first data command *aborts* it. The
 //! server would queue that command, so the filter discards the server's transaction, and the module answers up to `EXEC` or
-//! `DISCARD`. Nothing of an aborted transaction is executed, even if this node becomes the leader meanwhile.
+//! `DISCARD`. Nothing of an aborted transaction is executed, even if this node becomes the leader meanwhile. A `MULTI` whose
+//! client waits for the reply is redirected instead: see `lone_multi.rs`.
 //!
 //! `WATCH` is *refused*, and so is a `MULTI` that finds no leader. The commands behind them must not run without them, so the client
 //! is disconnected when this node becomes the leader. The server frees a client only at the end of the turn: until then one of its
@@ -11,10 +12,12 @@
 
 use super::ffi::{self, Context, Text};
 use super::host::newest_client;
+use super::lone_multi::LoneMulti;
 use super::main_thread::{self, MainThread};
 use super::wait::{self, Patience};
 use super::{acl, data, gate, module_settings, sender, symbols, topology};
 use crate::node::status::State;
+use crate::server::cluster_views::moved;
 use crate::server::commands::Class;
 use crate::server::routing::leader_elsewhere;
 use crate::server::views::Answer;
@@ -28,6 +31,7 @@ const PART_OF_TRANSFER: u32 = 20;
 
 #[derive(Default)]
 pub struct Transactions {
+    pub lone: LoneMulti,
     refused: RefCell<HashSet<u64>>,
     /// Clients that are disconnected, and not freed yet.
     closing: RefCell<HashSet<u64>>,
@@ -126,6 +130,7 @@ impl Transactions {
     /// The client is gone.
     pub fn forget(&self, client: u64) {
         self.unwatches(client);
+        self.lone.forget(client);
         self.refused.borrow_mut().remove(&client);
         self.closing.borrow_mut().remove(&client);
     }
@@ -147,7 +152,7 @@ fn needs_leader(class: Class) -> bool {
     matches!(class, Class::Read | Class::Write | Class::Blocking { .. } | Class::Publish | Class::Wait)
 }
 
-/// Answers a `MULTI` that would be redirected with `+OK`. Returns `None` for other commands, and if `MULTI` must be redirected.
+/// Answers a `MULTI` that would be redirected. Returns `None` for other commands, and if no transaction can begin here.
 ///
 /// `is_first_refusal`: no `WATCH` of this client was refused before.
 pub fn begin_on_follower(
@@ -170,7 +175,11 @@ pub fn begin_on_follower(
     if is_first_refusal {
         state.transactions.accepted(client);
     }
-    Some(state.transactions.begin(ctx, command))
+    let leader = state.bridge.status().leader_addr.clone();
+    Some(match leader.filter(|_| acl::refusal(ctx, command).is_none()) {
+        Some(address) => state.transactions.lone.answer(ctx, state, moved(0, &address)),
+        None => state.transactions.begin(ctx, command),
+    })
 }
 
 /// For the filter: whether this command of a client in `Queued` goes to [`answer_aborted`]. Aborts the transaction if the command

@@ -187,7 +187,8 @@ fn a_transaction_of_a_follower_that_becomes_leader_runs_whole_or_not_at_all() {
     let [mut aborted, mut empty, mut finished, mut unwatched] = [(); 4].map(|()| cluster.connect(follower));
     assert!(unwatched.run("WATCH half").is_error("MOVED") && finished.run("WATCH half").is_error("MOVED"));
     for connection in [&mut aborted, &mut empty, &mut finished, &mut unwatched] {
-        assert!(connection.run("MULTI").is_ok());
+        connection.send_raw(b"MULTI\r\nECHO first\r\n").expect("sent");
+        assert_eq!([(); 2].map(|()| connection.receive().expect("a reply").text()), ["OK", "QUEUED"]);
     }
     assert!(aborted.run("INCR half").is_error("MOVED"));
     assert!(finished.run("INCR half").is_error("MOVED") && finished.run("EXEC").is_error("EXECABORT"));
@@ -201,7 +202,7 @@ fn a_transaction_of_a_follower_that_becomes_leader_runs_whole_or_not_at_all() {
     assert_eq!(aborted.run("EXISTS half").integer(), 0);
     assert_eq!(
         ["INCR whole", "INCR whole", "EXEC"].map(|line| empty.run(line).text()),
-        ["QUEUED", "QUEUED", "1 2"]
+        ["QUEUED", "QUEUED", "first 1 2"]
     );
     cluster.wait_converged();
 }

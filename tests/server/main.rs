@@ -38,6 +38,7 @@ mod pause;
 mod readonly;
 mod reads;
 mod recover;
+mod released;
 mod reload;
 mod removed;
 mod replicas;

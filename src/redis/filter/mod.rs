@@ -62,6 +62,7 @@ pub unsafe extern "C" fn run(command: Filtered) {
     if name.eq_ignore_ascii_case(CAPTURE_PSYNC) && count == 4 {
         return capture_psync(state, command);
     }
+    state.transactions.lone.goes_on(state, || sender::of(command), name);
     let second = || (count > 1).then(|| ffi::bytes(argument(command, 1)));
     let known = state.table.borrow().look_up(name, second, count as usize);
     if forwarding::continues_burst(state, command, known.is_plain) {
@@ -181,6 +182,7 @@ pub unsafe extern "C" fn see_all(command: Filtered) {
     }
     if count > 0 {
         let name = ffi::bytes(argument(command, 0));
+        state.transactions.lone.goes_on(state, || sender::of(command), name);
         note(state, command, name, count);
         if scripts::is_writing(name) || scripts::is_read_only(name) {
             state.prepare_for_yield();

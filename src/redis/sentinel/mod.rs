@@ -10,8 +10,7 @@ use crate::node::clock;
 use crate::node::settings::SentinelClients;
 use crate::server::sentinel::events::Observer;
 use crate::server::sentinel::views::{Port, View};
-use crate::server::sentinel::Policy;
-use crate::server::views::{Answer, Reply};
+use crate::server::sentinel::{Asker, Policy, PROBE_TIME};
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::ffi::c_int;
@@ -53,12 +52,22 @@ pub fn run(ctx: Context, words: &[Text], patience: Patience) -> c_int {
     let (status, settings) = (topology::current_status(state), module_settings::current());
     let answer = View { status: &status, settings: &settings, port: Port::Data }.answer(&arguments);
     state.sentinel.exempt(ffi::client_id(ctx));
-    if matches!(answer, Answer::Now(Reply::Array(_) | Reply::Map(_)))
-        && !arguments[0].eq_ignore_ascii_case(b"help")
-    {
-        state.bridge.note_sentinel_clients();
+    match Asker::of(&arguments, &answer) {
+        Asker::SentinelClient => state.bridge.note_sentinel_clients(),
+        Asker::Unknown if !state.bridge.has_sentinel_clients() => judge_later(ctx, state),
+        Asker::Unknown | Asker::Other => {}
     }
     topology::reply_or_wait(ctx, state, answer, patience)
+}
+
+/// Takes the calling client for a Sentinel client if it stays connected and sends no other command: see [`Asker::Unknown`].
+fn judge_later(ctx: Context, state: &MainThread) {
+    let client = ffi::client_id(ctx);
+    state.timers.after(ctx, PROBE_TIME, move |ctx| {
+        if client_list::one(ctx, client).is_some_and(|client| client.command == "sentinel") {
+            main_thread::get().bridge.note_sentinel_clients();
+        }
+    });
 }
 
 fn policy(state: &MainThread) -> Policy {
@@ -90,14 +99,22 @@ impl Sentinel {
         self.policy_for(state, client) >= Policy::CloseAtStepDown
     }
 
-    /// Sends the calling client to the leader, by the error `moved` unless the policy has another.
+    /// Sends the calling client to the leader.
     pub fn redirect(&self, ctx: Context, state: &MainThread, moved: &str) -> c_int {
-        let client = ffi::client_id(ctx);
+        ffi::reply_error(ctx, self.send_away(state, ffi::client_id(ctx), moved))
+    }
+
+    /// Returns the error that the client must get: `moved`, unless the policy has another.
+    pub fn send_away<'e>(&self, state: &MainThread, client: u64, moved: &'e str) -> &'e str {
         let policy = if state.gate.leads() { Policy::Redirect } else { self.policy_for(state, client) };
         if policy >= Policy::CloseAtStepDown {
             self.close_after_replies(client);
         }
-        ffi::reply_error(ctx, if policy == Policy::ReadOnlyReplica { READ_ONLY } else { moved })
+        if policy == Policy::ReadOnlyReplica {
+            READ_ONLY
+        } else {
+            moved
+        }
     }
 
     fn close_after_replies(&self, client: u64) {

@@ -9,6 +9,32 @@ pub mod session;
 pub mod views;
 
 use crate::node::settings::{SentinelClients, Settings};
+use crate::server::views::{Answer, Reply};
+use std::time::Duration;
+
+/// A library that probes has closed its connection by this time, or has sent another command.
+pub const PROBE_TIME: Duration = Duration::from_millis(500);
+
+/// What a `SENTINEL` command on the data port shows of its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Asker {
+    /// It knows the master's name.
+    SentinelClient,
+    /// It has asked for all masters. The Sentinel client of redis-py does that, on a connection that it keeps for such questions.
+    /// But libraries such as StackExchange.Redis also probe each data connection in this way, to learn the kind of server.
+    Unknown,
+    Other,
+}
+
+impl Asker {
+    pub fn of(arguments: &[&[u8]], answer: &Answer) -> Asker {
+        match (arguments, answer) {
+            ([_, _name], Answer::Now(Reply::Array(_) | Reply::Map(_))) => Asker::SentinelClient,
+            ([word], Answer::Now(Reply::Array(_))) if !word.eq_ignore_ascii_case(b"help") => Asker::Unknown,
+            _ => Asker::Other,
+        }
+    }
+}
 
 /// The treatment of connections that have not sent `CLUSTER`, `READONLY`, `READWRITE`, `ASKING` or `SENTINEL`. Each level includes
 /// the one before it.
