@@ -5,14 +5,19 @@ use std::time::{Duration, Instant};
 
 use linearizability::Operation;
 
+use crate::plan::Moment;
 use crate::record::Record;
 use crate::session::{is_refusal, Outcome, Session};
 use crate::violation::{Result, Violation};
-use crate::workload::{Task, Workload, MEMBERS_PER_LOCK};
+use crate::workload::{Task, Workload, Wrapping, MEMBERS_PER_LOCK};
 use cluster::{encode, Value};
 
+/// The beginning of a script, which must end with [`RETURN_COUNT`].
 const WRITE_ALL: &str = "redis.call('SET', KEYS[1], ARGV[1]) local count = redis.call('INCR', KEYS[2]) \
-     redis.call('RPUSH', KEYS[3], ARGV[1]) return count";
+     redis.call('RPUSH', KEYS[3], ARGV[1])";
+const RETURN_COUNT: &str = "return count";
+/// The longest pause between `+QUEUED` and `EXEC`.
+const MAX_BEFORE_EXEC_US: u64 = 30_000;
 const GIVE_BACK: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) else return 0 end";
 /// How long a request that is refused is tried.
@@ -87,6 +92,10 @@ fn numbers(value: &Value) -> Option<Vec<u64>> {
     }
 }
 
+fn quick_script() -> String {
+    format!("{WRITE_ALL} {RETURN_COUNT}")
+}
+
 fn key(kind: char, bundle: u32) -> String {
     format!("{kind}:{bundle}")
 }
@@ -139,8 +148,12 @@ impl Client {
                 )
             }
             Task::ReadAll => self.read_all(bundle),
-            Task::WriteAll { script: true } => self.write_all_by_script(bundle),
-            Task::WriteAll { script: false } => self.write_all(bundle),
+            Task::WriteAll(Wrapping::Transaction) => self.write_all(bundle),
+            Task::WriteAll(Wrapping::Script) => self.write_all_by_script(bundle, &quick_script()),
+            Task::WriteAll(Wrapping::Both) => {
+                let pause = Duration::from_micros(self.session.random.below(MAX_BEFORE_EXEC_US));
+                self.write_all_by_queued_script(bundle, &quick_script(), || std::thread::sleep(pause))
+            }
             Task::CompareAndSet => self.compare_and_set(bundle),
             Task::Hold => self.hold(bundle),
             Task::ReadMembers => self.read_members(bundle),
@@ -201,13 +214,71 @@ impl Client {
         })
     }
 
-    fn write_all_by_script(&mut self, bundle: u32) -> Result<bool> {
+    /// Writes all three by a script that computes for `time`; false if nobody answered.
+    ///
+    /// # Errors
+    /// When a reply cannot be explained.
+    pub fn write_slowly(&mut self, time: Duration, moment: Moment) -> Result<bool> {
+        let bundle = lock(&self.workload).data_bundle();
+        let writes_first = format!("{WRITE_ALL} {}", cluster::slow_script(time, RETURN_COUNT));
+        match moment {
+            Moment::First => self.write_all_by_script(bundle, &writes_first),
+            Moment::Last => self.write_all_by_script(bundle, &cluster::slow_script(time, &quick_script())),
+            Moment::InTransaction => self.write_all_by_queued_script(bundle, &writes_first, || ()),
+        }
+    }
+
+    /// Queues a quick script that writes all three, and sends `EXEC` after `meanwhile`; false if nobody answered.
+    ///
+    /// # Errors
+    /// When a reply cannot be explained.
+    pub fn write_around(&mut self, meanwhile: impl FnOnce()) -> Result<bool> {
+        let bundle = lock(&self.workload).data_bundle();
+        self.write_all_by_queued_script(bundle, &quick_script(), meanwhile)
+    }
+
+    fn write_all_by_queued_script(
+        &mut self,
+        bundle: u32,
+        script: &str,
+        meanwhile: impl FnOnce(),
+    ) -> Result<bool> {
+        let value = lock(&self.workload).fresh_value();
+        let keys = ['r', 'c', 'l'].map(|kind| key(kind, bundle));
+        let eval = encode(&["EVAL", script, "3", &keys[0], &keys[1], &keys[2], &value.to_string()]);
+        let mut replies = match self.session.send(&[encode(&["MULTI"]), eval].concat(), 2) {
+            Outcome::Replies(replies) => replies,
+            Outcome::NotSent | Outcome::Unknown => return Ok(false),
+        };
+        meanwhile();
+        let sent = Instant::now();
+        let Outcome::Replies(last) = self.session.send(&encode(&["EXEC"]), 1) else {
+            lock(&self.record).unknown(bundle, Operation::WriteAll { value, count: None }, sent);
+            return Ok(false);
+        };
+        replies.extend(last);
+        match self.executed(&replies)? {
+            Ok(Value::Array(results)) if results.len() == 1 && number(&results[0]).is_some() => {
+                let operation = Operation::WriteAll { value, count: number(&results[0]) };
+                lock(&self.record).answered(bundle, operation, sent);
+                Ok(true)
+            }
+            Ok(_) => Err(self.unexplained("EXEC", &replies)),
+            Err(refusal) => {
+                lock(&self.record).refused(&refusal);
+                self.session.redirect(&refusal);
+                Ok(false)
+            }
+        }
+    }
+
+    fn write_all_by_script(&mut self, bundle: u32, script: &str) -> Result<bool> {
         let value = lock(&self.workload).fresh_value();
         let keys = ['r', 'c', 'l'].map(|kind| key(kind, bundle));
         let text = value.to_string();
         self.single(
             bundle,
-            &["EVAL", WRITE_ALL, "3", &keys[0], &keys[1], &keys[2], &text],
+            &["EVAL", script, "3", &keys[0], &keys[1], &keys[2], &text],
             Some(Operation::WriteAll { value, count: None }),
             |reply| Some(Operation::WriteAll { value, count: Some(number(reply)?) }),
         )

@@ -62,6 +62,7 @@ pub struct Fleet {
     directory: PathBuf,
     shim: PathBuf,
     settings: Vec<String>,
+    busy_ms: u64,
     pub proxy: Proxy,
     pub nodes: Vec<Node>,
     pub roster: Roster,
@@ -95,6 +96,7 @@ impl Fleet {
             directory,
             shim,
             settings: plan.settings.clone(),
+            busy_ms: plan.busy_ms,
             proxy: Proxy::default(),
             nodes: Vec::new(),
             roster: Roster::default(),
@@ -138,6 +140,7 @@ impl Fleet {
         let listen = peer_port(setup.port);
         let front = self.proxy.front(listen);
         setup = setup
+            .server_arguments(&format!("--busy-reply-threshold {}", self.busy_ms))
             .module_argument(&format!("peer-addr=127.0.0.1:{front}"))
             .module_argument(&format!("peer-listen=127.0.0.1:{listen}"));
         for argument in &self.settings {

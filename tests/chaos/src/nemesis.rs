@@ -1,13 +1,15 @@
 //! Does to the servers what the plan says, and takes it back when its time is over.
 
 use std::collections::BTreeMap;
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use crate::client::Client;
 use crate::fleet::Fleet;
 use crate::observer::Observer;
-use crate::plan::{DiskFault, Ending, Event, Fault, Manner, Shape, Target};
+use crate::plan::{DiskFault, Ending, Event, Fault, Manner, Moment, Paused, Shape, Target};
 use crate::session::{ask, ask_words};
 use crate::shim::{Sync, Write};
 use crate::violation::{Result, Violation};
@@ -22,6 +24,9 @@ const REPLY: Duration = Duration::from_secs(10);
 const TORN_ONE_OF: u64 = 40;
 /// With fewer nodes none is taken out.
 const SMALLEST_CLUSTER: usize = 2;
+
+/// The effect of `CLIENT PAUSE`.
+pub const PAUSES: &str = "pauses of clients";
 
 /// Pairs of ids: what the first says to the second.
 type Pairs = Vec<(u64, u64)>;
@@ -46,6 +51,9 @@ struct Active {
 /// Counts of what was done, and of what came of it.
 pub type Counts = BTreeMap<&'static str, u64>;
 
+/// Makes a client whose operations are part of the history.
+pub type NewClient = Box<dyn FnMut() -> Client>;
+
 pub struct Nemesis<'a> {
     pub fleet: &'a mut Fleet,
     pub observer: &'a Observer,
@@ -55,12 +63,15 @@ pub struct Nemesis<'a> {
     /// Administrators' commands that were answered as they should be.
     effects: Arc<Mutex<Counts>>,
     errands: Vec<JoinHandle<()>>,
+    new_client: NewClient,
+    /// The clients of slow scripts that write.
+    writers: Vec<JoinHandle<Result<()>>>,
     /// Nodes that a leader said it has taken out, since the last look.
     removed: Arc<Mutex<Vec<usize>>>,
 }
 
 impl<'a> Nemesis<'a> {
-    pub fn new(fleet: &'a mut Fleet, observer: &'a Observer) -> Nemesis<'a> {
+    pub fn new(fleet: &'a mut Fleet, observer: &'a Observer, new_client: NewClient) -> Nemesis<'a> {
         Nemesis {
             fleet,
             observer,
@@ -68,6 +79,8 @@ impl<'a> Nemesis<'a> {
             done: Counts::new(),
             effects: Arc::default(),
             errands: Vec::new(),
+            new_client,
+            writers: Vec::new(),
             removed: Arc::default(),
         }
     }
@@ -151,11 +164,20 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Waits for the administrators' commands that are under way.
-    pub fn finish_errands(&mut self) {
+    /// Waits for the administrators' commands and the slow scripts that are under way.
+    ///
+    /// # Errors
+    /// When the reply to a script cannot be explained.
+    pub fn finish_errands(&mut self) -> Result<()> {
         for errand in std::mem::take(&mut self.errands) {
             errand.join().expect("a thread that sends one command does not fail");
         }
+        let writers = std::mem::take(&mut self.writers).into_iter();
+        writers
+            .map(|writer| writer.join().expect("a client failed"))
+            .collect::<Vec<_>>()
+            .into_iter()
+            .collect()
     }
 
     /// Nodes that are or may become members, the one that leads, or has led last, first.
@@ -257,6 +279,20 @@ impl<'a> Nemesis<'a> {
                 self.errand(leader, &["EVAL", &script, "0"], "1", "scripts to their end");
                 Some(Undo::Nothing)
             }
+            Fault::WritingScript(script_ms, moment) => {
+                self.write_slowly(script_ms, moment);
+                Some(Undo::Nothing)
+            }
+            Fault::PauseClients(pause_ms, paused) => {
+                let mode = if paused == Paused::Writes { "WRITE" } else { "ALL" };
+                self.errand(self.leader(), &["CLIENT", "PAUSE", &pause_ms.to_string(), mode], "OK", PAUSES);
+                Some(Undo::Nothing)
+            }
+            Fault::Reload | Fault::LoadLog => {
+                let word = if *fault == Fault::Reload { "RELOAD" } else { "LOADAOF" };
+                self.errand(self.leader(), &["DEBUG", word], "OK", "reloads that were made");
+                Some(Undo::Nothing)
+            }
             Fault::Join => {
                 let node = self.fleet.spawn()?;
                 self.join_when_ready(node);
@@ -294,6 +330,31 @@ impl<'a> Nemesis<'a> {
             }
             Undo::Clock(node) => self.fleet.nodes[node].control.mend_clocks(),
         }
+    }
+
+    /// Another client queues a script before the slow one begins, and sends its `EXEC` in the middle of it.
+    fn write_slowly(&mut self, script_ms: u64, moment: Moment) {
+        let (port, time) = (self.fleet.port(self.leader()), cluster::millis(script_ms));
+        let [mut slow, mut other] = [(); 2].map(|()| (self.new_client)());
+        slow.session.go_to(port);
+        other.session.go_to(port);
+        let (queued, await_queued) = channel::<()>();
+        self.writers.push(std::thread::spawn(move || {
+            let meanwhile = || {
+                drop(queued);
+                std::thread::sleep(time / 2);
+            };
+            other.write_around(meanwhile).map(drop)
+        }));
+        let effects = Arc::clone(&self.effects);
+        self.writers.push(std::thread::spawn(move || {
+            // The channel closes when the other client has queued its script, or has given up.
+            await_queued.recv().unwrap_or_default();
+            let is_answered = slow.write_slowly(time, moment)?;
+            let mut effects = effects.lock().unwrap_or_else(PoisonError::into_inner);
+            *effects.entry("slow scripts that have written").or_default() += u64::from(is_answered);
+            Ok(())
+        }));
     }
 
     fn kill(&mut self, node: usize) {

@@ -56,6 +56,22 @@ pub enum Ending {
     Signal,
 }
 
+/// When a slow script writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    First,
+    Last,
+    /// First, and the script is part of a transaction.
+    InTransaction,
+}
+
+/// The commands that `CLIENT PAUSE` postpones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Paused {
+    Writes,
+    All,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     Kill(Target),
@@ -84,6 +100,14 @@ pub enum Fault {
     Sleep(Target, u64),
     /// A script that computes for so long, in milliseconds.
     Script(u64),
+    /// A script that writes and computes for so long, in milliseconds. Its client is part of the history.
+    WritingScript(u64, Moment),
+    /// `CLIENT PAUSE` on the leader, for so many milliseconds.
+    PauseClients(u64, Paused),
+    /// `DEBUG RELOAD` on the leader, which makes a snapshot first.
+    Reload,
+    /// `DEBUG LOADAOF` on the leader.
+    LoadLog,
     /// A new node.
     Join,
     /// A node is taken out, and a new one comes in its place.
@@ -91,7 +115,7 @@ pub enum Fault {
 }
 
 /// The kinds that a run draws from, and that a long run must all have had.
-pub const KINDS: [&str; 20] = [
+pub const KINDS: [&str; 23] = [
     "kill",
     "kill several",
     "pause",
@@ -112,7 +136,12 @@ pub const KINDS: [&str; 20] = [
     "script",
     "join",
     "removal",
+    "writing script",
+    "client pause",
+    "reload",
 ];
+/// The kinds from here on are drawn apart, so that older seeds keep the rest of their plan.
+const LATER_KINDS: usize = 20;
 
 impl Fault {
     /// One of [`KINDS`].
@@ -136,6 +165,9 @@ impl Fault {
             Fault::Shutdown(..) => "shutdown",
             Fault::Sleep(..) => "sleep",
             Fault::Script(_) => "script",
+            Fault::WritingScript(..) => "writing script",
+            Fault::PauseClients(..) => "client pause",
+            Fault::Reload | Fault::LoadLog => "reload",
             Fault::Join => "join",
             Fault::Remove(_) => "removal",
         }
@@ -180,6 +212,14 @@ impl Fault {
             }
             "sleep" => Fault::Sleep(target, random.between(200, 3_000)),
             "script" => Fault::Script(random.between(200, 2_000)),
+            "writing script" => {
+                let moments = [Moment::First, Moment::First, Moment::Last, Moment::InTransaction];
+                Fault::WritingScript(random.between(100, 1_000), *random.pick(&moments))
+            }
+            "client pause" => {
+                Fault::PauseClients(random.between(50, 1_500), *random.pick(&[Paused::Writes, Paused::All]))
+            }
+            "reload" => *random.pick(&[Fault::Reload, Fault::LoadLog]),
             "join" => Fault::Join,
             "removal" => Fault::Remove(target),
             other => unreachable!("{other} is not one of KINDS"),
@@ -216,6 +256,8 @@ pub struct Plan {
     pub expiring_per_mille: u64,
     /// Arguments of the module on every node.
     pub settings: Vec<String>,
+    /// `busy-reply-threshold`: from then on a script lets its server read from other clients and write to them.
+    pub busy_ms: u64,
     pub rounds: Vec<Vec<Event>>,
 }
 
@@ -238,12 +280,23 @@ impl Plan {
         let clients = random.between(scale.clients / 2 + 1, scale.clients) as usize;
         let think_us = *random.pick(&[2_000, 5_000, 10_000]);
         let expiring_per_mille = *random.pick(&[0, 100, 400]);
-        let mut kinds: Vec<&str> = KINDS.into_iter().filter(|_| random.chance(400)).collect();
+        let draw_kinds = |kinds: &[&'static str], random: &mut Random| -> Vec<&str> {
+            kinds.iter().copied().filter(|_| random.chance(400)).collect()
+        };
+        let mut kinds = draw_kinds(&KINDS[..LATER_KINDS], random);
         if kinds.is_empty() {
             kinds.push("kill");
         }
-        let rounds = (0..scale.rounds).map(|_| round(&kinds, nodes, scale, random)).collect();
-        Plan { seed, nodes, clients, think_us, expiring_per_mille, settings, rounds }
+        let mut rounds: Vec<_> = (0..scale.rounds).map(|_| round(&kinds, nodes, scale, random)).collect();
+        // These faults have a schedule of their own, so they overlap with the others.
+        let random = &mut Random::new(seed, 3);
+        let busy_ms = *random.pick(&[5, 50, 5_000]);
+        let kinds = draw_kinds(&KINDS[LATER_KINDS..], random);
+        for events in rounds.iter_mut().filter(|_| !kinds.is_empty()) {
+            events.extend(round(&kinds, nodes, scale, random));
+            events.sort_by_key(|event| event.at_ms);
+        }
+        Plan { seed, nodes, clients, think_us, expiring_per_mille, settings, busy_ms, rounds }
     }
 
     /// The kinds of faults that it has.
@@ -285,12 +338,13 @@ impl fmt::Display for Plan {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             formatter,
-            "seed {}: {} nodes, {} clients, pauses of {} us, {} per mille expire, {}",
+            "seed {}: {} nodes, {} clients, pauses of {} us, {} per mille expire, busy after {} ms, {}",
             self.seed,
             self.nodes,
             self.clients,
             self.think_us,
             self.expiring_per_mille,
+            self.busy_ms,
             self.settings.join(" ")
         )?;
         for (number, events) in self.rounds.iter().enumerate() {

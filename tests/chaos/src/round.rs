@@ -11,7 +11,7 @@ use redisraft_sim::random::Random;
 
 use crate::client::{Client, Habit};
 use crate::fleet::Fleet;
-use crate::nemesis::{not_alive, Nemesis};
+use crate::nemesis::{not_alive, Nemesis, NewClient};
 use crate::observer::Observer;
 use crate::plan::{Event, Plan};
 use crate::record::Record;
@@ -20,10 +20,12 @@ use crate::session::Session;
 use crate::summary::Summary;
 use crate::violation::{Result, Violation};
 use crate::workload::{Kind, Workload};
-use cluster::damage;
+use cluster::{damage, is_native, Connection};
 
 /// Replies for which a client waits for so long, each client one of them: a patient one meets a leader that stood still.
 const REPLY_TIMEOUTS_MS: [u64; 3] = [700, 3_000, 8_000];
+/// How long the client of a slow script waits for its reply.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Answers after the faults that show that the cluster serves again.
 const SERVED: u64 = 100;
 
@@ -116,9 +118,12 @@ impl<'a> Run<'a> {
     }
 
     fn perform(&mut self, fleet: &mut Fleet) -> Result<()> {
+        let native = Connection::open(fleet.port(0)).map(|mut connection| is_native(&mut connection));
+        self.summary.can_pause = native.map_err(|error| Violation::Setup(format!("node 0: {error}")))?;
         let observer = Observer::start(fleet.roster.clone());
         let replica = Replica::start(fleet);
-        let mut nemesis = Nemesis::new(fleet, &observer);
+        let new_client = self.clients_of_faults(fleet);
+        let mut nemesis = Nemesis::new(fleet, &observer, new_client);
         let mut result = Ok(());
         for (number, events) in self.plan.rounds.iter().enumerate() {
             result = self.round(number, events, &mut nemesis, &replica);
@@ -148,7 +153,7 @@ impl<'a> Run<'a> {
         // What a client has met explains more than that the cluster does not serve.
         crowd.stop()?;
         served?;
-        nemesis.finish_errands();
+        nemesis.finish_errands()?;
         self.audit(nemesis.fleet)?;
         self.converge(nemesis, replica)?;
         self.summary.add_replica_reads(replica.judge(nemesis.fleet)?);
@@ -176,6 +181,23 @@ impl<'a> Run<'a> {
             workload: Arc::clone(&self.workload),
             think_us: self.plan.think_us,
         }
+    }
+
+    fn clients_of_faults(&self, fleet: &Fleet) -> NewClient {
+        let (roster, record, workload) =
+            (fleet.roster.clone(), Arc::clone(self.record), Arc::clone(&self.workload));
+        let mut seeds = Random::new(self.plan.seed, 4);
+        Box::new(move || {
+            let random = Random::new(seeds.below(u64::MAX), 1);
+            let session = Session::new(roster.clone(), random, SCRIPT_TIMEOUT, Arc::default());
+            Client {
+                number: 0,
+                session,
+                record: Arc::clone(&record),
+                workload: Arc::clone(&workload),
+                think_us: 0,
+            }
+        })
     }
 
     /// All faults are over: the cluster must answer again.

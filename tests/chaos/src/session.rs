@@ -68,6 +68,11 @@ impl Session {
         self.next = None;
     }
 
+    /// Connects to this server with the next request.
+    pub fn go_to(&mut self, port: u16) {
+        (self.connection, self.next) = (None, Some(port));
+    }
+
     pub fn disconnect(&mut self) {
         self.connection = None;
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::nemesis::{Counts, Nemesis};
+use crate::nemesis::{Counts, Nemesis, PAUSES};
 use crate::observer::View;
 use crate::plan::{Plan, KINDS};
 use crate::record::Record;
@@ -13,6 +13,8 @@ use crate::violation::{Result, Violation};
 #[derive(Default)]
 pub struct Summary {
     pub seeds: Vec<u64>,
+    /// The servers take `CLIENT PAUSE`, which Redis 7.0 refuses.
+    pub can_pause: bool,
     answered: Counts,
     unknown: Counts,
     refused: BTreeMap<String, u64>,
@@ -51,7 +53,7 @@ const OPERATIONS: [&str; 12] = [
 const READ_ON_REPLICA: &str = "elements read on an external replica";
 
 /// What must have come of the faults of a long run.
-const EFFECTS: [&str; 20] = [
+const EFFECTS: [&str; 22] = [
     READ_ON_REPLICA,
     "connections torn at a byte",
     "connections cut",
@@ -71,6 +73,8 @@ const EFFECTS: [&str; 20] = [
     "nodes that were taken out",
     "sleeps to their end",
     "scripts to their end",
+    "slow scripts that have written",
+    "reloads that were made",
     "commands that followers forwarded",
 ];
 
@@ -139,7 +143,10 @@ impl Summary {
         };
         if long {
             never.extend(missing(&self.answered, &mut OPERATIONS.into_iter()));
-            never.extend(missing(&self.effects, &mut EFFECTS.into_iter()));
+            never.extend(missing(
+                &self.effects,
+                &mut EFFECTS.into_iter().chain(self.can_pause.then_some(PAUSES)),
+            ));
         }
         let fewest = 100 * self.seeds.len() as u64;
         if self.answers() < fewest {

@@ -30,6 +30,15 @@ impl Kind {
     }
 }
 
+/// What makes several writes one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wrapping {
+    Transaction,
+    Script,
+    /// A transaction with a script in it. The client awaits `+QUEUED`, so its `EXEC` can arrive during another client's script.
+    Both,
+}
+
 /// One thing to do, with all that it takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
@@ -42,10 +51,8 @@ pub enum Task {
     Increment,
     Append,
     ReadAll,
-    /// All three at once: in a transaction or a script.
-    WriteAll {
-        script: bool,
-    },
+    /// All three at once.
+    WriteAll(Wrapping),
     /// `WATCH`, read, `MULTI`, set, `EXEC`.
     CompareAndSet,
     /// Take the lock, add to the set, give the lock back.
@@ -100,7 +107,7 @@ impl Workload {
     /// What to do next, and on which bundle. `reads`: something that only reads.
     pub fn draw(&mut self, reads: bool, random: &mut Random) -> (u32, Task) {
         let slot = random.index(self.used.len());
-        let (bundle, count) = self.used[slot];
+        let bundle = self.used[slot].0;
         let task = match Kind::of(bundle) {
             _ if reads && random.chance(500) => Task::Read,
             Kind::Data if reads => Task::ReadAll,
@@ -112,13 +119,27 @@ impl Workload {
                 _ => Task::ReadMembers,
             },
         };
-        self.used[slot].1 += task.operations();
-        if count + task.operations() >= OPERATIONS_PER_BUNDLE {
+        self.count(slot, task.operations());
+        (bundle, task)
+    }
+
+    /// A bundle of data that is in use, for one operation.
+    pub fn data_bundle(&mut self) -> u32 {
+        let slot = self.used.iter().position(|(bundle, _)| Kind::of(*bundle) == Kind::Data);
+        let slot = slot.expect("a bundle is replaced by one of its kind");
+        let bundle = self.used[slot].0;
+        self.count(slot, 1);
+        bundle
+    }
+
+    fn count(&mut self, slot: usize, operations: usize) {
+        self.used[slot].1 += operations;
+        let (bundle, count) = self.used[slot];
+        if count >= OPERATIONS_PER_BUNDLE {
             // The next one of the same kind.
             self.bundles += 2;
             self.used[slot] = (self.next_of(Kind::of(bundle)), 0);
         }
-        (bundle, task)
     }
 
     /// The lowest bundle of this kind above all that are or were in use.
@@ -138,7 +159,9 @@ impl Workload {
             35..=46 => Task::Increment,
             47..=58 => Task::Append,
             59..=73 => Task::ReadAll,
-            74..=84 => Task::WriteAll { script: random.chance(400) },
+            74..=88 => {
+                Task::WriteAll(*random.pick(&[Wrapping::Transaction, Wrapping::Script, Wrapping::Both]))
+            }
             _ => Task::CompareAndSet,
         }
     }
@@ -165,6 +188,6 @@ mod tests {
         }
         assert!(operations.len() > 50);
         assert!(operations.values().all(|count| *count < OPERATIONS_PER_BUNDLE + 10), "{operations:?}");
-        assert_eq!(tasks.len(), 11, "{tasks:?}");
+        assert_eq!(tasks.len(), 13, "{tasks:?}");
     }
 }
