@@ -37,5 +37,7 @@ pub const MAX_QUICK_REDIALS: u32 = 3;
 
 /// Connections for forwarding that are opened at the same time. Each may take a TLS handshake, on the thread that sends heartbeats.
 pub const MAX_FORWARDS_OPENING: usize = 32;
+/// Connections for forwarding that are served in one turn, beside those that are opened.
+pub const MAX_FORWARDS_PER_TURN: usize = 64;
 /// Bytes of replies to forwarded commands that are read in one turn.
 pub const MAX_FORWARDED_BYTES_PER_TURN: u64 = 8 << 20;

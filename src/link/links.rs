@@ -307,9 +307,14 @@ impl Links {
         self.forwarder.send(request, &mut self.reactor, self.now);
     }
 
-    /// The leader's server is at `address` now, or there is none: what was sent elsewhere is awaited for a moment only.
+    /// The leader's server is at `address` now, or there is none: what was sent elsewhere is awaited for a while only.
     pub fn forward_to(&mut self, address: Option<&str>) {
         self.forwarder.lead(address, &mut self.reactor, self.now);
+    }
+
+    /// Says which nodes do not answer their peers. A former leader that does is awaited for longer.
+    pub fn forward_failures(&mut self, has_failed: impl Fn(u64) -> bool) {
+        self.forwarder.note_failures(has_failed, self.now);
     }
 
     /// Makes the leader answer a client's batch as far as it has executed it, and then end the connection.
@@ -327,7 +332,7 @@ impl Links {
             self.dialler.next_deadline(),
             self.acceptor.next_deadline(),
             self.capture.next_deadline(),
-            self.forwarder.next_deadline(),
+            self.forwarder.next_deadline(now),
             self.feed.listener.retry_at(),
         ];
         let own = deadlines.into_iter().flatten().min();

@@ -49,14 +49,26 @@ pub struct Blocked {
     last: Cell<u64>,
     /// A check for deleted streams is scheduled.
     looking: Cell<bool>,
+    is_redirection_due: Cell<bool>,
     /// The keys that became ready while clients were paused, each with its database.
     postponed: RefCell<HashSet<(c_int, Vec<u8>)>>,
 }
 
 impl Blocked {
-    /// Redirects all blocked clients, through their timeout callback, when leadership is lost.
-    pub fn redirect_all(&self, ctx: Context) {
-        self.clients.take().into_keys().for_each(|client| end_wait(ctx, client));
+    /// Redirects all blocked clients when the next turn begins, because leadership is lost.
+    ///
+    /// Clients that are unblocked at the end of a turn get their replies at once, and stay in a list of the server for another
+    /// turn. It searches that list for each one that disconnects, as all connections of forwarding nodes do.
+    pub fn redirect_all(&self) {
+        self.is_redirection_due.set(true);
+        ffi::next_turn(super::gate::nothing);
+    }
+
+    /// Redirects the clients through their timeout callback, if that is due. The server cannot have begun to follow yet.
+    pub fn begin_turn(&self, ctx: Context) {
+        if self.is_redirection_due.take() {
+            self.clients.take().into_keys().for_each(|client| end_wait(ctx, client));
+        }
     }
 
     fn look_later(&self, ctx: Context) {

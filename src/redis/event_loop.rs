@@ -110,6 +110,7 @@ pub unsafe extern "C" fn on_event_loop(
             state.turn_begins();
             state.gate.after_sleep();
             state.sentinel.begin_turn(ctx, state);
+            state.blocked.begin_turn(ctx);
             state.roles.begin_turn(&mut Host { ctx, state });
         }
     }

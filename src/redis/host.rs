@@ -127,7 +127,7 @@ impl roles::Host for Host<'_> {
         close_clients(ctx, &['x'], 0);
         state.transactions.end_leading(ctx);
         state.pause.refuse_all(ctx, state);
-        state.blocked.redirect_all(ctx);
+        state.blocked.redirect_all();
         state.natively_blocked.refuse_all(|slot| super::data::not_leader(state, slot));
         state.foreign.cut_all(ctx);
     }

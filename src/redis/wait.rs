@@ -9,7 +9,7 @@ use super::ffi::{self, api, Context, Text};
 use super::main_thread::{self, MainThread};
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ffi::{c_int, c_void};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ pub enum Patience {
 pub struct Waiters {
     next: Cell<u64>,
     clients: RefCell<BTreeMap<u64, *mut raw::RedisModuleBlockedClient>>,
+    /// The keys of `clients`, by their values.
+    numbers: RefCell<HashMap<*mut raw::RedisModuleBlockedClient, u64>>,
     /// Clients taken off the list whose command the server has not run again yet.
     waking: Cell<usize>,
 }
@@ -60,6 +62,7 @@ pub fn begin(ctx: Context, state: &MainThread) -> Result<(), &'static str> {
     state.waiters.next.set(number);
     state.timers.after(ctx, Duration::from_millis(timeout_ms), move |_| timed_out(number));
     state.waiters.clients.borrow_mut().insert(number, blocked);
+    state.waiters.numbers.borrow_mut().insert(blocked, number);
     Ok(())
 }
 
@@ -90,6 +93,7 @@ pub enum Reason {
 impl Waiters {
     /// A leader is known, or this node leads on: all waiting commands run again.
     pub fn wake_all(&self) {
+        self.numbers.take();
         self.clients.take().into_values().for_each(|blocked| self.wake(blocked, Reason::GoOn));
     }
 
@@ -116,18 +120,18 @@ fn timed_out(number: u64) {
     let waiters = &main_thread::get().waiters;
     let blocked = waiters.clients.borrow_mut().remove(&number);
     if let Some(blocked) = blocked {
+        waiters.numbers.borrow_mut().remove(&blocked);
         waiters.wake(blocked, Reason::Expired);
     }
 }
 
-unsafe extern "C" fn disconnected(_: Context, blocked: *mut raw::RedisModuleBlockedClient) {
+unsafe extern "C" fn disconnected(ctx: Context, blocked: *mut raw::RedisModuleBlockedClient) {
     let state = main_thread::get();
     let waiters = &state.waiters;
-    let mut clients = waiters.clients.borrow_mut();
-    let number = clients.iter().find(|(_, other)| **other == blocked).map(|(number, _)| *number);
-    if number.is_some_and(|number| clients.remove(&number).is_some())
+    let number = waiters.numbers.borrow_mut().remove(&blocked);
+    if number.is_some_and(|number| waiters.clients.borrow_mut().remove(&number).is_some())
         || state.follower_reads.forget(blocked)
-        || state.forwarding.follower.forget_blocked(blocked)
+        || state.forwarding.follower.forget_blocked(ffi::client_id(ctx), blocked)
         || state.foreign.forget(blocked)
     {
         // The server wants a client that left to be unblocked all the same.

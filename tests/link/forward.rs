@@ -1,9 +1,10 @@
 //! Forwarding of commands to another node's server, which the test simulates.
 
 use crate::support::*;
-use redisraft::link::limits::MAX_FORWARDS_OPENING;
+use redisraft::link::limits::{MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
 use redisraft::link::{Event, Forward, Guise, LinkConfig, Links, Outcome};
 use std::net::{SocketAddr, TcpListener};
+use std::time::{Duration, Instant};
 
 const NONCE: &str = "0123456789abcdef0123456789abcdef";
 const GREETING: &str = "*2\r\n$12\r\nRAFT.FORWARD\r\n$8\r\nPIPELINE\r\n";
@@ -242,5 +243,45 @@ fn few_connections_are_opened_at_the_same_time_and_all_have_their_turn() {
             }
         }
         nodes[0].count(is_answered) == CLIENTS as usize
+    });
+}
+
+#[test]
+fn time_in_the_queue_does_not_count_and_a_failed_handshake_ends_the_queue() {
+    const OPENING: u64 = MAX_FORWARDS_OPENING as u64;
+    const TIMEOUT: Duration = Duration::from_secs(600);
+    let (mut node, (_listener, address)) = (Node::patient(1, TIMEOUT), listen());
+    let start = Instant::now();
+    let turn_at =
+        |node: &mut Node, time| node.links.poll(start + time, Some(Duration::ZERO), &mut node.seen).unwrap();
+    (1..=3 * OPENING).for_each(|client| node.links.forward(request(client, client, &address)));
+    (1..=OPENING).for_each(|client| node.links.forward_end(client));
+    turn_at(&mut node, TIMEOUT / 2);
+    turn_at(&mut node, TIMEOUT * 5 / 4);
+    assert_eq!(node.count(|event| matches!(event, Event::Forwarded(_))), 0);
+    turn_at(&mut node, TIMEOUT * 2);
+    let is_unsent =
+        |event: &Event| matches!(event, Event::Forwarded(f) if matches!(f.outcome, Outcome::NotSent(_)));
+    assert_eq!(node.count(is_unsent), 2 * MAX_FORWARDS_OPENING);
+}
+
+#[test]
+fn a_flood_of_replies_is_served_in_parts() {
+    const CLIENTS: usize = 3 * MAX_FORWARDS_PER_TURN;
+    let (mut node, (listener, address)) = (Node::new(1), listen());
+    let connect = |client| {
+        node.links.forward(request(client, client, &address));
+        let mut server = admit(&listener, &mut node);
+        server.until(&mut node, |input| !input.is_empty());
+        server
+    };
+    let mut servers: Vec<Raw> = (1..=CLIENTS as u64).map(connect).collect();
+    servers.iter_mut().for_each(|server| server.send(b"+OK\r\n"));
+    let mut served = 0;
+    run(&mut [&mut node], |nodes| {
+        let in_turn = std::mem::take(&mut nodes[0].seen).len();
+        assert!(in_turn <= MAX_FORWARDS_PER_TURN, "{in_turn}");
+        served += in_turn;
+        served == CLIENTS
     });
 }

@@ -5,6 +5,7 @@
 mod certificates;
 mod raw_replies;
 
+mod blocked;
 mod clients;
 mod clock;
 mod commands;

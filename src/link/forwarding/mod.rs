@@ -3,21 +3,23 @@
 //! A connection is opened with a client's first command, proves for whom it speaks (`proof.rs`), and then carries one batch of
 //! commands at a time. So the server keeps the client's queued transaction and watched keys as those of that connection.
 
+mod former_leaders;
 mod proof;
 mod session;
 
 pub use proof::{challenge, is_proven, proof, Guise};
 
-use crate::link::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING};
+use crate::link::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
 use crate::link::reactor::{Class, Reactor, Readiness};
 use crate::link::resolve::{Lookup, Resolver};
 use crate::link::socket::Socket;
 use crate::link::{Event, PeerIdentity};
 use bytes::Bytes;
+use former_leaders::FormerLeaders;
 use mio::net::TcpStream;
 use mio::Token;
 use session::{Failure, Session, Step};
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -25,8 +27,6 @@ use std::time::{Duration, Instant};
 /// The answer of a server without `follower-proxy`, in every release.
 pub const DECLINED: &str = "ERR this node takes no forwarded commands: its raft.follower-proxy is no";
 
-/// A former leader has this long to answer once its successor is known.
-const LAST_WORD: Duration = Duration::from_secs(1);
 /// An address that has failed is not tried again for this long.
 const REST: Duration = Duration::from_millis(100);
 
@@ -80,12 +80,15 @@ pub(super) struct Forwarder {
     clients: HashMap<Token, u64>,
     /// Connections in their handshake, which has a deadline.
     opening: HashSet<u64>,
-    /// In order of their deadlines.
-    queued: VecDeque<u64>,
-    /// The last known address of the leader's server.
-    leader: Option<String>,
-    /// Connections on which a former leader has a command, in order of the time at which they are given up.
-    orphans: VecDeque<(Instant, Token)>,
+    /// The clients that wait for room in `opening`, by the numbers of their connections. They have no deadline of their own: a
+    /// long queue is no fault of the server.
+    queued: BTreeMap<u64, u64>,
+    last_connection: u64,
+    /// The connections that are ready, in the order in which they are served.
+    backlog: VecDeque<Token>,
+    /// How many have joined the backlog in this turn.
+    arrivals: usize,
+    former_leaders: FormerLeaders,
     resolver: Resolver,
     /// Questions that the resolver has not answered: never a second one for a name, for it may hang.
     questions: HashMap<String, u64>,
@@ -95,6 +98,7 @@ pub(super) struct Forwarder {
 }
 
 struct Connection {
+    number: u64,
     address: String,
     /// Tried next if this one does not answer.
     others: VecDeque<SocketAddr>,
@@ -111,9 +115,11 @@ impl Forwarder {
             connections: HashMap::new(),
             clients: HashMap::new(),
             opening: HashSet::new(),
-            queued: VecDeque::new(),
-            leader: None,
-            orphans: VecDeque::new(),
+            queued: BTreeMap::new(),
+            last_connection: 0,
+            backlog: VecDeque::new(),
+            arrivals: 0,
+            former_leaders: FormerLeaders::default(),
             resolver,
             questions: HashMap::new(),
             resting: None,
@@ -143,12 +149,13 @@ impl Forwarder {
                 .advance(client, reactor, |session, identity, reactor| session.begin(identity, reactor));
         }
         self.close(client, reactor);
-        let rests = |(address, until): &(String, Instant)| *address == request.address && *until > now;
-        if request.continues || self.resting.as_ref().is_some_and(rests) {
+        if request.continues || self.rests(&request.address, now) {
             let outcome = Outcome::NotSent("there is no connection".into());
             return reactor.events.push(event(client, number, outcome));
         }
+        self.last_connection += 1;
         let connection = Connection {
+            number: self.last_connection,
             address: request.address.clone(),
             others: VecDeque::new(),
             question: None,
@@ -156,20 +163,26 @@ impl Forwarder {
             deadline,
         };
         self.connections.insert(client, connection);
-        self.queued.push_back(client);
-        self.open_next(reactor);
+        self.queued.insert(self.last_connection, client);
+        self.open_next(reactor, now);
     }
 
     /// Notes the address of the leader's server, if there is a leader, and ends the connections to other servers.
     pub fn lead(&mut self, address: Option<&str>, reactor: &mut Reactor, now: Instant) {
         let Some(leader) = address else { return };
-        self.leader = Some(leader.to_string());
+        let Forwarder { former_leaders, clients, connections, .. } = self;
+        former_leaders
+            .retain(|token| clients.get(&token).is_some_and(|client| connections[client].address != leader));
         for client in self.found(|connection| connection.address != leader) {
             match self.connections[&client].session.carrying() {
-                Some(token) => self.orphans.push_back((now + LAST_WORD, token)),
+                Some((node, token)) => self.former_leaders.add(node, token, now),
                 None => self.give_up(client, Failure::Broken("another node leads".into()), reactor),
             }
         }
+    }
+
+    pub fn note_failures(&mut self, has_failed: impl Fn(u64) -> bool, now: Instant) {
+        self.former_leaders.note_failures(has_failed, now);
     }
 
     /// Closes the connections without a batch.
@@ -179,17 +192,45 @@ impl Forwarder {
         }
     }
 
+    /// Takes a handshake further at once, as it has a deadline. Other connections join the backlog.
     pub fn serve(&mut self, readiness: Readiness, reactor: &mut Reactor) {
         let Some(&client) = self.clients.get(&readiness.token) else { return };
-        let connection = self.connections.get_mut(&client).expect("it has a token");
-        connection.session.note(readiness);
-        if reactor.forwarded_bytes >= MAX_FORWARDED_BYTES_PER_TURN {
-            return reactor.remember(readiness.token);
+        self.connections.get_mut(&client).expect("it has a token").session.note(readiness);
+        if self.opening.contains(&client) {
+            return self.read_and_write(client, reactor);
         }
-        self.advance(client, reactor, |session, identity, reactor| session.serve(identity, reactor));
+        self.backlog.push_back(readiness.token);
+        self.arrivals += 1;
     }
 
+    /// Serves a part of the backlog. A hand-over makes thousands of connections readable at once, and the kernel reports a heartbeat
+    /// only behind them. So nothing is served until their reports have been collected.
+    fn serve_backlog(&mut self, reactor: &mut Reactor) {
+        if std::mem::take(&mut self.arrivals) > 2 * MAX_FORWARDS_PER_TURN {
+            return;
+        }
+        for _ in 0..MAX_FORWARDS_PER_TURN {
+            if reactor.forwarded_bytes >= MAX_FORWARDED_BYTES_PER_TURN {
+                return;
+            }
+            let Some(token) = self.backlog.pop_front() else { return };
+            if let Some(&client) = self.clients.get(&token) {
+                self.read_and_write(client, reactor);
+            }
+        }
+    }
+
+    fn read_and_write(&mut self, client: u64, reactor: &mut Reactor) {
+        let (node, read_before) = (self.connections[&client].session.carrying(), reactor.forwarded_bytes);
+        self.advance(client, reactor, |session, identity, reactor| session.serve(identity, reactor));
+        if let Some((node, _)) = node.filter(|_| reactor.forwarded_bytes > read_before) {
+            self.former_leaders.note_answer(node, Instant::now());
+        }
+    }
+
+    /// To be called at the end of each turn.
     pub fn expire(&mut self, reactor: &mut Reactor, now: Instant) {
+        self.serve_backlog(reactor);
         while let Some(answer) = self.resolver.next() {
             self.questions.retain(|_, question| *question != answer.request);
             let addresses = answer.result.map_err(|error| error.to_string());
@@ -202,27 +243,24 @@ impl Forwarder {
         }
         let is_late = |client: &&u64| self.connections[client].deadline <= now;
         let late: Vec<u64> = self.opening.iter().filter(is_late).copied().collect();
-        let queued = self.queued.iter().take_while(is_late).copied().collect::<Vec<_>>();
-        for client in late.into_iter().chain(queued) {
+        for client in late {
             let reason = format!("no answer within {} ms", self.connect_timeout.as_millis());
             self.fail(client, Failure::Broken(reason), reactor, now);
         }
-        while self.orphans.front().is_some_and(|(until, _)| *until <= now) {
-            let (_, token) = self.orphans.pop_front().expect("there is a front");
-            // The connection may have ended meanwhile, or its node may lead again.
-            let Some(&client) = self.clients.get(&token) else { continue };
-            let connection = &self.connections[&client];
-            if connection.session.carrying().is_some() && self.leader.as_ref() != Some(&connection.address) {
+        for token in self.former_leaders.take_late(now) {
+            if let Some(&client) = self.clients.get(&token) {
                 self.give_up(client, Failure::Broken("another node leads".into()), reactor);
             }
         }
-        self.open_next(reactor);
+        self.open_next(reactor, now);
     }
 
-    pub fn next_deadline(&self) -> Option<Instant> {
-        let first = self.queued.front().into_iter().chain(&self.opening);
-        let deadlines = first.map(|client| self.connections[client].deadline);
-        deadlines.chain(self.orphans.front().map(|(until, _)| *until)).min()
+    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
+        if !self.backlog.is_empty() {
+            return Some(now);
+        }
+        let deadlines = self.opening.iter().map(|client| self.connections[client].deadline);
+        deadlines.chain(self.former_leaders.next_deadline()).min()
     }
 
     fn found(&self, is_one: impl Fn(&Connection) -> bool) -> Vec<u64> {
@@ -230,10 +268,19 @@ impl Forwarder {
         found.map(|(client, _)| *client).collect()
     }
 
-    /// Opens queued connections, as far as there is room.
-    fn open_next(&mut self, reactor: &mut Reactor) {
+    fn rests(&self, address: &str, now: Instant) -> bool {
+        self.resting.as_ref().is_some_and(|(failed, until)| failed == address && *until > now)
+    }
+
+    /// Opens queued connections, as far as there is room. A handshake that has failed ends those that were queued behind it.
+    fn open_next(&mut self, reactor: &mut Reactor, now: Instant) {
         while self.opening.len() < MAX_FORWARDS_OPENING {
-            let Some(client) = self.queued.pop_front() else { return };
+            let Some((_, client)) = self.queued.pop_first() else { return };
+            if self.rests(&self.connections[&client].address, now) {
+                self.give_up(client, Failure::Broken("there is no connection".into()), reactor);
+                continue;
+            }
+            self.connections.get_mut(&client).expect("it was queued").deadline = now + self.connect_timeout;
             self.opening.insert(client);
             self.look_up(client, reactor);
         }
@@ -289,10 +336,11 @@ impl Forwarder {
             Step::Reply | Step::Command => drop(self.opening.remove(&client)),
             _ => drop(self.opening.insert(client)),
         }
+        let now = Instant::now();
         if let Err(failure) = done {
-            self.fail(client, failure, reactor, Instant::now());
+            self.fail(client, failure, reactor, now);
         }
-        self.open_next(reactor);
+        self.open_next(reactor, now);
     }
 
     /// Tries the next address, if the command has not been sent and there is one.
@@ -335,9 +383,8 @@ impl Forwarder {
     /// Closes a connection without an event.
     pub fn close(&mut self, client: u64, reactor: &mut Reactor) {
         let Some(mut connection) = self.connections.remove(&client) else { return };
-        if !self.opening.remove(&client) {
-            self.queued.retain(|other| *other != client);
-        }
+        self.opening.remove(&client);
+        self.queued.remove(&connection.number);
         if let Some(socket) = connection.session.disconnect() {
             self.clients.remove(&socket.token);
             socket.close(reactor);

@@ -108,9 +108,10 @@ impl Session {
         self.socket().note(readiness);
     }
 
-    /// The socket on which a command is under way.
-    pub fn carrying(&self) -> Option<Token> {
-        self.socket.as_ref().filter(|_| self.step == Step::Reply).map(|socket| socket.token)
+    /// The node and the socket, if a command is under way.
+    pub fn carrying(&self) -> Option<(u64, Token)> {
+        let socket = self.socket.as_ref().filter(|_| self.step == Step::Reply)?;
+        Some((self.request.as_ref()?.node, socket.token))
     }
 
     /// Whether the session is idle, and the server has not closed the connection meanwhile.

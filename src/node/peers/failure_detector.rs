@@ -94,6 +94,10 @@ fn leader_patience_us(settings: &Settings) -> u64 {
 }
 
 impl Node {
+    pub(crate) fn has_failed(&self, member: NodeId) -> bool {
+        self.peers.failures.has_failed(member)
+    }
+
     pub(crate) fn pump_failure_detector<W: World>(&mut self, world: &mut W) {
         self.listen_to_leader(world);
         let now_us = world.now_us();

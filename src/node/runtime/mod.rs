@@ -196,6 +196,7 @@ impl Runtime {
             node.on_snapshot_done(&mut self.world, done)?;
         }
         node.turn(&mut self.world)?;
+        self.world.links.forward_failures(|id| node.has_failed(id));
         let delivered = node.delivered_index(&self.world);
         self.world.log.iter_mut().for_each(|log| log.evict(delivered, DELIVERED_CACHE_BYTES));
         Ok(())

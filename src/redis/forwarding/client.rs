@@ -9,15 +9,12 @@ use crate::redis::wait::{self, Patience};
 use crate::redis::{data, module_settings};
 use crate::server::cluster_views::moved;
 use crate::server::commands::{Class, Tree};
+use crate::server::forwarding::attempts::Attempts;
 use crate::server::forwarding::{encode, Command, Disconnect, Pipeline, Place, Refusal, Verb};
 use bytes::Bytes;
 use redis_module::raw;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-
-/// The pause before a batch is sent again doubles from the first of these to the second: an elected node may not be ready yet.
-pub const MIN_PAUSE: Duration = Duration::from_millis(10);
-const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 pub struct Client {
     pub id: u64,
@@ -26,59 +23,37 @@ pub struct Client {
     joined: Vec<u8>,
     /// The number of the last batch, and the node that it went to.
     pub batch: (u64, u64),
-    pub sent_at: Instant,
-    /// No batch is sent before this time.
-    pub next_at: Instant,
-    /// Zero until a batch has come back.
-    pause: Duration,
-    /// Commands that no leader has taken by this time are refused. Time spent at a leader does not count.
-    deadline: Instant,
+    pub attempts: Attempts,
 }
 
-fn leader_wait() -> Duration {
-    Duration::from_millis(module_settings::current().leader_wait_ms)
+fn fresh_attempts() -> Attempts {
+    Attempts::new(Duration::from_millis(module_settings::current().leader_wait_ms), Instant::now())
 }
 
 impl Client {
     pub fn new(id: u64) -> Client {
-        let (now, pipeline) = (Instant::now(), Pipeline::default());
         Client {
             id,
-            pipeline,
+            pipeline: Pipeline::default(),
             joined: Vec::new(),
             batch: (0, 0),
-            sent_at: now,
-            next_at: now,
-            pause: Duration::ZERO,
-            deadline: now,
+            attempts: fresh_attempts(),
         }
     }
 
     /// Gives the first unanswered command the whole of `leader-wait-ms`.
     pub fn restart_wait(&mut self) {
-        let now = Instant::now();
-        (self.sent_at, self.next_at, self.pause, self.deadline) =
-            (now, now, Duration::ZERO, now + leader_wait());
-    }
-
-    /// A known leader is asked at least once, however short the wait is.
-    pub fn has_waited_enough(&self, knows_leader: bool, now: Instant) -> bool {
-        self.deadline <= now && !(knows_leader && self.pause.is_zero())
+        self.attempts = fresh_attempts();
     }
 
     /// The rest of the batch was not executed, and is sent again after a pause.
     pub fn retry(&mut self) -> Result<(), Disconnect> {
         self.pipeline.take_back();
-        self.pause = (2 * self.pause).clamp(MIN_PAUSE, MAX_PAUSE);
-        self.next_at = Instant::now() + self.pause;
+        self.attempts.pause(Instant::now());
         match self.pipeline.continues() {
             true => Err(Disconnect),
             false => Ok(()),
         }
-    }
-
-    pub fn discount_time_at_leader(&mut self) {
-        self.deadline += self.sent_at.elapsed();
     }
 
     /// Adds the command of the calling client to the pipeline. Returns its user if a burst may follow. An error is its reply.

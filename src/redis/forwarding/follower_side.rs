@@ -6,7 +6,7 @@
 //! own server in the same way.
 
 use super::burst::Burst;
-use super::client::{Client, MIN_PAUSE};
+use super::client::Client;
 use super::slot::Slot;
 use super::{is_data, is_on, is_wrapped};
 use crate::link::{Forward, Forwarded, Outcome};
@@ -18,6 +18,7 @@ use crate::redis::main_thread::{self, MainThread};
 use crate::redis::wait::Patience;
 use crate::redis::{data, gate, placeholder, signals, symbols};
 use crate::server::commands::Class;
+use crate::server::forwarding::attempts::{Leader, MIN_PAUSE};
 use crate::server::forwarding::{Disconnect, Encoder, Refusal, Verb};
 use crate::server::routing::leader_elsewhere;
 use redis_module::raw;
@@ -67,6 +68,7 @@ pub struct FollowerSide {
     /// The client of the last command that this node's server has executed behind forwarded ones.
     local_caller: Cell<Option<u64>>,
     last_batch: Cell<u64>,
+    leaderless_since: Cell<Option<Instant>>,
     timer_runs: Cell<bool>,
     withheld: Cell<Withheld>,
     /// When a blocking command last came back from the leader.
@@ -266,6 +268,12 @@ impl FollowerSide {
         }
     }
 
+    fn note_leader(&self, leader: Option<(u64, &str)>, now: Instant) -> Leader {
+        let since = self.leaderless_since.get().unwrap_or(now);
+        self.leaderless_since.set(leader.is_none().then_some(since));
+        leader.map_or(Leader::MissingSince(since), |(node, _)| Leader::Known(node))
+    }
+
     /// Refuses the first commands as far as no leader takes them, and sends the next ones.
     fn advance(
         &self,
@@ -284,10 +292,10 @@ impl FollowerSide {
             match (client.pipeline.aborted().cloned(), leader) {
                 (Some(refusal), _) => client.refuse(ctx, state, &refusal)?,
                 (_, Some((node, address))) if declines(node) => client.fall_back(ctx, state, address)?,
-                _ if client.has_waited_enough(leader.is_some(), now) => {
+                _ if client.attempts.is_over(self.note_leader(leader, now), now) => {
                     client.refuse(ctx, state, &refusal(leader))?
                 }
-                (_, Some(leader)) if client.next_at <= now => {
+                (_, Some(leader)) if client.attempts.may_send(now) => {
                     self.send(state, client, leader, is_shared);
                     break;
                 }
@@ -306,7 +314,8 @@ impl FollowerSide {
         }
         let number = self.last_batch.get() + 1;
         self.last_batch.set(number);
-        (client.batch, client.sent_at) = ((number, node), Instant::now());
+        client.batch = (number, node);
+        client.attempts.sends(node, Instant::now());
         let ((guise, commands), continues) = (client.pipeline.send(), client.pipeline.continues());
         let batch =
             Forward { client: connection, number, node, address: address.into(), guise, commands, continues };
@@ -348,7 +357,7 @@ impl FollowerSide {
                 replies.iter().try_for_each(|reply| client.answer(state, reply))
             }
             Outcome::Elsewhere { stream_ids } => {
-                client.discount_time_at_leader();
+                client.attempts.discount_attempt(Instant::now());
                 client.retry()?;
                 match client.pipeline.resolve_ids(&stream_ids) {
                     true => Ok(()),
@@ -383,7 +392,8 @@ impl FollowerSide {
         if self.forwarded.get() > 0 {
             state.bridge.tell_raft(ToLinks::ForwardTo { address: state.bridge.status().leader_addr.clone() });
             let now = Instant::now();
-            self.clients.borrow_mut().values_mut().for_each(|client| client.next_at = now);
+            self.note_leader(leader(state, &state.bridge.status()), now);
+            self.clients.borrow_mut().values_mut().for_each(|client| client.attempts.end_pause(now));
         }
     }
 
@@ -429,7 +439,7 @@ impl FollowerSide {
             let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) else { continue };
             is_drained = false;
             may_follow_up |= first.verb == Verb::Block;
-            if first.verb == Verb::Block && client.sent_at.elapsed() >= BLOCKED_AFTER {
+            if first.verb == Verb::Block && client.attempts.since_sent(Instant::now()) >= BLOCKED_AFTER {
                 state.bridge.tell_raft(ToLinks::HangUp { client: client.id });
             }
         }
@@ -471,10 +481,10 @@ impl FollowerSide {
     }
 
     /// A blocked client has disconnected. Returns whether it was one of these, which the caller must then unblock.
-    pub fn forget_blocked(&self, blocked: *mut raw::RedisModuleBlockedClient) -> bool {
+    pub fn forget_blocked(&self, id: u64, blocked: *mut raw::RedisModuleBlockedClient) -> bool {
         let mut clients = self.clients.borrow_mut();
-        let mut slots = clients.values_mut().filter_map(Client::last_slot);
-        let found = slots.find(|slot| matches!(slot, Slot::Blocked(other) if *other == blocked));
+        let slot = clients.get_mut(&id).and_then(Client::last_slot);
+        let found = slot.filter(|slot| matches!(slot, Slot::Blocked(other) if *other == blocked));
         found.map(|slot| *slot = Slot::Parked).is_some()
     }
 

@@ -1,0 +1,133 @@
+//! How long the first unanswered command of a client looks for a leader that takes it, and when it is sent again.
+//!
+//! The command is refused after `leader-wait-ms` without a leader, or of pauses between attempts that one leader has sent back. Time
+//! at a leader does not count, nor the time by which this node is late: thousands of clients at a hand-over make it late by seconds.
+
+use std::time::{Duration, Instant};
+
+/// The pause before a batch is sent again doubles from the first of these to the second: an elected node may not be ready yet.
+pub const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
+
+/// What this node knows of the leader.
+#[derive(Clone, Copy, Debug)]
+pub enum Leader {
+    Known(u64),
+    MissingSince(Instant),
+}
+
+pub struct Attempts {
+    wait: Duration,
+    deadline: Instant,
+    /// The node of the last attempt.
+    asked: Option<u64>,
+    sent_at: Instant,
+    /// No attempt is made before this time.
+    next_at: Instant,
+    pause: Duration,
+}
+
+impl Attempts {
+    pub fn new(wait: Duration, now: Instant) -> Attempts {
+        Attempts {
+            wait,
+            deadline: now + wait,
+            asked: None,
+            sent_at: now,
+            next_at: now,
+            pause: Duration::ZERO,
+        }
+    }
+
+    /// Each known leader is asked at least once, however short the wait is.
+    pub fn is_over(&self, leader: Leader, now: Instant) -> bool {
+        match leader {
+            Leader::Known(node) => self.asked == Some(node) && self.deadline <= self.next_at.min(now),
+            Leader::MissingSince(since) => self.deadline.max(since + self.wait) <= now,
+        }
+    }
+
+    pub fn may_send(&self, now: Instant) -> bool {
+        self.next_at <= now
+    }
+
+    pub fn sends(&mut self, node: u64, now: Instant) {
+        self.deadline += now.saturating_duration_since(self.next_at);
+        (self.asked, self.sent_at) = (Some(node), now);
+    }
+
+    pub fn since_sent(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.sent_at)
+    }
+
+    /// A leader has kept the command until now, and has redirected it.
+    pub fn discount_attempt(&mut self, now: Instant) {
+        self.deadline += self.since_sent(now);
+    }
+
+    /// The attempt has failed.
+    pub fn pause(&mut self, now: Instant) {
+        self.pause = (2 * self.pause).clamp(MIN_PAUSE, MAX_PAUSE);
+        self.next_at = now + self.pause;
+    }
+
+    /// Another node leads, or none.
+    pub fn end_pause(&mut self, now: Instant) {
+        self.next_at = self.next_at.min(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WAIT: Duration = Duration::from_millis(1500);
+
+    /// The number of attempts until a node that sends everything back is given up, if each is made `late` and takes `time`.
+    fn count(late: Duration, time: Duration, is_redirected: bool) -> usize {
+        let mut now = Instant::now();
+        let mut attempts = Attempts::new(WAIT, now);
+        (0..1000)
+            .take_while(|_| {
+                now = attempts.next_at + late;
+                let goes_on = !attempts.is_over(Leader::Known(1), now);
+                attempts.sends(1, now);
+                now += time;
+                if is_redirected {
+                    attempts.discount_attempt(now);
+                }
+                attempts.pause(now);
+                goes_on
+            })
+            .count()
+    }
+
+    #[test]
+    fn a_node_that_is_late_makes_as_many_attempts_as_one_that_is_not() {
+        let usual = count(Duration::ZERO, Duration::ZERO, true);
+        assert!((15..20).contains(&usual), "{usual}");
+        assert_eq!(count(2 * WAIT, 2 * WAIT, true), usual);
+        assert_eq!(count(Duration::ZERO, 2 * WAIT, false), 1, "a leader that cannot be reached");
+    }
+
+    #[test]
+    fn each_leader_is_asked_once_without_any_wait() {
+        let now = Instant::now();
+        let mut attempts = Attempts::new(Duration::ZERO, now);
+        assert!(attempts.is_over(Leader::MissingSince(now), now) && !attempts.is_over(Leader::Known(1), now));
+        attempts.sends(1, now);
+        attempts.pause(now);
+        assert!(attempts.is_over(Leader::Known(1), now) && !attempts.is_over(Leader::Known(2), now));
+    }
+
+    #[test]
+    fn a_leader_must_be_missing_for_the_whole_wait() {
+        let now = Instant::now();
+        let attempts = Attempts::new(WAIT, now);
+        let missing = Leader::MissingSince(now + 3 * WAIT);
+        assert!(
+            !attempts.is_over(missing, now + 3 * WAIT + WAIT / 2)
+                && attempts.is_over(missing, now + 4 * WAIT)
+        );
+    }
+}
