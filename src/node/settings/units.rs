@@ -103,7 +103,7 @@ impl Unit {
 
 /// Writes `number` in the first of `units` that divides it.
 fn in_largest(number: u64, units: &[(&str, u64)]) -> String {
-    let unit = units.iter().find(|(_, size)| number > 0 && number % size == 0);
+    let unit = units.iter().find(|(_, size)| number > 0 && number.is_multiple_of(*size));
     unit.map_or(number.to_string(), |(name, size)| format!("{}{name}", number / size))
 }
 
