@@ -214,10 +214,10 @@ impl Fault {
             "script" => Fault::Script(random.between(200, 2_000)),
             "writing script" => {
                 let moments = [Moment::First, Moment::First, Moment::Last, Moment::InTransaction];
-                Fault::WritingScript(random.between(100, 1_000), *random.pick(&moments))
+                Fault::WritingScript(*random.pick(&[20, 80, 400]), *random.pick(&moments))
             }
             "client pause" => {
-                Fault::PauseClients(random.between(50, 1_500), *random.pick(&[Paused::Writes, Paused::All]))
+                Fault::PauseClients(random.between(50, 1_000), *random.pick(&[Paused::Writes, Paused::All]))
             }
             "reload" => *random.pick(&[Fault::Reload, Fault::LoadLog]),
             "join" => Fault::Join,
@@ -287,13 +287,14 @@ impl Plan {
         if kinds.is_empty() {
             kinds.push("kill");
         }
-        let mut rounds: Vec<_> = (0..scale.rounds).map(|_| round(&kinds, nodes, scale, random)).collect();
-        // These faults have a schedule of their own, so they overlap with the others.
+        let mut rounds: Vec<_> =
+            (0..scale.rounds).map(|_| round(&kinds, &[800, 1_500, 3_000], nodes, scale, random)).collect();
+        // These faults have a schedule of their own, so they overlap with the others. They stop all clients, and are rarer.
         let random = &mut Random::new(seed, 3);
         let busy_ms = *random.pick(&[5, 50, 5_000]);
         let kinds = draw_kinds(&KINDS[LATER_KINDS..], random);
         for events in rounds.iter_mut().filter(|_| !kinds.is_empty()) {
-            events.extend(round(&kinds, nodes, scale, random));
+            events.extend(round(&kinds, &[1_500, 3_000], nodes, scale, random));
             events.sort_by_key(|event| event.at_ms);
         }
         Plan { seed, nodes, clients, think_us, expiring_per_mille, settings, busy_ms, rounds }
@@ -309,8 +310,8 @@ impl Plan {
 /// New nodes in one round; each is a process more on the machine.
 const MAX_JOINS_PER_ROUND: usize = 2;
 
-fn round(kinds: &[&str], nodes: usize, scale: &Scale, random: &mut Random) -> Vec<Event> {
-    let period_ms = *random.pick(&[800, 1_500, 3_000]);
+fn round(kinds: &[&str], periods_ms: &[u64], nodes: usize, scale: &Scale, random: &mut Random) -> Vec<Event> {
+    let period_ms = *random.pick(periods_ms);
     let mut events = Vec::new();
     let mut joins = 0;
     let mut at_ms = 500;
