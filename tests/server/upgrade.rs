@@ -144,3 +144,25 @@ fn nodes_of_both_versions_forward_to_each_other_and_keep_the_table_of_raft_once(
     assert_eq!(connections[0].run("PUBLISH c x").integer(), 1);
     assert_eq!(subscribers[1].receive().expect("a message").text(), "message c x");
 }
+
+#[test]
+fn a_node_goes_back_to_the_former_version_with_what_it_has_stored_meanwhile() {
+    let _serial = serial(seconds(400));
+    let Some(former) = former_module() else { return };
+    let module_arguments = CALM.map(str::to_string).to_vec();
+    let library = Some(former.clone());
+    let mut cluster = Cluster::start_with(&Options { library, module_arguments, ..Options::default() });
+    lead(&mut cluster, 0);
+    upgrade(&mut cluster, 1, false);
+    cluster.wait_converged();
+    lead(&mut cluster, 1);
+    assert_eq!(cluster.client().repeat(&["RPUSH", "list", "in-snapshot"]).integer(), 1);
+    assert!(cluster.connect(1).run("RAFT.DEBUG COMPACT").is_ok());
+    assert_eq!(cluster.client().repeat(&["RPUSH", "list", "in-log"]).integer(), 2);
+    cluster.server(1).terminate();
+    cluster.server(1).upgrade(None, Some(former));
+    cluster.restart(1);
+    cluster.wait_converged();
+    lead(&mut cluster, 1);
+    assert_eq!(cluster.client().repeat(&["LRANGE", "list", "0", "-1"]).text(), "in-snapshot in-log");
+}
