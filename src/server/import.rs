@@ -48,7 +48,7 @@ impl Source {
         match Server::from_info(&self.info) {
             Some(server) if server.version[0] >= 7 => Ok(()),
             _ => Err(format!(
-                "{} is older than Redis 7.0, which TAKEOVER needs: stop its writers, and run INIT without TAKEOVER",
+                "TAKEOVER needs a plain server since Redis 7.0, and {} is none: stop its writers, and run INIT without TAKEOVER",
                 self.address
             )),
         }

@@ -64,7 +64,7 @@ fn examine(mut payload: &[u8], report: &mut Report) -> Result<(), String> {
         let length = parse_command(payload, &Limits::STREAM, &mut ranges).ok().flatten();
         let length = length.ok_or("a command of the source is too long for the log")?;
         let word = |at: usize| ranges.get(at).map_or(&[][..], |range| &payload[range.clone()]);
-        if differs_at_replay(word(0)) {
+        if differs_at_replay(word) {
             return Err(format!(
                 "the source has run {}, which may give another result when the log is replayed: ask again, or stop its \
                  writers and run INIT without TAKEOVER",
@@ -85,10 +85,21 @@ fn examine(mut payload: &[u8], report: &mut Report) -> Result<(), String> {
 }
 
 /// Whether a plain master replicates this command as it came, although its result depends on the process or the clock.
-fn differs_at_replay(name: &[u8]) -> bool {
-    ["sort", "ts.incrby", "ts.decrby", "topk.add", "topk.incrby"]
-        .iter()
-        .any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+fn differs_at_replay<'a>(word: impl Fn(usize) -> &'a [u8]) -> bool {
+    // Of the first three, only the forms that store are replicated.
+    const ALWAYS: [&str; 9] = [
+        "sort",
+        "georadius",
+        "georadiusbymember",
+        "geosearchstore",
+        "zremrangebylex",
+        "ts.incrby",
+        "ts.decrby",
+        "topk.add",
+        "topk.incrby",
+    ];
+    let is = |at, wanted: &str| word(at).eq_ignore_ascii_case(wanted.as_bytes());
+    ALWAYS.iter().any(|name| is(0, name)) || is(0, "zrangestore") && (5..10).any(|at| is(at, "bylex"))
 }
 
 /// A hello is `ip,port,id,epoch,name of the master,its ip,its port,its epoch`.
@@ -146,8 +157,10 @@ mod tests {
 
     #[test]
     fn a_command_whose_replay_may_differ_is_refused() {
-        let bytes = stream(&["MULTI", "sort s BY w:* STORE out", "EXEC"]);
-        assert!(Tail::new(0, 0).read(&bytes, &mut Report::default()).unwrap_err().contains("has run SORT"));
+        let read = |line| Tail::new(0, 0).read(&stream(&["MULTI", line, "EXEC"]), &mut Report::default());
+        assert!(read("sort s BY w:* STORE out").unwrap_err().contains("has run SORT"));
+        assert!(read("ZRANGESTORE out z + - REV LIMIT 0 1 BYLEX").is_err());
+        assert!(read("ZRANGESTORE out bylex 0 1").is_ok());
     }
 
     proptest! {
