@@ -398,6 +398,7 @@ fn start(
     module_settings::set_on_change(on_settings);
     server_settings::watch(ctx);
     main_thread::get().seeds.start(ctx, &module_settings::current());
+    super::listeners::watch(ctx, Default::default());
     disk_space::watch(setup.log_directory.clone())?;
     let replication_port = replicas::Port {
         bridge: bridge.clone(),

@@ -32,6 +32,7 @@ mod host;
 mod import;
 pub mod info;
 mod io_threads;
+mod listeners;
 mod load;
 mod logger;
 mod lone_multi;

@@ -3,10 +3,12 @@
 use super::ffi::{self, api, Context, Text};
 use super::main_thread::{self, MainThread};
 use super::wait::{self, Patience};
-use super::{acl, crash, data, disk_space, health, import, info, metrics, module_settings, reload};
+use super::{
+    acl, crash, data, disk_space, health, import, info, listeners, metrics, module_settings, reload,
+};
 use crate::node::clock;
 use crate::node::status::{GateStats, State, Status};
-use crate::server::views::{Answer, Reply, NOT_SUPPORTED, NO_CLUSTER, NO_LEADER};
+use crate::server::views::{Answer, Reply, NOT_SUPPORTED, NO_CLUSTER, NO_LEADER, REMOVED};
 use crate::server::{cluster_views, replication_views, scripts};
 use redis_module::raw;
 use std::ffi::{c_int, CString};
@@ -151,6 +153,9 @@ pub unsafe extern "C" fn denied_command(ctx: Context, argv: *mut Text, argc: c_i
     if reload::takes(command) {
         return state.reload.run(ctx, state, command);
     }
+    if listeners::is_refused(state, |at| command.get(at).map(|word| ffi::bytes(*word))) {
+        return listeners::refuse(ctx, state);
+    }
     if import::takes(ctx, state, command) {
         return state.import.replicaof(ctx, state, command);
     }
@@ -175,6 +180,7 @@ pub fn denial(command: &[&[u8]]) -> &'static str {
         _ if command.iter().take(2).any(|word| word.contains(&0)) => {
             "ERR not supported: a zero byte in the name of a command"
         }
+        _ if listeners::is_refused(main_thread::get(), |at| command.get(at).copied()) => REMOVED,
         b"debug" => {
             "ERR not supported: this DEBUG subcommand would change one node's dataset behind raft's back"
         }

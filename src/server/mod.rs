@@ -10,6 +10,7 @@ pub mod glob;
 pub mod health;
 pub mod ignored_commands;
 pub mod import;
+pub mod listeners;
 pub mod once;
 pub mod options;
 pub mod pause;

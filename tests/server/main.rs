@@ -28,6 +28,7 @@ mod io_threads;
 mod join;
 mod leadership;
 mod learner;
+mod listeners;
 mod membership;
 mod memory;
 mod monitoring;

@@ -3,7 +3,7 @@
 use super::words::{argument, count, insert, Filtered};
 use crate::redis::ffi::{self, OwnedText, Text};
 use crate::redis::main_thread::MainThread;
-use crate::redis::{acl, pause, topology};
+use crate::redis::{acl, listeners, pause, topology};
 use crate::server::commands::Class;
 use crate::server::scripts;
 use std::ffi::c_int;
@@ -52,6 +52,7 @@ pub fn is_refused(state: &MainThread, command: Filtered, count: c_int, class: Cl
         Class::Debug => {
             word(1).is_some_and(|second| !DEBUG_ALLOWED.iter().any(|a| second.eq_ignore_ascii_case(a)))
         }
+        Class::Local if listeners::is_refused(state, word) => true,
         Class::Local if is(b"client") => is_refused_client_command(state, command, count),
         Class::Local if is(b"script") => scripts::hides_writes(word) || scripts::begins_debugging(word),
         _ => false,

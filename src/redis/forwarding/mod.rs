@@ -15,7 +15,7 @@ pub use leader_side::forward_command;
 use super::ffi::{self, Context, OwnedText, Text};
 use super::main_thread::MainThread;
 use super::wait::{self, Patience};
-use super::{data, gate, module_settings, sender, symbols};
+use super::{data, gate, listeners, module_settings, sender, symbols};
 use crate::server::commands::Class;
 use crate::server::routing::{self, Elsewhere};
 use crate::server::scripts;
@@ -105,7 +105,8 @@ pub fn claim<'s, 'w>(
         return Some(&state.words.raft);
     }
     let is_wanted = match class {
-        Class::Publish => !state.gate.is_open() && state.roles.is_member(),
+        // A removed node redirects it.
+        Class::Publish => !state.gate.is_open() && (state.roles.is_member() || listeners::is_removed(state)),
         // Only a client that the module has blocked can be taken along to the next leader.
         Class::Blocking { .. } if sender::are_shown() => {
             client().is_some_and(|client| leader.is_one(client) || is_on(state) && !state.tracks(client))

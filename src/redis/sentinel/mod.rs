@@ -117,7 +117,7 @@ impl Sentinel {
         }
     }
 
-    fn close_after_replies(&self, client: u64) {
+    pub fn close_after_replies(&self, client: u64) {
         if self.closing.borrow_mut().insert(client) {
             ffi::next_turn(gate::nothing);
         }

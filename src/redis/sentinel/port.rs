@@ -7,6 +7,7 @@ use crate::halt::AtWork;
 use crate::link::listen_nonblocking;
 use crate::node::bridge::Bridge;
 use crate::redis::module_settings;
+use crate::server::listeners::Watch;
 use crate::server::sentinel::events::Observer;
 use crate::server::sentinel::session::Session;
 use crate::server::sentinel::views::{Port, View};
@@ -41,6 +42,7 @@ pub struct SentinelPort {
     ready: BTreeSet<Token>,
     last_token: usize,
     observer: Observer,
+    watch: Watch,
 }
 
 impl SentinelPort {
@@ -62,6 +64,7 @@ impl SentinelPort {
             ready: BTreeSet::new(),
             last_token: 0,
             observer: Observer::default(),
+            watch: Watch::default(),
         })
     }
 
@@ -96,6 +99,9 @@ impl SentinelPort {
             self.accept(now_ms);
         }
         let events = self.observer.observe(view.status, &view.settings.sentinel_name);
+        if self.watch.observe(view.status, view.settings.election_timeout_ms, 1000 * now_ms).is_some() {
+            self.connections.retain(|_, connection| connection.session.subscriptions() == 0);
+        }
         let mut needs_status = false;
         self.connections.retain(|token, connection| {
             events.iter().for_each(|event| connection.session.publish(event));
