@@ -358,6 +358,9 @@ impl FollowerSide {
             }
             Outcome::Elsewhere { stream_ids } => {
                 client.attempts.discount_attempt(Instant::now());
+                if client.pipeline.first().is_some_and(|first| first.verb == Verb::Block) {
+                    client.attempts.stay_blocked();
+                }
                 client.retry()?;
                 match client.pipeline.resolve_ids(&stream_ids) {
                     true => Ok(()),

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 /// The pause before a batch is sent again doubles from the first of these to the second: an elected node may not be ready yet.
 pub const MIN_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(100);
+/// The further time that a known leader has to take a blocking command which a leader has sent back. Its client waits anyway.
+const BLOCKED_GRACE: Duration = Duration::from_secs(10);
 
 /// What this node knows of the leader.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +21,7 @@ pub enum Leader {
 pub struct Attempts {
     wait: Duration,
     deadline: Instant,
+    grace: Duration,
     /// The node of the last attempt.
     asked: Option<u64>,
     sent_at: Instant,
@@ -32,6 +35,7 @@ impl Attempts {
         Attempts {
             wait,
             deadline: now + wait,
+            grace: Duration::ZERO,
             asked: None,
             sent_at: now,
             next_at: now,
@@ -42,7 +46,9 @@ impl Attempts {
     /// Each known leader is asked at least once, however short the wait is.
     pub fn is_over(&self, leader: Leader, now: Instant) -> bool {
         match leader {
-            Leader::Known(node) => self.asked == Some(node) && self.deadline <= self.next_at.min(now),
+            Leader::Known(node) => {
+                self.asked == Some(node) && self.deadline + self.grace <= self.next_at.min(now)
+            }
             Leader::MissingSince(since) => self.deadline.max(since + self.wait) <= now,
         }
     }
@@ -63,6 +69,11 @@ impl Attempts {
     /// A leader has kept the command until now, and has redirected it.
     pub fn discount_attempt(&mut self, now: Instant) {
         self.deadline += self.since_sent(now);
+    }
+
+    /// The redirected command waits for a key.
+    pub fn stay_blocked(&mut self) {
+        self.grace = BLOCKED_GRACE;
     }
 
     /// The attempt has failed.
@@ -118,6 +129,19 @@ mod tests {
         attempts.sends(1, now);
         attempts.pause(now);
         assert!(attempts.is_over(Leader::Known(1), now) && !attempts.is_over(Leader::Known(2), now));
+    }
+
+    #[test]
+    fn a_blocked_client_waits_longer_for_a_leader_that_is_known() {
+        let now = Instant::now();
+        let mut attempts = Attempts::new(WAIT, now);
+        attempts.sends(1, now);
+        attempts.stay_blocked();
+        for (time, is_over) in [(2 * WAIT, false), (WAIT + BLOCKED_GRACE, true)] {
+            attempts.pause(now + time);
+            assert_eq!(attempts.is_over(Leader::Known(1), now + time), is_over);
+        }
+        assert!(attempts.is_over(Leader::MissingSince(now), now + WAIT));
     }
 
     #[test]
