@@ -3,11 +3,11 @@
 
 use super::address::Addresses;
 use super::server::capabilities::Capabilities;
-use super::server::outage::{HeldRead, Stage};
 use super::server::Digest;
 use super::settings::Settings;
 use super::status::Status;
 use super::timeline::replicas;
+use super::touched::{Touched, Words};
 use crate::consensus::{Index, NodeId};
 use crate::link::{Encryption, Forward, Forwarded, PeerIdentity};
 use std::collections::VecDeque;
@@ -51,17 +51,10 @@ impl From<ToRuntime> for ToRaft {
 /// A message for the [`super::Node`].
 #[derive(Debug)]
 pub enum ToNode {
-    /// Batch `sequence` holds only reads, so it has no mark in the stream.
+    /// The leadership must be confirmed after batch `sequence`, whether or not that is committed.
     ReadBarrier {
         epoch: Epoch,
         sequence: u64,
-    },
-    /// Reads with known keys that were executed during an [outage](super::server::outage), with the stream at
-    /// `offset`.
-    HeldReads {
-        epoch: Epoch,
-        offset: u64,
-        reads: Vec<HeldRead>,
     },
     /// `REPLICAOF NO ONE` was run: the dataset is that of the last entry fed, and the stream of effects
     /// starts after `offset` of `replid`.
@@ -223,15 +216,10 @@ pub enum ToMain {
     Demote {
         epoch: Epoch,
     },
-    /// An outage has begun, reached its next stage, or ended.
+    /// An outage has begun or ended.
     Outage {
         epoch: Epoch,
-        stage: Stage,
-    },
-    /// These clients, each with the number of its read, may be answered.
-    ReadsReleased {
-        epoch: Epoch,
-        reads: Vec<(u64, u64)>,
+        refuses_writes: bool,
     },
     /// Drop the whole dataset before another one is loaded, then answer `Emptied`. A server that is not empty would
     /// first write the new dataset to disk, over the user's own dump.
@@ -341,9 +329,11 @@ pub struct Bridge {
     to_main: Mailbox<ToMain>,
     wake_raft: Wake,
     wake_main: Wake,
-    /// Batches of `released_epoch` up to this sequence may be answered.
+    /// See [`Bridge::released`] and [`Bridge::confirmed`]. Both belong to `released_epoch`.
     released: AtomicU64,
+    confirmed: AtomicU64,
     released_epoch: AtomicU64,
+    pub touched: Touched,
     /// The number of the last follower read that waits for a read index.
     reads_wanted: AtomicU64,
     /// See [`Bridge::lease_until_us`].
@@ -374,7 +364,9 @@ impl Bridge {
             wake_raft,
             wake_main,
             released: AtomicU64::new(0),
+            confirmed: AtomicU64::new(0),
             released_epoch: AtomicU64::new(0),
+            touched: Touched::default(),
             reads_wanted: AtomicU64::new(0),
             lease_until_us: AtomicU64::new(0),
             applied: AtomicU64::new(0),
@@ -396,7 +388,7 @@ impl Bridge {
         self.wake_raft();
     }
 
-    /// Queues a batch that holds only reads. The raft thread is not woken during a read round: the next round cannot
+    /// Asks for a confirmation of the leadership. The raft thread is not woken during a read round: the next round cannot
     /// start before the peers reply, and their replies wake it.
     pub fn read_barrier(&self, epoch: Epoch, sequence: u64) {
         self.to_raft.push(ToNode::ReadBarrier { epoch, sequence }.into());
@@ -429,9 +421,18 @@ impl Bridge {
         self.is_behind.load(Ordering::Relaxed)
     }
 
-    /// The last sequence of `epoch` that may be answered.
+    /// The last mark of `epoch` whose effects are committed, and after which the leadership is confirmed.
     pub fn released(&self, epoch: Epoch) -> u64 {
-        let sequence = self.released.load(Ordering::SeqCst);
+        self.of_epoch(epoch, &self.released)
+    }
+
+    /// The last read barrier of `epoch` after which the leadership is confirmed.
+    pub fn confirmed(&self, epoch: Epoch) -> u64 {
+        self.of_epoch(epoch, &self.confirmed)
+    }
+
+    fn of_epoch(&self, epoch: Epoch, sequence: &AtomicU64) -> u64 {
+        let sequence = sequence.load(Ordering::SeqCst);
         match self.released_epoch.load(Ordering::SeqCst) == epoch {
             true => sequence,
             false => 0,
@@ -530,9 +531,10 @@ impl Bridge {
         self.answered.load(Ordering::SeqCst)
     }
 
-    /// Restarts the sequences at 1. Must be called before the main thread learns of the epoch.
+    /// Must be called before the main thread learns of the epoch.
     pub fn start_epoch(&self, epoch: Epoch) {
         self.released.store(0, Ordering::SeqCst);
+        self.confirmed.store(0, Ordering::SeqCst);
         self.released_epoch.store(epoch, Ordering::SeqCst);
     }
 
@@ -540,6 +542,18 @@ impl Bridge {
         assert!(sequence >= self.released.load(Ordering::SeqCst), "batches are released in order");
         self.released.store(sequence, Ordering::SeqCst);
         self.wake_main();
+    }
+
+    pub fn confirm(&self, sequence: u64) {
+        self.confirmed.store(sequence, Ordering::SeqCst);
+        self.wake_main();
+    }
+
+    /// Records what the effects of batch `sequence` have touched.
+    pub fn touch(&self, sequence: u64, words: &Words) {
+        if self.touched.record(sequence, words, self.released.load(Ordering::SeqCst)) {
+            self.wake_main();
+        }
     }
 
     pub fn applied(&self) -> Index {

@@ -26,8 +26,8 @@
 //! These invariants are asserted where they are cited. `snapshots/mod.rs` and `timeline/replicas.rs` have more.
 //! * N1 The local server is fed only committed entries.
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
-//! * N3 A batch is released only after all earlier batches, after its effects are committed, and after a majority has
-//!   confirmed leadership since the batch was executed.
+//! * N3 A mark is released only after all earlier marks, after its effects are committed, and after a majority has
+//!   confirmed leadership since the batch was executed. A read barrier needs only that confirmation.
 //! * N4 A dataset that may hold effects which the log lacks is rolled back before it is fed again.
 //! * N5 Leadership is handed over only when the successor's log holds everything executed here; see
 //!   `leadership/handover.rs`.
@@ -56,6 +56,7 @@ pub mod status;
 #[cfg(test)]
 mod tests;
 pub mod timeline;
+pub mod touched;
 mod world;
 
 use crate::consensus::{
@@ -294,10 +295,9 @@ impl Node {
         self.pump_repair(world)?;
 
         // Capturing turns marks without effects into read barriers, so one round after it confirms all reads of this turn.
-        // Reads held during an outage are checked against the entries that were just captured.
         self.pump_capture(world)?;
         self.confirm_reads(world)?;
-        self.pump_outage(world)?;
+        self.pump_outage(world);
 
         // A leader starts to remove itself only when no other change waits, so the queue moves first.
         self.pump_changes(world)?;

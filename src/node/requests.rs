@@ -15,7 +15,6 @@ impl Node {
             ToNode::Transfer { ticket, target } => self.on_transfer(world, ticket, target),
             ToNode::Sealed { attempt, offset } => self.on_sealed(attempt, offset),
             ToNode::ReadBarrier { epoch, sequence } => self.server.on_read_barrier(epoch, sequence),
-            ToNode::HeldReads { epoch, offset, reads } => self.server.on_held_reads(epoch, offset, reads),
             ToNode::Promoted { epoch, replid, offset } => self.on_promoted(world, epoch, replid, offset),
             ToNode::PromotionFailed { reason, .. } => return Err(Fatal::Promotion(reason)),
             ToNode::NotExecuted { through } => self.on_not_executed(world, through),

@@ -269,6 +269,8 @@ impl Status {
 pub struct GateStats {
     /// Clients whose replies are held now.
     pub held_clients: u64,
+    /// The bytes that the gate keeps for them, and for slow readers.
+    pub held_bytes: u64,
     pub released_batches: u64,
     /// Clients closed because leadership was lost before their command committed.
     pub failed_clients: u64,

@@ -357,7 +357,7 @@ pub unsafe extern "C" fn node_command(ctx: Context, argv: *mut Text, argc: c_int
         [id, address, peer] => (ffi::lossy(*id), ffi::lossy(*address), Some(ffi::lossy(*peer))),
         _ => return ffi::wrong_arity(ctx),
     };
-    if matches!(form, Form::Invitation) && state.tls_enabled.get() && !ffi::client_talks_tls(ctx) {
+    if matches!(form, Form::Invitation) && state.tls_enabled.get() && !ffi::talks_tls(ffi::client_id(ctx)) {
         let text =
             "ERR TLS only: this node has raft.tls-enabled yes, and gives the cluster's secret only on its \
                     tls-port, to a node that has raft.tls-enabled yes as well";

@@ -9,7 +9,6 @@ use super::data;
 use super::ffi::{self, api, Context, OwnedText, Text};
 use super::main_thread::{self, MainThread};
 use super::wait;
-use crate::server::gate::Access;
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::ffi::{c_int, c_void};
@@ -143,7 +142,7 @@ pub fn run(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
     let words = resolve_ids(ctx, command);
     let texts: Vec<Text> = words.iter().map(|word| word.0).collect();
     let on_nothing = if wait::is_possible(ctx) { OnNothing::Block } else { OnNothing::Answer };
-    match try_now(ctx, state, &texts, on_nothing) {
+    match try_now(ctx, &texts, on_nothing) {
         Tried::Answered => ffi::OK,
         Tried::Empty => match timeout_ms(&texts) {
             // The try has already refused an invalid timeout.
@@ -169,39 +168,16 @@ enum OnNothing {
     Wait,
 }
 
-fn try_now(ctx: Context, state: &MainThread, command: &[Text], on_nothing: OnNothing) -> Tried {
+fn try_now(ctx: Context, command: &[Text], on_nothing: OnNothing) -> Tried {
     match data::call(ctx, command) {
-        Ok(reply) if reply.is_null() && on_nothing != OnNothing::Answer => {
-            if ffi::bytes(command[0]).eq_ignore_ascii_case(b"xreadgroup") {
-                state.gate.wrote(); // the command may have created a consumer
-            }
-            return Tried::Empty;
-        }
+        Ok(reply) if reply.is_null() && on_nothing != OnNothing::Answer => return Tried::Empty,
         Ok(reply) if reply.is_error() && on_nothing == OnNothing::Wait && !ends_waiting(ctx, command) => {
             return Tried::Empty
         }
-        Ok(reply) if ffi::bytes(command[0]).eq_ignore_ascii_case(b"xread") => {
-            reply.forward(ctx);
-            hold_reader(ctx, state, command);
-        }
-        Ok(reply) => {
-            // Only the reply shows that the command took something. `XREADGROUP` may also have created a consumer.
-            state.gate.wrote();
-            reply.forward(ctx);
-            state.gate.hold(ffi::client_id(ctx), Access::Anything);
-        }
-        Err(message) => {
-            ffi::reply_error(ctx, &message);
-        }
-    }
+        Ok(reply) => reply.forward(ctx),
+        Err(message) => ffi::reply_error(ctx, &message),
+    };
     Tried::Answered
-}
-
-/// Holds the client as a reader of the command's keys. An empty reply reveals their state too.
-fn hold_reader(ctx: Context, state: &MainThread, command: &[Text]) {
-    let client = ffi::client_id(ctx);
-    state.gate.hold(client, Access::Reads);
-    state.gate.has_read(client, || data::keys_read(ctx, command));
 }
 
 /// Whether an error in a later try goes to the client. As on a plain server, a key that changes its type wakes no
@@ -246,7 +222,7 @@ fn block(ctx: Context, state: &MainThread, words: Vec<OwnedText>, texts: &[Text]
     };
     if blocked.is_null() {
         // Valkey 8.1 does not block a subscribed client. Answer at once, as in a transaction.
-        try_now(ctx, state, texts, OnNothing::Answer);
+        try_now(ctx, texts, OnNothing::Answer);
         // SAFETY: the server has not taken ownership of `attempt`.
         drop(unsafe { Box::from_raw(attempt) });
         return ffi::OK;
@@ -270,7 +246,7 @@ unsafe extern "C" fn ready(ctx: Context, _: *mut Text, _: c_int) -> c_int {
         state.blocked.look_later(ctx);
         return ffi::ERR;
     }
-    match try_now(ctx, state, &attempt_words(ctx), OnNothing::Wait) {
+    match try_now(ctx, &attempt_words(ctx), OnNothing::Wait) {
         Tried::Answered => {
             let client = ffi::client_id(ctx);
             state.blocked.clients.borrow_mut().entry(client).and_modify(|waiting| waiting.served = true);
@@ -286,8 +262,7 @@ unsafe extern "C" fn timed_out(ctx: Context, _: *mut Text, _: c_int) -> c_int {
     let texts = attempt_words(ctx);
     if state.gate.is_open() {
         // The last try of a group reader may give an error. An empty result is a null array for every command.
-        if ffi::is_paused() || matches!(try_now(ctx, state, &texts, OnNothing::Block), Tried::Empty) {
-            hold_reader(ctx, state, &texts);
+        if ffi::is_paused() || matches!(try_now(ctx, &texts, OnNothing::Block), Tried::Empty) {
             ffi::reply_null_array(ctx);
         }
         return ffi::OK;

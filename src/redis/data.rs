@@ -8,19 +8,20 @@ use super::blocking;
 use super::ffi::{self, Context, Text};
 use super::foreign;
 use super::forwarding;
+use super::gate;
 use super::main_thread::{self, MainThread};
 use super::once;
-use super::symbols;
 use super::transactions;
 use super::wait;
 use crate::node::bridge::ToNode;
 use crate::node::clock;
-use crate::node::server::outage::name_of;
 use crate::node::status::Status;
+use crate::node::touched::name_of;
 use crate::resp::key_slot;
 use crate::server::cluster_views::moved;
-use crate::server::commands::Class;
-use crate::server::gate::Access;
+use crate::server::commands::{Class, Known};
+use crate::server::dispatch::{self, Admits, Turn};
+use crate::server::gate::Shows;
 use crate::server::routing::{self, Elsewhere};
 use crate::server::scripts;
 use crate::server::vector_sets::unthreaded;
@@ -89,10 +90,7 @@ pub fn run(ctx: Context, words: &[Text], patience: wait::Patience) -> c_int {
         | Class::Publish
         | Class::Blocking { .. }
         | Class::Wait
-        | Class::Transaction => match state.gate.is_open() {
-            true => execute(ctx, state, command, class, patience),
-            false => elsewhere(ctx, state, command, class, patience),
-        },
+        | Class::Transaction => execute(ctx, state, command, class, patience),
         _ => refuse_local(ctx),
     }
 }
@@ -108,36 +106,54 @@ pub fn execute(
     class: Class,
     patience: wait::Patience,
 ) -> c_int {
+    let second = || command.get(1).map(|word| ffi::bytes(*word));
+    let known = state.table.borrow().look_up(ffi::bytes(command[0]), second, command.len());
+    let shows = match dispatch::wrapped(&known, state.gate.admits()) {
+        Turn::Executes(shows) => shows,
+        Turn::IsRefused => {
+            return once::answer_retry(ctx, state, command)
+                .unwrap_or_else(|| ffi::reply_error(ctx, NO_MAJORITY_WRITES))
+        }
+        Turn::Elsewhere => return elsewhere(ctx, state, command, class, patience),
+    };
+    let has_waited = patience == wait::Patience::Over;
+    let blocks = matches!(class, Class::Blocking { .. }) && blocking_words(command);
     match class {
         Class::Read if state.tracks(ffi::client_id(ctx)) => {
-            return match is_foreign(command) {
+            return match known.is_foreign {
                 true => ffi::reply_error(ctx, NOT_TRACKED),
                 false => send_here(ctx, state, command), // the client has waited for a leader
             };
         }
-        Class::Write | Class::Publish | Class::Blocking { write: true } if state.gate.refuses_writes() => {
-            return once::answer_retry(ctx, state, command)
-                .unwrap_or_else(|| ffi::reply_error(ctx, NO_MAJORITY_WRITES));
-        }
         // Unlike a fresh command, one that has waited for a leader is not postponed by the server.
-        Class::Write | Class::Publish | Class::Blocking { write: true }
-            if patience == wait::Patience::Over && ffi::is_paused() =>
-        {
+        _ if has_waited && (blocks || (class.writes() || class == Class::Publish) && ffi::is_paused()) => {
             return send_here(ctx, state, command);
         }
-        Class::Wait => return execute_wait(ctx, state, command),
+        Class::Wait => {
+            state.gate.hold_caller(ctx, shows, &[]);
+            return execute_wait(ctx, state, command);
+        }
         // The client waited for a leader, and this node was elected.
         Class::Transaction => return state.transactions.begin(ctx, command),
-        Class::Blocking { .. } if blocking_words(command) => {
-            return match patience {
-                wait::Patience::Fresh => blocking::run(ctx, state, command),
-                wait::Patience::Over => send_here(ctx, state, command),
-            };
-        }
-        Class::Write | Class::Publish | Class::Blocking { write: true } => state.gate.wrote(),
         _ => {}
     }
-    call_and_hold(ctx, state, command, (class, patience))
+    match shows {
+        Shows::Keys => with_keys(
+            ctx,
+            &known,
+            command.len(),
+            |at| command[at],
+            |shows, keys| state.gate.hold_caller(ctx, shows, keys),
+        ),
+        _ => state.gate.hold_caller(ctx, shows, &[]),
+    }
+    match blocks {
+        true => blocking::run(ctx, state, command),
+        false if known.is_script || known.is_foreign => {
+            gate::shield(ffi::client_id(ctx), || call_and_reply(ctx, state, command, patience))
+        }
+        false => call_and_reply(ctx, state, command, patience),
+    }
 }
 
 fn blocking_words(command: &[Text]) -> bool {
@@ -145,23 +161,8 @@ fn blocking_words(command: &[Text]) -> bool {
     main_thread::get().table.borrow().blocks(&words)
 }
 
-/// Executes the command and holds its reply. The client is held first, because the server would otherwise read from it
-/// and write to it during a slow script.
-fn call_and_hold(
-    ctx: Context,
-    state: &MainThread,
-    command: &[Text],
-    (class, patience): (Class, wait::Patience),
-) -> c_int {
-    let client = ffi::client_id(ctx);
-    let reads = matches!(class, Class::Read | Class::Blocking { write: false });
-    state.gate.hold(client, if reads { Access::Reads } else { Access::Anything });
-    let reply = call_or_promise(ctx, command);
-    if is_foreign(command) {
-        // If the other module has yielded (`RedisModule_Yield`), the server has unprotected this client afterwards.
-        symbols::protect(client);
-    }
-    let result = match reply {
+fn call_and_reply(ctx: Context, state: &MainThread, command: &[Text], patience: wait::Patience) -> c_int {
+    match call_or_promise(ctx, command) {
         Ok(reply) if reply.is_promise() => {
             foreign::wait_for(ctx, state, reply, patience == wait::Patience::Fresh)
         }
@@ -170,21 +171,28 @@ fn call_and_hold(
         }
         Ok(reply) => reply.forward(ctx),
         Err(message) => ffi::reply_error(ctx, &message),
-    };
-    if reads {
-        state.gate.has_read(client, || keys_read(ctx, command));
     }
-    result
 }
 
-/// The hashes of the keys that a read accesses, or `None` if its arguments do not name them all.
-pub fn keys_read(ctx: Context, command: &[Text]) -> Option<Vec<u64>> {
-    let name = ffi::bytes(command[0]);
-    // A script may read any key, `SORT_RO` follows `BY` and `GET`, and another module's command may read its indexes.
-    let is_open =
-        name.eq_ignore_ascii_case(b"sort_ro") || scripts::is_read_only(name) || name.contains(&b'.');
-    let keys = if is_open { Vec::new() } else { ffi::keys(ctx, command) };
-    (!keys.is_empty()).then(|| keys.iter().map(|key| name_of(ffi::bytes(*key))).collect())
+/// Calls `then` with what a read of `count` words shows, and the hashes of its keys. One without keys shows anything.
+pub fn with_keys<T>(
+    ctx: Context,
+    known: &Known,
+    count: usize,
+    word: impl Fn(usize) -> Text,
+    then: impl FnOnce(Shows, &[u64]) -> T,
+) -> T {
+    let hash = |key: Text| name_of(ffi::bytes(key));
+    let keys: Vec<u64> = match (known.keys, known.keys(count)) {
+        (Some((first, last, _)), _) if first as i64 == last && first < count => {
+            return then(Shows::Keys, &[hash(word(first))])
+        }
+        (_, Some(positions)) => positions.map(&word).map(hash).collect(),
+        (_, None) => {
+            ffi::keys(ctx, &(0..count).map(&word).collect::<Vec<_>>()).into_iter().map(hash).collect()
+        }
+    };
+    then(if keys.is_empty() { Shows::Anything } else { Shows::Keys }, &keys)
 }
 
 /// Runs a data command for the calling client. Returns `Err` with the reply if the command is refused.
@@ -242,12 +250,9 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
     let name =
         CStr::from_bytes_with_nul(unsafe { std::slice::from_raw_parts(name.as_ptr(), name.len() + 1) })
             .map_err(|_| "ERR unknown command".to_string())?;
-    if state.pause.has_commands() {
-        state.prepare_for_yield(); // the filter has done that before the pause, but not for the clients resumed since
-    }
     let elsewhere_since = (!state.gate.is_open()).then(Instant::now);
     let outer = state.executing.replace(true);
-    let outer_script = state.in_script.replace(scripts::is_writing(name.to_bytes()));
+    let outer_plain = state.in_plain_call.replace(!scripts::is_writing(name.to_bytes()));
     let reply = state.quirks.prepare(ctx, command).map(|()| {
         match is_foreign(command) && !once::is_named(name.to_bytes()) {
             true => foreign::call(ctx, name, format != READ_FORMAT, &command[1..]),
@@ -255,16 +260,14 @@ fn call_as(ctx: Context, command: &[Text], format: &CStr) -> Result<ffi::CallRep
         }
     });
     state.executing.set(outer);
-    state.in_script.set(outer_script);
+    state.in_plain_call.set(outer_plain);
     if let Some(since) = elsewhere_since {
         state.forwarding.follower.was_busy(ctx, state, since.elapsed());
     }
     let reply =
         reply.map_err(|error| acl::refusal_of_known(ctx, command).unwrap_or_else(|| error.to_string()))?;
     let reply = reply.ok_or_else(|| format!("ERR {}", std::io::Error::last_os_error()))?;
-    if state.quirks.complete(ctx, command, &reply) {
-        state.gate.wrote();
-    }
+    state.quirks.complete(ctx, command, &reply);
     Ok(reply)
 }
 
@@ -285,7 +288,6 @@ fn execute_wait(ctx: Context, state: &MainThread, command: &[Text]) -> c_int {
     } else {
         ffi::reply_integer(ctx, replicas);
     }
-    state.gate.hold(ffi::client_id(ctx), Access::Reads);
     ffi::OK
 }
 
@@ -407,7 +409,7 @@ pub fn deny_transaction(ctx: Context) -> c_int {
     let status = state.bridge.status();
     match routing::leader_elsewhere(&status) {
         Some(address) => ffi::reply_error(ctx, &moved(0, address)),
-        None if state.gate.refuses_writes() => ffi::reply_error(ctx, NO_MAJORITY_WRITES),
+        None if state.gate.admits() == Admits::Reads => ffi::reply_error(ctx, NO_MAJORITY_WRITES),
         None => ffi::reply_error(ctx, NO_LEADER),
     }
 }
@@ -447,7 +449,7 @@ pub unsafe extern "C" fn debug_command(ctx: Context, argv: *mut Text, argc: c_in
     let state = main_thread::get();
     let class = state.table.borrow().classify(ffi::bytes(command[0]), second, command.len());
     match class {
-        Class::Read => state.gate.shield(ffi::client_id(ctx), || match call(ctx, command) {
+        Class::Read => gate::shield(ffi::client_id(ctx), || match call(ctx, command) {
             Ok(reply) => reply.forward(ctx),
             Err(message) => ffi::reply_error(ctx, &message),
         }),

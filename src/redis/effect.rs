@@ -5,7 +5,6 @@
 
 use super::ffi::{self, api, Context, OwnedText, Text};
 use super::{data, main_thread};
-use redis_module::raw;
 use std::cell::RefCell;
 use std::ffi::{c_int, CStr, CString};
 
@@ -42,8 +41,7 @@ pub fn wrap(words: [&[u8]; 2], denies_oom: bool) -> [OwnedText; 2] {
 
 /// Runs a script's command that the server would replicate wrongly.
 unsafe extern "C" fn script_command(ctx: Context, argv: *mut Text, argc: c_int) -> c_int {
-    let is_called_by_script =
-        main_thread::get().in_script.get() && ffi::context_flags(ctx) & raw::REDISMODULE_CTX_FLAGS_LUA != 0;
+    let is_called_by_script = main_thread::get().runs_script();
     let Some([name, key]) = REPLACED.take().filter(|_| is_called_by_script) else {
         return ffi::reply_error(ctx, OWN);
     };

@@ -1,9 +1,9 @@
 //! Callbacks of the server's event loop: each turn handles the raft thread's messages and closes a batch.
 
 use super::ffi::{self, Context};
-use super::host::{replication_position, Host};
+use super::host::Host;
 use super::main_thread::{self, MainThread};
-use super::{sender, signals};
+use super::{output, sender, signals};
 use crate::halt;
 use crate::node::bridge::{ToMain, ToRuntime};
 use redis_module::raw;
@@ -17,8 +17,13 @@ pub unsafe extern "C" fn on_wake(fd: c_int, _: *mut c_void, _: c_int) {
     let _ = libc::read(fd, counter.as_mut_ptr().cast(), counter.len());
     let state = main_thread::get();
     state.woken.set(true);
-    state.natively_blocked.hold_served(&state.gate);
-    state.gate.release(&state.bridge);
+    state.gate.release();
+}
+
+/// Called when a socket with kept bytes has room again.
+pub unsafe extern "C" fn on_room(_: c_int, _: *mut c_void, _: c_int) {
+    output::note_room();
+    output::send_released();
 }
 
 fn handle_messages(ctx: Context, state: &MainThread) {
@@ -28,13 +33,11 @@ fn handle_messages(ctx: Context, state: &MainThread) {
     if let Some(signal) = signals::take() {
         state.shutdown.signalled(ctx, state, signal);
     }
-    // Release committed batches first, because a message may end the leadership. This is a second line of defence that
-    // tests with real servers cannot reach: it covers only batches committed since `on_wake`.
-    state.gate.release(&state.bridge);
     let mut messages = Vec::new();
     state.bridge.take_for_main(&mut messages);
+    // After that, so that a later release wakes this thread again. And before a message ends the leadership.
+    state.gate.release();
     messages.into_iter().for_each(|message| handle(ctx, state, message));
-    state.gate.release(&state.bridge); // batches that were released since the call above
 }
 
 fn handle(ctx: Context, state: &MainThread, message: ToMain) {
@@ -52,14 +55,13 @@ fn handle(ctx: Context, state: &MainThread, message: ToMain) {
         ToMain::Digest { epoch, attempt } => state.digester.ask(epoch, attempt),
         ToMain::Seal { attempt } => roles.seal(&mut host, attempt),
         ToMain::Unseal => roles.unseal(&mut host),
-        ToMain::Outage { epoch, stage } => state.gate.set_outage(epoch, stage),
-        ToMain::ReadsReleased { epoch, reads } => state.gate.release_reads(epoch, &reads),
+        ToMain::Outage { epoch, refuses_writes } => state.gate.set_outage(epoch, refuses_writes),
         ToMain::LeaderChanged => {
             state.sentinel.publish_events(ctx, state);
             let status = state.bridge.status();
             if crate::server::routing::leader_elsewhere(&status).is_some() {
                 state.waiters.wake_all();
-                state.reload.end(state);
+                state.reload.end();
             }
             state.forwarding.follower.leader_changed(state);
         }
@@ -86,28 +88,9 @@ pub unsafe extern "C" fn on_event_loop(
     halt::pass();
     let state = main_thread::get();
     match subevent {
-        BEFORE_SLEEP => {
-            state.pause.end_turn(ctx, state);
-            sender::learn_from_silence();
-            state.natively_blocked.hold_served(&state.gate);
-            // Messages are handled before the batch is closed, so that the last mark of a leadership replaces the
-            // batch's mark. The server would wrap two marks in a transaction.
-            handle_messages(ctx, state);
-            state.roles.end_turn(&mut Host { ctx, state });
-            state.timers.turn(ctx);
-            state.forwarding.follower.end_turn(ctx, state);
-            state.tracking.end_turn(state);
-            state.gate.tell_reads(&state.bridge, || replication_position(ctx).map(|(_, offset)| offset));
-            let epoch = state.gate.epoch();
-            let forked = state.saver.fork_if_due(ctx, &state.bridge, epoch);
-            let forked = forked.or_else(|| state.digester.fork_if_due(ctx, &state.bridge, epoch));
-            state.hold_script_caller();
-            state.gate.before_sleep(ctx, &state.bridge, forked);
-            state.follower_reads.tell(state);
-            state.access.begin(ctx);
-        }
+        BEFORE_SLEEP => output::sharing_pauses(|| end_turn(ctx, state)),
         _ => {
-            state.turn_begins();
+            sender::look_again();
             state.gate.after_sleep();
             state.sentinel.begin_turn(ctx, state);
             state.blocked.begin_turn(ctx);
@@ -118,15 +101,20 @@ pub unsafe extern "C" fn on_event_loop(
 
 const BEFORE_SLEEP: u64 = 0;
 
-/// Marks the open batch as writing when a key expires or is evicted, or a hash changes (a field may have expired).
-pub unsafe extern "C" fn on_key_gone(
-    _: Context,
-    _: c_int,
-    _: *const std::ffi::c_char,
-    _: super::ffi::Text,
-) -> c_int {
-    main_thread::get().gate.wrote();
-    ffi::OK
+fn end_turn(ctx: Context, state: &MainThread) {
+    state.pause.end_turn(ctx, state);
+    sender::learn_from_silence();
+    handle_messages(ctx, state);
+    state.roles.end_turn(&mut Host { ctx, state });
+    state.timers.turn(ctx);
+    state.forwarding.follower.end_turn(ctx, state);
+    state.tracking.end_turn(state);
+    let epoch = state.gate.epoch();
+    let forked = state.saver.fork_if_due(ctx, &state.bridge, epoch);
+    let forked = forked.or_else(|| state.digester.fork_if_due(ctx, &state.bridge, epoch));
+    state.gate.before_sleep(ctx, &state.bridge, forked);
+    state.follower_reads.tell(state);
+    state.access.begin(ctx);
 }
 
 /// Drops the module's state for a client that has disconnected.

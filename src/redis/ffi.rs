@@ -130,21 +130,6 @@ impl CallReply {
         }
     }
 
-    /// Whether the reply is an array with a nil element.
-    pub fn has_null(&self) -> bool {
-        if self.kind() as isize != raw::REDISMODULE_REPLY_ARRAY {
-            return false;
-        }
-        // SAFETY: elements belong to the reply, which is alive, and are as many as it says.
-        unsafe {
-            let is_null = |at| {
-                let element = api!(RedisModule_CallReplyArrayElement)(self.0, at);
-                api!(RedisModule_CallReplyType)(element) == raw::REDISMODULE_REPLY_NULL as c_int
-            };
-            (0..api!(RedisModule_CallReplyLength)(self.0)).any(is_null)
-        }
-    }
-
     /// The elements of an array of strings.
     pub fn strings(&self) -> Vec<Vec<u8>> {
         // SAFETY: elements belong to the reply, which is alive and frees them, and are as many as it says.
@@ -322,10 +307,9 @@ pub fn client_id(ctx: Context) -> u64 {
     unsafe { api!(RedisModule_GetClientId)(ctx) }
 }
 
-/// Whether the calling client is connected over TLS.
-pub fn client_talks_tls(ctx: Context) -> bool {
-    let flag = u64::from(raw::REDISMODULE_CLIENTINFO_FLAG_SSL);
-    client_info(client_id(ctx)).is_some_and(|info| info.flags & flag != 0)
+/// Whether a connected client is connected over TLS.
+pub fn talks_tls(client: u64) -> bool {
+    has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_SSL)
 }
 
 /// Whether a connected client is between `MULTI` and `EXEC`.
@@ -344,11 +328,6 @@ pub fn is_subscribed(client: u64) -> bool {
 
 pub fn is_tracking(client: u64) -> bool {
     has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_TRACKING)
-}
-
-/// Whether a connected client has subscribed or tracks keys, so that the server sends it more than replies.
-pub fn gets_pushes(client: u64) -> bool {
-    has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_PUBSUB | raw::REDISMODULE_CLIENTINFO_FLAG_TRACKING)
 }
 
 fn has_any_flag(client: u64, flags: u32) -> bool {

@@ -167,7 +167,7 @@ pub unsafe extern "C" fn read_command(ctx: Context, argv: *mut Text, argc: c_int
     }
     let reads = &state.follower_reads;
     // The feed may be closed while a slow script runs, and its client must outlive this command.
-    state.gate.shield(ffi::client_id(ctx), || {
+    super::gate::shield(ffi::client_id(ctx), || {
         while let Some(read) = reads.take_due(|read: &Pending| read.number <= through) {
             answer(&read);
             reads.served.set(reads.served.get() + 1);

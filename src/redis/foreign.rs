@@ -14,7 +14,6 @@ use super::ffi::{self, api, CallReply, Context, Text};
 use super::gate;
 use super::main_thread::{self, MainThread};
 use super::wait::{self, Reason};
-use crate::server::gate::Access;
 use redis_module::raw;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -47,7 +46,7 @@ pub struct Foreign {
 
 /// Like `ffi::call_vector`, as the context's user. Effects are replicated if `writes`. The reply may be a promise.
 pub fn call(ctx: Context, name: &CStr, writes: bool, arguments: &[Text]) -> Option<CallReply> {
-    main_thread::get().prepare_for_yield();
+    main_thread::get().gate.may_publish();
     let plain = if writes { c"!E0CMv" } else { c"E0Cv" };
     if ffi::is_since_7_2() {
         let format = if writes { c"!E0CMKv" } else { c"E0CKv" };
@@ -110,7 +109,7 @@ pub fn wait_for(ctx: Context, state: &MainThread, promise: CallReply, can_wait: 
     let client = ffi::client_id(ctx);
     let Some(blocked) = can_wait.then(|| wait::block(ctx)).flatten() else {
         // The command has begun, and its outcome cannot be reported.
-        gate::cut_off(ctx, client);
+        gate::cut_off(client);
         return ffi::OK;
     };
     let foreign = &state.foreign;
@@ -122,19 +121,17 @@ pub fn wait_for(ctx: Context, state: &MainThread, promise: CallReply, can_wait: 
 }
 
 /// Called with the other module's reply. The command's writes so far are already in the stream.
-unsafe extern "C" fn answered(ctx: Context, reply: *mut raw::RedisModuleCallReply, number: *mut c_void) {
+unsafe extern "C" fn answered(_: Context, reply: *mut raw::RedisModuleCallReply, number: *mut c_void) {
     let (reply, state) = (CallReply::own(reply), main_thread::get());
     let waiting = state.foreign.waiting.borrow_mut().remove(&(number as usize as u64));
     let Some(Waiting { client, blocked }) = waiting else { return };
     match state.gate.is_open() {
         true => {
-            state.gate.wrote();
-            state.gate.hold(client, Access::Anything);
             let ctx = api!(RedisModule_GetThreadSafeContext)(blocked);
             reply.forward(ctx);
             api!(RedisModule_FreeThreadSafeContext)(ctx);
         }
-        false => gate::cut_off(ctx, client),
+        false => gate::cut_off(client),
     }
     state.waiters.wake(blocked, Reason::Answered);
 }
@@ -146,7 +143,7 @@ const MAX_HAND_OVER_WAIT: Duration = Duration::from_secs(1);
 impl Foreign {
     /// Whether the hand-over `attempt` may proceed because no client waits for another module. Disconnects the waiting
     /// clients after [`MAX_HAND_OVER_WAIT`].
-    pub fn are_done(&self, ctx: Context, attempt: u64) -> bool {
+    pub fn are_done(&self, attempt: u64) -> bool {
         if self.waiting.borrow().is_empty() {
             return true;
         }
@@ -154,16 +151,16 @@ impl Foreign {
         let (_, since) = awaited.unwrap_or_else(|| (attempt, Instant::now()));
         self.awaited.set(Some((attempt, since)));
         if since.elapsed() >= MAX_HAND_OVER_WAIT {
-            self.cut_all(ctx);
+            self.cut_all();
         }
         false
     }
 
     /// Disconnects all waiting clients, whose outcome is unknown once leadership ends. Returns `true` if there were
     /// any.
-    pub fn cut_all(&self, ctx: Context) -> bool {
+    pub fn cut_all(&self) -> bool {
         let clients: Vec<u64> = self.waiting.borrow().values().map(|waiting| waiting.client).collect();
-        clients.iter().for_each(|client| gate::cut_off(ctx, *client));
+        clients.iter().for_each(|client| gate::cut_off(*client));
         !clients.is_empty()
     }
 

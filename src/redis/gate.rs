@@ -1,234 +1,224 @@
-//! The gate of `server/gate.rs` on the real server: holds clients, sets them free, and ends batches.
-//!
-//! While a slow script runs the server calls back into the module, so the gate is borrowed only within one call.
+//! The main thread's side of the gate: reports commands, ends batches, and closes clients. `output/` has the sockets.
 
-use super::{ffi, io_threads, marks, placeholder, symbols};
+use super::output::{self, stream_offset, with_gate, Client};
+use super::{ffi, marks, symbols};
 use crate::node::bridge::{Bridge, Epoch};
 use crate::node::clock;
-use crate::node::server::outage::Stage;
 use crate::node::status::GateStats;
-use crate::server::gate::{self, Access, Closed, Failed};
-use std::cell::{Cell, RefCell};
+use crate::server::dispatch::Admits;
+use crate::server::gate::{self, Failed, Hears, Shows};
+use std::cell::Cell;
 
-#[derive(Default)]
 pub struct Gate {
-    gate: RefCell<gate::Gate>,
-    /// Another module is loaded, so every held client is protected at once.
-    has_other_modules: Cell<bool>,
+    /// A copy of the shared gate's state, which every command asks for.
+    admits: Cell<Admits>,
+    has_slept: Cell<bool>,
+    /// The server is a version that the module was checked against. On a newer one no proof about keys or messages is
+    /// relied on.
+    is_checked: bool,
+}
+
+/// Returns the client as the gate knows it. One whose output cannot be held is disconnected before its command runs.
+fn at_gate(client: Client) -> Option<gate::Client> {
+    let socket = output::socket_of(client).inspect_err(|reason| {
+        log::error!("closing client {}, whose replies could not be held back: {reason}", client.id);
+        client.free_later();
+    });
+    Some(gate::Client { id: client.id, socket: socket.ok()? })
+}
+
+fn with_client<T>(id: u64, work: impl FnOnce(&mut gate::Gate, gate::Client) -> T) -> Option<T> {
+    let client = Client::find(id).and_then(at_gate)?;
+    Some(with_gate(|gate| work(gate, client)))
 }
 
 impl Gate {
+    pub fn new(is_checked: bool) -> Gate {
+        Gate { admits: Cell::new(Admits::Nothing), has_slept: Cell::new(false), is_checked }
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut gate::Gate) -> T) -> T {
+        with_gate(|gate| {
+            let result = change(gate);
+            self.admits.set(gate.admits());
+            result
+        })
+    }
+
+    pub fn admits(&self) -> Admits {
+        self.admits.get()
+    }
+
     /// Whether commands may be executed.
     pub fn is_open(&self) -> bool {
-        self.gate.borrow().is_open()
+        self.admits().is_open()
     }
 
     /// Whether the gate is open or sealed.
     pub fn leads(&self) -> bool {
-        self.gate.borrow().leads()
+        self.admits().leads()
     }
 
     /// The epoch in which effects may be added to the stream. Returns 0 if the gate is closed or sealed.
     pub fn epoch(&self) -> Epoch {
-        self.gate.borrow().epoch()
+        with_gate(|gate| gate.epoch())
     }
 
-    /// Seals the gate. Returns `false` if it is closed, or if the open batch has clients: try again after the next
-    /// turn.
+    /// Opens the gate. `offset` is the end of the stream, as `INFO` has it.
+    pub fn open(&self, epoch: Epoch, offset: u64) -> Result<(), String> {
+        if stream_offset() != offset {
+            return Err(format!(
+                "the replication offset is {offset}, but the module reads {} in memory",
+                stream_offset()
+            ));
+        }
+        self.change(|gate| gate.open(epoch, offset));
+        Ok(())
+    }
+
+    /// Seals the gate. Returns `false` if it is closed, or if the open batch is not empty.
     pub fn try_seal(&self) -> bool {
-        self.gate.borrow_mut().try_seal()
+        self.change(|gate| gate.try_seal(stream_offset()))
     }
 
     /// Lifts the seal. Returns whether the gate was sealed.
     pub fn unseal(&self) -> bool {
-        self.gate.borrow_mut().unseal()
+        self.change(gate::Gate::unseal)
     }
 
-    pub fn open(&self, epoch: Epoch) {
-        self.gate.borrow_mut().open(epoch);
+    pub fn set_outage(&self, epoch: Epoch, refuses_writes: bool) {
+        self.change(|gate| gate.set_outage(epoch, refuses_writes));
     }
 
-    /// Records that the open batch may have changed the dataset.
-    pub fn wrote(&self) {
-        self.gate.borrow_mut().wrote();
+    /// Reports a command before it runs, with the hashes of the keys that it shows. Returns `false` if it must not run.
+    pub fn hold(&self, client: Client, shows: Shows, keys: &[u64]) -> bool {
+        let Some(known) = at_gate(client) else { return false };
+        let shows = if shows == Shows::Keys && !self.is_checked { Shows::Anything } else { shows };
+        with_gate(|gate| gate.hold(known, shows, keys, || client.has_replies()));
+        true
     }
 
-    /// Holds the client's replies until the open batch is released.
-    pub fn hold(&self, client: u64, access: Access) {
-        let hold = self.gate.borrow_mut().hold(client, access);
-        if hold.needs_turn {
-            ffi::next_turn(nothing);
-        }
-        if hold.protect {
-            symbols::protect(client);
-        } else if hold.begins && self.has_other_modules.get() {
-            self.protect_all();
-        } else if hold.begins && io_threads::are_on() {
-            // By the end of the turn a thread may be reading for this client, or writing its reply (T1).
-            self.gate.borrow_mut().silenced(client);
-            symbols::silence(client);
-        } else if hold.begins && symbols::has_replies(client) {
-            // The server sends pending output as soon as the socket is writable, and the held reply would leave with
-            // it.
-            self.protect_all();
+    /// As [`Gate::hold`], for the caller of a wrapped command. Another module's call has no connection to hold.
+    pub fn hold_caller(&self, ctx: ffi::Context, shows: Shows, keys: &[u64]) {
+        if let Some(client) = Client::find(ffi::client_id(ctx)) {
+            self.hold(client, shows, keys);
         }
     }
 
-    /// Protects a silent client that sends another command, even one that touches no data.
-    pub fn goes_on(&self, client: u64) {
-        if self.gate.borrow_mut().goes_on(client) {
-            symbols::protect(client);
+    /// Reports that the server may push this to the client from now on.
+    pub fn listen(&self, client: u64, hears: Hears) {
+        with_client(client, |gate, client| {
+            gate.listen(client, if self.is_checked { hears } else { Hears::Anything })
+        });
+    }
+
+    /// Reports that the running command may publish a message that is made of data.
+    pub fn may_publish(&self) {
+        if self.leads() {
+            with_gate(gate::Gate::may_publish);
         }
     }
 
-    /// Protects the clients of the open batch. Call this before a command that may yield to the event loop.
-    pub fn protect_all(&self) {
-        protect(self.gate.borrow_mut().protect_all());
-    }
-
-    /// Records whether other modules are loaded. They can make the server serve clients at any time
-    /// (`RedisModule_Yield`).
-    pub fn beware_of_others(&self, are_there: bool) {
-        self.has_other_modules.set(are_there);
-    }
-
-    pub fn has_other_modules(&self) -> bool {
-        self.has_other_modules.get()
-    }
-
+    /// Whether a reply to an earlier command of the client waits, or may have to.
     pub fn holds(&self, client: u64) -> bool {
-        self.gate.borrow().holds(client)
-    }
-
-    /// Records the hashes of the keys that a held client has read; `None` means any key. Calls `keys` only if needed.
-    pub fn has_read(&self, client: u64, keys: impl FnOnce() -> Option<Vec<u64>>) {
-        if self.gate.borrow().asks_what_was_read(client) {
-            let keys = keys();
-            self.gate.borrow_mut().has_read(client, keys);
-        }
-    }
-
-    /// Whether writes must be refused before execution, because an outage would hold them indefinitely.
-    pub fn refuses_writes(&self) -> bool {
-        self.gate.borrow().refuses_writes()
-    }
-
-    pub fn set_outage(&self, epoch: Epoch, stage: Stage) {
-        self.gate.borrow_mut().set_outage(epoch, stage);
-    }
-
-    /// Reports read-only clients to the raft thread during an outage. `position` returns the end offset of the stream.
-    pub fn tell_reads(&self, bridge: &Bridge, position: impl FnOnce() -> Result<u64, String>) {
-        if !self.gate.borrow().has_reads_to_tell() {
-            return;
-        }
-        self.protect_all();
-        match position() {
-            Ok(offset) => bridge.tell_raft(self.gate.borrow_mut().tell_reads(offset)),
-            Err(error) => {
-                log::error!("cannot find the end of the stream, so reads wait for all writes: {error}")
-            }
-        }
-    }
-
-    /// Releases clients whose reads have seen only committed data.
-    pub fn release_reads(&self, epoch: Epoch, reads: &[(u64, u64)]) {
-        set_free(self.gate.borrow_mut().release_reads(epoch, reads));
-    }
-
-    /// Protects a client that is not held while `work` runs, so that the server does not read from it during a slow
-    /// script.
-    pub fn shield<T>(&self, client: u64, work: impl FnOnce() -> T) -> T {
-        symbols::protect(client);
-        let result = work();
-        if !self.holds(client) {
-            symbols::unprotect(client);
-        }
-        result
+        with_client(client, |gate, client| gate.holds(client.socket)).unwrap_or(false)
     }
 
     /// Whether this turn's batch is already closed, so that further commands belong to the next one.
     pub fn has_slept(&self) -> bool {
-        self.gate.borrow().has_slept()
+        self.has_slept.get()
     }
 
     pub fn after_sleep(&self) {
-        self.gate.borrow_mut().begin_turn();
+        self.has_slept.set(false);
+        with_gate(gate::Gate::begin_turn);
     }
 
     /// Closes the batch of this turn. Called before the server writes to its clients. `forked`: see [`gate::Mark`].
     pub fn before_sleep(&self, ctx: ffi::Context, bridge: &Bridge, forked: Option<u64>) {
-        let closed = self.gate.borrow_mut().end_turn(clock::now_us(), forked, || may_answer_at_once(bridge));
-        let Closed { barrier, mark, silence, protect: late, free } = closed;
-        silence.into_iter().for_each(symbols::silence);
-        protect(late);
-        if let Some(sequence) = barrier {
-            bridge.read_barrier(self.epoch(), sequence);
-        }
-        mark.into_iter().for_each(|mark| marks::write(ctx, mark));
-        set_free(free);
-    }
-
-    /// Frees the clients of all batches that the raft thread has released.
-    pub fn release(&self, bridge: &Bridge) {
+        self.has_slept.set(true);
         if self.leads() {
-            let released = bridge.released(self.gate.borrow().leadership());
-            set_free(self.gate.borrow_mut().release(released, clock::now_us()));
+            marks::flush_effects();
+        }
+        let (now_us, offset) = (clock::now_us(), stream_offset());
+        if let Some(mark) = with_gate(|gate| gate.end_turn(now_us, offset, forked, || is_confirmed(bridge))) {
+            marks::write(ctx, mark);
+            assert!(stream_offset() > offset, "B3: the gate sees the stream move");
+            with_gate(|gate| gate.marked(stream_offset()));
+        }
+        output::send_released();
+        for (id, is_shut) in with_gate(gate::Gate::take_changed) {
+            Client::find(id).into_iter().for_each(if is_shut { Client::park } else { Client::resume });
         }
     }
 
-    /// Closes the gate and disconnects all held clients.
+    /// Sends the replies that the raft thread has released.
+    pub fn release(&self) {
+        with_gate(|gate| gate.update(clock::now_us()));
+        output::send_released();
+    }
+
+    /// Closes the gate and disconnects the clients whose replies are not released.
     pub fn fail(&self, ctx: ffi::Context) {
-        let Failed { clients, mark } = self.gate.borrow_mut().fail();
-        clients.into_iter().for_each(|client| cut_off(ctx, client));
+        self.release();
+        marks::flush_effects();
+        let ask = |id| {
+            Client::find(id).map_or((false, false), |client| (client.has_replies(), ffi::is_blocked(id)))
+        };
+        let Failed { clients, mark } = self.change(|gate| gate.fail(stream_offset(), ask));
+        output::send_released();
+        clients.into_iter().for_each(cut_off);
         mark.into_iter().for_each(|mark| marks::write(ctx, mark));
+    }
+
+    /// The counters, or `None` if a signal has interrupted a change of the gate.
+    pub fn try_stats(&self) -> Option<GateStats> {
+        output::try_gate(gate::Gate::stats)
     }
 
     pub fn stats(&self) -> GateStats {
-        self.gate.borrow().stats()
-    }
-
-    /// Whether a signal has interrupted a change of the gate, which then cannot be read.
-    pub fn is_changing(&self) -> bool {
-        self.gate.try_borrow().is_err()
+        with_gate(|gate| gate.stats())
     }
 }
 
-/// Whether a read-only batch may be answered without a read barrier.
+/// Whether a batch may be answered without a read barrier.
 ///
 /// The lease must be read before the clock. If the clock then shows that it has not expired, the lease was valid at the
 /// moment it was read. That moment lies between the batch's execution and its replies, so the replies are linearizable
 /// however long the process stalls afterwards.
-fn may_answer_at_once(bridge: &Bridge) -> bool {
+fn is_confirmed(bridge: &Bridge) -> bool {
     let until_us = bridge.lease_until_us();
     !super::module_settings::current().quorum_reads || (until_us > 0 && clock::now_us() < until_us)
 }
 
-fn protect(clients: Vec<u64>) {
-    for client in clients {
-        symbols::protect(client);
-    }
+/// Keeps the server from reading from the client and writing to it, until [`unpin`] has been called as often.
+pub fn pin(client: u64) {
+    with_client(client, gate::Gate::pin);
 }
 
-fn set_free(clients: Vec<u64>) {
-    clients.into_iter().for_each(symbols::release);
+pub fn unpin(client: u64) {
+    with_client(client, gate::Gate::unpin);
 }
 
-/// Disconnects a client, if it still exists, without flushing its output buffer. Protecting it first makes the server
-/// free it later, which matters if its own command is running.
-pub fn cut_off(ctx: ffi::Context, client: u64) {
-    if symbols::protect(client) {
-        close(ctx, client);
-        placeholder::note_cut_off(client);
-        symbols::unprotect(client);
-    }
+/// Whether the client has replies that have not left. A client that is gone has none.
+pub fn has_unsent(client: u64) -> bool {
+    Client::find(client).is_some_and(Client::has_replies)
+        || with_client(client, |gate, client| gate.keeps(client.socket)).unwrap_or(false)
 }
 
-fn close(ctx: ffi::Context, client: u64) {
-    // `SKIPME no`, because Valkey 8.1 treats the client whose command is running as the caller.
-    if let Err(error) = ffi::call(ctx, &["CLIENT", "KILL", "ID", &client.to_string(), "SKIPME", "no"]) {
-        log::error!("cannot close client {client}: {error}");
-    }
+/// Disconnects a client, if it still exists, without another byte. The server frees it at the end of the turn.
+pub fn cut_off(client: u64) {
+    with_client(client, gate::Gate::cut);
+    Client::find(client).into_iter().for_each(Client::free_later);
+}
+
+/// Runs a command that may let the server serve other clients, such as a slow script. The server protects only the
+/// module's internal client meanwhile, and would read from the real one, or free it.
+pub fn shield<T>(client: u64, work: impl FnOnce() -> T) -> T {
+    symbols::protect(client);
+    let result = work();
+    symbols::unprotect(client);
+    result
 }
 
 /// An empty callback that is scheduled to make the event loop turn.

@@ -7,6 +7,7 @@ use crate::node::bridge::{Epoch, ToNode};
 use crate::node::clock;
 use crate::node::server::capabilities::Capabilities;
 use crate::resp::info_field;
+use crate::server::gate::Hears;
 use crate::server::roles;
 use redis_module::raw;
 
@@ -41,7 +42,7 @@ impl roles::Host for Host<'_> {
 
     fn resume_clients(&mut self) {
         if !self.state.gate.is_open() {
-            self.state.pause.refuse_all(self.ctx, self.state);
+            self.state.pause.refuse_all(self.state);
         }
         if let Err(error) = ffi::call(self.ctx, &["CLIENT", "UNPAUSE"]) {
             log::error!("cannot resume clients: {error}");
@@ -57,11 +58,11 @@ impl roles::Host for Host<'_> {
     }
 
     fn end_waits(&mut self) -> bool {
-        let Host { ctx, state } = *self;
+        let state = self.state;
         state.waiters.wake_all();
         state.follower_reads.wake_all(state);
-        state.forwarding.follower.end_waits(ctx, state);
-        state.foreign.cut_all(ctx) || state.waiters.are_waking()
+        state.forwarding.follower.end_waits(state);
+        state.foreign.cut_all() || state.waiters.are_waking()
     }
 
     fn administrators_wait(&self) -> bool {
@@ -74,7 +75,7 @@ impl roles::Host for Host<'_> {
 
     fn others_work(&mut self, attempt: u64) -> bool {
         let Host { ctx, state } = *self;
-        !state.foreign.are_done(ctx, attempt) || state.transactions.delay_hand_over(ctx, state, attempt)
+        !state.foreign.are_done(attempt) || state.transactions.delay_hand_over(ctx, state, attempt)
     }
 
     fn newest_client(&mut self) -> u64 {
@@ -110,10 +111,15 @@ impl roles::Host for Host<'_> {
         server_settings::size_backlog(ctx, true);
         state.follower_reads.stops_following(state);
         // The effects of all later commands follow `position` in the stream.
-        state.transactions.close_all(ctx);
+        state.transactions.close_all();
         state.has_field_expiry.set(has_field_expiry(ctx));
-        state.gate.open(epoch);
-        state.reload.end(state);
+        if state.has_unknown_listeners.take() {
+            let listeners =
+                client_list::all(ctx).into_iter().filter(|client| client.flags.contains(['P', 't', 'O']));
+            listeners.for_each(|client| state.gate.listen(client.id, Hears::Anything));
+        }
+        state.gate.open(epoch, position.1)?;
+        state.reload.end();
         signals::set_leading(true);
         Ok(position)
     }
@@ -126,16 +132,16 @@ impl roles::Host for Host<'_> {
         // The queued commands of a transaction could now only fail inside the reply to `EXEC`.
         close_clients(ctx, &['x'], 0);
         state.transactions.end_leading(ctx);
-        state.pause.refuse_all(ctx, state);
+        state.pause.refuse_all(state);
         state.blocked.redirect_all();
         state.natively_blocked.refuse_all(|slot| super::data::not_leader(state, slot));
-        state.foreign.cut_all(ctx);
+        state.foreign.cut_all();
     }
 
     fn leave_cluster(&mut self) {
         let Host { ctx, state } = *self;
         state.digester.forget();
-        state.reload.end(state);
+        state.reload.end();
         state.follower_reads.stops_following(state);
         if let Err(error) = ffi::call(ctx, &["REPLICAOF", "NO", "ONE"]) {
             log::error!("cannot stop being a replica of the raft log: {error}");
@@ -208,6 +214,6 @@ pub fn close_clients(ctx: Context, wanted: &[char], spared: u64) {
     for client in
         clients.iter().flatten().filter(|client| client.flags.contains(wanted) && client.id != spared)
     {
-        gate::cut_off(ctx, client.id);
+        gate::cut_off(client.id);
     }
 }

@@ -76,6 +76,7 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add("disk_stalls", status.handover.disk_stalls);
     fields.add("main_stalls", status.handover.main_stalls);
     fields.add("held_clients", gate.held_clients);
+    fields.add("held_bytes", gate.held_bytes);
     fields.add("released_batches", gate.released_batches);
     fields.add("failed_clients", gate.failed_clients);
     fields.add("immediate_batches", gate.immediate_batches);
@@ -236,7 +237,7 @@ mod tests {
         cache_memory_size cache_entries fsync_count fsync_max_microseconds fsync_avg_microseconds snapshot_filename \
         snapshot_last_idx snapshot_last_term snapshot_size snapshot_time_secs snapshots_created snapshots_received \
         snapshot_in_progress proxy_reqs proxy_failed_reqs proxy_outstanding_reqs leader_changes transfers failed_transfers \
-        stalled disk_stalls main_stalls held_clients \
+        stalled disk_stalls main_stalls held_clients held_bytes \
         released_batches failed_clients immediate_batches follower_reads lease_ms_left corrupt_entries repaired_entries first_hole trusted \
         log_prepare_failures log_prepare_last_error \
         dataset_differs digest_last_idx digest_equal_nodes digest_different_nodes";

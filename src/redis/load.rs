@@ -11,9 +11,10 @@ use super::quirks::Quirks;
 use super::seeds::Seeds;
 use super::sentinel::{self, port::SentinelPort};
 use super::{
-    acl::privileged, addresses, admin, child, config_file, crash, data, descriptors, digest, disk_space,
-    event_loop, existing_data, filter, follower_reads, foreign, forwarding, health, io_threads, logger,
-    mistakes, module_settings, sender, server_settings, shutdown, signals, snapshot, symbols, tls, topology,
+    acl::privileged, addresses, admin, child, command_flags, config_file, crash, data, descriptors, digest,
+    disk_space, event_loop, existing_data, filter, follower_reads, foreign, forwarding, health, logger,
+    marks, mistakes, module_settings, output, sender, server_settings, shutdown, signals, snapshot, symbols,
+    tls, topology,
 };
 use crate::forming::{PledgeFile, Traces};
 use crate::link::{LinkConfig, Links};
@@ -26,6 +27,7 @@ use crate::node::server::Server;
 use crate::node::settings::{foreign_is_ignored, Settings};
 use crate::replicas;
 use crate::server::commands::{renamed, CommandTable, Tree};
+use crate::server::gate::{self, Limits};
 use crate::server::options::Arguments;
 use crate::server::roles::Roles;
 use crate::server::{config_lines, ignored_commands};
@@ -113,7 +115,8 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
     config_lines::check_names(&lines)?;
     symbols::find()?;
     server_settings::check(ctx)?;
-    io_threads::allow(server_release(ctx), &ffi::config_get(ctx, "io-threads")?)?;
+    marks::find()?;
+    output::find(server_release(ctx), &super::host::replication_position(ctx)?.0)?;
     existing_data::note(ctx)?;
     // SAFETY (both): `ctx` is that of the running OnLoad.
     unsafe { module_settings::register(ctx, &arguments)? };
@@ -226,8 +229,9 @@ fn check_directory(directory: &Path) -> Result<(), String> {
 
 fn command_table(ctx: Context, settings: &Settings) -> Result<CommandTable, String> {
     let ignored = ignored_commands::listed(&settings.ignored_commands);
-    let mut table = CommandTable::parse(&ffi::call(ctx, &["COMMAND"])?.tree(), &ignored)
-        .map_err(|error| error.to_string())?;
+    let mut commands = ffi::call(ctx, &["COMMAND"])?.tree();
+    command_flags::complete(&mut commands)?;
+    let mut table = CommandTable::parse(&commands, &ignored).map_err(|error| error.to_string())?;
     table.learn_options(&ffi::call(ctx, &["COMMAND", "DOCS", "XREAD", "XREADGROUP"])?.tree());
     let names = table.names();
     let words: Vec<&str> = ["COMMAND", "INFO"].into_iter().chain(names.iter().map(String::as_str)).collect();
@@ -324,6 +328,16 @@ fn start(
         }),
         Box::new(move || wake_main(wake_fd)),
     ));
+    let room_fd =
+        output::start(gate::Gate::new(bridge.clone(), Limits::USUAL), Box::new(move || wake_main(wake_fd)))?;
+    bridge.touched.add_foreign(table.foreign_names());
+    let is_checked = setup.server_release.is_some_and(Server::is_checked);
+    if !is_checked {
+        log::warn!(
+            "this server is newer than any that the module was checked against: reads and messages wait for all earlier \
+             writes, see docs/compatibility.md"
+        );
+    }
     let capture_user = capture_user()?;
     if found.is_some() {
         // Follow before any client can block, because becoming a replica fails all blocked clients.
@@ -332,7 +346,7 @@ fn start(
     main_thread::set(MainThread {
         context: ffi::lasting_context(ctx),
         bridge: bridge.clone(),
-        gate: Gate::default(),
+        gate: Gate::new(is_checked),
         roles: Roles::default(),
         access: Access::new(),
         table: RefCell::new(table),
@@ -379,10 +393,9 @@ fn start(
         capture_user,
         woken: Cell::new(true),
         executing: Cell::new(false),
-        in_script: Cell::new(false),
-        script_began_us: Cell::new(0),
-        script_caller: Cell::new(0),
-        passed: Cell::new(0),
+        in_plain_call: Cell::new(false),
+        filtered: Cell::default(),
+        has_unknown_listeners: Cell::new(!existing_data::is_starting(ctx)),
         has_field_expiry: Cell::new(true),
         tracking: super::tracking::Tracking::new()?,
         quirks: Quirks::of(setup.server_release),
@@ -390,8 +403,7 @@ fn start(
         tls_enabled: Cell::new(setup.settings.tls_enabled),
         raft_thread: RefCell::new(None),
     });
-    subscribe(ctx, wake_fd)?;
-    look_for_others(ctx);
+    subscribe(ctx, wake_fd, room_fd)?;
     signals::install(wake_fd);
     child::install();
     crash::install();
@@ -464,14 +476,11 @@ fn capture_user() -> Result<*mut raw::RedisModuleUser, String> {
     }
 }
 
-fn subscribe(ctx: Context, wake_fd: c_int) -> Result<(), String> {
+fn subscribe(ctx: Context, wake_fd: c_int, room_fd: c_int) -> Result<(), String> {
     let event = |id: u64, version: u64| raw::RedisModuleEvent { id, dataver: version };
     // SAFETY (all): the callbacks are functions of this module, which is never unloaded.
     unsafe {
-        // The expiry of a hash's field (Redis 7.4 and newer) is an event of hashes.
-        let keys_gone = (raw::REDISMODULE_NOTIFY_EXPIRED
-            | raw::REDISMODULE_NOTIFY_EVICTED
-            | raw::REDISMODULE_NOTIFY_HASH) as c_int;
+        let readable = raw::REDISMODULE_EVENTLOOP_READABLE as c_int;
         let registered = [
             ffi::api!(RedisModule_SubscribeToServerEvent)(
                 ctx,
@@ -498,12 +507,17 @@ fn subscribe(ctx: Context, wake_fd: c_int) -> Result<(), String> {
                 event(raw::REDISMODULE_EVENT_PERSISTENCE, 1),
                 Some(child::on_persistence),
             ),
-            ffi::api!(RedisModule_SubscribeToKeyspaceEvents)(ctx, keys_gone, Some(event_loop::on_key_gone)),
             ffi::api!(RedisModule_EventLoopAdd)(
                 wake_fd,
-                raw::REDISMODULE_EVENTLOOP_READABLE as c_int,
+                readable,
                 Some(event_loop::on_wake),
-                std::ptr::null_mut::<c_void>(),
+                std::ptr::null_mut(),
+            ),
+            ffi::api!(RedisModule_EventLoopAdd)(
+                room_fd,
+                readable,
+                Some(event_loop::on_room),
+                std::ptr::null_mut(),
             ),
             ffi::api!(RedisModule_RegisterInfoFunc)(ctx, Some(topology::info_section)),
         ];
@@ -522,26 +536,12 @@ fn subscribe(ctx: Context, wake_fd: c_int) -> Result<(), String> {
 
 /// Rebuilds the command table after another module was loaded or unloaded.
 unsafe extern "C" fn on_module_change(ctx: Context, _: raw::RedisModuleEvent, _: u64, _: *mut c_void) {
-    match command_table(ctx, &module_settings::current()) {
-        Ok(table) => *main_thread::get().table.borrow_mut() = table,
-        Err(error) => log::error!("cannot read the server's commands again: {error}"),
-    }
-    look_for_others(ctx);
-}
-
-/// These modules never call `RedisModule_Yield`. Redis 8 comes with `vectorset`, and Valkey 9.1 with `lua`.
-const HARMLESS_MODULES: [&str; 3] = ["raft", "vectorset", "lua"];
-
-fn look_for_others(ctx: Context) {
-    let is_harmless = |module: &Tree| {
-        let Tree::Array(fields) = module else { return false };
-        let name =
-            fields.chunks(2).find(|pair| pair[0] == Tree::Text("name".into())).and_then(|pair| pair.get(1));
-        matches!(name, Some(Tree::Text(name)) if HARMLESS_MODULES.contains(&name.as_str()) || name.starts_with("raft-again"))
-    };
-    let modules = ffi::call(ctx, &["MODULE", "LIST"]).map(|modules| modules.tree());
-    let are_harmless = matches!(modules, Ok(Tree::Array(modules)) if modules.iter().all(is_harmless));
-    main_thread::get().gate.beware_of_others(!are_harmless);
+    let state = main_thread::get();
+    // With the old table the new module's commands would pass as unknown ones, whose replies are not held.
+    let table = command_table(ctx, &module_settings::current())
+        .expect("the server lists its commands as it did before");
+    state.bridge.touched.add_foreign(table.foreign_names());
+    *state.table.borrow_mut() = table;
 }
 
 fn on_settings(settings: &Settings) -> Result<(), String> {

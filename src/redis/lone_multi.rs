@@ -30,7 +30,7 @@ impl LoneMulti {
     /// Answers the `MULTI` of the calling client, now or later. `moved` is its redirection.
     pub fn answer(&self, ctx: Context, state: &MainThread, moved: String) -> c_int {
         let client = ffi::client_id(ctx);
-        if symbols::has_replies(client) || !symbols::takes_replies(client) {
+        if super::gate::has_unsent(client) || !symbols::takes_replies(client) {
             begin(state, client); // it does not wait for replies
         } else if wait::is_loading(ctx, state) {
             // No timer runs during a load. The server's buffer still holds the `MULTI`.

@@ -19,17 +19,14 @@ use super::pause::Pause;
 use super::quirks::Quirks;
 use super::reload::Reload;
 use super::seeds::Seeds;
-use super::sender;
 use super::sentinel::Sentinel;
 use super::shutdown::Shutdown;
 use super::snapshot::Saver;
-use super::symbols;
 use super::timers::Timers;
 use super::tracking::Tracking;
 use super::transactions::Transactions;
 use super::wait::Waiters;
 use crate::node::bridge::Bridge;
-use crate::node::clock;
 use crate::replicas;
 use crate::server::commands::CommandTable;
 use crate::server::queued::Queued;
@@ -96,15 +93,12 @@ pub struct MainThread {
     pub woken: Cell<bool>,
     /// A data command is running inside the module. If it is a slow script, the server serves other clients meanwhile.
     pub executing: Cell<bool>,
-    /// A script that may write is running, and is not inside `RAFT.EFFECT`. After a native script this stays true until
-    /// the turn ends.
-    pub in_script: Cell<bool>,
-    /// The start time of the last native script in this turn, or 0 if there was none.
-    pub script_began_us: Cell<u64>,
-    /// The client that called that script.
-    pub script_caller: Cell<u64>,
-    /// The address of the plain command that `filter::run` has just let through, or 0.
-    pub passed: Cell<usize>,
+    /// The innermost of these commands is no script, so the commands that the filter sees are not a script's.
+    pub in_plain_call: Cell<bool>,
+    /// The address of the command that `filter::run` has just seen, or 0, and whether it has let a plain one through.
+    pub filtered: Cell<(usize, bool)>,
+    /// Clients may have subscribed or begun to track keys without the gate knowing.
+    pub has_unknown_listeners: Cell<bool>,
     /// Fields of hashes may expire.
     pub has_field_expiry: Cell<bool>,
     pub quirks: Quirks,
@@ -116,55 +110,15 @@ pub struct MainThread {
     pub raft_thread: RefCell<Option<std::thread::JoinHandle<()>>>,
 }
 
-/// No script counts as slow before this time: the smallest `busy-reply-threshold` other than 0, which means never.
-const MIN_BUSY_US: u64 = 1000;
-
 impl MainThread {
-    /// Records that the server is about to run a script natively.
-    pub fn script_begins(&self, caller: u64, may_write: bool) {
-        self.script_caller.set(caller);
-        self.in_script.set(may_write || self.pause.has_script());
-        self.script_began_us.set(clock::now_us());
-    }
-
-    /// Resets the state of the previous turn. No command is running at this point.
-    pub fn turn_begins(&self) {
-        self.in_script.set(false);
-        self.script_began_us.set(0);
-        self.script_caller.set(0);
-        if self.pause.has_script() {
-            self.script_begins(0, true); // the server may resume it in this turn
-        }
-        sender::look_again();
-        self.natively_blocked.defer_writes(&self.gate);
-    }
-
-    /// To be called before a command during which the server may write to other clients: a script, or a command of another module.
-    pub fn prepare_for_yield(&self) {
-        self.natively_blocked.hold_served(&self.gate);
-        self.pause.hold_resumed(self);
-        self.gate.protect_all();
-    }
-
-    /// Protects a slow script's caller again, because the server unprotects it when the script ends. Call this before
-    /// the server could write to that client: before later commands of the turn, which may also be slow, and at the end
-    /// of the turn.
-    pub fn hold_script_caller(&self) {
-        let (caller, began_us) = (self.script_caller.get(), self.script_began_us.get());
-        if began_us > 0 && clock::now_us() >= began_us + MIN_BUSY_US && self.gate.holds(caller) {
-            symbols::protect(caller);
-        }
-    }
-
-    /// Whether a native script is running.
     pub fn runs_script(&self) -> bool {
-        let is_running = || ffi::context_flags(self.context) & raw::REDISMODULE_CTX_FLAGS_LUA != 0;
-        self.script_began_us.get() > 0 && is_running()
+        ffi::context_flags(self.context) & raw::REDISMODULE_CTX_FLAGS_LUA != 0
     }
 
     /// Whether a command is running, so that another client's command would arrive in the middle of it.
     pub fn is_in_command(&self) -> bool {
-        self.executing.get() || self.runs_script()
+        let is_loading = || ffi::context_flags(self.context) & raw::REDISMODULE_CTX_FLAGS_LOADING != 0;
+        self.executing.get() || super::output::is_yielding() && !is_loading()
     }
 
     /// Whether the client uses `CLIENT TRACKING`. It would get no invalidations for keys that it reads inside the

@@ -1,14 +1,12 @@
 //! Writes the gate's marks into the server's replication stream.
 //!
-//! `RedisModule_Replicate` counts as a change of the dataset, and ends the server during `CLIENT PAUSE`. So since Redis 7.2 a mark
-//! takes the way of the server's own pings to its replicas, by functions outside the module API. A server that does not export them
-//! gets the mark through the API.
+//! `RedisModule_Replicate` counts as a change of the dataset, ends the server during `CLIENT PAUSE`, and takes effect only after
+//! the callback. So a mark takes the way of the server's own pings to its replicas, by functions outside the module API.
 
 use super::ffi::{self, Context, OwnedText, Text};
-use super::symbols::symbol;
+use super::symbols::function;
 use crate::server::gate::Mark;
-use std::ffi::{c_int, c_void};
-use std::mem::transmute;
+use std::ffi::c_int;
 use std::sync::OnceLock;
 
 type Step = unsafe extern "C" fn();
@@ -24,68 +22,63 @@ enum Feed {
 }
 
 struct Functions {
-    exit_unit: Step,
-    /// Replicates the effects that have collected in an execution unit, once that is over.
-    finish_unit: Step,
-    enter_unit: Enter,
+    /// Since Redis 7.2 effects are replicated only outside of any *execution unit*.
+    unit: Option<(Step, Enter)>,
+    /// Replicates the effects that have collected.
+    replicate: Step,
     feed: Feed,
 }
 
-fn functions() -> Option<&'static Functions> {
-    static FOUND: OnceLock<Option<Functions>> = OnceLock::new();
-    FOUND.get_or_init(|| find().ok()).as_ref()
+static FUNCTIONS: OnceLock<Functions> = OnceLock::new();
+
+fn functions() -> &'static Functions {
+    FUNCTIONS.get().expect("found at load")
 }
 
-fn find() -> Result<Functions, String> {
+/// Finds the server's functions at load.
+pub fn find() -> Result<(), String> {
     // SAFETY: these are the signatures in all servers that export the names. The list is never freed.
-    unsafe {
-        Ok(Functions {
-            exit_unit: transmute::<*mut c_void, Step>(symbol(c"exitExecutionUnit")?),
-            finish_unit: transmute::<*mut c_void, Step>(symbol(c"postExecutionUnitOperations")?),
-            enter_unit: transmute::<*mut c_void, Enter>(symbol(c"enterExecutionUnit")?),
-            feed: match symbol(c"replicationFeedReplicas") {
-                Ok(feed) => Feed::Valkey(transmute::<*mut c_void, FeedReplicas>(feed)),
-                Err(_) => Feed::Redis(
-                    transmute::<*mut c_void, FeedSlaves>(symbol(c"replicationFeedSlaves")?),
-                    transmute::<*mut c_void, NewList>(symbol(c"listCreate")?)(),
-                ),
-            },
-        })
-    }
-}
-
-/// Whether a mark may be written while clients are paused.
-pub fn survive_pauses() -> bool {
-    functions().is_some()
+    let functions = unsafe {
+        let (unit, replicate) = match ffi::is_since_7_2() {
+            true => (
+                Some((function(c"exitExecutionUnit")?, function(c"enterExecutionUnit")?)),
+                c"postExecutionUnitOperations",
+            ),
+            false => (None, c"propagatePendingCommands"),
+        };
+        let feed = match function(c"replicationFeedReplicas") {
+            Ok(feed) => Feed::Valkey(feed),
+            Err(_) => Feed::Redis(function(c"replicationFeedSlaves")?, function::<NewList>(c"listCreate")?()),
+        };
+        Functions { unit, replicate: function(replicate)?, feed }
+    };
+    FUNCTIONS.get_or_init(|| functions);
+    Ok(())
 }
 
 /// Puts the effects so far into the stream. To be called by the callback at the end of a turn.
 pub fn flush_effects() {
-    let Some(functions) = functions() else { return };
+    let Functions { unit, replicate, .. } = functions();
     // SAFETY: the server's main thread. The callback is the only execution unit, and is one again afterwards.
     unsafe {
-        (functions.exit_unit)();
-        (functions.finish_unit)();
-        (functions.enter_unit)(0, 0);
+        unit.iter().for_each(|(exit, _)| exit());
+        replicate();
+        unit.iter().for_each(|(_, enter)| enter(0, 0));
     }
 }
 
-/// Appends the mark behind all effects so far. `ctx` must be that of the callback at the end of a turn.
+/// Appends the mark to the stream. Call [`flush_effects`] first.
 pub fn write(ctx: Context, mark: Mark) {
     let numbers = mark.words();
     let words = ["RAFT.MARK"].into_iter().chain(numbers.iter().map(String::as_str));
     let owned: Vec<OwnedText> = words.map(|word| OwnedText::new(word.as_bytes())).collect();
     let words: Vec<Text> = owned.iter().map(|word| word.0).collect();
-    let Some(functions) = functions() else { return ffi::replicate(ctx, c"RAFT.MARK", &words[1..]) };
     let database = ffi::selected_database(ctx);
-    // SAFETY: the server's main thread. The callback is the only execution unit, and is one again afterwards. The words are copied.
+    // SAFETY: the server's main thread. The words are copied.
     unsafe {
-        (functions.exit_unit)();
-        (functions.finish_unit)();
-        match functions.feed {
+        match functions().feed {
             Feed::Redis(feed, replicas) => feed(replicas, database, words.as_ptr(), words.len() as c_int),
             Feed::Valkey(feed) => feed(database, words.as_ptr(), words.len() as c_int),
         }
-        (functions.enter_unit)(0, 0);
     }
 }

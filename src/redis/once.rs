@@ -6,9 +6,9 @@
 use super::ffi::{self, api, CallReply, Context, OwnedText, Text};
 use super::main_thread::{self, MainThread};
 use super::{acl, data, encoded_reply, module_settings};
-use crate::node::server::outage::name_of;
+use crate::node::touched::name_of;
 use crate::server::commands::{Class, Tree};
-use crate::server::gate::Access;
+use crate::server::gate::Shows;
 use crate::server::once::{Request, Usage, DAMAGED, KEYS, USAGE};
 use crate::server::removed::ONCE_NEEDS;
 use redis_module::raw;
@@ -121,9 +121,7 @@ pub fn answer_retry(ctx: Context, state: &MainThread, command: &[Text]) -> Optio
     }
     let known = look_up(ctx, state, command).ok()?.1?;
     // The record may not be committed yet.
-    let client = ffi::client_id(ctx);
-    state.gate.hold(client, Access::Reads);
-    state.gate.has_read(client, || Some(KEYS.map(name_of).to_vec()));
+    state.gate.hold_caller(ctx, Shows::Keys, &KEYS.map(name_of));
     Some(known.map_or_else(|reason| ffi::reply_error(ctx, &reason), |reply| send(ctx, &reply)))
 }
 

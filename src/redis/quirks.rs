@@ -7,7 +7,6 @@ use super::{main_thread, results};
 use crate::node::server::stream_options::is_option;
 use crate::node::server::{Kind, Server};
 use crate::server::results::{Needs, Plan, Planner, COPIES};
-use crate::server::scripts;
 use redis_module::raw;
 use std::ffi::{c_int, CStr};
 
@@ -23,8 +22,6 @@ pub struct Quirks {
     /// Redis 8.0 does not replicate a `VADD` that changes an existing element, and later versions are treated alike.
     /// This also affects native commands and scripts.
     hides_changed_vectors: bool,
-    /// Redis since 7.4 deletes a hash without a notification when `HMGET` finds its last field expired.
-    deletes_hashes_silently: bool,
     /// Valkey since 9.0 leaves expired fields that it has not deleted yet out of a leader's digest, but not out of a follower's.
     digests_by_clock: bool,
 }
@@ -47,7 +44,6 @@ impl Quirks {
             misplaces_expiry: has(Kind::Valkey, [8, 1, 0], LATER),
             copies_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
             hides_changed_vectors: has(Kind::Redis, [8, 0, 0], LATER),
-            deletes_hashes_silently: has(Kind::Redis, [7, 4, 0], LATER),
             digests_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
         }
     }
@@ -79,11 +75,6 @@ impl Quirks {
         }
     }
 
-    /// Whether this read-only command may delete a key without notifying the module.
-    pub fn may_delete(&self, name: &[u8]) -> bool {
-        self.deletes_hashes_silently && (is(name, b"hmget") || scripts::is_read_only(name))
-    }
-
     /// Whether a sound log may hold commands that fail: the first release logged the misplaced effects of a script's `MOVE`.
     pub fn may_have_logged_errors(&self) -> bool {
         self.misplaces_expiry
@@ -108,8 +99,8 @@ impl Quirks {
         }
     }
 
-    /// Applies the workarounds that follow `command`. Returns `true` if it is a read that may have changed the dataset.
-    pub fn complete(&self, ctx: Context, command: &[Text], reply: &CallReply) -> bool {
+    /// Applies the workarounds that follow `command`.
+    pub fn complete(&self, ctx: Context, command: &[Text], reply: &CallReply) {
         let name = ffi::bytes(command[0]);
         if self.hides_changed_vectors && is(name, b"vadd") && reply.is_no() {
             ffi::replicate(ctx, c"VADD", &command[1..]);
@@ -122,7 +113,6 @@ impl Quirks {
         {
             results::complete_copy(ctx, command, target(command).map(|(_, database)| database));
         }
-        self.may_delete(name) && (!is(name, b"hmget") || reply.has_null())
     }
 }
 

@@ -1,12 +1,12 @@
 //! `DEBUG RELOAD` and `DEBUG LOADAOF`: the leader rebuilds its dataset from what it has stored. `RELOAD` makes a snapshot first.
 //!
 //! The server's own commands would drop expired keys on this node alone. So the node rolls back as it does after a lost leadership,
-//! and leads on. The caller cannot stay blocked while its server is a replica: it has its reply, but is protected until the end.
+//! and leads on. The caller cannot stay blocked while its server is a replica: it has its reply, but is pinned at the gate until the end.
 
 use super::admin::{self, is};
 use super::ffi::{self, Context, Text};
 use super::main_thread::MainThread;
-use super::{acl, symbols, wait};
+use super::{acl, gate, wait};
 use crate::node::bridge::ToNode;
 use std::cell::RefCell;
 use std::ffi::c_int;
@@ -49,17 +49,15 @@ impl Reload {
                 "ERR a reload would close this connection: await its earlier replies first",
             );
         }
-        symbols::protect(client);
+        gate::pin(client);
         self.callers.borrow_mut().push(client);
         state.bridge.tell_raft(ToNode::Reload { epoch: state.gate.epoch() });
         ffi::reply_status(ctx, "OK")
     }
 
     /// Lets the replies go: this node leads again, or another one does.
-    pub fn end(&self, state: &MainThread) {
-        for client in self.callers.take().into_iter().filter(|client| !state.gate.holds(*client)) {
-            symbols::unprotect(client);
-        }
+    pub fn end(&self) {
+        self.callers.take().into_iter().for_each(gate::unpin);
     }
 }
 

@@ -5,6 +5,7 @@
 //! known: exactly one word of `server` then points to that client. For the feed there are two, because it is also the
 //! master, and the right one is null between commands.
 
+use super::output::Client;
 use super::{ffi, symbols};
 use redis_module::raw;
 use std::cell::Cell;
@@ -38,21 +39,22 @@ static SHOWS_CLIENT: OnceLock<bool> = OnceLock::new();
 
 thread_local!(static LAST: Cell<(u64, *const c_void)> = const { Cell::new((0, std::ptr::null())) });
 
-/// Whether [`client`] can identify senders on this server.
+/// Whether [`connected`] can identify senders on this server.
 pub fn are_shown() -> bool {
     SHOWS_CLIENT.get() == Some(&true)
 }
 
-/// The id of the connected client that sent the command, or `None` if a script or module is calling. Those have
-/// internal clients, which on Valkey may share the id of a connected one.
-pub fn client(command: *mut raw::RedisModuleCommandFilterCtx) -> Option<u64> {
-    let id = are_shown().then(|| of(command))??;
-    let (last, mut connected) = LAST.get();
+/// The connected client that sent the command, or `None` if a script or module is calling. Those have internal clients,
+/// which on Valkey may share the id of a connected one. Unless [`are_shown`], their commands may pass for a client's.
+pub fn connected(command: *mut raw::RedisModuleCommandFilterCtx) -> Option<Client> {
+    let id = of(command)?;
+    let (last, mut found) = LAST.get();
     if last != id {
-        connected = symbols::client(id);
-        LAST.set((id, connected));
+        found = symbols::client(id);
+        LAST.set((id, found));
     }
-    (!connected.is_null() && connected == shown(command)).then_some(id)
+    // SAFETY: the server has named this client in this turn, and none has disconnected since.
+    unsafe { Client::at(id, found) }.filter(|_| !are_shown() || found == shown(command))
 }
 
 /// Clears the cached lookup, because its client may have disconnected.

@@ -2,7 +2,7 @@
 
 use super::descriptors;
 use super::ffi::{self, Context};
-use super::{crash, io_threads, main_thread, signals, tls};
+use super::{crash, main_thread, signals, tls};
 use redis_module::raw;
 use std::ffi::{c_char, c_void, CStr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,10 +42,10 @@ const OWNED: &[(&str, &str, &str)] = &[
     ("appendonly", "no", "the raft log takes its place"),
 ];
 
-const WITHOUT_THREADS: (&str, &str, &str) =
-    ("io-threads", "1", "replies are held against I/O threads only on a Valkey that has started with them");
+/// Any reply that an I/O thread writes before the end of the turn must be kept, and be sent by the main thread.
 const WITH_THREADS: (&str, &str, &str) =
     ("appendfsync", "always", "I/O threads then get replies only at the end of a turn");
+static HAS_THREADS: AtomicBool = AtomicBool::new(false);
 
 /// The settings that the module controls from its load on, even outside a cluster.
 const OWNED_FROM_LOAD: &[(&str, &str, &str)] = &[(
@@ -64,8 +64,8 @@ const AS_AT_START: &str =
 pub fn owned() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     let listening = LISTENING.get().into_iter().flatten();
     let listening = listening.map(|(name, value)| (*name, value.as_str(), AS_AT_START));
-    let threads = if io_threads::are_on() { WITH_THREADS } else { WITHOUT_THREADS };
-    OWNED.iter().copied().chain([threads]).chain(listening).chain(super::removed::owned_settings())
+    let threads = HAS_THREADS.load(Ordering::Relaxed).then_some(WITH_THREADS);
+    OWNED.iter().copied().chain(threads).chain(listening).chain(super::removed::owned_settings())
 }
 
 /// Applies the owned settings. Called when the node first follows a cluster's log.
@@ -165,7 +165,6 @@ unsafe extern "C" fn on_config_change(ctx: Context, _: raw::RedisModuleEvent, _:
         }
     }
     let state = main_thread::get();
-    state.pause.settings_changed(ctx);
     if state.roles.is_member() {
         keep_for_cluster(ctx, state, &names);
     }
@@ -222,6 +221,7 @@ pub fn check(ctx: Context) -> Result<(), String> {
             "replicaof is set: replication is managed by raft; remove it from the configuration. To copy a live server before RAFT.CLUSTER INIT, send the command REPLICAOF".into()
         );
     }
+    HAS_THREADS.store(!is("io-threads", "1")?, Ordering::Relaxed);
     let mut listening =
         vec![("port", ffi::config_get(ctx, "port")?), ("bind", ffi::config_get(ctx, "bind")?)];
     // A server built without TLS has no `tls-port`.

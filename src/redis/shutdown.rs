@@ -17,7 +17,7 @@
 
 use super::ffi::{self, Context, Text};
 use super::main_thread::{self, MainThread};
-use super::{acl, client_list, gate, module_settings, signals, symbols};
+use super::{acl, client_list, gate, module_settings, signals};
 use crate::node::bridge::{Answer, Ticket, ToNode, LEADS_ON};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
@@ -152,11 +152,11 @@ impl Shutdown {
     }
 
     /// Takes a waiting shutdown back. Returns whether there was one.
-    fn abort(&self, ctx: Context) -> bool {
+    fn abort(&self) -> bool {
         let Some(asked) = self.asked.take() else { return false };
         signals::forget();
         main_thread::get().forwarding.follower.resume();
-        asked.clients.into_iter().for_each(|client| gate::cut_off(ctx, client));
+        asked.clients.into_iter().for_each(gate::cut_off);
         true
     }
 }
@@ -190,7 +190,7 @@ fn failed(ctx: Context) {
             log::error!("cannot set {OPTION} back to '{former}': {error}");
         }
     }
-    if shutdown.abort(ctx) {
+    if shutdown.abort() {
         log::error!("the server did not shut down");
     }
 }
@@ -211,13 +211,13 @@ pub unsafe extern "C" fn shutdown_command(ctx: Context, argv: *mut Text, argc: c
     }
     let options: Vec<String> = words[2..].iter().map(|word| ffi::lossy(*word).to_ascii_lowercase()).collect();
     if options == ["abort"] {
-        return match state.shutdown.abort(ctx) {
+        return match state.shutdown.abort() {
             true => ffi::reply_status(ctx, "OK"),
             false => ffi::reply_error(ctx, "ERR No shutdown in progress."),
         };
     }
     let client = ffi::client_id(ctx);
-    symbols::protect(client);
+    gate::pin(client);
     let waiting = state.shutdown.asked.borrow().is_some();
     if waiting {
         if let Some(asked) = state.shutdown.asked.borrow_mut().as_mut() {

@@ -1,8 +1,7 @@
 //! Calls to functions that the supported servers export outside the module API.
 //!
-//! To hold a reply, the server must keep executing the commands it has received, but neither read from nor write to the
-//! socket. `RedisModule_BlockClient` cannot do that: it stops a pipeline after each command, and is not allowed inside
-//! `EXEC`. The server's own `protectClient` has done exactly that since Redis 4, for slow scripts and `DEBUG RELOAD`.
+//! While a script that the module runs is slow, the server must neither read from its caller nor free it. The server's
+//! own `protectClient` does that for the scripts that it runs itself.
 //!
 //! A snapshot must not overwrite the user's `dbfilename`. `BGSAVE` takes no file name, and the setting is protected
 //! since 7.0, so the module calls `rdbSave`, which takes one.
@@ -12,7 +11,7 @@
 //! server's own commands do. `discardTransaction` ends a transaction whose `EXEC` must not run.
 
 use super::ffi::Text;
-use super::io_threads::Idle;
+use super::output::Client;
 use super::placeholder;
 use std::ffi::{c_char, c_int, c_void, CStr, CString};
 use std::sync::OnceLock;
@@ -20,8 +19,6 @@ use std::sync::OnceLock;
 type Lookup = unsafe extern "C" fn(u64) -> *mut c_void;
 type Act = unsafe extern "C" fn(*mut c_void);
 type Ask = unsafe extern "C" fn(*mut c_void) -> c_int;
-/// Redis takes a second argument, whether a write handler calls. Valkey has none, and ignores it by the C calling convention.
-type Write = unsafe extern "C" fn(*mut c_void, c_int) -> c_int;
 type Unblock = unsafe extern "C" fn(*mut c_void, *const c_char);
 type Watch = unsafe extern "C" fn(*mut c_void, Text);
 /// The arguments are the requirements (0 for everything), a file name in the server's directory, replication
@@ -32,9 +29,7 @@ struct Symbols {
     lookup: Lookup,
     protect: Act,
     unprotect: Act,
-    has_replies: Ask,
     prepare_reply: Ask,
-    write: Write,
     /// Since Redis 7.2.
     unblock: Option<Unblock>,
     save: Save,
@@ -51,20 +46,16 @@ pub fn find() -> Result<(), String> {
     // SAFETY: the symbols have had these signatures, pointers and a 64-bit id, in all servers that export them.
     let symbols = unsafe {
         Symbols {
-            lookup: std::mem::transmute::<*mut c_void, Lookup>(symbol(c"lookupClientByID")?),
-            protect: std::mem::transmute::<*mut c_void, Act>(symbol(c"protectClient")?),
-            unprotect: std::mem::transmute::<*mut c_void, Act>(symbol(c"unprotectClient")?),
-            has_replies: std::mem::transmute::<*mut c_void, Ask>(symbol(c"clientHasPendingReplies")?),
-            prepare_reply: std::mem::transmute::<*mut c_void, Ask>(symbol(c"prepareClientToWrite")?),
-            write: std::mem::transmute::<*mut c_void, Write>(symbol(c"writeToClient")?),
-            unblock: symbol(c"unblockClientOnError")
-                .ok()
-                .map(|found| std::mem::transmute::<*mut c_void, Unblock>(found)),
-            save: std::mem::transmute::<*mut c_void, Save>(symbol(c"rdbSave")?),
-            multi: std::mem::transmute::<*mut c_void, Act>(symbol(c"multiCommand")?),
-            discard: std::mem::transmute::<*mut c_void, Act>(symbol(c"discardTransaction")?),
-            make_watching: std::mem::transmute::<*mut c_void, Act>(symbol(c"initClientMultiState")?),
-            watch: std::mem::transmute::<*mut c_void, Watch>(symbol(c"watchForKey")?),
+            lookup: function(c"lookupClientByID")?,
+            protect: function(c"protectClient")?,
+            unprotect: function(c"unprotectClient")?,
+            prepare_reply: function(c"prepareClientToWrite")?,
+            unblock: function(c"unblockClientOnError").ok(),
+            save: function(c"rdbSave")?,
+            multi: function(c"multiCommand")?,
+            discard: function(c"discardTransaction")?,
+            make_watching: function(c"initClientMultiState")?,
+            watch: function(c"watchForKey")?,
         }
     };
     SYMBOLS.get_or_init(|| symbols);
@@ -95,6 +86,12 @@ pub(super) fn symbol(name: &CStr) -> Result<*mut c_void, String> {
     }
 }
 
+/// # Safety
+/// `F` is the type of the function that the server exports under this name.
+pub(super) unsafe fn function<F: Copy>(name: &CStr) -> Result<F, String> {
+    symbol(name).map(|found| std::mem::transmute_copy(&found))
+}
+
 /// The connected client with this id, or null. The internal clients of scripts and modules are not found.
 pub(super) fn client(id: u64) -> *const c_void {
     let symbols = SYMBOLS.get().expect("found at load");
@@ -122,161 +119,32 @@ pub fn save(file: &CStr) -> bool {
     unsafe { (symbols.save)(0, file.as_ptr(), std::ptr::null_mut(), 0) == 0 }
 }
 
-/// Stops reading from and writing to the client until [`unprotect`]. Returns `false` if the client is gone.
-pub fn protect(id: u64) -> bool {
-    // SAFETY: the client was just found.
-    Client::find(id).map(|client| unsafe { protect_connected(client.0) }).is_some()
+/// Stops reading from and writing to the client, and keeps the server from freeing it, until [`unprotect`].
+pub fn protect(id: u64) {
+    with_client(id, |symbols| symbols.protect);
 }
 
-/// # Safety
-/// The caller is the server's main thread, and the client is connected.
-pub(super) unsafe fn protect_connected(client: *mut c_void) {
-    let connection = Idle::of(client);
-    // The server cannot take the handlers from a shut connection.
-    connection.iter().for_each(Idle::open);
-    (SYMBOLS.get().expect("found at load").protect)(client);
-    connection.iter().for_each(Idle::shut);
-}
-
-/// The word offset and mask of the flag by which `protectClient` stops writes to a client. Setting only the flag is
-/// much cheaper than the function, which also removes the socket from the event loop. The position depends on the
-/// build, so it is learned from the first client that is silenced: `protectClient` sets exactly one bit in its first
-/// words.
-static SILENCING: OnceLock<(usize, u64)> = OnceLock::new();
-/// The flags are word 1 of a client in Redis, and word 41 in Valkey 9. The smallest client, that of Valkey 8.1, has 65 words.
-const SEARCHED_WORDS: usize = 56;
-
-/// Stops writing to the client until [`unprotect`]. Without I/O threads it must have no unsent replies from earlier turns.
-pub fn silence(id: u64) {
-    let Some(Client(client)) = Client::find(id) else { return };
-    // SAFETY: the server's main thread; the client was just found.
-    unsafe {
-        match Idle::of(client) {
-            Some(connection) if connection.has_write_handler() => protect_connected(client),
-            Some(connection) => {
-                set_flag(client);
-                connection.shut();
-            }
-            None => set_flag(client),
-        }
-    }
-}
-
-/// # Safety
-/// The caller is the server's main thread, and no I/O thread uses the client.
-unsafe fn set_flag(client: *mut c_void) {
-    let start = client.cast::<u64>();
-    if let Some((word, bit)) = SILENCING.get() {
-        return *start.add(*word) |= bit;
-    }
-    let words = || start.cast::<[u64; SEARCHED_WORDS]>().read();
-    let before = words();
-    protect_connected(client);
-    if let Some(found) = the_bit(&before, &words()) {
-        let _ = SILENCING.set(found);
-    }
-}
-
-fn the_bit(before: &[u64], after: &[u64]) -> Option<(usize, u64)> {
-    let mut changed = before.iter().zip(after).enumerate().filter(|(_, (before, after))| before != after);
-    let (word, (before, after)) = changed.next()?;
-    let bit = before ^ after;
-    (changed.next().is_none() && bit.is_power_of_two() && after & bit != 0).then_some((word, bit))
-}
-
-/// Lets the server read from the client and write to it again, unless it has a placeholder.
 pub fn unprotect(id: u64) {
-    if placeholder::pins(id) {
-        protect(id);
-    } else if let Some(Client(client)) = Client::find(id) {
-        // SAFETY: the server's main thread; the client was just found.
-        unsafe {
-            open(client);
-            (SYMBOLS.get().expect("found at load").unprotect)(client);
-        }
-    }
-}
-
-/// Opens a connection that is shut against I/O threads.
-///
-/// # Safety
-/// The caller is the server's main thread, and the client is connected.
-unsafe fn open(client: *mut c_void) {
-    if let Some(connection) = Idle::of(client) {
-        // The end of a slow script clears the flag, and `unprotectClient` would then leave the socket outside the event loop.
-        set_flag(client);
-        connection.open();
-    }
-}
-
-/// Ends the hold of a client whose replies may leave.
-///
-/// The server goes on reading from a silent client. If that one has closed its sending side (`echo PING | nc -N`), the server has
-/// marked it to be freed and would drop its replies. A plain server answers before it reads the end, so they are written here.
-pub fn release(id: u64) {
-    if placeholder::pins(id) {
-        return;
-    }
-    if placeholder::take_cut_off(id) {
-        unprotect(id); // the server frees it with its output unsent
-        return;
-    }
-    let symbols = SYMBOLS.get().expect("found at load");
-    let Some(client) = Client::find(id) else { return };
-    // SAFETY: the server's main thread; the client was just found, and none of these functions frees it.
-    unsafe {
-        open(client.0);
-        // With replies pending, `prepareClientToWrite` only tells whether the client may be sent more.
-        if client.has_replies() && (symbols.prepare_reply)(client.0) != 0 {
-            (symbols.write)(client.0, 0);
-        }
-        (symbols.unprotect)(client.0);
-    }
-}
-
-/// A client of the server, for callers that ask too often to look it up each time.
-pub struct Client(*mut c_void);
-
-impl Client {
-    pub fn find(id: u64) -> Option<Client> {
-        let found = client(id);
-        (!found.is_null()).then_some(Client(found.cast_mut()))
-    }
-
-    /// Whether the client has replies that are not written yet.
-    ///
-    /// # Safety
-    /// The server has not freed the client.
-    pub unsafe fn has_replies(&self) -> bool {
-        (SYMBOLS.get().expect("found at load").has_replies)(self.0) != 0
-    }
-}
-
-/// Whether the client has replies that are not written yet. A client that is gone has none.
-pub fn has_replies(id: u64) -> bool {
-    // SAFETY: the client was just found.
-    Client::find(id).is_some_and(|client| unsafe { client.has_replies() })
+    with_client(id, |symbols| symbols.unprotect);
 }
 
 /// Whether a reply would reach the client. It would not after `CLIENT REPLY OFF` or `SKIP`.
 pub fn takes_replies(id: u64) -> bool {
     let symbols = SYMBOLS.get().expect("found at load");
     // SAFETY: the server's main thread; the client was just found. The server skips a client that then has nothing to write.
-    Client::find(id).is_some_and(|client| unsafe { (symbols.prepare_reply)(client.0) } == 0)
-}
-
-/// Whether this server can do [`unblock_with_error`].
-pub fn can_unblock() -> bool {
-    SYMBOLS.get().expect("found at load").unblock.is_some()
+    Client::find(id).is_some_and(|client| unsafe { (symbols.prepare_reply)(client.pointer()) } == 0)
 }
 
 /// Ends the wait of a client that the server has blocked on keys. `error` begins with its code.
 pub fn unblock_with_error(id: u64, error: &str) {
-    let unblock = SYMBOLS.get().and_then(|symbols| symbols.unblock).expect("see `can_unblock`");
+    let unblock = SYMBOLS
+        .get()
+        .and_then(|symbols| symbols.unblock)
+        .expect("a server that runs commands natively has it");
     let error = CString::new(format!("-{error}").replace(char::is_control, " ")).expect("no zero is left");
     if let Some(client) = Client::find(id) {
         // SAFETY: the server's main thread; the client was just found, and the text is copied.
-        unsafe { unblock(client.0, error.as_ptr()) };
+        unsafe { unblock(client.pointer(), error.as_ptr()) };
     }
 }
 
@@ -312,8 +180,8 @@ pub fn turn_clock_back() -> Result<(), String> {
     type Enter = unsafe extern "C" fn(sets_time: c_int, time_us: i64);
     // SAFETY: these are the signatures in all versions of Valkey, and the depth of units is the same afterwards.
     unsafe {
-        let exit = std::mem::transmute::<*mut c_void, Exit>(symbol(c"exitExecutionUnit")?);
-        let enter = std::mem::transmute::<*mut c_void, Enter>(symbol(c"enterExecutionUnit")?);
+        let exit: Exit = function(c"exitExecutionUnit")?;
+        let enter: Enter = function(c"enterExecutionUnit")?;
         exit();
         enter(1, 1); // 0 would mean now
     }

@@ -209,11 +209,11 @@ pub unsafe extern "C" fn info_section(ctx: *mut redis_module::raw::RedisModuleIn
     crash::stop_node();
     // A signal may have interrupted the main thread anywhere, so the report reads only what is certain to be free.
     let state = main_thread::get();
-    let Some(status) = state.bridge.try_status().filter(|_| !state.gate.is_changing()) else { return };
+    let Some((status, gate)) = state.bridge.try_status().zip(state.gate.try_stats()) else { return };
     if !state.gate.leads() {
         log::error!("{CANNOT_EXECUTE}");
     }
-    info::add_to(ctx, &info::fields(&state.build, &status, &state.gate.stats()));
+    info::add_to(ctx, &info::fields(&state.build, &status, &gate));
 }
 
 /// After an error in the feed the server exits (see `server_settings`) without saying what to do. The module is not told the cause

@@ -56,7 +56,7 @@ impl Transactions {
         let client = ffi::client_id(ctx);
         // A user has written `RAFT MULTI` in a transaction or a script: the commands behind it must not run without it.
         if !wait::is_possible(ctx) {
-            gate::cut_off(ctx, client);
+            gate::cut_off(client);
             return ffi::OK;
         }
         if let Some(refusal) = acl::refusal(ctx, command) {
@@ -140,10 +140,10 @@ impl Transactions {
         self.closing.borrow().contains(&client)
     }
 
-    pub fn close_all(&self, ctx: Context) {
+    pub fn close_all(&self) {
         for client in self.refused.take() {
             self.closing.borrow_mut().insert(client);
-            gate::cut_off(ctx, client);
+            gate::cut_off(client);
         }
     }
 }

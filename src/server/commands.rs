@@ -5,6 +5,8 @@
 //! whose flags are not enough, with reasons. Every command of every client is classified, so this takes one hash lookup
 //! (two with a subcommand) and no allocation.
 
+use super::gate::Shows;
+use super::proofs;
 use super::{results, scripts};
 use rustc_hash::FxHashMap;
 
@@ -48,6 +50,13 @@ pub enum Class {
     Shutdown,
 }
 
+impl Class {
+    /// Whether the command may change the dataset.
+    pub fn writes(self) -> bool {
+        matches!(self, Class::Write | Class::Blocking { write: true })
+    }
+}
+
 /// Why a `COMMAND` reply cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TableError {
@@ -68,25 +77,32 @@ pub struct Known {
     pub denies_oom: bool,
     /// The command belongs to a module.
     pub is_foreign: bool,
+    /// The command runs a script or a function.
+    pub is_script: bool,
+    /// What its reply may show.
+    pub shows: Shows,
     /// An ordinary read or write, which can take the filter's fast path.
     pub is_plain: bool,
     /// Some forms of the command are replicated by their result.
     pub may_need_plan: bool,
     /// The positions of the first and last key (from the end, if negative), and the step between keys. `None` if the
     /// command has no keys, or their positions depend on its options.
-    keys: Option<(usize, i64, usize)>,
+    pub keys: Option<(usize, i64, usize)>,
 }
 
-const UNKNOWN: Known = Known {
-    class: Class::Unknown,
-    denies_oom: false,
-    is_foreign: false,
-    is_plain: false,
-    may_need_plan: false,
-    keys: None,
-};
-
 impl Known {
+    /// A command that the server refuses. Its error shows only the command's own words.
+    pub const UNKNOWN: Known = Known {
+        class: Class::Unknown,
+        denies_oom: false,
+        is_foreign: false,
+        is_script: false,
+        shows: Shows::Nothing,
+        is_plain: false,
+        may_need_plan: false,
+        keys: None,
+    };
+
     /// The positions of the keys among `count` words, including the name. Returns `None` if the table does not give
     /// them.
     pub fn keys(&self, count: usize) -> Option<impl Iterator<Item = usize>> {
@@ -116,7 +132,7 @@ pub fn lets_fields_expire(name: &[u8]) -> bool {
 /// replicated wrongly by some servers, and the flushes, which block their client since Redis 7.4.
 fn is_looked_for(name: &str) -> bool {
     let bytes = name.as_bytes();
-    let is_replicated_wrongly = matches!(name, "hmget" | "move" | "copy" | "vadd");
+    let is_replicated_wrongly = matches!(name, "move" | "copy" | "vadd");
     let is_script = scripts::is_writing(bytes) || scripts::is_read_only(bytes) || name == "function";
     matches!(name, "flushall" | "flushdb") || is_script || is_replicated_wrongly || lets_fields_expire(bytes)
 }
@@ -223,11 +239,11 @@ impl CommandTable {
 
     /// Like [`Self::classify`], but returns all properties. Calls `second` only if the command has subcommands.
     pub fn look_up<'w>(&self, name: &[u8], second: impl FnOnce() -> Option<&'w [u8]>, argc: usize) -> Known {
-        let Some(mut entry) = lookup(&self.entries, name) else { return UNKNOWN };
+        let Some(mut entry) = lookup(&self.entries, name) else { return Known::UNKNOWN };
         if let Some(subcommands) = &entry.subcommands {
             match second().map(|second| lookup(subcommands, second)) {
                 Some(Some(found)) => entry = found,
-                Some(None) => return UNKNOWN,
+                Some(None) => return Known::UNKNOWN,
                 None => {}
             }
         }
@@ -238,7 +254,7 @@ impl CommandTable {
         if enough {
             entry.known
         } else {
-            UNKNOWN
+            Known::UNKNOWN
         }
     }
 
@@ -260,6 +276,11 @@ impl CommandTable {
     /// Whether the server also uses the second word to look this command up.
     pub fn has_subcommands(&self, name: &[u8]) -> bool {
         lookup(&self.entries, name).is_some_and(|entry| entry.subcommands.is_some())
+    }
+
+    /// The lower-case names of the commands of modules.
+    pub fn foreign_names(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
+        self.entries.iter().filter(|(_, entry)| entry.known.is_foreign).map(|(name, _)| name.to_vec())
     }
 
     /// The names of all commands, without subcommands, sorted.
@@ -349,8 +370,13 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
     let has_flag = |flag: &str| flags.iter().any(|found| matches!(found, Tree::Text(text) if text == flag));
     let mut class = exception(&name).unwrap_or_else(|| class_by_flags(has_flag));
     let is_data = matches!(class, Class::Read | Class::Write | Class::Blocking { .. });
+    let mut shows = match class {
+        _ if class.writes() => Shows::Anything,
+        _ if is_data => proofs::of_read(&name, has_flag("module")),
+        _ => proofs::of_local(&name),
+    };
     if is_data && is_ignored(&name, ignored) {
-        class = Class::Local;
+        (class, shows) = (Class::Local, Shows::Nothing);
     }
     let subcommands = (!subcommands.is_empty()).then_some(subcommands);
     let keys = if has_flag("movablekeys") { None } else { parts.get(3..6).and_then(key_positions) };
@@ -361,6 +387,8 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
         class,
         denies_oom: has_flag("denyoom"),
         is_foreign: has_flag("module"),
+        is_script: scripts::is_writing(name.as_bytes()) || scripts::is_read_only(name.as_bytes()),
+        shows,
         is_plain,
         may_need_plan: results::may_need_plan(&name),
         keys,
@@ -381,7 +409,7 @@ fn is_ignored(name: &str, ignored: &[String]) -> bool {
 }
 
 fn class_by_flags(has_flag: impl Fn(&str) -> bool) -> Class {
-    // Redis 7.0 does not list "may_replicate". Where it is listed, it counts as "write".
+    // No server lists "may_replicate". `redis/command_flags.rs` adds it for the commands of modules.
     let write = has_flag("write") || has_flag("may_replicate");
     let read = has_flag("readonly");
     if has_flag("blocking") && (write || read) {

@@ -4,6 +4,7 @@
 pub mod cluster_views;
 pub mod commands;
 pub mod config_lines;
+pub mod dispatch;
 pub mod forwarding;
 pub mod gate;
 pub mod glob;
@@ -14,6 +15,7 @@ pub mod listeners;
 pub mod once;
 pub mod options;
 pub mod pause;
+pub mod proofs;
 pub mod queued;
 pub mod removed;
 pub mod replication_views;

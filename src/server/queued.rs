@@ -1,5 +1,7 @@
 //! Clients whose commands this server queues for a transaction, from their `MULTI` on.
 
+use super::commands::Class;
+use super::gate::Shows;
 use std::cell::RefCell;
 use std::collections::HashMap;
 
@@ -11,19 +13,20 @@ pub struct Transaction {
     /// At least one data command is queued.
     pub has_data: bool,
     pub writes: bool,
-    pub has_script: bool,
-    pub has_writing_script: bool,
-    /// The hashes of the keys that the queued reads name.
-    keys_read: Vec<u64>,
-    reads_anything: bool,
+    pub publishes: bool,
+    /// The most that one of the commands shows, and the hashes of the keys that the reads name.
+    pub shows: Shows,
+    pub keys: Vec<u64>,
     /// A command was redirected. The server has discarded the transaction, and the module answers up to its `EXEC`.
     is_aborted: bool,
 }
 
 impl Transaction {
-    /// The hashes of the keys that the transaction reads, or `None` if it may read any key.
-    pub fn keys_read(self) -> Option<Vec<u64>> {
-        (!self.reads_anything).then_some(self.keys_read)
+    pub fn add(&mut self, class: Class, shows: Shows, keys: &[u64]) {
+        self.has_data |= matches!(class, Class::Read | Class::Write | Class::Blocking { .. });
+        self.writes |= class.writes();
+        self.shows = self.shows.max(shows);
+        self.keys.extend(keys);
     }
 }
 
@@ -63,29 +66,14 @@ impl Queued {
         sender().filter(|client| clients.contains_key(client))
     }
 
-    /// Records a natively queued command that may write.
-    pub fn add_write(&self, client: u64) {
-        self.change(client, |transaction| {
-            transaction.has_data = true;
-            transaction.writes = true;
-        });
+    /// Records a natively queued command.
+    pub fn add(&self, client: u64, class: Class, shows: Shows, keys: &[u64]) {
+        self.change(client, |transaction| transaction.add(class, shows, keys));
     }
 
-    /// Records a natively queued read with the hashes of its keys. `None` means that it may read any key.
-    pub fn add_read(&self, client: u64, keys: Option<Vec<u64>>) {
-        self.change(client, |transaction| {
-            transaction.has_data = true;
-            transaction.reads_anything |= keys.is_none();
-            transaction.keys_read.extend(keys.into_iter().flatten());
-        });
-    }
-
-    /// Records that the last queued command runs a script.
-    pub fn add_script(&self, client: u64, may_write: bool) {
-        self.change(client, |transaction| {
-            transaction.has_script = true;
-            transaction.has_writing_script |= may_write;
-        });
+    /// Records a `PUBLISH`, if the client is in a transaction.
+    pub fn add_message(&self, client: u64) {
+        self.change(client, |transaction| transaction.publishes = true);
     }
 
     /// A command was redirected, so that `EXEC` must fail.

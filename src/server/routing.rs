@@ -1,25 +1,6 @@
-//! Where a data command goes: a node that leads executes it, any other sends the client on or lets it wait.
+//! Where a data command goes on a node whose gate is not open: the client is sent on, or waits.
 
-use super::commands::Class;
-use super::gate::{Access, Gate};
 use crate::node::status::{State, Status};
-
-/// The leader's treatment of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnLeader {
-    /// The command is executed now, and its reply is held. `writes`: it may change the dataset.
-    Execute { access: Access, writes: bool },
-    /// No majority of the nodes can write, so the command is not executed.
-    Refuse,
-}
-
-pub fn on_leader(class: Class, gate: &Gate) -> OnLeader {
-    let writes = matches!(class, Class::Write | Class::Publish | Class::Blocking { write: true });
-    match writes && gate.refuses_writes() {
-        true => OnLeader::Refuse,
-        false => OnLeader::Execute { access: if writes { Access::Anything } else { Access::Reads }, writes },
-    }
-}
 
 /// The treatment of a command on a node whose gate is not open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -47,8 +47,10 @@ fn names_set_repl(script: &[u8]) -> bool {
 pub const NO_DEBUGGER: &str =
     "ERR not supported: SCRIPT DEBUG, as scripts run inside raft; debug them on a plain server";
 
-/// Whether the command is exactly `SCRIPT DEBUG YES|SYNC`. The server itself refuses extra arguments.
+/// Whether the command is `SCRIPT DEBUG YES|SYNC ..`. The server compares the mode only up to a zero byte, and Valkey 9.1
+/// takes the name of an engine after it.
 pub fn begins_debugging<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> bool {
-    let is = |position, name: &[u8]| word(position).is_some_and(|word| word.eq_ignore_ascii_case(name));
-    is(0, b"script") && is(1, b"debug") && (is(2, b"yes") || is(2, b"sync")) && word(3).is_none()
+    let up_to_zero = |position| word(position)?.split(|byte| *byte == 0).next();
+    let is = |position, name: &[u8]| up_to_zero(position).is_some_and(|word| word.eq_ignore_ascii_case(name));
+    is(0, b"script") && is(1, b"debug") && (is(2, b"yes") || is(2, b"sync"))
 }

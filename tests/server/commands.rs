@@ -433,9 +433,10 @@ fn replication_is_refused_because_raft_manages_it() {
             let reply = connection.run(command);
             assert!(reply.is_error(refusal), "{command} on node {node}: {reply}");
         }
-        assert!(connection.run("MULTI").is_ok());
+        connection.send_raw(b"MULTI\r\nREPLICAOF NO ONE\r\n").expect("sent");
+        assert!(connection.receive().expect("a reply").is_ok());
         let refusal = "ERR unknown command 'not supported: replication is managed by raft'";
-        let reply = connection.run("REPLICAOF NO ONE");
+        let reply = connection.receive().expect("a reply");
         assert!(reply.is_error(refusal), "REPLICAOF behind MULTI on node {node}: {reply}");
     }
     assert!(cluster.client().run("SET k v").is_ok());

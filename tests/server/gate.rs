@@ -40,7 +40,7 @@ fn what_only_looks_like_a_read_is_marked_when_it_has_written() {
 }
 
 #[test]
-fn a_client_in_two_batches_is_held_until_the_later_one_is_committed() {
+fn each_reply_of_a_client_in_two_batches_waits_for_its_own() {
     let _serial = serial(seconds(60));
     let mut cluster = Cluster::start_proxied_with_timeout(20_000);
     let ids = cluster.ids();
@@ -63,11 +63,11 @@ fn a_client_in_two_batches_is_held_until_the_later_one_is_committed() {
     wait_for("the first batch to be released", seconds(3), || {
         cluster.number(leader, "raft_released_batches") > released
     });
+    assert!(waiting.receive().expect("the reply of the first batch").is_ok());
     waiting.set_timeout(millis(200)).expect("a timeout");
     assert!(waiting.receive().is_err(), "an answer left while what it tells of was not committed");
     waiting.set_timeout(seconds(10)).expect("a timeout");
     cluster.proxy().heal_all();
-    assert!(waiting.receive().expect("a reply").is_ok());
     assert_eq!(waiting.receive().expect("a reply").text(), "list x");
     assert_eq!(pushing.receive().expect("a reply").integer(), 1);
 }

@@ -1,4 +1,4 @@
-//! Valkey with I/O threads: no reply leaves before its commit, and no command is lost. Each test runs on every Valkey that
+//! I/O threads: no reply leaves before its commit, and no command is lost. Each test runs on every Redis 8 and Valkey that
 //! `scripts/servers.sh` has fetched. `IO_THREADS=4` runs the other server tests with threads.
 
 use std::thread::sleep;
@@ -9,8 +9,10 @@ use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
 
 const CLIENTS: usize = 200;
 
-fn on_each_valkey(test: impl Fn(&mut Cluster)) {
-    for name in ["valkey-8.0", "valkey-8.1", "valkey-9.0", "valkey-9.1"] {
+fn on_each_server(test: impl Fn(&mut Cluster)) {
+    for name in
+        ["redis-8.0", "redis-8.6", "redis-8.8", "valkey-8.0", "valkey-8.1", "valkey-9.0", "valkey-9.1"]
+    {
         let Some(server) = fetched_server(name) else { continue };
         let _serial = serial(seconds(240));
         println!("on {name}");
@@ -18,7 +20,7 @@ fn on_each_valkey(test: impl Fn(&mut Cluster)) {
         test(&mut Cluster::start_with(&Options {
             proxied: true,
             server: Some(server),
-            io_threads: Some(4),
+            io_threads: Some(3),
             module_arguments: module_arguments.into_iter().map(str::to_owned).collect(),
             ..Options::default()
         }));
@@ -42,7 +44,7 @@ fn assert_silent(client: &mut Connection, wait: Duration) {
 /// One release lets threads write a long reply, piece by piece, and lets another client serve the `BLPOP` behind that reply.
 #[test]
 fn the_end_of_an_earlier_write_sends_no_held_reply() {
-    on_each_valkey(|cluster| {
+    on_each_server(|cluster| {
         let (ids, leader) = (cluster.ids(), cluster.leader());
         let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
         let mut pusher = cluster.connect(leader);
@@ -81,7 +83,7 @@ fn last_of(client: &mut Connection, replies: usize) -> Value {
 /// the main thread, which then hands that output to a thread once more.
 #[test]
 fn forwarded_commands_are_answered_behind_earlier_writes() {
-    on_each_valkey(|cluster| {
+    on_each_server(|cluster| {
         let follower = cluster.follower();
         std::thread::scope(|scope| {
             for number in 0..20 {
@@ -102,7 +104,7 @@ fn forwarded_commands_are_answered_behind_earlier_writes() {
 #[test]
 fn what_a_held_client_goes_on_sending_is_executed() {
     const COMMANDS: i64 = 20;
-    on_each_valkey(|cluster| {
+    on_each_server(|cluster| {
         let leader = cluster.leader();
         let mut clients: Vec<Connection> = (0..CLIENTS).map(|_| cluster.connect(leader)).collect();
         for _ in 0..COMMANDS {
@@ -120,7 +122,7 @@ fn what_a_held_client_goes_on_sending_is_executed() {
 /// The server waits for room in the socket when the write arrives.
 #[test]
 fn a_slow_reader_gets_no_held_reply() {
-    on_each_valkey(|cluster| {
+    on_each_server(|cluster| {
         let (ids, leader) = (cluster.ids(), cluster.leader());
         let (mut client, long) = (cluster.connect(leader), "x".repeat(16 << 20));
         client.send(&["ECHO", &long]).expect("sent");
@@ -137,7 +139,7 @@ fn a_slow_reader_gets_no_held_reply() {
 /// The server protects the caller of a slow script itself, and lifts that at its end.
 #[test]
 fn the_caller_of_a_slow_script_stays_held_and_is_read_again() {
-    on_each_valkey(|cluster| {
+    on_each_server(|cluster| {
         let (ids, leader) = (cluster.ids(), cluster.leader());
         let mut client = cluster.connect(leader);
         assert!(client.run("CONFIG SET busy-reply-threshold 10").is_ok());
@@ -152,11 +154,10 @@ fn the_caller_of_a_slow_script_stays_held_and_is_read_again() {
     });
 }
 
-/// Taking the socket out and putting it back costs a fifth of the main thread. The module does it after 20 ms, or if it has not
-/// found the flag of `protectClient` in this server's clients.
+/// Taking the socket out and putting it back would cost a fifth of the main thread.
 #[test]
-fn a_held_client_stays_in_the_event_loop_at_first() {
-    on_each_valkey(|cluster| {
+fn a_held_client_stays_in_the_event_loop() {
+    on_each_server(|cluster| {
         let (ids, leader) = (cluster.ids(), cluster.leader());
         let mut observer = cluster.connect(leader);
         cluster.stall_commits(&ids, leader);
@@ -173,11 +174,11 @@ fn a_held_client_stays_in_the_event_loop_at_first() {
 
 #[test]
 fn the_setting_that_holds_threads_back_cannot_be_changed() {
-    on_each_valkey(|cluster| {
+    on_each_server(|cluster| {
         let leader = cluster.leader();
         let mut client = cluster.connect(leader);
         assert!(client.run("CONFIG SET appendfsync no").is_ok());
         assert_eq!(client.run("CONFIG GET appendfsync").text(), "appendfsync always");
-        assert_eq!(client.run("CONFIG GET io-threads").text(), "io-threads 4");
+        assert_eq!(client.run("CONFIG GET io-threads").text(), "io-threads 3");
     });
 }

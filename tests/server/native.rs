@@ -93,7 +93,6 @@ fn a_leader_shows_what_a_plain_server_shows() {
     if !is_native(&mut client) {
         return;
     }
-    let blocks_natively = client.run("CONFIG GET io-threads").text() == "io-threads 1";
     let mut monitor = cluster.connect(leader);
     assert!(client.run("CONFIG RESETSTAT").is_ok() && monitor.run("MONITOR").is_ok());
     for command in [
@@ -106,9 +105,7 @@ fn a_leader_shows_what_a_plain_server_shows() {
     ] {
         client.run(command);
     }
-    if blocks_natively {
-        assert_eq!(client.run("BLPOP nothing 0.01"), Value::Nil);
-    }
+    assert_eq!(client.run("BLPOP nothing 0.01"), Value::Nil);
     assert_eq!(client.run("OBJECT ENCODING number").text(), "int");
     assert!(client.run("LPUSH number x").is_error("WRONGTYPE "));
     let stats = client.run("INFO commandstats").text();
@@ -117,7 +114,7 @@ fn a_leader_shows_what_a_plain_server_shows() {
     {
         assert!(stats.contains(line), "{line} is not in {stats}");
     }
-    assert_eq!(stats.contains("cmdstat_blpop:calls=1,"), blocks_natively, "{stats}");
+    assert!(stats.contains("cmdstat_blpop:calls=1,"), "{stats}");
     assert!(!stats.contains("cmdstat_raft:") && !stats.contains("cmdstat_raft.denyoom:"), "{stats}");
     assert!(client.run("INFO errorstats").text().contains("errorstat_WRONGTYPE:count=1"));
     for expected in
@@ -249,7 +246,6 @@ fn a_woken_client_hears_nothing_before_the_commit() {
     }
 }
 
-/// The module blocks the clients that are too many to be watched while the server blocks them.
 #[test]
 fn many_blocked_clients_are_served_in_order_or_sent_to_the_next_leader() {
     const CLIENTS: usize = 560;

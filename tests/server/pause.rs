@@ -88,8 +88,6 @@ fn postponed_writes_are_answered_only_when_they_are_committed() {
 fn a_slow_script_that_is_resumed_lets_no_reply_out() {
     let _serial = serial(seconds(120));
     let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
-    let threshold =
-        |connection: &mut Connection| connection.run("CONFIG GET busy-reply-threshold").array()[1].text();
     let script = slow_script(millis(100), "return redis.call('INCR', 'slow')");
     let slow: &[&[&str]] = &[&["MULTI"], &["EVAL", &script, "0"], &["EXEC"]];
     let wrapped: &[&[&str]] = &[&["RAFT", "EVAL", &script, "0"]];
@@ -102,24 +100,26 @@ fn a_slow_script_that_is_resumed_lets_no_reply_out() {
         assert_unanswered(&mut clients);
         cluster.proxy().heal_all();
         assert_eq!(clients[2].receive().expect("a reply").text(), count);
-        wait_for("the operator's threshold", PATIENCE, || threshold(&mut administrator) == "10");
     }
     cluster.wait_converged();
 }
 
+/// The leadership is confirmed when the read arrives, long before the server executes it.
 #[test]
-fn a_read_behind_a_pause_of_all_clients_is_confirmed_when_that_times_out() {
+fn a_read_behind_a_pause_of_all_clients_waits_for_the_write_that_it_sees() {
     let _serial = serial(seconds(120));
     let Some((cluster, leader, mut administrator)) = start(&[]) else { return };
-    let (ids, mut reader) = (cluster.ids(), [cluster.connect(leader)]);
+    let (ids, mut writer, mut reader) = (cluster.ids(), cluster.connect(leader), [cluster.connect(leader)]);
     assert!(administrator.run("CLIENT PAUSE 3000 ALL").is_ok());
+    writer.send(&["SET", "old", "new"]).expect("sent");
+    sleep(millis(200)); // postponed commands are resumed in their order
     reader[0].send(&["GET", "old"]).expect("sent");
-    sleep(millis(200)); // the batch in which it has arrived is released
+    sleep(millis(200)); // the batch in which it has arrived is confirmed
     cluster.stall_commits(&ids, leader);
     assert_eq!(administrator.run("PING").text(), "PONG");
     assert_unanswered(&mut reader);
     cluster.proxy().heal_all();
-    assert_eq!(reader[0].receive().expect("a reply").text(), "old");
+    assert_eq!(reader[0].receive().expect("a reply").text(), "new");
 }
 
 #[test]

@@ -192,12 +192,6 @@ fn server_settings_that_break_the_promise_are_refused() {
     ] {
         refused(Setup::with_module().server_arguments(arguments), &names);
     }
-    if !Server::start(Setup::plain()).connect().run("INFO server").text().contains("valkey_version:") {
-        refused(
-            Setup::with_module().server_arguments("--io-threads 4"),
-            &["io-threads is 4", "Valkey", "set io-threads 1"],
-        );
-    }
     refused(Setup::with_module().module_argument("log-filename=twice"), &["log-filename", "twice"]);
 }
 

@@ -375,7 +375,6 @@ impl Node {
                     && leading.capture.is_empty()
                     && leading.batches.is_empty()
                     && leading.barriers.is_empty()
-                    && self.server.outage.is_idle()
             }
             _ => false,
         }

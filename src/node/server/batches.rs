@@ -1,8 +1,7 @@
-//! The batches of one leadership that wait for their release, in order.
+//! The batches of one leadership that wait for their commit, or for a confirmation of the leadership.
 //!
-//! Marks arrive through the stream and read barriers through the bridge, so they may overtake each other. Batches are
-//! still released strictly by sequence. A read that has seen an earlier batch's effects is thus never answered before
-//! that batch is committed.
+//! Marks arrive through the stream, and read barriers through the bridge. Each kind is answered in its own order, so a
+//! read does not wait here for earlier writes. The gate knows which of them it has seen.
 
 use crate::consensus::Index;
 use std::collections::VecDeque;
@@ -16,50 +15,25 @@ pub struct Need {
     pub read: u64,
 }
 
-/// Invariant: every sequence below `next` was released, none at or above it.
-#[derive(Debug)]
-pub struct Batches {
-    next: u64,
-    /// `waiting[i]` is batch `next + i`; `None` until it is known.
-    waiting: VecDeque<Option<Need>>,
-}
+/// Batches by their sequence. Invariant: the sequences rise.
+#[derive(Debug, Default)]
+pub struct Batches(VecDeque<(u64, Need)>);
 
 impl Batches {
-    /// Sequences start at 1.
-    pub fn new() -> Batches {
-        Batches { next: 1, waiting: VecDeque::new() }
-    }
-
     pub fn add(&mut self, sequence: u64, need: Need) {
-        let at = sequence.checked_sub(self.next).expect("a batch is closed once") as usize;
-        if self.waiting.len() <= at {
-            self.waiting.resize(at + 1, None);
-        }
-        assert!(self.waiting[at].is_none(), "batch {sequence} is closed once");
-        self.waiting[at] = Some(need);
+        assert!(self.0.back().is_none_or(|(last, _)| *last < sequence), "batch {sequence} is closed once");
+        self.0.push_back((sequence, need));
     }
 
-    /// Releases all batches that are ready, and returns the sequence of the last one.
+    /// Releases the batches that are ready, in order, and returns the sequence of the last one.
     pub fn release(&mut self, commit: Index, confirmed_read: u64) -> Option<u64> {
-        let before = self.next;
-        while let Some(Some(need)) = self.waiting.front() {
-            if need.commit > commit || need.read > confirmed_read {
-                break;
-            }
-            self.waiting.pop_front();
-            self.next += 1;
-        }
-        (self.next > before).then_some(self.next - 1)
+        let is_ready = |(_, need): &&(u64, Need)| need.commit <= commit && need.read <= confirmed_read;
+        let ready = self.0.iter().take_while(is_ready).count();
+        self.0.drain(..ready).next_back().map(|(sequence, _)| sequence)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-    }
-}
-
-impl Default for Batches {
-    fn default() -> Batches {
-        Batches::new()
+        self.0.is_empty()
     }
 }
 
@@ -69,22 +43,21 @@ mod tests {
 
     #[test]
     fn batches_leave_in_order_whatever_is_ready_first() {
-        let mut batches = Batches::new();
-        batches.add(2, Need { commit: 5, read: 1 });
-        assert_eq!(batches.release(9, 9), None, "batch 1 is not known yet");
+        let mut batches = Batches::default();
         batches.add(1, Need { commit: 6, read: 0 });
-        batches.add(3, Need { commit: 0, read: 2 });
+        batches.add(2, Need { commit: 5, read: 1 });
+        batches.add(7, Need { commit: 0, read: 2 });
         assert_eq!(batches.release(5, 9), None);
         assert_eq!(batches.release(6, 1), Some(2));
         assert_eq!(batches.release(6, 1), None);
-        assert_eq!(batches.release(6, 2), Some(3));
+        assert_eq!(batches.release(6, 2), Some(7));
         assert!(batches.is_empty());
     }
 
     #[test]
     #[should_panic(expected = "closed once")]
     fn a_batch_twice_is_a_broken_invariant() {
-        let mut batches = Batches::new();
+        let mut batches = Batches::default();
         batches.add(1, Need { commit: 1, read: 0 });
         batches.add(1, Need { commit: 1, read: 0 });
     }

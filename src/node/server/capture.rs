@@ -13,7 +13,9 @@
 //! delay this thread's heartbeats by a second.
 
 use crate::limits::{LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
+use crate::node::bridge::FINAL_SEQUENCE;
 use crate::node::limits::ENTRY_TARGET_BYTES;
+use crate::node::touched::Words;
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Deref, Range};
@@ -95,6 +97,9 @@ pub struct Capture {
     unfinished: Option<CommandWalk>,
     /// Marks of batches whose effects are in `entry` or before.
     marks: Vec<Mark>,
+    /// What the effects since the last mark have touched, and those of earlier batches until they are taken.
+    words: Words,
+    touched: Vec<(u64, Words)>,
     args: Vec<Range<usize>>,
 }
 
@@ -122,6 +127,8 @@ impl Capture {
             summed_bytes: 0,
             unfinished: None,
             marks: Vec::new(),
+            words: Words::default(),
+            touched: Vec::new(),
             args: Vec::new(),
         }
     }
@@ -133,6 +140,18 @@ impl Capture {
     /// Whether everything consumed has been returned as a piece.
     pub fn is_empty(&self) -> bool {
         self.entry.is_empty() && self.marks.is_empty() && self.unfinished.is_none()
+    }
+
+    /// Returns the batches whose marks were read since the last call, each with the words of its effects.
+    pub fn take_touched(&mut self) -> impl Iterator<Item = (u64, Words)> + '_ {
+        self.touched.drain(..)
+    }
+
+    fn end_batch(&mut self, mark: Mark) {
+        self.marks.push(mark);
+        if mark.sequence != FINAL_SEQUENCE {
+            self.touched.push((mark.sequence, std::mem::take(&mut self.words)));
+        }
     }
 
     /// Consumes commands from `buffer`, appends to `pieces`, and returns the number of bytes consumed. The effects
@@ -190,6 +209,7 @@ impl Capture {
         if !self.in_transaction {
             self.close_entry(pieces); // complete effects need not wait for the long command
         }
+        self.words.add(args.iter().map(|range| &rest[range.clone()]), false);
         self.append(&rest[..used]);
         self.unfinished = Some(walk);
         Ok(used)
@@ -244,10 +264,10 @@ impl Capture {
             Command::Mark(_) | Command::Snapshot(..) if self.in_transaction => {
                 return Err(CaptureError::MarkInTransaction { offset: self.offset });
             }
-            Command::Mark(mark) => self.marks.push(mark),
+            Command::Mark(mark) => self.end_batch(mark),
             Command::Snapshot(mark, attempt) => {
                 if mark.sequence > 0 {
-                    self.marks.push(mark);
+                    self.end_batch(mark);
                 }
                 self.close_entry(pieces);
                 pieces.push(Piece::Snapshot { attempt });
@@ -260,7 +280,10 @@ impl Capture {
                 self.append(command);
                 self.in_transaction = false;
             }
-            Command::Effect => self.append(command),
+            Command::Effect => {
+                self.words.add(args.iter().map(|range| &command[range.clone()]), true);
+                self.append(command);
+            }
         }
         self.end_if_long_enough(pieces);
         Ok(())

@@ -19,7 +19,8 @@ const MAX_REOPEN_PAUSE_US: u64 = 640_000;
 impl LocalServer {
     pub fn on_read_barrier(&mut self, epoch: Epoch, sequence: u64) {
         if let Some(leading) = self.role.leading().filter(|leading| leading.epoch == epoch) {
-            leading.barriers.push(sequence);
+            leading.barriers.add(sequence, Need { commit: 0, read: self.last_read + 1 });
+            leading.needs_round = true;
         }
     }
 
@@ -84,8 +85,9 @@ impl Node {
             epoch,
             replid,
             capture: Capture::new(offset),
-            batches: Batches::new(),
-            barriers: Vec::new(),
+            batches: Batches::default(),
+            barriers: Batches::default(),
+            needs_round: false,
             executed: world.bridge().applied(),
             dirty: false,
             reopen_at_us: None,
@@ -183,6 +185,9 @@ impl Node {
         if result? > 0 {
             leading.reopen_pause_us = REOPEN_PAUSE_US;
         }
+        for (sequence, words) in leading.capture.take_touched() {
+            world.bridge().touch(sequence, &words);
+        }
         match &self.server.role {
             ServerRole::Leading(_) => self.propose(world, pieces),
             _ => {
@@ -256,7 +261,12 @@ impl Node {
                 Piece::Mark(mark) if proposed => {
                     leading.batches.add(mark.sequence, Need { commit: last, read: 0 })
                 }
-                Piece::Mark(mark) => leading.barriers.push(mark.sequence),
+                Piece::Mark(mark) => {
+                    leading
+                        .batches
+                        .add(mark.sequence, Need { commit: last, read: self.server.last_read + 1 });
+                    leading.needs_round = true;
+                }
             }
         }
         Ok(())
@@ -276,15 +286,11 @@ impl Node {
 
     /// One read for all barriers of this turn (dissertation 6.4, amortised).
     pub(crate) fn confirm_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let commit = self.raft.last().index;
-        let Some(leading) = self.server.role.leading().filter(|leading| !leading.barriers.is_empty()) else {
+        if !self.server.role.leading().is_some_and(|leading| std::mem::take(&mut leading.needs_round)) {
             return Ok(());
-        };
-        self.server.last_read += 1;
-        let (id, need) = (self.server.last_read, Need { commit, read: self.server.last_read });
-        for sequence in leading.barriers.drain(..) {
-            leading.batches.add(sequence, need);
         }
+        self.server.last_read += 1;
+        let id = self.server.last_read;
         self.reports.read_asked(id, world.now_us());
         match self.settings.quorum_reads {
             true => self.step(world, Input::Read { id }, &[]),
@@ -304,13 +310,16 @@ impl Node {
         }
     }
 
-    /// Releases, in order, the batches that are committed and confirmed (N3).
+    /// Releases, in order, the marks that are committed and the read barriers that are confirmed (N3).
     pub(crate) fn release<W: World>(&mut self, world: &mut W) {
         let (commit, confirmed) = (self.raft.commit(), self.server.confirmed_read);
         self.reports.read_confirmed(confirmed, world.now_us());
         let Some(leading) = self.server.role.leading() else { return };
         if let Some(sequence) = leading.batches.release(commit, confirmed) {
             world.bridge().release(sequence);
+        }
+        if let Some(sequence) = leading.barriers.release(commit, confirmed) {
+            world.bridge().confirm(sequence);
         }
     }
 

@@ -8,7 +8,7 @@ mod follower_reads;
 mod following;
 mod leading;
 mod load_snapshot;
-pub mod outage;
+mod outage;
 pub(super) mod role;
 pub mod stream_options;
 mod translator;
@@ -66,6 +66,6 @@ impl LocalServer {
     }
 
     pub fn deadline_us(&self) -> u64 {
-        self.role.deadline_us().min(self.follower_reads.deadline_us()).min(self.outage.deadline_us())
+        self.role.deadline_us().min(self.follower_reads.deadline_us())
     }
 }

@@ -58,9 +58,11 @@ pub struct Leading {
     pub epoch: Epoch,
     pub replid: String,
     pub capture: Capture,
+    /// The batches that have a mark in the stream.
     pub batches: Batches,
-    /// The read barriers of this turn that have no round yet.
-    pub barriers: Vec<u64>,
+    pub barriers: Batches,
+    /// One of these waits for a round of reads that has not begun.
+    pub needs_round: bool,
     /// Last entry that holds effects of this leadership, or the last one fed before it.
     pub executed: Index,
     /// The dataset holds effects that no entry of the log holds.

@@ -41,7 +41,16 @@ impl Server {
 /// could do everything.
 const FIRST_REDIS: [u32; 3] = [7, 0, 6];
 
+/// The newest minor releases whose internals the module was checked against.
+const NEWEST_REDIS: [u32; 2] = [8, 8];
+const NEWEST_VALKEY: [u32; 2] = [9, 1];
+
 impl Server {
+    pub fn is_checked(self) -> bool {
+        let [major, minor, _] = self.version;
+        [major, minor] <= if self.kind == Kind::Redis { NEWEST_REDIS } else { NEWEST_VALKEY }
+    }
+
     /// The reason why the module refuses this server, if it does.
     pub fn refusal(self) -> Option<String> {
         let is_unsafe = self.kind == Kind::Redis && self.version < FIRST_REDIS;

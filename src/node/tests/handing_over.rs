@@ -114,7 +114,7 @@ fn a_read_that_is_not_confirmed_is_waited_for() {
     let sent: Vec<_> = leader.sent(2);
     assert!(sent.iter().all(|message| message.body != Body::TimeoutNow), "{sent:?}");
     leader.acknowledge(3);
-    assert_eq!(leader.released(), 1);
+    assert_eq!(leader.confirmed(), 1);
     assert!(told_to_stand(&mut leader, 2));
 }
 

@@ -3,6 +3,7 @@
 use super::{stream, Driven, OFFSET, REPLID};
 use crate::consensus::Body;
 use crate::node::bridge::ToMain;
+use crate::node::touched::name_of;
 
 #[test]
 fn a_write_is_released_when_its_entry_is_committed() {
@@ -20,10 +21,10 @@ fn a_read_is_released_when_a_majority_confirms_the_leader_after_it() {
     let mut leader = Driven::leader_of_three();
     leader.node.server.on_read_barrier(1, 1);
     leader.turn();
-    assert_eq!(leader.released(), 0, "nobody has confirmed it");
+    assert_eq!(leader.confirmed(), 0, "nobody has confirmed it");
     assert!(leader.node.read_round_is_under_way());
     leader.acknowledge(2);
-    assert_eq!(leader.released(), 1);
+    assert_eq!(leader.confirmed(), 1);
     assert!(!leader.node.read_round_is_under_way());
 }
 
@@ -37,9 +38,9 @@ fn a_confirmation_that_is_older_than_the_read_does_not_release_it() {
     leader.turn();
     leader.world.sent = before;
     leader.acknowledge_only(2, 2);
-    assert_eq!(leader.released(), 1, "batch 2 was executed after the round that was answered");
+    assert_eq!(leader.confirmed(), 1, "batch 2 was executed after the round that was answered");
     leader.acknowledge(2);
-    assert_eq!(leader.released(), 2);
+    assert_eq!(leader.confirmed(), 2);
 }
 
 #[test]
@@ -51,32 +52,34 @@ fn a_mark_without_effects_is_confirmed_as_a_read() {
     assert_eq!(leader.released(), 1);
 }
 
-/// A key expires during a read. The client sees it gone, so the DEL must be committed first.
+/// A key expires during a read. The client sees it gone, so the gate must learn that its `DEL` is not committed.
 #[test]
-fn a_read_waits_for_the_effects_before_it_to_be_committed() {
+fn the_keys_of_a_batch_are_known_before_it_is_committed() {
     let mut leader = Driven::leader_of_three();
-    leader.world.captured.extend(stream(&["DEL expired"]));
-    leader.node.server.on_read_barrier(1, 1);
-    leader.turn();
+    let last_write =
+        |leader: &Driven, key: &str| leader.world.bridge.touched.last_write(&[name_of(key.as_bytes())], 4);
+    leader.execute(&["MULTI", "DEL expired", "SELECT 3", "RENAME b c", "EXEC"]);
+    assert_eq!(last_write(&leader, "expired"), None, "the batch has no mark yet");
+    leader.execute(&["RAFT.MARK 1 4"]);
+    assert_eq!(["expired", "c", "other"].map(|key| last_write(&leader, key)), [Some(4), Some(4), Some(0)]);
     leader.persist();
     leader.acknowledge_only(2, 2);
     assert_eq!(leader.released(), 0, "confirmed, but entry 3 is on one disk of three");
     leader.acknowledge(3);
-    assert_eq!(leader.released(), 1);
+    assert_eq!(leader.released(), 4);
 }
 
 #[test]
-fn batches_are_released_in_order_whatever_comes_first() {
+fn a_read_barrier_does_not_wait_for_the_writes_before_it() {
     let mut leader = Driven::leader_of_three();
+    leader.execute(&["SET a 1", "RAFT.MARK 1 1"]);
     leader.node.server.on_read_barrier(1, 2);
     leader.turn();
-    leader.acknowledge(2);
-    assert_eq!(leader.released(), 0, "batch 1 is still on its way through the stream");
-    leader.execute(&["SET a 1", "RAFT.MARK 1 1"]);
-    assert_eq!(leader.released(), 0);
+    leader.acknowledge_only(2, 2);
+    assert_eq!((leader.released(), leader.confirmed()), (0, 2));
     leader.persist();
-    leader.acknowledge(2);
-    assert_eq!(leader.released(), 2);
+    leader.acknowledge(3);
+    assert_eq!(leader.released(), 1);
 }
 
 /// A majority may be faster than the leader's disk, whose backlog occupies memory.
@@ -102,7 +105,7 @@ fn what_belongs_to_another_leadership_is_not_counted() {
     leader.node.server.on_read_barrier(9, 1);
     leader.turn();
     leader.acknowledge(2);
-    assert_eq!(leader.released(), 0);
+    assert_eq!(leader.confirmed(), 0);
 }
 
 #[test]
@@ -213,5 +216,5 @@ fn a_second_leadership_begins_anew() {
     node.node.server.on_read_barrier(2, 1);
     node.turn();
     node.acknowledge(2);
-    assert_eq!(node.world.bridge.released(2), 1);
+    assert_eq!(node.world.bridge.confirmed(2), 1);
 }

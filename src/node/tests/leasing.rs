@@ -40,18 +40,18 @@ fn a_lease_is_renewed_by_each_heartbeat_and_ends_with_the_setting() {
 }
 
 #[test]
-fn a_read_under_a_lease_is_released_in_the_same_turn_and_not_before_what_it_saw() {
+fn a_read_under_a_lease_is_confirmed_in_the_same_turn_and_a_write_is_not() {
     let mut leader = leaseholder();
     leader.node.server.on_read_barrier(1, 1);
     leader.turn();
-    assert_eq!(leader.released(), 1);
+    assert_eq!(leader.confirmed(), 1);
     leader.execute(&["SET a 1", "RAFT.MARK 1 2"]);
     leader.node.server.on_read_barrier(1, 3);
     leader.turn();
-    assert_eq!(leader.released(), 1, "entry 3 is on no disk");
+    assert_eq!((leader.released(), leader.confirmed()), (0, 3), "entry 3 is on no disk");
     leader.persist();
     leader.acknowledge(3);
-    assert_eq!(leader.released(), 3);
+    assert_eq!(leader.released(), 2);
 }
 
 #[test]
@@ -62,9 +62,9 @@ fn a_lease_that_ran_out_leaves_reads_to_a_round() {
     leader.world.now_us += 800_000;
     leader.node.server.on_read_barrier(1, 1);
     leader.turn();
-    assert_eq!(leader.released(), 0);
+    assert_eq!(leader.confirmed(), 0);
     leader.acknowledge(2);
-    assert_eq!(leader.released(), 1);
+    assert_eq!(leader.confirmed(), 1);
 }
 
 #[test]

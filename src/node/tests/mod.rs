@@ -275,6 +275,10 @@ impl Driven {
         self.world.bridge.released(1)
     }
 
+    fn confirmed(&self) -> u64 {
+        self.world.bridge.confirmed(1)
+    }
+
     /// Node 2 leads in term 3, with a log that holds this node's entry 2 and not more.
     fn depose(&mut self) {
         self.append(2, 3, (2, 2), &[], 2);

@@ -82,16 +82,15 @@ pub unsafe extern "C" fn acl_command(ctx: Context, argv: *mut Text, argc: c_int)
         return ffi::reply_error(ctx, &refusal);
     }
     if saves {
-        return main_thread::get().pause.with_own_settings(ctx, || saved_files::save(ctx, command));
+        return saved_files::save(ctx, command);
     }
-    let gate = &main_thread::get().gate;
-    if !gate.leads() {
+    if !main_thread::get().gate.leads() {
         // Valkey 8.0.1 dereferences the user of every client, and the feed has none. The feed reconnects and resumes.
         let _ = ffi::call(ctx, &["CLIENT", "KILL", "TYPE", "master"]);
     }
     // If the file lacks the calling user, Valkey frees the client during the call unless it is protected.
     let (client, name) = (ffi::client_id(ctx), user_name(ctx));
-    gate.shield(client, || {
+    super::gate::shield(client, || {
         let reply = ffi::call_vector(ctx, c"ACL", c"Ev", &command[1..]);
         if name.is_some_and(|name| User::named(&name).is_none()) {
             // The client is already closed, but on Valkey 8.0.1 it still points to its freed user.

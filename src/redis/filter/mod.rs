@@ -5,7 +5,7 @@
 //! | from the feed: `<token> SET k v` | `SET k v`, native: the log is never intercepted again |
 //! | from the feed of a learner, after an error | `PING` |
 //! | a data command during an import | the same: the server is a plain replica, see `import.rs` |
-//! | a data command, on a leader whose server identifies the sender | the same, and its client is held: see [`runs_as_it_is`] |
+//! | a data command, on a leader whose server identifies the sender | the same, and its reply is held: see `server/dispatch.rs` |
 //! | any other data command | `RAFT <command>`, which executes, waits, or redirects |
 //! | one that the server refuses when the memory is full | `RAFT.DENYOOM <command>`, which it refuses as well |
 //! | `MULTI`, `WATCH` where this node does not lead | `RAFT MULTI`: see `transactions.rs` |
@@ -28,21 +28,23 @@
 //! A transaction is all or nothing. A command that would be refused in the middle of `EXEC` is therefore refused when
 //! it is queued, and by the server itself, which then discards the transaction. See [`is_refused_when_queued`].
 
+mod holds;
 mod mirror;
-mod native;
 mod refusals;
 mod words;
 
-use super::ffi::{self, OwnedText, Text};
+use super::ffi::{self, OwnedText};
 use super::main_thread::{self, MainThread};
+use super::output::{is_yielding, Client};
 use super::{effect, forwarding, once, sender, topology, transactions};
 use crate::server::commands::{Class, Known};
-use crate::server::scripts;
+use crate::server::dispatch::Verdict;
+use crate::server::gate::Shows;
+use holds::{decide, hold, note_postponed, runs_inside};
 use mirror::note;
-use native::{note_postponed, runs_as_it_is, runs_plainly};
 use refusals::{is_refused, is_refused_when_queued, refuse};
 use std::ffi::c_int;
-use words::{argument, count, delete, insert, insert_at, reader, replace, Filtered};
+use words::{argument, count, delete, insert, insert_at, reader, replace, texts, Filtered};
 
 const CAPTURE_PSYNC: &[u8] = b"RAFT.PSYNC";
 
@@ -67,98 +69,113 @@ pub unsafe extern "C" fn run(command: Filtered) {
     let known = state.table.borrow().look_up(name, second, count as usize);
     if forwarding::continues_burst(state, command, known.is_plain) {
         insert(command, &state.words.raft);
-        return state.passed.set(command as usize);
+        return state.filtered.set((command as usize, true));
     }
     if state.import.is_on() && forwarding::is_data(known.class) {
         return;
     }
+    let (client, first) = (sender::connected(command), argument(command, 0));
+    if let Some(client) = client {
+        state.natively_blocked.forget(client.id);
+        state.pause.forget(client.id);
+    }
     let forwarding_word = forwarding::claim(state, command, name, second, known.class);
-    if forwarding_word.is_none() && known.is_plain && runs_plainly(state, command, known) {
-        return state.passed.set(command as usize);
+    let verdict = route(state, command, &known, client, forwarding_word);
+    let is_untouched = argument(command, 0) == first;
+    if let Some(client) = client {
+        // A wrapper holds its own reply when it runs, and a refusal shows nothing.
+        let verdict = if is_untouched { verdict } else { Verdict::Native(Shows::Nothing) };
+        if !hold(state, command, &known, client, verdict) {
+            return ignore(state, command, words::count(command));
+        }
+        if known.is_foreign && verdict == Verdict::Native(Shows::Anything) {
+            state.gate.may_publish();
+        }
+        if is_untouched && state.gate.is_open() && ffi::is_paused() && sender::are_shown() {
+            note_postponed(state, command, client.id, known.class);
+        }
     }
-    let Some(client) = state.pause.is_felt().then(|| sender::client(command)).flatten() else {
-        return route(state, command, known, forwarding_word);
-    };
-    state.pause.goes_on(state, client);
-    let first = argument(command, 0);
-    route(state, command, known, forwarding_word);
-    if argument(command, 0) == first && state.gate.is_open() && ffi::is_paused() {
-        note_postponed(state, command, client, known.class);
-    }
+    state.filtered.set((command as usize, known.is_plain && is_untouched && client.is_some()));
 }
 
-/// Decides on a command that has not taken the fast path.
-fn route(state: &MainThread, command: Filtered, known: Known, forwarding_word: Option<&OwnedText>) {
-    let (count, name) = (count(command), ffi::bytes(argument(command, 0)));
-    state.hold_script_caller();
-    state.natively_blocked.goes_on(&state.gate, || sender::client(command));
-    if let Some(client) = sender::of(command) {
-        state.gate.goes_on(client);
+/// Rewrites the command if it must not run as it came. Returns the verdict for the case that it is left alone.
+fn route(
+    state: &MainThread,
+    command: Filtered,
+    known: &Known,
+    client: Option<Client>,
+    forwarding_word: Option<&OwnedText>,
+) -> Verdict {
+    const REFUSED: Verdict = Verdict::Native(Shows::Nothing);
+    let (class, name) = (known.class, || ffi::bytes(argument(command, 0)));
+    let queues = state.queued.client(|| client.map(|client| client.id));
+    let is_aborted = queues.is_some_and(|client| transactions::aborts(state, client, name(), class));
+    if let Some(word) = if is_aborted { Some(&state.words.raft) } else { forwarding_word } {
+        insert(command, word);
+        return REFUSED;
     }
-    let (class, second) = (known.class, (count > 1).then(|| ffi::bytes(argument(command, 1))));
-    if known.is_foreign {
-        state.prepare_for_yield();
+    if !known.is_plain && is_refused(state, command, count(command), class) {
+        refuse(state, command, queues.is_some());
+        return REFUSED;
     }
-    let queues = state.queued.client(|| sender::of(command));
-    if queues.is_some_and(|client| transactions::aborts(state, client, name, class)) {
-        return insert(command, &state.words.raft);
+    if client.is_none() && runs_inside(state, command, class) {
+        return Verdict::Native(known.shows);
     }
-    if let Some(word) = forwarding_word {
-        return insert(command, word);
-    }
-    if is_refused(state, command, count, class) {
-        return refuse(state, command, queues.is_some());
-    }
-    if state.gate.is_open() && sender::are_shown() && runs_as_it_is(state, command, known, queues) {
-        return;
+    let verdict = decide(state, command, known, client);
+    let is_native_data =
+        forwarding::is_data(class) && class != Class::Publish && !matches!(verdict, Verdict::Wraps { .. });
+    if is_native_data {
+        return verdict;
     }
     if queues.is_some_and(|client| is_refused_when_queued(state, command, client, class)) {
-        return;
+        return REFUSED;
     }
+    match verdict {
+        // A retry of `RAFT.ONCE` takes no memory.
+        Verdict::Wraps { denies_oom: true } if queues.is_some() || !once::is_named(name()) => {
+            insert(command, &state.words.raft_denyoom)
+        }
+        Verdict::Wraps { .. } => insert(command, &state.words.raft),
+        _ => answer_in_module(state, command, class),
+    }
+    verdict
+}
+
+/// Rewrites the commands that touch no data, but that the module answers or extends.
+fn answer_in_module(state: &MainThread, command: Filtered, class: Class) {
+    let word = reader(command);
+    let is = |at: usize, wanted: &[u8]| word(at).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
     match class {
-        Class::Local if name.eq_ignore_ascii_case(b"info") || name.eq_ignore_ascii_case(b"role") => {
-            let words: Vec<Text> = (0..count).map(|at| argument(command, at)).collect();
-            if topology::describes_replication(state, sender::of(command), &words) {
+        Class::Local if is(0, b"info") || is(0, b"role") => {
+            if topology::describes_replication(state, sender::of(command), &texts(command)) {
                 insert(command, &state.words.topology);
             }
         }
-        Class::Local if name.eq_ignore_ascii_case(b"acl") => keep_access(state, command, second),
-        Class::Local
-            if name.eq_ignore_ascii_case(b"config")
-                && second.is_some_and(|word| word.eq_ignore_ascii_case(b"rewrite")) =>
-        {
-            insert(command, &state.words.acl)
-        }
-        Class::Local if name.eq_ignore_ascii_case(b"client") && unblocks_served(state, command, count) => {
+        Class::Local if is(0, b"acl") => keep_access(state, command, word(1)),
+        Class::Local if is(0, b"config") && is(1, b"rewrite") => insert(command, &state.words.acl),
+        Class::Local if is(0, b"client") && unblocks_served(state, command, count(command)) => {
             replace(command, 2, &state.words.nobody)
         }
-        Class::Publish if state.gate.is_open() && (state.bridge.is_behind() || ffi::is_paused()) => {
-            insert(command, &state.words.raft)
+        Class::Shutdown if state.shutdown.takes(state, &(1..).map_while(word).collect::<Vec<_>>()) => {
+            insert(command, &state.words.shutdown)
         }
-        Class::Unknown
-        | Class::Local
-        | Class::ReplConf
-        | Class::Publish
-        | Class::Replication
-        | Class::Debug => {}
-        Class::Shutdown => {
-            let options = (1..count).map(|i| ffi::bytes(argument(command, i)));
-            if state.shutdown.takes(state, &options.collect::<Vec<_>>()) {
-                insert(command, &state.words.shutdown);
-            }
-        }
-        // At `EXEC` the server checks the flags of the queued commands, so that half a transaction never runs. A node
-        // that does not lead must redirect even if its own memory is full.
-        Class::Write if queues.is_none() && once::is_named(name) => insert(command, &state.words.raft), // a retry takes no memory
-        Class::Write | Class::Blocking { write: true } if state.gate.leads() && known.denies_oom => {
-            insert(command, &state.words.raft_denyoom)
-        }
-        Class::Read | Class::Write | Class::Blocking { .. } | Class::Wait => {
-            insert(command, &state.words.raft)
-        }
-        Class::Transaction if may_begin(state) => {}
-        Class::Transaction => insert(command, &state.words.raft),
         Class::Cluster | Class::ReadonlyMode => insert(command, &state.words.topology),
+        _ => {}
+    }
+}
+
+/// Decides on a client's command that arrives while a command yields inside the module, and which [`run`] does not see.
+/// The server refuses it, or postpones it. Only Redis 7.0 then filters it again.
+fn run_while_busy(state: &MainThread, command: Filtered, client: Client) {
+    let word = reader(command);
+    let known =
+        state.table.borrow().look_up(word(0).unwrap_or_default(), || word(1), count(command) as usize);
+    let is_data = forwarding::is_data(known.class) && known.class != Class::Transaction;
+    if is_data && sender::are_shown() {
+        insert(command, &state.words.raft);
+    }
+    if !state.gate.hold(client, if is_data { Shows::Nothing } else { known.shows }, &[]) {
+        ignore(state, command, count(command));
     }
 }
 
@@ -177,18 +194,24 @@ fn ignore(state: &MainThread, command: Filtered, count: c_int) {
 /// under a name that other servers do not find.
 pub unsafe extern "C" fn see_all(command: Filtered) {
     let (count, state) = (count(command), main_thread::get());
-    if state.passed.take() == command as usize {
+    let (filtered, is_plain) = state.filtered.take();
+    let was_seen = filtered == command as usize;
+    if was_seen && is_plain {
         return; // `run` has found the whole name in the table, and a plain command needs no `note`
     }
+    if let Some(client) =
+        (!was_seen && count > 0 && is_yielding()).then(|| sender::connected(command)).flatten()
+    {
+        run_while_busy(state, command, client);
+    }
+    let count = words::count(command);
     if count > 0 {
         let name = ffi::bytes(argument(command, 0));
         state.transactions.lone.goes_on(state, || sender::of(command), name);
         note(state, command, name, count);
-        if scripts::is_writing(name) || scripts::is_read_only(name) {
-            state.prepare_for_yield();
-        }
         let is_corrected = || state.quirks.replicates_wrongly(reader(command), false);
-        if state.in_script.get() && count > 1 && is_corrected() && state.is_in_command() {
+        if !state.in_plain_call.get() && count > 1 && is_corrected() && state.runs_script() && !is_yielding()
+        {
             return wrap_in_script(state, command);
         }
     }
@@ -219,20 +242,12 @@ fn unblocks_served(state: &MainThread, command: Filtered, count: c_int) -> bool 
     client.is_some_and(|client| state.blocked.was_served(client))
 }
 
-/// Whether `MULTI` or `WATCH` may run natively. While the gate is sealed, clients are paused and the command waits.
-/// Redis 7.0 filters it again afterwards. Newer servers do not, so it must already be wrapped in case another node
-/// leads by then.
-fn may_begin(state: &MainThread) -> bool {
-    match ffi::is_since_7_2() {
-        true => state.gate.is_open(),
-        false => state.gate.leads(),
-    }
-}
-
 /// Rewrites `ACL` commands so that every user keeps the rights to this filter's wrapper commands.
 fn keep_access(state: &MainThread, command: Filtered, second: Option<&[u8]>) {
     let second = second.unwrap_or_default();
-    if second.eq_ignore_ascii_case(b"setuser") {
+    if state.runs_script() {
+        // The server refuses the command. Valkey 9.1 would crash first, as it does if a script's command grows twice.
+    } else if second.eq_ignore_ascii_case(b"setuser") {
         state.access.granted.iter().for_each(|rule| insert_at(command, count(command), rule));
     } else if second.eq_ignore_ascii_case(b"load") || second.eq_ignore_ascii_case(b"save") {
         insert(command, &state.words.acl);

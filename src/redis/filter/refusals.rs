@@ -1,6 +1,6 @@
 //! The commands that the filter refuses, outside and inside of a transaction.
 
-use super::words::{argument, count, insert, Filtered};
+use super::words::{argument, count, insert, texts, Filtered};
 use crate::redis::ffi::{self, OwnedText, Text};
 use crate::redis::main_thread::MainThread;
 use crate::redis::{acl, listeners, pause, topology};
@@ -72,7 +72,7 @@ pub fn refuse(state: &MainThread, command: Filtered, is_queued: bool) {
 
 /// Whether the server will refuse the command instead of queuing it. May rewrite the command to that end.
 pub fn is_refused_when_queued(state: &MainThread, command: Filtered, client: u64, class: Class) -> bool {
-    let words: Vec<Text> = (0..count(command)).map(|at| argument(command, at)).collect();
+    let words = texts(command);
     match class {
         Class::Unknown | Class::Transaction | Class::ReplConf | Class::Replication | Class::Debug => false,
         Class::Shutdown => true, // not allowed in a transaction

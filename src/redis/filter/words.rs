@@ -16,6 +16,10 @@ pub fn argument(command: Filtered, position: c_int) -> Text {
     unsafe { api!(RedisModule_CommandFilterArgGet)(command, position) as Text }
 }
 
+pub fn texts(command: Filtered) -> Vec<Text> {
+    (0..count(command)).map(|at| argument(command, at)).collect()
+}
+
 /// Returns the words of the command by their position.
 pub fn reader<'a>(command: Filtered) -> impl Fn(usize) -> Option<&'a [u8]> + Copy {
     let count = count(command) as usize;

@@ -16,7 +16,7 @@ use crate::redis::acl::User;
 use crate::redis::ffi::{self, Context, Text};
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::wait::Patience;
-use crate::redis::{data, gate, placeholder, signals, symbols};
+use crate::redis::{data, gate, signals, symbols};
 use crate::server::commands::Class;
 use crate::server::forwarding::attempts::{Leader, MIN_PAUSE};
 use crate::server::forwarding::{Disconnect, Encoder, Refusal, Verb};
@@ -65,8 +65,6 @@ pub struct FollowerSide {
     shared: [Cell<Option<u64>>; SHARED_CONNECTIONS],
     /// The node that has last declined the commands of users, the one that has declined messages, and when.
     declined: [Cell<Option<(u64, Instant)>>; 2],
-    /// The client of the last command that this node's server has executed behind forwarded ones.
-    local_caller: Cell<Option<u64>>,
     last_batch: Cell<u64>,
     leaderless_since: Cell<Option<Instant>>,
     timer_runs: Cell<bool>,
@@ -106,7 +104,6 @@ impl FollowerSide {
         if self.clients.borrow().is_empty() {
             return false;
         }
-        self.protect_local_caller();
         let mut clients = self.clients.borrow_mut();
         let Some(client) = client().and_then(|id| clients.get_mut(&id)) else { return false };
         let follows = is_data(class)
@@ -115,7 +112,6 @@ impl FollowerSide {
         // During a slow script the server answers `-BUSY`.
         if !follows || state.is_in_command() {
             client.reserve_parked();
-            self.local_caller.set(Some(client.id));
         }
         follows
     }
@@ -130,15 +126,7 @@ impl FollowerSide {
             return false;
         }
         client.reserve_parked();
-        self.local_caller.set(Some(id));
         true
-    }
-
-    /// The server unprotects a client at the end of its slow script or module command, and would then write its placeholders.
-    fn protect_local_caller(&self) {
-        if let Some(client) = self.local_caller.get().filter(|client| placeholder::pins(*client)) {
-            symbols::protect(client);
-        }
     }
 
     /// Takes a command of the calling client, which is answered later.
@@ -224,7 +212,7 @@ impl FollowerSide {
         for id in self.due.take() {
             match running == Some(id) {
                 true => self.due.borrow_mut().push(id),
-                false => self.update(ctx, state, id, |client| self.advance(ctx, state, client, leader, now)),
+                false => self.update(state, id, |client| self.advance(ctx, state, client, leader, now)),
             }
         }
     }
@@ -232,9 +220,6 @@ impl FollowerSide {
     /// Sends the commands of this turn, and those that are due again. Called before the server writes to its clients.
     pub fn end_turn(&self, ctx: Context, state: &MainThread) {
         self.burst.end();
-        placeholder::protect_late();
-        self.protect_local_caller();
-        self.local_caller.set(None);
         self.send_due(ctx, state, None);
         if !self.due.borrow().is_empty() && !self.timer_runs.replace(true) {
             state
@@ -246,7 +231,6 @@ impl FollowerSide {
     /// Changes a client that is not in `due`, and restores the invariants of `clients`, `due` and `shared`.
     fn update(
         &self,
-        ctx: Context,
         state: &MainThread,
         id: u64,
         change: impl FnOnce(&mut Client) -> Result<(), Disconnect>,
@@ -264,7 +248,7 @@ impl FollowerSide {
             self.clients.borrow_mut().insert(id, client);
         }
         if result.is_err() {
-            self.disconnect(ctx, state, id);
+            self.disconnect(state, id);
         }
     }
 
@@ -337,7 +321,7 @@ impl FollowerSide {
             .map_or(Some(client), |shared| self.shared[shared as usize].get());
         let awaits = |client: &Client| client.batch.0 == number && client.pipeline.sent() > 0;
         if let Some(id) = id.filter(|id| self.clients.borrow().get(id).is_some_and(awaits)) {
-            self.update(ctx, state, id, |client| self.conclude(ctx, state, client, outcome));
+            self.update(state, id, |client| self.conclude(ctx, state, client, outcome));
         }
     }
 
@@ -419,7 +403,7 @@ impl FollowerSide {
 
     /// Leaves no client blocked, as `REPLICAOF` would answer it with an error although its command may be executed. Before a long load,
     /// during which no reply is passed on, clients with unanswered commands are disconnected.
-    pub fn end_waits(&self, ctx: Context, state: &MainThread) {
+    pub fn end_waits(&self, state: &MainThread) {
         let mut waiting = Vec::new();
         for (id, client) in self.clients.borrow_mut().iter_mut() {
             if let Some(slot) = client.last_slot() {
@@ -429,7 +413,7 @@ impl FollowerSide {
         }
         if state.roles.awaits_dataset() {
             signals::set_forwarding(false);
-            waiting.into_iter().for_each(|id| self.disconnect(ctx, state, id));
+            waiting.into_iter().for_each(|id| self.disconnect(state, id));
         }
     }
 
@@ -473,12 +457,12 @@ impl FollowerSide {
         }
     }
 
-    fn disconnect(&self, ctx: Context, state: &MainThread, id: u64) {
+    fn disconnect(&self, state: &MainThread, id: u64) {
         if !symbols::client(id).is_null() {
             let unanswered = self.clients.borrow().get(&id).map_or(0, |client| client.pipeline.unanswered());
             self.failed.set(self.failed.get() + unanswered as u64);
             state.transactions.close_later(id);
-            gate::cut_off(ctx, id);
+            gate::cut_off(id);
         }
         self.forget(state, id);
     }
@@ -507,8 +491,8 @@ impl FollowerSide {
 /// Disconnects a client at the end of the turn, because the server may be in the middle of its command.
 fn disconnect_later(state: &MainThread, id: u64) {
     state.transactions.close_later(id);
-    state.timers.after(state.context, Duration::ZERO, move |ctx| {
+    state.timers.after(state.context, Duration::ZERO, move |_| {
         let state = main_thread::get();
-        state.forwarding.follower.disconnect(ctx, state, id);
+        state.forwarding.follower.disconnect(state, id);
     });
 }

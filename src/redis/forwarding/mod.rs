@@ -70,12 +70,8 @@ fn is_wrapped(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"raft") || name.eq_ignore_ascii_case(b"raft.denyoom")
 }
 
-/// The connected client that has sent the command. On Valkey the commands of a script may carry the id of one.
 fn sender_of(command: *mut raw::RedisModuleCommandFilterCtx) -> Option<u64> {
-    match sender::are_shown() {
-        true => sender::client(command),
-        false => sender::of(command),
-    }
+    sender::connected(command).map(|client| client.id)
 }
 
 /// Whether the command needs nothing of the filter but `RAFT` before it. See `burst.rs`.
@@ -163,7 +159,7 @@ pub fn run(
     }
     if class == Class::Transaction && state.roles.awaits_dataset() {
         // The commands behind it could be forwarded, and run outside of a transaction.
-        gate::cut_off(ctx, client);
+        gate::cut_off(client);
         return Some(ffi::OK);
     }
     is_for_scripts.then(|| data::send_here(ctx, state, command))

@@ -2,7 +2,6 @@
 
 use crate::redis::main_thread::MainThread;
 use crate::redis::placeholder::{self, Placeholder};
-use crate::redis::symbols;
 use crate::redis::wait::Reason;
 use redis_module::raw;
 
@@ -52,18 +51,13 @@ impl Slot {
                 }
                 joined.extend_from_slice(reply);
             }
-            Slot::Reserved(placeholder) => {
-                let is_last = match joined.is_empty() {
-                    true => placeholder.fill(reply),
-                    false => {
-                        joined.extend_from_slice(reply);
-                        placeholder.fill(&std::mem::take(joined))
-                    }
-                };
-                if is_last && !state.gate.holds(client) {
-                    symbols::release(client);
+            Slot::Reserved(placeholder) => match joined.is_empty() {
+                true => placeholder.fill(reply),
+                false => {
+                    joined.extend_from_slice(reply);
+                    placeholder.fill(&std::mem::take(joined))
                 }
-            }
+            },
             _ => placeholder::append_reply(client, reply),
         }
     }

@@ -134,9 +134,9 @@ impl Sentinel {
                 continue;
             }
             // A client that loses the reply of a committed write would send the write again.
-            match symbols::has_replies(client) {
+            match gate::has_unsent(client) {
                 true => self.close_after_replies(client),
-                false => gate::cut_off(ctx, client),
+                false => gate::cut_off(client),
             }
         }
     }
@@ -145,11 +145,11 @@ impl Sentinel {
     pub fn begin_turn(&self, ctx: Context, state: &MainThread) {
         if !self.closing.borrow().is_empty() {
             // The client of an aborted transaction reads up to the reply of its `EXEC`.
-            let is_done = |client: &u64| !symbols::has_replies(*client) && !state.queued.has(*client);
+            let is_done = |client: &u64| !gate::has_unsent(*client) && !state.queued.has(*client);
             let (done, busy): (HashSet<u64>, _) = self.closing.take().into_iter().partition(is_done);
             if !state.gate.leads() {
                 self.closing.replace(busy);
-                done.into_iter().for_each(|client| gate::cut_off(ctx, client));
+                done.into_iter().for_each(gate::cut_off);
             }
         }
         if state.bridge.has_sentinel_clients()

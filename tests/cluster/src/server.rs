@@ -108,7 +108,7 @@ pub struct Setup {
     pub output_is_socket: bool,
     /// Shell commands that run before the server in a mount namespace of its own: needs [`can_mount`].
     pub mounts: Option<String>,
-    /// The `io-threads` of a Valkey, which uses them under any load. With the module the default is `IO_THREADS`.
+    /// The `io-threads` of the server, which uses them under any load unless it is a Redis 7. With the module the default is `IO_THREADS`.
     pub io_threads: Option<u32>,
 }
 
@@ -248,10 +248,12 @@ impl Server {
         self.paused = false;
     }
 
-    /// The arguments without which Valkey would wake its I/O threads only under a heavy load.
+    /// The arguments without which Valkey would wake its I/O threads only under a heavy load, and Redis 7 never for reads.
     fn use_threads_always(&self) -> [&'static str; 2] {
         let version = Command::new(self.binary()).arg("--version").output().expect("the server runs").stdout;
-        match [" v=8.", " v=9.0."].iter().any(|old| String::from_utf8_lossy(&version).contains(old)) {
+        let version = String::from_utf8_lossy(&version);
+        match [" v=8.", " v=9.0."].iter().any(|old| version.contains(old)) {
+            _ if version.starts_with("Redis") => ["--io-threads-do-reads", "yes"],
             true => ["--events-per-io-thread", "0"],
             false => ["--io-threads-always-active", "yes"],
         }

@@ -227,9 +227,10 @@ impl Machine {
         let feed_token = format!("token{:016x}", self.random.draw()).into_bytes();
         let local_us = self.clock.local_us(now_us);
         let stale = self.stale.take();
-        let mut server = Server::new(local_us, feed_token.clone(), plan, &mut self.random, stale);
-        server.inability = plan.unable.filter(|_| plan.is_unable(self.host)).map(|(_, what)| what);
         let mut world = SimWorld::new(random, store, plan.feed_kernel_bytes);
+        let bridge = world.bridge.clone();
+        let mut server = Server::new(local_us, feed_token.clone(), plan, &mut self.random, stale, bridge);
+        server.inability = plan.unable.filter(|_| plan.is_unable(self.host)).map(|(_, what)| what);
         world.max_unwritten_bytes = plan.max_unwritten_bytes;
         world.logs_timestamps = plan.timestamps;
         world.server = self.server(plan);

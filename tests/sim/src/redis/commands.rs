@@ -5,7 +5,7 @@
 
 use super::dataset::{Dataset, LIST_DB, TEXT_DB};
 use super::stream::Stream;
-use redisraft::node::server::outage::name_of;
+use redisraft::node::touched::name_of;
 
 /// One request: a command, or a whole transaction, sent at once.
 #[derive(Clone, Debug, PartialEq, Eq)]

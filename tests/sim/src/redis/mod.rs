@@ -8,6 +8,7 @@
 mod commands;
 pub mod dataset;
 pub mod dump;
+mod output;
 mod reads;
 mod replica;
 mod roles;

@@ -38,14 +38,7 @@ impl Server {
             ToMain::Unseal => roles.unseal(&mut host),
             ToMain::Empty { load, is_long } => roles.load(&mut host, load, is_long),
             ToMain::Retire => roles.retire(&mut host),
-            ToMain::Outage { epoch, stage } => self.gate.set_outage(epoch, stage),
-            ToMain::ReadsReleased { epoch, reads } => {
-                let free = self.gate.release_reads(epoch, &reads);
-                if !free.is_empty() {
-                    coverage::mark("read answered in an outage");
-                }
-                self.set_free(free);
-            }
+            ToMain::Outage { epoch, refuses_writes } => self.gate.set_outage(epoch, refuses_writes),
             ToMain::Snapshot { epoch, attempt, file } => self.saver.ask(epoch, attempt, file),
             ToMain::Digest { epoch, attempt } => self.saver.ask_digest(epoch, attempt),
             ToMain::Forwarded(_) => unreachable!("these servers forward nothing"),
@@ -163,17 +156,23 @@ impl roles::Host for Host<'_, '_> {
         let replid = turn.random.replid();
         server.stream.rename(replid.clone());
         server.wake_readers();
-        server.gate.open(epoch);
+        server.gate.open(epoch, server.stream.offset);
         Ok((replid, server.stream.offset))
     }
 
     fn stop_leading(&mut self) {
-        let Failed { clients, mark } = self.server.gate.fail();
+        self.server.send_released(self.turn);
+        let Server { gate, connections, stream, .. } = &mut *self.server;
+        let ask = |id| {
+            connections.get(&id).map_or((false, false), |one| (one.output.has_replies(), one.is_blocked()))
+        };
+        let Failed { clients, mark } = gate.fail(stream.offset, ask);
         if !clients.is_empty() {
             coverage::mark("held clients were cut off");
         }
         clients.into_iter().for_each(|id| self.server.cut_off(id, self.turn));
         mark.into_iter().for_each(|mark| self.server.mark(mark));
+        self.server.redirect_postponed();
     }
 
     fn leave_cluster(&mut self) {
@@ -204,7 +203,7 @@ impl roles::Host for Host<'_, '_> {
     }
 
     fn seal(&mut self) -> bool {
-        self.server.gate.try_seal()
+        self.server.gate.try_seal(self.server.stream.offset)
     }
 
     fn unseal(&mut self) -> bool {

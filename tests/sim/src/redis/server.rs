@@ -3,6 +3,7 @@
 use super::commands::{keys_read, Master, Reply, Request, Step, Watched};
 use super::dataset::Dataset;
 use super::dump::{Child, Saver};
+use super::output::{client, Output, TIGHT};
 use super::reads::Reads;
 use super::replica::{Applied, Applying, Link, Replica};
 use super::roles::Host;
@@ -13,13 +14,14 @@ use crate::plan::{Inability, Plan};
 use crate::process::RaftEvent;
 use crate::random::Random;
 use redisraft::node::bridge::{Answer, Bridge, Ticket};
-use redisraft::server::commands::Class;
-use redisraft::server::gate::{Access, Closed, Gate, Mark};
-use redisraft::server::queued::Queued;
+use redisraft::server::commands::{Class, Known};
+use redisraft::server::dispatch::{self, dispatch, Fact, Verdict};
+use redisraft::server::gate::{Gate, Limits, Mark, Shows, Socket};
 use redisraft::server::roles::Roles;
-use redisraft::server::routing::{elsewhere, on_leader, Elsewhere, OnLeader};
+use redisraft::server::routing::{elsewhere, Elsewhere};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 
 const ACKNOWLEDGE_PERIOD_US: u64 = 1_000_000;
 const EXPIRE_PERIOD_US: u64 = 100_000;
@@ -75,7 +77,9 @@ pub struct Turn<'a> {
 #[derive(Default)]
 pub(super) struct Connection {
     inbox: VecDeque<Request>,
-    outbox: Vec<(u64, Reply)>,
+    pub output: Output,
+    /// The filter has left this request to the server, which runs it unseen in a later turn, as after a pause.
+    postponed: Option<Request>,
     watched: Watched,
     /// Waits for a leader with this request until this time.
     waiting: Option<(Request, u64)>,
@@ -91,7 +95,7 @@ pub(super) struct Connection {
 impl Connection {
     /// Nothing more is read from it for now.
     pub(super) fn is_blocked(&self) -> bool {
-        self.waiting.is_some() || self.waking.is_some() || self.reading
+        self.waiting.is_some() || self.waking.is_some() || self.postponed.is_some() || self.reading
     }
 }
 
@@ -110,10 +114,11 @@ pub struct Server {
     /// PSYNC names the stream; else it asks for everything.
     pub(super) has_history: bool,
     pub(super) connections: BTreeMap<u64, Connection>,
-    /// Nothing is written to these clients.
-    silent: BTreeSet<u64>,
-    /// Nor read from these of them.
-    protected: BTreeSet<u64>,
+    pub(super) limits: Limits,
+    /// The sockets that have room again in the next turn.
+    pub(super) full: Vec<Socket>,
+    /// As Redis 7.0 does not, the server shows the filter who sends a command.
+    runs_natively: bool,
     pub(super) roles: Rc<Roles>,
     /// The server's own pause of all clients ends by then; 0: there is none.
     pub(super) paused_until_us: u64,
@@ -149,20 +154,23 @@ impl Server {
         plan: &Plan,
         random: &mut Random,
         stale: Option<(Dataset, String, u64)>,
+        bridge: Arc<Bridge>,
     ) -> Server {
+        let limits = if random.chance(250) { TIGHT } else { Limits::USUAL };
         let has_history = stale.is_some();
         let (dataset, replid, offset) = stale.unwrap_or_else(|| (Dataset::default(), random.replid(), 0));
         Server {
             dataset,
             stream: Stream::new(replid, offset, plan.backlog_bytes),
             role: Role::Master,
-            gate: Gate::default(),
+            gate: Gate::new(bridge, limits),
             saver: Saver::default(),
             reads: Reads::default(),
             has_history,
             connections: BTreeMap::new(),
-            silent: BTreeSet::new(),
-            protected: BTreeSet::new(),
+            limits,
+            full: Vec::new(),
+            runs_natively: random.chance(700),
             roles: Rc::default(),
             paused_until_us: 0,
             loading_until_us: 0,
@@ -225,8 +233,9 @@ impl Server {
         assert!(held_us < MAX_HELD_US, "a batch is held for {held_us} us, and nothing is wrong");
     }
 
+    /// The server's pings keep batches under way, so only those count that a client waits for.
     pub fn holds_a_batch(&self) -> bool {
-        self.gate.held_since_us().is_some()
+        self.gate.stats().held_clients > 0
     }
 
     pub fn position(&self) -> (String, u64) {
@@ -235,16 +244,18 @@ impl Server {
 
     /// Some client can be served now.
     pub fn has_work(&self) -> bool {
-        if self.turns_again || self.saver.has_work() {
+        if self.turns_again || self.saver.has_work() || !self.full.is_empty() {
             return true;
         }
         let paused = self.is_paused();
-        let can = |(id, connection): (&u64, &Connection)| {
-            let idle = !connection.is_blocked() && !self.protected.contains(id);
+        let can = |connection: &Connection| {
+            let idle = !connection.is_blocked() && !connection.output.is_parked;
             let asks = !connection.inbox.is_empty() && !paused;
             idle && (asks || (connection.closed && connection.inbox.is_empty()))
+                || connection.output.can_write()
+                || connection.postponed.is_some() && self.gate.is_open() && !paused
         };
-        self.connections.iter().any(can)
+        self.connections.values().any(can)
     }
 
     /// One turn of the event loop.
@@ -260,29 +271,25 @@ impl Server {
         self.roles.clone().begin_turn(&mut Host { server: self, turn });
         self.woken |= turn.woken;
         // The order of what the event loop finds in one turn is chance.
-        let release_first = turn.random.chance(500);
-        if release_first && turn.woken {
-            self.release(turn);
+        let has_room = !self.full.is_empty();
+        self.full.drain(..).for_each(|socket| self.gate.has_room(socket));
+        if has_room || turn.woken && turn.random.chance(500) {
+            self.send_released(turn);
         }
         self.saver.poll(turn.bridge);
         self.timers(turn);
+        self.run_postponed(turn);
         self.serve_clients(turn);
         self.run_woken(turn);
         self.read_feed(turn);
         if turn.woken {
-            self.release(turn);
+            self.send_released(turn);
         }
         // Before the server sleeps and writes to its clients.
         if std::mem::take(&mut self.woken) {
             self.handle_messages(turn);
-            self.release(turn);
         }
         self.roles.clone().end_turn(&mut Host { server: self, turn });
-        if self.gate.has_reads_to_tell() {
-            let protect = self.gate.protect_all();
-            self.protect(protect);
-            turn.bridge.tell_raft(self.gate.tell_reads(self.stream.offset));
-        }
         let epoch = self.gate.epoch();
         let forked = self.saver.fork_if_due(epoch, &self.dataset, turn.bridge);
         let forked = forked.or_else(|| self.saver.digest_if_due(epoch, &self.dataset, turn.bridge));
@@ -291,9 +298,15 @@ impl Server {
         if turn.random.chance(20) {
             self.serve_clients(turn);
         }
+        // And a module's callback may write without any command.
+        if turn.random.chance(20) {
+            self.expire(turn.wall_ms);
+        }
         self.reads.tell(turn.bridge);
         turn.outcome.child = self.saver.take_child();
-        self.write_replies(turn);
+        self.write_replies(false, turn);
+        self.free_closed();
+        self.turns_again |= self.gate.take_needs_turn();
         self.serve_capture(turn);
         self.stream.end_turn();
     }
@@ -310,42 +323,20 @@ impl Server {
         self.cron_at_us.min(pause).min(role).min(waiting.unwrap_or(u64::MAX)).min(self.reads.deadline_us())
     }
 
-    fn release(&mut self, turn: &mut Turn) {
-        let released = turn.bridge.released(self.gate.leadership());
-        let free = if self.gate.leads() { self.gate.release(released, turn.now_us) } else { Vec::new() };
-        if !free.is_empty() {
-            coverage::mark("batch released");
-        }
-        self.set_free(free);
-    }
-
-    fn protect(&mut self, clients: Vec<u64>) {
-        self.silent.extend(&clients);
-        self.protected.extend(clients);
-    }
-
-    pub(super) fn set_free(&mut self, clients: Vec<u64>) {
-        for client in clients {
-            assert!(self.silent.remove(&client), "client {client} is set free, and was not held");
-            self.protected.remove(&client);
-        }
-    }
-
     fn close_batch(&mut self, forked: Option<u64>, turn: &mut Turn) {
-        let is_leased = || turn.now_us < turn.bridge.lease_until_us();
-        let reads = self.gate.holds_anybody();
-        let Closed { barrier, mark, silence, protect, free } =
-            self.gate.end_turn(turn.now_us, forked, is_leased);
-        self.silent.extend(silence);
-        self.protect(protect);
-        if let Some(sequence) = barrier {
-            turn.bridge.read_barrier(self.gate.epoch(), sequence);
+        let is_leased = || {
+            let is_leased = turn.now_us < turn.bridge.lease_until_us();
+            if is_leased {
+                coverage::mark("read under a lease");
+            }
+            is_leased
+        };
+        if let Some(mark) = self.gate.end_turn(turn.now_us, self.stream.offset, forked, is_leased) {
+            self.mark(mark);
+            self.gate.marked(self.stream.offset);
         }
-        if reads && !self.gate.holds_anybody() {
-            coverage::mark("read under a lease");
-        }
-        self.set_free(free);
-        mark.into_iter().for_each(|mark| self.mark(mark));
+        self.send_released(turn);
+        self.change_handlers();
     }
 
     pub(super) fn mark(&mut self, mark: Mark) {
@@ -383,7 +374,7 @@ impl Server {
         for id in expired {
             let connection = self.connections.get_mut(&id).expect("listed above");
             let (request, _) = connection.waiting.take().expect("listed above");
-            connection.outbox.push((request.number, Reply::NoLeader));
+            connection.output.push(request.number, Reply::NoLeader);
         }
         while let Some(late) = self.reads.take_late(turn.now_us) {
             coverage::mark("read at a follower given up");
@@ -399,7 +390,6 @@ impl Server {
         let mut master = Master { dataset: &mut self.dataset, stream: &mut self.stream, wall_ms };
         if master.expire() {
             coverage::mark("key expired");
-            self.gate.wrote();
         }
     }
 
@@ -408,7 +398,8 @@ impl Server {
         let ids: Vec<u64> = self.connections.keys().copied().filter(|_| !paused).collect();
         for id in ids {
             // A pipeline that was read is executed to its end, even if its first command holds the client.
-            if self.protected.contains(&id) {
+            let Connection { inbox, output, .. } = &self.connections[&id];
+            if inbox.is_empty() || output.is_parked || self.gate.refuses(client(id).socket, true) {
                 continue;
             }
             while let Some(connection) = self.connections.get_mut(&id) {
@@ -421,35 +412,79 @@ impl Server {
         }
     }
 
-    /// `fresh`: the request has not waited for a leader yet.
+    /// The filter and the wrapper. `fresh`: the request has not waited for a leader yet.
     pub(super) fn run(&mut self, id: u64, request: Request, fresh: bool, turn: &mut Turn) {
-        if !self.gate.is_open() {
-            return self.elsewhere(id, request, fresh, turn);
+        let keys = keys_read(request.bundle, &request.step);
+        let (class, shows) =
+            if keys.is_some() { (Class::Read, Shows::Keys) } else { (Class::Write, Shows::Anything) };
+        let (known, admits) = (Known { class, shows, ..Known::UNKNOWN }, self.gate.admits());
+        let connection = self.connections.get_mut(&id).expect("it asks");
+        let has_replies = connection.output.has_replies();
+        let mut hold =
+            |shows| self.gate.hold(client(id), shows, keys.as_deref().unwrap_or_default(), || has_replies);
+        let is_native = fresh && self.runs_natively;
+        if let Verdict::Native(shows) =
+            dispatch(&known, admits, |fact| fact == Fact::RunsNatively && is_native)
+        {
+            hold(shows);
+            if turn.random.chance(20) {
+                coverage::mark("command postponed");
+                connection.postponed = Some(request);
+                return;
+            }
+            return self.execute(id, request, turn);
         }
+        hold(Shows::Nothing);
+        match dispatch::wrapped(&known, admits) {
+            dispatch::Turn::Executes(shows) => {
+                hold(shows);
+                self.execute(id, request, turn);
+            }
+            dispatch::Turn::IsRefused => {
+                coverage::mark("write refused in an outage");
+                connection.output.push(request.number, Reply::Refused);
+            }
+            dispatch::Turn::Elsewhere => self.elsewhere(id, request, fresh, turn),
+        }
+    }
+
+    fn run_postponed(&mut self, turn: &mut Turn) {
+        if !self.gate.is_open() || self.is_paused() {
+            return;
+        }
+        let postponed =
+            self.connections.iter_mut().filter_map(|(id, one)| Some((*id, one.postponed.take()?)));
+        for (id, request) in postponed.collect::<Vec<_>>() {
+            self.execute(id, request, turn);
+        }
+    }
+
+    /// The commands that were postponed must not run behind a closed gate.
+    pub(super) fn redirect_postponed(&mut self) {
+        for connection in self.connections.values_mut() {
+            if let Some(request) = connection.postponed.take() {
+                connection.output.push(request.number, Reply::NoLeader);
+            }
+        }
+    }
+
+    /// The gate is not told what a command writes. Some commands are slow: the server then serves its other clients,
+    /// and answers the slow one, before the effects are in the stream.
+    fn execute(&mut self, id: u64, request: Request, turn: &mut Turn) {
         self.expire(turn.wall_ms);
-        let (may_write, keys) = classify(id, &request);
-        let class = if may_write { Class::Write } else { Class::Read };
-        let OnLeader::Execute { access, writes } = on_leader(class, &self.gate) else {
-            coverage::mark("write refused in an outage");
-            let connection = self.connections.get_mut(&id).expect("it asks");
-            return connection.outbox.push((request.number, Reply::Refused));
-        };
-        if writes {
-            self.gate.wrote();
-        }
-        let hold = self.gate.hold(id, access);
-        if hold.protect {
-            self.protect(vec![id]);
-        }
-        self.turns_again |= hold.needs_turn;
-        if access == Access::Reads && self.gate.asks_what_was_read(id) {
-            self.gate.has_read(id, keys);
-        }
+        let (offset, is_slow) = (self.stream.offset, turn.random.chance(30));
         let connection = self.connections.get_mut(&id).expect("it asks");
         let mut master =
             Master { dataset: &mut self.dataset, stream: &mut self.stream, wall_ms: turn.wall_ms };
         let reply = master.execute(request.bundle, &request.step, &mut connection.watched);
-        connection.outbox.push((request.number, reply));
+        connection.output.push(request.number, reply);
+        if is_slow {
+            coverage::mark("server wrote to clients in the middle of a command");
+            let end = std::mem::replace(&mut self.stream.offset, offset);
+            self.send_released(turn);
+            self.write_replies(true, turn);
+            self.stream.offset = end;
+        }
     }
 
     fn elsewhere(&mut self, id: u64, request: Request, fresh: bool, turn: &mut Turn) {
@@ -469,14 +504,14 @@ impl Server {
             }
             _ => Reply::NoLeader,
         };
-        connection.outbox.push((request.number, reply));
+        connection.output.push(request.number, reply);
     }
 
     /// A read at this follower has its reply.
     fn has_read(&mut self, id: u64, number: u64, reply: Reply) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.reading = false;
-            connection.outbox.push((number, reply));
+            connection.output.push(number, reply);
         }
     }
 
@@ -517,31 +552,20 @@ impl Server {
         }
     }
 
-    fn write_replies(&mut self, turn: &mut Turn) {
-        for (id, connection) in &mut self.connections {
-            if self.silent.contains(id) {
-                continue;
+    /// The server frees the clients that have gone, whatever the gate keeps for them.
+    fn free_closed(&mut self) {
+        self.connections.retain(|id, one| {
+            let stays = !one.closed || one.output.is_parked || !one.inbox.is_empty() || one.is_blocked();
+            if !stays {
+                self.gate.closed(client(*id).socket, None);
             }
-            let replies = connection.outbox.drain(..);
-            turn.outcome.deliveries.extend(replies.map(|(number, reply)| Delivery::Reply {
-                connection: *id,
-                number,
-                reply,
-            }));
-        }
-        let silent = &self.silent;
-        self.connections.retain(|id, connection| {
-            !connection.closed
-                || silent.contains(id)
-                || !connection.inbox.is_empty()
-                || connection.is_blocked()
+            stays
         });
     }
 
     /// Closes a connection without a byte of what is in its output buffer.
     pub(super) fn cut_off(&mut self, id: u64, turn: &mut Turn) {
-        self.silent.remove(&id);
-        self.protected.remove(&id);
+        self.gate.closed(client(id).socket, None);
         if self.connections.remove(&id).is_some_and(|connection| !connection.closed) {
             turn.outcome.deliveries.push(Delivery::Closed { connection: id });
         }
@@ -621,22 +645,6 @@ impl Server {
             }
         }
     }
-}
-
-/// Returns whether a request may write, and the keys that it reads. A transaction is queued as the module queues it.
-fn classify(client: u64, request: &Request) -> (bool, Option<Vec<u64>>) {
-    let keys = keys_read(request.bundle, &request.step);
-    if !matches!(request.step, Step::ReadAll | Step::WriteAll { .. } | Step::Exec { .. }) {
-        return (request.step.may_write(), keys);
-    }
-    let queued = Queued::default();
-    queued.begin(client);
-    match keys {
-        Some(keys) => keys.into_iter().for_each(|key| queued.add_read(client, Some(vec![key]))),
-        None => queued.add_write(client),
-    }
-    let transaction = queued.end(client).expect("begun above");
-    (transaction.writes, transaction.keys_read())
 }
 
 fn over(connection: &Connection, now_us: u64) -> bool {

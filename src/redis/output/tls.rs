@@ -1,0 +1,137 @@
+//! Puts the gate between OpenSSL and the socket of a TLS connection.
+//!
+//! OpenSSL writes through a `BIO`. The server gives it one for the socket, and the module replaces that with its own.
+//! The gate thus keeps records that are encrypted already, and sending them later needs neither the session nor its thread.
+
+use super::layout::Connection;
+use super::Offer;
+use nix::errno::Errno;
+use std::ffi::{c_char, c_int, c_long, c_void, CStr};
+use std::sync::OnceLock;
+
+type Pointer = *mut c_void;
+type Write = unsafe extern "C" fn(Pointer, *const u8, c_int) -> c_int;
+type Control = unsafe extern "C" fn(Pointer, c_int, c_long, Pointer) -> c_long;
+
+/// A number that OpenSSL does not use, with `BIO_TYPE_SOURCE_SINK`.
+const TYPE: c_int = 0xfd | 0x0400;
+/// `BIO_FLAGS_WRITE | BIO_FLAGS_SHOULD_RETRY`.
+const RETRY_WRITE: c_int = 0x02 | 0x08;
+/// `BIO_CTRL_FLUSH`.
+const FLUSH: c_int = 11;
+
+/// Functions of the server's OpenSSL, 1.1.0 or newer, and the `BIO_METHOD` of the module.
+struct OpenSsl {
+    method: usize,
+    get_wbio: unsafe extern "C" fn(Pointer) -> Pointer,
+    set_wbio: unsafe extern "C" fn(Pointer, Pointer),
+    new: unsafe extern "C" fn(usize) -> Pointer,
+    method_type: unsafe extern "C" fn(Pointer) -> c_int,
+    set_init: unsafe extern "C" fn(Pointer, c_int),
+    set_data: unsafe extern "C" fn(Pointer, usize),
+    get_data: unsafe extern "C" fn(Pointer) -> usize,
+    set_flags: unsafe extern "C" fn(Pointer, c_int),
+    clear_flags: unsafe extern "C" fn(Pointer, c_int),
+}
+
+static OPENSSL: OnceLock<OpenSsl> = OnceLock::new();
+
+/// # Safety
+/// `F` is the type of the function of this name. `library` comes from `dlopen`, or is `RTLD_DEFAULT`.
+unsafe fn function<F: Copy>(library: Pointer, name: &CStr) -> Result<F, String> {
+    let found = libc::dlsym(library, name.as_ptr());
+    match found.is_null() {
+        true => {
+            Err(format!("the server does not export {name:?}: use a build that links OpenSSL dynamically"))
+        }
+        false => Ok(std::mem::transmute_copy(&found)),
+    }
+}
+
+/// Finds OpenSSL, and verifies the layout of a TLS connection.
+pub fn prepare(connection: Connection) -> Result<(), String> {
+    // SAFETY: the signatures of OpenSSL. The library that has the table of TLS is loaded for good.
+    unsafe {
+        let mut object: libc::Dl_info = std::mem::zeroed();
+        let is_found = libc::dladdr(connection.table().0 as Pointer, &mut object) != 0;
+        // The server's own program cannot be opened, which gives null, the same as `RTLD_DEFAULT`.
+        let library = if is_found {
+            libc::dlopen(object.dli_fname, libc::RTLD_LAZY | libc::RTLD_NOLOAD)
+        } else {
+            libc::RTLD_DEFAULT
+        };
+        let get_fd: unsafe extern "C" fn(Pointer) -> c_int = function(library, c"SSL_get_fd")?;
+        if connection.ssl().is_null() || get_fd(connection.ssl()) != connection.fd() {
+            return Err("the TLS connections of this server differ from those that the module knows".into());
+        }
+        let new_method: unsafe extern "C" fn(c_int, *const c_char) -> usize =
+            function(library, c"BIO_meth_new")?;
+        let set_write: unsafe extern "C" fn(usize, Write) -> c_int =
+            function(library, c"BIO_meth_set_write")?;
+        let set_control: unsafe extern "C" fn(usize, Control) -> c_int =
+            function(library, c"BIO_meth_set_ctrl")?;
+        let found = OpenSsl {
+            get_wbio: function(library, c"SSL_get_wbio")?,
+            set_wbio: function(library, c"SSL_set0_wbio")?,
+            new: function(library, c"BIO_new")?,
+            method_type: function(library, c"BIO_method_type")?,
+            set_init: function(library, c"BIO_set_init")?,
+            set_data: function(library, c"BIO_set_data")?,
+            get_data: function(library, c"BIO_get_data")?,
+            set_flags: function(library, c"BIO_set_flags")?,
+            clear_flags: function(library, c"BIO_clear_flags")?,
+            method: new_method(TYPE, c"raft".as_ptr()),
+        };
+        if found.method == 0 || set_write(found.method, write) != 1 || set_control(found.method, control) != 1
+        {
+            return Err("OpenSSL has refused the module's BIO".into());
+        }
+        OPENSSL.get_or_init(|| found);
+    }
+    Ok(())
+}
+
+fn openssl() -> &'static OpenSsl {
+    OPENSSL.get().expect("prepared before TLS is hooked")
+}
+
+/// Makes the connection write through the gate. Returns `false` if there is no memory for that. The caller is the thread
+/// that is about to write.
+pub fn pass_through_gate(connection: Connection) -> bool {
+    let (openssl, ssl) = (openssl(), connection.ssl());
+    // SAFETY: the session is alive, or null once it is shut down, and no other thread uses it. It takes over the BIO.
+    unsafe {
+        if ssl.is_null() || (openssl.method_type)((openssl.get_wbio)(ssl)) == TYPE {
+            return true;
+        }
+        let bio = (openssl.new)(openssl.method);
+        if !bio.is_null() {
+            (openssl.set_data)(bio, connection.fd() as usize);
+            (openssl.set_init)(bio, 1);
+            (openssl.set_wbio)(ssl, bio);
+        }
+        !bio.is_null()
+    }
+}
+
+unsafe extern "C" fn write(bio: Pointer, bytes: *const u8, length: c_int) -> c_int {
+    let (openssl, piece) = (openssl(), std::slice::from_raw_parts(bytes, length as usize));
+    let fd = (openssl.get_data)(bio) as c_int;
+    (openssl.clear_flags)(bio, RETRY_WRITE);
+    let written = match super::offer(fd, [piece].into_iter(), false) {
+        Offer::Taken(bytes) => return bytes as c_int,
+        Offer::Pass => libc::write(fd, bytes.cast(), piece.len()) as c_int,
+        Offer::WouldBlock => {
+            Errno::EAGAIN.set();
+            -1
+        }
+    };
+    if written < 0 && matches!(Errno::last(), Errno::EAGAIN | Errno::EINTR) {
+        (openssl.set_flags)(bio, RETRY_WRITE);
+    }
+    written
+}
+
+unsafe extern "C" fn control(_: Pointer, command: c_int, _: c_long, _: Pointer) -> c_long {
+    c_long::from(command == FLUSH)
+}

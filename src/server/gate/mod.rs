@@ -1,0 +1,617 @@
+//! The gate stands between the server and its sockets. It keeps each byte back until the state that it reveals is
+//! committed, whoever writes it and on whichever thread.
+//!
+//! ```text
+//!   one turn of the event loop
+//!   | a: SET | b: GET | .. | end of turn: batch 41 | the server writes |      | confirmed: 41 |   | committed: 41 |
+//!     hold a   hold b        mark, read barrier      a, b are kept              b is sent           a is sent
+//! ```
+//!
+//! A *batch* is all that the server executes in one turn of its event loop. If the replication stream has moved, the
+//! batch ends with `RAFT.MARK <epoch> <sequence>` in it. If it has commands that no mark confirms, it is sent to the
+//! raft thread as a read barrier. The gate does no I/O: it returns the mark to write, and is given a function to send.
+//!
+//! A command does not say when its reply is produced: the server may block, postpone or queue it. So a connection
+//! records only what its replies may *show*. The batch that bytes wait for is chosen when the server writes them, and
+//! covers all that was executed until then.
+//!
+//! Invariants:
+//!
+//! * B1: Bytes leave only when all that the server had executed before it wrote them is committed, and the leadership
+//!   was confirmed after the arrival of the commands that they answer. A lease confirms it, and so does
+//!   `raft.quorum-reads no`.
+//! * B2: The only exceptions are the proofs of `server/proofs.rs`: a reply that shows nothing or only some keys, and a
+//!   message that no data has gone into.
+//! * B3: A batch has written if the replication stream has moved, whoever moved it.
+//! * B4: When leadership is lost, bytes that are not released are never sent, and their connections are closed.
+//! * B5: Kept bytes are within [`Limits`]. At a limit the server can neither write to the client nor read from it.
+//! * B6: The bytes of one connection keep their order.
+//! * G1: The gate is sealed for a hand-over only while the open batch is empty.
+
+mod connection;
+mod progress;
+#[cfg(test)]
+mod tests;
+
+pub use connection::{Hears, Sent, Shows};
+
+use super::dispatch::Admits;
+use crate::node::bridge::{Bridge, Epoch, FINAL_SEQUENCE};
+use crate::node::status::GateStats;
+use connection::Connection;
+use progress::{Need, Progress, Sequence, Wait};
+use rustc_hash::FxHashMap;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::sync::Arc;
+
+/// A file descriptor.
+pub type Socket = i32;
+
+/// A connected client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Client {
+    pub id: u64,
+    pub socket: Socket,
+}
+
+/// The bounds of B5, in bytes. Output beyond them stays in the server's buffer, where the server's own limits apply.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub per_client: usize,
+    pub total: usize,
+    /// Each client may keep so much even beyond the total, so that slow readers cannot starve the others.
+    pub least: usize,
+    /// With more uncommitted effects in the stream, a client that writes is not read until its commit.
+    pub uncommitted: u64,
+}
+
+impl Limits {
+    pub const USUAL: Limits =
+        Limits { per_client: 4 << 20, total: 64 << 20, least: 16 << 10, uncommitted: 32 << 20 };
+}
+
+/// The state of the server at the moment of a write.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    /// The end of the replication stream.
+    pub offset: u64,
+    /// The server serves clients in the middle of a command, whose effects are not in the stream yet.
+    pub is_yielding: bool,
+}
+
+/// The fate of bytes that the server writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Written {
+    /// The caller sends them now.
+    Pass,
+    /// The gate has taken so many of them.
+    Kept(usize),
+    /// The server must try again when the socket has room.
+    Full,
+    /// The server must not try again before [`Gate::take_changed`] says so.
+    Shut,
+}
+
+/// `RAFT.MARK <epoch> <sequence> [<forked>]` in the replication stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    pub epoch: Epoch,
+    /// The batch that ends here, or 0 if none does.
+    pub sequence: u64,
+    /// The snapshot or digest attempt for which the server has just forked.
+    pub forked: Option<u64>,
+}
+
+impl Mark {
+    /// The arguments of `RAFT.MARK`.
+    pub fn words(self) -> Vec<String> {
+        let numbers = [Some(self.epoch), Some(self.sequence), self.forked];
+        numbers.into_iter().flatten().map(|number| number.to_string()).collect()
+    }
+}
+
+/// The caller's duties after [`Gate::fail`], in this order.
+#[derive(Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct Failed {
+    /// Clients to disconnect. Their commands may or may not be committed later.
+    pub clients: Vec<u64>,
+    /// The last mark of this leadership. `None` if the gate was sealed: the raft thread then knows where the stream
+    /// ends, and nothing may be replicated because clients are paused.
+    pub mark: Option<Mark>,
+}
+
+/// What the server does, as far as the gate is told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// It may be executing anything, and will end a turn afterwards.
+    Executing,
+    /// The batch is closed, and the caller writes its mark.
+    Marking,
+    /// The batch is closed. The server writes to its clients and sleeps, but may still execute something unannounced.
+    Closed,
+}
+
+type Queue = BinaryHeap<Reverse<(Sequence, Socket)>>;
+
+/// The connections with kept bytes, by the event that they wait for. An entry is stale if [`Connection::waits`] differs.
+#[derive(Default)]
+struct Waiting {
+    confirmed: Queue,
+    committed: Queue,
+    keys: Vec<Socket>,
+    /// The event has come.
+    due: VecDeque<Socket>,
+}
+
+impl Waiting {
+    fn add(&mut self, socket: Socket, connection: &mut Connection, wait: Option<Wait>) {
+        if std::mem::replace(&mut connection.waits, wait) == wait {
+            return;
+        }
+        match wait {
+            Some(Wait::Confirmed(batch)) => self.confirmed.push(Reverse((batch, socket))),
+            Some(Wait::Committed(batch)) => self.committed.push(Reverse((batch, socket))),
+            Some(Wait::Keys) => self.keys.push(socket),
+            None => {}
+        }
+    }
+}
+
+pub struct Gate {
+    bridge: Arc<Bridge>,
+    limits: Limits,
+    /// The current leadership, or 0 while the gate is closed.
+    epoch: Epoch,
+    /// Executed commands are still answered, but no new ones are executed.
+    sealed: bool,
+    refuses_writes: bool,
+    phase: Phase,
+    /// A turn must follow even if no event comes.
+    needs_turn: bool,
+    /// The end of the stream after the last mark.
+    offset: u64,
+    /// The most that a command of the open batch shows, and whether one shows only keys.
+    batch_shows: Shows,
+    batch_reads_keys: bool,
+    /// The last batch in which a message may have been made of data.
+    published: Sequence,
+    progress: Progress,
+    connections: FxHashMap<Socket, Connection>,
+    waiting: Waiting,
+    /// The connections whose handlers the server must remove or restore.
+    changed: Vec<Socket>,
+    kept_bytes: usize,
+    failed_clients: u64,
+    immediate_batches: u64,
+}
+
+// Leaderships and turns.
+impl Gate {
+    pub fn new(bridge: Arc<Bridge>, limits: Limits) -> Gate {
+        Gate {
+            bridge,
+            limits,
+            epoch: 0,
+            sealed: false,
+            refuses_writes: false,
+            phase: Phase::Executing,
+            needs_turn: false,
+            offset: 0,
+            batch_shows: Shows::Nothing,
+            batch_reads_keys: false,
+            published: 0,
+            progress: Progress::default(),
+            connections: FxHashMap::default(),
+            waiting: Waiting::default(),
+            changed: Vec::new(),
+            kept_bytes: 0,
+            failed_clients: 0,
+            immediate_batches: 0,
+        }
+    }
+
+    /// Whether commands may be executed.
+    pub fn is_open(&self) -> bool {
+        self.leads() && !self.sealed
+    }
+
+    /// Whether the gate is open or sealed.
+    pub fn leads(&self) -> bool {
+        self.epoch != 0
+    }
+
+    /// The epoch in which effects may be added to the stream. Returns 0 if the gate is closed or sealed.
+    pub fn epoch(&self) -> Epoch {
+        match self.sealed {
+            true => 0,
+            false => self.epoch,
+        }
+    }
+
+    /// Opens the gate with the stream at `offset`.
+    pub fn open(&mut self, epoch: Epoch, offset: u64) {
+        assert!(!self.leads(), "the gate opens once");
+        self.progress.reset();
+        (self.epoch, self.offset) = (epoch, offset);
+    }
+
+    /// Seals the gate with the stream at `offset`. Returns `false` if it is closed, or if the open batch is not empty
+    /// (G1): try again after the next turn.
+    pub fn try_seal(&mut self, offset: u64) -> bool {
+        let idle =
+            self.leads() && (self.sealed || self.batch_shows == Shows::Nothing) && offset == self.offset;
+        self.sealed |= idle;
+        idle
+    }
+
+    /// Lifts the seal. Returns whether the gate was sealed.
+    pub fn unseal(&mut self) -> bool {
+        std::mem::take(&mut self.sealed)
+    }
+
+    pub fn admits(&self) -> Admits {
+        match (self.leads(), self.sealed, self.refuses_writes) {
+            (false, ..) => Admits::Nothing,
+            (_, true, _) => Admits::NothingNow,
+            (.., true) => Admits::Reads,
+            _ => Admits::All,
+        }
+    }
+
+    /// During an outage writes are refused before execution, because they would be held indefinitely.
+    pub fn set_outage(&mut self, epoch: Epoch, refuses_writes: bool) {
+        if self.epoch == epoch {
+            self.refuses_writes = refuses_writes;
+        }
+    }
+
+    pub fn begin_turn(&mut self) {
+        (self.phase, self.needs_turn) = (Phase::Executing, false);
+    }
+
+    /// Returns `true` once if the caller must make the event loop turn.
+    pub fn take_needs_turn(&mut self) -> bool {
+        std::mem::take(&mut self.needs_turn)
+    }
+
+    /// Something runs after the batch of this turn was closed, so it belongs to the next turn.
+    fn reopen(&mut self) {
+        self.needs_turn |= std::mem::replace(&mut self.phase, Phase::Executing) != Phase::Executing;
+    }
+
+    /// Closes the batch of this turn, with all its effects in the stream up to `offset`. The caller writes the mark that
+    /// is returned, and calls [`Gate::marked`]. `is_confirmed` tells whether this node leads for certain.
+    #[must_use]
+    pub fn end_turn(
+        &mut self,
+        now_us: u64,
+        offset: u64,
+        forked: Option<u64>,
+        is_confirmed: impl FnOnce() -> bool,
+    ) -> Option<Mark> {
+        if !self.leads() {
+            self.phase = Phase::Closed;
+            (self.batch_shows, self.batch_reads_keys) = (Shows::Nothing, false);
+            return None;
+        }
+        let moved = offset.checked_sub(self.offset).expect("a leader's stream only grows");
+        if self.sealed && moved > 0 {
+            return None; // no mark may be written, so the batch stays open
+        }
+        let sequence = self.progress.close(moved, now_us);
+        // Behind the seal commands only wait. The first batch after it is confirmed for them.
+        if !self.sealed && std::mem::take(&mut self.batch_shows) != Shows::Nothing {
+            let reads_keys = std::mem::take(&mut self.batch_reads_keys);
+            if is_confirmed() {
+                self.progress.confirm();
+                self.immediate_batches += u64::from(moved == 0);
+            } else if moved == 0 || reads_keys {
+                self.progress.ask(now_us);
+                self.bridge.read_barrier(self.epoch, sequence);
+            }
+        }
+        self.update(now_us);
+        let mark = Mark { epoch: self.epoch, sequence: if moved > 0 { sequence } else { 0 }, forked };
+        let mark = (moved > 0 || forked.is_some()).then_some(mark);
+        self.phase = if mark.is_some() { Phase::Marking } else { Phase::Closed };
+        mark
+    }
+
+    /// The mark is in the stream, which now ends at `offset`.
+    pub fn marked(&mut self, offset: u64) {
+        assert_eq!(self.phase, Phase::Marking, "nothing runs between a batch and its mark");
+        (self.phase, self.offset) = (Phase::Closed, offset);
+    }
+
+    /// Takes note of the raft thread's answers. The caller then calls [`Gate::send_next`] until it returns `false`.
+    pub fn update(&mut self, now_us: u64) {
+        if !self.leads() {
+            return;
+        }
+        self.progress.update(&self.bridge, self.epoch, now_us);
+        let Waiting { confirmed, committed, keys, due } = &mut self.waiting;
+        for (queue, reached) in
+            [(confirmed, self.progress.confirmed()), (committed, self.progress.committed())]
+        {
+            while let Some(Reverse((_, socket))) = queue.peek().filter(|first| first.0 .0 <= reached) {
+                due.push_back(*socket);
+                queue.pop();
+            }
+        }
+        due.extend(keys.drain(..));
+    }
+
+    /// Closes the gate with the stream at `offset`, and cuts the connections that B4 concerns. `server` is asked about a
+    /// client whose replies could not leave now: it returns whether that has unwritten output, and whether it is blocked.
+    pub fn fail(&mut self, offset: u64, server: impl Fn(u64) -> (bool, bool)) -> Failed {
+        if !self.leads() {
+            return Failed::default();
+        }
+        let executed = self.progress.close(offset.saturating_sub(self.offset), 0);
+        let mut clients = Vec::new();
+        for (socket, connection) in &mut self.connections {
+            while connection.next_need().is_some_and(|need| self.progress.wait(need, &self.bridge).is_none())
+            {
+                connection.release_next();
+            }
+            let need = connection.need(executed, self.published.min(executed), self.progress.committed());
+            let is_in_doubt = || {
+                let (has_replies, is_blocked) = server(connection.client);
+                has_replies || connection.shows_data() && !connection.is_answered && !is_blocked
+            };
+            if connection.next_need().is_some()
+                || self.progress.wait(&need, &self.bridge).is_some() && is_in_doubt()
+            {
+                self.kept_bytes -= connection.kept_bytes();
+                connection.cut();
+                clients.extend(Some(connection.client).filter(|client| *client != 0));
+            } else if connection.waits.is_some() {
+                self.waiting.due.push_back(*socket);
+            }
+        }
+        self.waiting = Waiting { due: std::mem::take(&mut self.waiting.due), ..Waiting::default() };
+        self.progress.reset();
+        self.failed_clients += clients.len() as u64;
+        self.refuses_writes = false;
+        let mark = Mark { epoch: std::mem::take(&mut self.epoch), sequence: FINAL_SEQUENCE, forked: None };
+        Failed { clients, mark: (!std::mem::take(&mut self.sealed)).then_some(mark) }
+    }
+
+    /// When the oldest batch that waits for the raft thread was closed.
+    pub fn held_since_us(&self) -> Option<u64> {
+        self.progress.waits_since_us()
+    }
+
+    pub fn kept_bytes(&self) -> usize {
+        self.kept_bytes
+    }
+
+    pub fn stats(&self) -> GateStats {
+        GateStats {
+            held_clients: self.connections.values().filter(|connection| connection.waits.is_some()).count()
+                as u64,
+            held_bytes: self.kept_bytes as u64,
+            released_batches: self.progress.released_batches,
+            failed_clients: self.failed_clients,
+            immediate_batches: self.immediate_batches,
+            held: self.progress.held_us.latency(),
+            ..GateStats::default()
+        }
+    }
+}
+
+fn connection_of(connections: &mut FxHashMap<Socket, Connection>, client: Client) -> &mut Connection {
+    let connection = connections.entry(client.socket).or_default();
+    assert!(
+        [0, client.id].contains(&connection.client),
+        "the gate is told of each connection that is closed"
+    );
+    connection.client = client.id;
+    connection
+}
+
+// Commands.
+impl Gate {
+    /// Records a command before it runs. `keys` are the hashes of those that it shows. `has_replies` tells whether the
+    /// server has output for the client that it has not written.
+    pub fn hold(&mut self, client: Client, shows: Shows, keys: &[u64], has_replies: impl FnOnce() -> bool) {
+        let (batch, leads) = (self.progress.open(), self.leads());
+        let connection = connection_of(&mut self.connections, client);
+        connection.add_command(shows, keys, if leads { batch } else { 0 }, has_replies);
+        if shows == Shows::Nothing || !leads {
+            return;
+        }
+        if shows == Shows::Anything
+            && self.progress.uncommitted_bytes() > self.limits.uncommitted
+            && !connection.is_cut
+        {
+            connection.keep(Need { committed: batch, ..Need::default() }, std::iter::empty(), 0);
+            let wait = connection.waits.or(Some(Wait::Committed(batch)));
+            self.waiting.add(client.socket, connection, wait);
+        }
+        self.batch_shows = self.batch_shows.max(shows);
+        self.batch_reads_keys |= shows == Shows::Keys;
+        self.reopen();
+    }
+
+    /// Records that the server may push this to the client from now on.
+    pub fn listen(&mut self, client: Client, hears: Hears) {
+        let connection = connection_of(&mut self.connections, client);
+        connection.hears = connection.hears.max(hears);
+    }
+
+    /// Records that the running command may publish a message that is made of data.
+    pub fn may_publish(&mut self) {
+        self.published = self.progress.open();
+        self.reopen();
+    }
+
+    /// Whether a reply of this client waits, or one that is not written yet may have to.
+    pub fn holds(&self, socket: Socket) -> bool {
+        self.connections
+            .get(&socket)
+            .is_some_and(|connection| connection.waits.is_some() || connection.shows_data())
+    }
+
+    /// Whether the server takes bytes for written that have not left.
+    pub fn keeps(&self, socket: Socket) -> bool {
+        self.connections.get(&socket).is_some_and(|connection| connection.kept_bytes() > 0)
+    }
+
+    /// Shuts the connection until [`Gate::unpin`] has been called as often.
+    pub fn pin(&mut self, client: Client) {
+        connection_of(&mut self.connections, client).pins += 1;
+    }
+
+    pub fn unpin(&mut self, client: Client) {
+        let connection = connection_of(&mut self.connections, client);
+        connection.pins -= 1;
+        if !connection.is_shut() {
+            self.note_change(client.socket);
+        }
+    }
+
+    /// Lets no further byte reach the client.
+    pub fn cut(&mut self, client: Client) {
+        let connection = connection_of(&mut self.connections, client);
+        self.kept_bytes -= connection.kept_bytes();
+        connection.cut();
+    }
+}
+
+// Sockets. The first two may be called on any thread of the server.
+impl Gate {
+    /// Decides on bytes that the server writes.
+    pub fn write<'b>(
+        &mut self,
+        socket: Socket,
+        pieces: impl Iterator<Item = &'b [u8]>,
+        moment: Moment,
+    ) -> Written {
+        let is_quiet = match self.phase {
+            Phase::Executing => false,
+            Phase::Marking => true,
+            Phase::Closed => moment.offset == self.offset && !moment.is_yielding,
+        };
+        let leads = self.leads();
+        // A connection that has sent no command has seen nothing.
+        let Some(connection) = self.connections.get_mut(&socket) else { return Written::Pass };
+        if connection.is_shut() {
+            connection.was_refused = true;
+            return Written::Shut;
+        }
+        if connection.is_full() {
+            return Written::Full;
+        }
+        let executed = self.progress.open() - u64::from(is_quiet);
+        let need = match leads {
+            true => connection.need(executed, self.published, self.progress.committed()),
+            false => Need::default(),
+        };
+        let wait = connection.waits.or_else(|| self.progress.wait(&need, &self.bridge));
+        if wait.is_none() {
+            connection.is_answered = true;
+            return Written::Pass;
+        }
+        let Limits { per_client, total, least, .. } = self.limits;
+        let own = connection.kept_bytes();
+        let room = total.saturating_sub(self.kept_bytes).max(least.saturating_sub(own));
+        let kept = connection.keep(need, pieces, room.min(per_client.saturating_sub(own)));
+        self.kept_bytes += kept;
+        self.waiting.add(socket, connection, wait);
+        let is_shut = connection.is_shut();
+        connection.was_refused |= is_shut;
+        connection.is_answered |= !is_shut;
+        if !is_quiet {
+            self.reopen();
+        }
+        match is_shut {
+            true => Written::Shut,
+            false => Written::Kept(kept),
+        }
+    }
+
+    /// Whether the server may neither read from the socket nor write to it. The connection is then listed in
+    /// [`Gate::take_changed`] when that is over. If it `is_polled`, it is listed now as well, or the server would spin.
+    pub fn refuses(&mut self, socket: Socket, is_polled: bool) -> bool {
+        let Some(connection) = self.connections.get_mut(&socket).filter(|connection| connection.is_shut())
+        else {
+            return false;
+        };
+        connection.was_refused = true;
+        if is_polled {
+            self.note_change(socket);
+        }
+        true
+    }
+
+    fn note_change(&mut self, socket: Socket) {
+        let Some(connection) = self.connections.get_mut(&socket) else { return };
+        if connection.was_refused && !std::mem::replace(&mut connection.is_listed, true) {
+            self.changed.push(socket);
+            self.needs_turn |= self.phase != Phase::Executing;
+        }
+    }
+
+    /// Returns clients that were refused, each with whether it is still shut. The caller removes the handlers of such a
+    /// one. For any other it restores them, and makes the server write.
+    pub fn take_changed(&mut self) -> Vec<(u64, bool)> {
+        let change = |socket| {
+            let connection = self.connections.get_mut(&socket).filter(|connection| connection.is_listed)?;
+            (connection.is_listed, connection.was_refused) = (false, connection.is_shut());
+            Some((connection.client, connection.is_shut()))
+        };
+        std::mem::take(&mut self.changed).into_iter().filter_map(change).collect()
+    }
+
+    /// Sends what may leave of the next connection that is due. Returns `false` if none is.
+    pub fn send_next(&mut self, mut send: impl FnMut(Socket, &[u8]) -> Sent) -> bool {
+        let Some(socket) = self.waiting.due.pop_front() else { return false };
+        let Some(connection) = self.connections.get_mut(&socket) else { return true };
+        let (was_shut, before) = (connection.is_shut(), connection.kept_bytes());
+        connection.waits = None;
+        while let Some(need) = connection.next_need() {
+            match self.progress.wait(need, &self.bridge) {
+                None => connection.release_next(),
+                wait => {
+                    self.waiting.add(socket, connection, wait);
+                    break;
+                }
+            }
+        }
+        connection.send(|bytes| send(socket, bytes));
+        self.kept_bytes -= before - connection.kept_bytes();
+        if was_shut != connection.is_shut() {
+            self.note_change(socket);
+        }
+        true
+    }
+
+    /// A socket that was full takes bytes again.
+    pub fn has_room(&mut self, socket: Socket) {
+        self.waiting.due.push_back(socket);
+    }
+
+    /// The server is about to close the connection. Its last words, such as an alert of TLS, show nothing.
+    pub fn closing(&mut self, socket: Socket) {
+        if let Some(connection) = self.connections.get_mut(&socket) {
+            connection.forget_commands();
+            connection.hears = Hears::Nothing;
+        }
+    }
+
+    /// The socket is closed. Its kept bytes go to `heir`, another descriptor of it, or are dropped.
+    pub fn closed(&mut self, socket: Socket, heir: Option<Socket>) {
+        let Some(mut connection) = self.connections.remove(&socket) else { return };
+        let Some(heir) = heir else {
+            self.kept_bytes -= connection.kept_bytes();
+            return;
+        };
+        (connection.client, connection.is_listed) = (0, false);
+        self.connections.insert(heir, connection);
+        self.waiting.due.push_back(heir);
+        self.needs_turn |= self.phase != Phase::Executing;
+    }
+}

@@ -1,0 +1,327 @@
+//! Tests of the gate, with the test in the place of the server and of the raft thread.
+
+use super::*;
+use crate::node::bridge::{ToNode, ToRaft};
+use crate::node::touched::{name_of, Words};
+use std::collections::BTreeMap;
+
+const EPOCH: Epoch = 3;
+const SMALL: Limits = Limits { per_client: 8, total: 10, least: 1, uncommitted: 25 };
+
+struct Bench {
+    gate: Gate,
+    bridge: Arc<Bridge>,
+    offset: u64,
+    /// The keys that the effects of the open batch name.
+    written: Vec<&'static str>,
+    is_leased: bool,
+    is_yielding: bool,
+    /// What has left, by socket, and how much more the sockets take.
+    sent: BTreeMap<Socket, String>,
+    room: usize,
+}
+
+fn client(socket: Socket) -> Client {
+    Client { id: 100 + socket as u64, socket }
+}
+
+impl Bench {
+    fn new(limits: Limits) -> Bench {
+        let bridge = Arc::new(Bridge::new(Box::new(|| {}), Box::new(|| {})));
+        bridge.start_epoch(EPOCH);
+        let mut gate = Gate::new(bridge.clone(), limits);
+        gate.open(EPOCH, 0);
+        let (written, sent) = (Vec::new(), BTreeMap::new());
+        Bench {
+            gate,
+            bridge,
+            offset: 0,
+            written,
+            is_leased: false,
+            is_yielding: false,
+            sent,
+            room: usize::MAX,
+        }
+    }
+
+    /// An effect that no command explains.
+    fn change(&mut self, key: &'static str) {
+        self.offset += 10;
+        self.written.push(key);
+    }
+
+    fn set(&mut self, socket: Socket, key: &'static str) {
+        self.gate.hold(client(socket), Shows::Anything, &[], || false);
+        self.change(key);
+    }
+
+    fn get(&mut self, socket: Socket, key: &str) {
+        self.gate.hold(client(socket), Shows::Keys, &[name_of(key.as_bytes())], || false);
+    }
+
+    fn ping(&mut self, socket: Socket) {
+        self.gate.hold(client(socket), Shows::Nothing, &[], || false);
+    }
+
+    /// Returns the sequence of the mark and of the read barrier, or 0. The raft thread reads the mark at once.
+    fn end_turn(&mut self) -> (u64, u64) {
+        let mark = self.gate.end_turn(0, self.offset, None, || self.is_leased);
+        if let Some(mark) = mark {
+            self.offset += 1;
+            self.gate.marked(self.offset);
+            let mut words = Words::default();
+            words.add(["DEL"].into_iter().chain(self.written.drain(..)).map(str::as_bytes), true);
+            self.bridge.touch(mark.sequence, &words);
+        }
+        self.send();
+        let mut messages = Vec::new();
+        self.bridge.take_for_raft(&mut messages);
+        let barrier = match messages[..] {
+            [] => 0,
+            [ToRaft::Node(ToNode::ReadBarrier { epoch: EPOCH, sequence })] => sequence,
+            _ => panic!("{messages:?}"),
+        };
+        (mark.map_or(0, |mark| mark.sequence), barrier)
+    }
+
+    fn write(&mut self, socket: Socket, text: &str) -> Written {
+        let moment = Moment { offset: self.offset, is_yielding: self.is_yielding };
+        let written = self.gate.write(socket, [text.as_bytes()].into_iter(), moment);
+        if written == Written::Pass {
+            *self.sent.entry(socket).or_default() += text;
+        }
+        written
+    }
+
+    fn send(&mut self) {
+        self.gate.update(0);
+        let mut send = |socket, bytes: &[u8]| {
+            let count = bytes.len().min(self.room);
+            self.room -= count;
+            *self.sent.entry(socket).or_default() += std::str::from_utf8(&bytes[..count]).unwrap();
+            if count == 0 {
+                Sent::Full
+            } else {
+                Sent::Bytes(count)
+            }
+        };
+        while self.gate.send_next(&mut send) {}
+    }
+
+    fn commit(&mut self, sequence: u64) {
+        self.bridge.release(sequence);
+        self.send();
+    }
+
+    fn confirm(&mut self, sequence: u64) {
+        self.bridge.confirm(sequence);
+        self.send();
+    }
+
+    /// All that has left since the last call.
+    fn left(&mut self) -> String {
+        std::mem::take(&mut self.sent).into_values().collect()
+    }
+}
+
+#[test]
+fn each_reply_of_a_connection_waits_for_its_own_batch_and_for_those_before_it() {
+    let mut bench = Bench::new(Limits::USUAL);
+    bench.set(1, "a");
+    let (first, barrier) = bench.end_turn();
+    assert_eq!((bench.write(1, "1"), barrier), (Written::Kept(1), 0), "the mark confirms the leadership too");
+    bench.gate.begin_turn();
+    bench.set(1, "a");
+    let (second, _) = bench.end_turn();
+    bench.write(1, "2");
+    bench.gate.begin_turn();
+    bench.ping(1);
+    bench.ping(2);
+    assert_eq!(bench.end_turn(), (0, 0));
+    assert_eq!((bench.write(1, "3"), bench.write(2, "pong")), (Written::Kept(1), Written::Pass));
+    assert_eq!(bench.left(), "pong");
+    bench.commit(first);
+    assert_eq!(bench.left(), "1");
+    bench.commit(second);
+    assert_eq!((bench.left(), bench.gate.stats().held_bytes), ("23".into(), 0));
+}
+
+#[test]
+fn a_read_waits_for_a_confirmation_and_for_the_writes_of_its_own_keys() {
+    let mut bench = Bench::new(Limits::USUAL);
+    bench.set(1, "a");
+    bench.get(2, "a");
+    bench.get(3, "b");
+    bench.get(4, "expires");
+    bench.change("expires");
+    let (mark, barrier) = bench.end_turn();
+    (1..=4).for_each(|socket| assert_eq!(bench.write(socket, &socket.to_string()), Written::Kept(1)));
+    bench.confirm(barrier);
+    assert_eq!(bench.left(), "3");
+    bench.commit(mark);
+    assert_eq!(bench.left(), "124");
+}
+
+#[test]
+fn under_a_lease_a_read_of_other_keys_is_not_kept_at_all() {
+    let mut bench = Bench::new(Limits::USUAL);
+    bench.is_leased = true;
+    bench.set(1, "a");
+    bench.get(2, "a");
+    bench.get(3, "b");
+    assert_eq!(bench.end_turn().1, 0);
+    assert_eq!(
+        [1, 2, 3].map(|socket| bench.write(socket, "x")),
+        [Written::Kept(1), Written::Kept(1), Written::Pass]
+    );
+}
+
+#[test]
+fn a_reply_that_is_produced_late_waits_for_all_that_ran_until_then() {
+    let mut bench = Bench::new(Limits::USUAL);
+    bench.gate.hold(client(1), Shows::Anything, &[], || false);
+    bench.get(2, "list");
+    let (_, barrier) = bench.end_turn();
+    bench.confirm(barrier);
+    bench.gate.begin_turn();
+    bench.change("list");
+    // The server has answered 2, whose next command is read before that reply is written.
+    bench.gate.hold(client(2), Shows::Nothing, &[], || true);
+    let (mark, _) = bench.end_turn();
+    assert_eq!([1, 2].map(|socket| bench.write(socket, "x")), [Written::Kept(1); 2]);
+    bench.commit(mark);
+    assert_eq!(bench.left(), "xx");
+}
+
+#[test]
+fn bytes_that_are_written_while_the_server_may_be_executing_wait_for_the_open_batch() {
+    for case in ["in a turn", "yields after the turn", "has written after the turn"] {
+        let mut bench = Bench::new(Limits::USUAL);
+        bench.gate.listen(client(1), Hears::Anything);
+        bench.end_turn();
+        assert_eq!(bench.write(1, ""), Written::Pass, "all is committed");
+        match case {
+            "in a turn" => bench.gate.begin_turn(),
+            "yields after the turn" => bench.is_yielding = true,
+            _ => bench.offset += 10,
+        }
+        assert_eq!(bench.write(1, "event"), Written::Kept(5), "{case}");
+        assert_eq!(bench.gate.take_needs_turn(), case != "in a turn");
+        bench.change("k");
+        let (mark, _) = bench.end_turn();
+        assert_eq!(bench.left(), "", "{case}");
+        bench.commit(mark);
+        assert_eq!(bench.left(), "event", "{case}");
+    }
+}
+
+#[test]
+fn a_message_waits_only_if_it_may_be_made_of_data() {
+    let mut bench = Bench::new(Limits::USUAL);
+    bench.gate.listen(client(1), Hears::Messages);
+    bench.set(2, "a");
+    bench.end_turn();
+    assert_eq!(bench.write(1, "plain "), Written::Pass);
+    bench.gate.may_publish();
+    bench.change("channel");
+    let (mark, _) = bench.end_turn();
+    assert_eq!((bench.write(1, "script"), bench.left()), (Written::Kept(6), "plain ".into()));
+    bench.commit(mark);
+    assert_eq!(bench.left(), "script");
+}
+
+#[test]
+fn a_reply_after_commands_without_replies_waits_for_those() {
+    let mut bench = Bench::new(Limits::USUAL);
+    bench.set(1, "a");
+    bench.end_turn();
+    bench.gate.begin_turn();
+    bench.ping(1);
+    bench.end_turn();
+    assert_eq!(bench.write(1, "OK"), Written::Kept(2));
+}
+
+#[test]
+fn a_lost_leadership_cuts_every_client_whose_reply_could_not_leave() {
+    let mut bench = Bench::new(Limits::USUAL);
+    let (kept, unwritten, silent, blocked, idle) = (1, 2, 3, 4, 5);
+    bench.set(idle, "a");
+    let (mark, _) = bench.end_turn();
+    bench.write(idle, "done");
+    bench.commit(mark);
+    bench.gate.begin_turn();
+    [kept, unwritten, silent, blocked].into_iter().for_each(|socket| bench.set(socket, "a"));
+    bench.end_turn();
+    bench.write(kept, "lost");
+    let server = |id| (id == client(unwritten).id, id == client(blocked).id);
+    let Failed { mut clients, mark } = bench.gate.fail(bench.offset, server);
+    clients.sort();
+    assert_eq!(clients, [kept, unwritten, silent].map(|socket| client(socket).id));
+    assert_eq!(mark, Some(Mark { epoch: EPOCH, sequence: FINAL_SEQUENCE, forked: None }));
+    bench.send();
+    assert_eq!(
+        [kept, unwritten, blocked].map(|socket| bench.write(socket, "!")),
+        [Written::Shut, Written::Shut, Written::Pass]
+    );
+    assert_eq!((bench.left(), bench.gate.stats().held_bytes), ("!done".into(), 0));
+}
+
+#[test]
+fn kept_bytes_are_bounded_and_a_client_at_the_bound_is_not_read() {
+    let mut bench = Bench::new(SMALL);
+    (1..=3).for_each(|socket| bench.get(socket, "k"));
+    let (_, barrier) = bench.end_turn();
+    assert_eq!([1, 2, 3].map(|socket| bench.write(socket, "0123456789")), [8, 2, 1].map(Written::Kept));
+    assert!(!bench.gate.refuses(1, true));
+    assert_eq!(bench.write(1, "89"), Written::Shut);
+    assert!(bench.gate.refuses(1, true) && !bench.gate.refuses(2, true));
+    assert_eq!(bench.gate.take_changed(), [(client(1).id, true)]);
+    // A client that does not read yet must be read from: it may be sending a long pipeline.
+    bench.room = 3;
+    bench.confirm(barrier);
+    assert_eq!(bench.gate.take_changed(), [(client(1).id, false)]);
+    assert_eq!(bench.write(1, "89"), Written::Full);
+    bench.room = usize::MAX;
+    bench.gate.has_room(1);
+    bench.send();
+    assert_eq!((bench.write(1, "89"), bench.left()), (Written::Pass, "0123456789".into()));
+}
+
+#[test]
+fn a_writer_is_not_read_while_much_is_uncommitted() {
+    let mut bench = Bench::new(SMALL);
+    (0..3).for_each(|_| bench.set(1, "a"));
+    bench.end_turn();
+    assert!(!bench.gate.refuses(1, true));
+    bench.set(1, "a");
+    bench.get(2, "b");
+    let (mark, _) = bench.end_turn();
+    assert!(bench.gate.refuses(1, false) && !bench.gate.refuses(2, false));
+    bench.commit(mark);
+    assert_eq!(bench.gate.take_changed(), [(client(1).id, false)]);
+}
+
+#[test]
+fn the_bytes_of_a_closed_connection_go_to_its_heir_and_not_to_the_next_client_of_its_descriptor() {
+    let mut bench = Bench::new(Limits::USUAL);
+    bench.set(1, "a");
+    let (mark, _) = bench.end_turn();
+    bench.write(1, "OK");
+    bench.gate.closed(1, Some(9));
+    bench.gate.hold(Client { id: 7, socket: 1 }, Shows::Nothing, &[], || false);
+    bench.commit(mark);
+    assert_eq!(bench.sent, BTreeMap::from([(9, "OK".to_owned())]));
+}
+
+#[test]
+fn a_gate_is_sealed_only_over_an_empty_batch_and_then_ends_without_a_mark() {
+    let mut bench = Bench::new(Limits::USUAL);
+    bench.get(1, "a");
+    assert!(!bench.gate.try_seal(bench.offset), "a command is in no closed batch");
+    bench.end_turn();
+    bench.change("expired");
+    assert!(!bench.gate.try_seal(bench.offset), "an effect has no mark");
+    bench.end_turn();
+    assert!(bench.gate.try_seal(bench.offset) && !bench.gate.is_open() && bench.gate.epoch() == 0);
+    assert_eq!(bench.gate.fail(bench.offset, |_| (false, true)), Failed::default());
+}

@@ -1,0 +1,138 @@
+//! The one list of output that may leave before everything is committed (B2 of the gate), each entry with its proof.
+//! Whatever is not listed waits: an unknown command, a command of another module, a new command of a newer server.
+
+use super::gate::{Hears, Shows};
+use super::scripts;
+
+/// Commands whose replies show nothing of the dataset. A container stands for its subcommands, except those that the
+/// server flags as reads or writes.
+const SHOW_NOTHING: [&[&str]; 5] = [
+    // They answer with their arguments, or with the state of their own connection. `EXEC` is held for what its queued
+    // commands and its watched keys show.
+    &[
+        "ping", "echo", "hello", "auth", "select", "quit", "reset", "multi", "exec", "discard", "watch",
+        "unwatch",
+    ],
+    // They describe or change this server. Counters such as the number of keys are not linearizable.
+    &[
+        "info",
+        "role",
+        "time",
+        "lastsave",
+        "lolwut",
+        "command",
+        "config",
+        "client",
+        "acl",
+        "latency",
+        "memory",
+        "module",
+        "script",
+        "function",
+        "save",
+        "bgsave",
+        "bgrewriteaof",
+        "shutdown",
+    ],
+    // Messages are not part of the dataset. What a listener is sent later is the subject of `hears`.
+    &[
+        "publish",
+        "spublish",
+        "pubsub",
+        "subscribe",
+        "psubscribe",
+        "ssubscribe",
+        "unsubscribe",
+        "punsubscribe",
+        "sunsubscribe",
+        "monitor",
+    ],
+    // The module answers or refuses them, or they belong to its own links. `DEBUG` describes this node's own dataset.
+    &["cluster", "readonly", "readwrite", "asking", "sentinel", "debug"],
+    &["replconf", "psync", "sync", "replicaof", "slaveof", "failover"],
+];
+
+/// Whether the command is one of this module. Those that execute a data command hold its reply by themselves.
+pub fn is_own(name: &str) -> bool {
+    name == "raft" || name.starts_with("raft.")
+}
+
+/// What the reply of a command may show that the server flags neither as a read nor as a write.
+pub fn of_local(name: &str) -> Shows {
+    let container = name.split('|').next().unwrap_or(name);
+    match is_own(container) || SHOW_NOTHING.iter().any(|names| names.contains(&container)) {
+        true => Shows::Nothing,
+        false => Shows::Anything,
+    }
+}
+
+/// What the reply of a read may show. The server's own reads look only at the keys that they name, as Redis Cluster
+/// and ACLs rely on. A script may read any key, `SORT_RO` follows `BY` and `GET`, and a module may read its indexes.
+/// A read that names no key shows anything.
+pub fn of_read(name: &str, is_foreign: bool) -> Shows {
+    match is_foreign || name == "sort_ro" || scripts::is_read_only(name.as_bytes()) {
+        true => Shows::Anything,
+        false => Shows::Keys,
+    }
+}
+
+/// What the server may push to a client after this command. `word` returns a word by its position.
+///
+/// The server itself publishes only on channels that begin with two underscores. Any other message is the argument of a
+/// `PUBLISH`, and the gate is told of those that scripts, transactions and modules' commands may have made of data.
+pub fn hears<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> Hears {
+    let is = |at: usize, wanted: &[u8]| word(at).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
+    let is_pattern = is(0, b"psubscribe");
+    if is_pattern || is(0, b"subscribe") || is(0, b"ssubscribe") {
+        let is_the_servers = |channel: &[u8]| match channel.iter().take(2).find(|byte| **byte != b'_') {
+            None => channel.len() >= 2,
+            Some(other) => is_pattern && b"*?[\\".contains(other),
+        };
+        return if (1..).map_while(&word).any(is_the_servers) { Hears::Anything } else { Hears::Messages };
+    }
+    match is(0, b"monitor") || is(0, b"client") && is(1, b"tracking") && !is(2, b"off") {
+        true => Hears::Anything,
+        false => Hears::Nothing,
+    }
+}
+
+/// The clients to which this `CLIENT TRACKING` may redirect invalidations: every word that is a number.
+pub fn redirected_to<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> Vec<u64> {
+    (3..).map_while(word).filter_map(|word| std::str::from_utf8(word).ok()?.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words<'a>(line: &'a str) -> impl Fn(usize) -> Option<&'a [u8]> {
+        move |at| line.split(' ').nth(at).map(str::as_bytes)
+    }
+
+    #[test]
+    fn a_listener_waits_if_it_can_hear_of_keys() {
+        for (expected, lines) in [
+            (Hears::Nothing, "get k;client tracking off;client id;publish __keyspace@0__:k set"),
+            (Hears::Messages, "subscribe news _ _x *;SSUBSCRIBE a;psubscribe news.* _x* _"),
+            (Hears::Anything, "subscribe news __keyevent@0__:set;subscribe __redis__:invalidate;MONITOR"),
+            (
+                Hears::Anything,
+                "psubscribe *;psubscribe a _*;psubscribe ?_key*;psubscribe [_]_k*;psubscribe \\__k*",
+            ),
+            (Hears::Anything, "client tracking on;client TRACKING on bcast;client tracking on\0x"),
+        ] {
+            lines.split(';').for_each(|line| assert_eq!(hears(words(line)), expected, "{line}"));
+        }
+        assert_eq!(redirected_to(words("client tracking on redirect 17 noloop")), [17]);
+    }
+
+    #[test]
+    fn a_command_that_is_not_listed_shows_anything() {
+        for name in ["slowlog|get", "commandlog|get", "hotkeys|get", "ft.config", "rafting", "new"] {
+            assert_eq!(of_local(name), Shows::Anything, "{name}");
+        }
+        for name in ["ping", "info", "config|get", "raft.health", "raft"] {
+            assert_eq!(of_local(name), Shows::Nothing, "{name}");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The way of a reply from the server's buffer through the gate to the socket, byte by byte.
+
+use super::commands::Reply;
+use super::server::{Delivery, Server, Turn};
+use crate::coverage;
+use redisraft::server::gate::{Client, Limits, Moment, Sent, Socket, Written};
+use std::collections::VecDeque;
+
+/// Bounds that a few replies reach.
+pub const TIGHT: Limits = Limits { per_client: 6, total: 9, least: 1, uncommitted: 150 };
+/// The bytes of a reply. They count on from reply to reply, so the socket can tell that none is lost or out of order.
+const REPLY_BYTES: u64 = 4;
+
+pub fn client(id: u64) -> Client {
+    Client { id, socket: Socket::try_from(id).expect("a run has fewer connections") }
+}
+
+#[derive(Default)]
+pub struct Output {
+    /// The replies that have not reached the socket as a whole.
+    replies: VecDeque<(u64, Reply)>,
+    /// The bytes that the server has produced, has written, and that have reached the socket.
+    produced: u64,
+    written: u64,
+    sent: u64,
+    /// The server has stopped trying to write, or polling for input, until the gate says otherwise.
+    is_refused: bool,
+    pub is_parked: bool,
+}
+
+impl Output {
+    pub fn push(&mut self, number: u64, reply: Reply) {
+        self.replies.push_back((number, reply));
+        self.produced += REPLY_BYTES;
+    }
+
+    pub fn has_replies(&self) -> bool {
+        self.written < self.produced
+    }
+
+    pub fn can_write(&self) -> bool {
+        self.has_replies() && !self.is_refused
+    }
+
+    fn send(&mut self, connection: u64, bytes: &[u8], deliveries: &mut Vec<Delivery>) {
+        for byte in bytes {
+            assert_eq!(*byte, self.sent as u8, "B6: connection {connection} gets its bytes out of order");
+            self.sent += 1;
+            if self.sent.is_multiple_of(REPLY_BYTES) {
+                let (number, reply) = self.replies.pop_front().expect("only replies are written");
+                deliveries.push(Delivery::Reply { connection, number, reply });
+            }
+        }
+    }
+}
+
+impl Server {
+    /// The server writes to its clients: at the end of a turn, or at any moment that nobody has foreseen.
+    pub(super) fn write_replies(&mut self, is_yielding: bool, turn: &mut Turn) {
+        let moment = Moment { offset: self.stream.offset, is_yielding };
+        for (id, connection) in &mut self.connections {
+            let output = &mut connection.output;
+            while output.can_write() {
+                let bytes: Vec<u8> = (output.written..output.produced).map(|count| count as u8).collect();
+                match self.gate.write(client(*id).socket, [&bytes[..]].into_iter(), moment) {
+                    Written::Pass => {
+                        if self.gate.held_since_us().is_some() {
+                            coverage::mark("reply passed a held batch");
+                        }
+                        output.written = output.produced;
+                        output.send(*id, &bytes, &mut turn.outcome.deliveries);
+                    }
+                    Written::Kept(count) => output.written += count as u64,
+                    Written::Full => break,
+                    Written::Shut => {
+                        coverage::mark("client at the bound of the gate");
+                        output.is_refused = true;
+                    }
+                }
+            }
+        }
+        let Limits { total, least, .. } = self.limits;
+        let kept = self.gate.kept_bytes();
+        assert!(kept <= total + least * self.connections.len(), "B5: the gate keeps {kept} bytes");
+    }
+
+    /// Sends what the gate has released. Now and then a socket takes only a part, and the rest in the next turn.
+    pub(super) fn send_released(&mut self, turn: &mut Turn) {
+        self.gate.update(turn.now_us);
+        let is_outage = self.gate.admits() == redisraft::server::dispatch::Admits::Reads;
+        let mut send = |socket: Socket, bytes: &[u8]| {
+            if turn.random.chance(10) {
+                self.full.push(socket);
+                return Sent::Full;
+            }
+            coverage::mark(if is_outage { "read answered in an outage" } else { "batch released" });
+            let (id, count) = (socket as u64, if turn.random.chance(10) { 1 } else { bytes.len() });
+            let connection =
+                self.connections.get_mut(&id).expect("the gate is told of each one that is closed");
+            connection.output.send(id, &bytes[..count], &mut turn.outcome.deliveries);
+            Sent::Bytes(count)
+        };
+        while self.gate.send_next(&mut send) {}
+    }
+
+    /// Takes sockets out of the event loop and puts them back, as the gate asks.
+    pub(super) fn change_handlers(&mut self) {
+        for (id, is_shut) in self.gate.take_changed() {
+            let output = &mut self.connections.get_mut(&id).expect("it is connected").output;
+            (output.is_parked, output.is_refused) = (is_shut, is_shut);
+        }
+    }
+}
