@@ -105,7 +105,7 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
     if let Some(reason) = server_release(ctx).and_then(Server::refusal) {
         return Err(reason);
     }
-    super::removed::check(ctx)?;
+    super::removed::check(ctx, server_release(ctx))?;
     let arguments: Vec<&[u8]> = words.iter().map(|word| ffi::bytes(*word)).collect();
     let arguments = Arguments::parse(&arguments).map_err(|error| error.to_string())?;
     for name in &arguments.foreign {

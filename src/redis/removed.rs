@@ -1,6 +1,8 @@
 //! Checks at load which commands `rename-command` has removed. `server/removed.rs` says what follows from that.
 
 use super::ffi::{self, Context};
+use super::quirks::Quirks;
+use crate::node::server::Server;
 use crate::server::commands::Tree;
 use crate::server::removed::{refusal, warnings, SETTINGS_FOR_UNLINK};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 static LACKS_UNLINK: AtomicBool = AtomicBool::new(false);
 
 /// Returns an error if the module cannot work, and logs what it cannot do otherwise.
-pub fn check(ctx: Context) -> Result<(), String> {
+pub fn check(ctx: Context, server: Option<Server>) -> Result<(), String> {
     if ffi::call(ctx, &["COMMAND", "COUNT"]).is_err() {
         return Err("rename-command has removed or moved COMMAND, but the module learns the server's commands from it: keep the \
                     command, and use ACLs"
@@ -18,7 +20,7 @@ pub fn check(ctx: Context) -> Result<(), String> {
         let info = ffi::call(ctx, &["COMMAND", "INFO", name]).map(|info| info.tree());
         matches!(info, Ok(Tree::Array(entries)) if entries != [Tree::Nil])
     };
-    refusal(has).map_or(Ok(()), Err)?;
+    refusal(has, Quirks::of(server).may_have_logged_errors()).map_or(Ok(()), Err)?;
     warnings(has).iter().for_each(|line| log::warn!("{line}"));
     LACKS_UNLINK.store(!has("unlink"), Ordering::Relaxed);
     Ok(())

@@ -6,7 +6,7 @@
 use super::results::NEEDS;
 
 /// Commands without which no cluster works, each with its use.
-const ALWAYS: [(&str, &str); 12] = [
+const ALWAYS: [(&str, &str); 10] = [
     ("client", "the module pauses and closes clients with it"),
     ("config", "the module reads and sets the server's settings with it"),
     ("del", "the server replicates expired and evicted keys with it"),
@@ -14,10 +14,15 @@ const ALWAYS: [(&str, &str); 12] = [
     ("info", "the module reads the server's state with it"),
     ("mset", "the module gives several SETs to a follower with it"),
     ("multi", "the server replicates transactions and scripts with it"),
-    ("ping", "the module keeps its link to a follower's server alive with it"),
     ("psync", "the module reads the server's writes with it"),
     ("replconf", "the module reads the server's writes with it"),
     ("replicaof", "the module changes the server's role with it"),
+];
+
+/// Commands that the module sends to a follower's server, each with its use. A voter whose server skips failing commands can follow
+/// without them.
+const FED: [(&str, &str); 2] = [
+    ("ping", "the module keeps its link to a follower's server alive with it"),
     ("select", "the module tells a follower the database with it"),
 ];
 
@@ -50,12 +55,16 @@ pub const SETTINGS_FOR_UNLINK: [&str; 4] =
 pub const ONCE_NEEDS: [&str; 3] = ["hget", "hset", "rename"];
 
 /// The commands that a feature needs, and what happens without one of them.
-const FEATURES: [(&[&str], &str); 8] = [
-    (&["acl"], "only users with the right to all commands can use this node"),
+const FEATURES: [(&[&str], &str); 9] = [
+    (&["acl"], "a command that runs inside the module needs a user with the right to all commands"),
     (&["debug"], "the dataset of this node is never compared with those of the others"),
-    (&["function"], "this node cannot create or join a cluster, as it cannot tell whether it is empty"),
-    (&["hello"], "other nodes cannot forward commands to this one"),
+    (&["function"], "this node cannot join a cluster, as it cannot tell whether it is empty"),
     (&["module"], "a node that joins is not checked for the modules of this one"),
+    (&["ping"], "this node may get no vote when it joins"),
+    (
+        &["select"],
+        "this node may get no vote when it joins, and takes writes to any database for writes to database 0",
+    ),
     (&ONCE_NEEDS, "RAFT.ONCE is refused"),
     (&["type"], "a blocking command that runs inside the module goes on waiting after an error"),
     (&["xinfo"], "an XREAD with BLOCK and $ that runs inside the module reads the stream from its start"),
@@ -66,9 +75,11 @@ fn upper<'a>(names: impl Iterator<Item = &'a str>) -> String {
 }
 
 /// Why the module cannot load. `has` tells whether the server has a command, named in lower case, under that name.
-pub fn refusal(has: impl Fn(&str) -> bool) -> Option<String> {
+/// `skips_errors`: the server goes on when a command of the log fails.
+pub fn refusal(has: impl Fn(&str) -> bool, skips_errors: bool) -> Option<String> {
     let missing = |name: &str| format!("rename-command has removed or moved {}", name.to_ascii_uppercase());
-    if let Some((name, usage)) = ALWAYS.iter().find(|(name, _)| !has(name)) {
+    let fed = FED.iter().filter(|_| !skips_errors);
+    if let Some((name, usage)) = ALWAYS.iter().chain(fed).find(|(name, _)| !has(name)) {
         return Some(format!("{}, but {usage}: keep the command, and use ACLs", missing(name)));
     }
     // A server that has `HGETEX` has `HSETEX` too.
@@ -112,22 +123,23 @@ mod tests {
 
     #[test]
     fn commands_of_newer_servers_are_not_missed() {
-        assert_eq!(refusal(without("")), None);
+        assert_eq!(refusal(without(""), false), None);
         assert_eq!(warnings(without("")), [""; 0]);
     }
 
     #[test]
     fn a_command_is_needed_while_the_server_has_one_that_it_stands_for() {
-        let reason = refusal(without("lpop lmpop")).expect("BLPOP is there");
+        let reason = refusal(without("lpop lmpop"), false).expect("BLPOP is there");
         assert!(reason.contains("LPOP, but the server needs it to replicate BLPOP, BLMPOP:"), "{reason}");
-        assert_eq!(refusal(without("lpop lmpop blpop blmpop")), None);
-        assert!(refusal(without("del")).is_some_and(|reason| reason.contains("DEL, but")));
+        assert_eq!(refusal(without("lpop lmpop blpop blmpop"), false), None);
+        assert!(refusal(without("select"), false).is_some() && refusal(without("select"), true).is_none());
+        assert!(refusal(without("del"), true).is_some_and(|reason| reason.contains("DEL, but")));
     }
 
     #[test]
     fn a_feature_that_lacks_a_command_is_named() {
         let removed = "flushall flushdb keys bgsave shutdown unlink debug rpush";
-        assert_eq!(refusal(without(removed)), None);
+        assert_eq!(refusal(without(removed), false), None);
         let expected = [
             "rename-command has removed DEBUG: the dataset of this node is never compared with those of the others",
             "rename-command has removed RPUSH: nodes may differ after SORT with STORE",

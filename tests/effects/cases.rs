@@ -19,6 +19,9 @@ const HASH: &str =
     "HSET hash:5 gone 1 a 2 b 3;HPEXPIRE hash:5 9000000 FIELDS 1 a;HPEXPIRE hash:5 1 FIELDS 1 gone;\
     PEXPIRE hash:5 9000000";
 const ONLY_GONE: &str = "HSET hash:5 gone 1;PEXPIRE hash:5 9000000;HPEXPIRE hash:5 1 FIELDS 1 gone";
+/// A hash is restored after one of its fields has expired.
+const RESTORED: &str = "HSET hash:5 gone 1 a 2;HPEXPIRE hash:5 1 FIELDS 1 gone;DEBUG SLEEP 0.002;\
+    EVAL redis.call('RESTORE','hash:6',0,redis.call('DUMP','hash:5')) 0";
 
 /// Nodes of two entries each. Entries 1, 4 and 5 are pending, and 9 is not read yet.
 const STREAM: &str =
@@ -28,7 +31,7 @@ const STREAM: &str =
 
 const NAMED: &str = "XADD stream:6 IDMP p i * f 1;XADD stream:6 IDMP p j * f 2;XADD stream:6 IDMP p i MAXLEN ~ 9 LIMIT 5 * f 3";
 
-pub const CASES: [Case; 24] = [
+pub const CASES: [Case; 26] = [
     case(
         "sort",
         "",
@@ -62,6 +65,8 @@ pub const CASES: [Case; 24] = [
     case("hpexpire", HASH, "COPY hash:5 hash:6;COPY hash:5 hash:6 REPLACE DB 1"),
     case("hpexpire", ONLY_GONE, "COPY hash:5 hash:6;HSET hash:6 new 1"),
     case("hpexpire", HASH, "HINCRBY hash:5 gone 1;HINCRBYFLOAT hash:5 a 1.5"),
+    case("hpexpire", HASH, "RENAME hash:5 hash:6;MOVE hash:6 1"),
+    case("hpexpire", RESTORED, "HSET hash:6 new 1"),
     case("hpexpire", HASH, "HSETNX hash:5 gone 5"),
     case("hgetdel", HASH, "HGETDEL hash:5 FIELDS 3 gone a b;HSET hash:5 new 1"),
     case("hgetex", HASH, "HGETEX hash:5 PERSIST FIELDS 2 gone a"),

@@ -14,8 +14,7 @@ fn a_command_that_the_log_or_the_module_needs_cannot_be_removed() {
     for (name, reason) in [
         ("DEL", "expired"),
         ("SREM", "remove SPOP too"),
-        ("SELECT", "database"),
-        ("PING", "alive"),
+        ("MULTI", "transactions"),
         ("CONFIG", "settings"),
         ("COMMAND", "learns"),
     ] {
