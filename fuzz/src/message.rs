@@ -1,4 +1,4 @@
-//! What peers send each other: the frame on the wire, and in it one of six families of messages.
+//! What peers send each other: the frame on the wire, and in it one of seven families of messages.
 
 use crate::input::Input;
 use crate::memory::within;
@@ -10,7 +10,7 @@ use redisraft::link::{self, OutFrame};
 use redisraft::log::{Entry, Kind};
 use redisraft::node::address::Addresses;
 use redisraft::node::frames::{
-    entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, Frame, MembershipFrame, ReadFrame, ReadRequest,
+    entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, Frame, MembershipFrame, Presence, PresenceFrame, ReadFrame, ReadRequest,
     SnapshotFrame, WireError,
 };
 use redisraft::resp::{parse_command, Limits};
@@ -119,7 +119,10 @@ pub fn seeds() -> Seeds {
     let facts = Facts { server: "redis 8.0.2".parse().ok(), applied: 8, ..Facts::default() };
     let fetched = EntryFrame::Fetched(position, Some(entry(8, b"lost")));
     let part = SnapshotFrame::Part { id, offset: 0, bytes: Bytes::from_static(b"part") };
+    let addresses = Addresses::new("localhost:5001", "localhost:15001");
+    let presence = Presence { addresses, last: position, held: 7, has_leader: true, ..Presence::default() };
     let frames = [
+        ("presence", Frame::Presence(PresenceFrame::Presence(presence))),
         ("append", append),
         ("vote", vote),
         ("fetch", Frame::Entry(EntryFrame::Fetch(position))),

@@ -1,8 +1,8 @@
 //! Accepted connections on the peer port: probes, and peers that send frames.
 
-use super::dialogue::{Dialogue, Fate, Stage};
-use super::handshake::PeerIdentity;
-use super::limits::{ACCEPT_BUDGET, MAX_STRANGERS_PER_TURN, SIGN_OF_LIFE_BYTES};
+use super::dialogue::{Dialogue, Fate, Stage, DUPLICATE_ID};
+use super::handshake::{Caller, Incarnation, PeerIdentity};
+use super::limits::{ACCEPT_BUDGET, MAX_CALLERS_PER_ID, MAX_STRANGERS_PER_TURN, SIGN_OF_LIFE_BYTES};
 use super::listener::Listener;
 use super::reactor::{Class, Reactor, Readiness};
 use super::socket::{Filled, Socket};
@@ -18,16 +18,17 @@ use std::time::{Duration, Instant};
 const HELD_RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Invariants: `unauthenticated` is the number of `links` that are not up; each link that is up is the
-/// one that `peers` names for its id.
+/// one that `peers` names for its caller. A copy of a node thus never takes the link of the original.
 pub(super) struct Acceptor {
     listeners: Vec<Listener>,
     /// Addresses that connections of this machine hold, and when to try them again.
     held: Vec<(SocketAddr, Instant)>,
     links: HashMap<Token, Link>,
-    peers: HashMap<u64, Heard>,
+    peers: HashMap<Caller, Heard>,
     unauthenticated: usize,
     /// Every peer is refused until this is set.
     identity: Option<PeerIdentity>,
+    incarnation: Incarnation,
     pub connect_timeout: Duration,
     /// Peers whose authenticated link has ended and was not replaced.
     pub ended: Vec<u64>,
@@ -47,7 +48,12 @@ struct Link {
 
 impl Acceptor {
     /// `held` lists the addresses to listen on as soon as no connection holds their port.
-    pub fn new(listeners: Vec<Listener>, held: Vec<SocketAddr>, connect_timeout: Duration) -> Acceptor {
+    pub fn new(
+        listeners: Vec<Listener>,
+        held: Vec<SocketAddr>,
+        incarnation: Incarnation,
+        connect_timeout: Duration,
+    ) -> Acceptor {
         let now = Instant::now();
         Acceptor {
             listeners,
@@ -56,6 +62,7 @@ impl Acceptor {
             peers: HashMap::new(),
             unauthenticated: 0,
             identity: None,
+            incarnation,
             connect_timeout,
             ended: Vec::new(),
         }
@@ -88,8 +95,19 @@ impl Acceptor {
         self.identity = identity;
     }
 
-    pub fn last_heard(&self, id: u64) -> Option<Instant> {
-        self.peers.get(&id).map(|heard| heard.last)
+    /// When node `id` was last heard: the given process of it, or else any.
+    pub fn last_heard(&self, id: u64, incarnation: Option<Incarnation>) -> Option<Instant> {
+        let is_meant =
+            |caller: &Caller| caller.id == id && incarnation.is_none_or(|it| it == caller.incarnation);
+        self.peers.iter().filter(|(caller, _)| is_meant(caller)).map(|(_, heard)| heard.last).max()
+    }
+
+    /// Tells `caller` why nobody listens to it, and ends its link.
+    pub fn turn_away(&mut self, caller: Caller, reason: &str, reactor: &mut Reactor, now: Instant) {
+        let token = self.peers.get_mut(&caller).and_then(|heard| heard.link.take());
+        if let Some(link) = token.and_then(|token| self.links.remove(&token)) {
+            self.refuse(link, (Rejection::DuplicateId, &format!("{DUPLICATE_ID}{reason}")), reactor, now);
+        }
     }
 
     /// Takes the connections that wait on the listener with this token.
@@ -109,7 +127,7 @@ impl Acceptor {
                     if let Some(tls) = reactor.encryption.tls() {
                         socket.offer(tls);
                     }
-                    let mut dialogue = Dialogue::new(now + self.connect_timeout);
+                    let mut dialogue = Dialogue::new(now + self.connect_timeout, self.incarnation);
                     dialogue.tls_only = reactor.encryption.required().is_some();
                     self.unauthenticated += 1;
                     self.links.insert(socket.token, Link { socket, dialogue, shown_bytes: 0 });
@@ -160,18 +178,14 @@ impl Acceptor {
             fate = Fate::Close;
         }
         let is_up = link.up();
-        if let Some(id) = is_up.filter(|_| link.socket.received_bytes > received_before) {
-            self.heard(id, readiness.token, reactor, now);
+        if let Some(caller) = is_up.filter(|_| link.socket.received_bytes > received_before) {
+            self.heard(caller, readiness.token, reactor, now);
             if link.shows_life() {
-                reactor.events.push(Event::PeerSending { from: id });
+                reactor.events.push(Event::PeerSending { from: caller });
             }
         }
         self.decide(link, fate, reactor, now);
-        if was_up.is_none() {
-            is_up
-        } else {
-            None
-        }
+        is_up.filter(|_| was_up.is_none()).map(|caller| caller.id)
     }
 
     /// Tries again to listen where a connection held the port.
@@ -223,44 +237,72 @@ impl Acceptor {
         self.links.values().filter_map(|link| link.dialogue.deadline()).chain(retry).min()
     }
 
-    /// Notes a sign of life of `id`, and closes the link that this one replaces.
-    fn heard(&mut self, id: u64, token: Token, reactor: &mut Reactor, now: Instant) {
-        let heard = self.peers.entry(id).or_insert(Heard { link: None, last: now });
+    /// Notes a sign of life of `caller`, and closes the link that this one replaces.
+    fn heard(&mut self, caller: Caller, token: Token, reactor: &mut Reactor, now: Instant) {
+        if !self.peers.contains_key(&caller) {
+            self.make_room(caller.id, reactor);
+        }
+        let heard = self.peers.entry(caller).or_insert(Heard { link: None, last: now });
         heard.last = now;
         let older = heard.link.replace(token).filter(|&older| older != token);
         if let Some(older) = older.and_then(|older| self.links.remove(&older)) {
-            debug_assert_eq!(older.up(), Some(id));
+            debug_assert_eq!(older.up(), Some(caller));
             older.socket.close(reactor);
         }
     }
 
-    fn decide(&mut self, mut link: Link, fate: Fate, reactor: &mut Reactor, now: Instant) {
+    /// Forgets the process of node `id` that was silent for longest, if there are enough.
+    fn make_room(&mut self, id: u64, reactor: &mut Reactor) {
+        let callers = || self.peers.iter().filter(|(caller, _)| caller.id == id);
+        let is_full = callers().count() >= MAX_CALLERS_PER_ID;
+        let oldest = callers().min_by_key(|(_, heard)| heard.last).map(|(caller, _)| *caller);
+        let token = oldest.filter(|_| is_full).and_then(|oldest| self.peers.remove(&oldest)?.link);
+        if let Some(link) = token.and_then(|token| self.links.remove(&token)) {
+            link.socket.close(reactor);
+        }
+    }
+
+    fn decide(&mut self, link: Link, fate: Fate, reactor: &mut Reactor, now: Instant) {
         if !matches!(fate, Fate::Keep) {
-            if let Some((id, heard)) = link.up().and_then(|id| Some((id, self.peers.get_mut(&id)?))) {
+            if let Some((id, heard)) =
+                link.up().and_then(|caller| Some((caller.id, self.peers.get_mut(&caller)?)))
+            {
                 heard.link = None;
                 self.ended.push(id);
             }
         }
         match fate {
-            Fate::Keep => (),
-            Fate::Close => return link.socket.close(reactor),
-            Fate::Refuse(reason, text) => {
-                reactor.rejections.count(reason);
-                link.socket.output.push_slice(format!("-ERR {text}\r\n").as_bytes());
-                let told = link.socket.flush(reactor);
-                if told.is_err() || link.socket.stream().shutdown(Shutdown::Write).is_err() {
-                    return link.socket.close(reactor);
-                }
-                link.dialogue.stage = Stage::Refused { deadline: now + self.connect_timeout, discarded: 0 };
-            }
+            Fate::Keep => self.keep(link),
+            Fate::Close => link.socket.close(reactor),
+            Fate::Refuse(reason, text) => self.refuse(link, (reason, text), reactor, now),
         }
+    }
+
+    fn refuse(
+        &mut self,
+        mut link: Link,
+        (reason, text): (Rejection, &str),
+        reactor: &mut Reactor,
+        now: Instant,
+    ) {
+        reactor.rejections.count(reason);
+        link.socket.output.push_slice(format!("-ERR {text}\r\n").as_bytes());
+        let told = link.socket.flush(reactor);
+        if told.is_err() || link.socket.stream().shutdown(Shutdown::Write).is_err() {
+            return link.socket.close(reactor);
+        }
+        link.dialogue.stage = Stage::Refused { deadline: now + self.connect_timeout, discarded: 0 };
+        self.keep(link);
+    }
+
+    fn keep(&mut self, link: Link) {
         self.unauthenticated += usize::from(link.up().is_none());
         self.links.insert(link.socket.token, link);
     }
 }
 
 impl Link {
-    fn up(&self) -> Option<u64> {
+    fn up(&self) -> Option<Caller> {
         self.dialogue.up()
     }
 

@@ -1,6 +1,6 @@
 //! The outgoing links to all peers.
 
-use super::handshake::PeerIdentity;
+use super::handshake::{Incarnation, PeerIdentity};
 use super::peer::{DialContext, Peer};
 use super::reactor::{Reactor, Readiness};
 use super::resolve::Resolver;
@@ -16,6 +16,8 @@ pub struct PeerStats {
     pub connected: bool,
     /// The protocol version of the last established link; 0 before the first.
     pub version: u32,
+    /// The process that last answered at the present address; `None` before the first.
+    pub incarnation: Option<Incarnation>,
     /// When something last came in on the link accepted from it.
     pub last_heard: Option<Instant>,
     pub connects_ok: u64,
@@ -35,6 +37,7 @@ pub(super) struct Dialler {
     peers: BTreeMap<u64, Peer>,
     /// No peer is dialled until this is set.
     identity: Option<PeerIdentity>,
+    pub incarnation: Incarnation,
     resolver: Resolver,
     pub connect_timeout: Duration,
     pub reconnect_interval: Duration,
@@ -43,6 +46,7 @@ pub(super) struct Dialler {
 
 impl Dialler {
     pub fn new(
+        incarnation: Incarnation,
         resolver: Resolver,
         connect_timeout: Duration,
         reconnect_interval: Duration,
@@ -51,6 +55,7 @@ impl Dialler {
         Dialler {
             peers: BTreeMap::new(),
             identity: None,
+            incarnation,
             resolver,
             connect_timeout,
             reconnect_interval,
@@ -150,6 +155,10 @@ impl Dialler {
         self.peers.get(&id).map_or(0, |peer| peer.stats.version)
     }
 
+    pub fn incarnation_at(&self, id: u64) -> Option<Incarnation> {
+        self.peers.get(&id)?.stats.incarnation
+    }
+
     pub fn stats(&self, id: u64) -> Option<PeerStats> {
         let peer = self.peers.get(&id)?;
         Some(PeerStats { connected: peer.is_up(), queued_bytes: peer.queued_bytes(), ..peer.stats.clone() })
@@ -190,6 +199,7 @@ impl Dialler {
             reactor,
             resolver: &mut self.resolver,
             identity: self.identity.as_ref()?,
+            incarnation: self.incarnation,
             connect_timeout: self.connect_timeout,
             reconnect_interval: self.reconnect_interval,
             jitter: &mut self.jitter,

@@ -1,7 +1,8 @@
 //! The protocol of an accepted connection, separate from its socket: probes, the handshake, then frames.
 
 use super::frame::FrameParser;
-use super::handshake::{self, PeerIdentity, Side, Transcript, FIRST_VERSION, PROTOCOL_VERSION};
+use super::handshake::{self, Caller, Incarnation, PeerIdentity, Side, Transcript};
+use super::handshake::{FIRST_VERSION, INCARNATIONS_VERSION, NO_INCARNATION, PROTOCOL_VERSION};
 use super::limits::{MAX_DRAIN_BYTES, MAX_UNAUTHENTICATED_BYTES, MAX_UNAUTHENTICATED_QUEUE_BYTES};
 use super::send_queue::SendQueue;
 use super::tls::Binding;
@@ -15,6 +16,10 @@ use std::time::Instant;
 pub(super) const TLS_ONLY: &str = "ERR TLS only";
 /// The answer to a node that dials this one before it has a log, as happens while it joins.
 pub(super) const NO_CLUSTER: &str = "no cluster: this node is not a member of one yet";
+/// The answer to a hello with the acceptor's own id in a version without incarnations. The dialler matches on it.
+pub(super) const WRONG_ID: &str = "wrong node id: it is 0 or this node's own";
+/// The start of the error for a process that is turned away. The dialler matches on it.
+pub(super) const DUPLICATE_ID: &str = "duplicate id: ";
 const TOO_LONG: &str = "protocol error: too long before authentication";
 
 pub(super) struct Dialogue {
@@ -25,6 +30,7 @@ pub(super) struct Dialogue {
     pub tls_only: bool,
     /// The protocol version: the first one, until the other side names a higher one.
     version: u32,
+    own_incarnation: Incarnation,
     /// The parser for commands before authentication, and their length so far.
     greetings: CommandParser,
     greeted_bytes: usize,
@@ -40,7 +46,7 @@ pub(super) enum Stage {
         deadline: Instant,
     },
     Up {
-        id: u64,
+        caller: Caller,
     },
     /// Refused: the error is on its way, late input is discarded until the other side closes.
     Refused {
@@ -59,11 +65,20 @@ pub(super) enum Fate {
 
 impl Dialogue {
     /// The hello must have come by `deadline`, and the proof too.
-    pub fn new(deadline: Instant) -> Dialogue {
+    pub fn new(deadline: Instant, own_incarnation: Incarnation) -> Dialogue {
         let (greetings, frames) = (CommandParser::default(), FrameParser::default());
         let stage = Stage::AwaitHello { deadline };
         let version = FIRST_VERSION;
-        Dialogue { stage, binding: None, tls_only: false, version, greetings, greeted_bytes: 0, frames }
+        Dialogue {
+            stage,
+            binding: None,
+            tls_only: false,
+            version,
+            own_incarnation,
+            greetings,
+            greeted_bytes: 0,
+            frames,
+        }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
@@ -75,10 +90,10 @@ impl Dialogue {
         }
     }
 
-    /// The id of the peer, once it is authenticated.
-    pub fn up(&self) -> Option<u64> {
+    /// The peer, once it is authenticated.
+    pub fn up(&self) -> Option<Caller> {
         match self.stage {
-            Stage::Up { id } => Some(id),
+            Stage::Up { caller } => Some(caller),
             _ => None,
         }
     }
@@ -98,9 +113,9 @@ impl Dialogue {
                     input.clear();
                     return if *discarded > MAX_DRAIN_BYTES { Fate::Close } else { Fate::Keep };
                 }
-                Stage::Up { id } => match self.frames.next(input) {
+                Stage::Up { caller } => match self.frames.next(input) {
                     Ok(Some(frame)) => {
-                        events.push(Event::Peer { from: *id, frame });
+                        events.push(Event::Peer { from: *caller, frame });
                         Fate::Keep
                     }
                     Ok(None) => return Fate::Keep,
@@ -167,7 +182,7 @@ impl Dialogue {
                 Err((Rejection::NotEncrypted, "TLS only: this node has raft.tls-enabled yes"))
             }
             (Stage::AwaitHello { deadline }, identity) if name == handshake::HELLO => {
-                hello(args, identity, (self.version, self.binding), *deadline)
+                hello(args, identity, (self.version, self.own_incarnation, self.binding), *deadline)
             }
             (Stage::AwaitProof { transcript, .. }, Some(identity)) if name == handshake::AUTH => {
                 proof(args, identity, transcript)
@@ -191,7 +206,7 @@ type Greeted = Result<(Stage, Vec<u8>), (Rejection, &'static str)>;
 fn hello(
     args: &[&[u8]],
     identity: Option<&PeerIdentity>,
-    (version, binding): (u32, Option<Binding>),
+    (version, acceptor_incarnation, binding): (u32, Incarnation, Option<Binding>),
     deadline: Instant,
 ) -> Greeted {
     // Checked before the number of arguments: another version may have another number.
@@ -215,27 +230,42 @@ fn hello(
     if target != identity.node_id {
         return Err((Rejection::WrongTarget, "wrong target: this is another node of the cluster"));
     }
-    if id == identity.node_id || id == 0 {
-        return Err((Rejection::WrongId, "wrong node id: it is 0 or this node's own"));
+    // A process at a new address asks under its own id who is at the old one. Only incarnations tell the two apart.
+    if (id == identity.node_id && version < INCARNATIONS_VERSION) || id == 0 {
+        return Err((Rejection::WrongId, WRONG_ID));
     }
     let Ok(acceptor_nonce) = handshake::fresh_nonce() else {
         return Err((Rejection::Authentication, "no random numbers for the handshake"));
     };
-    let transcript =
-        Transcript { version, dialler_nonce, acceptor_nonce, dialler_id: id, acceptor_id: target, binding };
-    let (nonce, proof) = (handshake::to_hex(&acceptor_nonce), transcript.proof(identity, Side::Accept));
+    let transcript = Transcript {
+        version,
+        dialler_nonce,
+        acceptor_nonce,
+        dialler_id: id,
+        acceptor_id: target,
+        dialler_incarnation: NO_INCARNATION,
+        acceptor_incarnation,
+        binding,
+    };
+    let (nonce, credentials) =
+        (handshake::to_hex(&acceptor_nonce), transcript.credentials(identity, Side::Accept));
+    let words: Vec<&[u8]> = [&nonce].into_iter().chain(&credentials).map(String::as_bytes).collect();
     let mut answer = Vec::new();
-    encode_command(&mut answer, &[nonce.as_bytes(), proof.as_bytes()]);
+    encode_command(&mut answer, &words);
     Ok((Stage::AwaitProof { transcript, deadline }, answer))
 }
 
-/// `AUTH-RAFT <proof>`.
+/// `AUTH-RAFT <proof> [<incarnation>]`.
 fn proof(args: &[&[u8]], identity: &PeerIdentity, transcript: &Transcript) -> Greeted {
-    let [proof] = args else { return Err((Rejection::Protocol, "wrong number of arguments")) };
+    let [proof, rest @ ..] = args else { return Err((Rejection::Protocol, "wrong number of arguments")) };
+    let Some(incarnation) = handshake::incarnation_in(transcript.version, rest) else {
+        return Err((Rejection::Protocol, "wrong number of arguments, or an invalid incarnation"));
+    };
+    let transcript = Transcript { dialler_incarnation: incarnation, ..*transcript };
     if !transcript.verify(identity, Side::Dial, proof) {
         return Err((Rejection::Authentication, "authentication failed: not the cluster's secret"));
     }
-    Ok((Stage::Up { id: transcript.dialler_id }, b"+OK\r\n".to_vec()))
+    Ok((Stage::Up { caller: Caller { id: transcript.dialler_id, incarnation } }, b"+OK\r\n".to_vec()))
 }
 
 fn number(text: &[u8]) -> Option<u64> {

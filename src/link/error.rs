@@ -45,10 +45,12 @@ pub enum Rejection {
     NotEncrypted,
     /// The TLS handshake failed: the certificate is missing or from another authority.
     Tls,
+    /// A second process with the id of a node.
+    DuplicateId,
 }
 
 impl Rejection {
-    const NAMES: [&'static str; 12] = [
+    const NAMES: [&'static str; 13] = [
         "no_cluster",
         "wrong_version",
         "wrong_cluster",
@@ -61,6 +63,7 @@ impl Rejection {
         "foreign_feed",
         "not_encrypted",
         "tls",
+        "duplicate_id",
     ];
 
     /// Name for INFO.

@@ -1,14 +1,14 @@
 //! The events that a turn of the links reports.
 
-use super::{Forwarded, Frame};
+use super::{Caller, Forwarded, Frame};
 
 /// One thing that happened, in the order in which it was seen.
 #[derive(Debug)]
 pub enum Event {
-    /// A frame from the authenticated peer `from`.
-    Peer { from: u64, frame: Frame },
+    /// A frame from the authenticated process `from`. Several processes with one id may be connected at once.
+    Peer { from: Caller, frame: Frame },
     /// More of a long, incomplete frame has arrived. Later frames of `from` are queued behind it.
-    PeerSending { from: u64 },
+    PeerSending { from: Caller },
     /// The link that we dialled to `id` takes frames.
     PeerUp { id: u64 },
     /// Our link to `id` is down. `refused`: a try to reach it has failed as well, so the peer is unreachable.
@@ -17,6 +17,8 @@ pub enum Event {
     /// otherwise `refused: false`, followed by either `PeerUp` or `refused: true`. The latter comes once, not
     /// for every further try, until the next `PeerUp`. A peer that was never reached gives it as well.
     PeerDown { id: u64, refused: bool },
+    /// Node `by` knows another process with this node's id, and does not listen to this one.
+    TurnedAway { by: u64, reason: String },
     /// The local Redis continues its stream at exactly the requested byte.
     CaptureUp,
     /// The capture buffer grew, or more of it became visible. Reported once per turn.

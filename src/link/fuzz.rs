@@ -2,13 +2,16 @@
 //! fuzzing`.
 
 use super::dialogue::{Dialogue, Fate, Stage};
-use super::handshake::{fresh_nonce, hello, FIRST_VERSION};
+use super::handshake::{fresh_nonce, hello, Caller, Incarnation, FIRST_VERSION};
 use super::peer::{answer, HandshakeAnswer, HandshakeStep};
 use super::send_queue::SendQueue;
 use super::{capture, feed, frame, CaptureRequest, Event, Frame, OutFrame, PeerIdentity};
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 use std::time::Instant;
+
+/// The incarnation of both sides.
+const INCARNATION: Incarnation = 7;
 
 /// Input, output and events of a link.
 #[derive(Default)]
@@ -35,13 +38,13 @@ pub struct Accepted {
 
 impl Accepted {
     pub fn new(identity: Option<PeerIdentity>) -> Accepted {
-        Accepted { dialogue: Dialogue::new(Instant::now()), identity, ends: Ends::default() }
+        Accepted { dialogue: Dialogue::new(Instant::now(), INCARNATION), identity, ends: Ends::default() }
     }
 
     /// A connection that is already authenticated as node `id`.
     pub fn proven(identity: PeerIdentity, id: u64) -> Accepted {
         let mut accepted = Accepted::new(Some(identity));
-        accepted.dialogue.stage = Stage::Up { id };
+        accepted.dialogue.stage = Stage::Up { caller: Caller { id, incarnation: INCARNATION } };
         accepted
     }
 
@@ -57,7 +60,7 @@ impl Accepted {
     }
 
     pub fn up(&self) -> Option<u64> {
-        self.dialogue.up()
+        self.dialogue.up().map(|caller| caller.id)
     }
 
     /// Bytes that are kept because the rest of a command is missing.
@@ -99,7 +102,7 @@ impl Dialled {
         let Ends { input, output, .. } = &mut self.ends;
         input.extend_from_slice(bytes);
         while let Some(step) = &self.step {
-            match answer(input, output, step, (self.target, &self.identity, None))? {
+            match answer(input, output, step, (self.target, (&self.identity, INCARNATION), None))? {
                 HandshakeAnswer::Incomplete => break,
                 HandshakeAnswer::Next(step) => self.step = Some(step),
                 HandshakeAnswer::Welcome { .. } => self.step = None,

@@ -5,8 +5,8 @@
 //!   PING <highest version>                                         ->
 //!                                     <-  +PONG <highest version>         (+PONG alone: version 1)
 //!   HELLO-RAFT 1 <cluster> <own id> <target id> <nonce d>  ->
-//!                                     <-  *2 <nonce a> <HMAC(secret, "accept" | transcript)>
-//!   AUTH-RAFT <HMAC(secret, "dial" | transcript)>                  ->
+//!                                     <-  *3 <nonce a> <HMAC(secret, "accept" | transcript)> <incarnation>
+//!   AUTH-RAFT <HMAC(secret, "dial" | transcript)> <incarnation>    ->
 //!                                     <-  +OK                             (from here on: frames)
 //! ```
 //!
@@ -14,10 +14,13 @@
 //! version, but answers a `PING` with any argument. So the version travels in the `PING`, and the hello never changes.
 //! The dialler sends both at once, which saves a round trip.
 //!
-//! The transcript holds the protocol version, both nonces, both ids, the cluster id and, under TLS, the session's
-//! channel binding. A man in the middle has two sessions, and no proof is valid in both. Each side contributes a fresh
-//! nonce, which prevents replay. The two labels differ, which prevents reflection. Nonces and proofs travel as
-//! lower-case hexadecimal.
+//! **Incarnations.** Cluster id, node id and secret are in the log's directory, so a copy of that proves them too. Since
+//! version 3 each side also names its process. Earlier versions leave that word out.
+//!
+//! The transcript holds the protocol version, both nonces, both ids, the incarnations that have been named, the cluster
+//! id and, under TLS, the session's channel binding. A man in the middle has two sessions, and no proof is valid in
+//! both. Each side contributes a fresh nonce, which prevents replay. The two labels differ, which prevents reflection.
+//! Nonces and proofs travel as lower-case hexadecimal.
 
 use super::tls::Binding;
 use crate::limits::{CLUSTER_ID_BYTES, SECRET_BYTES};
@@ -31,12 +34,27 @@ use std::io;
 ///
 /// * 1: all up to the release that introduced `PING <version>`.
 /// * 2: nodes tell each other about themselves (`crate::node::peers::facts`).
-pub const PROTOCOL_VERSION: u32 = 2;
+/// * 3: the handshake names incarnations, and nodes report their presence (`crate::node::membership::identity`).
+pub const PROTOCOL_VERSION: u32 = 3;
+/// The first version whose handshake names incarnations.
+pub const INCARNATIONS_VERSION: u32 = 3;
 /// The version that every node speaks, and the form of the hello.
 pub const FIRST_VERSION: u32 = 1;
 pub(super) const HELLO: &[u8] = b"HELLO-RAFT";
 pub(super) const AUTH: &[u8] = b"AUTH-RAFT";
 const NONCE_BYTES: usize = 16;
+
+/// A random number that tells one process from all others, also from those with the same node id.
+pub type Incarnation = u64;
+/// Stands for the incarnation of a peer whose version names none. No process draws it.
+pub const NO_INCARNATION: Incarnation = 0;
+
+/// The authenticated process that has dialled this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Caller {
+    pub id: u64,
+    pub incarnation: Incarnation,
+}
 
 /// The identity of this node. The secret is created with the cluster and given only to its members.
 #[derive(Clone)]
@@ -83,6 +101,9 @@ pub(super) struct Transcript {
     pub acceptor_nonce: Nonce,
     pub dialler_id: u64,
     pub acceptor_id: u64,
+    /// The acceptor's proof does not cover this one, which is named later.
+    pub dialler_incarnation: Incarnation,
+    pub acceptor_incarnation: Incarnation,
     pub binding: Option<Binding>,
 }
 
@@ -96,6 +117,16 @@ impl Transcript {
     /// The proof of `side`, as text.
     pub fn proof(&self, identity: &PeerIdentity, side: Side) -> String {
         to_hex(&self.mac(identity, side).finalize().into_bytes())
+    }
+
+    /// The words with which `side` proves itself: the proof and, if the version has it, the incarnation.
+    pub fn credentials(&self, identity: &PeerIdentity, side: Side) -> Vec<String> {
+        let incarnation = match side {
+            Side::Accept => self.acceptor_incarnation,
+            Side::Dial => self.dialler_incarnation,
+        };
+        let named = (self.version >= INCARNATIONS_VERSION).then(|| incarnation.to_string());
+        [self.proof(identity, side)].into_iter().chain(named).collect()
     }
 
     /// Whether `proof` is the one of `side`; takes the same time for every wrong one.
@@ -116,6 +147,12 @@ impl Transcript {
         mac.update(&self.acceptor_nonce);
         mac.update(&self.dialler_id.to_le_bytes());
         mac.update(&self.acceptor_id.to_le_bytes());
+        if self.version >= INCARNATIONS_VERSION {
+            mac.update(&self.acceptor_incarnation.to_le_bytes());
+            if side == Side::Dial {
+                mac.update(&self.dialler_incarnation.to_le_bytes());
+            }
+        }
         mac.update(identity.cluster_id.as_bytes());
         mac.update(self.binding.as_ref().map_or(&[], |binding| binding.as_slice()));
         mac
@@ -125,6 +162,18 @@ impl Transcript {
 /// The version that is spoken with a node whose highest one is `theirs`.
 pub(super) fn common_version(theirs: u32) -> u32 {
     theirs.clamp(FIRST_VERSION, PROTOCOL_VERSION)
+}
+
+/// Reads the words that follow a proof in `version`. Returns `None` if they are not what that version sends.
+pub(super) fn incarnation_in<W: AsRef<[u8]>>(version: u32, words: &[W]) -> Option<Incarnation> {
+    match (version >= INCARNATIONS_VERSION, words) {
+        (false, []) => Some(NO_INCARNATION),
+        (true, [word]) => {
+            let incarnation: Incarnation = std::str::from_utf8(word.as_ref()).ok()?.parse().ok()?;
+            (incarnation != NO_INCARNATION).then_some(incarnation)
+        }
+        _ => None,
+    }
 }
 
 /// The dialler's first bytes: `PING` and the hello.
@@ -176,23 +225,24 @@ mod tests {
     #[test]
     fn every_part_of_the_transcript_is_bound() {
         let base = Transcript {
-            version: 1,
+            version: INCARNATIONS_VERSION,
             dialler_nonce: [1; 16],
             acceptor_nonce: [2; 16],
             dialler_id: 1,
             acceptor_id: 2,
+            dialler_incarnation: 5,
+            acceptor_incarnation: 6,
             binding: None,
         };
         let proof = base.proof(&identity(), Side::Dial);
         assert!(base.verify(&identity(), Side::Dial, proof.as_bytes()));
         assert!(!base.verify(&identity(), Side::Accept, proof.as_bytes()));
         let swapped = Transcript {
-            version: 1,
             dialler_nonce: base.acceptor_nonce,
             acceptor_nonce: base.dialler_nonce,
             dialler_id: 2,
             acceptor_id: 1,
-            binding: None,
+            ..base
         };
         for other in [
             Transcript { version: 2, ..base },
@@ -200,6 +250,8 @@ mod tests {
             Transcript { acceptor_nonce: [3; 16], ..base },
             Transcript { dialler_id: 3, ..base },
             Transcript { acceptor_id: 3, ..base },
+            Transcript { dialler_incarnation: 7, ..base },
+            Transcript { acceptor_incarnation: 7, ..base },
             Transcript { binding: Some([0; 32]), ..base },
             swapped,
         ] {
@@ -235,6 +287,8 @@ mod tests {
             acceptor_nonce: from_hex(answered[2].as_bytes()).expect("a nonce"),
             dialler_id: identity.node_id,
             acceptor_id: number(said[10]),
+            dialler_incarnation: NO_INCARNATION,
+            acceptor_incarnation: NO_INCARNATION,
             binding: None,
         };
         assert!(transcript.verify(&identity, Side::Accept, answered[4].as_bytes()));
@@ -267,6 +321,15 @@ mod tests {
             recording!("57a3e76", "handshake-acceptor"),
             recording!("57a3e76", "secret"),
         );
+    }
+
+    #[test]
+    fn an_incarnation_is_named_exactly_in_the_versions_that_have_it() {
+        assert_eq!(incarnation_in::<&str>(2, &[]), Some(NO_INCARNATION));
+        assert_eq!(incarnation_in(3, &["7"]), Some(7));
+        for (version, words) in [(2, &["7"][..]), (3, &[]), (3, &["0"]), (3, &["x"]), (3, &["7", "7"])] {
+            assert_eq!(incarnation_in(version, words), None, "{version} {words:?}");
+        }
     }
 
     #[test]

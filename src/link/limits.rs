@@ -23,6 +23,8 @@ pub const WRITE_BUDGET_BYTES: usize = 4 << 20;
 /// An incomplete frame counts as a sign of life each time it grows by this many bytes. A leader whose link carries less
 /// in an election timeout should be replaced, and a trickling frame must not keep it in office.
 pub const SIGN_OF_LIFE_BYTES: usize = 256 << 10;
+/// Most processes with one node id that are connected at once. The one that was silent for longest makes room.
+pub const MAX_CALLERS_PER_ID: usize = 8;
 /// Connections accepted on one listener in one turn.
 pub const ACCEPT_BUDGET: usize = 64;
 /// Most steps of unauthenticated connections in one turn. Each may be a TLS handshake, which takes milliseconds with a

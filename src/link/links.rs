@@ -5,7 +5,7 @@ use super::capture::Capture;
 use super::dial::Dialler;
 use super::feed::Feed;
 use super::forwarding::{Forward, Forwarder};
-use super::handshake::FIRST_VERSION;
+use super::handshake::{Caller, Incarnation, FIRST_VERSION, NO_INCARNATION};
 use super::listener::Listener;
 use super::port_holder::has_listener;
 use super::reactor::{Class, Reactor, Readiness};
@@ -96,7 +96,9 @@ impl Links {
         let feed_listener = Listener::bind(feed_address, Class::FeedListener, &mut reactor);
         let mut jitter = [0; 8];
         getrandom::fill(&mut jitter).map_err(LinkError::Random)?;
+        let incarnation = getrandom::u64().map_err(LinkError::Random)?.max(NO_INCARNATION + 1);
         let dialler = Dialler::new(
+            incarnation,
             Resolver::new(config.resolve, waker.clone()),
             config.connect_timeout,
             config.reconnect_interval,
@@ -109,7 +111,7 @@ impl Links {
             waker: waker.clone(),
             reactor,
             dialler,
-            acceptor: Acceptor::new(listeners, held, config.connect_timeout),
+            acceptor: Acceptor::new(listeners, held, incarnation, config.connect_timeout),
             feed: Feed::new(feed_listener.map_err(LinkError::FeedListen)?),
             capture: Capture::new(config.connect_timeout),
             forwarder: Forwarder::new(Resolver::new(config.resolve, waker.clone()), config.connect_timeout),
@@ -239,9 +241,24 @@ impl Links {
         self.dialler.version(id).max(FIRST_VERSION)
     }
 
+    /// The incarnation of this process.
+    pub fn incarnation(&self) -> Incarnation {
+        self.dialler.incarnation
+    }
+
+    /// The process that last answered at the address which `set_peers` names for `id`, if any has.
+    pub fn incarnation_at(&self, id: u64) -> Option<Incarnation> {
+        self.dialler.incarnation_at(id)
+    }
+
+    /// Ends the link from `caller`, whose links report `Event::TurnedAway` with `reason`, which is one line.
+    pub fn turn_away(&mut self, caller: Caller, reason: &str) {
+        self.acceptor.turn_away(caller, reason, &mut self.reactor, self.now);
+    }
+
     /// The statistics of a peer, or `None` for an id that `set_peers` did not name.
     pub fn peer_stats(&self, id: u64) -> Option<PeerStats> {
-        let last_heard = self.acceptor.last_heard(id);
+        let last_heard = self.acceptor.last_heard(id, self.incarnation_at(id));
         self.dialler.stats(id).map(|stats| PeerStats { last_heard, ..stats })
     }
 

@@ -1,7 +1,7 @@
 //! The outgoing link to one peer: connect, authenticate, send, and reconnect after a break.
 
-use super::dialogue::{NO_CLUSTER, TLS_ONLY};
-use super::handshake::{self, Nonce, PeerIdentity, Side, Transcript, FIRST_VERSION};
+use super::dialogue::{DUPLICATE_ID, NO_CLUSTER, TLS_ONLY, WRONG_ID};
+use super::handshake::{self, Incarnation, Nonce, PeerIdentity, Side, Transcript, FIRST_VERSION};
 use super::limits::{MAX_QUICK_REDIALS, MAX_RECONNECT_INTERVAL_MS};
 use super::reactor::{Class, Reactor, Readiness};
 use super::resolve::{Lookup, Resolver};
@@ -20,11 +20,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+/// The longest error line of a peer that is kept.
+const MAX_ERROR_BYTES: usize = 512;
+
 /// The shared state that a peer needs for a step.
 pub(super) struct DialContext<'a> {
     pub reactor: &'a mut Reactor,
     pub resolver: &'a mut Resolver,
     pub identity: &'a PeerIdentity,
+    pub incarnation: Incarnation,
     pub connect_timeout: Duration,
     pub reconnect_interval: Duration,
     /// The state of the random generator.
@@ -84,8 +88,8 @@ pub(super) enum HandshakeStep {
     /// The hello with this nonce is sent, and the acceptor's version and proof are awaited. An acceptor that names no
     /// version speaks the first.
     AwaitProof { nonce: Nonce, version: u32 },
-    /// Our proof is sent; `+OK` is to come.
-    AwaitWelcome { version: u32 },
+    /// Our proof is sent; `+OK` is to come. The incarnation is the acceptor's.
+    AwaitWelcome { version: u32, incarnation: Incarnation },
 }
 
 /// The state that was last reported to the caller.
@@ -386,11 +390,12 @@ impl Peer {
         let outcome = socket.fill(context.reactor);
         let binding = socket.binding();
         let progress = loop {
-            match answer(&mut socket.input, &mut socket.output, step, (self.id, context.identity, binding)) {
+            let own = (context.identity, context.incarnation);
+            match answer(&mut socket.input, &mut socket.output, step, (self.id, own, binding)) {
                 Ok(HandshakeAnswer::Incomplete) => break Ok(false),
                 Ok(HandshakeAnswer::Next(next)) => *step = next,
-                Ok(HandshakeAnswer::Welcome { version }) => {
-                    self.stats.version = version;
+                Ok(HandshakeAnswer::Welcome { version, incarnation }) => {
+                    (self.stats.version, self.stats.incarnation) = (version, Some(incarnation));
                     break Ok(true);
                 }
                 Err(reason) => break Err(DialFailure::Rejected(format!("{address}: {reason}"))),
@@ -465,7 +470,12 @@ impl Peer {
     fn refused_when_up(&mut self, context: &mut DialContext) {
         if let State::Up { socket, .. } = &self.state {
             let line = socket.input[..].split(|&byte| byte == b'\r').next().unwrap_or_default();
-            self.stats.last_error = Some(String::from_utf8_lossy(&line[..line.len().min(256)]).into_owned());
+            let line = String::from_utf8_lossy(&line[..line.len().min(MAX_ERROR_BYTES)]).into_owned();
+            if let Some((_, reason)) = line.split_once(DUPLICATE_ID) {
+                let reason = reason.replace(char::is_control, " ");
+                context.reactor.events.push(Event::TurnedAway { by: self.id, reason });
+            }
+            self.stats.last_error = Some(line);
         }
         self.stats.rejected += 1;
         self.drop_socket(context);
@@ -488,14 +498,20 @@ impl Peer {
             }
             DialFailure::Rejected(reason) => {
                 self.stats.rejected += 1;
+                // Cluster and target were checked first, so this is a process of an earlier version with our id.
+                if self.id == context.identity.node_id && reason.contains(WRONG_ID) {
+                    let reason = format!("the other one answers at {}", self.address);
+                    context.reactor.events.push(Event::TurnedAway { by: self.id, reason });
+                }
                 reason
             }
             DialFailure::Unreachable(reason) => reason,
         };
         if self.reachability != Reachability::Unreachable {
             let told = reason.strip_prefix(&format!("{}: ", self.address)).unwrap_or(&reason);
-            // A joining node is dialled before it has created its log.
-            let level = if told.contains(NO_CLUSTER) { log::Level::Debug } else { log::Level::Info };
+            // A joining node is dialled before it has created its log. A node that has moved dials its old address.
+            let is_expected = told.contains(NO_CLUSTER) || self.id == context.identity.node_id;
+            let level = if is_expected { log::Level::Debug } else { log::Level::Info };
             log::log!(level, "cannot reach node {} at {}: {told}", self.id, self.address);
             self.reachability = Reachability::Unreachable;
             context.reactor.events.push(Event::PeerDown { id: self.id, refused: true });
@@ -525,7 +541,7 @@ impl Peer {
 pub(super) enum HandshakeAnswer {
     Incomplete,
     Next(HandshakeStep),
-    Welcome { version: u32 },
+    Welcome { version: u32, incarnation: Incarnation },
 }
 
 /// Takes one reply of the handshake with `target` from the input; an error is the reason to give up.
@@ -533,7 +549,7 @@ pub(super) fn answer(
     input: &mut BytesMut,
     output: &mut SendQueue,
     step: &HandshakeStep,
-    (target, identity, binding): (u64, &PeerIdentity, Option<Binding>),
+    (target, (identity, own_incarnation), binding): (u64, (&PeerIdentity, Incarnation), Option<Binding>),
 ) -> Result<HandshakeAnswer, String> {
     if input.len() > MAX_UNAUTHENTICATED_FRAME_BYTES {
         return Err("an answer too long".into());
@@ -551,9 +567,13 @@ pub(super) fn answer(
             Ok(HandshakeAnswer::Next(HandshakeStep::AwaitProof { nonce: *nonce, version }))
         }
         (HandshakeStep::AwaitProof { nonce: dialler_nonce, version }, Reply::Array(parts)) => {
-            let [Reply::Bulk(nonce), Reply::Bulk(proof)] = &parts[..] else {
+            let words = parts.iter().map(|part| if let Reply::Bulk(word) = part { Some(word) } else { None });
+            let words: Vec<_> = words.collect::<Option<_>>().unwrap_or_default();
+            let [nonce, proof, rest @ ..] = &words[..] else {
                 return Err("an unexpected answer to the hello".into());
             };
+            let incarnation =
+                handshake::incarnation_in(*version, rest).ok_or("an unexpected answer to the hello")?;
             let acceptor_nonce = handshake::from_hex(nonce).ok_or("an invalid nonce")?;
             let transcript = Transcript {
                 version: *version,
@@ -561,22 +581,26 @@ pub(super) fn answer(
                 acceptor_nonce,
                 dialler_id: identity.node_id,
                 acceptor_id: target,
+                dialler_incarnation: own_incarnation,
+                acceptor_incarnation: incarnation,
                 binding,
             };
             if !transcript.verify(identity, Side::Accept, proof) {
                 return Err("it does not know the cluster's secret".into());
             }
-            let own_proof = transcript.proof(identity, Side::Dial);
+            let credentials = transcript.credentials(identity, Side::Dial);
+            let words: Vec<&[u8]> =
+                [handshake::AUTH].into_iter().chain(credentials.iter().map(String::as_bytes)).collect();
             let mut message = Vec::new();
-            encode_command(&mut message, &[handshake::AUTH, own_proof.as_bytes()]);
+            encode_command(&mut message, &words);
             output.push_slice(&message);
             // The acceptor knows the secret.
-            Ok(HandshakeAnswer::Next(HandshakeStep::AwaitWelcome { version: *version }))
+            Ok(HandshakeAnswer::Next(HandshakeStep::AwaitWelcome { version: *version, incarnation }))
         }
-        (HandshakeStep::AwaitWelcome { version }, Reply::Status(text))
+        (&HandshakeStep::AwaitWelcome { version, incarnation }, Reply::Status(text))
             if text == "OK" && input.is_empty() =>
         {
-            Ok(HandshakeAnswer::Welcome { version: *version })
+            Ok(HandshakeAnswer::Welcome { version, incarnation })
         }
         _ => Err("an unexpected answer in the handshake".into()),
     }

@@ -23,7 +23,8 @@
 //! | `frames/` | | the messages between nodes |
 //! | `runtime/` | | the raft thread and the real [`World`] |
 //!
-//! These invariants are asserted where they are cited. `snapshots/mod.rs` and `timeline/replicas.rs` have more.
+//! These invariants are asserted where they are cited. `snapshots/mod.rs`, `timeline/replicas.rs` and
+//! `membership/identity.rs` have more.
 //! * N1 The local server is fed only committed entries.
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
 //! * N3 A mark is released only after all earlier marks, after its effects are committed, and after a majority has
@@ -62,6 +63,7 @@ mod world;
 use crate::consensus::{
     Body, EntryMeta, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, WriteId,
 };
+use crate::link::Caller;
 use crate::log::{Entry, HardState};
 use crate::node::limits::MAX_MESSAGE_BYTES;
 use crate::snapshot::About;
@@ -149,7 +151,7 @@ impl Node {
             distrusted: (!start.trusted).then_some(start.seed),
         };
         let core = core_settings(start.id, &start.settings, start.seed);
-        let mut membership = ClusterMembership::new(start.id, start.addresses, start.members);
+        let mut membership = ClusterMembership::new(start.id, start.addresses, start.members, world.now_us());
         membership.announce_later(world.now_us(), &start.settings);
         let mut node = Node {
             id: start.id,
@@ -193,7 +195,8 @@ impl Node {
         &self.cluster_id
     }
 
-    pub fn on_peer_frame<'a, W: World>(
+    /// Handles a frame of node `from`, which [`Node::on_call`] has let through.
+    fn on_peer_frame<'a, W: World>(
         &mut self,
         world: &mut W,
         from: NodeId,
@@ -215,6 +218,7 @@ impl Node {
             Ok(Frame::Snapshot(frame)) => self.on_snapshot_frame(world, from, frame),
             Ok(Frame::Read(frame)) => self.on_read_frame(world, from, frame)?,
             Ok(Frame::Comparison(frame)) => self.on_comparison_frame(world, from, frame)?,
+            Ok(Frame::Presence(frame)) => self.on_presence_frame(world, from, frame),
             Err(error) => {
                 log::warn!("dropped a message of node {from}: {error}");
                 self.reports.bad_frames += 1;
@@ -238,13 +242,22 @@ impl Node {
         self.step(world, Input::Receive { from, message }, entries)
     }
 
-    /// Part of a long frame has arrived from `from`, which shows that the peer is alive.
-    pub fn on_peer_sending<W: World>(&mut self, world: &mut W, from: NodeId) -> Result<(), Fatal> {
+    /// Part of a long frame has arrived from `caller`, which shows that it is alive.
+    pub fn on_peer_sending<W: World>(&mut self, world: &mut W, caller: Caller) -> Result<(), Fatal> {
+        if !self.counts(world, caller) {
+            return Ok(());
+        }
+        let from = caller.id;
+        self.peers.presences.heard(from, world.now_us());
         self.peers.failures.heard(from, world.now_us());
         self.step(world, Input::Sending { from }, &[])
     }
 
     pub fn on_peer_up<W: World>(&mut self, world: &mut W, peer: NodeId) -> Result<(), Fatal> {
+        if !self.may_use_link(world, peer) {
+            return Ok(());
+        }
+        self.send_presence(world, peer);
         if self.was_removed(peer) {
             self.peers.notify(world, peer, &MembershipFrame::YouWereRemoved { id: peer });
             return Ok(());
@@ -253,12 +266,16 @@ impl Node {
             self.announce_to(world, peer);
         }
         self.send_facts(world, peer);
+        self.take_early_notices(world, peer)?;
         self.repair.entries.peer_up();
         self.reports.touch();
         self.step(world, Input::PeerReachable { peer }, &[])
     }
 
     pub fn on_peer_unreachable<W: World>(&mut self, world: &mut W, peer: NodeId) -> Result<(), Fatal> {
+        if peer == self.id {
+            return Ok(()); // nobody is at this node's former address
+        }
         self.reports.touch();
         self.step(world, Input::PeerUnreachable { peer }, &[])
     }
@@ -299,6 +316,8 @@ impl Node {
         self.confirm_reads(world)?;
         self.pump_outage(world);
 
+        // Claims that have expired, and announcements that the log has outdated, must not become moves.
+        self.pump_presences(world);
         // A leader starts to remove itself only when no other change waits, so the queue moves first.
         self.pump_changes(world)?;
         self.pump_leaving(world);

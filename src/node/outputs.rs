@@ -50,6 +50,9 @@ impl Node {
     }
 
     fn send<W: World>(&mut self, world: &mut W, to: NodeId, mut message: Message) -> Result<(), Fatal> {
+        if self.fence_of(to).is_some() {
+            return Ok(()); // N11
+        }
         if matches!(message.body, Body::Missing { .. }) && !self.peers.understands_missing(to) {
             return Ok(());
         }

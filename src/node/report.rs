@@ -253,6 +253,8 @@ impl Node {
             cluster_id: self.cluster_id.clone(),
             node_id: self.id,
             trouble: self.server.trouble.clone(),
+            duplicate: self.membership.duplicates.report(self.id),
+            is_copy: self.membership.duplicates.is_copy(),
             term: self.raft.term(),
             vote: self.raft.vote(),
             leader_id: leader,
@@ -337,6 +339,7 @@ impl Node {
                 voting: member.voting,
                 connection,
                 failed: self.peers.failures.has_failed(*id),
+                is_one_way: self.is_one_way(*id, world.now_us()),
                 last_conn_secs: if *id == self.id {
                     Some(0)
                 } else {

@@ -102,6 +102,8 @@ pub struct MemberStatus {
     pub connection: Connection,
     /// The member has not answered for an election timeout, even if its connection is open.
     pub failed: bool,
+    /// The member reaches this node and has a leader, but this node's frames do not get to it.
+    pub is_one_way: bool,
     /// Seconds since the link was last up; 0 while it is.
     pub last_conn_secs: Option<u64>,
     pub conn_errors: u64,
@@ -228,6 +230,10 @@ pub struct Status {
     pub node_id: NodeId,
     /// Why this node's server cannot hold the dataset of the log; empty if there is no problem.
     pub trouble: String,
+    /// One line about two processes that have one id; empty while none are known.
+    pub duplicate: String,
+    /// This process is the one of them that does not count.
+    pub is_copy: bool,
     pub term: Term,
     pub vote: Option<NodeId>,
     pub leader_id: Option<NodeId>,

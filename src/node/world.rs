@@ -5,7 +5,7 @@ use super::frames::{kinds, Encoded, Frame};
 use super::limits::MAX_UNWRITTEN_BYTES;
 use super::{report, server};
 use crate::consensus::{NodeId, Position};
-use crate::link::{FIRST_VERSION, PROTOCOL_VERSION};
+use crate::link::{Caller, Incarnation, FIRST_VERSION, PROTOCOL_VERSION};
 use crate::log::{Entry, Hole, LogError, WriteRequest};
 use crate::snapshot::Job;
 use bytes::Bytes;
@@ -42,6 +42,12 @@ pub trait World {
         }
     }
     fn set_peers(&mut self, peers: &[(NodeId, String)]);
+    /// The incarnation of this process.
+    fn incarnation(&self) -> Incarnation;
+    /// The process that last answered at the address which `set_peers` names for `id`, if any has.
+    fn incarnation_at(&self, id: NodeId) -> Option<Incarnation>;
+    /// Ends the link from `caller`. Its node is given `reason` by [`super::Node::on_turned_away`], unless that is lost.
+    fn turn_away(&mut self, caller: Caller, reason: &str);
     fn peer_report(&mut self, id: NodeId) -> report::PeerReport;
     fn rejected_links(&self) -> Vec<(&'static str, u64)>;
 

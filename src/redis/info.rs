@@ -130,6 +130,7 @@ fn add_cluster(fields: &mut Fields, status: &Status) {
     for (position, member) in status.members.iter().enumerate() {
         fields.add(format!("node{position}"), member_line(member));
     }
+    fields.add("duplicate_id", &status.duplicate);
     fields.add("trouble", &status.trouble);
     for (position, member) in status.members.iter().enumerate() {
         if !member.trouble.is_empty() {
@@ -233,7 +234,7 @@ mod tests {
 
     /// The fields in the order in which they were released.
     const DOCUMENTED: &str = "version git_sha1 dbid node_id state role is_voting voted_for leader_id current_term \
-        num_nodes num_voting_nodes node0 node1 trouble node1_trouble log_entries current_index commit_index last_applied_index lag_ms file_size \
+        num_nodes num_voting_nodes node0 node1 duplicate_id trouble node1_trouble log_entries current_index commit_index last_applied_index lag_ms file_size \
         cache_memory_size cache_entries fsync_count fsync_max_microseconds fsync_avg_microseconds snapshot_filename \
         snapshot_last_idx snapshot_last_term snapshot_size snapshot_time_secs snapshots_created snapshots_received \
         snapshot_in_progress proxy_reqs proxy_failed_reqs proxy_outstanding_reqs leader_changes transfers failed_transfers \

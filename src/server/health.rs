@@ -1,6 +1,6 @@
 //! The verdicts of `RAFT.HEALTH`. An error says why not.
 
-use crate::node::status::{Role, State, Status};
+use crate::node::status::{Connection, MemberStatus, Role, State, Status};
 
 /// The raft thread publishes a status each second. It waits for the disk only while it replaces its log.
 const MAX_SILENCE_US: u64 = 60_000_000;
@@ -18,13 +18,18 @@ pub fn live(status: &Status, now_us: u64) -> Result<(), String> {
 
 /// Whether the node serves clients and counts for a majority, so that a rolling restart may go on with the next one.
 pub fn ready(status: &Status) -> Result<(), String> {
+    let unreached = unreached(status).map(|MemberStatus { id, peer_addr, .. }| {
+        format!("this node hears node {id}, but does not reach its port for peers, {peer_addr}")
+    });
     let reason = match status.state {
         State::Uninitialized => {
             "this node is in no cluster: set raft.seeds, or run RAFT.CLUSTER INIT or JOIN"
         }
         State::Joining => "this node is joining a cluster",
         State::Removed => "this node was removed from its cluster",
+        _ if status.is_copy => &status.duplicate,
         _ if !status.trouble.is_empty() => &status.trouble,
+        _ if unreached.is_some() => unreached.as_deref().unwrap_or_default(),
         _ if status.leader().is_none() => "no leader is heard",
         State::Loading => "the server is loading its dataset or changing its role",
         _ if status.comparison.differs => "the dataset differs from that of the majority",
@@ -39,6 +44,13 @@ pub fn ready(status: &Status) -> Result<(), String> {
     Err(reason.to_string())
 }
 
+/// A voter that this node hears and cannot answer, so that the two are no part of a majority together. A leader of an
+/// earlier release does not say whether it hears this node, but the link to it must be up.
+fn unreached(status: &Status) -> Option<&MemberStatus> {
+    let leader = status.leader().filter(|leader| leader.connection == Connection::Disconnected);
+    leader.or_else(|| status.members.iter().find(|member| member.voting && member.is_one_way))
+}
+
 pub fn leader(status: &Status) -> Result<(), String> {
     match (status.role, status.leader()) {
         (Role::Leader, _) => Ok(()),
@@ -50,22 +62,30 @@ pub fn leader(status: &Status) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::status::MemberStatus;
 
     #[test]
     fn each_flaw_alone_makes_a_node_unready_and_leaves_it_live() {
-        let members = vec![MemberStatus { id: 1, voting: true, ..MemberStatus::default() }];
+        let member =
+            |id, connection| MemberStatus { id, voting: true, connection, ..MemberStatus::default() };
+        let members = vec![
+            member(1, Connection::Own),
+            member(2, Connection::Connected),
+            member(3, Connection::Disconnected),
+        ];
         let mut sound = Status {
             state: State::Up,
             node_id: 1,
-            leader_id: Some(1),
+            leader_id: Some(2),
             members,
             published_us: 1,
             ..Status::default()
         };
         sound.log.lag_ms = Some(MAX_LAG_MS);
         assert_eq!(ready(&sound), Ok(()));
-        let flaws: [fn(&mut Status); 10] = [
+        let flaws: [fn(&mut Status); 13] = [
+            |status| status.is_copy = true,
+            |status| status.members[1].connection = Connection::Disconnected,
+            |status| status.members[2].is_one_way = true,
             |status| status.state = State::Loading,
             |status| status.trouble = "x".into(),
             |status| status.leader_is_silent = true,

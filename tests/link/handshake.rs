@@ -21,11 +21,18 @@ fn unhex(text: &[u8]) -> Vec<u8> {
 
 /// The proof as the protocol's description says, written down a second time.
 fn proof(label: &str, dialler: u64, acceptor: u64, acceptor_nonce: &[u8]) -> String {
-    proof_in(1, label, (&NONCE, dialler), (acceptor_nonce, acceptor))
+    proof_in(1, label, (&NONCE, dialler), (acceptor_nonce, acceptor), &[])
 }
 
-/// The same in this version of the protocol; `dialler`, `acceptor`: nonce and id.
-fn proof_in(version: u32, label: &str, dialler: (&[u8], u64), acceptor: (&[u8], u64)) -> String {
+/// The same in this version of the protocol; `dialler`, `acceptor`: nonce and id. `incarnations`: the acceptor's, then
+/// the dialler's, as far as they have been named.
+fn proof_in(
+    version: u32,
+    label: &str,
+    dialler: (&[u8], u64),
+    acceptor: (&[u8], u64),
+    incarnations: &[u64],
+) -> String {
     let identity = identity(acceptor.1);
     let mut mac = Hmac::<Sha256>::new_from_slice(&identity.secret).unwrap();
     mac.update(label.as_bytes());
@@ -34,8 +41,18 @@ fn proof_in(version: u32, label: &str, dialler: (&[u8], u64), acceptor: (&[u8], 
     mac.update(acceptor.0);
     mac.update(&dialler.1.to_le_bytes());
     mac.update(&acceptor.1.to_le_bytes());
+    incarnations
+        .iter()
+        .filter(|_| version >= 3)
+        .for_each(|incarnation| mac.update(&incarnation.to_le_bytes()));
     mac.update(identity.cluster_id.as_bytes());
     hex(&mac.finalize().into_bytes())
+}
+
+/// A command of the handshake, which since version 3 ends with its sender's incarnation.
+fn credentials(version: u32, words: [&str; 2], incarnation: u64) -> Vec<u8> {
+    let incarnation = incarnation.to_string();
+    command(&[words[0], words[1], &incarnation][..if version >= 3 { 3 } else { 2 }])
 }
 
 fn hello(version: &str, cluster: &str, own: &str, target: &str) -> Vec<u8> {
@@ -64,6 +81,17 @@ fn authenticated(node: &mut Node) -> Raw {
     raw.send(&command(&["AUTH-RAFT", &proof("dial", 1, 2, &nonce)]));
     raw.expect(node, "+OK\r\n");
     raw
+}
+
+#[test]
+fn a_newer_link_without_an_incarnation_replaces_the_older() {
+    let mut node = Node::new(2);
+    let mut older = authenticated(&mut node);
+    let _newer = authenticated(&mut node);
+    run(&mut [&mut node], |_| {
+        older.receive();
+        older.closed
+    });
 }
 
 #[test]
@@ -288,7 +316,7 @@ fn nodes_of_other_clusters_or_secrets_never_link() {
     let strangers = [
         PeerIdentity { cluster_id: "d".repeat(32), ..identity(1) },
         PeerIdentity { secret: [1; 32], ..identity(1) },
-        identity(2),
+        PeerIdentity { secret: [1; 32], ..identity(2) },
     ];
     for stranger in strangers {
         let mut node = Node::new(2);
@@ -336,11 +364,12 @@ fn the_lower_version_of_both_sides_is_spoken() {
         raw.send(&good_hello());
         let answer = raw.until(&mut node, |input| matches!(parse_reply(input), Ok(Some(_))));
         let Some((Reply::Array(parts), _)) = parse_reply(&answer).unwrap() else { panic!("{answer:?}") };
-        let [Reply::Bulk(nonce), Reply::Bulk(given)] = &parts[..] else { panic!("{parts:?}") };
-        let nonce = unhex(nonce);
-        let expected = proof_in(spoken, "accept", (&NONCE, 1), (&nonce, 2));
-        assert_eq!(String::from_utf8_lossy(given), expected, "PING {said}");
-        raw.send(&command(&["AUTH-RAFT", &proof_in(spoken, "dial", (&NONCE, 1), (&nonce, 2))]));
+        let [Reply::Bulk(nonce), ..] = &parts[..] else { panic!("{parts:?}") };
+        let (nonce, theirs) = (unhex(nonce), node.links.incarnation());
+        let expected = proof_in(spoken, "accept", (&NONCE, 1), (&nonce, 2), &[theirs]);
+        assert_eq!(answer, credentials(spoken, [&hex(&nonce), &expected], theirs), "PING {said}");
+        let own = proof_in(spoken, "dial", (&NONCE, 1), (&nonce, 2), &[theirs, 7]);
+        raw.send(&credentials(spoken, ["AUTH-RAFT", &own], 7));
         raw.expect(&mut node, "+OK\r\n");
     }
 }
@@ -360,13 +389,15 @@ fn a_node_of_a_former_release_is_spoken_to_in_its_version() {
         let words: Vec<&str> = std::str::from_utf8(hello).unwrap().split("\r\n").collect();
         assert_eq!((words[2], words[4]), ("HELLO-RAFT", "1"), "what a node of version 1 takes");
         let theirs = unhex(words[12].as_bytes());
-        let accepted = proof_in(spoken, "accept", (&theirs, 1), (&NONCE, 2));
+        let accepted = proof_in(spoken, "accept", (&theirs, 1), (&NONCE, 2), &[7]);
         raw.send(pong.as_bytes());
-        raw.send(&command(&[&hex(&NONCE), &accepted]));
-        let auth = command(&["AUTH-RAFT", &proof_in(spoken, "dial", (&theirs, 1), (&NONCE, 2))]);
+        raw.send(&credentials(spoken, [&hex(&NONCE), &accepted], 7));
+        let dialled = proof_in(spoken, "dial", (&theirs, 1), (&NONCE, 2), &[7, node.links.incarnation()]);
+        let auth = credentials(spoken, ["AUTH-RAFT", &dialled], node.links.incarnation());
         raw.expect(&mut node, std::str::from_utf8(&auth).unwrap());
         raw.send(b"+OK\r\n");
         run(&mut [&mut node], |nodes| nodes[0].is_up(2));
         assert_eq!(node.links.peer_version(2), spoken, "{pong}");
+        assert_eq!(node.links.incarnation_at(2), Some(if spoken >= 3 { 7 } else { 0 }));
     }
 }

@@ -4,7 +4,8 @@ use crate::support::*;
 use nix::sys::socket::{
     bind, connect, socket, AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrStorage,
 };
-use redisraft::link::Event;
+use redisraft::link::limits::MAX_CALLERS_PER_ID;
+use redisraft::link::{Caller, Event, Rejection};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
@@ -198,39 +199,52 @@ fn peers_that_vanish_from_the_list_are_dropped() {
     assert!(two.saw(|e| matches!(e, Event::PeerDown { id: 1, refused: false })));
 }
 
-#[test]
-fn a_newer_link_of_the_same_id_replaces_the_older() {
-    let mut two = Node::new(2);
-    let (mut first, mut second) = (Node::new(1), Node::new(1));
-    first.dial(2, two.address());
-    run(&mut [&mut first, &mut two], |nodes| nodes[0].is_up(2));
-    second.dial(2, two.address());
-    run(&mut [&mut second, &mut two], |nodes| nodes[0].is_up(2));
-    run(&mut [&mut first, &mut two], |nodes| nodes[0].saw(|e| matches!(e, Event::PeerDown { .. })));
+/// The incarnations from which frames have come, in order.
+fn callers(node: &Node) -> Vec<u64> {
+    let caller =
+        |event: &Event| if let Event::Peer { from, .. } = event { Some(from.incarnation) } else { None };
+    node.seen.iter().filter_map(caller).collect()
 }
 
 #[test]
-fn two_processes_with_one_id_do_not_take_the_link_from_each_other_without_pause() {
+fn a_second_process_with_an_id_is_told_apart_and_does_not_take_the_link_of_the_first() {
+    let ((mut one, mut two), mut copy) = (pair(), Node::new(1));
+    copy.dial(2, two.address());
+    run(&mut [&mut copy, &mut two], |nodes| nodes[0].is_up(2));
+    copy.links.send(2, frame(1, b"copy", &[]));
+    run(&mut [&mut copy, &mut two], |nodes| nodes[1].frames().len() == 1);
+    two.links.turn_away(Caller { id: 1, incarnation: copy.links.incarnation() }, "there is another");
+    let is_told =
+        |e: &Event| matches!(e, Event::TurnedAway { by: 2, reason } if reason == "there is another");
+    run(&mut [&mut copy, &mut two], |nodes| nodes[0].saw(is_told));
+    one.links.send(2, frame(1, b"original", &[]));
+    run(&mut [&mut one, &mut two], |nodes| nodes[1].frames().len() == 2);
+    assert_eq!(callers(&two), [copy.links.incarnation(), one.links.incarnation()]);
+    assert_eq!(two.links.incarnation_at(1), Some(one.links.incarnation()));
+    assert_eq!(one.links.peer_stats(2).unwrap().connects_ok, 1);
+    assert_eq!(two.links.rejections().get(Rejection::DuplicateId), 1);
+}
+
+#[test]
+fn a_process_learns_who_has_its_id_at_an_address() {
+    let (mut original, mut copy) = (Node::new(1), Node::new(1));
+    copy.dial(1, original.address());
+    original.dial(1, original.address());
+    run(&mut [&mut copy, &mut original], |nodes| nodes[0].is_up(1) && nodes[1].is_up(1));
+    let found = [&copy, &original].map(|node| node.links.incarnation_at(1));
+    assert_eq!(found, [Some(original.links.incarnation()); 2]);
+    assert_ne!(copy.links.incarnation(), original.links.incarnation());
+}
+
+#[test]
+fn the_processes_with_one_id_are_bounded() {
     let mut two = Node::new(2);
-    // Longer than the test: after the tries at once there are no more.
-    let patient = || redisraft::link::LinkConfig { reconnect_interval: PATIENCE, ..config() };
-    let twin = || {
-        let mut node = Node { links: redisraft::link::Links::new(patient()).unwrap(), seen: Vec::new() };
-        node.links.set_identity(identity(1));
-        node
-    };
-    let (mut first, mut second) = (twin(), twin());
-    first.dial(2, two.address());
-    run(&mut [&mut first, &mut two], |nodes| nodes[0].is_up(2));
-    second.dial(2, two.address());
-    run(&mut [&mut second, &mut two], |nodes| nodes[0].is_up(2));
-    let until = Instant::now() + Duration::from_millis(600);
-    while Instant::now() < until {
-        [&mut first, &mut second, &mut two].into_iter().for_each(Node::turn);
+    let mut copies: Vec<Node> = (0..=MAX_CALLERS_PER_ID).map(|_| Node::new(1)).collect();
+    for copy in &mut copies {
+        copy.dial(2, two.address());
+        run(&mut [copy, &mut two], |nodes| nodes[0].is_up(2));
     }
-    let connects =
-        first.links.peer_stats(2).unwrap().connects_ok + second.links.peer_stats(2).unwrap().connects_ok;
-    assert!((2..=8).contains(&connects), "{connects} connects in 600 ms");
+    run(&mut [&mut copies[0]], |nodes| nodes[0].saw(|e| matches!(e, Event::PeerDown { .. })));
 }
 
 #[test]

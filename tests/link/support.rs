@@ -86,7 +86,7 @@ impl Node {
     pub fn frames(&self) -> Vec<(u64, u8, Vec<u8>, Vec<u8>)> {
         let frames = self.seen.iter().filter_map(|event| match event {
             Event::Peer { from, frame } => {
-                Some((*from, frame.kind, frame.header.to_vec(), frame.payload.to_vec()))
+                Some((from.id, frame.kind, frame.header.to_vec(), frame.payload.to_vec()))
             }
             _ => None,
         });

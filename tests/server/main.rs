@@ -10,6 +10,7 @@ mod clients;
 mod clock;
 mod commands;
 mod config_files;
+mod copies;
 mod crash;
 mod damage;
 mod determinism;

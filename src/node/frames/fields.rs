@@ -25,6 +25,11 @@ impl<'a> Fields<'a> {
         self.rest.is_empty()
     }
 
+    /// The bytes that have not been read.
+    pub fn rest(self) -> &'a [u8] {
+        self.rest
+    }
+
     /// Fails if any bytes are left over.
     pub fn end(&self) -> Result<(), WireError> {
         match self.rest.is_empty() {

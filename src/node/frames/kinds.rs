@@ -2,7 +2,8 @@
 //!
 //! Each family of frames owns a range of kinds. A released kind never changes its number or its form.
 
-use crate::link::FIRST_VERSION;
+use crate::link::{FIRST_VERSION, INCARNATIONS_VERSION};
+use std::ops::RangeInclusive;
 
 // Frame::Raft: 1 to 31.
 pub const PRE_VOTE: u8 = 1;
@@ -22,6 +23,7 @@ pub const FETCH: u8 = 32;
 pub const FETCHED: u8 = 33;
 
 // Frame::Membership: 48 to 63.
+pub const NOTICES: RangeInclusive<u8> = 48..=63;
 pub const MY_ADDRESS: u8 = 48;
 pub const REMOVE_ME: u8 = 49;
 pub const REMOVE_REFUSED: u8 = 50;
@@ -44,10 +46,15 @@ pub const DIGEST: u8 = 97;
 pub const DIFFERS: u8 = 98;
 pub const RENEW: u8 = 99;
 
+// Frame::Presence: 112 to 127.
+pub const PRESENCE: u8 = 112;
+pub const DUPLICATE: u8 = 113;
+
 /// The protocol version that introduced this kind. Peers with a lower version are never sent it.
 pub fn since(kind: u8) -> u32 {
     match kind {
         FACTS | COMPARE | DIGEST | DIFFERS | RENEW => 2,
+        PRESENCE | DUPLICATE => INCARNATIONS_VERSION,
         _ => FIRST_VERSION,
     }
 }

@@ -31,11 +31,9 @@ pub enum MembershipFrame {
 
 pub(super) fn encode(notice: &MembershipFrame) -> Encoded {
     let (kind, header) = match notice {
-        MembershipFrame::MyAddress(addresses) => {
-            (MY_ADDRESS, format!("{} {}", addresses.peers, addresses.clients))
-        }
+        MembershipFrame::MyAddress(addresses) => (MY_ADDRESS, format_addresses(addresses)),
         MembershipFrame::AddressOf { id, addresses } => {
-            (ADDRESS_OF, format!("{id} {} {}", addresses.peers, addresses.clients))
+            (ADDRESS_OF, format!("{id} {}", format_addresses(addresses)))
         }
         MembershipFrame::RemoveMe => (REMOVE_ME, String::new()),
         MembershipFrame::YouWereRemoved { id } => (YOU_WERE_REMOVED, id.to_string()),
@@ -73,8 +71,12 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Members
     }
 }
 
+pub(super) fn format_addresses(addresses: &Addresses) -> String {
+    format!("{} {}", addresses.peers, addresses.clients)
+}
+
 /// Parses the peer address followed by the client address.
-fn parse_addresses(text: &str) -> Option<Addresses> {
+pub(super) fn parse_addresses(text: &str) -> Option<Addresses> {
     let (peer_address, address) = text.split_once(' ')?;
     let both = HostPort::parse(peer_address).is_ok() && HostPort::parse(address).is_ok();
     both.then(|| Addresses::new(address, peer_address))

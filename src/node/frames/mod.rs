@@ -9,6 +9,7 @@ mod facts;
 mod fields;
 pub mod kinds;
 mod membership;
+mod presence;
 mod raft;
 mod read;
 mod snapshot;
@@ -23,6 +24,7 @@ pub use entry::EntryFrame;
 pub use facts::Facts;
 pub use membership::MembershipFrame;
 pub(super) use membership::END;
+pub use presence::{Presence, PresenceFrame};
 pub use raft::entry_meta;
 pub use read::{ReadFrame, ReadRequest};
 pub use snapshot::SnapshotFrame;
@@ -43,6 +45,8 @@ pub enum Frame {
     Read(ReadFrame),
     /// The comparison of datasets.
     Comparison(ComparisonFrame),
+    /// Where a process is, and what it holds.
+    Presence(PresenceFrame),
 }
 
 impl Frame {
@@ -54,6 +58,7 @@ impl Frame {
             Frame::Snapshot(frame) => snapshot::encode(frame),
             Frame::Read(frame) => read::encode(frame),
             Frame::Comparison(frame) => comparison::encode(frame),
+            Frame::Presence(frame) => presence::encode(frame),
         }
     }
 
@@ -70,6 +75,7 @@ impl Frame {
             64..=79 => snapshot::decode(kind, header, payload.bytes).map(Frame::Snapshot),
             80..=95 => read::decode(kind, header, payload.bytes).map(Frame::Read),
             96..=111 => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
+            112..=127 => presence::decode(kind, header, payload.bytes).map(Frame::Presence),
             _ => Err(WireError::UnknownKind { kind }),
         }
     }

@@ -3,11 +3,12 @@
 //!
 //! A frame travels only on a link that its sender has dialled. This node could therefore not answer a leader that its
 //! log does not name yet, and a leader sends no entries without an answer. So a node announces its addresses to each
-//! peer that it dials. An announcement does not change the membership, but the leader writes a member's new addresses
-//! to the log.
+//! peer that it dials. The book holds the announcements that this node has admitted (`identity.rs`). They do not change
+//! the membership, but the leader writes a member's new addresses to the log.
 
+use super::claims::rank;
 use super::history::History;
-use crate::consensus::{Index, NodeId};
+use crate::consensus::{Index, NodeId, Position};
 use crate::node::address::Addresses;
 use crate::node::members::Members;
 use std::collections::BTreeMap;
@@ -15,10 +16,25 @@ use std::collections::BTreeMap;
 /// The limit on announcements from non-members. It exceeds the number of nodes that can join while one is away.
 const MAX_ANNOUNCEMENTS: usize = 32;
 
+/// Says which addresses in the log an announcement prevails over. Any other one is news that ends it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Basis {
+    /// The peer address that the node is known to have left.
+    pub overrides: Option<String>,
+    /// The end of the announcer's log. A log that is less up to date has nothing new to say.
+    pub as_of: Position,
+}
+
+impl Basis {
+    /// For a process of an earlier release, which does not say where its log ends.
+    pub const LASTING: Basis = Basis { overrides: None, as_of: Position { index: u64::MAX, term: u64::MAX } };
+}
+
 /// The addresses that a peer has announced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Announcement {
     pub addresses: Addresses,
+    pub basis: Basis,
     /// The leader has logged why it does not accept these addresses.
     pub refused: bool,
 }
@@ -32,7 +48,7 @@ impl Announcement {
     }
 }
 
-/// An announcement is kept until the log agrees with it, a newer one replaces it, or this node restarts.
+/// An announcement is kept until the log agrees with it or outdates it, a newer one replaces it, or this node restarts.
 #[derive(Default)]
 pub(crate) struct AddressBook {
     announced: BTreeMap<NodeId, Announcement>,
@@ -42,8 +58,14 @@ pub(crate) struct AddressBook {
 
 impl AddressBook {
     /// Records an announcement, and returns whether the book changed. `log` is [`History::current`].
-    pub fn heard(&mut self, id: NodeId, addresses: Addresses, log: &[(Index, Members)]) -> bool {
-        let announced = Announcement { addresses, refused: false };
+    pub fn heard(
+        &mut self,
+        id: NodeId,
+        addresses: Addresses,
+        basis: Basis,
+        log: &[(Index, Members)],
+    ) -> bool {
+        let announced = Announcement { addresses, basis, refused: false };
         if announced.is_known_to(log, id) {
             return self.announced.remove(&id).is_some();
         }
@@ -57,6 +79,23 @@ impl AddressBook {
             self.announced.insert(id, announced);
         }
         fits
+    }
+
+    /// Drops the announcements of members that a log with `latest` and `last` has since moved elsewhere. Returns
+    /// whether there were any.
+    pub fn drop_outdated(&mut self, latest: &Members, last: Position) -> bool {
+        let before = self.announced.len();
+        self.announced.retain(|id, Announcement { addresses, basis, .. }| {
+            let Some(logged) = latest.0.get(id).map(|member| &member.peer_address) else { return true };
+            *logged == addresses.peers
+                || Some(logged) == basis.overrides.as_ref()
+                || rank(last) < rank(basis.as_of)
+        });
+        self.announced.len() < before
+    }
+
+    pub fn get(&self, id: NodeId) -> Option<&Announcement> {
+        self.announced.get(&id)
     }
 
     /// Forgets the addresses that a newly committed membership makes unnecessary.
@@ -111,7 +150,7 @@ mod tests {
     }
 
     fn hear(book: &mut AddressBook, id: NodeId, peer_address: &str, places: &[Option<&str>]) -> bool {
-        book.heard(id, Addresses::new("host:5000", peer_address), &log(id, places))
+        book.heard(id, Addresses::new("host:5000", peer_address), Basis::default(), &log(id, places))
     }
 
     #[test]

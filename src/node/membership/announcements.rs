@@ -6,7 +6,9 @@
 //! again. A node that learns new addresses of a member relays them to the leader, or to all peers while there is
 //! none. The same two rules correct wrong addresses.
 
+use super::address_book::Basis;
 use crate::consensus::{NodeId, Role};
+use crate::link::NO_INCARNATION;
 use crate::node::address::Addresses;
 use crate::node::frames::MembershipFrame;
 use crate::node::{Node, World};
@@ -47,34 +49,36 @@ impl Node {
         self.peers.notify(world, peer, &MembershipFrame::MyAddress(addresses));
     }
 
-    /// Handles the addresses of node `id`, which `from` has announced or relayed.
-    pub(super) fn on_announcement<W: World>(
-        &mut self,
-        world: &mut W,
-        from: NodeId,
-        id: NodeId,
-        addresses: Addresses,
-    ) {
-        let is_member = self.membership.history.at(self.committed).0.contains_key(&id);
+    /// Handles the addresses that node `id` has announced. It counts, so it also answers where it was dialled so far.
+    pub(super) fn on_announcement<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses) {
         // Use the latest membership: nothing is known to be committed after a restart, and members may need each
         // other to make progress.
         let in_log = self.members().0.get(&id);
-        let is_elsewhere = in_log.is_some_and(|member| !member.is_at(&addresses));
-        if id == from && is_elsewhere {
+        if in_log.is_some_and(|member| !member.is_at(&addresses)) {
             self.relay_announcement(world, id, addresses.clone());
         }
+        let basis = match world.incarnation_at(id) {
+            Some(NO_INCARNATION) => Basis::LASTING,
+            _ => Basis { overrides: in_log.map(|member| member.peer_address.clone()), ..Basis::default() },
+        };
+        self.admit(world, id, addresses, basis);
+    }
+
+    /// Dials node `id` at `addresses` from now on, so that the process which answers there counts.
+    pub(super) fn admit<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses, basis: Basis) {
+        let is_elsewhere = self.members().0.get(&id).is_some_and(|member| !member.is_at(&addresses));
         let log = self.membership.history.current(self.committed);
-        if self.membership.address_book.heard(id, addresses.clone(), log) {
-            match is_member {
+        if self.membership.address_book.heard(id, addresses.clone(), basis, log) {
+            match is_elsewhere {
                 true => log::info!("node {id} has moved to {}", addresses.peers),
-                false => log::debug!("node {id} at {} is not in the log yet", addresses.peers),
+                false => log::debug!("node {id} is at {}", addresses.peers),
             }
             self.dial(world);
         }
     }
 
     /// Relays to the leader. Without one it relays to all peers, because moved nodes may need each other's votes.
-    fn relay_announcement<W: World>(&self, world: &mut W, id: NodeId, addresses: Addresses) {
+    pub(super) fn relay_announcement<W: World>(&self, world: &mut W, id: NodeId, addresses: Addresses) {
         let notice = MembershipFrame::AddressOf { id, addresses };
         match self.raft.leader() {
             Some(leader) if leader == self.id || leader == id => {}
@@ -85,21 +89,6 @@ impl Node {
                     .filter(|to| *to != id && !self.was_removed(*to))
                     .for_each(|to| self.peers.notify(world, to, &notice))
             }
-        }
-    }
-
-    /// Node `from` reports that member `id` is not at the addresses in the log.
-    pub(super) fn on_relayed_announcement<W: World>(
-        &mut self,
-        world: &mut W,
-        from: NodeId,
-        id: NodeId,
-        addresses: Addresses,
-    ) {
-        let is_member = self.members().0.contains_key(&id);
-        let listens = self.raft.leader().is_none_or(|leader| leader == self.id);
-        if is_member && id != self.id && listens {
-            self.on_announcement(world, from, id, addresses);
         }
     }
 }

@@ -3,7 +3,10 @@
 mod address_book;
 mod announcements;
 mod changes;
+mod claims;
+mod duplicates;
 mod history;
+mod identity;
 mod learners;
 mod moves;
 mod removal;
@@ -18,7 +21,10 @@ use crate::consensus::{Index, NodeId};
 use address_book::AddressBook;
 pub(super) use changes::random_id;
 use changes::Changes;
+use claims::Claims;
+use duplicates::Duplicates;
 use history::History;
+use identity::EarlyNotices;
 use learners::Learners;
 use removal::Leaving;
 use removed::RemovedNodes;
@@ -31,6 +37,9 @@ pub(super) struct ClusterMembership {
     pub own_addresses: Addresses,
     pub history: History,
     pub address_book: AddressBook,
+    pub claims: Claims,
+    pub duplicates: Duplicates,
+    early_notices: EarlyNotices,
     /// When silent peers are next sent `own_addresses`.
     announce_at_us: u64,
     pub removed: RemovedNodes,
@@ -44,11 +53,16 @@ impl ClusterMembership {
         own_id: NodeId,
         own_addresses: Addresses,
         history: Vec<(Index, Members)>,
+        now_us: u64,
     ) -> ClusterMembership {
+        let history = History::new(history);
         ClusterMembership {
             own_id,
+            claims: Claims::default(),
+            duplicates: Duplicates::new(own_id, &own_addresses, history.latest(), now_us),
+            early_notices: EarlyNotices::default(),
             own_addresses,
-            history: History::new(history),
+            history,
             address_book: AddressBook::default(),
             announce_at_us: 0,
             removed: RemovedNodes::default(),
@@ -97,10 +111,8 @@ impl Node {
         notice: MembershipFrame,
     ) {
         match notice {
-            MembershipFrame::MyAddress(addresses) => self.on_announcement(world, from, from, addresses),
-            MembershipFrame::AddressOf { id, addresses } => {
-                self.on_relayed_announcement(world, from, id, addresses)
-            }
+            MembershipFrame::MyAddress(addresses) => self.on_announcement(world, from, addresses),
+            MembershipFrame::AddressOf { id, addresses } => self.on_relayed_claim(world, id, addresses),
             MembershipFrame::RemoveMe => self.on_remove_me(world, from),
             MembershipFrame::RemoveRefused { reason } => self.membership.leaving_failed(world, &reason),
             // The frame is for a removed node that used to run at this address.
@@ -113,7 +125,10 @@ impl Node {
     /// Connects to the current and the last committed members, to peers that have announced themselves, and to
     /// recently removed nodes. A joiner also dials the members of its invitation until its log names them. Its first
     /// entries hold old memberships that may lack the leader, which sends no more entries without an answer.
-    pub(crate) fn dial<W: World>(&self, world: &mut W) {
-        world.set_peers(&self.membership.peer_addresses(self.committed).into_iter().collect::<Vec<_>>());
+    pub(crate) fn dial<W: World>(&mut self, world: &mut W) {
+        self.membership.address_book.drop_outdated(self.membership.history.latest(), self.raft.last());
+        let mut peers = self.membership.peer_addresses(self.committed);
+        self.membership.duplicates.adjust(self.id, &mut peers);
+        world.set_peers(&peers.into_iter().collect::<Vec<_>>());
     }
 }

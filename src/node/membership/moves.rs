@@ -15,7 +15,8 @@ pub(crate) struct Move {
 impl ClusterMembership {
     /// The next change for members, this node included, that are not at the addresses in the log.
     pub(super) fn next_move(&mut self) -> Option<Change> {
-        if let Some(one) = self.move_of(self.own_id) {
+        // A sole voter elects itself even if it is a copy. Its entry would convince the original's learners.
+        if let Some(one) = self.move_of(self.own_id).filter(|_| !self.duplicates.is_in_doubt()) {
             let addresses = one.addresses.clone();
             match self.moves_with(one) {
                 Ok(moves) => return Some(Change::Move(moves)),
@@ -26,14 +27,15 @@ impl ClusterMembership {
                 Err(_) => {}
             }
         }
-        let (id, _) = self.address_book.moved(self.history.latest())?;
-        let one = self.move_of(id)?;
-        let addresses = one.addresses.clone();
+        let admitted = self.address_book.moved(self.history.latest()).map(|(id, _)| id);
+        let one = admitted.into_iter().chain(self.claims.movers()).find_map(|id| self.move_of(id))?;
+        let Move { id, addresses } = one.clone();
         match self.moves_with(one) {
             Ok(moves) => Some(Change::Move(moves)),
             Err(other) => {
                 log::error!("node {id} says that it is at {addresses}: there is node {other}");
                 self.address_book.refuse(id);
+                self.claims.refuse(id);
                 None
             }
         }
@@ -41,10 +43,10 @@ impl ClusterMembership {
 
     /// The move of member `id`, if its announced addresses differ from those in the log.
     fn move_of(&self, id: NodeId) -> Option<Move> {
-        let addresses = match self.address_book.iter().find(|(announced, _)| *announced == id) {
+        let addresses = match self.claims.ripe(id) {
             _ if id == self.own_id => &self.own_addresses,
-            Some((_, announced)) => &announced.addresses,
-            None => return None,
+            Some(claimed) => claimed,
+            None => &self.address_book.get(id)?.addresses,
         };
         let is_elsewhere = !self.history.latest().0.get(&id)?.is_at(addresses);
         is_elsewhere.then(|| Move { id, addresses: addresses.clone() })

@@ -3,11 +3,13 @@
 pub(super) mod dialects;
 mod facts;
 pub(super) mod failure_detector;
+mod presences;
 mod warnings;
 
 use dialects::Dialects;
 use facts::PeerFacts;
 use failure_detector::FailureDetector;
+use presences::Presences;
 use warnings::Warnings;
 
 /// The reported facts, dialect and liveness of each peer.
@@ -16,11 +18,12 @@ pub(super) struct Peers {
     pub facts: PeerFacts,
     dialects: Dialects,
     pub failures: FailureDetector,
+    pub presences: Presences,
     warnings: Warnings,
 }
 
 impl Peers {
     pub fn deadline_us(&self) -> u64 {
-        self.facts.deadline_us().min(self.failures.deadline_us())
+        self.facts.deadline_us().min(self.failures.deadline_us()).min(self.presences.deadline_us())
     }
 }

@@ -222,12 +222,13 @@ impl Runtime {
         match event {
             Event::Peer { from, frame } => {
                 let payload = Payload { bytes: &frame.payload, crc: frame.payload_crc };
-                node.on_peer_frame(world, from, frame.kind, &frame.header, payload)?
+                node.on_call(world, from, frame.kind, &frame.header, payload)?
             }
             Event::PeerSending { from } => node.on_peer_sending(world, from)?,
             Event::PeerUp { id } => node.on_peer_up(world, id)?,
             Event::PeerDown { id, refused: true } => node.on_peer_unreachable(world, id)?,
             Event::PeerDown { refused: false, .. } => {}
+            Event::TurnedAway { by, reason } => node.on_turned_away(world, by, &reason),
             Event::CaptureUp => {
                 log::debug!("reading the replication stream of the local server");
                 node.on_capture_up();

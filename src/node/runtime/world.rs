@@ -3,7 +3,7 @@
 use super::snapshots::Worker;
 use super::{start, Setup};
 use crate::consensus::{NodeId, Position};
-use crate::link::{CaptureRequest, Links, OutFrame};
+use crate::link::{Caller, CaptureRequest, Incarnation, Links, OutFrame};
 use crate::log::{Entry, Hole, Log, LogError, WriteRequest};
 use crate::node::bridge::Bridge;
 use crate::node::frames::Encoded;
@@ -140,6 +140,18 @@ impl World for RealWorld {
 
     fn set_peers(&mut self, peers: &[(NodeId, String)]) {
         self.links.set_peers(peers);
+    }
+
+    fn incarnation(&self) -> Incarnation {
+        self.links.incarnation()
+    }
+
+    fn incarnation_at(&self, id: NodeId) -> Option<Incarnation> {
+        self.links.incarnation_at(id)
+    }
+
+    fn turn_away(&mut self, caller: Caller, reason: &str) {
+        self.links.turn_away(caller, reason);
     }
 
     fn peer_report(&mut self, id: NodeId) -> PeerReport {

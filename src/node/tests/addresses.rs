@@ -67,7 +67,13 @@ fn a_leader_dials_a_member_where_others_have_heard_of_it_and_puts_it_into_the_lo
         notice(&mut leader, 2, &there(id, 15033));
         assert_eq!(leader.node.membership.peer_addresses(leader.node.committed).get(&id), None, "{why}");
     }
-    notice(&mut leader, 2, &there(3, 15033));
+    leader.world.unconnected.insert(3);
+    for _ in 0..7 {
+        assert_eq!(leader.node.members().0[&3].peer_address, "host:15003", "it may only be restarting");
+        leader.world.now_us += 500_000;
+        notice(&mut leader, 2, &there(3, 15033));
+        leader.acknowledge(2);
+    }
     assert_eq!(leader.node.membership.peer_addresses(leader.node.committed)[&3], "host:15033");
     assert_eq!(leader.node.members().0[&3].peer_address, "host:15033");
     let mut follower = Driven::start(&[1, 2, 3]);
@@ -90,7 +96,11 @@ fn while_nobody_leads_all_are_told_of_a_member_that_has_moved() {
         assert_eq!(notices(&mut node, peer), [there(3, 15033)], "node {peer}");
     }
     assert_eq!(notices(&mut node, 3), []);
-    notice(&mut node, 2, &there(4, 15044));
+    node.world.unconnected.insert(4);
+    for _ in 0..7 {
+        node.world.now_us += 1_000_000;
+        notice(&mut node, 2, &there(4, 15044));
+    }
     assert_eq!(node.node.membership.peer_addresses(node.node.committed)[&4], "host:15044");
-    assert_eq!(notices(&mut node, 5), [], "what others have heard goes no further");
+    assert!(!notices(&mut node, 5).contains(&there(4, 15044)), "what others have heard goes no further");
 }

@@ -4,6 +4,7 @@
 mod addresses;
 mod changing;
 mod comparing;
+mod copies;
 mod dialects;
 mod following;
 mod handing_over;
@@ -90,8 +91,11 @@ impl Driven {
     }
 
     /// A restart in this world, whose log begins with the membership.
-    fn start_in(mut world: PaperWorld, voters: &[NodeId], trusted: bool) -> Driven {
-        let all = members(voters);
+    fn start_in(world: PaperWorld, voters: &[NodeId], trusted: bool) -> Driven {
+        Driven::start_among(world, members(voters), trusted)
+    }
+
+    fn start_among(mut world: PaperWorld, all: Members, trusted: bool) -> Driven {
         let start = Start {
             id: OWN,
             cluster_id: "c".repeat(32),

@@ -1,7 +1,7 @@
 //! The `World` of the unit tests, which records everything that the node does.
 
 use crate::consensus::{NodeId, Position};
-use crate::link::{FIRST_VERSION, PROTOCOL_VERSION};
+use crate::link::{Caller, Incarnation, FIRST_VERSION, NO_INCARNATION, PROTOCOL_VERSION};
 use crate::log::{Entry, Hole, LogError, WriteRequest};
 use crate::node::bridge::Bridge;
 use crate::node::frames::{kinds, Encoded};
@@ -29,6 +29,10 @@ pub struct PaperWorld {
     replids: u64,
     pub sent: Vec<(NodeId, Encoded)>,
     pub dialled: Vec<NodeId>,
+    addresses: BTreeMap<NodeId, String>,
+    /// The process that listens at each address, if it is not the usual one: see [`PaperWorld::process_at`].
+    pub listeners: BTreeMap<String, Option<Incarnation>>,
+    pub turned_away: Vec<(Caller, String)>,
     pub entries: Vec<Entry>,
     /// Entries that cannot be read; those with `true` are filled, and durable when the test says so.
     damaged: BTreeMap<u64, bool>,
@@ -74,6 +78,9 @@ impl PaperWorld {
             replids: 0,
             sent: Vec::new(),
             dialled: Vec::new(),
+            addresses: BTreeMap::new(),
+            listeners: BTreeMap::new(),
+            turned_away: Vec::new(),
             entries,
             damaged: BTreeMap::new(),
             damage: Damage::default(),
@@ -98,6 +105,17 @@ impl PaperWorld {
             server: None,
             former: BTreeSet::new(),
         }
+    }
+
+    /// The address at which node `id` is dialled.
+    pub fn address_of(&self, id: NodeId) -> Option<&str> {
+        self.addresses.get(&id).map(String::as_str)
+    }
+
+    /// The process that answers at `address`. Usually there is one, and its incarnation is the port.
+    fn process_at(&self, address: &str) -> Option<Incarnation> {
+        let usual = || address.rsplit_once(':')?.1.parse().ok();
+        self.listeners.get(address).copied().unwrap_or_else(usual)
     }
 
     /// Damages a record, which the log notices only when it is read.
@@ -188,10 +206,25 @@ impl World for PaperWorld {
 
     fn set_peers(&mut self, peers: &[(NodeId, String)]) {
         self.dialled = peers.iter().map(|(id, _)| *id).collect();
+        self.addresses = peers.iter().cloned().collect();
+    }
+
+    fn incarnation(&self) -> Incarnation {
+        1
+    }
+
+    fn incarnation_at(&self, id: NodeId) -> Option<Incarnation> {
+        let incarnation = self.process_at(self.address_of(id)?)?;
+        Some(if self.former.contains(&id) { NO_INCARNATION } else { incarnation })
+    }
+
+    fn turn_away(&mut self, caller: Caller, reason: &str) {
+        self.turned_away.push((caller, reason.to_string()));
     }
 
     fn peer_report(&mut self, id: NodeId) -> PeerReport {
-        PeerReport { connected: !self.unconnected.contains(&id), ..PeerReport::default() }
+        let is_gone = self.address_of(id).is_some_and(|address| self.process_at(address).is_none());
+        PeerReport { connected: !self.unconnected.contains(&id) && !is_gone, ..PeerReport::default() }
     }
 
     fn rejected_links(&self) -> Vec<(&'static str, u64)> {

@@ -40,6 +40,9 @@ pub const EXPECTED: &[&str] = &[
     "client waited for a leader",
     "clock disturbed",
     "connection half open",
+    "copies have a leader",
+    "copy recognised",
+    "copy started",
     "crashed inside a turn",
     "crashed when a snapshot had come",
     "crashed while a snapshot was kept",
@@ -159,6 +162,7 @@ pub const EXPECTED: &[&str] = &[
 /// What is too rare to be expected of a few hundred seeds.
 pub const RARE: &[&str] = &[
     "copy of META made anew",
+    "copy took over",
     "crashed while a part was written",
     "hand over given up after sealing",
     "removal of unknown outcome",

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 type Fault = fn(&mut Simulation, Host);
 
-fn table(weights: &Weights) -> [(u64, Fault); 29] {
+fn table(weights: &Weights) -> [(u64, Fault); 30] {
     [
         (weights.crash, |simulation, host| simulation.crash(host)),
         (weights.crash_inside, Simulation::crash_inside),
@@ -45,6 +45,7 @@ fn table(weights: &Weights) -> [(u64, Fault); 29] {
         (weights.half_open, Simulation::half_open),
         (weights.stale_segment, Simulation::put_segment_back),
         (weights.old_directory, Simulation::put_directory_back),
+        (weights.copy, Simulation::copy_directories),
     ]
 }
 

@@ -19,6 +19,7 @@
 
 pub mod client;
 pub mod clock;
+pub mod copies;
 pub mod coverage;
 pub mod crashing;
 pub mod cutting;

@@ -73,6 +73,7 @@ impl Simulation {
         let now_us = self.now_us();
         self.queue.after(100_000, Event::Audit);
         self.remove_unable();
+        self.restart_suspects();
         if self.clients[auditor].is_waiting() {
             return;
         }

@@ -231,6 +231,7 @@ impl Machine {
         let bridge = world.bridge.clone();
         let mut server = Server::new(local_us, feed_token.clone(), plan, &mut self.random, stale, bridge);
         server.inability = plan.unable.filter(|_| plan.is_unable(self.host)).map(|(_, what)| what);
+        world.incarnation = crate::copies::incarnation(self.host, self.life);
         world.max_unwritten_bytes = plan.max_unwritten_bytes;
         world.logs_timestamps = plan.timestamps;
         world.server = self.server(plan);
@@ -259,6 +260,20 @@ impl Machine {
             (store, _) = Store::open(&disk, options)?;
         }
         Ok(Opened::Log(store, Box::new(Worker::new(snapshots, self.disk.clone()))))
+    }
+
+    /// Starts the node of a disk that has promised nothing. Returns its id, or `None` if the disk holds no whole node.
+    pub fn start_unwatched(&mut self, plan: &Plan, now_us: u64) -> Option<NodeId> {
+        let Opened::Log(store, snapshots) = Store::exists(&self.disk).then(|| self.open(plan))?.ok()? else {
+            return None;
+        };
+        self.disk.settle();
+        let mut process = self.new_process(plan, now_us, Some(store));
+        process.world.now_us = self.clock.local_us(now_us);
+        process.world.snapshots = Some(*snapshots);
+        process.start_node(self.random.draw(), &self.addresses).ok()?;
+        self.process = Some(process);
+        self.node_id()
     }
 
     /// What was promised is there.

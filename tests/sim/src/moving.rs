@@ -14,10 +14,15 @@ const HAND_OVER_PER_MILLE: u64 = 20;
 const AWAY: Host = 0;
 
 impl Simulation {
+    /// A majority stays where it was known: by that those find each other that have moved.
+    pub fn may_move(&self, host: Host) -> bool {
+        host < (self.plan.founders - 1).max(1).div_ceil(2)
+    }
+
     /// A process is about to start on this machine, maybe elsewhere.
     pub fn move_by_chance(&mut self, host: Host) {
-        // A majority stays where it was known: by that those find each other that have moved.
-        let may_move = host < (self.plan.founders - 1).max(1).div_ceil(2);
+        // A log that has lost entries without knowing it is taken for a copy's.
+        let may_move = self.may_move(host) && !self.machines[host].may_be_damaged;
         let machine = &mut self.machines[host];
         if machine.life == 0 || machine.in_memory || !may_move {
             return;

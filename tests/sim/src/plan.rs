@@ -95,6 +95,8 @@ pub struct Weights {
     pub stale_segment: u64,
     /// All of a log's directory is put back from a backup.
     pub old_directory: u64,
+    /// Directories are copied, and the copies started.
+    pub copy: u64,
 }
 
 /// What the server of one joiner cannot do.
@@ -201,6 +203,7 @@ const NO_SPACE: u64 = 40;
 const UNABLE: u64 = 38;
 const CRASHING: u64 = 41;
 const TIMESTAMPS: u64 = 42;
+const COPIES: u64 = 50;
 
 impl Plan {
     pub fn is_unable(&self, host: Host) -> bool {
@@ -291,6 +294,7 @@ impl Plan {
         plan.scrub_bytes_per_s = *Random::new(seed, SCRUB).pick(&[0, 50_000, 1_000_000]);
         plan.draw_unable(&mut Random::new(seed, UNABLE));
         plan.draw_stall_limits(&mut Random::new(seed, STALLS));
+        plan.draw_copies(&mut Random::new(seed, COPIES));
         plan
     }
 
@@ -300,6 +304,19 @@ impl Plan {
             let machines = 0..self.founders + self.joiners;
             let mut lives = || machines.clone().map(|host| (host, *random.pick(&[0, 1, 1, 2, 5]))).collect();
             (self.former_lives, self.old_servers) = (lives(), lives());
+        }
+    }
+
+    /// Not beside nodes of a former release, which believe every caller. The atlas times the copies, so no clock jumps.
+    fn draw_copies(&mut self, random: &mut Random) {
+        if self.former_lives.is_empty()
+            && self.in_memory.is_empty()
+            && self.founders > 1
+            && random.chance(500)
+        {
+            self.weights.copy = random.between(1, 5);
+            self.weights.clock = 0;
+            self.weights.reconnect = self.weights.reconnect.max(3);
         }
     }
 

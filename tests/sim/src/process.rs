@@ -12,6 +12,7 @@ use crate::wire::Wire;
 use crate::world::SimWorld;
 use bytes::Bytes;
 use redisraft::consensus::{NodeId, Position};
+use redisraft::link::Caller;
 use redisraft::node::address::Addresses;
 use redisraft::node::bridge::{ToMain, ToRaft, ToRuntime};
 use redisraft::node::requests::without_node;
@@ -26,8 +27,9 @@ use std::sync::Arc;
 /// What the sockets have for the raft thread.
 #[derive(Debug)]
 pub enum RaftEvent {
-    Frame { to: NodeId, from: NodeId, kind: u8, header: Vec<u8>, payload: Bytes },
-    PeerSending { from: NodeId },
+    Frame { to: NodeId, from: Caller, kind: u8, header: Vec<u8>, payload: Bytes },
+    PeerSending { from: Caller },
+    TurnedAway { by: NodeId, reason: String },
     PeerUp { id: NodeId },
     PeerUnreachable { id: NodeId },
     CaptureUp,
@@ -44,7 +46,7 @@ pub struct Process {
     pub node: Option<Node>,
     pub inbox: VecDeque<RaftEvent>,
     /// Connections from peers: who has dialled, and whom.
-    pub wires: BTreeMap<(NodeId, NodeId), Wire>,
+    pub wires: BTreeMap<(Caller, NodeId), Wire>,
     pub settings: Arc<Settings>,
     pub feed_token: Vec<u8>,
     /// The last write that the node was told to be durable.
@@ -197,9 +199,10 @@ impl Process {
             // A node that was taken out takes its links with it.
             RaftEvent::Frame { to, .. } if to != node.id() => {}
             RaftEvent::Frame { from, kind, header, payload, .. } => {
-                node.on_peer_frame(world, from, kind, &header, &payload)?
+                node.on_call(world, from, kind, &header, &payload)?
             }
             RaftEvent::PeerSending { from } => node.on_peer_sending(world, from)?,
+            RaftEvent::TurnedAway { by, reason } => node.on_turned_away(world, by, &reason),
             RaftEvent::PeerUp { id } => node.on_peer_up(world, id)?,
             RaftEvent::PeerUnreachable { id } => node.on_peer_unreachable(world, id)?,
             RaftEvent::CaptureUp => node.on_capture_up(),

@@ -1,6 +1,7 @@
 //! The simulation: machines, their network and their clients, moved by one queue of events.
 
 use crate::client::{Client, Workload};
+use crate::copies::Copies;
 use crate::coverage;
 use crate::disk::{was_injected, Crash};
 use crate::history::History;
@@ -17,7 +18,7 @@ use crate::restarts::Rolling;
 use crate::trace;
 use crate::worst::Worst;
 use redisraft::consensus::{NodeId, Role};
-use redisraft::link::OutFrame;
+use redisraft::link::{Caller, Incarnation, OutFrame, INCARNATIONS_VERSION, NO_INCARNATION};
 use redisraft::node::bridge::Answer;
 use redisraft::node::frames::kinds;
 use redisraft::node::Fatal;
@@ -36,7 +37,7 @@ pub enum Event {
     Frame {
         to: Host,
         to_id: NodeId,
-        from: NodeId,
+        from: Caller,
         kind: u8,
         header: Vec<u8>,
         payload: Vec<u8>,
@@ -45,7 +46,7 @@ pub enum Event {
     Read {
         host: Host,
         life: u64,
-        link: (NodeId, NodeId),
+        link: (Caller, NodeId),
     },
     /// A hint from the links, for the process that lived when it was given.
     Hint {
@@ -114,6 +115,7 @@ pub enum Event {
         to: Host,
     },
     RollingRestart,
+    CopiesTurn,
     /// The module hears that its server crashes.
     ServerCrashes {
         host: Host,
@@ -157,6 +159,7 @@ pub struct Simulation {
     pub plan: Plan,
     pub queue: Queue<Event>,
     pub machines: Vec<Machine>,
+    pub copies: Copies,
     pub network: Network,
     pub judge: Judge,
     pub history: History,
@@ -195,6 +198,7 @@ impl Simulation {
             network: Network::new(plan.network.clone(), Random::new(seed, 2)),
             queue,
             machines,
+            copies: Copies::default(),
             judge: Judge::default(),
             history: History::default(),
             clients: clients(&plan),
@@ -296,6 +300,7 @@ impl Simulation {
             Event::Flap { one, other, left } => self.flap(one, other, left),
             Event::HalfOpenOver { from, to } => self.half_open_over(from, to),
             Event::RollingRestart => self.go_on_restarting(),
+            Event::CopiesTurn => self.copies_turn(),
             Event::ServerCrashes { host, life } => self.stop_crashing_node(host, life),
             Event::ServerCrashed { host, life } => self.end_crashed_server(host, life),
             Event::SlowDiskOver { host } => self.machines[host].slow_sync_us = 0,
@@ -365,10 +370,10 @@ impl Simulation {
         }
         trace::set_machine(host);
         let local_us = machine.clock.local_us(now_us);
-        let connected = self.connected(host);
+        let listeners = self.listeners(host);
         let versions = self.versions(host);
         let process = self.machines[host].process.as_mut().expect("checked above");
-        process.world.connected = connected;
+        process.world.link(listeners);
         process.world.versions.extend(versions); // as on the last link that was up
         process.world.wake_raft.take();
         let ended = process.raft_turn(local_us);
@@ -404,11 +409,28 @@ impl Simulation {
         self.machines.iter().position(is_there)
     }
 
-    /// The nodes that can be reached from a machine.
-    fn connected(&self, host: Host) -> Vec<NodeId> {
-        let others = (0..self.machines.len()).filter(|other| *other != host);
-        let reached = others.filter(|other| !self.network.is_cut(host, *other));
-        reached.filter_map(|other| self.machines[other].node_id()).collect()
+    /// The processes that a machine reaches at the addresses which it dials.
+    fn listeners(&self, host: Host) -> BTreeMap<NodeId, Incarnation> {
+        let listener = |(id, address): &(NodeId, String)| match self.found_at(*id, address) {
+            Some(other) if self.network.is_cut(host, other) => None,
+            Some(other) => Some((*id, self.incarnation_for(other, host))),
+            None => Some((*id, self.copy_at(*id, address)?)),
+        };
+        self.machines[host]
+            .process
+            .iter()
+            .flat_map(|process| &process.world.peers)
+            .filter_map(listener)
+            .collect()
+    }
+
+    /// The incarnation that the process on `host` names in a handshake with the one on `other`.
+    fn incarnation_for(&self, host: Host, other: Host) -> Incarnation {
+        let names = [host, other]
+            .iter()
+            .all(|host| self.machines[*host].protocol_version(&self.plan) >= INCARNATIONS_VERSION);
+        let process = self.machines[host].process.as_ref().filter(|_| names);
+        process.map_or(NO_INCARNATION, |process| process.world.incarnation)
     }
 
     /// What a machine speaks with the nodes that run: the lower one of both versions.
@@ -499,7 +521,9 @@ impl Simulation {
     fn send_frames(&mut self, host: Host) {
         let now_us = self.now_us();
         let Some(process) = &mut self.machines[host].process else { return };
-        let Some(from) = process.node.as_ref().map(|node| node.id()) else { return };
+        let Some(id) = process.node.as_ref().map(|node| node.id()) else { return };
+        let own = Caller { id, incarnation: process.world.incarnation };
+        let turned_away = std::mem::take(&mut process.world.turned_away);
         let peers = process.world.peers.clone();
         let sent = std::mem::take(&mut process.world.sent);
         let sends_snapshot = sent.iter().any(|(_, frame)| frame.kind == kinds::PART);
@@ -507,7 +531,11 @@ impl Simulation {
         for (to_id, frame) in sent {
             // Frames leave only on links that were dialled.
             let Some((_, address)) = peers.iter().find(|(id, _)| *id == to_id) else { continue };
-            let Some(to) = self.found_at(to_id, address) else { continue };
+            let Some(to) = self.found_at(to_id, address) else {
+                self.send_to_copy(own, (to_id, address), frame);
+                continue;
+            };
+            let from = Caller { id, incarnation: self.incarnation_for(host, to) };
             for at_us in self.network.arrivals(host, to, now_us) {
                 let (mut kind, mut header) = (frame.kind, frame.header.clone());
                 let mut payload = frame.payloads.concat();
@@ -515,6 +543,7 @@ impl Simulation {
                 self.queue.at(at_us, Event::Frame { to, to_id, from, kind, header, payload });
             }
         }
+        turned_away.into_iter().for_each(|(caller, reason)| self.turn_away(id, caller, reason));
         if let Some(target) =
             told.and_then(|id| self.machines.iter().position(|machine| machine.node_id() == Some(id)))
         {

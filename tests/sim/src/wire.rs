@@ -8,7 +8,7 @@ use crate::random::Random;
 use crate::simulation::{Event, Simulation};
 use bytes::{Bytes, BytesMut};
 use redisraft::consensus::NodeId;
-use redisraft::link::{FrameParser, OutFrame};
+use redisraft::link::{Caller, FrameParser, OutFrame};
 
 /// Longest time between two reads of a connection that has more.
 const READ_US: u64 = 300;
@@ -48,7 +48,7 @@ impl Wire {
 
 impl Simulation {
     /// A frame has arrived, as bytes behind those that are there.
-    pub fn arrive_on_wire(&mut self, to: Host, link: (NodeId, NodeId), frame: OutFrame) {
+    pub fn arrive_on_wire(&mut self, to: Host, link: (Caller, NodeId), frame: OutFrame) {
         let garbage = !self.healed && self.reading.chance(self.plan.network.garbage_per_mille);
         let Some(process) = &mut self.machines[to].process else { return };
         let wire = process.wires.entry(link).or_default();
@@ -62,12 +62,12 @@ impl Simulation {
         }
     }
 
-    fn plan_read(&mut self, host: Host, link: (NodeId, NodeId)) {
+    fn plan_read(&mut self, host: Host, link: (Caller, NodeId)) {
         let (life, delay_us) = (self.machines[host].life, self.reading.below(READ_US));
         self.queue.after(delay_us, Event::Read { host, life, link });
     }
 
-    pub fn read_wire(&mut self, host: Host, life: u64, link: (NodeId, NodeId)) {
+    pub fn read_wire(&mut self, host: Host, life: u64, link: (Caller, NodeId)) {
         let Some(process) = self.machines[host].process_of(life) else { return };
         let Some(wire) = process.wires.get_mut(&link) else { return };
         let (from, to) = link;
@@ -95,7 +95,7 @@ impl Simulation {
                 coverage::mark("connection closed for garbage");
                 process.wires.remove(&link);
                 if let Some(dialler) =
-                    self.machines.iter().position(|machine| machine.node_id() == Some(from))
+                    self.machines.iter().position(|machine| machine.node_id() == Some(from.id))
                 {
                     self.hint_down(dialler, host);
                     self.link_up(dialler, host);

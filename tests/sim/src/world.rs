@@ -7,7 +7,7 @@ use crate::snapshots::Worker;
 use crate::store::{Promise, Store, DIRECTORY};
 use bytes::Bytes;
 use redisraft::consensus::{NodeId, Position};
-use redisraft::link::FIRST_VERSION;
+use redisraft::link::{Caller, Incarnation, FIRST_VERSION};
 use redisraft::log::{self, Entry, Hole, LogError, WriteRequest};
 use redisraft::node::bridge::Bridge;
 use redisraft::node::frames::{kinds, Encoded};
@@ -70,7 +70,12 @@ pub struct SimWorld {
     pub sent: Vec<(NodeId, Encoded)>,
     pub peers: Vec<(NodeId, String)>,
     /// Those of them whose link takes frames.
-    pub connected: Vec<NodeId>,
+    connected: Vec<NodeId>,
+    pub incarnation: Incarnation,
+    /// The process that last answered at the address of each peer.
+    pub incarnations: BTreeMap<NodeId, Incarnation>,
+    /// The callers that were turned away in this turn, and why.
+    pub turned_away: Vec<(Caller, String)>,
     pub server: Option<Server>,
     /// The protocol that is spoken with each of them.
     pub versions: BTreeMap<NodeId, u32>,
@@ -107,6 +112,9 @@ impl SimWorld {
             sent: Vec::new(),
             peers: Vec::new(),
             connected: Vec::new(),
+            incarnation: 0,
+            incarnations: BTreeMap::new(),
+            turned_away: Vec::new(),
             server: None,
             versions: BTreeMap::new(),
             dialled: Vec::new(),
@@ -116,6 +124,12 @@ impl SimWorld {
             max_unwritten_bytes: u64::MAX,
             calls_left: Cell::new(None),
         }
+    }
+
+    /// These processes answer at the addresses of the peers now, and nobody at the others.
+    pub fn link(&mut self, listeners: BTreeMap<NodeId, Incarnation>) {
+        self.connected = listeners.keys().copied().collect();
+        self.incarnations.extend(listeners);
     }
 
     pub fn store(&self) -> &Store {
@@ -189,7 +203,24 @@ impl World for SimWorld {
         if self.lives() {
             let new = peers.iter().filter(|peer| !self.peers.contains(peer));
             self.dialled.extend(new.map(|(id, _)| *id));
+            let stays = |id: &NodeId| self.peers.iter().any(|peer| peer.0 == *id && peers.contains(peer));
+            self.connected.retain(stays);
+            self.incarnations.retain(|id, _| stays(id));
             self.peers = peers.to_vec();
+        }
+    }
+
+    fn incarnation(&self) -> Incarnation {
+        self.incarnation
+    }
+
+    fn incarnation_at(&self, id: NodeId) -> Option<Incarnation> {
+        self.incarnations.get(&id).copied()
+    }
+
+    fn turn_away(&mut self, caller: Caller, reason: &str) {
+        if self.lives() {
+            self.turned_away.push((caller, reason.to_string()));
         }
     }
 
