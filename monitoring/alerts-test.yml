@@ -114,12 +114,14 @@ tests:
     input_series:
       - {series: 'redis_cluster_raft_corrupt_entries{job="redis-raft", instance="a"}', values: 0x40 1x50}
       - {series: 'redis_cluster_raft_dataset_differs{job="redis-raft", instance="a"}', values: 0x40 1x50}
+      - {series: 'redis_cluster_raft_duplicate_id{job="redis-raft", instance="a"}', values: 0x40 1x50}
     promql_expr_test:
       - *quiet
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="RaftLogDamaged"}', value: 1}
           - {labels: '{alertname="RaftDatasetDiffers"}', value: 1}
+          - {labels: '{alertname="RaftDuplicateId"}', value: 1}
   - name: a fresh node is no second cluster
     interval: 1m
     input_series:

@@ -76,6 +76,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The datasets of the nodes differ. RAFT.DEBUG DIGEST on the leader names them.
+      - alert: RaftDuplicateId
+        expr: redis_cluster_raft_duplicate_id == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Two processes have the id of one node. raft_duplicate_id of INFO raft names the copy.
       - alert: RaftSeveralClusters
         expr: >-
           max by (job) (redis_cluster_raft_dbid_crc > 0) != min by (job) (redis_cluster_raft_dbid_crc > 0)
