@@ -57,7 +57,7 @@ pub const ONCE_NEEDS: [&str; 3] = ["hget", "hset", "rename"];
 /// The commands that a feature needs, and what happens without one of them.
 const FEATURES: [(&[&str], &str); 9] = [
     (&["acl"], "a command that runs inside the module needs a user with the right to all commands"),
-    (&["debug"], "the dataset of this node is never compared with those of the others"),
+    (&["debug"], "the dataset of this node is not compared if its server is an unknown one"),
     (&["function"], "this node cannot join a cluster, as it cannot tell whether it is empty"),
     (&["module"], "a node that joins is not checked for the modules of this one"),
     (&["ping"], "this node may get no vote when it joins"),
@@ -141,7 +141,7 @@ mod tests {
         let removed = "flushall flushdb keys bgsave shutdown unlink debug rpush";
         assert_eq!(refusal(without(removed), false), None);
         let expected = [
-            "rename-command has removed DEBUG: the dataset of this node is never compared with those of the others",
+            "rename-command has removed DEBUG: the dataset of this node is not compared if its server is an unknown one",
             "rename-command has removed RPUSH: nodes may differ after SORT with STORE",
         ];
         assert_eq!(warnings(without(removed)), expected);

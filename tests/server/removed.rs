@@ -34,7 +34,7 @@ fn a_cluster_works_without_other_commands_and_says_what_it_lacks() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let log = cluster.server_at(leader).log_text();
     for warning in
-        ["removed DEBUG: the dataset of this node is never compared", "removed RPUSH: nodes may differ"]
+        ["removed DEBUG: the dataset of this node is not compared if", "removed RPUSH: nodes may differ"]
     {
         assert!(log.contains(warning), "{log}");
     }
