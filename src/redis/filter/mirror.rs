@@ -91,6 +91,10 @@ fn execute_transaction(state: &MainThread, command: Filtered, count: c_int) {
         transaction.add(Class::Read, Shows::Anything, &[]);
     }
     state.transactions.unwatches(client.id);
+    // Older ones discard the transaction because of the arguments.
+    if count > 1 && state.table.borrow().look_up(b"exec", || None, count as usize).class == Class::Unknown {
+        return;
+    }
     let turn = dispatch::execution(transaction.shows, transaction.writes, state.gate.admits());
     // Clients are paused during a hand-over, and the transaction must not run when that pause ends.
     if transaction.has_data && !matches!(turn, Turn::Executes(_)) {
