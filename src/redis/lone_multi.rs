@@ -69,7 +69,9 @@ impl LoneMulti {
         }
         let is = |wanted: &[u8]| name.eq_ignore_ascii_case(wanted);
         let ends = is(b"exec") || is(b"discard");
-        if (ends || is(b"multi") || is(b"reset")) && self.redirected.borrow_mut().remove(&client) && ends {
+        let was_redirected =
+            (ends || is(b"multi") || is(b"reset")) && self.redirected.borrow_mut().remove(&client);
+        if was_redirected && ends {
             state.queued.begin(client);
             state.queued.abort(client);
         }
