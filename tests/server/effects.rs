@@ -2,7 +2,7 @@
 //! transaction, in a script and in a function. Clients must get the same replies as from a plain server.
 
 #[path = "../effects/arguments.rs"]
-mod arguments;
+pub mod arguments;
 #[path = "../effects/cases.rs"]
 mod cases;
 

@@ -28,6 +28,7 @@ mod import;
 mod io_threads;
 mod join;
 mod leadership;
+mod leaks;
 mod learner;
 mod listeners;
 mod membership;

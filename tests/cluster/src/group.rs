@@ -21,6 +21,8 @@ pub struct Options {
     pub proxied: bool,
     /// Every node has a `raft.replication-port`.
     pub replication: bool,
+    /// Every node has a `tls-port`. The certificates belong in `server_arguments`.
+    pub tls_port: bool,
     /// Further arguments of the module on every node.
     pub module_arguments: Vec<String>,
     /// Further arguments of the server on every node, as one line.
@@ -45,6 +47,7 @@ impl Default for Options {
             size: 3,
             proxied: false,
             replication: false,
+            tls_port: false,
             module_arguments: Vec::new(),
             server_arguments: None,
             disk_mb: None,
@@ -496,6 +499,9 @@ fn node_setup(options: &Options, proxy: Option<&Proxy>) -> Setup {
     setup.io_threads = options.io_threads.or(setup.io_threads);
     if options.replication {
         setup = setup.with_replication_port();
+    }
+    if options.tls_port {
+        setup = setup.server_arguments(&format!("--tls-port {}", super::free_port()));
     }
     if let Some(proxy) = proxy {
         let listen = peer_port(setup.port);

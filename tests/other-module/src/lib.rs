@@ -1,0 +1,298 @@
+//! A stand-in for other modules: it yields, blocks clients, and writes from timers, threads and keyspace callbacks.
+//!
+//! | command | flags | does |
+//! |---|---|---|
+//! | `OTHER.SET key value` | write | writes, and replies with the value |
+//! | `OTHER.MAY key value` | may-replicate | the same |
+//! | `OTHER.YIELDSET key value` | write | the same, and yields before and after the write |
+//! | `OTHER.BLOCKSET key value` | write | the same on a thread, while the client is blocked |
+//! | `OTHER.GET key [key]` | readonly | reads the last key, and declares only the first |
+//! | `OTHER.YIELDGET key` | readonly | reads, and yields before and after its reply |
+//! | `OTHER.BLOCKGET key` | readonly | reads on a thread, while the client is blocked |
+//! | `OTHER.LATER TIMER\|THREAD API\|CALL key value` | | writes in a later turn, by the API of keys or by a call of `SET` |
+//! | `OTHER.PENDING` | | counts the writes of `OTHER.LATER` that are still to come |
+//!
+//! A change of the string `indexed` makes a callback yield. A change of the string `source` makes it copy that to `derived`.
+//!
+//! The `unsafe` blocks call the server's API with the signatures of `redismodule.h`, under the server's lock.
+
+use std::ffi::{c_char, c_int, c_longlong, c_void, CStr};
+use std::ptr::null_mut;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::OnceLock;
+use std::thread;
+use std::time::Duration;
+
+/// A context, a string, a key or another object of the server.
+type Object = *mut c_void;
+type Text = *const c_char;
+type Handler = extern "C" fn(Object, *const Object, c_int) -> c_int;
+type GetApi = unsafe extern "C" fn(Text, *mut Object) -> c_int;
+
+const READ: c_int = 1;
+const WRITE: c_int = 2;
+const STRING_TYPE: c_int = 1;
+const STRING_EVENTS: c_int = 1 << 3;
+const YIELD_TO_CLIENTS: c_int = 1 << 1;
+const IN_SCRIPT_OR_TRANSACTION: c_int = 0b11;
+const IS_MASTER: c_int = 1 << 2;
+const DENIES_BLOCKING: c_int = 1 << 21;
+const DELAY_MS: u8 = 5;
+
+static GET_API: OnceLock<GetApi> = OnceLock::new();
+static PENDING: AtomicI64 = AtomicI64::new(0);
+
+/// The function of the API with this name and signature.
+macro_rules! api {
+    ($name:literal, fn $($signature:tt)*) => {
+        std::mem::transmute::<Object, unsafe extern "C" fn $($signature)*>(find(concat!("RedisModule_", $name, "\0")))
+    };
+}
+
+fn find(name: &str) -> Object {
+    let mut function = null_mut();
+    unsafe { GET_API.get().expect("the module is loaded")(name.as_ptr().cast(), &mut function) };
+    assert!(!function.is_null(), "the server has no {name}");
+    function
+}
+
+fn bytes_of(string: Object) -> Vec<u8> {
+    let mut length = 0;
+    unsafe {
+        let start = api!("StringPtrLen", fn(Object, *mut usize) -> *const u8)(string, &mut length);
+        std::slice::from_raw_parts(start, length).to_vec()
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Context(Object);
+
+impl Context {
+    fn has(self, flag: c_int) -> bool {
+        unsafe { api!("GetContextFlags", fn(Object) -> c_int)(self.0) & flag != 0 }
+    }
+
+    fn with_string<T>(self, bytes: &[u8], work: impl FnOnce(Object) -> T) -> T {
+        let create = unsafe { api!("CreateString", fn(Object, *const u8, usize) -> Object) };
+        let string = unsafe { create(self.0, bytes.as_ptr(), bytes.len()) };
+        let result = work(string);
+        unsafe { api!("FreeString", fn(Object, Object))(self.0, string) };
+        result
+    }
+
+    fn with_key<T>(self, name: &[u8], mode: c_int, work: impl FnOnce(Object) -> T) -> T {
+        self.with_string(name, |name| unsafe {
+            let key = api!("OpenKey", fn(Object, Object, c_int) -> Object)(self.0, name, mode);
+            let result = work(key);
+            api!("CloseKey", fn(Object))(key);
+            result
+        })
+    }
+
+    fn get(self, key: &[u8]) -> Option<Vec<u8>> {
+        self.with_key(key, READ, |key| unsafe {
+            (api!("KeyType", fn(Object) -> c_int)(key) == STRING_TYPE).then(|| {
+                let mut length = 0;
+                let start =
+                    api!("StringDMA", fn(Object, *mut usize, c_int) -> *const u8)(key, &mut length, READ);
+                std::slice::from_raw_parts(start, length).to_vec()
+            })
+        })
+    }
+
+    /// Writes without a command, so no filter sees it.
+    fn set(self, key: &[u8], value: &[u8]) {
+        self.with_key(key, WRITE, |key| {
+            self.with_string(value, |value| unsafe {
+                api!("StringSet", fn(Object, Object) -> c_int)(key, value)
+            })
+        });
+        let (name, format) = (c"SET".as_ptr(), c"bb".as_ptr());
+        unsafe {
+            let replicate = api!("Replicate", fn(Object, Text, Text, ...) -> c_int);
+            replicate(self.0, name, format, key.as_ptr(), key.len(), value.as_ptr(), value.len());
+        }
+    }
+
+    fn call_set(self, key: &[u8], value: &[u8]) {
+        let (name, format) = (c"SET".as_ptr(), c"!bb".as_ptr());
+        unsafe {
+            let call = api!("Call", fn(Object, Text, Text, ...) -> Object);
+            let reply = call(self.0, name, format, key.as_ptr(), key.len(), value.as_ptr(), value.len());
+            if !reply.is_null() {
+                api!("FreeCallReply", fn(Object))(reply);
+            }
+        }
+    }
+
+    fn reply(self, value: Option<&[u8]>) -> c_int {
+        match value {
+            Some(value) => unsafe {
+                let reply = api!("ReplyWithStringBuffer", fn(Object, *const u8, usize) -> c_int);
+                reply(self.0, value.as_ptr(), value.len())
+            },
+            None => unsafe { api!("ReplyWithNull", fn(Object) -> c_int)(self.0) },
+        }
+    }
+
+    /// The server serves other clients meanwhile, if its `busy-reply-threshold` is below 15 ms.
+    fn work_and_yield(self) {
+        // There a plain server would fail an assertion at the next command of another client.
+        if self.has(IN_SCRIPT_OR_TRANSACTION) {
+            return;
+        }
+        for _ in 0..5 {
+            thread::sleep(Duration::from_millis(3));
+            unsafe { api!("Yield", fn(Object, c_int, Text))(self.0, YIELD_TO_CLIENTS, c"working".as_ptr()) };
+        }
+    }
+
+    /// Does `work` on a thread while the client is blocked, or at once where clients cannot block.
+    fn block_for(self, work: impl FnOnce(Self) -> c_int + Send + 'static) -> c_int {
+        if self.has(DENIES_BLOCKING) {
+            return work(self);
+        }
+        let block = unsafe { api!("BlockClient", fn(Object, Object, Object, Object, c_longlong) -> Object) };
+        on_thread(unsafe { block(self.0, null_mut(), null_mut(), null_mut(), 0) }, work);
+        0
+    }
+}
+
+/// Does `work` soon, with the server's lock. Replies go to the `blocked` client, unless that is null.
+fn on_thread<T>(blocked: Object, work: impl FnOnce(Context) -> T + Send + 'static) {
+    let context = unsafe { api!("GetThreadSafeContext", fn(Object) -> Object)(blocked) };
+    let addresses = [blocked, context].map(|object| object.expose_provenance());
+    thread::spawn(move || unsafe {
+        let [blocked, context]: [Object; 2] = addresses.map(std::ptr::with_exposed_provenance_mut);
+        thread::sleep(Duration::from_millis(DELAY_MS.into()));
+        api!("ThreadSafeContextLock", fn(Object))(context);
+        work(Context(context));
+        api!("ThreadSafeContextUnlock", fn(Object))(context);
+        api!("FreeThreadSafeContext", fn(Object))(context);
+        if !blocked.is_null() {
+            api!("UnblockClient", fn(Object, Object) -> c_int)(blocked, null_mut());
+        }
+    });
+}
+
+/// A write of `OTHER.LATER`.
+struct Later {
+    by_call: bool,
+    key: Vec<u8>,
+    value: Vec<u8>,
+}
+
+impl Later {
+    fn write(&self, context: Context) {
+        match self.by_call {
+            true => context.call_set(&self.key, &self.value),
+            false => context.set(&self.key, &self.value),
+        }
+        PENDING.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    fn start(self, context: Context, on_timer: bool) {
+        type Callback = extern "C" fn(Object, Box<Later>);
+        extern "C" fn fire(context: Object, later: Box<Later>) {
+            later.write(Context(context));
+        }
+        PENDING.fetch_add(1, Ordering::SeqCst);
+        if on_timer {
+            let create = unsafe { api!("CreateTimer", fn(Object, c_longlong, Callback, Box<Later>) -> u64) };
+            unsafe { create(context.0, DELAY_MS.into(), fire, Box::new(self)) };
+        } else {
+            on_thread(null_mut(), move |context| self.write(context));
+        }
+    }
+}
+
+extern "C" fn command(context: Object, words: *const Object, count: c_int) -> c_int {
+    let context = Context(context);
+    let words = unsafe { std::slice::from_raw_parts(words, count as usize) };
+    let words: Vec<Vec<u8>> = words.iter().map(|word| bytes_of(*word)).collect();
+    let set = |context: Context, key: &[u8], value: &[u8]| {
+        context.set(key, value);
+        context.reply(Some(value))
+    };
+    let get = |context: Context, key: &[u8]| context.reply(context.get(key).as_deref());
+    match (words[0].to_ascii_lowercase().as_slice(), &words[1..]) {
+        (b"other.set" | b"other.may", [key, value]) => set(context, key, value),
+        (b"other.yieldset", [key, value]) => {
+            context.work_and_yield();
+            set(context, key, value);
+            context.work_and_yield();
+            0
+        }
+        (b"other.blockset", [key, value]) => {
+            let (key, value) = (key.clone(), value.clone());
+            context.block_for(move |context| set(context, &key, &value))
+        }
+        (b"other.get", [key] | [_, key]) => get(context, key),
+        (b"other.yieldget", [key]) => {
+            context.work_and_yield();
+            get(context, key);
+            context.work_and_yield();
+            0
+        }
+        (b"other.blockget", [key]) => {
+            let key = key.clone();
+            context.block_for(move |context| get(context, &key))
+        }
+        (b"other.later", [origin, way, key, value]) => {
+            let later = Later { by_call: way == b"CALL", key: key.clone(), value: value.clone() };
+            later.start(context, origin == b"TIMER");
+            context.reply(Some(b"OK"))
+        }
+        (b"other.pending", []) => unsafe {
+            api!("ReplyWithLongLong", fn(Object, c_longlong) -> c_int)(
+                context.0,
+                PENDING.load(Ordering::SeqCst),
+            )
+        },
+        _ => unsafe { api!("WrongArity", fn(Object) -> c_int)(context.0) },
+    }
+}
+
+extern "C" fn string_changed(context: Object, _kind: c_int, _event: Text, key: Object) -> c_int {
+    let context = Context(context);
+    match bytes_of(key).as_slice() {
+        _ if !context.has(IS_MASTER) => {}
+        b"indexed" => context.work_and_yield(),
+        b"source" => context.set(b"derived", &context.get(b"source").unwrap_or_default()),
+        _ => {}
+    }
+    0
+}
+
+/// Names, flags, and the position of the key.
+const COMMANDS: [(&CStr, &CStr, c_int); 9] = [
+    (c"other.set", c"write", 1),
+    (c"other.may", c"may-replicate", 1),
+    (c"other.yieldset", c"write", 1),
+    (c"other.blockset", c"write", 1),
+    (c"other.get", c"readonly", 1),
+    (c"other.yieldget", c"readonly", 1),
+    (c"other.blockget", c"readonly", 1),
+    (c"other.later", c"", 0),
+    (c"other.pending", c"", 0),
+];
+
+/// # Safety
+/// `context` is the server's, whose first word is its function `GetApi`.
+#[no_mangle]
+pub unsafe extern "C" fn RedisModule_OnLoad(context: Object, _words: *const Object, _count: c_int) -> c_int {
+    type Callback = extern "C" fn(Object, c_int, Text, Object) -> c_int;
+    GET_API.get_or_init(|| *context.cast::<GetApi>());
+    api!("SetModuleAttribs", fn(Object, Text, c_int, c_int))(context, c"other".as_ptr(), 1, 1);
+    let create = api!("CreateCommand", fn(Object, Text, Handler, Text, c_int, c_int, c_int) -> c_int);
+    for (name, flags, key) in COMMANDS {
+        if create(context, name.as_ptr(), command, flags.as_ptr(), key, key, key) != 0 {
+            return 1;
+        }
+    }
+    api!("SubscribeToKeyspaceEvents", fn(Object, c_int, Callback) -> c_int)(
+        context,
+        STRING_EVENTS,
+        string_changed,
+    )
+}

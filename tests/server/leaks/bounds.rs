@@ -1,0 +1,137 @@
+//! What the gate keeps is bounded. A client at a bound is not read, and the server does not spin meanwhile.
+
+use std::thread::sleep;
+use std::time::Instant;
+
+use cluster::{encode, millis, wait_for, PATIENCE};
+
+use super::client::{bulk, Client};
+use super::stage::{on_each, Stage, LEADER};
+use super::transports::{long_string, plans};
+
+const MIB: usize = 1 << 20;
+const FOR_A_CLIENT: usize = 4 * MIB;
+const IN_ALL: usize = 64 * MIB;
+const BEYOND_FOR_EACH_CLIENT: usize = 16 << 10;
+const UNCOMMITTED: usize = 32 * MIB;
+
+fn held_bytes(stage: &mut Stage) -> usize {
+    stage.number("raft", "raft_held_bytes")
+}
+
+/// `clients` have long replies. One more may have a short one.
+#[track_caller]
+pub fn assert_held_at_most_for(stage: &mut Stage, clients: usize) {
+    let bound = IN_ALL.min(clients * FOR_A_CLIENT) + (clients + 1) * BEYOND_FOR_EACH_CLIENT;
+    let held = held_bytes(stage);
+    assert!(held <= bound, "{held} bytes are kept for {clients} clients");
+}
+
+/// A busy machine can hide a main thread that spins, but cannot make an idle one look so.
+#[track_caller]
+fn assert_idle(stage: &Stage) {
+    let used_us = || stage.cluster.server_at(LEADER).threads_us()["main"];
+    wait_for("the main thread to be idle", PATIENCE, || {
+        let (start, before) = (Instant::now(), used_us());
+        sleep(millis(100));
+        u128::from(used_us() - before) < start.elapsed().as_micros() / 8
+    });
+}
+
+/// Sends until the server takes no more, and returns how many bytes are left.
+fn push_until_stuck(stage: &mut Stage, client: &mut Client) -> usize {
+    let (mut left, mut tries) = (client.push(), 0);
+    while left > 0 && tries < 3 {
+        stage.turn();
+        let now = client.push();
+        if now == left {
+            stage.settle();
+        }
+        tries = if now == left { tries + 1 } else { 0 };
+        left = now;
+    }
+    left
+}
+
+#[test]
+fn a_client_at_its_bound_is_not_read() {
+    let text = "x".repeat(MIB / 2);
+    let (echo, reply) = (encode(&["ECHO", &text]), bulk(&text));
+    on_each(plans(), |stage| {
+        for (count, transport) in (1..).zip(stage.transports()) {
+            let mut client = stage.connect(LEADER, transport);
+            stage.stall();
+            client.send("INCR n");
+            let mut echoes = 0;
+            while push_until_stuck(stage, &mut client) == 0 || held_bytes(stage) < FOR_A_CLIENT / 2 {
+                if client.push() == 0 {
+                    assert!(echoes < 128, "{transport:?}: the server has read 64 MiB of a held client");
+                    client.send_raw(&echo);
+                    echoes += 1;
+                }
+            }
+            assert_held_at_most_for(stage, 1);
+            assert_idle(stage);
+            stage.assert_silent([&mut client]);
+            stage.heal();
+            client.expect(format!(":{count}\r\n"));
+            client.expect(reply.repeat(echoes));
+            wait_for("the gate to keep nothing", PATIENCE, || held_bytes(stage) == 0);
+        }
+    });
+}
+
+#[test]
+fn all_clients_together_have_a_bound() {
+    const CLIENTS: usize = 33;
+    on_each(plans(), |stage| {
+        let reply = long_string(stage, "long", 3_000_000);
+        let transports = stage.transports().into_iter().cycle();
+        let mut clients: Vec<Client> =
+            transports.take(CLIENTS).map(|one| stage.connect(LEADER, one)).collect();
+        stage.stall();
+        for client in &mut clients {
+            client.send("SETRANGE long 0 0;GET long;INCR n");
+        }
+        stage.wait_local("GET n", &CLIENTS.to_string());
+        assert_idle(stage);
+        assert_held_at_most_for(stage, CLIENTS);
+        stage.assert_silent(&mut clients);
+        assert_eq!(stage.run("PING"), "+PONG\r\n");
+        // What was kept for those that leave is freed.
+        clients.truncate(CLIENTS - 6);
+        stage.heal();
+        for client in &mut clients {
+            client.expect(":3000000\r\n");
+            client.expect(&reply);
+        }
+        wait_for("the gate to keep nothing", PATIENCE, || held_bytes(stage) == 0);
+    });
+}
+
+#[test]
+fn a_writer_is_read_until_too_much_is_uncommitted() {
+    const WRITES: usize = 176;
+    const VALUE: usize = MIB / 4;
+    let value = "x".repeat(VALUE);
+    let commands: Vec<Vec<u8>> = (0..WRITES).map(|key| encode(&["SET", &key.to_string(), &value])).collect();
+    let commands = commands.concat();
+    on_each(plans(), |stage| {
+        let mut client = stage.client();
+        let executed =
+            |stage: &mut Stage| (stage.local("DBSIZE").parse::<usize>().expect("a number") - 1) * VALUE;
+        stage.stall();
+        client.send_raw(&commands);
+        wait_for("a held writer to be read", PATIENCE, || {
+            push_until_stuck(stage, &mut client);
+            executed(stage) >= UNCOMMITTED / 2
+        });
+        assert_idle(stage);
+        push_until_stuck(stage, &mut client);
+        let executed = executed(stage);
+        assert!(executed <= UNCOMMITTED + 4 * MIB, "{}: {executed} bytes are uncommitted", client.name);
+        stage.assert_silent([&mut client]);
+        stage.heal();
+        client.expect("+OK\r\n".repeat(WRITES));
+    });
+}

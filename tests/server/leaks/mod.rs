@@ -1,0 +1,14 @@
+//! No byte leaves before its commit: commits are stalled, and clients watch their sockets.
+//!
+//! `REDIS_SERVER` chooses the server of all these tests. Without it each test names the servers that it needs.
+
+mod bounds;
+mod cases;
+mod client;
+mod reads;
+mod scripts;
+mod search;
+mod stage;
+mod table;
+mod transports;
+mod workload;
