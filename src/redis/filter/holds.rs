@@ -74,7 +74,8 @@ pub fn hold(state: &MainThread, command: Filtered, known: &Known, client: Client
 pub fn note_postponed(state: &MainThread, command: Filtered, client: u64, class: Class) {
     let is =
         |at: usize, wanted: &[u8]| reader(command)(at).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
-    if !forwarding::is_data(class) && !(is(0, b"client") && is(1, b"pause")) {
+    let is_pause = is(0, b"client") && is(1, b"pause");
+    if !forwarding::is_data(class) && !is_pause {
         return;
     }
     let ending = match class == Class::Transaction || state.queued.has(client) {

@@ -145,11 +145,11 @@ fn route(
 fn answer_in_module(state: &MainThread, command: Filtered, class: Class) {
     let word = reader(command);
     let is = |at: usize, wanted: &[u8]| word(at).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
+    let describes_replication =
+        || topology::describes_replication(state, sender::of(command), &texts(command));
     match class {
-        Class::Local if is(0, b"info") || is(0, b"role") => {
-            if topology::describes_replication(state, sender::of(command), &texts(command)) {
-                insert(command, &state.words.topology);
-            }
+        Class::Local if (is(0, b"info") || is(0, b"role")) && describes_replication() => {
+            insert(command, &state.words.topology)
         }
         Class::Local if is(0, b"acl") => keep_access(state, command, word(1)),
         Class::Local if is(0, b"config") && is(1, b"rewrite") => insert(command, &state.words.acl),
