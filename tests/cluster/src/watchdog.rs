@@ -15,8 +15,6 @@ use crate::PATIENCE;
 
 /// How much slower than the machine for which a test says its limit another one may be.
 const SLOWEST: u32 = 5;
-/// A cluster and its clients keep this many cores busy.
-const CORES_OF_A_TEST: usize = 2;
 
 static RUNNING: Mutex<usize> = Mutex::new(0);
 static ENDED: Condvar = Condvar::new();
@@ -49,12 +47,11 @@ impl Drop for Serial {
     }
 }
 
-/// Waits until the machine has cores for another server test, then allows this one [`SLOWEST`] times `limit`. The test
+/// Waits until the machine has a core for another server test, then allows this one [`SLOWEST`] times `limit`. The test
 /// keeps the result until its end. When it takes longer, its servers are killed and it fails. The process ends only if
 /// the test hangs even without its servers.
 pub fn serial(limit: Duration) -> Serial {
-    let places =
-        std::thread::available_parallelism().map_or(1, |cores| (cores.get() / CORES_OF_A_TEST).max(1));
+    let places = std::thread::available_parallelism().map_or(1, usize::from);
     *ENDED
         .wait_while(lock(&RUNNING), |running| *running >= places)
         .unwrap_or_else(PoisonError::into_inner) += 1;
