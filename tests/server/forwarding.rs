@@ -219,6 +219,22 @@ fn what_ends_or_spoils_a_transaction_does_so_on_both_nodes() {
     assert!(connection.call(&["EXEC"]).is_err(), "closed");
 }
 
+/// After a slow command any client may watch keys unseen. The server's link to the log is one of its clients.
+#[test]
+fn a_follower_that_was_busy_executes_the_transactions_of_the_log() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut busy = cluster.connect(follower);
+    assert!(busy.run("CONFIG SET busy-reply-threshold 5").is_ok());
+    let script = cluster::slow_script(millis(50), "return 1");
+    assert_eq!(busy.call(&["RAFT.DEBUG", "EXEC", "EVAL_RO", &script, "0"]).unwrap().integer(), 1);
+    let mut writer = cluster.connect(leader);
+    send_all(&mut writer, &["MULTI", "INCR a", "INCR b", "EXEC"]);
+    assert_eq!(receive_all(&mut writer, 4)[3], "1 1");
+    wait_for("the follower to execute it", seconds(60), || busy.run("RAFT.DEBUG EXEC GET b").text() == "1");
+}
+
 #[test]
 fn keys_that_the_former_leader_watches_are_not_forgotten() {
     let _serial = serial(seconds(120));

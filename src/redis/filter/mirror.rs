@@ -92,7 +92,10 @@ fn execute_transaction(state: &MainThread, command: Filtered, count: c_int) {
     }
     state.transactions.unwatches(client.id);
     // Older ones discard the transaction because of the arguments.
-    if count > 1 && state.table.borrow().look_up(b"exec", || None, count as usize).class == Class::Unknown {
+    let is_discarded =
+        count > 1 && state.table.borrow().look_up(b"exec", || None, count as usize).class == Class::Unknown;
+    // During an import the transaction may be one of the source.
+    if is_discarded || state.import.is_on() {
         return;
     }
     let turn = dispatch::execution(transaction.shows, transaction.writes, state.gate.admits());

@@ -56,6 +56,8 @@ pub unsafe extern "C" fn run(command: Filtered) {
     }
     let name = ffi::bytes(argument(command, 0));
     if name.first() == state.feed_token.first() && name == state.feed_token {
+        // The log is executed as it is. Nothing that is known or suspected of clients applies to it.
+        state.filtered.set((command as usize, true));
         return match state.feed_errors.are_met() {
             true => ignore(state, command, count),
             false => delete(command, 0),
@@ -197,7 +199,7 @@ pub unsafe extern "C" fn see_all(command: Filtered) {
     let (filtered, is_plain) = state.filtered.take();
     let was_seen = filtered == command as usize;
     if was_seen && is_plain {
-        return; // `run` has found the whole name in the table, and a plain command needs no `note`
+        return; // a command of the log, or a plain one whose whole name `run` has found in the table
     }
     if let Some(client) =
         (!was_seen && count > 0 && is_yielding()).then(|| sender::connected(command)).flatten()
