@@ -234,6 +234,18 @@ impl Connection {
         self.field(layout().size + 8)
     }
 
+    /// Makes a TLS connection forget that OpenSSL waits for the socket, for which the server would poll even without a
+    /// handler. No other thread may use the connection.
+    fn forget_tls_wishes(self) {
+        /// `TLS_CONN_FLAG_READ_WANT_WRITE | TLS_CONN_FLAG_WRITE_WANT_READ`.
+        const WISHES: c_int = 0b11;
+        let layout = layout();
+        if self.table() != layout.tcp && self.table() != layout.unix {
+            // SAFETY: the gate knows no other kind than TLS, whose flags follow the common fields.
+            unsafe { *self.0.add(layout.size).cast::<c_int>() &= !WISHES };
+        }
+    }
+
     /// A connection that moves between two threads of Redis 8 has none. The next thread installs its handlers.
     fn has_event_loop(self) -> bool {
         layout().event_loop.is_none_or(|at| self.field::<usize>(at) != 0)
@@ -353,6 +365,7 @@ impl Client {
     pub fn park(self) {
         let (connection, slots) = (self.connection(), &layout().slots);
         self.alone(|| {
+            connection.forget_tls_wishes();
             [slots.set_read_handler, slots.set_write_handler].map(|slot| connection.set_handler(slot, 0))
         });
     }
