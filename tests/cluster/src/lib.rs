@@ -75,14 +75,15 @@ pub fn holds_within(timeout: Duration, mut condition: impl FnMut() -> bool) -> b
 }
 
 /// A script that keeps its server busy for so much processor time, and then runs `then`. The wall clock would not do: it stands still
-/// during a script since Redis 7.2, and faults move it. Scripts have `os.clock` since Redis 7.4.
+/// during a script since Redis 7.2, and faults move it. Scripts have `os.clock` since Redis 7.4. The inner loop makes the
+/// server notice the script in time, as it looks only after every 100,000 instructions.
 pub fn slow_script(time: Duration, then: &str) -> String {
     let seconds = time.as_secs_f64();
     format!(
         "local found, clock = pcall(function() return os.clock end) \
          if not found then clock = function() \
          local system, user = redis.call('INFO', 'cpu'):match('sys:([%d.]+).-user:([%d.]+)') return system + user end end \
-         local stop = clock() + {seconds} while clock() < stop do end {then}"
+         local stop = clock() + {seconds} while clock() < stop do for _ = 1, 1e4 do end end {then}"
     )
 }
 
