@@ -142,6 +142,7 @@ fn load(ctx: Context, words: &[Text]) -> Result<(), String> {
         check_directory(&setup.log_directory)?;
     }
     let found = find_log(&setup, &links)?;
+    server_settings::drop_master(ctx, found.is_some())?;
     register_commands(ctx)?;
     let table = command_table(ctx, &settings)?; // with the module's own: `RAFT RAFT ..` is none that is unknown
     mistakes::at_load(ctx, mistakes, &settings, found.is_some())?;

@@ -198,6 +198,24 @@ fn set(ctx: Context, name: &str, value: &str, reason: &str) {
     }
 }
 
+/// Ends the replication that the configuration asks for, or returns an error if the user may have meant it.
+pub fn drop_master(ctx: Context, is_member: bool) -> Result<(), String> {
+    let master = ffi::config_get(ctx, "replicaof")?;
+    if master.is_empty() {
+        return Ok(());
+    }
+    // `CONFIG REWRITE` saves the module's own master, and the source of an import.
+    let is_feed = master.starts_with("127.0.0.1 ") && ffi::config_get(ctx, PING_PERIOD)? == NO_PINGS;
+    match (is_feed, is_member) {
+        (true, _) => {}
+        (false, true) => log::warn!("replicaof {master} is ignored, as this node has a log: remove it from the configuration"),
+        (false, false) => return Err(
+            "replicaof is set: replication is managed by raft; remove it from the configuration. To copy a live server before RAFT.CLUSTER INIT, send the command REPLICAOF".into()
+        ),
+    }
+    ffi::call(ctx, &["REPLICAOF", "NO", "ONE"]).map(drop)
+}
+
 /// Returns an error if the server's settings do not allow the module to run. Also records where the server listens.
 pub fn check(ctx: Context) -> Result<(), String> {
     let is = |name: &str, value: &str| -> Result<bool, String> { Ok(ffi::config_get(ctx, name)? == value) };
@@ -211,15 +229,6 @@ pub fn check(ctx: Context) -> Result<(), String> {
                     with, start it without the module first, and end it by SHUTDOWN SAVE. Then set appendonly no, and start \
                     it with the module"
             .into());
-    }
-    let master = ffi::config_get(ctx, "replicaof")?;
-    if master.starts_with("127.0.0.1 ") && is(PING_PERIOD, NO_PINGS)? {
-        // `CONFIG REWRITE` has saved the module's own setting: the feed of an earlier process.
-        ffi::call(ctx, &["REPLICAOF", "NO", "ONE"])?;
-    } else if !master.is_empty() {
-        return Err(
-            "replicaof is set: replication is managed by raft; remove it from the configuration. To copy a live server before RAFT.CLUSTER INIT, send the command REPLICAOF".into()
-        );
     }
     HAS_THREADS.store(!is("io-threads", "1")?, Ordering::Relaxed);
     let mut listening =

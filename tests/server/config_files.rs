@@ -136,6 +136,21 @@ fn a_member_starts_despite_comments_and_ignores_no_command_of_them() {
     assert!(server.log_text().contains("writes by SCAN, OBJECT|FREQ are outside"));
 }
 
+/// `CONFIG REWRITE` saves that line while a node copies a live server.
+#[test]
+fn a_member_starts_despite_the_master_of_its_import() {
+    let _serial = serial(seconds(60));
+    let (home, source) = (Home::new(), Server::start(Setup::plain()));
+    let mut server = Server::start(home.with(""));
+    assert!(server.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    server.wait_leading();
+    assert!(server.connect().run("SET k v").is_ok());
+    server.kill();
+    let server = Server::start(home.with(&format!("\nreplicaof 127.0.0.1 {}", source.port())));
+    wait_for("the data", PATIENCE, || server.connect().run("GET k").text() == "v");
+    assert!(server.log_text().contains("is ignored, as this node has a log"));
+}
+
 #[test]
 fn lines_of_seeds_add_up_and_a_saved_change_replaces_them() {
     let _serial = serial(seconds(60));
