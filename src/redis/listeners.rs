@@ -7,26 +7,24 @@ use crate::node::clock;
 use crate::node::status::State;
 use crate::server::listeners::{begins_to_listen, Reason, Watch};
 use crate::server::views::REMOVED;
-use std::ffi::c_int;
-use std::time::Duration;
+use redis_module::raw::RedisModuleEvent;
+use std::cell::RefCell;
+use std::ffi::{c_int, c_void};
 
-/// How often the status is looked at.
-const PERIOD: Duration = Duration::from_millis(250);
+thread_local!(static WATCH: RefCell<Watch> = RefCell::default());
 
-/// Follows the node's status from now on.
-pub fn watch(ctx: Context, mut watch: Watch) {
-    main_thread::get().timers.after(ctx, PERIOD, move |ctx| {
-        let (state, timeout_ms) = (main_thread::get(), module_settings::current().election_timeout_ms);
-        // The flags of `CLIENT LIST`: `P` subscribed, `t` tracking, `O` monitor.
-        match watch.observe(&state.bridge.status(), timeout_ms, clock::now_us()) {
-            _ if state.import.is_on() => {} // the source of the import sends the news
-            Some(Reason::Removed) => host::close_clients(ctx, &['P', 't', 'O'], 0),
-            // Caches are invalidated long before this. A monitor may belong to an administrator who looks for the cause.
-            Some(Reason::CutOff) => host::close_clients(ctx, &['P'], 0),
-            None => {}
-        }
-        self::watch(ctx, watch);
-    });
+/// Looks at the node's status in each turn of the server's cron. A standing timer would do as well, but the server would
+/// name it as the reason why the module cannot be unloaded.
+pub extern "C" fn on_cron(ctx: Context, _: RedisModuleEvent, _: u64, _: *mut c_void) {
+    let (state, timeout_ms) = (main_thread::get(), module_settings::current().election_timeout_ms);
+    // The flags of `CLIENT LIST`: `P` subscribed, `t` tracking, `O` monitor.
+    match WATCH.with_borrow_mut(|watch| watch.observe(&state.bridge.status(), timeout_ms, clock::now_us())) {
+        _ if state.import.is_on() => {} // the source of the import sends the news
+        Some(Reason::Removed) => host::close_clients(ctx, &['P', 't', 'O'], 0),
+        // Caches are invalidated long before this. A monitor may belong to an administrator who looks for the cause.
+        Some(Reason::CutOff) => host::close_clients(ctx, &['P'], 0),
+        None => {}
+    }
 }
 
 /// Whether this node was removed, so that no message of the cluster reaches it or leaves it.

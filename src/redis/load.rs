@@ -411,7 +411,6 @@ fn start(
     module_settings::set_on_change(on_settings);
     server_settings::watch(ctx);
     main_thread::get().seeds.start(ctx, &module_settings::current());
-    super::listeners::watch(ctx, Default::default());
     disk_space::watch(setup.log_directory.clone())?;
     let replication_port = replicas::Port {
         bridge: bridge.clone(),
@@ -507,6 +506,11 @@ fn subscribe(ctx: Context, wake_fd: c_int, room_fd: c_int) -> Result<(), String>
                 ctx,
                 event(raw::REDISMODULE_EVENT_PERSISTENCE, 1),
                 Some(child::on_persistence),
+            ),
+            ffi::api!(RedisModule_SubscribeToServerEvent)(
+                ctx,
+                event(raw::REDISMODULE_EVENT_CRON_LOOP, 1),
+                Some(super::listeners::on_cron),
             ),
             ffi::api!(RedisModule_EventLoopAdd)(
                 wake_fd,

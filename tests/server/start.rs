@@ -264,7 +264,7 @@ fn the_module_cannot_be_unloaded() {
     let reply = connection.run("MODULE UNLOAD raft");
     assert!(matches!(reply, Value::Error(_)), "{reply}");
     // Newer servers have a reason of their own before they ask the module.
-    let reasons = ["raft cannot be unloaded", "raft unload blocked", "Error unloading module raft"];
+    let reasons = ["raft cannot be unloaded", "raft unload blocked"];
     assert!(reasons.iter().any(|reason| server.log_text().contains(reason)), "the log does not say why");
     assert!(connection.run("SET k v").is_error("NOCLUSTER"));
 }
