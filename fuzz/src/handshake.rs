@@ -62,7 +62,10 @@ fn proven_peer(step: u8, bytes: &[u8]) {
     let frames = |step| {
         let mut accepted = Accepted::proven(identity(ACCEPTOR), DIALLER);
         let end = pieces(bytes, step).find_map(|piece| accepted.receive(piece).err());
-        assert!(accepted.events().iter().all(|event| matches!(event, Event::Peer { from, .. } if from.id == DIALLER)));
+        assert!(accepted
+            .events()
+            .iter()
+            .all(|event| matches!(event, Event::Peer { from, .. } if from.id == DIALLER)));
         (format!("{:?}", accepted.events()), end)
     };
     assert_eq!(frames(step), frames(u8::MAX));
@@ -94,7 +97,9 @@ fn dialogue(step: u8, mut edits: Input) {
     assert!(dialled.is_up() && accepted.up() == Some(DIALLER), "nobody was in the way");
     let frame = sent(OutFrame { kind: 9, header: edits.rest().to_vec(), payloads: Vec::new() });
     assert!(deliver(&frame, step, |piece| accepted.receive(piece).ok()).is_some());
-    assert!(matches!(accepted.events(), [Event::Peer { from, frame }] if from.id == DIALLER && frame.kind == 9));
+    assert!(
+        matches!(accepted.events(), [Event::Peer { from, frame }] if from.id == DIALLER && frame.kind == 9)
+    );
 }
 
 /// All that is answered; `None` when the connection was closed.

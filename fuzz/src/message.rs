@@ -10,8 +10,8 @@ use redisraft::link::{self, OutFrame};
 use redisraft::log::{Entry, Kind};
 use redisraft::node::address::Addresses;
 use redisraft::node::frames::{
-    entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, Frame, MembershipFrame, Presence, PresenceFrame, ReadFrame, ReadRequest,
-    SnapshotFrame, WireError,
+    entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, Frame, MembershipFrame, Presence, PresenceFrame,
+    ReadFrame, ReadRequest, SnapshotFrame, WireError,
 };
 use redisraft::resp::{parse_command, Limits};
 use redisraft::snapshot::{About, Id};

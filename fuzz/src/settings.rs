@@ -52,8 +52,14 @@ fn members(text: &[u8]) {
 
 fn configuration(bytes: &[u8]) {
     let (text, mut settings) = (String::from_utf8_lossy(bytes), Settings::default());
-    let line = |(number, (name, value)): (usize, (&str, &str))| Line { file: "f".into(), number, name: name.into(), value: value.into() };
-    let lines: Vec<Line> = text.lines().filter_map(|line| line.split_once(' ')).take(20).enumerate().map(line).collect();
+    let line = |(number, (name, value)): (usize, (&str, &str))| Line {
+        file: "f".into(),
+        number,
+        name: name.into(),
+        value: value.into(),
+    };
+    let lines: Vec<Line> =
+        text.lines().filter_map(|line| line.split_once(' ')).take(20).enumerate().map(line).collect();
     config_lines::refused(&lines).iter().for_each(|reason| one_short_line(reason));
     for line in &lines {
         let setting = line.name.strip_prefix("raft.").and_then(Setting::find);
