@@ -76,6 +76,7 @@ impl Socket {
     }
 
     /// Lets the other side start TLS. Call it before anything is read.
+    #[cfg_attr(not(feature = "tls"), allow(unreachable_code))]
     pub fn offer(&mut self, tls: &Tls) {
         self.tls = Secrecy::Offered(tls.clone());
     }
