@@ -60,7 +60,7 @@ fn a_follower_with_another_dataset_takes_that_of_the_others() {
     let mut cluster = start(&directory);
     let leader = cluster.leader();
     assert_agreement(&cluster, leader);
-    assert_eq!(cluster.info(leader)["raft_digest_equal_nodes"], "3");
+    wait_for("INFO to show it", PATIENCE, || cluster.field(leader, "raft_digest_equal_nodes") == "3");
 
     let follower = cluster.follower();
     cluster.wait_converged();
