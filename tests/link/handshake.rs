@@ -219,18 +219,22 @@ fn a_proven_peer_that_sends_garbage_is_dropped_alone() {
 
 #[test]
 fn a_frame_announced_beyond_the_limit_costs_no_memory() {
-    let mut node = Node::new(2);
-    let mut raw = authenticated(&mut node);
-    raw.send(format!("*4\r\n$4\r\nRAFT\r\n$1\r\n1\r\n$0\r\n\r\n${}\r\n", limits::MAX_FRAME_BYTES).as_bytes());
-    assert!(raw.last_words(&mut node).starts_with("-ERR protocol error"));
-    // Within the limit, but it never comes: only what has arrived is kept.
-    let mut raw = authenticated(&mut node);
-    raw.send(format!("*4\r\n$4\r\nRAFT\r\n$1\r\n1\r\n$0\r\n\r\n${}\r\n", 1 << 29).as_bytes());
-    let before = resident_bytes();
-    for _ in 0..20 {
-        node.turn();
-    }
-    assert!(resident_bytes() < before + (64 << 20));
+    crate::alone::in_own_process(|| {
+        let mut node = Node::new(2);
+        let mut raw = authenticated(&mut node);
+        raw.send(
+            format!("*4\r\n$4\r\nRAFT\r\n$1\r\n1\r\n$0\r\n\r\n${}\r\n", limits::MAX_FRAME_BYTES).as_bytes(),
+        );
+        assert!(raw.last_words(&mut node).starts_with("-ERR protocol error"));
+        // Within the limit, but it never comes: only what has arrived is kept.
+        let mut raw = authenticated(&mut node);
+        raw.send(format!("*4\r\n$4\r\nRAFT\r\n$1\r\n1\r\n$0\r\n\r\n${}\r\n", 1 << 29).as_bytes());
+        let before = resident_bytes();
+        for _ in 0..20 {
+            node.turn();
+        }
+        assert!(resident_bytes() < before + (64 << 20));
+    });
 }
 
 fn resident_bytes() -> usize {

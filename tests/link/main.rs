@@ -1,5 +1,7 @@
 //! The sockets of the raft thread, on loopback.
 
+#[path = "../alone/mod.rs"]
+mod alone;
 #[cfg(feature = "tls")]
 #[path = "../certificates/mod.rs"]
 mod certificates;

@@ -1,6 +1,6 @@
-//! Entries larger than a segment are written and read in bounded memory. These tests have their own process, because
-//! they measure its memory.
+//! Entries larger than a segment are written and read in bounded memory.
 
+use crate::alone::in_own_process;
 use crate::support::*;
 use bytes::Bytes;
 use redisraft::log::{Entry, Kind, WriteRequest};
@@ -46,12 +46,12 @@ fn write_and_read(bytes: usize) {
 
 #[test]
 fn an_entry_of_40_mb() {
-    write_and_read(40 << 20);
+    in_own_process(|| write_and_read(40 << 20));
 }
 
 /// As long as the longest string of a stock server. By hand: `cargo test --release --test log large:: -- --ignored`.
 #[test]
 #[ignore = "half a gigabyte of disk and memory"]
 fn an_entry_of_512_mb() {
-    write_and_read((512 << 20) + 100);
+    in_own_process(|| write_and_read((512 << 20) + 100));
 }

@@ -1,5 +1,7 @@
 //! What is on disk: the log, snapshots, recovery, and the files of released versions.
 
+#[path = "../alone/mod.rs"]
+mod alone;
 mod support;
 
 mod damage;
