@@ -3,6 +3,7 @@
 use super::refusals::begins_tracking;
 use super::words::{argument, insert, reader, Filtered};
 use crate::redis::main_thread::MainThread;
+use crate::redis::output::is_yielding;
 use crate::redis::{ffi, sender, symbols};
 use crate::server::commands::{self, Class};
 use crate::server::dispatch::{self, Turn};
@@ -82,7 +83,14 @@ fn note_message(state: &MainThread, command: Filtered) {
 /// Holds the client at `EXEC`, because the server executes the queued commands without filtering them again.
 fn execute_transaction(state: &MainThread, command: Filtered, count: c_int) {
     let Some(client) = sender::connected(command) else { return };
-    let Some(mut transaction) = state.queued.end(client.id) else {
+    let transaction = state.queued.end(client.id);
+    // The server answers `-EXECABORT`, which must not wait for the script: this client may be the one to end it. As the
+    // reply is not held, the transaction must not be able to run.
+    if is_yielding() && state.runs_script() {
+        symbols::discard_transaction(client.id);
+        return state.transactions.unwatches(client.id);
+    }
+    let Some(mut transaction) = transaction else {
         state.gate.hold(client, Shows::Anything, &[]); // the module may have missed a `MULTI`
         return;
     };
