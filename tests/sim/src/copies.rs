@@ -80,6 +80,10 @@ impl Simulation {
         let (is_walled, others_per_mille) = (self.faults.chance(500), *self.faults.pick(&[0, 0, 600, 1000]));
         let isolates = is_walled && others_per_mille == 0 && place == Place::Elsewhere;
         let host = if isolates { 0 } else { host };
+        // Such copies may have a history of their own by now, and a later one would stop at the conflict with its log.
+        if place == Place::SameName && self.copies.running.iter().any(|copy| copy.place == place) {
+            return;
+        }
         for original in 0..self.machines.len() {
             if original != host && !self.faults.chance(others_per_mille) {
                 continue;
