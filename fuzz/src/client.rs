@@ -132,7 +132,9 @@ fn hidden_writes(words: &[&[u8]]) {
     let hides = scripts::hides_writes(|at| words.get(at).copied());
     assert!(!hides || words.iter().any(|word| names_it(word)));
     let debugs = scripts::begins_debugging(|at| words.get(at).copied());
-    assert!(!debugs || TABLE.classify(words[0], words.get(1).copied(), words.len()) == Class::Local);
+    // Newer servers take more arguments than the one that the table comes from.
+    let class = || TABLE.classify(words[0], words.get(1).copied(), words.len());
+    assert!(!debugs || matches!(class(), Class::Local | Class::Unknown));
 }
 
 fn follower() -> Status {
