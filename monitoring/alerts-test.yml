@@ -19,6 +19,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="redis-raft", instance="a"}', values: 1x40 0x50}
+      - {series: 'redis_up{job="redis-raft", instance="b"}', values: 1x90}
     promql_expr_test:
       - *quiet
       - <<: *firing
@@ -132,3 +133,118 @@ tests:
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="RaftSeveralClusters"}', value: 1}
+  - name: all servers restart, and then all are dead
+    interval: 1m
+    input_series:
+      - {series: 'up{job="redis-raft", instance="a"}', values: 1x90}
+      - {series: 'up{job="redis-raft", instance="b"}', values: 1x90}
+      - {series: 'redis_up{job="redis-raft", instance="a"}', values: 1 0 1x40 0x50}
+      - {series: 'redis_up{job="redis-raft", instance="b"}', values: 1 0 1x40 0x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftClusterDown"}', value: 1}
+          - {labels: '{alertname="RaftNodeDown"}', value: 2}
+  - name: all targets vanish
+    interval: 1m
+    input_series:
+      - {series: 'up{job="redis-raft", instance="a"}', values: 1x40 stale}
+      - {series: 'redis_up{job="redis-raft", instance="a"}', values: 1x40 stale}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftClusterDown"}', value: 1}
+  - name: a restart and a node that is cut off, and then a margin that stays used up
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="a"}', values: 1x90}
+      - {series: 'redis_cluster_raft_num_voting_nodes{job="redis-raft", instance="a"}', values: 3x90}
+      - {series: 'redis_cluster_raft_may_fail{job="redis-raft", instance="a"}', values: 1 0 0 1x38 0x50}
+      - {series: 'redis_cluster_raft_may_fail{job="redis-raft", instance="b"}', values: 0x90}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNoMargin"}', value: 1}
+  - name: a node alone is meant so, and two voters are not, whatever their release
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="a"}', values: 1x90}
+      - {series: 'redis_cluster_raft_num_voting_nodes{job="redis-raft", instance="a"}', values: 1x40 2x50}
+      - {series: 'redis_cluster_raft_may_fail{job="redis-raft", instance="a"}', values: 0x40 stale}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNoMargin"}', value: 1}
+  - name: a server without a limit, one that evicts, and one that fills up
+    interval: 1m
+    input_series:
+      - {series: 'redis_memory_used_bytes{job="redis-raft", instance="a"}', values: 99x90}
+      - {series: 'redis_memory_used_bytes{job="redis-raft", instance="b"}', values: 99x90}
+      - {series: 'redis_memory_used_bytes{job="redis-raft", instance="c"}', values: 89x40 91x50}
+      - {series: 'redis_memory_max_bytes{job="redis-raft", instance="a"}', values: 0x90}
+      - {series: 'redis_memory_max_bytes{job="redis-raft", instance="b"}', values: 100x90}
+      - {series: 'redis_memory_max_bytes{job="redis-raft", instance="c"}', values: 100x90}
+      - {series: 'redis_instance_info{job="redis-raft", instance="a", maxmemory_policy="noeviction"}', values: 1x90}
+      - {series: 'redis_instance_info{job="redis-raft", instance="b", maxmemory_policy="allkeys-lru"}', values: 1x90}
+      - {series: 'redis_instance_info{job="redis-raft", instance="c", maxmemory_policy="noeviction"}', values: 1x90}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftMemoryAlmostFull"}', value: 1}
+  - name: the memory of the machine
+    interval: 1m
+    input_series:
+      - {series: 'redis_memory_used_rss_bytes{job="redis-raft", instance="a"}', values: 79x40 81x50}
+      - {series: 'redis_total_system_memory_bytes{job="redis-raft", instance="a"}', values: 100x90}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftMemoryAlmostFull"}', value: 1}
+  - name: a setting is changed node by node, and then one node is forgotten
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_differing_nodes{job="redis-raft", instance="a"}', values: 0 1 1 0x38 1x50}
+      - {series: 'redis_cluster_raft_differing_nodes{job="redis-raft", instance="b"}', values: 0 1 1 0x38 1x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNodesDiffer"}', value: 1}
+  - name: a backup that succeeds at the second attempt, and then one node that fails and one that finds damage
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_backup_failing{job="redis-raft", instance="a"}', values: 0 1 0x38 1x50}
+      - {series: 'redis_cluster_raft_backup_unusable_files{job="redis-raft", instance="b"}', values: 0x40 1x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftBackupFailing"}', value: 2}
+  - name: a node without backups beside one whose backups stop
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_backup_interval{job="redis-raft", instance="a"}', values: 0x90}
+      - {series: 'redis_cluster_raft_backup_last_time{job="redis-raft", instance="a"}', values: 0x90}
+      - {series: 'redis_cluster_raft_backup_interval{job="redis-raft", instance="b"}', values: 600x90}
+      - {series: 'redis_cluster_raft_backup_last_time{job="redis-raft", instance="b"}', values: 0x9 600x9 1200x9 1800x60}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftBackupOld"}', value: 1}
+  - name: backups are off, and then on without a first one
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_backup_interval{job="redis-raft", instance="a"}', values: 0x40 600x50}
+      - {series: 'redis_cluster_raft_backup_last_time{job="redis-raft", instance="a"}', values: 0x90}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftBackupOld"}', value: 1}

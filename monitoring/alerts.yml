@@ -9,6 +9,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The node or its exporter does not answer. Start it, or replace it.
+      # Dead servers have no series for RaftNoLeader, and service discovery may even drop their targets.
+      - alert: RaftClusterDown
+        expr: >-
+          count by (job) (last_over_time(up{job=~"redis-raft.*"}[1h])) unless count by (job) (redis_up == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No node of the cluster answers. Start a majority of them.
+      # Nodes of release 0.2 tell only the number of voters.
+      - alert: RaftNoMargin
+        expr: >-
+          (max by (job) (redis_cluster_raft_may_fail) == 0 or max by (job) (redis_cluster_raft_num_voting_nodes) == 2)
+          and max by (job) (redis_cluster_raft_num_voting_nodes and redis_cluster_raft_is_leader == 1) > 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: One more failure stops the cluster. RAFT.STATUS says why.
       - alert: RaftNoLeader
         expr: >-
           sum by (job) (redis_cluster_raft_is_leader) == 0
@@ -41,6 +58,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Less than a tenth of the disk is free, or less than a snapshot needs. Make room.
+      # A server that evicts keys is meant to be full.
+      - alert: RaftMemoryAlmostFull
+        expr: >-
+          redis_memory_used_bytes{job=~"redis-raft.*"} > 0.9 * (redis_memory_max_bytes > 0)
+          and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+          or redis_memory_used_rss_bytes{job=~"redis-raft.*"} > 0.8 * redis_total_system_memory_bytes
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The server is near maxmemory, or near the memory of its machine. Delete keys, or add memory.
       - alert: RaftNodeStalled
         expr: >-
           redis_cluster_raft_stalled == 1
@@ -54,7 +81,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: The node does not serve. RAFT.HEALTH says why.
+          summary: The node does not serve. RAFT.STATUS says why.
       - alert: RaftLeaderChangesOften
         expr: >-
           max by (job) (increase(redis_cluster_raft_leader_changes[1h])) > 10
@@ -76,6 +103,29 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The datasets of the nodes differ. RAFT.DEBUG DIGEST on the leader names them.
+      - alert: RaftNodesDiffer
+        expr: >-
+          max by (job) (redis_cluster_raft_differing_nodes) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Nodes differ in their users, or in a setting that changes data. RAFT.STATUS names them.
+      - alert: RaftBackupFailing
+        expr: >-
+          redis_cluster_raft_backup_failing == 1 or redis_cluster_raft_backup_unusable_files > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The node cannot save backups, or has found a damaged one. See RAFT.STATUS and RAFT.BACKUP LIST.
+      # Without any backup the time is 0, so the first one has ten minutes.
+      - alert: RaftBackupOld
+        expr: >-
+          time() - max by (job) (redis_cluster_raft_backup_last_time)
+          > 2 * min by (job) (redis_cluster_raft_backup_interval > 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: No node has a backup of the last two intervals. RAFT.BACKUP NOW takes one, or says why not.
       - alert: RaftDuplicateId
         expr: redis_cluster_raft_duplicate_id == 1
         for: 1m

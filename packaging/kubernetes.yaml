@@ -71,6 +71,8 @@ spec:
             "--raft.addr", "$(POD).redis-raft.$(NAMESPACE).svc:6379",
             "--raft.seeds", "redis-raft-0.redis-raft:6379,redis-raft-1.redis-raft:6379,redis-raft-2.redis-raft:6379",
             "--raft.cluster-name", "redis-raft.$(NAMESPACE)",
+            "--raft.replace-lost-nodes", "yes",
+            "--raft.share-config", "yes",
             "--raft.follower-proxy", "yes",
             "--raft.replication-port", "6380",
             "--raft.election-timeout", "1000"]

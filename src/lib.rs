@@ -2,10 +2,11 @@
 //!
 //! Imports between the modules go in one direction:
 //! `redis -> {machine -> server -> replicas, forming} -> node -> {consensus, snapshot -> log, link -> resp}`,
-//! `recover -> node`.
+//! `{backup, recover} -> node`, `redis -> restore -> {server, backup}`.
 //! See docs/internals/architecture.md.
 #![deny(unsafe_code)]
 
+pub mod backup;
 pub mod consensus;
 pub mod forming;
 pub mod halt;
@@ -20,5 +21,6 @@ pub mod recover;
 mod redis;
 pub mod replicas;
 pub mod resp;
+pub mod restore;
 pub mod server;
 pub mod snapshot;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use redisraft::link::Rejections;
 use redisraft::node::settings::{Kind, Setting, Value, SETTINGS};
+use redisraft::server::help;
 
 /// No source file is longer.
 const MAX_LINES: usize = 900;
@@ -13,21 +14,36 @@ const MAX_LINES: usize = 900;
 const MAX_COLUMNS: usize = 120;
 
 /// What each room of `src/` may name of the crate besides itself, `halt`, `limits` and `random`. A room that is not listed is `lib.rs`.
-const ARROWS: [(&str, &[&str]); 12] = [
+const ARROWS: [(&str, &[&str]); 14] = [
     ("consensus", &[]),
     ("resp", &[]),
     ("log", &["resp"]),
     ("snapshot", &["log"]),
     ("link", &["resp"]),
     ("node", &["consensus", "log", "link", "resp", "snapshot"]),
+    ("backup", &["node", "log", "snapshot"]),
     ("recover", &["node", "consensus", "log", "snapshot"]),
     ("server", &["replicas", "node", "link", "resp"]),
     ("machine", &["server", "node", "snapshot"]),
+    ("restore", &["server", "backup", "node", "link", "log", "resp", "snapshot"]),
     ("forming", &["node", "link", "log", "resp"]),
     ("replicas", &["node", "link", "log", "resp", "snapshot"]),
     (
         "redis",
-        &["machine", "server", "forming", "replicas", "node", "consensus", "log", "link", "resp", "snapshot"],
+        &[
+            "machine",
+            "restore",
+            "server",
+            "forming",
+            "replicas",
+            "backup",
+            "node",
+            "consensus",
+            "log",
+            "link",
+            "resp",
+            "snapshot",
+        ],
     ),
 ];
 
@@ -38,9 +54,10 @@ const LOG_COMMON: [&str; 3] = ["HardState", "SharedNotify", "lock"];
 
 /// What the two threads and the peers exchange in `src/node/`. Each may name only those before it, so none names the
 /// node or one of its components.
-const NODE_LAYERS: [&str; 11] = [
+const NODE_LAYERS: [&str; 12] = [
     "limits",
     "address",
+    "shared",
     "members",
     "settings",
     "touched",
@@ -544,6 +561,30 @@ fn every_command_is_in_the_reference() {
         }
     }
     assert!(found > 15, "only {found} commands were found");
+}
+
+/// With the test above, this puts every command for users into `RAFT.HELP`.
+#[test]
+fn the_help_lists_the_commands_of_the_reference() {
+    let reference = reference();
+    let section = reference.split("\n## Commands\n").nth(1).and_then(|rest| rest.split("\n## ").next());
+    let rows = rows(section.expect("the section on commands"));
+    let mut documented: Vec<&str> = rows.iter().filter_map(|row| row[0].split('`').nth(1)).collect();
+    documented.retain(|form| form.starts_with("RAFT."));
+    let mut listed: Vec<String> = help::COMMANDS.iter().map(|(form, _)| form.replace('|', "/")).collect();
+    documented.sort_unstable();
+    listed.sort_unstable();
+    assert_eq!(listed, documented, "src/server/help.rs must have the forms of docs/reference.md");
+
+    let sources = files("src/redis", &[".rs"]);
+    let registered: Vec<String> = sources.iter().flat_map(|(_, source)| literals(source, "c")).collect();
+    for (form, effect) in help::COMMANDS {
+        assert!(
+            registered.iter().any(|name| form.split(' ').next() == Some(name)),
+            "{form} is not registered"
+        );
+        assert!(form.len().max(4 + effect.len()) <= 96, "{form}: too wide for a terminal of 100 columns");
+    }
 }
 
 #[test]

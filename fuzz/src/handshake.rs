@@ -13,7 +13,12 @@ const DIALLER: u64 = 11;
 const ACCEPTOR: u64 = 22;
 
 fn identity(node_id: u64) -> PeerIdentity {
-    PeerIdentity { cluster_id: "0123456789abcdef0123456789abcdef".into(), node_id, secret: [7; 32] }
+    PeerIdentity {
+        cluster_id: "0123456789abcdef0123456789abcdef".into(),
+        node_id,
+        secret: [7; 32],
+        other_secret: None,
+    }
 }
 
 /// Who listens, length of a piece, and then what arrives, or what is changed on the way.

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use redisraft::consensus::{Body, Message, Position};
 use redisraft::link::fuzz::{received, sent};
 use redisraft::link::{self, OutFrame};
-use redisraft::log::{Entry, Kind};
+use redisraft::log::{Entry, Kind, Secrets};
 use redisraft::node::address::Addresses;
 use redisraft::node::frames::{
     entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, Frame, MembershipFrame, Presence, PresenceFrame,
-    ReadFrame, ReadRequest, SnapshotFrame, WireError,
+    ReadFrame, ReadRequest, RotationFrame, Sealed, SnapshotFrame, WireError,
 };
 use redisraft::resp::{parse_command, Limits};
 use redisraft::snapshot::{About, Id};
@@ -121,8 +121,16 @@ pub fn seeds() -> Seeds {
     let part = SnapshotFrame::Part { id, offset: 0, bytes: Bytes::from_static(b"part") };
     let addresses = Addresses::new("localhost:5001", "localhost:15001");
     let presence = Presence { addresses, last: position, held: 7, has_leader: true, ..Presence::default() };
+    let sealed = Some(Sealed { from: [1; 32], to: [2; 32], bytes: [3; 32] });
+    let order = RotationFrame::Order {
+        term: 4,
+        from: Secrets::One(1),
+        to: Secrets::Prepared { old: 1, new: 2 },
+        sealed,
+    };
     let frames = [
         ("presence", Frame::Presence(PresenceFrame::Presence(presence))),
+        ("order", Frame::Rotation(order)),
         ("append", append),
         ("vote", vote),
         ("fetch", Frame::Entry(EntryFrame::Fetch(position))),

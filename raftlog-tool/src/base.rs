@@ -14,7 +14,7 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// A dump whose checksum is right, and that belongs to the cluster of the log.
 pub struct Base {
     /// Kept open, because a running node may replace its snapshot.
-    file: FileHandle,
+    pub file: FileHandle,
     pub path: PathBuf,
     /// The last entry that the dump holds.
     pub index: u64,

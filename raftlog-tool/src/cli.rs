@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, ColorChoice, Parser, Subcommand, ValueEnum};
+use redisraft::restore::given_time::GivenTime;
 
-use crate::given_time::GivenTime;
 use crate::select::Selection;
 
 pub const EXIT_CODES: &str = "\
@@ -43,6 +43,7 @@ pub enum Command {
     Diff(DiffArguments),
     Meta(MetaArguments),
     Export(ExportArguments),
+    Backups(BackupsArguments),
     Repair(RepairArguments),
     Recover(RecoverArguments),
     Completions(CompletionsArguments),
@@ -227,7 +228,7 @@ pub struct FindArguments {
     /// Show long values whole
     #[arg(long)]
     pub values: bool,
-    /// The directory of the log (raft.log-filename)
+    /// The directory of the log (raft.log-filename), or of the backups (raft.backup-dir)
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
 }
@@ -282,11 +283,14 @@ Examples:
   raftlog-tool export --to 123456 raftlog | redis-cli -p 7000 --pipe
   raftlog-tool export --to 123456 raftlog > data/appendonly.aof
   raftlog-tool export --until 2026-12-23T14:05 --base backup.rdb raftlog > data/appendonly.aof
+  raftlog-tool export --until 2026-12-23T14:05 /var/backups/redis > data/appendonly.aof
   redis-server --port 7000 --appendonly yes --dir data
 
 You must give --to or --until, because the log does not record which entries are committed: ask a running node for raft_commit_index in \
 INFO raft, or find the entry with `find` or `dump`. --all takes the log to its end, with entries at the end that the \
 cluster may never have committed.
+
+A backup directory holds committed entries only. Its export begins with the right backup, and is an append only file.
 
 Loading the export as an append only file is always exact. With --pipe, Redis runs the commands as a client's: a key \
 whose time to live is over is gone at once, and a later command that would have \
@@ -316,7 +320,7 @@ pub struct ExportArguments {
     /// Output format: resp is the only one
     #[arg(long, value_name = "FORMAT", default_value = "resp")]
     pub format: ExportFormat,
-    /// The directory of the log (raft.log-filename)
+    /// The directory of the log (raft.log-filename), or of the backups (raft.backup-dir)
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
 }
@@ -326,6 +330,29 @@ pub struct ExportArguments {
 pub enum ExportFormat {
     /// Commands, as a client sends them
     Resp,
+}
+
+const BACKUPS_EXAMPLES: &str = "\
+Examples:
+  raftlog-tool backups /var/backups/redis
+  raftlog-tool backups --verify /mnt/copy   exit code 1 if anything is damaged
+  raftlog-tool backups --format json /mnt/copy | jq .folders[].times
+
+`export` rebuilds any of the times and entries that are listed, and `find` searches them.";
+
+/// List the backups in a directory, and the times that they cover
+#[derive(Args)]
+#[command(after_long_help = BACKUPS_EXAMPLES)]
+pub struct BackupsArguments {
+    /// Read every dump and every entry, and check their checksums
+    #[arg(long)]
+    pub verify: bool,
+    /// Output format: text or json
+    #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
+    pub format: ReportFormat,
+    /// A raft.backup-dir, a copy of it, or one of its folders
+    #[arg(value_name = "DIR")]
+    pub directory: PathBuf,
 }
 
 const REPAIR_EXAMPLES: &str = "\

@@ -5,8 +5,11 @@ use std::ops::ControlFlow;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::{SignedDuration, Timestamp};
+use redisraft::backup::{Catalog, Moment, Past};
 use redisraft::log::record::RecordType;
+use redisraft::log::Kind;
 
+use crate::backups;
 use crate::base::Base;
 use crate::cli::ExportArguments;
 use crate::effects::EffectWalk;
@@ -23,7 +26,10 @@ const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(10);
 const MAX_CHOICES: usize = 8;
 
 pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failure> {
-    arguments.until.inspect(|until| until.say("--until"));
+    arguments.until.inspect(|until| time::say(until, "--until"));
+    if let Some(catalog) = backups::instead_of_log(&arguments.directory)? {
+        return of_backups(&catalog, arguments, output);
+    }
     let mut source = Source::open(&arguments.directory, Progress::beside_data(&arguments.directory))?;
     let base = arguments.base.as_ref().map(|path| Base::open(path, &source)).transpose()?;
     let to =
@@ -34,9 +40,7 @@ pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failu
         base.write(output)?;
     }
     source.outline.narrow(&(from..=to));
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64);
-    let mut stream = RespStream::default();
-    let (mut entries, mut expired) = (0u64, 0u64);
+    let mut export = Export::new();
     let read = source.read_entries("exporting", &mut |read| {
         let header = &read.record.header;
         let next = if header.index < to { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
@@ -47,29 +51,92 @@ pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failu
             let last = header.index - 1;
             return Err(Failure::Damage(format!("{hole}; {HOLE_ADVICE}; or export up to --to {last}")));
         }
-        let mut walk = EffectWalk::new(read.record.payload);
+        let place = || format!("{} at offset {}", read.file.display(), read.record.offset);
+        export.write(header.index, read.record.payload, place, output).map(|()| next)
+    });
+    export.end(read, (from, to.min(source.outline.last_index)), output)
+}
+
+/// Exports a moment of a backup directory: the dump before it, and the entries up to it.
+fn of_backups(catalog: &Catalog, arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failure> {
+    let directory = &arguments.directory;
+    if arguments.base.is_some() || arguments.from.is_some() {
+        let text = "has backups, whose export begins with the right one: leave --base and --from out";
+        return Err(Failure::Usage(format!("{} {text}", directory.display())));
+    }
+    let moment = match (arguments.until, arguments.to) {
+        (Some(until), _) => Moment::Time(until.second.as_second()),
+        (None, Some(index)) => Moment::Entry(index),
+        (None, None) => {
+            let chains = backups::only_folder(catalog, directory)?.entries();
+            Moment::Entry(*chains.last().expect("a folder of a catalog has a backup").end())
+        }
+    };
+    let Past { backup, dump, index, mut entries } = catalog.at(moment)?;
+    eprintln!("raftlog-tool: the export begins with {}, and ends with entry {index}", backup.path.display());
+    Base { file: dump, path: backup.path, index: backup.index }.write(output)?;
+    let mut export = Export::new();
+    let read = entries.try_for_each(|entry| match entry? {
+        entry if entry.kind == Kind::Normal => {
+            export.write(entry.index, &entry.payload, || directory.display().to_string(), output)
+        }
+        _ => Ok(()),
+    });
+    export.end(read, (backup.index + 1, index), output)
+}
+
+/// The commands that have been written.
+struct Export {
+    stream: RespStream,
+    now_ms: u64,
+    entries: u64,
+    expired: u64,
+}
+
+impl Export {
+    fn new() -> Export {
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64);
+        Export { stream: RespStream::default(), now_ms, entries: 0, expired: 0 }
+    }
+
+    /// Writes the commands of a normal entry. `place` says where it was read.
+    fn write(
+        &mut self,
+        index: u64,
+        payload: &[u8],
+        place: impl Fn() -> String,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        let mut walk = EffectWalk::new(payload);
         while let Some(effect) = walk.step() {
-            expired += u64::from(effect.expires_at_ms().is_some_and(|at| at <= now_ms));
-            stream.write(&effect, output)?;
+            self.expired += u64::from(effect.expires_at_ms().is_some_and(|at| at <= self.now_ms));
+            self.stream.write(&effect, output)?;
         }
         if let Some(broken) = walk.broken() {
             return Err(Failure::Damage(format!(
-                "{} at offset {}: entry {} is not whole commands: {}; export up to --to {} instead",
-                read.file.display(),
-                read.record.offset,
-                header.index,
+                "{}: entry {index} is not whole commands: {}; export up to --to {} instead",
+                place(),
                 broken.reason,
-                header.index - 1
+                index - 1
             )));
         }
-        entries += u64::from(!time::is_timestamp(read.record.payload));
-        Ok(next)
-    });
-    stream.end(output)?;
-    output.flush()?;
-    read?;
-    note(&stream, entries, expired, (from, to.min(source.outline.last_index)));
-    Ok(CLEAN)
+        self.entries += u64::from(!time::is_timestamp(payload));
+        Ok(())
+    }
+
+    /// `read` is the result of reading the entries of `range`.
+    fn end(
+        mut self,
+        read: Result<(), Failure>,
+        range: (u64, u64),
+        output: &mut Output,
+    ) -> Result<u8, Failure> {
+        self.stream.end(output)?;
+        output.flush()?;
+        read?;
+        note(&self.stream, self.entries, self.expired, range);
+        Ok(CLEAN)
+    }
 }
 
 /// The last entry before the leader's clock reached `until`, if it did so exactly once.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
+use redisraft::backup::BackupError;
 use redisraft::log::LogError;
 use redisraft::recover::RecoverError;
 use redisraft::snapshot::SnapshotError;
@@ -22,6 +23,7 @@ pub const LOSS: u8 = 6;
 pub enum Failure {
     Log(LogError),
     Recover(RecoverError),
+    Backup(BackupError),
     Snapshot(Box<SnapshotError>),
     /// Stdout could not be written.
     Output(io::Error),
@@ -42,6 +44,10 @@ impl Failure {
         match self {
             Failure::Log(error) => exit_code_of(error),
             Failure::Recover(error) => exit_code_of_recovery(error),
+            Failure::Backup(BackupError::Io { .. }) => INPUT_OUTPUT,
+            Failure::Backup(BackupError::Damaged { .. }) => DAMAGE,
+            Failure::Backup(BackupError::NewerFormat { .. }) => NEWER,
+            Failure::Backup(BackupError::NotCovered { .. } | BackupError::Ambiguous(_)) => USAGE,
             Failure::Snapshot(error) if matches!(**error, SnapshotError::Io { .. }) => INPUT_OUTPUT,
             Failure::Snapshot(_) => DAMAGE,
             // The reader has closed the pipe, as `| head` does. That is not a failure.
@@ -110,6 +116,7 @@ impl fmt::Display for Failure {
         match self {
             Failure::Log(error) => error.fmt(f),
             Failure::Recover(error) => error.fmt(f),
+            Failure::Backup(error) => error.fmt(f),
             Failure::Snapshot(error) => error.fmt(f),
             Failure::Output(error) => write!(f, "cannot write to stdout: {error}; nothing was changed"),
             Failure::Usage(text) | Failure::Damage(text) => f.write_str(text),
@@ -129,6 +136,12 @@ impl From<LogError> for Failure {
 impl From<RecoverError> for Failure {
     fn from(error: RecoverError) -> Failure {
         Failure::Recover(error)
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Failure {
+        Failure::Backup(error)
     }
 }
 

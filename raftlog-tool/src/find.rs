@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use redisraft::log::record::RecordType;
 use serde::Serialize;
 
+use crate::backups;
 use crate::cli::{FindArguments, ListFormat};
 use crate::effects::{Effect, EffectWalk};
 use crate::failure::{despite_damage, Failure, CLEAN};
@@ -32,14 +33,37 @@ struct FoundCommand<'r> {
 }
 
 pub fn run(arguments: &FindArguments, output: &mut Output) -> Result<u8, Failure> {
-    let mut source = Source::open(&arguments.directory, Progress::beside_data(&arguments.directory))?;
-    arguments.selection.say_times(&mut source)?;
-    let filter = Filter::new(&arguments.selection, Some(&arguments.key), false);
+    let (directory, selection) = (&arguments.directory, &arguments.selection);
+    let filter = Filter::new(selection, Some(&arguments.key), false);
+    if let Some(catalog) = backups::instead_of_log(directory)? {
+        let folder = backups::only_folder(&catalog, directory)?;
+        for (flag, given) in [("--since", selection.since), ("--until", selection.until)] {
+            given.inspect(|given| crate::time::say(given, flag));
+        }
+        return search(arguments, &filter, output, &mut |_, visit| {
+            backups::read(folder, filter.indexes(), visit)
+        });
+    }
+    let mut source = Source::open(directory, Progress::beside_data(directory))?;
+    selection.say_times(&mut source)?;
+    search(arguments, &filter, output, &mut |what, visit| source.read(what, visit))
+        .inspect(|_| source.note_torn())
+}
+
+type Visit<'v> = dyn FnMut(Item<'_>) -> Result<ControlFlow<()>, Failure> + 'v;
+
+/// `read` makes one pass over the entries, and is told its purpose.
+fn search(
+    arguments: &FindArguments,
+    filter: &Filter,
+    output: &mut Output,
+    read: &mut dyn FnMut(&'static str, &mut Visit) -> Result<(), Failure>,
+) -> Result<u8, Failure> {
     let mut skip = 0;
     if let Some(last) = arguments.last {
         let mut count = 0u64;
-        let counting = source.read("counting", &mut |item| {
-            each(&filter, &item, &mut |_, _| {
+        let counting = read("counting", &mut |item| {
+            each(filter, &item, &mut |_, _| {
                 count += 1;
                 Ok(())
             })
@@ -48,8 +72,8 @@ pub fn run(arguments: &FindArguments, output: &mut Output) -> Result<u8, Failure
         skip = count.saturating_sub(last);
     }
     let mut found = 0u64;
-    let read = source.read("searching", &mut |item| {
-        each(&filter, &item, &mut |position, effect| {
+    let read = read("searching", &mut |item| {
+        each(filter, &item, &mut |position, effect| {
             if skip > 0 {
                 skip -= 1;
                 return Ok(());
@@ -60,7 +84,6 @@ pub fn run(arguments: &FindArguments, output: &mut Output) -> Result<u8, Failure
     });
     output.flush()?;
     read?;
-    source.note_torn();
     if found == 0 {
         eprintln!("raftlog-tool: no command in {} writes such a key", arguments.directory.display());
     }

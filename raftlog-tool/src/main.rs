@@ -2,6 +2,7 @@
 //!
 //! Data goes to stdout, diagnostics to stderr. Exit codes are part of the interface: see `failure.rs`.
 
+mod backups;
 mod base;
 mod cli;
 mod deep;
@@ -13,7 +14,6 @@ mod failure;
 mod find;
 mod follow;
 mod generate;
-mod given_time;
 mod holder;
 mod keys;
 mod lock;
@@ -80,6 +80,7 @@ fn run(command: &Command, output: &mut Output) -> Result<u8, Failure> {
         Command::Diff(arguments) => diff::run(arguments, output),
         Command::Meta(arguments) => meta::run(arguments, output),
         Command::Export(arguments) => export::run(arguments, output),
+        Command::Backups(arguments) => backups::run(arguments, output),
         Command::Repair(arguments) => repair::run(arguments, output),
         Command::Recover(arguments) => recover::run(arguments, output),
         Command::Completions(arguments) => generate::completions(arguments, output),

@@ -5,13 +5,13 @@ use std::ops::{Range, RangeInclusive};
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
 use redisraft::log::record::RecordType;
+use redisraft::restore::given_time::GivenTime;
 use redisraft::server::glob::Glob;
 
 use crate::effects::{Effect, EffectWalk};
 use crate::failure::{despite_damage, Failure};
-use crate::given_time::GivenTime;
 use crate::source::{Item, Outline, Source};
-use crate::time::Crossings;
+use crate::time::{self, Crossings};
 
 /// Options that choose entries.
 #[derive(Args, Clone, Debug, Default)]
@@ -45,7 +45,7 @@ impl Selection {
     pub fn say_times(&self, source: &mut Source) -> Result<(), Failure> {
         for (flag, given) in [("--since", self.since), ("--until", self.until)] {
             let Some(given) = given else { continue };
-            given.say(flag);
+            time::say(&given, flag);
             despite_damage(Crossings::of(given.second, source).map(|crossings| {
                 if let Some(step) = crossings.step_back() {
                     eprintln!(

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use redisraft::log::record::RecordType;
 use redisraft::log::ReadRecord;
 use redisraft::node::timeline;
+use redisraft::restore::given_time::{zone, GivenTime};
 
 use crate::failure::{despite_damage, Failure};
 use crate::source::Source;
@@ -20,6 +21,11 @@ pub struct Clock {
 }
 
 impl Clock {
+    /// The clock after a dump of this term, whose last write was in this second.
+    pub fn after(term: u64, second: Option<i64>) -> Clock {
+        Clock { last: second.and_then(|second| Some((term, Timestamp::from_second(second).ok()?))) }
+    }
+
     pub fn time_of(&mut self, read: &ReadRecord) -> Option<Timestamp> {
         let header = &read.record.header;
         if read.record.record_type != RecordType::Normal {
@@ -41,14 +47,11 @@ pub fn is_timestamp(payload: &[u8]) -> bool {
     timeline::Timestamp::decode(payload).is_some()
 }
 
-/// This machine's time zone. Without `TZ` and `/etc/localtime` it is UTC, as for other programs.
-pub fn zone() -> Result<TimeZone, String> {
-    TimeZone::try_system().or_else(|_| match std::env::var_os("TZ") {
-        Some(name) => Err(format!(
-            "TZ is {name:?}, which is no time zone known here (such as Europe/Berlin, from tzdata)"
-        )),
-        None => Ok(TimeZone::UTC),
-    })
+/// Says on stderr how the value of `flag` was understood.
+pub fn say(given: &GivenTime, flag: &str) {
+    let (local, second) = (local(given.second), given.second);
+    let rounded = if given.is_rounded { ", rounded down to the second" } else { "" };
+    eprintln!("raftlog-tool: {flag} is {local} ({second}, @{}){rounded}", second.as_second());
 }
 
 /// The time in this machine's zone, with its offset.

@@ -78,6 +78,17 @@ impl Acceptor {
         self.identity = Some(identity);
     }
 
+    /// If a secret stops counting, closes the authenticated links, as any of them may have proven it. A member dials
+    /// again at once. A handshake under way goes on, and is judged by the new secrets.
+    pub fn change_secrets(&mut self, identity: PeerIdentity, reactor: &mut Reactor) {
+        let is_dropped = |secret| !identity.accepted().any(|kept| kept == secret);
+        if self.identity.iter().flat_map(PeerIdentity::accepted).any(is_dropped) {
+            let tokens = self.peers.values_mut().filter_map(|heard| heard.link.take());
+            tokens.filter_map(|token| self.links.remove(&token)).for_each(|link| link.socket.close(reactor));
+        }
+        self.identity = Some(identity);
+    }
+
     /// Closes all links whose handshake has begun or succeeded.
     pub fn forget_identity(&mut self, reactor: &mut Reactor) {
         self.identity = None;

@@ -45,6 +45,12 @@ pub(super) struct Dialler {
 }
 
 impl Dialler {
+    /// The address at which the peer was last reached, if its name is `host`.
+    pub fn last_ip(&self, peer: u64, host: &str) -> Option<std::net::IpAddr> {
+        let has_name = |peer: &&Peer| peer.address.rsplit_once(':').is_some_and(|(name, _)| name == host);
+        Some(self.peers.get(&peer).filter(has_name)?.last_good?.ip())
+    }
+
     pub fn new(
         incarnation: Incarnation,
         resolver: Resolver,
@@ -69,6 +75,11 @@ impl Dialler {
         // Handshakes under another identity are not valid for this one.
         self.set_peers(&[], reactor, now);
         self.set_peers(&peers, reactor, now);
+    }
+
+    /// Keeps all links. A peer closes its end when it stops accepting a secret.
+    pub fn change_secrets(&mut self, identity: PeerIdentity) {
+        self.identity = Some(identity);
     }
 
     /// Replaces all connections, so that they use the new settings.

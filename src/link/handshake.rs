@@ -23,7 +23,7 @@
 //! Nonces and proofs travel as lower-case hexadecimal.
 
 use super::tls::Binding;
-use crate::limits::{CLUSTER_ID_BYTES, SECRET_BYTES};
+use crate::limits::{Secret, CLUSTER_ID_BYTES};
 use crate::resp::encode_command;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -35,6 +35,7 @@ use std::io;
 /// * 1: all up to the release that introduced `PING <version>`.
 /// * 2: nodes tell each other about themselves (`crate::node::peers::facts`).
 /// * 3: the handshake names incarnations, and nodes report their presence (`crate::node::membership::identity`).
+///   They also compare the values of other modules, and rotate the secret.
 pub const PROTOCOL_VERSION: u32 = 3;
 /// The first version whose handshake names incarnations.
 pub const INCARNATIONS_VERSION: u32 = 3;
@@ -63,7 +64,10 @@ pub struct PeerIdentity {
     pub cluster_id: String,
     /// Never 0.
     pub node_id: u64,
-    pub secret: [u8; SECRET_BYTES],
+    /// The secret with which this node proves itself.
+    pub secret: Secret,
+    /// A secret that it accepts as well, during a rotation.
+    pub other_secret: Option<Secret>,
 }
 
 impl std::fmt::Debug for PeerIdentity {
@@ -73,6 +77,11 @@ impl std::fmt::Debug for PeerIdentity {
 }
 
 impl PeerIdentity {
+    /// The secrets whose proofs count.
+    pub fn accepted(&self) -> impl Iterator<Item = Secret> {
+        [self.secret].into_iter().chain(self.other_secret)
+    }
+
     /// Whether the cluster id and the node id are well formed.
     pub(super) fn is_valid(&self) -> bool {
         self.node_id != 0 && is_cluster_id(self.cluster_id.as_bytes())
@@ -116,7 +125,7 @@ pub(super) enum Side {
 impl Transcript {
     /// The proof of `side`, as text.
     pub fn proof(&self, identity: &PeerIdentity, side: Side) -> String {
-        to_hex(&self.mac(identity, side).finalize().into_bytes())
+        to_hex(&self.mac(identity, &identity.secret, side).finalize().into_bytes())
     }
 
     /// The words with which `side` proves itself: the proof and, if the version has it, the incarnation.
@@ -131,13 +140,13 @@ impl Transcript {
 
     /// Whether `proof` is the one of `side`; takes the same time for every wrong one.
     pub fn verify(&self, identity: &PeerIdentity, side: Side, proof: &[u8]) -> bool {
-        from_hex::<32>(proof).is_some_and(|proof| self.mac(identity, side).verify_slice(&proof).is_ok())
+        let Some(proof) = from_hex::<32>(proof) else { return false };
+        identity.accepted().any(|secret| self.mac(identity, &secret, side).verify_slice(&proof).is_ok())
     }
 
     /// All parts but the label have a fixed length, and the last may be missing: no two transcripts give the same bytes.
-    fn mac(&self, identity: &PeerIdentity, side: Side) -> Hmac<Sha256> {
-        let mut mac =
-            Hmac::<Sha256>::new_from_slice(&identity.secret).expect("HMAC takes keys of any length");
+    fn mac(&self, identity: &PeerIdentity, secret: &Secret, side: Side) -> Hmac<Sha256> {
+        let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
         mac.update(match side {
             Side::Accept => b"accept",
             Side::Dial => b"dial",
@@ -219,7 +228,7 @@ mod tests {
     use super::*;
 
     fn identity() -> PeerIdentity {
-        PeerIdentity { cluster_id: "c".repeat(32), node_id: 1, secret: [7; 32] }
+        PeerIdentity { cluster_id: "c".repeat(32), node_id: 1, secret: [7; 32], other_secret: None }
     }
 
     #[test]
@@ -280,6 +289,7 @@ mod tests {
             cluster_id: said[6].into(),
             node_id: number(said[8]),
             secret: from_hex(secret.trim().as_bytes()).expect("a secret"),
+            other_secret: None,
         };
         let transcript = Transcript {
             version,

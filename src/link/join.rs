@@ -72,6 +72,14 @@ impl JoinClient {
         }
     }
 
+    /// Opens a connection for several commands, without credentials.
+    pub fn converse(&self, address: &str) -> Result<Conversation, JoinError> {
+        let deadline = Instant::now() + self.timeout;
+        let connection = JoinConnection::open(address, self.tls.as_ref(), deadline, self.timeout)?;
+        connection.stream.socket.set_nodelay(true).map_err(|error| connection.failed(error))?;
+        Ok(Conversation(connection))
+    }
+
     /// Whether the server postpones this command, as it does with a write during `CLIENT PAUSE`.
     ///
     /// A `PING` goes before it in the same packet. A server that is only slow sends both replies together.
@@ -146,23 +154,48 @@ pub fn redirect(error: &str, answered: &str) -> Option<String> {
     moved_to(error, answered)
 }
 
-struct JoinConnection<'a> {
+/// A connection that stays open. It follows no redirection.
+pub struct Conversation(JoinConnection);
+
+impl Conversation {
+    /// Sends one command, and waits for its reply for at most `timeout`. After each `period` it asks `goes_on`.
+    pub fn ask(
+        &mut self,
+        words: &[&[u8]],
+        timeout: Duration,
+        (period, goes_on): (Duration, &dyn Fn() -> bool),
+    ) -> Result<Reply, JoinError> {
+        let since = Instant::now();
+        (self.0.deadline, self.0.timeout) = (since + timeout, timeout);
+        self.0.send(&[words])?;
+        loop {
+            (self.0.deadline, self.0.timeout) = (Instant::now() + period, since.elapsed() + period);
+            match self.0.receive() {
+                Err(JoinError::Timeout { .. }) if since.elapsed() < timeout && goes_on() => {}
+                other => return other,
+            }
+        }
+    }
+}
+
+struct JoinConnection {
     stream: BlockingStream,
-    address: &'a str,
+    address: String,
     deadline: Instant,
     timeout: Duration,
     input: Vec<u8>,
 }
 
-impl<'a> JoinConnection<'a> {
+impl JoinConnection {
     fn open(
-        address: &'a str,
+        address: &str,
         tls: Option<&Tls>,
         deadline: Instant,
         timeout: Duration,
-    ) -> Result<JoinConnection<'a>, JoinError> {
+    ) -> Result<JoinConnection, JoinError> {
         let stream = BlockingStream { socket: connect(address, deadline, timeout)?, tls: None };
-        let mut connection = JoinConnection { stream, address, deadline, timeout, input: Vec::new() };
+        let mut connection =
+            JoinConnection { stream, address: address.into(), deadline, timeout, input: Vec::new() };
         tls.map_or(Ok(()), |tls| connection.begin_tls(tls))?;
         Ok(connection)
     }
@@ -173,7 +206,7 @@ impl<'a> JoinConnection<'a> {
         match talk_tls(&mut self.stream, tls, left).map_err(|error| self.failed(error)) {
             Ok(true) => Ok(()),
             Ok(false) | Err(JoinError::Timeout { .. }) => {
-                Err(JoinError::NoTls { address: self.address.into() })
+                Err(JoinError::NoTls { address: self.address.clone() })
             }
             Err(other) => Err(other),
         }
@@ -187,7 +220,7 @@ impl<'a> JoinConnection<'a> {
             reply = self.exchange(&[b"AUTH", password.as_bytes()])?;
         }
         match reply {
-            Reply::Error(error) => Err(JoinError::Credentials { address: self.address.into(), error }),
+            Reply::Error(error) => Err(JoinError::Credentials { address: self.address.clone(), error }),
             _ => Ok(()),
         }
     }
@@ -214,7 +247,7 @@ impl<'a> JoinConnection<'a> {
     fn receive(&mut self) -> Result<Reply, JoinError> {
         let mut piece = [0; 4096];
         loop {
-            let protocol = |source| JoinError::Protocol { address: self.address.into(), source };
+            let protocol = |source| JoinError::Protocol { address: self.address.clone(), source };
             if let Some((reply, length)) = parse_reply(&self.input).map_err(protocol)? {
                 self.input.drain(..length);
                 return Ok(reply);
@@ -234,13 +267,13 @@ impl<'a> JoinConnection<'a> {
     fn left(&self) -> Result<Duration, JoinError> {
         let left = self.deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(JoinError::Timeout { address: self.address.into(), timeout: self.timeout });
+            return Err(JoinError::Timeout { address: self.address.clone(), timeout: self.timeout });
         }
         Ok(left)
     }
 
     fn failed(&self, source: io::Error) -> JoinError {
-        let address = self.address.into();
+        let address = self.address.clone();
         match source.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
                 JoinError::Timeout { address, timeout: self.timeout }

@@ -3,6 +3,7 @@
 use super::accept::Acceptor;
 use super::capture::Capture;
 use super::dial::Dialler;
+use super::dialogue::NO_CLUSTER;
 use super::feed::Feed;
 use super::forwarding::{Forward, Forwarder};
 use super::handshake::{Caller, Incarnation, FIRST_VERSION, NO_INCARNATION};
@@ -172,6 +173,18 @@ impl Links {
         self.dialler.set_identity(identity, &mut self.reactor, self.now);
     }
 
+    /// Goes on as the same node with other secrets. Nobody stays connected to it by a secret that it has dropped.
+    pub fn change_secrets(&mut self, identity: PeerIdentity) {
+        self.acceptor.change_secrets(identity.clone(), &mut self.reactor);
+        self.forwarder.change_secrets(identity.clone());
+        self.dialler.change_secrets(identity);
+    }
+
+    /// Whether a forwarded command or transaction depends on a proof of another secret than the one in use.
+    pub fn forwards_under_former_secret(&self) -> bool {
+        self.forwarder.depends_on_former_secret()
+    }
+
     /// Drops this node's identity: every link with a peer is closed, every peer refused, and none is dialled.
     pub fn forget_identity(&mut self) {
         self.acceptor.forget_identity(&mut self.reactor);
@@ -251,6 +264,14 @@ impl Links {
         self.dialler.incarnation_at(id)
     }
 
+    /// Whether the last attempt to reach `id` has met a process that belongs to no cluster.
+    pub fn is_vacant(&self, id: u64) -> bool {
+        self.dialler
+            .stats(id)
+            .and_then(|stats| stats.last_error)
+            .is_some_and(|error| error.ends_with(NO_CLUSTER))
+    }
+
     /// Ends the link from `caller`, whose links report `Event::TurnedAway` with `reason`, which is one line.
     pub fn turn_away(&mut self, caller: Caller, reason: &str) {
         self.acceptor.turn_away(caller, reason, &mut self.reactor, self.now);
@@ -321,6 +342,7 @@ impl Links {
 
     /// Has another node's server execute a client's command; `Event::Forwarded` says what became of it.
     pub fn forward(&mut self, request: Forward) {
+        self.forwarder.suggest(&request.address, |host| self.dialler.last_ip(request.node, host));
         self.forwarder.send(request, &mut self.reactor, self.now);
     }
 

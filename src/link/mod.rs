@@ -55,7 +55,7 @@ pub use capture_buffer::CaptureBuffer;
 pub use dial::PeerStats;
 pub use error::{LinkError, Rejection, Rejections};
 pub use event::Event;
-pub use forwarding::{challenge, is_proven, proof, Forward, Forwarded, Guise, Outcome, DECLINED};
+pub use forwarding::{challenge, proof, proven_secret, Forward, Forwarded, Guise, Outcome, DECLINED};
 pub use frame::{Frame, FrameParser, OutFrame};
 pub use handshake::{is_cluster_id, Caller, Incarnation, PeerIdentity};
 pub use handshake::{FIRST_VERSION, INCARNATIONS_VERSION, NO_INCARNATION, PROTOCOL_VERSION};
@@ -65,4 +65,4 @@ pub use probe::{Entrance, Probe};
 pub use resolve::{by_the_system, Resolve};
 #[cfg(feature = "tls")]
 pub use tls::TlsError;
-pub use tls::{AskCallers, Encryption, Tls, TlsFiles};
+pub use tls::{AskCallers, Encryption, KeyShare, Tls, TlsFiles};

@@ -43,7 +43,7 @@ pub(super) struct Peer {
     /// The pending request to the resolver. There is never a second one, because the resolver may hang.
     question: Option<u64>,
     /// Where the last handshake succeeded: tried first, and at once after a break.
-    last_good: Option<SocketAddr>,
+    pub last_good: Option<SocketAddr>,
     /// Pause before the next try but one.
     backoff: Duration,
     /// Tries without a pause since the link was last up for a while.

@@ -27,6 +27,7 @@ use nix::unistd::{access, AccessFlags};
 use super::disk::{parent_of, Disk, Guard};
 use super::error::LogError;
 use super::format::meta::META_NAME;
+use super::format::rotation::ROTATION_NAME;
 use super::format::segment::{parse_file_name, FileName};
 use super::recovery::{lock, LOCK_NAME};
 
@@ -172,10 +173,11 @@ pub(super) fn finish_moving_out(
     Ok(has_moved)
 }
 
-/// Moves segments, index files and snapshots. That is durable on return.
+/// Moves segments, index files, snapshots and the file of a rotation. That is durable on return.
 fn move_all_but_meta(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), LogError> {
-    let is_of_log =
-        |name: &String| parse_file_name(name) != FileName::Other || name.starts_with(SNAPSHOT_PREFIX);
+    let is_of_log = |name: &String| {
+        parse_file_name(name) != FileName::Other || name.starts_with(SNAPSHOT_PREFIX) || name == ROTATION_NAME
+    };
     for name in list(disk, from)?.into_iter().filter(is_of_log) {
         let file = from.join(&name);
         disk.rename(&file, &to.join(name)).map_err(failed("rename", &file))?;

@@ -51,6 +51,7 @@ pub use disk::file_in_use::is_used_here_only;
 pub use disk::{bad_blocks as medium, memory};
 pub use entry::{Entry, Kind};
 pub use error::{Hole, LogError};
+pub use format::rotation::Secrets;
 pub use format::{index_file, meta, record, segment};
 pub use inline_writer::InlineWriter;
 pub use reading::identify::Rewrite;

@@ -10,6 +10,7 @@ use super::disk::{Disk, Guard, SystemDisk};
 use super::error::LogError;
 use super::format::meta::{Meta, META_NAME};
 use super::format::record::Entry;
+use super::format::rotation::{self, Secrets};
 use super::format::segment::{Owner, BLOCK_BYTES};
 use super::inline_writer::InlineWriter;
 use super::limits::{LOG_SEGMENT_MAX_BYTES, LOG_SEGMENT_MIN_BYTES, LONG_PAYLOAD_BYTES};
@@ -221,6 +222,24 @@ impl Log {
 
     pub fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    /// Reads the secrets that were last stored. No [`Log::store_secrets`] may be under way.
+    pub fn secrets(&self) -> Result<Secrets, LogError> {
+        rotation::read(self.disk.as_ref(), &self.directory, self.identity.secret)
+    }
+
+    /// Hands the next stage of a rotation to the sync thread, which calls `Notify` when it is done. The caller must
+    /// take the result before it stores another stage.
+    pub fn store_secrets(&mut self, secrets: Secrets) {
+        self.identity.secret = secrets.used();
+        self.shared.store_secrets(secrets);
+    }
+
+    /// Returns the result of [`Log::store_secrets`] once. An error is a full disk, and nothing has changed then.
+    /// [`Log::durable`] reports any other failure.
+    pub fn take_stored_secrets(&mut self) -> Option<Result<(), LogError>> {
+        super::lock(&self.shared.stored_secrets).take()
     }
 
     /// The term and vote that were last submitted or recovered.

@@ -1,8 +1,11 @@
-//! The size and free space of the log's file system, for `INFO`. A thread asks, because a stalled disk may block the call.
+//! The size and free space of the log's file system, for `INFO` and the peers. A thread asks, because a stalled disk
+//! may block the call.
 
+use crate::node::bridge::Bridge;
 use nix::sys::statvfs::statvfs;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -16,11 +19,13 @@ pub fn current() -> Option<(u64, u64)> {
     (total > 0).then(|| (FREE_BYTES.load(Ordering::SeqCst), total))
 }
 
-pub fn watch(log_directory: PathBuf) -> Result<(), String> {
+pub fn watch(log_directory: PathBuf, bridge: Arc<Bridge>) -> Result<(), String> {
     let watch = move || loop {
         // The directory itself exists only in a cluster.
         if let Some(disk) = log_directory.ancestors().find_map(|path| statvfs(path).ok()) {
-            FREE_BYTES.store(disk.blocks_available() * disk.fragment_size(), Ordering::SeqCst);
+            let free_bytes = disk.blocks_available() * disk.fragment_size();
+            bridge.set_disk_free_bytes(free_bytes);
+            FREE_BYTES.store(free_bytes, Ordering::SeqCst);
             TOTAL_BYTES.store(disk.blocks() * disk.fragment_size(), Ordering::SeqCst);
         }
         std::thread::sleep(PERIOD);

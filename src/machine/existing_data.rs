@@ -3,7 +3,8 @@
 //! With the module, a server loads only its dump. It ignores an append-only file, a dump not named `dbfilename`, and a
 //! dump that appeared after startup. `RAFT.CLUSTER INIT` looks for these in the server's `dir`.
 
-use crate::snapshot::DumpHead;
+use crate::node::shared::Change;
+use crate::snapshot::{split_config, DumpHead};
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
@@ -151,9 +152,14 @@ fn holds_keys(path: &Path) -> bool {
     }
 }
 
+/// The shared users and settings of the cluster that this dump is a backup of.
+pub fn shared_config(dump: &Path) -> Option<Change> {
+    Change::decode(&split_config(File::open(dump).ok()?).ok()?.0)
+}
+
 fn head(path: &Path) -> Option<DumpHead> {
     let mut bytes = Vec::new();
-    File::open(path).ok()?.take(HEAD_BYTES).read_to_end(&mut bytes).ok()?;
+    split_config(File::open(path).ok()?).ok()?.1.take(HEAD_BYTES).read_to_end(&mut bytes).ok()?;
     DumpHead::parse(&bytes)
 }
 

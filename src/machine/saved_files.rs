@@ -82,7 +82,7 @@ pub fn own_rules(text: &[u8]) -> BTreeSet<String> {
 }
 
 /// Replaces the file atomically and durably.
-fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
+pub fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".raft-{}", std::process::id()));
     let new = PathBuf::from(name);

@@ -1,6 +1,7 @@
 //! The channel between the server's main thread and the raft thread. Each direction has a queue and a wake-up, and
 //! the few numbers that change with every batch are atomics. Neither thread ever waits for the other.
 
+pub mod backups;
 pub mod replicas;
 pub mod takeover;
 
@@ -8,6 +9,7 @@ use super::address::Addresses;
 use super::capabilities::Capabilities;
 use super::digest::Digest;
 use super::settings::Settings;
+use super::shared::{Edit, FromServer, ToServer};
 use super::status::Status;
 use super::touched::{Touched, Words};
 use crate::consensus::{Index, NodeId};
@@ -15,8 +17,8 @@ use crate::link::{Encryption, Forward, Forwarded, PeerIdentity};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::mpsc::{sync_channel, Receiver, Sender, SyncSender};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 /// Numbers the periods in which the local server is a master, from 1 in each process; 0 means none. An epoch is not a
 /// Raft term.
@@ -82,15 +84,29 @@ pub enum ToNode {
         ticket: Ticket,
         addresses: Addresses,
     },
+    /// Change the shared users or settings.
+    Edit {
+        ticket: Ticket,
+        edit: Edit,
+    },
+    Sharing(FromServer),
     /// Remove a member.
     RemoveNode {
         ticket: Ticket,
         id: NodeId,
     },
+    /// Replace the secret of the cluster.
+    RotateSecret {
+        ticket: Ticket,
+    },
     /// Make a snapshot. With `wait`, answer only when it is durable.
     Compact {
         ticket: Ticket,
         wait: bool,
+    },
+    /// Take a backup, and answer when it is verified.
+    BackUp {
+        ticket: Ticket,
     },
     /// Rebuild the dataset of this leadership from the snapshot and the log.
     Reload {
@@ -99,6 +115,12 @@ pub enum ToNode {
     /// Compare the datasets of all nodes.
     Compare {
         ticket: Ticket,
+    },
+    /// Precedes `Digested`. `unseen` names what neither digest covers, or is empty.
+    ValuesRead {
+        attempt: u64,
+        values: super::digest::ModuleValues,
+        unseen: String,
     },
     /// The server has computed the digest of its dataset, or has failed to.
     Digested {
@@ -173,6 +195,8 @@ pub enum ToRuntime {
     ReplicaGone {
         replica: u64,
     },
+    /// A request of the backup thread.
+    Backup(backups::Request),
     /// The settings have changed.
     Configure(Arc<Settings>),
     /// End the raft thread.
@@ -190,9 +214,9 @@ pub enum ToLinks {
     Forward(Forward),
     /// The address of the leader's server, or `None` while there is no leader.
     ForwardTo { address: Option<String> },
-    /// End the wait of this client's blocking command at the leader. The reply is `Forwarded`.
+    /// End the wait of the blocking command on this connection to the leader. The reply is `Forwarded`.
     HangUp { client: u64 },
-    /// Close the connection to the leader that was opened for this client.
+    /// Close this connection to the leader.
     EndForward { client: u64 },
 }
 
@@ -243,8 +267,11 @@ pub enum ToMain {
         epoch: Epoch,
         attempt: u64,
     },
+    Sharing(ToServer),
     /// This node was removed: drop the data and become a server without a cluster.
     Retire,
+    /// [`Bridge::identity`] has other secrets.
+    SecretsChanged,
     /// The leader has changed, so clients that wait for one may continue.
     LeaderChanged,
     Answer {
@@ -267,6 +294,8 @@ pub enum Answer {
     Ok,
     /// Success, with a description of the result.
     Text(String),
+    /// Success, with the number of users that were deleted.
+    Count(u64),
     Created {
         cluster_id: String,
     },
@@ -351,6 +380,7 @@ pub struct Bridge {
     to_main: Mailbox<ToMain>,
     wake_raft: Wake,
     wake_main: Wake,
+    backup_alarm: OnceLock<SyncSender<()>>,
     /// See [`Bridge::released`] and [`Bridge::confirmed`]. Both belong to `released_epoch`.
     released: AtomicU64,
     confirmed: AtomicU64,
@@ -370,11 +400,15 @@ pub struct Bridge {
     is_behind: AtomicBool,
     /// A Sentinel client has asked this node or a peer for the leader. Never reset.
     has_sentinel_clients: AtomicBool,
+    /// See [`Bridge::user_changes`].
+    user_changes: AtomicU64,
     /// The raft thread is woken when `applied` reaches this index.
     applied_wanted: AtomicU64,
     /// The last ping sent to the main thread, and the last one that it answered.
     asked: AtomicU64,
     answered: AtomicU64,
+    /// The free bytes on the disk of the log; `u64::MAX` until they are known.
+    disk_free_bytes: AtomicU64,
     status: Mutex<Arc<Status>>,
     identity: Mutex<Option<PeerIdentity>>,
     /// A simulated server has no sockets to test, so this begins as passed.
@@ -389,6 +423,7 @@ impl Bridge {
             to_main: Mailbox::new(),
             wake_raft,
             wake_main,
+            backup_alarm: OnceLock::new(),
             released: AtomicU64::new(0),
             confirmed: AtomicU64::new(0),
             released_epoch: AtomicU64::new(0),
@@ -400,9 +435,11 @@ impl Bridge {
             reads_wait: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
             has_sentinel_clients: AtomicBool::new(false),
+            user_changes: AtomicU64::new(0),
             applied_wanted: AtomicU64::new(u64::MAX),
             asked: AtomicU64::new(0),
             answered: AtomicU64::new(0),
+            disk_free_bytes: AtomicU64::new(u64::MAX),
             status: Mutex::new(Arc::new(Status::default())),
             identity: Mutex::new(None),
             self_test: Mutex::new(SelfTest::Passed(String::new())),
@@ -476,6 +513,15 @@ impl Bridge {
         }
     }
 
+    /// Counts the changes of shared users in the server. Rights that were checked before the last one may be gone.
+    pub fn user_changes(&self) -> u64 {
+        self.user_changes.load(Ordering::SeqCst)
+    }
+
+    pub fn note_user_change(&self) {
+        self.user_changes.fetch_add(1, Ordering::SeqCst);
+    }
+
     pub fn status(&self) -> Arc<Status> {
         self.status.lock().expect("no holder of this lock can panic").clone()
     }
@@ -513,7 +559,28 @@ impl Bridge {
         self.wake_raft();
     }
 
+    /// May be called on any thread.
+    pub fn set_disk_free_bytes(&self, bytes: u64) {
+        self.disk_free_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The backup thread waits on this.
+    pub fn backup_alarm(&self) -> Receiver<()> {
+        let (sender, receiver) = sync_channel(1);
+        self.backup_alarm.set(sender).expect("there is one backup thread");
+        receiver
+    }
+
     // Raft thread.
+
+    pub fn disk_free_bytes(&self) -> Option<u64> {
+        Some(self.disk_free_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
+    }
+
+    pub fn wake_backups(&self) {
+        // If the channel is full, the thread has been woken already.
+        self.backup_alarm.get().inspect(|alarm| alarm.try_send(()).unwrap_or_default());
+    }
 
     pub fn reads_wanted(&self) -> u64 {
         self.reads_wanted.load(Ordering::SeqCst)

@@ -2,8 +2,10 @@
 //!
 //! The payload of a membership entry has one RESP command per member, so any tool that prints the log can show it:
 //! `MEMBER <id> voter|learner <client host:port> <peer host:port> [memory]`.
+//! A change of the shared configuration may follow them: see `shared/mod.rs`.
 
 use super::address::Addresses;
+use super::shared::{self, Change};
 use crate::consensus::{Membership, NodeId};
 use crate::resp;
 use std::collections::BTreeMap;
@@ -76,6 +78,9 @@ impl Members {
         let (mut at, mut args) = (0, Vec::new());
         while at < bytes.len() {
             let malformed = MembersError::Malformed { offset: at, length: bytes.len() };
+            if bytes[at..].starts_with(shared::START) {
+                return Change::decode(&bytes[at..]).map(|_| Members(members)).ok_or(malformed);
+            }
             let Ok(Some(used)) = resp::parse_command(&bytes[at..], &resp::Limits::PEER, &mut args) else {
                 return Err(malformed);
             };

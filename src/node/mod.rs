@@ -19,14 +19,16 @@
 //! | `leadership/` | `Leadership` | the hand-over, and the reasons for one |
 //! | `snapshots/` | `Snapshots` | making and transferring snapshots, and purging the log |
 //! | `repair/` | `Repair` | damaged entries, and datasets that differ |
-//! | `timeline/` | | the time and offset of entries, and the stream for external replicas |
+//! | `rotation/` | `Rotation` | the change of the cluster's secret |
+//! | `sharing/` | `Sharing` | the users and settings of the cluster, and nodes that differ in them |
+//! | `timeline/` | | the time and offset of entries, and what external replicas and backups are given |
 //! | `frames/` | | the messages between nodes |
 //! | `runtime/` | | the raft thread and the real [`World`] |
 //!
 //! `bridge.rs`, `frames/` and the plain types that they carry lie below all of these, and name none of them.
 //!
-//! These invariants are asserted where they are cited. `snapshots/mod.rs`, `timeline/replicas.rs` and
-//! `membership/identity.rs` have more.
+//! These invariants are asserted where they are cited. `snapshots/mod.rs`, `timeline/replicas.rs`,
+//! `membership/identity.rs`, `membership/replacement.rs`, `sharing/mod.rs` and `rotation/mod.rs` have more.
 //! * N1 The local server is fed only committed entries.
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
 //! * N3 A mark is released only after all earlier marks, after its effects are committed, and after a majority has
@@ -41,7 +43,7 @@ pub mod address;
 pub mod bridge;
 pub mod capabilities;
 pub mod clock;
-mod digest;
+pub mod digest;
 mod fatal;
 pub mod frames;
 mod leadership;
@@ -53,9 +55,12 @@ mod peers;
 mod repair;
 pub mod report;
 pub mod requests;
+pub mod rotation;
 pub mod runtime;
 pub mod server;
 pub mod settings;
+pub mod shared;
+mod sharing;
 mod snapshots;
 pub mod status;
 #[cfg(test)]
@@ -66,10 +71,10 @@ mod version;
 mod world;
 
 use crate::consensus::{
-    Body, EntryMeta, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, WriteId,
+    Body, EntryKind, EntryMeta, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, WriteId,
 };
 use crate::link::Caller;
-use crate::log::{Entry, HardState};
+use crate::log::{Entry, HardState, Secrets};
 use crate::node::limits::MAX_MESSAGE_BYTES;
 use crate::snapshot::About;
 use address::Addresses;
@@ -79,7 +84,9 @@ use members::Members;
 use membership::ClusterMembership;
 use peers::Peers;
 use repair::Repair;
+use rotation::Rotation;
 use server::LocalServer;
+use sharing::{Ledger, Sharing};
 use snapshots::Snapshots;
 
 pub use fatal::Fatal;
@@ -123,7 +130,9 @@ pub struct Start {
 pub struct Node {
     id: NodeId,
     cluster_id: String,
+    /// The secret that this node uses.
     secret: Vec<u8>,
+    rotation: Rotation,
     settings: Arc<Settings>,
     raft: Raft,
     membership: ClusterMembership,
@@ -132,6 +141,8 @@ pub struct Node {
     leadership: Leadership,
     snapshots: Snapshots,
     repair: Repair,
+    sharing: Sharing,
+    backups: timeline::backups::Backups,
     reports: Reports,
     /// Why the core refused the last proposal, if it did.
     refused: Option<Refusal>,
@@ -143,6 +154,11 @@ pub struct Node {
 impl Node {
     /// The main thread must have been told to `Follow`.
     pub fn new<W: World>(start: Start, world: &mut W) -> Node {
+        let memberships = (start.base.index + 1..).zip(&start.entries);
+        let memberships = memberships.filter(|(_, meta)| matches!(meta.kind, EntryKind::Membership(_)));
+        let read = |(index, _)| world.read(index).expect("its members were read a moment ago");
+        let mut ledger = Ledger::new(start.snapshot.as_ref(), memberships.map(read));
+        ledger.start(world.bridge());
         let snapshots = Snapshots::new(start.snapshot);
         let restored = Restored {
             term: start.hard_state.term,
@@ -161,6 +177,9 @@ impl Node {
         let mut node = Node {
             id: start.id,
             cluster_id: start.cluster_id,
+            rotation: Rotation::new(Secrets::One(
+                start.secret[..].try_into().expect("the length of a secret"),
+            )),
             secret: start.secret,
             settings: start.settings,
             raft: Raft::new(core, restored, world.now_us()),
@@ -170,16 +189,20 @@ impl Node {
             leadership: Leadership::default(),
             snapshots,
             repair: Repair::default(),
+            sharing: Sharing::new(ledger, start.seed),
+            backups: Default::default(),
             reports: Reports::default(),
             refused: None,
             committed: 0,
             outputs: Vec::new(),
         };
         node.committed = node.raft.commit();
+        node.sharing_committed(world);
         if let Some(about) = node.snapshots.newest.clone() {
             node.adopt_snapshot(about);
         }
         node.dial(world);
+        node.pump_backups(world);
         node
     }
 
@@ -222,7 +245,9 @@ impl Node {
             Ok(Frame::Membership(frame)) => self.on_membership_frame(world, from, frame),
             Ok(Frame::Snapshot(frame)) => self.on_snapshot_frame(world, from, frame),
             Ok(Frame::Read(frame)) => self.on_read_frame(world, from, frame)?,
+            Ok(Frame::Sharing(frame)) => self.on_sharing_frame(world, from, frame),
             Ok(Frame::Comparison(frame)) => self.on_comparison_frame(world, from, frame)?,
+            Ok(Frame::Rotation(frame)) => self.on_rotation_frame(world, from, frame),
             Ok(Frame::Presence(frame)) => self.on_presence_frame(world, from, frame),
             Err(error) => {
                 log::warn!("dropped a message of node {from}: {error}");
@@ -242,6 +267,9 @@ impl Node {
         log::trace!("from node {from}: {message:?}");
         if let Body::Append { commit, .. } = message.body {
             self.reports.lag.leader_commit = commit;
+        }
+        if message.body == Body::TimeoutNow {
+            self.sharing.differences.chosen(message.term);
         }
         self.take_lost(world, entries)?;
         self.step(world, Input::Receive { from, message }, entries)
@@ -271,6 +299,7 @@ impl Node {
             self.announce_to(world, peer);
         }
         self.send_facts(world, peer);
+        self.sharing.differences.tell_again();
         self.take_early_notices(world, peer)?;
         self.repair.entries.peer_up();
         self.reports.touch();
@@ -281,7 +310,8 @@ impl Node {
         if peer == self.id {
             return Ok(()); // nobody is at this node's former address
         }
-        self.reports.touch();
+        // A script that has stopped one node asks at once whether the next may stop.
+        self.reports.hurry();
         self.step(world, Input::PeerUnreachable { peer }, &[])
     }
 
@@ -320,12 +350,18 @@ impl Node {
         self.pump_capture(world)?;
         self.confirm_reads(world)?;
         self.pump_outage(world);
+        // Before the facts and the purge, which depend on the state of the backups.
+        self.pump_backups(world);
 
         // Claims that have expired, and announcements that the log has outdated, must not become moves.
         self.pump_presences(world);
+        // A joiner that has waited for a rotation is added in the turn that ends it.
+        self.pump_rotation(world);
         // A leader starts to remove itself only when no other change waits, so the queue moves first.
         self.pump_changes(world)?;
         self.pump_leaving(world);
+        // Changes of users come after those of members, with which they share the one place in the log.
+        self.pump_sharing(world)?;
         // These five keep peers and operators informed. No guarantee depends on their order.
         self.pump_removed(world);
         self.pump_announcements(world);
@@ -361,6 +397,7 @@ impl Node {
     pub fn deadline_us(&self) -> u64 {
         let deadlines = [
             self.membership.deadline_us(),
+            self.rotation.deadline_us(),
             self.peers.deadline_us(),
             self.server.deadline_us(),
             self.leadership.deadline_us(),
@@ -377,7 +414,7 @@ fn core_settings(id: NodeId, settings: &Settings, seed: u64) -> crate::consensus
         id,
         election_timeout_us: settings.election_timeout_ms * 1000,
         heartbeat_us: settings.request_timeout_ms * 1000,
-        max_inflight_messages: settings.append_req_max_count as usize,
+        max_inflight_messages: settings.messages_in_flight() as usize,
         max_message_bytes: settings.append_req_max_bytes.min(MAX_MESSAGE_BYTES),
         lease_us: settings.lease_us(),
         seed,

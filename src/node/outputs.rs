@@ -33,6 +33,7 @@ impl Node {
                 self.reports.committed(index, world.now_us());
                 self.members_committed(world, before);
                 self.changes_committed(world, index);
+                self.sharing_committed(world);
             }
             Output::ReadReady { id, index } => self.server.read_confirmed(id, index),
             Output::ReadFailed { .. } => {} // the leadership of these reads is over, which `Changed` handles
@@ -89,6 +90,9 @@ impl Node {
         }
         let entries = write.append.map_or(Vec::new(), |append| to_write(&append, input));
         for entry in entries.iter().filter(|entry| entry.kind == Kind::Membership) {
+            if self.sharing.ledger.appended(entry) {
+                continue;
+            }
             let members = Members::decode(&entry.payload).expect("decoded once when it came in");
             self.membership.history.appended(entry.index, members);
         }
@@ -121,6 +125,7 @@ impl Node {
         // A second line of defence that no test can reach, because the core never asks for this.
         assert!(from > self.committed, "entry {from} is committed and cannot be truncated");
         self.membership.history.truncated(from);
+        self.sharing.ledger.truncated(world.bridge(), from);
         self.repair.entries.look_again();
         self.snapshots.truncated(from);
         self.repair.datasets.truncated(from);

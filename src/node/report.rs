@@ -119,7 +119,7 @@ impl Lag {
         }
     }
 
-    fn milliseconds(&self, now_us: u64) -> Option<u64> {
+    pub fn milliseconds(&self, now_us: u64) -> Option<u64> {
         Some(self.previous_us?.max(self.goal.map_or(0, |(_, since_us)| now_us - since_us)) / 1000)
     }
 }
@@ -190,6 +190,11 @@ impl Reports {
         self.changed = true;
     }
 
+    /// Has the status published at the end of this turn.
+    pub fn hurry(&mut self) {
+        (self.changed, self.published_at_us) = (true, 0);
+    }
+
     pub fn deadline_us(&self) -> u64 {
         match self.changed {
             true => self.published_at_us + PUBLISH_PERIOD_US,
@@ -219,7 +224,8 @@ impl Node {
         let numbers =
             (self.raft.last().index, self.raft.commit() + applied, self.members().0.len(), self.is_serving());
         self.reports.changed |= numbers != self.reports.published;
-        if now_us >= self.reports.deadline_us() {
+        // A new member can be named by its address as soon as its addition is answered.
+        if now_us >= self.reports.deadline_us() || numbers.2 != self.reports.published.2 {
             self.reports.published = numbers;
             self.report_now(world);
         }
@@ -233,7 +239,7 @@ impl Node {
     }
 
     /// Whether the local server matches the Raft role: promoted on a leader, fed on a follower.
-    fn is_serving(&self) -> bool {
+    pub(super) fn is_serving(&self) -> bool {
         self.server.epoch().is_some() || (self.server.is_fed() && self.raft.role() != Role::Leader)
     }
 
@@ -248,15 +254,19 @@ impl Node {
             trouble: self.server.trouble.clone(),
             duplicate: self.membership.duplicates.report(self.id),
             is_copy: self.membership.duplicates.is_copy(),
+            is_rotating_secret: self.rotation.secrets().other().is_some(),
             term: self.raft.term(),
             vote: self.raft.vote(),
             leader_id: leader,
             leader_is_silent: self.peers.failures.leader_is_silent(),
             leader_addr: leader.and_then(|id| self.members().0.get(&id)).map(|m| m.address.clone()),
             members: self.member_statuses(world),
+            former_voters: self.former_voters(),
             log: self.log_status(world),
             snapshot: self.snapshots.status(),
+            backup: self.backups.status(world),
             comparison: self.repair.datasets.status(),
+            shares_config: self.sharing.ledger.committed().is_on(),
             leader_changes: self.reports.leader_changes,
             handover: self.handover_status(),
             rejected_links: self.rejections(world),
@@ -267,6 +277,11 @@ impl Node {
                 read_barrier: self.reports.read.latency(),
             },
         }
+    }
+
+    fn former_voters(&self) -> Vec<Vec<NodeId>> {
+        let former = self.membership.history.current(self.committed).iter().rev().skip(1);
+        former.map(|(_, members)| members.membership().voters.into_iter().collect()).collect()
     }
 
     fn handover_status(&self) -> HandoverStatus {
@@ -346,6 +361,11 @@ impl Node {
                     .facts_of(*id)
                     .map(|facts| facts.sentinel_port)
                     .filter(|port| *port != 0),
+                differs: self.sharing.differences.names_of(*id),
+                backup: match *id == self.id {
+                    true => self.backups.facts.clone(),
+                    false => self.peers.facts_of(*id).map(|facts| facts.backup.clone()).unwrap_or_default(),
+                },
                 match_index: matched,
                 lag_entries: matched.map(|matched| last.saturating_sub(matched)),
                 rtt_us: progress.and_then(|known| known.rtt_us),
@@ -358,6 +378,7 @@ impl Node {
                         .map(|facts| facts.applied),
                 },
                 trouble: leads.then(|| self.trouble_of(world, *id)).flatten().unwrap_or_default(),
+                told: self.told_by(world, *id),
             }
         };
         self.members().0.iter().map(status).collect()

@@ -12,6 +12,9 @@ impl Node {
             ToNode::AddNode { ticket, id, addresses } => self.on_add_node(world, ticket, id, addresses),
             ToNode::AddInMemory { ticket, addresses } => self.on_add_in_memory(world, ticket, addresses),
             ToNode::RemoveNode { ticket, id } => self.on_remove_node(world, ticket, id),
+            ToNode::Edit { ticket, edit } => self.sharing.asking.on_edit(ticket, edit, world.now_us()),
+            ToNode::Sharing(message) => self.on_sharing_server(world, message),
+            ToNode::RotateSecret { ticket } => self.on_rotate(world, ticket),
             ToNode::Transfer { ticket, target } => self.on_transfer(world, ticket, target),
             ToNode::Sealed { attempt, offset } => self.on_sealed(attempt, offset),
             ToNode::ReadBarrier { epoch, sequence } => self.server.on_read_barrier(epoch, sequence),
@@ -20,8 +23,10 @@ impl Node {
             ToNode::NotExecuted { through } => self.on_not_executed(world, through),
             ToNode::Emptied { load } => self.on_emptied(world, load),
             ToNode::Compact { ticket, wait } => self.on_compact(world, ticket, wait),
+            ToNode::BackUp { ticket } => self.on_back_up(world, ticket),
             ToNode::Reload { epoch } => self.server.on_reload(epoch),
             ToNode::Compare { ticket } => self.on_compare(world, ticket),
+            ToNode::ValuesRead { attempt, values, unseen } => self.on_values(world, attempt, values, unseen),
             ToNode::Digested { attempt, digest } => self.on_digest(world, attempt, digest),
             ToNode::SnapshotForked { attempt } => self.snapshots.on_snapshot_forked(attempt),
             // The dump belongs to a removed node that ran in this process before.
@@ -41,8 +46,11 @@ pub fn without_node(bridge: &Bridge, request: &ToNode) {
     if let ToNode::AddNode { ticket, .. }
     | ToNode::AddInMemory { ticket, .. }
     | ToNode::RemoveNode { ticket, .. }
+    | ToNode::Edit { ticket, .. }
+    | ToNode::RotateSecret { ticket }
     | ToNode::Transfer { ticket, .. }
     | ToNode::Compare { ticket }
+    | ToNode::BackUp { ticket }
     | ToNode::Compact { ticket, .. } = request
     {
         bridge.answer(*ticket, Answer::Refused("this node is not a member of a cluster".into()));

@@ -2,6 +2,7 @@
 //! come from the list at the end of this file. Module arguments and `CONFIG` both work from [`SETTINGS`].
 
 mod field;
+pub mod password_file;
 mod setting;
 mod units;
 
@@ -56,6 +57,8 @@ pub enum SettingsError {
          id is used once; leave id at 0"
     )]
     IdInMemory { id: u64 },
+    #[error("cluster-password and cluster-password-file exclude each other: set one of them to \"\"")]
+    TwoPasswords,
     #[error("bootstrap is {bootstrap}, but seeds names {seeds} nodes: list all nodes that are to form the cluster in seeds")]
     TooFewSeeds { bootstrap: u64, seeds: u64 },
     #[error("bootstrap {bootstrap} would let the {seeds} seeds form two clusters: it must be at least {least}, or 0")]
@@ -72,10 +75,13 @@ impl Settings {
         }
     }
 
-    /// The user and password with which this node asks other nodes, if it has a password.
-    pub fn credentials(&self) -> Option<(String, String)> {
-        (!self.cluster_password.is_empty())
-            .then(|| (self.cluster_user.clone(), self.cluster_password.clone()))
+    /// The user and password with which this node asks other nodes, if it has a password. May read a file.
+    pub fn credentials(&self) -> Result<Option<(String, String)>, String> {
+        let password = match self.cluster_password_file.as_str() {
+            "" => self.cluster_password.clone(),
+            path => password_file::read(path)?,
+        };
+        Ok((!password.is_empty()).then(|| (self.cluster_user.clone(), password)))
     }
 
     /// How long to wait for the local server or for a membership change: at least two election timeouts.
@@ -87,8 +93,26 @@ impl Settings {
     pub fn lease_us(&self) -> u64 {
         match (self.read_lease, self.read_lease_ms) {
             (false, _) => 0,
-            (true, 0) => self.election_timeout_ms * 1000 / LEASES_PER_ELECTION_TIMEOUT,
+            (true, 0) => self.election_timeout_ms * 1000,
             (true, length_ms) => length_ms.min(self.election_timeout_ms) * 1000,
+        }
+    }
+
+    /// The most messages with entries in flight to one peer. A count below the default is kept to the letter. Otherwise
+    /// only the window in bytes matters: short messages would use up the count long before the link is full.
+    pub fn messages_in_flight(&self) -> u64 {
+        match self.append_req_max_count {
+            count @ ..APPEND_COUNT => count,
+            _ => MAX_APPEND_COUNT,
+        }
+    }
+
+    /// The most parts of a snapshot in flight. A count below the default is kept to the letter. Otherwise it leaves room
+    /// for a long link, and the measured rate keeps parts from queueing before a slow one.
+    pub fn parts_in_flight(&self) -> u64 {
+        match self.snapshot_req_max_count {
+            count @ ..SNAPSHOT_COUNT => count,
+            count => (8 * count).min(MAX_SNAPSHOT_PARTS),
         }
     }
 
@@ -119,6 +143,9 @@ impl Settings {
     pub fn validate(&self) -> Result<(), SettingsError> {
         for setting in SETTINGS {
             setting.check(&setting.read(self))?;
+        }
+        if !self.cluster_password.is_empty() && !self.cluster_password_file.is_empty() {
+            return Err(SettingsError::TwoPasswords);
         }
         if !self.persist && self.id != 0 {
             return Err(SettingsError::IdInMemory { id: self.id });
@@ -219,8 +246,9 @@ const GIB: u64 = 1 << 30;
 const MAX_SEEDS: usize = 64;
 const HOUR_MS: u64 = 3_600_000;
 const ELECTION_TIMEOUT_MS: u64 = 400;
-/// The election timeout is chosen for the distance between the nodes, so the default lease follows it.
-const LEASES_PER_ELECTION_TIMEOUT: u64 = 5;
+const APPEND_COUNT: u64 = 8;
+const MAX_APPEND_COUNT: u64 = 1024;
+const SNAPSHOT_COUNT: u64 = 32;
 /// The default of former releases.
 const LONG_ELECTION_TIMEOUT_MS: u64 = 1000;
 /// On a busy machine a server can take this long for a few milliseconds of work, however short the election timeout
@@ -296,6 +324,8 @@ settings! {
     seeds: String, "seeds", text("", Syntax::Addresses);
     /// How many of the seeds must agree to form a new cluster; 0 = they never do.
     bootstrap: u64, "bootstrap", number(0, 0, MAX_SEEDS as u64);
+    /// `true` = as the leader, this node lets an empty node replace the member whose address it has.
+    replace_lost_nodes: bool, "replace-lost-nodes", switch(false);
     /// A port on which servers outside the cluster replicate its committed data; 0 = none.
     replication_port: u64, "replication-port", number(0, 0, 65535), immutable;
     /// Directory of the log, relative to the server's `dir`.
@@ -308,6 +338,12 @@ settings! {
     log_max_file_bytes: u64, "log-max-file-size", bytes(128_000_000, 4 * KIB, i64::MAX as u64);
     /// Bytes of entries that are kept although a snapshot covers them.
     log_keep_bytes: u64, "log-keep-size", bytes(0, 0, i64::MAX as u64);
+    /// Directory of the backups, relative to the server's `dir`; empty = this node takes none.
+    backup_dir: String, "backup-dir", text("", Syntax::Any);
+    /// A backup is taken whenever the time since 1970 passes a multiple of this.
+    backup_interval_secs: u64, "backup-interval", seconds(86_400, 1, 31_536_000);
+    /// For how long every moment can be restored.
+    backup_retention_secs: u64, "backup-retention", seconds(604_800, 1, 3_153_600_000);
     /// Size of one file of the log.
     log_segment_bytes: u64, "log-segment-size", bytes(64 * MIB, 64 * KIB, GIB), immutable;
     /// Bytes of the log read and checked in the background each second; 0 = none.
@@ -328,12 +364,12 @@ settings! {
     response_timeout_ms: u64, "response-timeout", millis(1000, 1, HOUR_MS);
     /// Pause between two attempts to reach a peer.
     reconnect_interval_ms: u64, "reconnect-interval", millis(100, 1, HOUR_MS);
-    /// Most messages with entries in flight to one peer. Their bytes are bounded as well.
-    append_req_max_count: u64, "append-req-max-count", number(1024, 1, 1024);
+    /// See [`Settings::messages_in_flight`].
+    append_req_max_count: u64, "append-req-max-count", number(APPEND_COUNT, 1, MAX_APPEND_COUNT);
     /// Most bytes of entries in one message (a single entry may exceed it).
     append_req_max_bytes: u64, "append-req-max-size", bytes(2 * MIB, KIB, GIB);
-    /// Most snapshot chunks in flight. On a slow link there are fewer.
-    snapshot_req_max_count: u64, "snapshot-req-max-count", number(256, 1, MAX_SNAPSHOT_PARTS);
+    /// See [`Settings::parts_in_flight`].
+    snapshot_req_max_count: u64, "snapshot-req-max-count", number(SNAPSHOT_COUNT, 1, MAX_SNAPSHOT_PARTS);
     /// Length of one snapshot chunk.
     snapshot_req_max_bytes: u64, "snapshot-req-max-size", bytes(64 * KIB, KIB, MAX_SNAPSHOT_PART_BYTES);
     /// `true` = the leader polls instead of sleeping while a lone client waits for nearby peers.
@@ -342,7 +378,7 @@ settings! {
     quorum_reads: bool, "quorum-reads", switch(true);
     /// `true` = the leader answers reads without a round while its lease holds (bounded clock drift assumed).
     read_lease: bool, "read-lease", switch(false);
-    /// The length of a lease, which is what it adds to a failover; 0 = a fifth of the election timeout.
+    /// The length of a lease, which is what it adds to a failover; 0 = the election timeout.
     read_lease_ms: u64, "read-lease-ms", millis(0, 0, HOUR_MS);
     /// `true` = a follower forwards commands to the leader instead of answering `-MOVED`.
     follower_proxy: bool, "follower-proxy", switch(false);
@@ -371,10 +407,16 @@ settings! {
     skip_failing_commands: bool, "skip-failing-commands", switch(false);
     /// Commands that run locally and are never intercepted, separated by commas or blanks.
     ignored_commands: String, "ignored-commands", text("", Syntax::Any);
+    /// Whether the users and the settings of `shared::SETTINGS` belong to the cluster.
+    share_config: bool, "share-config", switch(false);
+    /// A user that this node keeps as its own files define it, although users are shared; empty = none.
+    local_user: String, "local-user", text("", Syntax::OptionalWord), immutable;
     /// User of the connection that asks to join.
     cluster_user: String, "cluster-user", text("default", Syntax::NotEmpty);
     /// Password of that user.
     cluster_password: String, "cluster-password", text("", Syntax::Any), hidden;
+    /// A file that holds that password, read at each use; empty = none.
+    cluster_password_file: String, "cluster-password-file", text("", Syntax::Any);
     /// Whether peers and joiners talk TLS, with the server's own `tls-*` settings.
     tls_enabled: bool, "tls-enabled", switch(false);
     /// The lowest level of the module's messages that reaches the server's log.

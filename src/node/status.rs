@@ -2,8 +2,12 @@
 //!
 //! A fact that cannot be known is `None`; it is shown as `-1`, never guessed.
 
+pub mod backups;
+pub mod vitals;
+
 use super::version::Server;
-use crate::consensus::{self, Index, NodeId, Term};
+pub use crate::consensus::NodeId;
+use crate::consensus::{self, Index, Term};
 
 /// The stage of the node's life cycle, shown as `raft_state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,6 +116,10 @@ pub struct MemberStatus {
     pub server: Option<Server>,
     /// The `raft.sentinel-port` of another member, if it has reported one.
     pub sentinel_port: Option<u16>,
+    /// The users and settings in which it differs from most voters, such as `users,maxmemory`; empty if in none.
+    pub differs: String,
+    /// What the member has last said of its backups.
+    pub backup: backups::BackupFacts,
     /// Known on a leader only.
     pub match_index: Option<Index>,
     /// Entries that the member does not have yet. Known on a leader only.
@@ -122,6 +130,7 @@ pub struct MemberStatus {
     pub executed_index: Option<Index>,
     /// The member's problem as its leader sees it; empty if none is known.
     pub trouble: String,
+    pub told: vitals::Told,
 }
 
 /// The log on disk.
@@ -234,6 +243,8 @@ pub struct Status {
     pub duplicate: String,
     /// This process is the one of them that does not count.
     pub is_copy: bool,
+    /// This node accepts two secrets of the cluster.
+    pub is_rotating_secret: bool,
     pub term: Term,
     pub vote: Option<NodeId>,
     pub leader_id: Option<NodeId>,
@@ -243,9 +254,14 @@ pub struct Status {
     pub leader_addr: Option<String>,
     /// In the order of their ids, this node included.
     pub members: Vec<MemberStatus>,
+    /// The voters of the earlier memberships that can return, because the later ones are not committed.
+    pub former_voters: Vec<Vec<NodeId>>,
     pub log: LogStatus,
     pub snapshot: SnapshotStatus,
+    pub backup: backups::BackupStatus,
     pub comparison: ComparisonStatus,
+    /// The users and the listed settings belong to the cluster.
+    pub shares_config: bool,
     pub leader_changes: u64,
     pub handover: HandoverStatus,
     /// Refused connections by reason; the reasons are words joined by `_`.

@@ -3,6 +3,7 @@
 use super::bridge::Bridge;
 use super::frames::{kinds, Encoded, Frame};
 use super::limits::MAX_UNWRITTEN_BYTES;
+use super::rotation::Keyring;
 use super::{report, server};
 use crate::consensus::{NodeId, Position};
 use crate::link::{Caller, Incarnation, FIRST_VERSION, PROTOCOL_VERSION};
@@ -21,6 +22,11 @@ pub trait World {
     /// A fresh id for a replication stream: 40 hex characters.
     fn fresh_replid(&mut self) -> String;
     fn bridge(&self) -> &Bridge;
+
+    /// With `None` the secret cannot be rotated.
+    fn keyring(&mut self) -> Option<&mut dyn Keyring> {
+        None
+    }
 
     /// The server that this node runs in, if it is one that the module knows.
     fn server(&self) -> Option<server::Server> {
@@ -46,6 +52,8 @@ pub trait World {
     fn incarnation(&self) -> Incarnation;
     /// The process that last answered at the address which `set_peers` names for `id`, if any has.
     fn incarnation_at(&self, id: NodeId) -> Option<Incarnation>;
+    /// Whether the last attempt to reach `id` has met a process that belongs to no cluster.
+    fn is_vacant(&self, id: NodeId) -> bool;
     /// Ends the link from `caller`. Its node is given `reason` by [`super::Node::on_turned_away`], unless that is lost.
     fn turn_away(&mut self, caller: Caller, reason: &str);
     fn peer_report(&mut self, id: NodeId) -> report::PeerReport;

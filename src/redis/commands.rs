@@ -1,17 +1,20 @@
 //! The table of the module's commands.
 
+use crate::node::bridge::ToNode;
 use crate::redis::acl;
-use crate::redis::admin::{self, debug, denied, membership, shutdown};
+use crate::redis::admin::{self, debug, denied, membership, restore, restoring, shutdown, tickets};
 use crate::redis::clients::wait::Patience;
 use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test};
+use crate::redis::config::server_settings;
 use crate::redis::main_thread::get;
 use crate::redis::sys::api::{script, Ctx, Done, Str};
-use crate::redis::sys::callbacks::commands::{categorize, create, create_in};
+use crate::redis::sys::callbacks::commands::{categorize, create, create_in, declare_unknown_keys};
 use crate::redis::sys::callbacks::Stateless;
 use crate::redis::sys::internals::sender;
 use crate::redis::views::{fields, health, sentinel, topology};
 use crate::server::info::to_text;
 use crate::server::self_test::Step;
+use crate::server::{guests, help};
 use std::ffi::CStr;
 
 const ANYTIME: &CStr = c"allow-stale allow-loading deny-script";
@@ -28,17 +31,31 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
     administrative(ctx, c"RAFT.TRANSFER_LEADER", |ctx, words| {
         membership::transfer_command(ctx, get().admin, words)
     })?;
+    administrative(ctx, c"RAFT.ROTATE_SECRET", |ctx, words| match words {
+        [_] => tickets::ask(ctx, get().admin, |ticket| ToNode::RotateSecret { ticket }),
+        _ => ctx.wrong_arity(),
+    })?;
     administrative(ctx, c"RAFT.DEBUG", |ctx, words| debug::debug_command(ctx, get().admin, words))?;
+    administrative(ctx, c"RAFT.RESTORE", |ctx, words| restore::restore_command(ctx, get().admin, words))?;
+    administrative(ctx, c"RAFT.BACKUP", |ctx, words| {
+        admin::backups::backup_command(ctx, get().admin, words)
+    })?;
     administrative(ctx, c"RAFT.INFO", |ctx, _| {
         ctx.reply_bulk(to_text(&fields::all(&get().views)).as_bytes())
     })?;
+    administrative(ctx, c"RAFT.STATUS", |ctx, words| health::status_command(ctx, get().admin, words))?;
+    create(ctx, c"RAFT.HELP", ANYTIME, |ctx, _| ctx.reply_tree(&help::reply()))?;
     let flags = c"fast allow-stale allow-loading allow-busy deny-script";
     create(ctx, c"RAFT.HEALTH", flags, |ctx, words| health::health_command(ctx, get().admin, words))?;
     create(ctx, c"SENTINEL", ANYTIME, |ctx, words| {
         sentinel::run(ctx, get().serving, words, Patience::Fresh)
     })?;
-    let flags = c"write deny-oom deny-script getkeys-api";
-    create(ctx, once::NAME, flags, |ctx, words| once::once_command(ctx, get().serving, words))
+    let run = |ctx: &Ctx, words: &[&Str]| once::once_command(ctx, get().serving, words);
+    if server_settings::threads_find_keys() {
+        create(ctx, once::NAME, c"write deny-oom deny-script", run)?;
+        return declare_unknown_keys(ctx, once::NAME);
+    }
+    create(ctx, once::NAME, c"write deny-oom deny-script getkeys-api", run)
 }
 
 /// Registers a command that only administrators may run.
@@ -65,8 +82,10 @@ fn wrappers(ctx: &Ctx) -> Result<(), String> {
         topology::run(ctx, &get().views, words, Patience::Fresh)
     })?;
     create(ctx, c"RAFT.DENIED", ANYTIME, |ctx, words| denied::denied_command(ctx, get().admin, words))?;
-    create(ctx, c"RAFT.ACL", ANYTIME, |ctx, words| admin::acl::acl_command(ctx, &get().serving.gate, words))?;
+    create(ctx, c"RAFT.ACL", ANYTIME, |ctx, words| admin::acl::acl_command(ctx, get().admin, words))?;
     create(ctx, c"RAFT.SHUTDOWN", ANYTIME, |ctx, words| shutdown::shutdown_command(ctx, get().admin, words))?;
+    let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading allow-busy deny-script";
+    create(ctx, c"RAFT.FULL", flags, |ctx, _| ctx.reply_error(guests::REFUSAL))?;
     create(ctx, c"RAFT.GUARDED", c"allow-stale allow-loading", |ctx, _| script::guarded_command(ctx))?;
     let of_script = |ctx: &Ctx, words: &[&Str]| effect::script_command(ctx, get().serving, words);
     create_in(ctx, [effect::NAME, c"WRITE"], c"write no-monitor no-slowlog", of_script)?;
@@ -85,7 +104,9 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         let state = get();
         sender::learn(ctx.client_id());
         state.serving.roles.has_dataset();
-        if state.feed_errors.check(ctx, index) {
+        if state.feed_errors.check(ctx, || state.serving.bridge.status().is_voting()) {
+            state.serving.bridge.tell_raft(crate::node::bridge::ToNode::NotExecuted { through: index });
+        } else if !state.feed_errors.are_met() {
             state.serving.bridge.set_applied(index);
         }
     })?;
@@ -112,6 +133,8 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
     })?;
     let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading allow-busy deny-script";
     create(ctx, c"RAFT.FORWARD", flags, |ctx, words| forwarding::forward_command(ctx, get().serving, words))?;
+    let flags = c"no-auth may-replicate no-monitor no-slowlog allow-stale deny-script";
+    create(ctx, c"RAFT.RESTORING", flags, |ctx, words| restoring::step_command(ctx, get().admin, words))?;
     let flags = c"admin no-auth no-monitor no-slowlog allow-stale allow-loading deny-script";
     create(ctx, c"RAFT.CAPTURE", flags, capture_command)
 }

@@ -4,8 +4,8 @@ use crate::halt;
 use crate::node::bridge::{ToLinks, ToMain, ToRuntime};
 use crate::node::settings::Settings;
 use crate::redis::acl;
-use crate::redis::admin::tickets;
-use crate::redis::clients::{forwarding, listeners, send_away};
+use crate::redis::admin::{restoring, tickets};
+use crate::redis::clients::{forwarding, guests, listeners, send_away};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
 };
@@ -16,6 +16,7 @@ use crate::redis::sys::callbacks::events::Event;
 use crate::redis::sys::internals::sender;
 use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
+use crate::redis::views::health;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +28,12 @@ pub fn on_event(ctx: &Ctx, event: Event) {
     match event {
         Event::AfterSleep => begin_turn(ctx, state),
         Event::BeforeSleep => output::sharing_pauses(|| end_turn(ctx, state)),
-        Event::Cron => listeners::look(ctx, state.serving),
+        Event::Cron => {
+            listeners::look(ctx, state.serving);
+            health::watch_margin(&state.views);
+            state.admin.sharing.look(ctx, state.admin);
+            restoring::look(ctx, state.admin);
+        }
         Event::Disconnected(client) => state.serving.forget(client),
         Event::ModulesChanged => {
             // With the old table the new module's commands would pass as unknown ones.
@@ -37,6 +43,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             state.serving.table.replace(table);
         }
         Event::ConfigChanged(names) => {
+            state.admin.sharing.settings_changed(names);
             if names.iter().any(|name| name.to_bytes().starts_with(b"tls-")) {
                 tls::reload(ctx, &state.serving.bridge);
             }
@@ -81,20 +88,30 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
             roles.stop_leading(&mut host);
         }
         ToMain::Empty { load, is_long } => roles.load(&mut host, load, is_long),
-        ToMain::Retire => roles.retire(&mut host),
+        ToMain::Retire => {
+            roles.retire(&mut host);
+            state.admin.sharing.leave();
+        }
+        ToMain::Sharing(message) => state.admin.sharing.handle(ctx, state.admin, message),
         ToMain::Snapshot { epoch, attempt, file } => state.admin.saver.ask(epoch, attempt, file),
         ToMain::Digest { epoch, attempt } => state.digester.ask(epoch, attempt),
         ToMain::Seal { attempt } => roles.seal(&mut host, attempt),
         ToMain::Unseal => roles.unseal(&mut host),
         ToMain::Outage { epoch, refuses_writes } => state.serving.gate.set_outage(epoch, refuses_writes),
         ToMain::LeaderChanged => {
-            state.views.sentinel.publish_events(ctx, &state.serving.bridge);
+            state.admin.sharing.tell_values(state.admin);
+            state.views.sentinel.leader_changed(ctx, state.serving);
             let status = state.serving.bridge.status();
             if crate::server::routing::leader_elsewhere(&status).is_some() {
                 state.serving.waiters.wake_all();
                 state.admin.reload.end();
             }
             state.serving.forwarding.follower.leader_changed(&mut forwarding::host(state.serving));
+        }
+        ToMain::SecretsChanged => {
+            let secrets: Vec<_> =
+                state.serving.bridge.identity().iter().flat_map(|it| it.accepted()).collect();
+            state.serving.forwarding.accept_only(&mut forwarding::host(state.serving), &secrets)
         }
         ToMain::Forwarded(forwarded) => {
             state.serving.forwarding.follower.answered(&mut forwarding::host(state.serving), forwarded)
@@ -114,6 +131,7 @@ fn begin_turn(ctx: &Ctx, state: &'static MainThread) {
     let serving = state.serving;
     serving.gate.after_sleep();
     send_away::begin_turn(serving);
+    guests::begin_turn(serving);
     state.views.sentinel.begin_turn(ctx, &serving.bridge);
     serving.blocking.begin_turn(ctx);
     serving.roles.begin_turn(&mut Host { ctx, state });
@@ -121,8 +139,10 @@ fn begin_turn(ctx: &Ctx, state: &'static MainThread) {
 
 fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     let serving = state.serving;
+    state.admin.sharing.begin(ctx, state.admin);
     serving.pause.end_turn(ctx, &serving.gate);
     sender::learn_from_silence();
+    forwarding::mirror::end_turn(ctx, serving);
     handle_messages(ctx, state);
     serving.roles.end_turn(&mut Host { ctx, state });
     timers::turn(ctx);
@@ -142,6 +162,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
 
 /// Waits until the raft thread has finished its writes and stopped.
 fn stop(state: &MainThread) {
+    state.admin.shutdown.tell_margin(state.admin);
     state.admin.saver.abandon();
     state.serving.bridge.tell_raft(ToRuntime::Shutdown);
     if state.raft_thread.take().is_some_and(|thread| thread.join().is_err()) {

@@ -60,7 +60,7 @@ impl roles::Host for Host<'_> {
         state.serving.waiters.wake_all();
         state.serving.follower_reads.wake_all(state.serving);
         state.serving.forwarding.follower.end_waits(&mut forwarding::host(state.serving));
-        state.serving.foreign.cut_all() || blocked::are_waking()
+        state.serving.foreign.end_waits(self.ctx, state.serving) || blocked::are_waking()
     }
 
     fn administrators_wait(&self) -> bool {
@@ -109,6 +109,7 @@ impl roles::Host for Host<'_> {
         let (replid, offset) = info::replication_position(ctx)?;
         server_settings::size_backlog(ctx, true);
         state.serving.follower_reads.stops_following(state.serving);
+        state.serving.forwarding.begin_leading(&mut forwarding::host(state.serving));
         // The effects of all later commands follow `offset` in the stream.
         transactions::close_refused(&state.serving.clients);
         state.serving.quirks.has_field_expiry.set(info::has_field_expiry(ctx));
@@ -126,7 +127,7 @@ impl roles::Host for Host<'_> {
     fn stop_leading(&mut self) {
         let Host { ctx, state } = *self;
         signals::set_leading(false);
-        state.serving.gate.fail(ctx);
+        state.serving.gate.fail(ctx, &state.serving.foreign.find_delayed(ctx, state.serving));
         send_away::step_down(ctx, state.serving);
         // The queued commands of a transaction could now only fail inside the reply to `EXEC`.
         send_away::close_clients(ctx, &['x'], 0);
@@ -134,7 +135,7 @@ impl roles::Host for Host<'_> {
         state.serving.pause.refuse_all(&state.serving.bridge);
         state.serving.blocking.redirect_all();
         blocking::refuse_native(&state.serving.clients, &state.serving.bridge);
-        state.serving.foreign.cut_all();
+        state.serving.foreign.end_waits(ctx, state.serving);
     }
 
     fn leave_cluster(&mut self) {
@@ -157,9 +158,12 @@ impl roles::Host for Host<'_> {
         if is_long {
             state.admin.shutdown.hurry(ctx, state.admin);
         }
+        state.serving.foreign.restart_reads(state.serving);
         state.admin.saver.abandon();
         api::reset_dataset();
-        state.feed_errors.begin(ctx);
+        // A learner's first entries predate its own membership.
+        let has_vote = state.serving.bridge.status().is_voting();
+        state.feed_errors.begin(ctx, !has_vote && !module_settings::current().skip_failing_commands);
     }
 
     fn election_timeout_ms(&self) -> u64 {

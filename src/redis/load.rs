@@ -1,5 +1,6 @@
 //! Loading the module: everything is checked before anything is started, and a load that fails says why in one line.
 
+use crate::backup::LocalNode;
 use crate::forming::{PledgeFile, Traces};
 use crate::link::{LinkConfig, Links};
 use crate::log::disk::{Disk, SystemDisk};
@@ -8,18 +9,18 @@ use crate::machine::addresses::{self, Binds};
 use crate::machine::disk_space;
 use crate::node::address::{Addresses, HostPort};
 use crate::node::bridge::{Bridge, ToMain};
+use crate::node::clock;
 use crate::node::runtime::{find_log, Found, Runtime, Setup};
 use crate::node::server::Server;
 use crate::node::settings::{foreign_is_ignored, Settings};
 use crate::redis::admin::{
-    existing_data, founding::Founding, import::Import, membership, seeds::Seeds, Admin,
+    existing_data, founding::Founding, import::Import, membership, seeds::Seeds, sharing::Sharing, Admin,
 };
-use crate::redis::clients::{quirks, self_test, Serving};
+use crate::redis::clients::{guests, quirks, self_test, Serving};
 use crate::redis::config::{
     command_table, config_file, mistakes, module_settings, removed, server_settings, tls,
 };
 use crate::redis::dataset::digest::Digester;
-use crate::redis::dataset::feed_errors::FeedErrors;
 use crate::redis::dataset::snapshot::Saver;
 use crate::redis::filter::{self, Filter};
 use crate::redis::main_thread::{self, MainThread};
@@ -32,8 +33,10 @@ use crate::redis::sys::process::{self, child, crash, signals};
 use crate::redis::views::{fields, Views};
 use crate::redis::{commands, event_loop};
 use crate::replicas;
+use crate::restore::Restorer;
 use crate::server::commands::CommandTable;
 use crate::server::config_lines;
+use crate::server::feed_errors::FeedErrors;
 use crate::server::gate::{self, Limits};
 use crate::server::info::Field;
 use crate::server::options::Arguments;
@@ -69,6 +72,7 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
     module_settings::register(ctx, &arguments)?;
     let (settings, mistakes) = module_settings::load(ctx, &lines)?;
     logger::configure(&settings);
+    config_file::path(ctx).inspect(|file| config_file::warn_of_overridden(file, &lines));
     let binds = Binds::of(&ctx.config_get("bind")?);
     let setup = setup(ctx, &settings, &binds)?;
     let links = Links::new(LinkConfig {
@@ -136,6 +140,7 @@ fn setup(ctx: &Ctx, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup, St
         addresses: Addresses { clients: address, peers: peer_address },
         server: binds.server(port)?,
         server_release: info::release(ctx),
+        restored_config: existing_data::shared_config(ctx)?,
         server_in_tls: plain.is_none(),
         capture_secret: random_hex()?,
         feed_token: random_hex()?.into_bytes(),
@@ -213,9 +218,17 @@ fn start(
         saver: Box::leak(Box::new(Saver::new(bridge.clone()))),
         tickets: Default::default(),
         seeds,
+        sharing: Sharing::new(found.as_ref().map_or(Ok(None), Found::shared_config)?),
         import: Import::new(&serving.is_importing),
         founding: Founding::new(links.feed_port()),
         reload: Default::default(),
+        restorer: Box::leak(Box::new(Restorer::new(
+            &setup,
+            bridge.clone(),
+            Path::new(&directory),
+            child::tie,
+        ))),
+        restoring: Default::default(),
         shutdown: Default::default(),
         tls_enabled: Cell::new(setup.settings.tls_enabled),
     }));
@@ -223,9 +236,14 @@ fn start(
     let state = main_thread::set(MainThread {
         serving,
         admin,
-        views: Views { admin, replicas: Arc::default(), sentinel: Default::default() },
+        views: Views {
+            admin,
+            replicas: Arc::default(),
+            margin: Default::default(),
+            sentinel: Default::default(),
+        },
         digester: Digester::new(bridge.clone(), serving.quirks.digests_by_clock),
-        feed_errors: FeedErrors::new(bridge.clone(), expects_errors),
+        feed_errors: FeedErrors::new(expects_errors),
         filter: Filter::new(setup.feed_token.clone()),
         capture_secret: setup.capture_secret.clone().into_bytes(),
         capture_user: ModuleUser::new(c"raft-capture", &[c"on", c"allcommands", c"allkeys", c"allchannels"])?,
@@ -242,7 +260,7 @@ fn start(
     module_settings::set_on_change(event_loop::on_settings);
     server_settings::take_at_load(ctx, expects_errors);
     admin.seeds.start(ctx, admin, &module_settings::current());
-    disk_space::watch(setup.log_directory.clone())?;
+    disk_space::watch(setup.log_directory.clone(), bridge.clone())?;
     let replication_port = replicas::Port {
         bridge: bridge.clone(),
         disk: setup.disk.clone(),
@@ -252,6 +270,8 @@ fn start(
         counters: state.views.replicas.clone(),
     };
     replication_port.start(replica_listeners)?;
+    let (disk, log_directory) = (setup.disk.clone(), setup.log_directory.clone());
+    LocalNode { bridge: bridge.clone(), disk, log_directory }.start_backups(directory.into())?;
     let (outlet, secret) = (output::outlet(), setup.capture_secret.clone());
     let entrances = self_test::entrances(ctx, &Binds::of(&ctx.config_get("bind")?))?;
     Tester { outlet, bridge: bridge.clone(), secret, is_checked }.start(entrances)?;
@@ -288,6 +308,8 @@ fn subscribe(ctx: &Ctx, wake_fd: RawFd, room_fd: RawFd) -> Result<(), String> {
     events::subscribe(ctx, event_loop::on_event)?;
     events::on_readable(wake_fd, event_loop::on_wake)?;
     events::on_readable(room_fd, output::note_room)?;
+    let admit = |client| main_thread::get().serving.guests.admit(client, clock::now_us());
+    output::door::open(|| guests::have_room(main_thread::get().serving), admit)?;
     callbacks::filter::register(ctx, false, filter::run)?;
     callbacks::filter::register(ctx, true, filter::see_all)
 }

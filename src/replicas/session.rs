@@ -6,8 +6,9 @@ use crate::link::BlockingStream;
 use crate::log::disk::Mode;
 use crate::node::bridge::replicas::{Base, Chunk, Cursor, Reply, Request};
 use crate::node::bridge::ToRuntime;
+use crate::node::shared;
 use crate::resp;
-use crate::snapshot::{copy_labelled, Label};
+use crate::snapshot::{config_field, copy_with_config, Label};
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,6 +47,8 @@ pub(super) struct Session<'p> {
     looked_at: Instant,
     /// When the rights were last confirmed for the stream. `None` during the handshake.
     checked_at: Option<Instant>,
+    /// How often the shared users had changed before the rights were last checked.
+    user_changes: u64,
 }
 
 impl<'p> Session<'p> {
@@ -56,7 +59,17 @@ impl<'p> Session<'p> {
         remote: SocketAddr,
         user: JoinClient,
     ) -> Self {
-        Session { port, replica, stream, remote, user, looked_at: Instant::now(), checked_at: None }
+        let user_changes = port.bridge.user_changes();
+        Session {
+            port,
+            replica,
+            stream,
+            remote,
+            user,
+            looked_at: Instant::now(),
+            checked_at: None,
+            user_changes,
+        }
     }
 
     pub fn authenticate(&mut self, user: &str, password: &str) -> Result<String, String> {
@@ -135,9 +148,8 @@ impl<'p> Session<'p> {
     fn send_dump(&mut self, Base { about, replid, offset, time_ms }: &Base, wish: &Wish) -> io::Result<()> {
         let (id, path) = (about.id, self.port.log_directory.join(about.file_name()));
         let file = self.port.disk.open(&path, Mode::Read)?;
-        let time = time_ms.and_then(|time_ms| jiff::Timestamp::from_second((time_ms / 1000) as i64).ok());
         let (time, offset) =
-            (time.map_or("unknown".to_string(), |time| time.to_string()), offset.to_string());
+            (Label::time(time_ms.map(|time_ms| (time_ms / 1000) as i64)), offset.to_string());
         // The `repl-` fields replace those of the local server's own stream. A replica that starts from this dump continues.
         let further = [
             ("raft-time", time.as_str()),
@@ -150,10 +162,11 @@ impl<'p> Session<'p> {
         log::info!("replica {} is sent the dataset of entry {} (time: {time})", self.remote, id.index);
         self.port.counters.full_syncs.fetch_add(1, Relaxed);
         let answer = if wish.is_psync { format!("+FULLRESYNC {replid} {offset}\r\n") } else { String::new() };
-        self.send(format!("{answer}${}\r\n", id.bytes + label.len() as u64).as_bytes())?;
+        let config = config_field(shared::backed_up(&about.members));
+        self.send(format!("{answer}${}\r\n", id.bytes + (config.len() + label.len()) as u64).as_bytes())?;
         let mut failure = ErrorKind::InvalidData;
         let send = |bytes: &[u8]| self.send(bytes).inspect_err(|error| failure = error.kind());
-        copy_labelled(&file, &path, id, &label, send)
+        copy_with_config(&file, &path, id, (&config, &label), send)
             .map_err(|error| io::Error::new(failure, error.to_string()))
     }
 
@@ -214,6 +227,17 @@ impl<'p> Session<'p> {
 
     /// Fails if the replica has left or has lost its rights. Returns whether it has sent anything.
     fn look(&mut self) -> io::Result<bool> {
+        // Nothing is sent between a change of the shared users and the next check.
+        let user_changes = self.port.bridge.user_changes();
+        while self.checked_at.is_some() && user_changes != self.user_changes {
+            match self.check_rights() {
+                Ok(()) => self.user_changes = user_changes,
+                Err(error) if error.starts_with(TRY_AGAIN) && self.looked_at.elapsed() < TIMEOUT => {
+                    std::thread::sleep(PERIOD)
+                }
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        }
         let Some(checked_at) = self.checked_at.filter(|_| self.looked_at.elapsed() >= PERIOD) else {
             return Ok(false);
         };

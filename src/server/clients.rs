@@ -5,6 +5,7 @@
 
 use super::commands::{Class, Step};
 use super::gate::Shows;
+use super::library::Library;
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 
@@ -54,10 +55,11 @@ pub struct Client {
     pub is_closing: bool,
     /// It has sent `READONLY`.
     pub is_readonly: bool,
-    /// If the server has its tracking on at all, that is by keys and not by `BCAST`.
-    pub tracks_keys: bool,
+    /// It has sent `CLIENT NO-TOUCH on`.
+    pub leaves_untouched: bool,
     /// It has asked for the topology, so it is no data connection of a Sentinel client.
     pub knows_topology: bool,
+    pub library: Library,
     /// The server will report when its user changes.
     pub is_user_watched: bool,
     /// The server may have blocked its last command on keys, of which the first has this slot.
@@ -106,16 +108,6 @@ impl Client {
             Step::Unwatch if !is_queuing => self.watches = false,
             Step::Discard if is_queuing => (self.transaction, self.watches) = (None, false),
             Step::Reset => (self.transaction, self.watches) = (None, false),
-            _ => {}
-        }
-    }
-
-    /// The client has sent `CLIENT TRACKING on`, which the server may still refuse or discard. `is_on`: it tracks
-    /// already, so the server refuses another mode.
-    pub fn turn_tracking_on(&mut self, is_broadcast: bool, is_on: bool, is_queued: bool) {
-        match is_broadcast {
-            false if !is_on || is_queued => self.tracks_keys = true,
-            true if !is_on && !is_queued => self.tracks_keys = false,
             _ => {}
         }
     }
@@ -244,20 +236,5 @@ mod tests {
         assert!(!client.goes_on(Step::Exec) && client.is_aborted() && client.lone_multi.is_none());
         let mut client = Client { lone_multi: Some(LoneMulti::Unanswered), ..Client::default() };
         assert!(client.goes_on(Step::Exec) && client == after(&[Step::Multi]));
-    }
-
-    #[test]
-    fn tracking_by_keys_ends_only_by_a_command_that_the_server_cannot_refuse_for_its_mode() {
-        let mut client = Client::default();
-        client.turn_tracking_on(false, true, false);
-        assert!(!client.tracks_keys, "it keeps BCAST");
-        client.turn_tracking_on(false, true, true);
-        assert!(client.tracks_keys, "its transaction may turn BCAST off first");
-        for (is_on, is_queued) in [(true, false), (true, true), (false, true)] {
-            client.turn_tracking_on(true, is_on, is_queued);
-            assert!(client.tracks_keys);
-        }
-        client.turn_tracking_on(true, false, false);
-        assert!(!client.tracks_keys);
     }
 }

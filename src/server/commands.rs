@@ -6,6 +6,7 @@
 //! (two with a subcommand) and no allocation.
 
 use super::gate::Shows;
+use super::modules::{Care, Fed};
 use super::proofs;
 pub use super::tree::Tree;
 use super::{results, scripts};
@@ -125,6 +126,10 @@ pub struct Known {
     pub is_plain: bool,
     /// Some forms of the command are replicated by their result.
     pub may_need_plan: bool,
+    /// What a write of another module needs.
+    pub care: Care,
+    /// The server refuses the command to a script.
+    pub denies_scripts: bool,
     /// The positions of the first and last key (from the end, if negative), and the step between keys. `None` if the
     /// command has no keys, or their positions depend on its options.
     pub keys: Option<(usize, i64, usize)>,
@@ -141,6 +146,8 @@ impl Known {
         shows: Shows::Nothing,
         is_plain: false,
         may_need_plan: false,
+        care: Care::NONE,
+        denies_scripts: false,
         keys: None,
     };
 
@@ -223,7 +230,7 @@ impl CommandTable {
     /// Adds the options listed in the reply of `COMMAND DOCS XREAD XREADGROUP`.
     pub fn learn_options(&mut self, docs: &Tree) {
         for name in ["xread", "xreadgroup"] {
-            let arguments = field(docs, name).and_then(|command| field(command, "arguments"));
+            let arguments = docs.field(name).and_then(|command| command.field("arguments"));
             let Some(Tree::Array(arguments)) = arguments else { continue };
             for (option, words) in arguments.iter().flat_map(options) {
                 if !self.stream_options.iter().any(|(known, _)| **known == *option) {
@@ -308,6 +315,32 @@ impl CommandTable {
         self.find(name, second).is_some_and(|entry| entry.known.is_foreign)
     }
 
+    /// Whether a script's command must run inside this module, because it needs [`Care`].
+    pub fn needs_care(&self, name: &[u8], second: Option<&[u8]>) -> bool {
+        self.find(name, second)
+            .is_some_and(|entry| entry.known.care != Care::NONE && !entry.known.denies_scripts)
+    }
+
+    /// Whether the command is a write of the server's own that never waits before it runs.
+    pub fn is_immediate_write(&self, name: &[u8]) -> bool {
+        let known = self.find(name, None).map(|entry| entry.known);
+        known.is_some_and(|known| known.class == Class::Write && !known.is_foreign && !known.is_script)
+    }
+
+    /// The kind of a command of the log.
+    pub fn fed(&self, name: &[u8]) -> Fed {
+        // Redis 8 does not list the internal forms that Search replicates, such as `_FT.CREATE`.
+        let entry = lookup(&self.entries, name).or_else(|| lookup(&self.entries, name.strip_prefix(b"_")?));
+        let is_own = || name.get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"raft."));
+        match entry.map(|entry| &entry.known) {
+            None => Fed::Unknown,
+            Some(Known { step: Step::Multi, .. }) => Fed::Multi,
+            Some(Known { step: Step::Exec, .. }) => Fed::Exec,
+            Some(known) if known.is_foreign && !is_own() => Fed::OfAnotherModule,
+            Some(_) => Fed::Other,
+        }
+    }
+
     fn find(&self, name: &[u8], second: Option<&[u8]>) -> Option<&Entry> {
         let entry = lookup(&self.entries, name)?;
         let subcommand = entry.subcommands.as_ref().zip(second).and_then(|(names, word)| lookup(names, word));
@@ -346,21 +379,14 @@ pub fn renamed(names: &[String], info: &Tree) -> Result<Vec<String>, TableError>
     }
 }
 
-/// The value of `name` in a map, which is an array of alternating names and values.
-fn field<'a>(map: &'a Tree, name: &str) -> Option<&'a Tree> {
-    let Tree::Array(parts) = map else { return None };
-    let is_it = |pair: &&[Tree]| matches!(&pair[0], Tree::Text(text) if text == name);
-    parts.chunks_exact(2).find(is_it).map(|pair| &pair[1])
-}
-
 /// The token and word count of an argument in the reply of `COMMAND DOCS`, or of each of its alternatives. `STREAMS` is
 /// left out, because it ends the options.
 fn options(argument: &Tree) -> Vec<(Box<[u8]>, usize)> {
-    let alternatives = match (field(argument, "type"), field(argument, "arguments")) {
+    let alternatives = match (argument.field("type"), argument.field("arguments")) {
         (Some(Tree::Text(kind)), Some(Tree::Array(alternatives))) if kind == "oneof" => alternatives,
         _ => std::slice::from_ref(argument),
     };
-    let name = |argument| match field(argument, "token") {
+    let name = |argument: &Tree| match argument.field("token") {
         Some(Tree::Text(token)) if token != "STREAMS" => Some(token.to_ascii_lowercase().into_bytes()),
         _ => None,
     };
@@ -369,8 +395,8 @@ fn options(argument: &Tree) -> Vec<(Box<[u8]>, usize)> {
 
 /// How many words an argument takes, if it is given once.
 fn words_of(argument: &Tree) -> usize {
-    let token = usize::from(field(argument, "token").is_some());
-    match (field(argument, "type"), field(argument, "arguments")) {
+    let token = usize::from(argument.field("token").is_some());
+    match (argument.field("type"), argument.field("arguments")) {
         (Some(Tree::Text(kind)), _) if kind == "pure-token" => 1,
         (Some(Tree::Text(kind)), Some(Tree::Array(parts))) if kind == "block" => {
             token + parts.iter().map(words_of).sum::<usize>()
@@ -433,6 +459,8 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
         shows,
         is_plain,
         may_need_plan: results::may_need_plan(&name),
+        care: if has_flag("module") && class.writes() { Care::of(&name) } else { Care::NONE },
+        denies_scripts: has_flag("noscript"),
         keys,
     };
     Some((name, Entry { arity: *arity, known, subcommands }))
@@ -485,6 +513,8 @@ fn exception(name: &str) -> Option<Class> {
         "eval" | "evalsha" | "fcall" => Class::Write,
         // Flagged as a read, but it writes the cached cardinality into the key and replicates that.
         "pfcount" => Class::Write,
+        // Flagged as a read, but it rebuilds the filter and replicates itself.
+        "cf.compact" => Class::Write,
         "publish" | "spublish" => Class::Publish,
         // Only "may replicate" on some servers; the script cache is each node's own, as in Redis.
         "script" => Class::Local,

@@ -4,10 +4,11 @@
 //! keeps only the last line of each name.
 
 use super::options;
+use super::staged_settings::Mask;
 use crate::node::address;
 use crate::node::settings::{before_comment, shortened, Kind, Setting, Settings, Unit, Value, COMMENT};
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// One directive.
 pub struct Line {
@@ -27,6 +28,19 @@ impl fmt::Display for Line {
 }
 
 impl Line {
+    /// Returns `None` for a blank line or a comment.
+    pub fn parse(file: &Path, number: usize, text: &str) -> Option<Line> {
+        let text = text.trim_ascii();
+        let (name, value) = text.split_once([' ', '\t']).unwrap_or((text, ""));
+        let (name, value) = (name.to_ascii_lowercase(), value.trim_ascii().to_string());
+        (!name.is_empty() && !name.starts_with('#')).then(|| Line { file: file.into(), number, name, value })
+    }
+
+    /// Whether the value is what `CONFIG GET` shows in the place of a password.
+    pub(super) fn is_mask(&self) -> bool {
+        self.joined().starts_with(Mask::START)
+    }
+
     fn setting(&self) -> Option<&'static Setting> {
         Setting::find(self.name.strip_prefix("raft.")?)
     }
@@ -38,7 +52,7 @@ impl Line {
 }
 
 /// Splits `text` at blanks, with the quotes and escapes of the server's `sdssplitargs`.
-fn words(text: &str) -> Vec<String> {
+pub(super) fn words(text: &str) -> Vec<String> {
     let (mut words, mut rest) = (Vec::new(), text.as_bytes().trim_ascii_start());
     let digit = |byte: &u8| char::from(*byte).to_digit(16).unwrap_or_default() as u8;
     while !rest.is_empty() {
@@ -103,11 +117,22 @@ pub fn refused(lines: &[Line]) -> Option<String> {
 
 /// Completes `settings`, as the server has set them, from `lines`. Returns the mistakes that the server has let pass.
 pub fn review(lines: &[Line], settings: &mut Settings) -> Vec<String> {
-    let texts = ["log-filename", "cluster-user", "cluster-password"].into_iter().filter_map(Setting::find);
+    unmask(lines, settings);
+    let texts = ["log-filename", "cluster-user", "cluster-password", "cluster-password-file"];
+    let texts = texts.into_iter().filter_map(Setting::find);
     let mut mistakes: Vec<_> =
         texts.filter_map(|setting| check_text(lines, setting, settings).err()).collect();
     mistakes.extend(add_seeds(lines, settings).err());
     mistakes
+}
+
+/// Takes the password from the line before a mask, which `CONFIG REWRITE` of release 0.2 has left.
+fn unmask(lines: &[Line], settings: &mut Settings) {
+    let mut passwords = lines.iter().rev().filter(|line| line.name == "raft.cluster-password");
+    if settings.cluster_password.is_empty() && passwords.next().is_some_and(Line::is_mask) {
+        settings.cluster_password =
+            passwords.find(|line| !line.is_mask()).map(Line::joined).unwrap_or_default();
+    }
 }
 
 /// The last line of `name`, if it has given `value`. Otherwise the command line has overridden it.
@@ -252,6 +277,15 @@ mod tests {
         for path in ["log # fast disk", "log\r"] {
             settings.log_filename = path.into();
             assert!(review(&file, &mut settings)[0].starts_with("raft.log-filename is 'log"), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_mask_does_not_cancel_the_password_before_it() {
+        for (last, password) in [("\"(hidden 0f)\"", "pw"), ("\"\"", "")] {
+            let mut settings = Settings::default();
+            review(&lines(&format!("raft.cluster-password pw|raft.cluster-password {last}")), &mut settings);
+            assert_eq!(settings.cluster_password, password);
         }
     }
 

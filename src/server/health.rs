@@ -1,16 +1,26 @@
-//! The verdicts of `RAFT.HEALTH`. An error says why not.
+//! The verdicts of `RAFT.HEALTH` on one node; `overview/` has those on the cluster. An error says why not.
 
+use crate::node::status::vitals::MAX_LAG_MS;
 use crate::node::status::{Connection, MemberStatus, Role, State, Status};
 
 /// The raft thread publishes a status each second. It waits for the disk only while it replaces its log.
 const MAX_SILENCE_US: u64 = 60_000_000;
-/// A node that needs longer to execute a committed entry is still catching up.
-const MAX_LAG_MS: u64 = 2000;
+/// An older status says too little about the other members.
+const MAX_AGE_US: u64 = 5_000_000;
 
 /// Fails only if a restart could help. The lack of a leader or a long load is no such case.
 pub fn live(status: &Status, now_us: u64) -> Result<(), String> {
+    published_within(status, now_us, MAX_SILENCE_US)
+}
+
+/// Whether a verdict on the whole cluster may rest on this status.
+pub fn recent(status: &Status, now_us: u64) -> Result<(), String> {
+    published_within(status, now_us, MAX_AGE_US)
+}
+
+fn published_within(status: &Status, now_us: u64, limit_us: u64) -> Result<(), String> {
     let silent_us = now_us.saturating_sub(status.published_us);
-    match status.published_us > 0 && silent_us > MAX_SILENCE_US {
+    match status.published_us > 0 && silent_us > limit_us {
         true => Err(format!("the raft thread has been stuck for {} s", silent_us / 1_000_000)),
         false => Ok(()),
     }
@@ -102,6 +112,7 @@ mod tests {
             flaw(&mut status);
             assert!(ready(&status).is_err() && live(&status, MAX_SILENCE_US).is_ok(), "{status:?}");
         }
+        assert!(recent(&sound, MAX_AGE_US).is_ok() && recent(&sound, 2 * MAX_AGE_US).is_err());
         assert!(live(&sound, 2 * MAX_SILENCE_US).is_err());
         assert_eq!(live(&Status::default(), 2 * MAX_SILENCE_US), Ok(()), "without a node the thread sleeps");
     }

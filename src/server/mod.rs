@@ -1,32 +1,41 @@
 //! The decisions of the server's main thread: how a command is classified, which replies are held, and when the server
 //! changes its role. This code never calls the server: `redis` carries the decisions out, and so does the simulator.
 
+pub mod backups;
 pub mod clients;
 pub mod cluster_views;
 pub mod commands;
 pub mod config_lines;
 pub mod dispatch;
+pub mod feed_errors;
 pub mod forwarding;
 pub mod gate;
 pub mod glob;
+pub mod guests;
 pub mod health;
+pub mod help;
 pub mod ignored_commands;
 pub mod import;
 pub mod info;
+pub mod library;
 pub mod listeners;
+pub mod modules;
 pub mod once;
 pub mod options;
+pub mod overview;
 pub mod pause;
 pub mod proofs;
 pub mod refusals;
 pub mod removed;
 pub mod replication_views;
 pub mod results;
+pub mod rewritten_config;
 pub mod roles;
 pub mod routing;
 pub mod scripts;
 pub mod self_test;
 pub mod sentinel;
+pub mod sharing;
 pub mod staged_settings;
 pub mod takeover;
 pub mod tracking;

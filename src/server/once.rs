@@ -29,6 +29,19 @@ const NOT_KEPT: &[u8] =
     b"-EXECUTED the command was executed, but its reply was longer than 1 MiB and is not kept\r\n";
 pub const DAMAGED: &str = "ERR the keys __raft_once__ and __raft_once__:previous hold something other than the table of RAFT.ONCE: delete them";
 
+/// The position of the inner command's name.
+pub const INNER: usize = 3;
+
+pub fn is_named(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"raft.once")
+}
+
+/// The command inside these words, if they are a `RAFT.ONCE` of another command.
+pub fn inner<W>(words: &[W], bytes: impl Fn(&W) -> &[u8]) -> Option<&[W]> {
+    (words.len() > INNER && is_named(bytes(&words[0])) && !is_named(bytes(&words[INNER])))
+        .then(|| &words[INNER..])
+}
+
 /// One call of `RAFT.ONCE`.
 pub struct Request {
     pub field: Vec<u8>,

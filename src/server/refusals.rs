@@ -71,7 +71,7 @@ pub fn is_refused<'w>(
 }
 
 /// Whether a `CLIENT TRACKING` says `on`, without `BCAST`.
-pub fn tracks_keys<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
+fn tracks_keys<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
     word(2).is_some_and(|word| word.eq_ignore_ascii_case(b"on"))
         && !(3..).map_while(word).any(|word| word.eq_ignore_ascii_case(b"bcast"))
 }

@@ -50,8 +50,9 @@ pub fn role(status: &Status) -> Option<Tree> {
     Some(Tree::Array(vec![bulk("slave"), bulk(host), Tree::Integer(port.into()), bulk(link), own_offset]))
 }
 
-/// Rewrites `text`, the server's reply to `INFO`. `cluster_enabled`: the value of that field.
-pub fn info(text: &str, status: &Status, cluster_enabled: bool) -> String {
+/// Rewrites `text`, the server's reply to `INFO`. `cluster_enabled`: the value of that field. `stands_in`: a follower
+/// shows itself as a master without replicas.
+pub fn info(text: &str, status: &Status, cluster_enabled: bool, stands_in: bool) -> String {
     let mut lines = Vec::new();
     let mut section = "";
     for line in text.split("\r\n") {
@@ -62,6 +63,7 @@ pub fn info(text: &str, status: &Status, cluster_enabled: bool) -> String {
             }
             ("Replication", name) if is_in_cluster(status) => match name {
                 "role" if status.role == Role::Leader => lines.extend(master_lines(status)),
+                "role" if stands_in => lines.extend(["role:master", "connected_slaves:0"].map(str::to_owned)),
                 "role" => lines.extend(replica_lines(status)),
                 "master_replid" => lines.push(format!("{name}:{}", shard_name(&status.cluster_id))),
                 "master_replid2" => lines.push(format!("{name}:{:040}", 0)),
@@ -136,7 +138,7 @@ mod tests {
         let mut status = Status { role: Role::Leader, leader_id: Some(2), ..status() };
         status.members[3].match_index = Some(80);
         assert_eq!(
-            info(OWN, &status, true),
+            info(OWN, &status, true, false),
             "# Replication\r\nrole:master\r\nconnected_slaves:1\r\n\
              slave0:ip=10.0.0.4,port=5004,state=send_bulk,offset=77,lag=0\r\n\
              master_repl_offset:77\r\nrepl_backlog_active:1\r\n\r\n# Other\r\nrole:x\r\n"
@@ -145,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_deposed_leader_is_a_replica_before_its_server_is() {
-        let text = info(OWN, &Status { leader_id: None, ..status() }, true);
+        let text = info(OWN, &Status { leader_id: None, ..status() }, true, false);
         assert!(
             text.contains("role:slave\r\nmaster_host:?\r\nmaster_port:0\r\nmaster_link_status:down\r\n"),
             "{text}"
@@ -155,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_node_outside_of_a_cluster_shows_its_server() {
-        assert_eq!(info(OWN, &Status::default(), true), OWN);
+        assert_eq!(info(OWN, &Status::default(), true, false), OWN);
         assert_eq!(role(&Status::default()), None);
     }
 }

@@ -280,6 +280,11 @@ impl Roles {
         host.turn_again();
     }
 
+    /// The hand-over for which the gate is about to be sealed.
+    pub fn due_hand_over(&self) -> Option<u64> {
+        self.seal.get()
+    }
+
     /// Seals the gate once every executed command is in a closed batch and every woken client has retried.
     ///
     /// The server's own pause holds back commands of every kind, so an open transaction is neither broken nor executed.
@@ -307,9 +312,12 @@ impl Roles {
 
     /// Resumes service after a hand-over that did not take place.
     pub fn unseal(&self, host: &mut impl Host) {
-        self.seal.set(None);
-        if host.unseal() {
+        let was_due = self.seal.take().is_some();
+        let was_sealed = host.unseal();
+        if was_sealed {
             self.resume_clients(host);
+        }
+        if was_sealed || was_due && host.leads() {
             host.wake_waiters();
         }
     }
@@ -403,6 +411,14 @@ mod tests {
         fn unseal(&mut self) -> bool {
             std::mem::take(&mut self.is_sealed)
         }
+    }
+
+    #[test]
+    fn commands_that_waited_for_a_hand_over_run_when_it_is_given_up_before_the_seal() {
+        let (roles, mut server) = (Roles::default(), Server { leads: true, waiting: 1, ..Server::default() });
+        roles.seal(&mut server, 1);
+        roles.unseal(&mut server);
+        assert_eq!((server.waking, roles.due_hand_over()), (1, None));
     }
 
     /// The server reruns the commands of woken clients even while it is paused (R3).

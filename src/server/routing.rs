@@ -19,12 +19,23 @@ pub enum Elsewhere<'s> {
     NoLeader,
 }
 
-/// `can_wait`: the command has not waited yet and may block. `reads_here`: it is a read, and its client accepts follower reads.
-pub fn elsewhere(status: &Status, can_wait: bool, reads_here: bool) -> Elsewhere<'_> {
+/// Whether a command may be answered from this node's own dataset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadsHere {
+    No,
+    /// It is a read after `READONLY`. The leader is quicker than a server that does not follow the log yet.
+    IfUp,
+    /// It is a read of a library that would report a redirection as an error.
+    Always,
+}
+
+/// `can_wait`: the command has not waited yet and may block.
+pub fn elsewhere(status: &Status, can_wait: bool, reads_here: ReadsHere) -> Elsewhere<'_> {
     match (status.state, leader_elsewhere(status)) {
         (State::Uninitialized | State::Joining, _) => Elsewhere::NoCluster,
         (State::Removed, _) => Elsewhere::Removed,
-        (State::Up, _) if can_wait && reads_here => Elsewhere::ReadHere,
+        (State::Up, _) if can_wait && reads_here == ReadsHere::IfUp => Elsewhere::ReadHere,
+        _ if can_wait && reads_here == ReadsHere::Always => Elsewhere::ReadHere,
         (_, Some(address)) => Elsewhere::Redirect(address),
         (_, None) if can_wait => Elsewhere::Wait,
         (_, None) => Elsewhere::NoLeader,
@@ -35,4 +46,18 @@ pub fn elsewhere(status: &Status, can_wait: bool, reads_here: bool) -> Elsewhere
 pub fn leader_elsewhere(status: &Status) -> Option<&str> {
     status.leader_id.filter(|id| *id != status.node_id && !status.leader_is_silent)?;
     status.leader_addr.as_deref()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_waits_for_a_loading_server_only_if_its_client_follows_no_redirection() {
+        let leader_addr = Some("leader:1".into());
+        let status = Status { state: State::Loading, leader_id: Some(2), leader_addr, ..Status::default() };
+        assert_eq!(elsewhere(&status, true, ReadsHere::Always), Elsewhere::ReadHere);
+        assert_eq!(elsewhere(&status, true, ReadsHere::IfUp), Elsewhere::Redirect("leader:1"));
+        assert_eq!(elsewhere(&status, false, ReadsHere::Always), Elsewhere::Redirect("leader:1"));
+    }
 }

@@ -6,8 +6,7 @@
 //!
 //! Secrets need care, because the server reads old values through the callback that answers `CONFIG GET`, and restores
 //! one only if it differs from the current value. So each secret is shown as a distinct [`Mask`], and staging a mask
-//! restores its secret. `CONFIG REWRITE` also writes the mask, which the next process treats as unset. The password
-//! must then be set again if it is still needed (only `RAFT.CLUSTER JOIN` uses it).
+//! restores its secret. `CONFIG REWRITE` also writes the mask, and `rewritten_config.rs` takes it out again.
 
 use crate::node::settings::{Setting, Settings, SettingsError, Value};
 use std::collections::HashMap;
@@ -15,12 +14,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 /// How a secret is shown: its hash under a key that only this process knows.
-struct Mask {
+pub(super) struct Mask {
     key: RandomState,
 }
 
 impl Mask {
-    const START: &'static str = "(hidden ";
+    pub const START: &'static str = "(hidden ";
 
     fn of(&self, secret: &Value) -> Value {
         match secret {
@@ -44,7 +43,7 @@ pub type Hook = fn(&Settings) -> Result<(), String>;
 /// Invariant: outside of a load and of a `CONFIG SET`, `staged` equals `published`.
 pub struct Store {
     /// The defaults, overridden by the module's arguments.
-    given: Settings,
+    pub given: Settings,
     pub staged: Settings,
     pub published: Arc<Settings>,
     /// The settings that were in force before `published`.
@@ -79,7 +78,7 @@ impl Store {
         let known = [&*self.published, &*self.previous].map(|settings| setting.read(settings));
         let secret = known.into_iter().find(|secret| self.mask.of(secret) == value).unwrap_or_else(|| {
             log::warn!(
-                "raft.{} is a mask, as CONFIG REWRITE leaves it: it counts as not given",
+                "raft.{} is a mask, as CONFIG REWRITE of release 0.2 leaves it: that line does not count",
                 setting.name
             );
             setting.read(&self.given)

@@ -19,3 +19,12 @@ pub enum Tree {
     /// A single line, without the leading minus sign.
     Error(String),
 }
+
+impl Tree {
+    /// The value of `name` in a map of the server, which is an array of alternating names and values.
+    pub fn field(&self, name: &str) -> Option<&Tree> {
+        let Tree::Array(parts) = self else { return None };
+        let is_it = |pair: &&[Tree]| matches!(&pair[0], Tree::Text(text) if text == name);
+        parts.chunks_exact(2).find(is_it).map(|pair| &pair[1])
+    }
+}

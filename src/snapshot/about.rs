@@ -1,13 +1,13 @@
 //! The sidecar, which describes a snapshot. The same bytes are sent to a peer before the RDB.
 
 use super::error::SnapshotError;
-use crate::limits::{CLUSTER_ID_BYTES, MAX_USED_IDS};
+use crate::limits::{CLUSTER_ID_BYTES, MAX_SHARED_BYTES, MAX_USED_IDS};
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::Bytes;
 use std::path::Path;
 
-/// Longest list of members in a snapshot's sidecar, in bytes.
-const MAX_SNAPSHOT_MEMBERS_BYTES: usize = 1 << 20;
+/// Longest list of members in a snapshot's sidecar, with the shared configuration behind it, in bytes.
+const MAX_SNAPSHOT_MEMBERS_BYTES: usize = (1 << 20) + MAX_SHARED_BYTES;
 
 const MAGIC: &[u8; 8] = b"RRAFTSNP";
 const VERSION: u32 = 1;
@@ -33,7 +33,7 @@ pub struct About {
     pub id: Id,
     /// 32 ASCII characters.
     pub cluster_id: String,
-    /// The membership in force at `id.index`, as a membership entry holds it.
+    /// The membership in force at `id.index`, as a membership entry holds it. The shared configuration may follow.
     pub members: Bytes,
     /// Every node id that was ever given out: an id is used once.
     pub used_ids: Vec<u64>,

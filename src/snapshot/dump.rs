@@ -88,7 +88,7 @@ pub struct DumpHead {
 }
 
 /// `REDIS0010`, `VALKEY080`.
-const MAGIC_AND_VERSION: usize = 9;
+pub(super) const MAGIC_AND_VERSION: usize = 9;
 pub(super) const FIELD: u8 = 0xfa;
 pub(super) const END: u8 = 0xff;
 

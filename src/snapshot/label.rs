@@ -2,13 +2,17 @@
 //!
 //! The fields stand last, before the end mark and the checksum. A server reads them anywhere, ignores unknown ones, and
 //! lets a later one replace an earlier one, so the dump itself need not be parsed.
+//!
+//! The shared users and settings stand first instead. A client could end a dump with a value that looks like a field.
 
 use super::about::Id;
-use super::dump::{field, DumpCheck, END, FIELD};
+use super::dump::{field, DumpCheck, END, FIELD, MAGIC_AND_VERSION};
 use super::error::SnapshotError;
 use super::store::each_piece;
+use crate::limits::MAX_SHARED_BYTES;
 use crate::log::disk::FileHandle;
 use crc_fast::{CrcAlgorithm, Digest};
+use std::io::{self, Read};
 use std::path::Path;
 
 /// The end mark and the checksum.
@@ -17,6 +21,29 @@ const TRAILER_BYTES: u64 = 9;
 const MAX_BYTES: u64 = 512;
 /// The mark and the name of a label's first field.
 const START: &[u8] = b"\xfa\x0craft-cluster";
+
+/// The mark and the name of the field with the shared configuration, and the mark of a length of four bytes.
+const CONFIG: &[u8] = b"\xfa\x0braft-config\x80";
+
+/// The field for this shared configuration; empty if there is none.
+pub fn config_field(config: &[u8]) -> Vec<u8> {
+    match config.len() as u32 {
+        0 => Vec::new(),
+        length => [CONFIG, &length.to_be_bytes(), config].concat(),
+    }
+}
+
+/// Reads the beginning of a dump. Returns its shared configuration, and the dump without that field.
+pub fn split_config(mut dump: impl Read) -> io::Result<(Vec<u8>, impl Read)> {
+    let (mut start, mut config) = (Vec::new(), Vec::new());
+    dump.by_ref().take((MAGIC_AND_VERSION + CONFIG.len() + 4) as u64).read_to_end(&mut start)?;
+    let length = start.get(MAGIC_AND_VERSION..).and_then(|rest| rest.strip_prefix(CONFIG)?.try_into().ok());
+    if let Some(length) = length.map(u32::from_be_bytes) {
+        start.truncate(MAGIC_AND_VERSION);
+        dump.by_ref().take(u64::from(length).min(2 * MAX_SHARED_BYTES as u64)).read_to_end(&mut config)?;
+    }
+    Ok((config, io::Cursor::new(start).chain(dump)))
+}
 
 /// The position of a dump in the log of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,18 +73,42 @@ impl Label {
 
     /// Verifies a dump by its checksum, and returns its label if it has one.
     pub fn read(file: &FileHandle, path: &Path) -> Result<Option<Label>, SnapshotError> {
+        Label::read_in_steps(file, path, &mut || ())
+    }
+
+    /// As [`Label::read`], and calls `between` for each piece.
+    pub fn read_in_steps(
+        file: &FileHandle,
+        path: &Path,
+        between: &mut dyn FnMut(),
+    ) -> Result<Option<Label>, SnapshotError> {
         let (mut check, mut tail) = (DumpCheck::new(), Vec::new());
         each_piece(file, path, |piece| {
+            between();
             check.update(piece);
             tail.extend_from_slice(&piece[piece.len().saturating_sub(MAX_BYTES as usize)..]);
             tail.drain(..tail.len().saturating_sub(MAX_BYTES as usize));
             Ok(())
         })?;
         check.finish(path)?;
+        Ok(Label::decode(&tail).map(|(label, _)| label))
+    }
+
+    /// The label and its `raft-time` in seconds since 1970, from the end of a dump. Nothing is verified.
+    pub fn peek(file: &FileHandle, path: &Path) -> Result<Option<(Label, Option<i64>)>, SnapshotError> {
+        let length = file.length().map_err(SnapshotError::io("find the length of", path))?;
+        let mut tail = vec![0; length.min(MAX_BYTES) as usize];
+        file.read_at(&mut tail, length.saturating_sub(MAX_BYTES)).map_err(SnapshotError::io("read", path))?;
         Ok(Label::decode(&tail))
     }
 
-    fn decode(tail: &[u8]) -> Option<Label> {
+    /// The value of `raft-time`, which is the first of the further fields.
+    pub fn time(second: Option<i64>) -> String {
+        let time = second.and_then(|second| jiff::Timestamp::from_second(second).ok());
+        time.map_or("unknown".to_string(), |time| time.to_string())
+    }
+
+    fn decode(tail: &[u8]) -> Option<(Label, Option<i64>)> {
         let mut rest = &tail[tail.windows(START.len()).rposition(|bytes| bytes == START)?..];
         let mut next = || {
             let (_, behind_name) = field(rest.strip_prefix(&[FIELD])?)?;
@@ -65,7 +116,9 @@ impl Label {
             (value, rest) = field(behind_name)?;
             std::str::from_utf8(value).ok()
         };
-        Some(Label { cluster_id: next()?.into(), index: next()?.parse().ok()?, term: next()?.parse().ok()? })
+        let label =
+            Label { cluster_id: next()?.into(), index: next()?.parse().ok()?, term: next()?.parse().ok()? };
+        Some((label, next().and_then(|time| time.parse().ok()).map(jiff::Timestamp::as_second)))
     }
 }
 
@@ -75,6 +128,17 @@ pub fn copy_labelled(
     path: &Path,
     id: Id,
     label: &[u8],
+    write: impl FnMut(&[u8]) -> std::io::Result<()>,
+) -> Result<(), SnapshotError> {
+    copy_with_config(file, path, id, (&[], label), write)
+}
+
+/// As [`copy_labelled`], with the [`config_field`] first.
+pub fn copy_with_config(
+    file: &FileHandle,
+    path: &Path,
+    id: Id,
+    (mut config, label): (&[u8], &[u8]),
     mut write: impl FnMut(&[u8]) -> std::io::Result<()>,
 ) -> Result<(), SnapshotError> {
     let (mut stored, mut sent) = (crc32fast::Hasher::new(), Digest::new(CrcAlgorithm::Crc64Redis));
@@ -83,8 +147,13 @@ pub fn copy_labelled(
         stored.update(piece);
         let body = &piece[..left.min(piece.len() as u64) as usize];
         left -= body.len() as u64;
-        sent.update(body);
-        write(body).map_err(SnapshotError::io("send", path))
+        let (magic, rest) =
+            body.split_at(if config.is_empty() { 0 } else { MAGIC_AND_VERSION.min(body.len()) });
+        for part in [magic, std::mem::take(&mut config), rest].into_iter().filter(|part| !part.is_empty()) {
+            sent.update(part);
+            write(part).map_err(SnapshotError::io("send", path))?;
+        }
+        Ok(())
     })?;
     let found = stored.finalize();
     if found != id.crc {
@@ -111,18 +180,20 @@ mod tests {
         };
         let label = Label { cluster_id: "c".repeat(32), index: u64::MAX, term: 7 };
         let encoded = label.encode(&[("repl-stream-db", "0")]);
+        let config = config_field(b"users");
         // The trailer lies before, across and behind the end of the first piece.
         for length in [0, (1 << 20) - 12, 1 << 20] {
             let mut dump = [&b"REDIS0009"[..], &vec![1; length], b"\xff\0\0\0\0\0\0\0\0"].concat();
             let id = Id { index: 1, term: 1, bytes: dump.len() as u64, crc: crc32fast::hash(&dump) };
             let copy = |dump: &[u8]| {
                 let mut out = Vec::new();
-                let result = copy_labelled(&open(dump), &path, id, &encoded, |bytes| {
+                let result = copy_with_config(&open(dump), &path, id, (&config, &encoded), |bytes| {
                     std::io::Write::write_all(&mut out, bytes)
                 });
                 (
                     result.is_ok(),
-                    out.len() == dump.len() + encoded.len(),
+                    out.len() == dump.len() + config.len() + encoded.len()
+                        && split_config(&out[..]).unwrap().0 == b"users",
                     Label::read(&open(&out), &path).ok(),
                 )
             };

@@ -15,7 +15,7 @@ pub const STEP_PAUSE: Duration = Duration::from_millis(3);
 
 /// Files that are unlinked and still take space.
 #[derive(Default)]
-pub(super) struct Removal(Vec<FileHandle>);
+pub struct Removal(Vec<FileHandle>);
 
 impl Removal {
     /// Unlinks a file. A reader that still uses it calls [`add`](Removal::add) when it is done. After an I/O error the

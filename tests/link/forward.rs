@@ -14,7 +14,7 @@ fn reply(text: &'static str) -> Outcome {
 }
 
 fn request(client: u64, number: u64, address: &str) -> Forward {
-    let guise = Guise { user: b"alice".to_vec(), database: 0, resp3: false };
+    let guise = Guise { user: b"alice".to_vec(), database: 0, resp3: false, leaves_untouched: false };
     let commands = vec![command(&["SET", "k", "v"]).into()];
     Forward { client, number, node: 2, address: address.into(), guise, commands, continues: false }
 }
@@ -72,7 +72,7 @@ fn one_connection_carries_the_commands_of_a_client() {
     answer(&mut node, &mut server, "-MOVED 0 h:1\r\n");
     assert_eq!(outcome(&mut node, 2), reply("-MOVED 0 h:1\r\n"));
     // Another database, another protocol.
-    let guise = Guise { user: b"alice".to_vec(), database: 5, resp3: true };
+    let guise = Guise { user: b"alice".to_vec(), database: 5, resp3: true, leaves_untouched: false };
     node.links.forward(Forward { guise, ..request(7, 4, &address) });
     let proof = server.until(&mut node, |input| input.ends_with(b"\r\n") && input.len() > 64);
     assert!(proof.starts_with(b"*4\r\n$12\r\nRAFT.FORWARD\r\n$5\r\nalice\r\n$1\r\n5\r\n"));
@@ -212,6 +212,35 @@ fn a_name_is_asked_for_once_and_all_its_addresses_are_tried() {
         answer(&mut node, &mut server, "+OK\r\n");
         run(&mut [&mut node], |nodes| nodes[0].saw(|event| matches!(event, Event::Forwarded(_))));
         node.seen.clear();
+    }
+}
+
+/// Knows the port of the name `leader:<port>` at its first question only.
+fn fails_after_one_answer(name: &str) -> std::io::Result<Vec<SocketAddr>> {
+    match QUESTIONS.fetch_add(1, std::sync::atomic::Ordering::SeqCst) {
+        0 => Ok(vec![name.replace("leader", "127.0.0.1").parse().unwrap()]),
+        _ => Err(std::io::Error::other("the name server is down")),
+    }
+}
+
+static QUESTIONS: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(0);
+
+#[test]
+fn a_name_is_looked_up_once_for_each_leader_and_keeps_its_address_if_that_fails() {
+    let (listener, address) = listen();
+    let name = address.replace("127.0.0.1", "leader");
+    let links = Links::new(LinkConfig { resolve: fails_after_one_answer, ..config() }).unwrap();
+    let mut node = Node { links, seen: Vec::new() };
+    node.links.set_identity(identity(1));
+    for (client, questions) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
+        if client == 3 {
+            node.links.forward_to(Some(&name));
+        }
+        node.links.forward(request(client, client, &name));
+        let mut server = admit(&listener, &mut node);
+        answer(&mut node, &mut server, "+OK\r\n");
+        assert_eq!(outcome(&mut node, client), reply("+OK\r\n"));
+        assert_eq!(QUESTIONS.load(std::sync::atomic::Ordering::SeqCst), questions);
     }
 }
 

@@ -341,6 +341,25 @@ fn nodes_of_other_clusters_or_secrets_never_link() {
 }
 
 #[test]
+fn a_link_of_a_dropped_secret_ends_and_a_member_dials_again() {
+    let (old, new) = (identity(1).secret, [1; 32]);
+    let holding = |id, secret, other_secret| PeerIdentity { secret, other_secret, ..identity(id) };
+    let ups = |node: &Node| node.count(|event| matches!(event, Event::PeerUp { .. }));
+    let [mut node, mut member, mut former] = [1, 2, 3].map(Node::new);
+    node.links.change_secrets(holding(1, old, Some(new)));
+    member.links.change_secrets(holding(2, new, Some(old)));
+    member.dial(1, node.address());
+    former.dial(1, node.address());
+    run(&mut [&mut node, &mut member, &mut former], |nodes| nodes[1].is_up(1) && nodes[2].is_up(1));
+    node.links.change_secrets(holding(1, new, Some(old)));
+    node.links.change_secrets(holding(1, new, None));
+    run(&mut [&mut node, &mut member, &mut former], |nodes| {
+        ups(nodes[1]) == 2 && nodes[2].links.peer_stats(1).unwrap().rejected > 0
+    });
+    assert_eq!(ups(&former), 1);
+}
+
+#[test]
 fn two_nodes_speak_the_highest_version() {
     let (mut one, mut other) = (Node::new(1), Node::new(2));
     one.dial(2, other.address());

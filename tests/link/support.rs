@@ -24,7 +24,7 @@ pub fn hasty_config() -> LinkConfig {
 }
 
 pub fn identity(node_id: u64) -> PeerIdentity {
-    PeerIdentity { cluster_id: "c".repeat(32), node_id, secret: [9; 32] }
+    PeerIdentity { cluster_id: "c".repeat(32), node_id, secret: [9; 32], other_secret: None }
 }
 
 /// One node's links and everything that they reported.

@@ -19,5 +19,6 @@ mod recover;
 mod released;
 mod released_api;
 mod replace;
+mod rotation;
 mod snapshot_store;
 mod store;

@@ -55,6 +55,8 @@ done
 
 cli -p 6380 --rdb /opt/backup.rdb
 redis-check-rdb /opt/backup.rdb | grep -E 'raft-(entry|time)'
+cli RAFT.BACKUP NOW
+raftlog-tool backups --verify /var/lib/redis-backups
 raftlog-tool verify --deep /var/lib/redis/raftlog
 systemctl stop "${units[@]}"
 apt-get purge -y -qq redis-raft >/dev/null

@@ -573,13 +573,14 @@ fn access_is_checked_for_the_user_and_the_original_command() {
 /// Also on servers that put a module's commands into no ACL category.
 #[test]
 fn administrators_commands_need_the_right_to_administer() {
-    const COMMANDS: [&str; 6] = [
+    const COMMANDS: [&str; 7] = [
         "RAFT.NODE INVITE 0 nowhere",
         "RAFT.NODE REMOVE 1",
         "RAFT.CLUSTER INIT",
         "RAFT.TRANSFER_LEADER 1",
         "RAFT.DEBUG EXEC DBSIZE",
         "RAFT.INFO",
+        "RAFT.STATUS",
     ];
     let _serial = serial(seconds(60));
     let mut cluster = Cluster::start(1);
@@ -588,7 +589,7 @@ fn administrators_commands_need_the_right_to_administer() {
         ("+@all -@admin -@dangerous", false),
         ("+@all -@dangerous", false),
         ("+@all", true),
-        ("-@all +raft.cluster +raft.transfer_leader +raft.debug +dbsize (+raft.node|invite +raft.node|remove +raft.info)", true),
+        ("-@all +raft.cluster +raft.transfer_leader +raft.debug +dbsize (+raft.node|invite +raft.node|remove +raft.info +raft.status)", true),
         ("+@all -@admin -@dangerous (+raft.node|help)", false),
     ] {
         assert!(connection.run(&format!("ACL SETUSER app reset on >secret ~* {rules}")).is_ok(), "{rules}");

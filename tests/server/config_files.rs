@@ -167,3 +167,51 @@ fn lines_of_seeds_add_up_and_a_saved_change_replaces_them() {
     server.restart();
     assert_eq!(get(&server, "seeds"), fewer);
 }
+
+#[test]
+fn a_rewrite_keeps_the_included_password_and_later_edits_count() {
+    let _serial = serial(seconds(90));
+    let (home, member) = (Home::new(), Server::start(Setup::with_module()));
+    assert!(member.connect().run("ACL SETUSER joiner on >pw -@all +raft.node").is_ok());
+    assert!(member.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    let included = home.directory.path().join("raft.conf");
+    let write = |memory: &str, wait: &str| {
+        let own = "raft.cluster-user joiner\nraft.cluster-password pw\nraft.read-lease yes";
+        fs::write(&included, format!("{own}\nmaxmemory {memory}\nraft.leader-wait-ms {wait}\n")).unwrap();
+    };
+    write("1024mb", "2s");
+    let mut server = Server::start(home.with("\ninclude raft.conf"));
+    assert!(server.connect().run("CONFIG SET raft.read-lease no").is_ok());
+    for _ in 0..2 {
+        assert!(server.connect().run("CONFIG REWRITE").is_ok());
+    }
+    server.kill();
+    write("2gb", "3s");
+    server.restart();
+    assert_eq!([get(&server, "leader-wait-ms"), get(&server, "read-lease")], ["3000", "no"]);
+    assert_eq!(server.connect().run("CONFIG GET maxmemory").array()[1].text(), (2u64 << 30).to_string());
+    assert!(server.log_text().contains("raft.conf:3: this raft.read-lease does not count"));
+    assert!(server.connect().run(&format!("RAFT.CLUSTER JOIN {}", member.address())).is_ok());
+}
+
+#[test]
+fn a_password_file_is_read_at_each_use() {
+    let _serial = serial(seconds(90));
+    let (home, member) = (Home::new(), Server::start(Setup::with_module()));
+    assert!(member.connect().run("ACL SETUSER joiner on >new -@all +raft.node").is_ok());
+    assert!(member.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    let setup = home.with("\nraft.cluster-user joiner\nraft.cluster-password-file password");
+    assert_refused(setup.clone(), "cannot use raft.cluster-password-file password: No such file");
+    let file = home.directory.path().join("password");
+    fs::write(&file, "old\n").unwrap();
+    let server = Server::start(setup);
+    let run = |line: &str| server.connect().run(line).text();
+    assert!(run("CONFIG SET raft.cluster-password-file none").contains("No such file"));
+    assert!(run("CONFIG SET raft.cluster-password pw").contains("exclude each other"));
+    let join = format!("RAFT.CLUSTER JOIN {}", member.address());
+    assert!(run(&join).contains("WRONGPASS"));
+    fs::write(&file, "").unwrap();
+    assert!(run(&join).ends_with("password: it is empty"));
+    fs::write(&file, "\u{feff}new\r\n").unwrap();
+    assert_eq!(run(&join), "OK");
+}

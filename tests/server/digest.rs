@@ -76,6 +76,23 @@ fn a_follower_with_another_dataset_takes_that_of_the_others() {
 }
 
 #[test]
+fn a_wrong_dataset_that_is_in_a_snapshot_is_replaced_where_nobody_writes() {
+    let _serial = serial(seconds(240));
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cluster = start(&directory);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.wait_converged();
+    assert_eq!(cluster.local(follower, "stray.set text another").text(), "1");
+    assert!(cluster.connect(follower).run("RAFT.DEBUG COMPACT").is_ok());
+    assert!(compare(&cluster, leader).is_error("ERR the dataset of node"));
+    wait_for("a snapshot", PATIENCE, || cluster.number(follower, "raft_snapshots_received") == 1);
+    cluster.kill(follower);
+    cluster.restart(follower);
+    cluster.wait_converged();
+    assert_eq!(cluster.local(follower, "GET text").text(), "value");
+}
+
+#[test]
 fn a_leader_with_another_dataset_hands_over_and_takes_that_of_the_others() {
     let _serial = serial(seconds(240));
     let directory = tempfile::tempdir().expect("a directory");
@@ -135,7 +152,7 @@ fn nodes_agree_about_data_that_has_expired_and_about_vector_sets() {
     });
 }
 
-/// The child's own pages are those that it has copied.
+/// The child's own pages are those that it has copied, and those that the server has changed or given back meanwhile.
 #[test]
 fn the_child_copies_little_of_the_dataset() {
     let _serial = serial(seconds(240));
@@ -166,7 +183,7 @@ fn the_child_copies_little_of_the_dataset() {
     let used_kb =
         parse_info(&connection.run("INFO memory").text())["used_memory"].parse::<u64>().expect("a number")
             >> 10;
-    assert!(most_kb < used_kb / 4, "the child has copied {most_kb} of {used_kb} kB");
+    assert!(most_kb < used_kb / 2, "the child has copied {most_kb} of {used_kb} kB");
     assert!(is_ended_first, "the kernel would end the server before its child");
 }
 

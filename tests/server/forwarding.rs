@@ -9,14 +9,6 @@ use std::thread::sleep;
 use cluster::{encode, holds_within, millis, seconds, serial, wait_for, Cluster, Connection, Options, Value};
 use redisraft::link::{proof, Guise, PeerIdentity};
 
-fn transfer(cluster: &mut Cluster, to: usize) {
-    let request = format!("RAFT.TRANSFER_LEADER {}", cluster.id(to));
-    wait_for("a transfer", seconds(60), || {
-        let leader = cluster.leader();
-        leader == to || cluster.connect(leader).run(&request).is_ok()
-    });
-}
-
 /// Sends the commands in one piece.
 fn send_all(connection: &mut Connection, lines: &[impl AsRef<str>]) {
     let encoded = lines.iter().flat_map(|line| encode(&line.as_ref().split(' ').collect::<Vec<_>>()));
@@ -179,12 +171,10 @@ fn a_transaction_is_one_of_the_leader() {
     assert!(connection.run("EXEC").is_error("EXECABORT"));
     assert_ne!(other.run("GET a").text(), "gone");
     // Another user's it is not.
-    for line in ["RESET", "AUTH default any"] {
+    for lines in ["MULTI\r\nRESET\r\n", "MULTI\r\nAUTH default any\r\n"] {
         let mut connection = cluster.connect(follower);
-        assert!(connection.run("MULTI").is_ok());
-        let _ = connection.call(&line.split(' ').collect::<Vec<_>>());
-        let _ = connection.call(&["SET", "a", "gone"]);
-        assert!(connection.call(&["PING"]).is_err(), "closed after {line}");
+        connection.send_raw(format!("{lines}SET a gone\r\n").as_bytes()).unwrap();
+        assert!((0..4).any(|_| connection.receive().is_err()), "closed after {lines}");
     }
     assert_ne!(other.run("GET a").text(), "gone");
 }
@@ -267,7 +257,7 @@ fn messages_and_scripts_go_to_the_leader_and_a_script_runs_once_whatever_it_says
     for subscriber in &mut subscribers {
         subscriber.run("SUBSCRIBE c");
     }
-    assert_eq!(connection.run("PUBLISH c message").integer(), 1, "the leader's own subscriber");
+    assert_eq!(connection.run("PUBLISH c message").integer(), 2, "those of the leader and of this node");
     for subscriber in &mut subscribers {
         assert_eq!(subscriber.receive().unwrap().text(), "message c message");
     }
@@ -484,7 +474,7 @@ fn a_message_reaches_all_subscribers_from_any_node_with_default_settings() {
                 assert_eq!(receive_all(subscriber, 2), ["message c one", "smessage c two"]);
             }
         }
-        transfer(&mut cluster, next);
+        cluster.transfer(next);
     }
     assert!(publishers[follower].run("SET k v").is_error("MOVED"));
     // This client does not wait for its replies.
@@ -511,7 +501,12 @@ fn the_secret_gives_only_the_right_to_publish_with_default_settings() {
     let _serial = serial(seconds(120));
     let cluster = Cluster::start(1);
     let secret = redisraft::log::Reader::open(&cluster.log_directory(0)).unwrap().meta().secret;
-    let identity = PeerIdentity { cluster_id: cluster.field(0, "raft_dbid"), node_id: cluster.id(0), secret };
+    let identity = PeerIdentity {
+        cluster_id: cluster.field(0, "raft_dbid"),
+        node_id: cluster.id(0),
+        secret,
+        other_secret: None,
+    };
     assert!(cluster.connect(0).run("CONFIG SET requirepass secret").is_ok());
     let mut node = cluster.connect(0);
     let nonce = node.run("RAFT.FORWARD PIPELINE").text();
@@ -671,7 +666,7 @@ fn a_node_executes_nothing_behind_a_redirected_command_when_it_begins_to_lead() 
     released.run("RAFT.FORWARD");
     assert!(pipelined.run("INCR n").text().ends_with(&nonce));
     assert!(released.run("INCR n").is_error("MOVED"));
-    transfer(&mut cluster, follower);
+    cluster.transfer(follower);
     assert!(cluster.connect(follower).run("SET ready 1").is_ok());
     for line in ["INCR n", "PUBLISH c x", "MULTI", "EXEC"] {
         assert!(pipelined.run(line).text().ends_with(&nonce), "{line}");
@@ -746,7 +741,7 @@ fn pipelines_and_transactions_on_every_node_pass_changes_of_leader_in_order() {
         (0..6).map(|n| Appender::start(&cluster, n % 3, format!("list:{n}"), n >= 3)).collect();
     for next in [1, 2, 0, 2, 1, 0] {
         clients.iter().for_each(Appender::wait_for_more);
-        transfer(&mut cluster, next);
+        cluster.transfer(next);
     }
     clients.into_iter().for_each(|client| assert!(!client.finish(&cluster), "disconnected"));
 }
@@ -843,7 +838,7 @@ fn blocked_clients_go_on_waiting_whichever_node_leads() {
     };
     wait_blocked(&cluster, leader, 9);
     for (step, count) in [(1, 12), (2, 12), (3, 9)] {
-        transfer(&mut cluster, (leader + step) % 3);
+        cluster.transfer((leader + step) % 3);
         wait_blocked(&cluster, (leader + step) % 3, count);
     }
     drop(leavers);

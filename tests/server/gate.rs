@@ -281,17 +281,18 @@ fn a_command_of_another_module_may_block_its_client() {
     assert!(matches!(in_transaction[2].array(), [Value::Error(_)]), "{in_transaction:?}");
     let in_script = connection.call(&["EVAL", "return redis.call('SLOW.LENGTH', 'k', 10)", "0"]);
     assert!(matches!(in_script, Ok(Value::Error(_))), "{in_script:?}");
-    // One that has left, and one that reads where it cannot wait.
+    // One that has left, and one that reads on a follower.
     cluster.connect(leader).send(&["SLOW.SET", "gone", "value", "100"]).expect("sent");
     let mut reader = cluster.connect(follower);
     assert!(reader.run("READONLY").is_ok());
-    assert!(matches!(reader.run("SLOW.LENGTH k 10"), Value::Error(_)));
+    let reply = reader.run("SLOW.LENGTH k 10");
+    assert!(if can_wait { reply == Value::Integer(5) } else { reply.is_error("MOVED ") }, "{reply}");
     cluster.wait_converged();
     if can_wait {
         assert_eq!(cluster.local(follower, "GET k").text(), "value");
         is_held_until_committed(&mut cluster, &mut connection);
         // Who waits when leadership goes is not kept waiting.
-        connection.send(&["SLOW.LENGTH", "k", "100000"]).expect("sent");
+        connection.send(&["SLOW.SET", "k", "never", "100000"]).expect("sent");
         assert!(cluster.connect(leader).run("RAFT.TRANSFER_LEADER").is_ok());
         assert!(connection.receive().is_err(), "the connection goes on");
     }

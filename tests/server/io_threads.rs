@@ -92,12 +92,29 @@ fn forwarded_commands_are_answered_behind_earlier_writes() {
                 scope.spawn(move || {
                     for count in 1..=100 {
                         assert_eq!(client.run("PING").text(), "PONG");
-                        assert_eq!(client.run(&format!("INCR {number}")).integer(), count);
+                        // Since Redis 8.4 a thread looks for the keys of `RAFT.ONCE`.
+                        let once = if count % 2 == 0 {
+                            format!("RAFT.ONCE {number} {count} ")
+                        } else {
+                            String::new()
+                        };
+                        assert_eq!(client.run(&format!("{once}INCR {number}")).integer(), count);
                     }
                 });
             }
         });
         assert_threads_have_worked(cluster, follower);
+        let mut client = cluster.connect(follower);
+        assert!(client.run("COMMAND INFO raft.once").text().contains("movablekeys"));
+        assert_eq!(client.run("COMMAND GETKEYS RAFT.ONCE c 1 MSET a 1 b 2").text(), "a b");
+        assert!(client.run("CONFIG SET raft.follower-proxy no").is_ok());
+        assert!(client.run("RAFT.ONCE c 1 INCR a").is_error("MOVED 15495 "));
+        let leader = cluster.leader();
+        let mut restricted = cluster.connect(leader);
+        assert!(
+            restricted.run("ACL SETUSER u on nopass +@all ~b").is_ok() && restricted.run("AUTH u x").is_ok()
+        );
+        assert!(restricted.run("RAFT.ONCE c 1 INCR a").is_error("NOPERM"));
     });
 }
 

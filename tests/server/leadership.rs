@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use cluster::history::Recorder;
 use cluster::strict::{verify, without_errors, Manner, Strict};
 use cluster::{can_mount, encode, fault_rounds, millis, seconds, serial, slow_script, wait_for};
-use cluster::{Cluster, Filler, Hung, Options, Value};
+use cluster::{Cluster, Connection, Filler, Hung, Options, Value};
 
 const ALL: [Manner; 5] = [Manner::Plain, Manner::Plain, Manner::Cluster, Manner::Pipelined, Manner::Blocking];
 
@@ -256,13 +256,25 @@ fn a_target_that_stands_still_costs_a_wait_and_the_leader_leads_on() {
     verify(&mut cluster, &accounts);
 }
 
+/// Pauses `target`, which has converged, asks for a hand-over to it, and returns when the leader executes nothing any more.
+/// That is not yet so when the hand-over begins: it first lets open transactions end.
+fn seal(cluster: &mut Cluster, leader: usize, target: usize, asking: &mut Connection) {
+    let (id, mut probing) = (cluster.id(target).to_string(), cluster.connect(leader));
+    probing.set_timeout(seconds(1)).expect("a timeout");
+    cluster.server(target).pause();
+    asking.send(&["RAFT.TRANSFER_LEADER", &id]).expect("the socket takes it");
+    wait_for("the hand-over to begin", seconds(10), || {
+        cluster.server(leader).log_text().contains("handing leadership over")
+    });
+    wait_for("the gate to be sealed", seconds(10), || probing.call(&["PING"]).is_err());
+}
+
 /// The target is told to stand, and does not: until the hand-over is given up nothing is executed here.
 #[test]
 fn clients_of_a_sealed_leader_wait_and_go_on() {
     let _serial = serial(seconds(60));
-    let mut cluster = Cluster::start_with(&unhurried("6000"));
+    let mut cluster = Cluster::start_with(&unhurried("8000"));
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let id = cluster.id(follower).to_string();
     let mut connections: Vec<_> = (0..5).map(|_| cluster.connect(leader)).collect();
     let [blocked, asking, writing, queueing, beginning] = &mut connections[..] else { unreachable!("five") };
     assert!(queueing.run("MULTI").is_ok());
@@ -270,13 +282,8 @@ fn clients_of_a_sealed_leader_wait_and_go_on() {
     cluster.wait_converged();
     let is_native = cluster::is_native(blocked);
     // Its time is over while nothing is executed.
-    blocked.send(&["BLPOP", "nothing", "3"]).expect("the socket takes it");
-    cluster.server(follower).pause();
-    asking.send(&["RAFT.TRANSFER_LEADER", &id]).expect("the socket takes it");
-    wait_for("the hand-over to begin", seconds(10), || {
-        cluster.server(leader).log_text().contains("handing leadership over")
-    });
-    std::thread::sleep(millis(100));
+    blocked.send(&["BLPOP", "nothing", "4"]).expect("the socket takes it");
+    seal(&mut cluster, leader, follower, asking);
     writing.send(&["INCR", "sealed"]).expect("the socket takes it");
     let whole: [&[&str]; 4] = [&["MULTI"], &["INCR", "whole"], &["INCR", "whole"], &["EXEC"]];
     beginning.send_raw(&whole.map(encode).concat()).expect("the socket takes it");
@@ -624,15 +631,9 @@ fn a_transaction_that_is_begun_during_a_hand_over_is_sent_on() {
     let _serial = serial(seconds(90));
     let mut cluster = Cluster::start_calm(3);
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let id = cluster.id(follower).to_string();
-    let [mut asking, mut beginning, mut probing] = [(); 3].map(|()| cluster.connect(leader));
-    probing.set_timeout(seconds(1)).expect("a timeout");
-    cluster.server(follower).pause();
-    asking.send(&["RAFT.TRANSFER_LEADER", &id]).expect("the socket takes it");
-    wait_for("the hand-over to begin", seconds(10), || {
-        cluster.server(leader).log_text().contains("handing leadership over")
-    });
-    wait_for("the gate to be sealed", seconds(10), || probing.call(&["PING"]).is_err());
+    let [mut asking, mut beginning] = [(); 2].map(|()| cluster.connect(leader));
+    cluster.wait_converged();
+    seal(&mut cluster, leader, follower, &mut asking);
     let transaction: [&[&str]; 3] = [&["MULTI"], &["INCR", "begun"], &["EXEC"]];
     beginning.send_raw(&transaction.map(encode).concat()).expect("the socket takes it");
     std::thread::sleep(millis(100));

@@ -38,7 +38,8 @@ impl Service {
     }
 
     fn exporter(port: u16) -> Service {
-        Service::start("prometheus-redis-exporter", &[format!("--redis.addr=redis://127.0.0.1:{port}")])
+        let arguments = [format!("--redis.addr=redis://127.0.0.1:{port}"), "--include-system-metrics".into()];
+        Service::start("prometheus-redis-exporter", &arguments)
     }
 
     fn get(&self, path: &str, query: &str) -> String {
@@ -79,6 +80,9 @@ fn planned_work_logs_no_warning_and_no_debug_output() {
     cluster.client().run("SET key value");
     for node in 0..3 {
         assert!(cluster.connect(node).run("RAFT.DEBUG COMPACT").is_ok());
+        wait_for("a healthy cluster", PATIENCE, || {
+            cluster.connect(node).run("RAFT.HEALTH CLUSTER").text() == "healthy"
+        });
         cluster.server(node).terminate();
         cluster.restart(node);
         cluster.wait_converged();
@@ -88,8 +92,13 @@ fn planned_work_logs_no_warning_and_no_debug_output() {
     wait_for("the removal", PATIENCE, || cluster.field(removed, "raft_state") == "removed");
     let text: String = (0..3).map(|node| cluster.server_at(node).log_text()).collect();
     assert!(text.contains(" * <module> <raft> this node leads"), "{text}");
+    assert!(text.contains(" * <module> <raft> shutting down: a majority works without "), "{text}");
+    // The level of that line depends on reports of peers, which may be half a second old.
     let is_loud = |line: &&str| {
-        line.contains("<raft>") && [" # <", " { ", "Some("].iter().any(|mark| line.contains(mark))
+        line.contains("<raft>")
+            && !line.contains("shutting down: without ")
+            && !line.contains("one more failure stops") // a restart that took ten seconds
+            && [" # <", " { ", "Some("].iter().any(|mark| line.contains(mark))
     };
     assert_eq!(text.lines().filter(is_loud).collect::<Vec<_>>(), [""; 0]);
 }
@@ -126,9 +135,10 @@ fn the_exporter_shows_every_number_of_every_node() {
     }
 }
 
-/// Prometheus with the rules of `monitoring/`, whose minutes last four seconds.
+/// Prometheus with the rules of `monitoring/`, whose minutes last four seconds at most.
 fn prometheus(home: &std::path::Path, exporters: &[Service]) -> Service {
     let rules = include_str!("../../monitoring/alerts.yml").replace(" 1m", " 4s").replace(" 2m", " 8s");
+    let rules = rules.replace(" 10m", " 20s");
     let mut configuration = include_str!("../../monitoring/prometheus.yml").replace("15s", "1s");
     for (node, exporter) in exporters.iter().enumerate() {
         configuration = configuration.replace(&format!("host-{}:9121", node + 1), &exporter.address);
@@ -142,10 +152,21 @@ fn prometheus(home: &std::path::Path, exporters: &[Service]) -> Service {
     )
 }
 
+/// The legend and the expression of each query of the dashboard.
+fn dashboard_queries() -> Vec<(String, String)> {
+    let dashboard = include_str!("../../monitoring/dashboard.json").replace("\\\"", "'");
+    let dashboard = dashboard.replace("$job", "redis-raft").replace("$__rate_interval", "10s");
+    let values = |name: &str| -> Vec<String> {
+        let key = format!("\"{name}\": \"");
+        dashboard.split(&key).skip(1).map(|rest| rest.split('"').next().unwrap().to_owned()).collect()
+    };
+    values("legendFormat").into_iter().zip(values("expr")).collect()
+}
+
 #[test]
 #[ignore = "run by scripts/monitoring.sh"]
 fn alerts_fire_when_and_only_when_something_is_wrong() {
-    let _serial = serial(seconds(600));
+    let _serial = serial(seconds(900));
     let module_arguments = ["log-segment-size=1mb", "append-req-max-size=4kb"].map(String::from).into();
     let mut cluster = Cluster::start_with(&Options {
         proxied: true,
@@ -173,15 +194,30 @@ fn alerts_fire_when_and_only_when_something_is_wrong() {
         (0..1000).for_each(|number| drop(client.repeat(&["SET", "key", &noise(number, 4000)])));
     };
 
+    let limit_memory = |cluster: &Cluster, node: usize, bytes: u64| {
+        assert!(cluster.connect(node).run(&format!("CONFIG SET maxmemory {bytes}")).is_ok());
+    };
+
+    (0..3).for_each(|node| limit_memory(&cluster, node, 1 << 30));
+    let back_up_to = |cluster: &Cluster, directory: &str| {
+        for node in 0..3 {
+            assert!(cluster
+                .connect(node)
+                .call(&["CONFIG", "SET", "raft.backup-dir", directory])
+                .unwrap()
+                .is_ok());
+        }
+    };
+    let backups = tempfile::tempdir().unwrap();
+    back_up_to(&cluster, backups.path().to_str().unwrap());
     let load = Load::start(&cluster.ports(), 1);
-    let queries = include_str!("../../monitoring/dashboard.json")
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("\"expr\": "));
-    let queries: Vec<_> = queries.map(|query| query.trim_matches('"').replace('\\', "")).collect();
+    let queries = dashboard_queries();
     assert!(queries.len() > 20);
-    for query in queries {
-        let query = query.replace("$job", "redis-raft").replace("$__rate_interval", "10s");
-        wait_for(&query, PATIENCE, || prometheus.finds(&query));
+    for (legend, query) in &queries {
+        wait_for(query, PATIENCE, || prometheus.finds(query));
+        // Otherwise each new leader adds a line with the same legend.
+        let is_by_node = prometheus.get("api/v1/query", query).contains("\"instance\"");
+        assert_eq!(is_by_node, legend.contains("{{instance}}"), "{query}");
     }
     assert_eq!(COMMON_RULES.iter().find(|rule| prometheus.finds(rule)), None);
     assert!(cluster.client().run("RAFT.TRANSFER_LEADER").is_ok());
@@ -192,28 +228,48 @@ fn alerts_fire_when_and_only_when_something_is_wrong() {
     );
     load.stop();
 
+    back_up_to(&cluster, "missing");
+    expect(&["RaftBackupFailing", "RaftBackupOld"]);
+    back_up_to(&cluster, "");
+    expect(&[]);
+
+    limit_memory(&cluster, 0, 2 << 30);
+    expect(&["RaftNodesDiffer"]);
+    limit_memory(&cluster, 0, 1 << 30);
+    expect(&[]);
+
     let (ids, leader, follower) = (cluster.ids(), cluster.leader(), cluster.follower());
     cluster.isolate(&ids, follower, Fault::Cut);
     cluster.client().run("SET key value");
-    expect(&["RaftLinkCut"]);
+    expect(&["RaftLinkCut", "RaftNoMargin"]);
     cluster.proxy().heal_all();
     expect(&[]);
 
     cluster.proxy().set(ids[leader], ids[follower], Fault::Throttle { bytes_per_s: 80_000 });
     write(&cluster);
-    expect(&["RaftFollowerBehind"]);
+    expect(&["RaftFollowerBehind", "RaftNoMargin"]);
     cluster.proxy().heal_all();
     expect(&[]);
 
     let filler = Filler::on(&mut cluster, follower);
-    expect(&["RaftDiskAlmostFull"]);
+    expect(&["RaftDiskAlmostFull", "RaftNoMargin"]);
     write(&cluster);
-    expect(&["RaftDiskAlmostFull", "RaftNodeStalled"]);
+    expect(&["RaftDiskAlmostFull", "RaftNoMargin", "RaftNodeStalled"]);
     drop(filler);
     expect(&[]);
 
+    (0..3).for_each(|node| limit_memory(&cluster, node, 500_000));
+    expect(&["RaftMemoryAlmostFull"]);
+    (0..3).for_each(|node| limit_memory(&cluster, node, 0));
+    expect(&[]);
+
     cluster.kill(leader);
-    expect(&["RaftNodeDown"]);
+    expect(&["RaftNoMargin", "RaftNodeDown"]);
     cluster.kill(follower);
     expect(&["RaftNodeDown", "RaftNoLeader"]);
+    cluster.kill(3 - leader - follower);
+    expect(&["RaftClusterDown", "RaftNodeDown"]);
+    for (_, query) in queries.iter().filter(|(legend, _)| ["ready", "may fail"].contains(&legend.as_str())) {
+        assert!(prometheus.get("api/v1/query", query).contains(",\"0\"]"), "{query}");
+    }
 }

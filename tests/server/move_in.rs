@@ -1,6 +1,7 @@
 //! Adding the module to a server that has data, users and a configuration, and running that server without it again.
 
 use cluster::{module_library, seconds, serial, wait_for, Cluster, Server, Setup, PATIENCE};
+use redisraft::node::settings::SETTINGS;
 use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
@@ -207,12 +208,17 @@ fn a_configuration_that_includes_the_module_can_be_rewritten() {
         assert!(connection.run("AUTH reader x").is_ok());
         assert_eq!(connection.run("GET k").text(), "v");
     }
+    let rewritten = read(Path::new(&file));
+    assert!(!rewritten.contains("\nloadmodule "), "the included file has that line: {rewritten}");
+    // Release 0.2 has repeated it.
+    write(&home, "redis.conf", &(rewritten + &read(Path::new(&module))));
+    server.kill();
+    server.restart();
     let log = server.log_text();
     assert!(
         log.contains("loadmodule stands more than once") && log.contains("take out loadmodule, raft.*"),
         "{log}"
     );
-    assert_eq!(read(Path::new(&file)).matches("\nloadmodule ").count(), 1);
 }
 
 /// A server that is started with this configuration file, and the module.
@@ -241,7 +247,8 @@ fn a_misspelt_setting_of_the_command_line_ends_with_the_right_ones() {
     assert_ne!(server.wait_exit(), Some(0));
     let log = server.log_text();
     assert!(
-        log.contains("is misspelt; there are raft.id, raft.addr,") && log.contains("raft.leader-wait-ms,"),
+        log.contains("is misspelt; there are raft.id, raft.addr,")
+            && SETTINGS.iter().all(|setting| log.contains(&format!(" raft.{}", setting.name))),
         "{log}"
     );
     let mut server = Server::start(Setup::with_module());
@@ -289,7 +296,11 @@ fn a_quiet_life_gives_no_reason_for_a_warning() {
     wait_for("the value", PATIENCE, || cluster.client().run("GET k").text() == "v");
     for node in 0..3 {
         let text = cluster.server(node).log_text();
-        let own: Vec<&str> = text.lines().filter(|line| line.contains("<raft>")).collect();
+        // Stopping all nodes does use up the margin.
+        let is_of_margin =
+            |line: &str| line.contains("shutting down: without") || line.contains("one more failure");
+        let own: Vec<&str> =
+            text.lines().filter(|line| line.contains("<raft>") && !is_of_margin(line)).collect();
         assert!(own.len() > 3, "{text}");
         let is_odd =
             |line: &&&str| line.contains(" # ") || line.contains(['{', '}']) || line.contains("Some(");

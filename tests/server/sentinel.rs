@@ -1,7 +1,9 @@
 //! Nodes as Sentinels, on the data port and on `raft.sentinel-port`.
 
 use crate::raw_replies::dialogue;
-use cluster::{free_port, seconds, serial, wait_for, Cluster, Connection, Server, Setup, Value};
+use cluster::{
+    free_port, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup, Value,
+};
 
 const ASK: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
@@ -177,6 +179,36 @@ fn a_leader_that_steps_down_closes_the_connections_of_sentinel_clients() {
     }
 }
 
+/// go-redis and node-redis close their connections at `+switch-master`, and send the unanswered commands again.
+#[test]
+fn a_former_leader_forwards_no_command_of_a_client_that_has_left() {
+    let _serial = serial(seconds(120));
+    let module_arguments = ["follower-proxy=yes", "leader-wait-ms=60000"].map(String::from).into();
+    let mut cluster = Cluster::start_with(&Options { proxied: true, module_arguments, ..Options::default() });
+    cluster.calm();
+    let (ids, old) = (cluster.ids(), cluster.leader());
+    let [mut leaves, mut stays, mut admin] = [(); 3].map(|()| cluster.connect(old));
+    admin.run(ASK);
+    cluster.isolate(&ids, old, Fault::Stall);
+    assert!(admin.run("CONFIG SET raft.election-timeout 400").is_ok());
+    wait_for("it to step down", seconds(60), || cluster.field(old, "raft_role") != "leader");
+    leaves.send(&["INCR", "left"]).expect("sent");
+    stays.send(&["INCR", "stayed"]).expect("sent");
+    wait_for("both to wait", seconds(60), || cluster.number(old, "raft_proxy_outstanding_reqs") == 2);
+    drop(leaves);
+    let others = [(old + 1) % 3, (old + 2) % 3];
+    for node in others {
+        assert!(cluster.connect(node).run("CONFIG SET raft.election-timeout 400").is_ok());
+    }
+    wait_for("another leader", seconds(60), || {
+        others.iter().any(|node| cluster.field(*node, "raft_role") == "leader")
+    });
+    cluster.calm();
+    cluster.proxy().heal_all();
+    assert_eq!(stays.receive().expect("a reply"), Value::Integer(1));
+    assert_eq!(stays.run("GET left"), Value::Nil);
+}
+
 #[test]
 fn the_sentinel_port_answers_as_a_stock_sentinel() {
     let _serial = serial(seconds(90));
@@ -200,7 +232,7 @@ fn the_sentinel_port_answers_as_a_stock_sentinel() {
         assert_eq!(dialogue(node.port(), protocol, questions), dialogue(stock.port, protocol, questions));
         for commands in [
             questions,
-            "ROLE;PING;PING x;CLIENT SETNAME x;AUTH default x;HELLO 4",
+            "ROLE;PING;PING x;CLIENT SETNAME x;CLIENT TRACKING ON OPTIN;AUTH default x;HELLO 4",
             "SUBSCRIBE a b;PSUBSCRIBE c*;PING;UNSUBSCRIBE a;PUNSUBSCRIBE;UNSUBSCRIBE",
         ] {
             assert_eq!(dialogue(port, protocol, commands), dialogue(stock.port, protocol, commands));

@@ -812,9 +812,14 @@ fn a_node_with_a_damaged_snapshot_ends_once_and_is_refused_until_it_is_whole() {
     let (leader, node) = (cluster.leader(), cluster.follower());
     fill(&mut cluster.connect(leader));
     write_keys(&mut cluster.connect(leader), 0, 1000);
+    cluster.wait_converged();
     compact(&cluster, node);
-    cluster.kill(node);
+    // A node whose log is still whole does without its snapshot, and the purge reaches the disk after the reply.
     let log = cluster.server(node).directory().join("raftlog");
+    wait_for("the purge to be on disk", PATIENCE, || {
+        redisraft::log::Reader::open(&log).is_ok_and(|reader| reader.meta().base_index > 0)
+    });
+    cluster.kill(node);
     let snapshot = dumps(&log).pop().expect("a snapshot");
     let (path, mark) = (log.join(&snapshot), log.join("snapshot-unread"));
     let whole = std::fs::read(&path).expect("read");

@@ -1,5 +1,7 @@
 //! `CLIENT TRACKING` behind `raft.follower-proxy`: a client gets no value of which it would not hear again.
 
+use std::collections::BTreeSet;
+
 use cluster::{is_native, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM};
 
 const CHANNEL: &str = "__redis__:invalidate";
@@ -26,6 +28,11 @@ impl Cache {
         Cache { data, listener }
     }
 
+    fn skip_invalidations(&mut self) {
+        self.listener.send(&["PING", "end"]).expect("sent");
+        while self.listener.receive().expect("a message").text() != "pong end" {}
+    }
+
     /// Reads up to the invalidation of `key`, or of all keys.
     fn await_invalidation(&mut self, key: &str) {
         loop {
@@ -37,48 +44,136 @@ impl Cache {
     }
 }
 
+/// Sends the commands in one piece, and returns all that arrives up to the reply to a later `PING`.
+fn transcript(connection: &mut Connection, lines: &str) -> String {
+    connection.send_raw(format!("{}\r\n", lines.replace(';', "\r\n")).as_bytes()).expect("sent");
+    let mut received = Vec::new();
+    for end in ["replies", "pushes"] {
+        connection.send(&["ECHO", end]).expect("sent");
+        let next = || Some(connection.receive().expect("a reply").text()).filter(|text| text != end);
+        received.extend(std::iter::from_fn(next));
+    }
+    received.join(", ")
+}
+
 #[test]
-fn a_client_that_tracks_keys_is_redirected_and_one_with_bcast_is_served() {
-    let _serial = serial(seconds(120));
+fn a_client_is_told_of_the_same_keys_as_on_the_leader() {
+    let _serial = serial(seconds(300));
     let mut cluster = start(&CALM);
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let mut writer = cluster.connect(leader);
-    for options in ["BCAST", "BCAST PREFIX k NOLOOP"] {
-        assert!(writer.run("SET k old").is_ok());
-        cluster.wait_converged();
-        let mut cache = Cache::open(&cluster, follower, options);
-        assert!(cache.data.run("CLIENT TRACKING on").is_error("ERR"), "the mode cannot change");
-        assert_eq!(cache.data.run("GET k").text(), "old");
-        assert!(writer.run("SET k new").is_ok());
+    let reads = "GET a;MGET b c;CLIENT CACHING yes;GET d;GET e;CLIENT CACHING no;GET f;CLIENT CACHING yes;\
+                 MULTI;STRLEN g;GET h;EXEC;CLIENT CACHING no;MULTI;GET i;EXEC;MULTI;GET j;DISCARD;\
+                 EVAL return(redis.call([[GET]],KEYS[1])) 1 k;READONLY;PFCOUNT l;SETNX m 1";
+    let writes = "abcdefghijklm".chars().map(|key| format!("SET {key} 1;DEL {key}")).collect::<Vec<_>>();
+    let mut modes = vec!["BCAST PREFIX a PREFIX b"];
+    if is_native(&mut cluster.connect(leader)) {
+        modes.extend(["", "OPTIN", "OPTOUT"]); // Redis 7.0 has no other mode
+    }
+    let is_checked = cluster.field(follower, "raft_server_checked") == "yes";
+    for mode in modes {
+        let mut seen_at = |node| {
+            cluster.wait_converged();
+            let [mut cache, mut writer] = [(); 2].map(|()| cluster.connect(node));
+            cache.run("HELLO 3");
+            assert!(cache.run(&format!("CLIENT TRACKING on {mode}")).is_ok());
+            let reads = if mode.starts_with("BCAST") { "GET a" } else { reads };
+            let mut seen = vec![transcript(&mut cache, reads)];
+            // The invalidation is there with the reply to the write, whoever has sent it.
+            for write in writes.iter().flat_map(|lines| lines.split(';')) {
+                writer.run(write);
+                seen.push(transcript(&mut cache, "PING"));
+            }
+            for lines in
+                ["READWRITE;CLIENT CACHING yes;GET a", "SET a own", "CLIENT TRACKING off;GET a", "DEL a"]
+            {
+                seen.push(transcript(&mut cache, lines));
+            }
+            // On the leader a push may come before or after the replies of its turn.
+            let sorted = |line: &String| line.split(", ").map(String::from).collect::<BTreeSet<_>>();
+            seen.iter().map(sorted).collect::<Vec<_>>()
+        };
+        let there = seen_at(leader);
+        assert!(there.iter().any(|seen| seen.contains("invalidate a")), "{mode}: {there:?}");
+        // A follower that a loaded machine holds up for a second invalidates all keys, or is late.
+        let is_same = |_| {
+            let here = seen_at(follower);
+            here.iter()
+                .zip(&there)
+                .filter(|(here, there)| here != there)
+                .for_each(|pair| println!("{mode}: {pair:?}"));
+            here == there
+        };
+        assert!(!is_checked || (0..5).any(is_same), "{mode}");
+    }
+}
+
+#[test]
+fn a_cache_on_a_follower_stays_fresh_whichever_node_leads() {
+    let _serial = serial(seconds(120));
+    let mut cluster = start(&["election-timeout=2000", "transfer-timeout=20000"]);
+    let (old, node) = (cluster.leader(), cluster.follower());
+    let mode = if is_native(&mut cluster.connect(old)) { "NOLOOP" } else { "BCAST" };
+    let mut cache = Cache::open(&cluster, node, mode);
+    assert!(cache.data.run("SET k 0").is_ok());
+    for round in 0..4 {
+        cache.skip_invalidations();
+        assert_eq!(cache.data.run("GET k").text(), round.to_string());
+        let leader = cluster.leader();
+        match round {
+            0 => {}
+            1 => cluster.transfer(node),
+            2 => cluster.transfer(old),
+            _ if leader != node => cluster.kill(leader),
+            _ => {}
+        }
+        assert!(cluster.client().repeat(&["SET", "k", &(round + 1).to_string()]).is_ok());
         cache.await_invalidation("k");
     }
-    if !is_native(&mut writer) {
-        return; // Redis 7.0 has no other mode
-    }
-    for options in ["", "OPTIN", "OPTOUT", "NOLOOP"] {
-        let mut cache = Cache::open(&cluster, follower, options).data;
-        // The server refuses these, and tracking stays as it is.
-        for line in ["CLIENT TRACKING on BCAST", "CLIENT TRACKING off nonsense", "CLIENT TRACKING maybe"] {
-            assert!(cache.run(line).is_error("ERR"), "{line}");
+}
+
+#[test]
+fn reads_of_other_modules_and_of_raft_once_are_tracked_on_each_node() {
+    let _serial = serial(seconds(120));
+    let Some(server) = cluster::fetched_server("redis-8.0") else { return };
+    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|it| it.to_string()).collect();
+    let server_arguments = Some(format!("--loadmodule {}", library.display()));
+    let options = Options { server: Some(server), module_arguments, server_arguments, ..Options::default() };
+    let mut cluster = Cluster::start_with(&options);
+    for node in [cluster.leader(), cluster.follower()] {
+        let mut cache = Cache::open(&cluster, node, "");
+        for (read, key) in
+            [("OTHER.GET", "a"), ("OTHER.BLOCKGET", "b"), (&format!("RAFT.ONCE {node} 1 GET"), "c")]
+        {
+            assert_eq!(cache.data.run(&format!("{read} {key}{node}")), Value::Nil);
+            assert!(cache.data.run(&format!("SET {key}{node} new")).is_ok());
+            cache.await_invalidation(&format!("{key}{node}"));
         }
-        assert!(cache.run("READONLY").is_ok());
-        for line in ["GET k", "SET k v", "EVAL return(redis.call('GET','k')) 0", "XREAD STREAMS s 0"] {
-            assert!(cache.run(line).is_error("MOVED"), "{options}: {line}");
-        }
-        cache.send_raw(b"MULTI\r\nGET k\r\nEXEC\r\n").expect("sent");
-        let [_, get, exec] = [(); 3].map(|()| cache.receive().expect("a reply"));
-        assert!(get.is_error("MOVED") && exec.is_error("EXECABORT"), "{options}: {get}, {exec}");
-        assert_eq!(cache.run("PUBLISH news x").integer(), 0);
-        assert!(cache.run("CLIENT TRACKING off").is_ok());
-        assert_eq!(cache.run("GET k").text(), "new");
     }
-    // Tracking begins behind forwarded commands, and inside a forwarded WATCH.
-    let mut late = cluster.connect(follower);
-    late.send_raw(b"WATCH k\r\nGET k\r\nCLIENT TRACKING on\r\nGET k\r\nMULTI\r\nGET k\r\nEXEC\r\n")
-        .expect("sent");
-    let replies = [(); 7].map(|()| late.receive().expect("a reply").text());
-    let words = replies.each_ref().map(|reply| reply.split(' ').next().unwrap_or_default());
-    assert_eq!(words, ["OK", "new", "OK", "MOVED", "OK", "MOVED", "EXECABORT"]);
+}
+
+#[test]
+fn a_blocked_read_is_tracked_and_follows_the_leader() {
+    let _serial = serial(seconds(120));
+    let mut cluster = start(&CALM);
+    let (old, new) = (cluster.leader(), cluster.follower());
+    if !is_native(&mut cluster.connect(old)) {
+        return; // Redis 7.0 tracks no reads
+    }
+    let mut cache = Cache::open(&cluster, old, "");
+    for (round, leader) in [old, new].into_iter().enumerate() {
+        cache.skip_invalidations();
+        cache.data.send(&["XREAD", "BLOCK", "0", "STREAMS", "s", &format!("{round}-9")]).expect("sent");
+        wait_for("the read", seconds(60), || {
+            cluster.connect(old).run("INFO clients").text().contains("blocked_clients:1")
+        });
+        cluster.transfer(leader);
+        let mut writer = cluster.connect(leader);
+        writer.run(&format!("XADD s {}-1 field value", round + 1));
+        assert!(cache.data.receive().expect("the entry").text().ends_with("field value"));
+        writer.run(&format!("XADD s {}-2 field value", round + 1));
+        cache.await_invalidation("s");
+    }
 }
 
 #[test]
@@ -95,11 +190,7 @@ fn a_cache_that_was_filled_at_the_leader_stays_fresh_after_a_hand_over() {
     assert!(writer.run("SET k new").is_ok());
     for (cache, mode) in caches.iter_mut().zip(modes) {
         cache.await_invalidation("k");
-        let reply = cache.data.run("GET k");
-        assert!(
-            if *mode == "BCAST" { reply.text() == "new" } else { reply.is_error("MOVED") },
-            "{mode}: {reply}"
-        );
+        assert_eq!(cache.data.run("GET k").text(), "new", "{mode}");
     }
 }
 

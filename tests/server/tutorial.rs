@@ -1,7 +1,8 @@
 //! Plays docs/tutorial.md in one shell, on real servers.
 //!
 //! Each `sh` block of the page is a step. It must print the `text` block that follows it, or nothing if there is none.
-//! `<words>` in that block stand for the rest of a line. A step with `# repeat` runs until it prints that, any other once.
+//! `<words>` in that block stand for any text, and the number of blanks does not count. A step with `# repeat` runs until
+//! it prints that, any other once.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -42,13 +43,18 @@ struct Step {
 
 impl Step {
     fn is_answered_by(&self, printed: &str) -> bool {
-        let is_like = |(shown, line): (&str, &str)| match shown.split_once('<') {
-            Some((start, _)) => line.starts_with(start),
-            None => line == shown,
-        };
+        let squeezed = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+        let is_like = |(shown, line): (&str, &str)| fits(&squeezed(shown), &squeezed(line));
         self.output.lines().count() == printed.lines().count()
             && self.output.lines().zip(printed.lines()).all(is_like)
     }
+}
+
+fn fits(shown: &str, line: &str) -> bool {
+    let Some((start, rest)) = shown.split_once('<') else { return line == shown };
+    let (_, rest) = rest.split_once('>').expect("the end of the placeholder");
+    line.strip_prefix(start)
+        .is_some_and(|line| (1..=line.len()).any(|at| line.get(at..).is_some_and(|it| fits(rest, it))))
 }
 
 fn steps(page: &str) -> Vec<Step> {
@@ -65,7 +71,10 @@ fn steps(page: &str) -> Vec<Step> {
 
 /// Replaces whole numbers only, because a free port may contain the digits of another port of the page.
 fn with_free_ports(page: &str) -> String {
-    let ports = BTreeMap::from(PORTS.map(|port| (port, free_port().to_string())));
+    // `RAFT.STATUS` sorts the nodes by their addresses.
+    let mut free = PORTS.map(|_| free_port().to_string());
+    free.sort();
+    let ports: BTreeMap<&str, String> = PORTS.into_iter().zip(free).collect();
     let runs = page.as_bytes().chunk_by(|left, right| left.is_ascii_digit() == right.is_ascii_digit());
     let runs = runs.map(|run| std::str::from_utf8(run).expect("a run ends at a digit"));
     runs.map(|run| ports.get(run).map_or(run, String::as_str)).collect()

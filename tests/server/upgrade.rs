@@ -2,8 +2,9 @@
 //! that version and runs this test, which is skipped otherwise.
 
 use cluster::strict::{verify, without_errors, Manner, Strict};
-use cluster::{seconds, serial, wait_for, Cluster, Options, CALM};
+use cluster::{millis, seconds, serial, wait_for, Cluster, Options, CALM};
 use std::path::PathBuf;
+use std::time::Instant;
 
 /// The module of the version that the upgrade begins with.
 fn former_module() -> Option<PathBuf> {
@@ -165,4 +166,31 @@ fn a_node_goes_back_to_the_former_version_with_what_it_has_stored_meanwhile() {
     cluster.wait_converged();
     lead(&mut cluster, 1);
     assert_eq!(cluster.client().repeat(&["LRANGE", "list", "0", "-1"]).text(), "in-snapshot in-log");
+}
+
+#[test]
+fn nodes_of_the_former_version_elect_nobody_while_a_shortened_lease_lasts() {
+    let _serial = serial(seconds(400));
+    let Some(former) = former_module() else { return };
+    let module_arguments = ["read-lease=yes", "election-timeout=4000"].map(str::to_owned).to_vec();
+    let mut cluster =
+        Cluster::start_with(&Options { library: Some(former), module_arguments, ..Options::default() });
+    lead(&mut cluster, 0);
+    upgrade(&mut cluster, 1, false);
+    cluster.wait_converged();
+    assert!(cluster.connect(1).run("CONFIG SET raft.read-lease-ms 1500").is_ok());
+    lead(&mut cluster, 1);
+    let mut lasts_until = Instant::now();
+    wait_for("a lease", seconds(60), || {
+        let (asked, left_ms) = (Instant::now(), cluster.number(1, "raft_lease_ms_left"));
+        assert!(left_ms <= 1500, "{left_ms}");
+        lasts_until = asked + millis(left_ms as u64);
+        left_ms > 500
+    });
+    cluster.kill(1);
+    let mut survivors = [0, 2].map(|node| cluster.connect(node));
+    wait_for("a write", seconds(60), || {
+        survivors.iter_mut().any(|node| node.call(&["SET", "k", "v"]).is_ok_and(|reply| reply.is_ok()))
+    });
+    assert!(Instant::now() >= lasts_until, "a write was answered during the lease of the dead leader");
 }

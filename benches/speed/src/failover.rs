@@ -24,6 +24,10 @@ fn cell(module: &Module, lease: bool) -> String {
         load.wait_for_more(500);
         client.run("INCR failover:probe");
         let leader = cluster.leader();
+        // Release 0.2.0 refuses this, and keeps its lease of an election timeout.
+        cluster.connect(leader).run("CONFIG SET raft.read-lease-ms 80");
+        // Promises of the former length run out, also one that a node which has just started may have given before.
+        std::thread::sleep(cluster::millis(if lease { 400 } else { 0 }));
         wait_for("a lease", PATIENCE, || !lease || cluster.number(leader, "raft_lease_ms_left") > 0);
         let killed = Instant::now();
         cluster.kill(leader);
@@ -31,8 +35,6 @@ fn cell(module: &Module, lease: bool) -> String {
         took_ms.push(killed.elapsed().as_secs_f64() * 1e3);
         cluster.restart(leader);
         cluster.wait_voting(3);
-        // A node that has just started keeps the promise that it may have given before.
-        std::thread::sleep(cluster::millis(if lease { 400 } else { 0 }));
     }
     let report = load.stop();
     cluster.wait_converged();
@@ -45,5 +47,8 @@ pub fn measure() {
     let column = |module: &Module| [false, true].map(|lease| cell(module, lease)).to_vec();
     let columns: Vec<Vec<String>> = modules().iter().map(column).collect();
     let names: Vec<String> = modules().into_iter().map(|module| module.name).collect();
-    print_table(&names, rows_of(["default settings", "`raft.read-lease yes`"], &columns));
+    print_table(
+        &names,
+        rows_of(["default settings", "with a lease of 80 ms (0.2.0: an election timeout)"], &columns),
+    );
 }

@@ -1,5 +1,6 @@
 //! The binary, as an operator runs it, on logs that a real `Log` wrote.
 
+mod backups;
 mod diff;
 mod dump;
 mod export;

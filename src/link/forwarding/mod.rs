@@ -1,13 +1,15 @@
-//! Commands of clients that another node's server is to execute: on its port for clients, one connection for each client.
+//! Commands of clients that another node's server is to execute, on its port for clients.
 //!
-//! A connection is opened with a client's first command, proves for whom it speaks (`proof.rs`), and then carries one batch of
-//! commands at a time. So the server keeps the client's queued transaction and watched keys as those of that connection.
+//! The main thread numbers the connections, and lends them to its clients: a *client* is such a number here. A connection is
+//! opened with its first command, proves for whom it speaks (`proof.rs`), and then carries one batch of commands at a time.
+//! The server keeps a queued transaction and watched keys as those of that connection.
 
 mod former_leaders;
+mod names;
 mod proof;
 mod session;
 
-pub use proof::{challenge, is_proven, proof, Guise};
+pub use proof::{challenge, proof, proven_secret, Guise};
 
 use crate::link::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
 use crate::link::reactor::{Class, Reactor, Readiness};
@@ -18,10 +20,11 @@ use bytes::Bytes;
 use former_leaders::FormerLeaders;
 use mio::net::TcpStream;
 use mio::Token;
+use names::Names;
 use session::{Failure, Session, Step};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 /// The answer of a server without `follower-proxy`, in every release.
@@ -90,6 +93,7 @@ pub(super) struct Forwarder {
     arrivals: usize,
     former_leaders: FormerLeaders,
     resolver: Resolver,
+    names: Names,
     /// Questions that the resolver has not answered: never a second one for a name, for it may hang.
     questions: HashMap<String, u64>,
     /// The address that failed last, and when it may be tried again.
@@ -121,6 +125,7 @@ impl Forwarder {
             arrivals: 0,
             former_leaders: FormerLeaders::default(),
             resolver,
+            names: Names::default(),
             questions: HashMap::new(),
             resting: None,
             connect_timeout,
@@ -133,6 +138,22 @@ impl Forwarder {
             self.give_up(client, Failure::Broken("this node is no member any more".into()), reactor);
         }
         self.identity = identity;
+    }
+
+    /// Keeps all connections. Each proves the new secret before its next batch.
+    pub fn change_secrets(&mut self, identity: PeerIdentity) {
+        self.identity = Some(identity);
+    }
+
+    pub fn depends_on_former_secret(&self) -> bool {
+        let depends =
+            |identity| self.connections.values().any(|it| it.session.depends_on_former_secret(identity));
+        self.identity.as_ref().is_some_and(depends)
+    }
+
+    /// `ip` gives the address at which a peer link has last reached a host.
+    pub fn suggest(&mut self, address: &str, ip: impl FnOnce(&str) -> Option<IpAddr>) {
+        self.names.suggest(address, ip);
     }
 
     /// Sends a batch. Its client has no other one under way.
@@ -170,6 +191,7 @@ impl Forwarder {
     /// Notes the address of the leader's server, if there is a leader, and ends the connections to other servers.
     pub fn lead(&mut self, address: Option<&str>, reactor: &mut Reactor, now: Instant) {
         let Some(leader) = address else { return };
+        self.names.doubt(leader);
         let Forwarder { former_leaders, clients, connections, .. } = self;
         former_leaders
             .retain(|token| clients.get(&token).is_some_and(|client| connections[client].address != leader));
@@ -232,20 +254,24 @@ impl Forwarder {
     pub fn expire(&mut self, reactor: &mut Reactor, now: Instant) {
         self.serve_backlog(reactor);
         while let Some(answer) = self.resolver.next() {
-            self.questions.retain(|_, question| *question != answer.request);
-            let addresses = answer.result.map_err(|error| error.to_string());
+            let asked = self.questions.extract_if(|_, question| *question == answer.request).next();
+            let (name, _) = asked.expect("each answer has a question");
+            if let Ok(addresses) = &answer.result {
+                self.names.learn(&name, addresses.clone());
+            }
+            let reason = answer.result.err().map(|error| error.to_string()).unwrap_or_default();
             for client in self.found(|connection| connection.question == Some(answer.request)) {
-                match &addresses {
-                    Ok(addresses) => self.connect(client, addresses.clone().into(), reactor),
-                    Err(error) => self.fail(client, Failure::Broken(error.clone()), reactor, now),
-                }
+                self.connect_or_fail(client, reason.clone(), reactor, now);
             }
         }
         let is_late = |client: &&u64| self.connections[client].deadline <= now;
         let late: Vec<u64> = self.opening.iter().filter(is_late).copied().collect();
         for client in late {
             let reason = format!("no answer within {} ms", self.connect_timeout.as_millis());
-            self.fail(client, Failure::Broken(reason), reactor, now);
+            match self.connections.get(&client).and_then(|connection| connection.question) {
+                Some(_) => self.connect_or_fail(client, reason, reactor, now),
+                None => self.fail(client, Failure::Broken(reason), reactor, now),
+            }
         }
         for token in self.former_leaders.take_late(now) {
             if let Some(&client) = self.clients.get(&token) {
@@ -288,6 +314,9 @@ impl Forwarder {
 
     fn look_up(&mut self, client: u64, reactor: &mut Reactor) {
         let connection = self.connections.get_mut(&client).expect("it was queued");
+        if let Some(addresses) = self.names.fresh(&connection.address) {
+            return self.connect(client, addresses.into(), reactor);
+        }
         connection.question = self.questions.get(&connection.address).copied();
         if connection.question.is_some() {
             return;
@@ -299,6 +328,16 @@ impl Forwarder {
                 self.questions.insert(connection.address.clone(), request);
             }
             Err(error) => self.give_up(client, Failure::from(error), reactor),
+        }
+    }
+
+    /// The resolver is awaited no longer. `reason` says why there is no address, should that be so.
+    fn connect_or_fail(&mut self, client: u64, reason: String, reactor: &mut Reactor, now: Instant) {
+        let Some(connection) = self.connections.get_mut(&client) else { return };
+        connection.deadline = now + self.connect_timeout;
+        match self.names.fall_back(&connection.address) {
+            Some(addresses) => self.connect(client, addresses.into(), reactor),
+            None => self.fail(client, Failure::Broken(reason), reactor, now),
         }
     }
 
@@ -317,6 +356,7 @@ impl Forwarder {
                 Err(error) => failure = error,
             }
         }
+        self.names.doubt(&connection.address);
         self.give_up(client, failure.into(), reactor);
     }
 
@@ -359,6 +399,7 @@ impl Forwarder {
                 return self.connect(client, others, reactor);
             }
             if is_broken {
+                self.names.doubt(&connection.address);
                 self.resting = Some((connection.address.clone(), now + REST));
             }
         }

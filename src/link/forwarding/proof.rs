@@ -8,19 +8,22 @@
 //! The proof is an HMAC with the cluster's secret over all of that and the id of the node that is asked. It is of no use on another
 //! connection, nor for another node: a process that has taken the port of a dead node cannot pass it on to the next leader.
 
+use crate::limits::Secret;
 use crate::link::handshake::{fresh_nonce, from_hex, to_hex};
 use crate::link::PeerIdentity;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use std::io;
 
-/// The user, database and protocol with which the leader executes forwarded commands.
+/// The state of a connection with which the leader executes forwarded commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guise {
     pub user: Vec<u8>,
     pub database: i32,
     /// The client speaks RESP3.
     pub resp3: bool,
+    /// The client has `CLIENT NO-TOUCH` on.
+    pub leaves_untouched: bool,
 }
 
 /// No ACL user has a blank in its name.
@@ -29,7 +32,7 @@ const PUBLISHER: &[u8] = b"raft publisher";
 impl Guise {
     /// The guise that may only publish. A leader admits it without `follower-proxy`.
     pub fn publisher() -> Guise {
-        Guise { user: PUBLISHER.to_vec(), database: 0, resp3: false }
+        Guise { user: PUBLISHER.to_vec(), database: 0, resp3: false, leaves_untouched: false }
     }
 
     pub fn is_publisher(&self) -> bool {
@@ -47,18 +50,20 @@ pub fn challenge() -> io::Result<String> {
 
 /// The proof that goes with `guise` on the connection to node `asked` that was given `nonce`.
 pub fn proof(identity: &PeerIdentity, asked: u64, nonce: &[u8], guise: &Guise) -> String {
-    to_hex(&mac(identity, asked, nonce, guise).finalize().into_bytes())
+    to_hex(&mac(identity, &identity.secret, asked, nonce, guise).finalize().into_bytes())
 }
 
-/// Whether `proof` is right, for the node of this identity; takes the same time for every wrong one.
-pub fn is_proven(identity: &PeerIdentity, nonce: &[u8], guise: &Guise, proof: &[u8]) -> bool {
-    let expected = mac(identity, identity.node_id, nonce, guise);
-    from_hex::<32>(proof).is_some_and(|proof| expected.verify_slice(&proof).is_ok())
+/// The secret under which `proof` is right, for the node of this identity; takes the same time for every wrong one.
+pub fn proven_secret(identity: &PeerIdentity, nonce: &[u8], guise: &Guise, proof: &[u8]) -> Option<Secret> {
+    let proof = from_hex::<32>(proof)?;
+    let is_right =
+        |secret: &Secret| mac(identity, secret, identity.node_id, nonce, guise).verify_slice(&proof).is_ok();
+    identity.accepted().find(is_right)
 }
 
 /// The nonce's length goes first: no two claims give the same bytes. The protocol is no part of it, for `HELLO` sets that.
-fn mac(identity: &PeerIdentity, asked: u64, nonce: &[u8], guise: &Guise) -> Hmac<Sha256> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(&identity.secret).expect("HMAC takes keys of any length");
+fn mac(identity: &PeerIdentity, secret: &Secret, asked: u64, nonce: &[u8], guise: &Guise) -> Hmac<Sha256> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
     mac.update(b"forward");
     mac.update(identity.cluster_id.as_bytes());
     mac.update(&asked.to_le_bytes());
@@ -73,10 +78,15 @@ fn mac(identity: &PeerIdentity, asked: u64, nonce: &[u8], guise: &Guise) -> Hmac
 mod tests {
     use super::*;
 
+    fn is_proven(identity: &PeerIdentity, nonce: &[u8], guise: &Guise, proof: &[u8]) -> bool {
+        proven_secret(identity, nonce, guise, proof).is_some()
+    }
+
     #[test]
     fn a_proof_is_for_one_connection_one_user_and_one_database() {
-        let identity = PeerIdentity { cluster_id: "c".repeat(32), node_id: 1, secret: [7; 32] };
-        let guise = Guise { user: b"alice".to_vec(), database: 1, resp3: false };
+        let identity =
+            PeerIdentity { cluster_id: "c".repeat(32), node_id: 1, secret: [7; 32], other_secret: None };
+        let guise = Guise { user: b"alice".to_vec(), database: 1, resp3: false, leaves_untouched: false };
         let nonce = challenge().unwrap();
         let proven = |identity: &PeerIdentity, nonce: &str, guise: &Guise| {
             let right = proof(identity, 1, nonce.as_bytes(), guise);
@@ -93,6 +103,11 @@ mod tests {
         let stranger = PeerIdentity { secret: [8; 32], ..identity.clone() };
         assert!(!is_proven(&identity, nonce.as_bytes(), &bob, right.as_bytes()));
         assert!(!is_proven(&identity, nonce.as_bytes(), &elsewhere, right.as_bytes()));
+        let rotating = PeerIdentity { other_secret: Some(identity.secret), ..stranger.clone() };
+        assert_eq!(
+            proven_secret(&rotating, nonce.as_bytes(), &guise, right.as_bytes()),
+            Some(identity.secret)
+        );
         assert!(!is_proven(&stranger, nonce.as_bytes(), &guise, right.as_bytes()));
         assert!(!is_proven(&identity, nonce.as_bytes(), &guise, &right.as_bytes()[..62]));
     }

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //!   RAFT.FORWARD PIPELINE                       -> <nonce>
-//!   RAFT.FORWARD <user> <database> <proof>      -> +OK          (again when user or database change)
+//!   RAFT.FORWARD <user> <database> <proof>      -> +OK          (again when user, database or secret change)
 //!   HELLO <version>                             -> ..           (when the protocol changes)
+//!   CLIENT NO-TOUCH on|off                      -> ..           (when that changes; older servers refuse it)
 //!   <command> <command> ..                      -> <reply> <reply> ..
 //! ```
 //!
@@ -12,6 +13,7 @@
 
 use super::proof::{proof, Guise};
 use super::{event, DECLINED};
+use crate::limits::Secret;
 use crate::link::reactor::{Reactor, Readiness};
 use crate::link::socket::{Filled, Socket};
 use crate::link::{Forward, Outcome, PeerIdentity};
@@ -31,6 +33,10 @@ pub(super) struct Session {
     nonce: Vec<u8>,
     /// The guise that the server has accepted.
     guise: Option<Guise>,
+    /// The secret of the last proof that was sent.
+    proven_with: Option<Secret>,
+    /// A `MULTI` has been sent and not ended, so the server would queue a proof.
+    is_queuing: bool,
     /// The batch under way.
     pub request: Option<Forward>,
     /// How many commands of the batch were put into the output, and how many are answered.
@@ -47,6 +53,7 @@ pub(super) enum Step {
     Nonce,
     Admission,
     Protocol,
+    Touching,
     Reply,
     /// The client's next batch.
     Command,
@@ -86,6 +93,8 @@ impl Session {
             step: Step::Connection,
             nonce: Vec::new(),
             guise: None,
+            proven_with: None,
+            is_queuing: false,
             request: Some(request),
             sent: 0,
             answered: 0,
@@ -124,8 +133,19 @@ impl Session {
         matches!(socket.fill(reactor), Ok(Filled::Drained)) && socket.input.is_empty()
     }
 
+    fn has_proven(&self, identity: &PeerIdentity) -> bool {
+        self.proven_with == Some(identity.secret)
+    }
+
+    /// Whether commands would be cut off if the server stopped accepting the secret that this node has used before.
+    pub fn depends_on_former_secret(&self, identity: &PeerIdentity) -> bool {
+        !self.has_proven(identity) && (self.is_queuing || self.step == Step::Reply)
+    }
+
     /// Begins a new batch on a usable connection.
     pub fn begin(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) -> Result<(), Failure> {
+        // The server may have refused the `MULTI`.
+        self.is_queuing &= self.request.as_ref().is_some_and(|request| request.continues);
         self.go_on(identity);
         Ok(self.socket().flush(reactor)?)
     }
@@ -204,6 +224,14 @@ impl Session {
                         self.say(&[b"RAFT.FORWARD"], Step::Nonce);
                         continue;
                     }
+                    // A rotation may have ended while the proof was on its way.
+                    if step == Step::Admission
+                        && matches!(reply, Reply::Error(_))
+                        && !self.has_proven(identity)
+                    {
+                        self.prove(identity);
+                        continue;
+                    }
                     self.greeted(reply)?;
                     self.go_on(identity);
                 }
@@ -236,13 +264,20 @@ impl Session {
         }
         let end = if self.is_pipelined { commands.len() } else { self.answered + 1 };
         let output = &mut self.socket.as_mut().expect("it is connected").output;
-        commands[self.sent..end].iter().for_each(|command| output.push(command.clone()));
+        for command in &commands[self.sent..end] {
+            self.is_queuing = is_queuing_after(command).unwrap_or(self.is_queuing);
+            output.push(command.clone());
+        }
         (self.step, self.sent) = (Step::Reply, end);
     }
 
     fn greeted(&mut self, reply: Reply) -> Result<(), Failure> {
         let wanted = self.request.as_ref().expect("greetings precede a command").guise.clone();
+        let accepted = self.guise.clone().unwrap_or_else(Guise::publisher);
         match (self.step, reply) {
+            (Step::Touching, _) => {
+                self.guise = Some(Guise { leaves_untouched: !accepted.leaves_untouched, ..accepted })
+            }
             (_, Reply::Error(text)) => {
                 let is_declined = text == DECLINED || wanted.is_publisher() && !self.is_pipelined;
                 return Err(Failure::Answered(if is_declined {
@@ -254,10 +289,9 @@ impl Session {
             (Step::Nonce, Reply::Bulk(nonce)) => self.nonce = nonce,
             // A new user or database changes nothing about the protocol, which is RESP2 at first.
             (Step::Admission, Reply::Status(text)) if text == "OK" => {
-                let resp3 = self.guise.as_ref().is_some_and(|guise| guise.resp3);
-                self.guise = Some(Guise { resp3, ..wanted });
+                self.guise = Some(Guise { user: wanted.user, database: wanted.database, ..accepted });
             }
-            (Step::Protocol, Reply::Nil) => self.guise = Some(wanted),
+            (Step::Protocol, Reply::Nil) => self.guise = Some(Guise { resp3: wanted.resp3, ..accepted }),
             (step, reply) => return Err(Failure::Broken(format!("{reply:?} in step {step:?}"))),
         }
         Ok(())
@@ -269,18 +303,43 @@ impl Session {
         let wanted = request.guise.clone();
         let is_same = |guise: &Guise| guise.user == wanted.user && guise.database == wanted.database;
         match &self.guise {
-            Some(guise) if *guise == wanted => self.send_commands(),
+            Some(guise) if *guise == wanted => match self.has_proven(identity) || self.is_queuing {
+                true => self.send_commands(),
+                false => self.prove(identity),
+            },
+            // The user who has turned it on has the right to turn it off, and the next one may not.
+            Some(guise)
+                if guise.leaves_untouched != wanted.leaves_untouched
+                    && (guise.leaves_untouched || is_same(guise)) =>
+            {
+                let state: &[u8] = if wanted.leaves_untouched { b"on" } else { b"off" };
+                self.say(&[b"CLIENT", b"NO-TOUCH", state], Step::Touching);
+            }
             Some(guise) if is_same(guise) => {
                 let version: &[u8] = if wanted.resp3 { b"3" } else { b"2" };
                 self.say(&[b"HELLO", version], Step::Protocol);
             }
-            _ => {
-                let proof = proof(identity, request.node, &self.nonce, &wanted);
-                let database = wanted.database.to_string();
-                let words = [b"RAFT.FORWARD", &wanted.user[..], database.as_bytes(), proof.as_bytes()];
-                self.say(&words, Step::Admission);
-            }
+            _ => self.prove(identity),
         }
+    }
+
+    fn prove(&mut self, identity: &PeerIdentity) {
+        let request = self.request.as_ref().expect("there is a command");
+        let (proof, guise) =
+            (proof(identity, request.node, &self.nonce, &request.guise), request.guise.clone());
+        let database = guise.database.to_string();
+        self.proven_with = Some(identity.secret);
+        self.say(&[b"RAFT.FORWARD", &guise.user[..], database.as_bytes(), proof.as_bytes()], Step::Admission);
+    }
+}
+
+/// Whether the server queues what follows `command`, if the command changes that.
+fn is_queuing_after(command: &[u8]) -> Option<bool> {
+    let is = |whole: &[u8]| command.eq_ignore_ascii_case(whole);
+    match () {
+        _ if is(b"*1\r\n$5\r\nmulti\r\n") => Some(true),
+        _ if is(b"*1\r\n$4\r\nexec\r\n") || is(b"*1\r\n$7\r\ndiscard\r\n") => Some(false),
+        _ => None,
     }
 }
 

@@ -10,6 +10,22 @@ use std::net::{IpAddr, TcpStream};
 #[derive(Clone, Debug)]
 pub enum Tls {}
 
+pub enum KeyShare {}
+
+impl KeyShare {
+    pub fn new() -> Option<KeyShare> {
+        None
+    }
+
+    pub fn public(&self) -> [u8; 32] {
+        match *self {}
+    }
+
+    pub fn agree(self, _: &[u8; 32]) -> Option<[u8; 32]> {
+        match self {}
+    }
+}
+
 pub enum Session {}
 
 impl Session {

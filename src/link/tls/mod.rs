@@ -9,6 +9,8 @@ mod absent;
 #[cfg(feature = "tls")]
 mod config;
 #[cfg(feature = "tls")]
+mod key_share;
+#[cfg(feature = "tls")]
 mod pem;
 #[cfg(feature = "tls")]
 mod session;
@@ -16,10 +18,11 @@ mod session;
 use std::path::PathBuf;
 
 #[cfg(not(feature = "tls"))]
-pub use absent::{Session, Tls};
+pub use absent::{KeyShare, Session, Tls};
 #[cfg(feature = "tls")]
 pub use {
     config::{Tls, TlsError},
+    key_share::KeyShare,
     session::Session,
 };
 
@@ -73,7 +76,7 @@ impl Encryption {
     }
 
     /// The TLS configuration, if every peer must use it.
-    pub(super) fn required(&self) -> Option<&Tls> {
+    pub fn required(&self) -> Option<&Tls> {
         match self {
             Encryption::Required(tls) => Some(tls),
             Encryption::None | Encryption::Offered(_) => None,

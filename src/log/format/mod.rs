@@ -4,4 +4,5 @@ mod checksum;
 pub mod index_file;
 pub mod meta;
 pub mod record;
+pub mod rotation;
 pub mod segment;

@@ -9,6 +9,7 @@ use super::active::SegmentView;
 use super::open_holes::Mend;
 use crate::log::entry::Entry;
 use crate::log::error::LogError;
+use crate::log::format::rotation::Secrets;
 use crate::log::limits::LOG_BATCH_BYTES;
 use crate::log::stats::{Stats, SyncStats};
 use crate::log::{lock, HardState};
@@ -67,6 +68,7 @@ pub struct Placement {
 struct Queue {
     work: VecDeque<Work>,
     purge: Option<Purge>,
+    secrets: Option<Secrets>,
     /// Damaged ranges to rewrite.
     mends: VecDeque<Mend>,
     /// Whether the last task was a `Mend`.
@@ -79,6 +81,7 @@ pub enum Task {
     Write(Vec<Work>),
     Purge(Purge),
     Mend(Vec<Mend>),
+    Secrets(Secrets),
     /// Nothing was asked for some time.
     Maintain,
 }
@@ -89,6 +92,9 @@ impl Queue {
     fn take(&mut self, durable: u64) -> Option<Task> {
         if let Some(purge) = self.take_purge(durable) {
             return Some(Task::Purge(purge));
+        }
+        if let Some(secrets) = self.secrets.take() {
+            return Some(Task::Secrets(secrets));
         }
         // Batches and mending take turns.
         if !self.mends.is_empty() && (self.work.is_empty() || !self.mended) {
@@ -139,6 +145,8 @@ pub struct Shared {
     /// Ends a wait for disk space when the log is being closed.
     closing: AtomicBool,
     placed: Mutex<Placed>,
+    /// The result of the last `Task::Secrets`, until it is taken.
+    pub stored_secrets: Mutex<Option<Result<(), LogError>>>,
     stats: Arc<Mutex<SyncStats>>,
 }
 
@@ -153,6 +161,7 @@ impl Shared {
             fsync: AtomicBool::new(fsync),
             closing: AtomicBool::new(false),
             placed: Mutex::default(),
+            stored_secrets: Mutex::default(),
             stats,
         }
     }
@@ -177,6 +186,12 @@ impl Shared {
             lock(&self.queue).mends.push_back(mend);
             self.wake.notify_one();
         }
+    }
+
+    /// Queues the next stage of a rotation.
+    pub fn store_secrets(&self, secrets: Secrets) {
+        lock(&self.queue).secrets = Some(secrets);
+        self.wake.notify_one();
     }
 
     /// Queues a purge.

@@ -6,7 +6,7 @@ use super::open_holes::Holes;
 use super::queue::{Shared, Task};
 use super::writer::LogWriter;
 use crate::log::error::LogError;
-use crate::log::SharedNotify;
+use crate::log::{lock, SharedNotify};
 
 /// The side of the log that writes: owner of the files, fed through `Shared`.
 pub struct Syncer {
@@ -54,6 +54,11 @@ impl Syncer {
                 if ended > 0 {
                     (self.notify)();
                 }
+            }
+            Task::Secrets(secrets) => {
+                let result = self.writer.store_secrets(secrets)?;
+                *lock(&self.shared.stored_secrets) = Some(result);
+                (self.notify)();
             }
             Task::Maintain => {}
         }

@@ -24,6 +24,7 @@ use crate::log::disk::{Disk, FileHandle, Mode};
 use crate::log::error::LogError;
 use crate::log::format::meta::{self, Meta, META_BYTES, META_NAME};
 use crate::log::format::record::*;
+use crate::log::format::rotation::{self, Secrets};
 use crate::log::format::segment::*;
 use crate::log::limits::LOG_BATCH_BYTES;
 use crate::log::reading::identify::Rewrite;
@@ -165,6 +166,26 @@ impl LogWriter {
             }
         }
         Ok(())
+    }
+
+    /// Makes the next stage of a rotation durable. The inner error is a full disk, after which nothing has changed.
+    pub fn store_secrets(&mut self, secrets: Secrets) -> Result<Result<(), LogError>, LogError> {
+        let is_switch = matches!(secrets, Secrets::Switched { old, .. } if old == self.meta.secret);
+        assert!(is_switch || secrets.used() == self.meta.secret, "no stage is left out");
+        match secrets {
+            Secrets::Prepared { old, new } => {
+                match rotation::write(self.disk.as_ref(), &self.directory, &old, &new) {
+                    Err(error) if error.is_for_want_of_space() => return Ok(Err(error)),
+                    written => written.and_then(|()| rotation::sync(self.disk.as_ref(), &self.directory))?,
+                }
+            }
+            Secrets::Switched { new, .. } => {
+                self.meta.secret = new;
+                self.write_meta()?;
+            }
+            Secrets::One(_) => rotation::remove(self.disk.as_ref(), &self.directory)?,
+        }
+        Ok(Ok(()))
     }
 
     /// Drops the entries up to `purge.base_index` and the segments before `purge.first_sequence`. Writing META is the

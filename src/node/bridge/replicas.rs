@@ -13,6 +13,8 @@ pub enum Request {
     Chunk(Index),
     /// The replication id and the offset of the last committed entry.
     Position,
+    /// Keep the whole log, and name its committed entries once they include all that were answered before.
+    Hold,
 }
 
 #[derive(Debug)]
@@ -21,6 +23,10 @@ pub enum Reply {
     Base(Base),
     Chunk(Chunk),
     Position(Option<(String, u64)>),
+    Held {
+        first: Index,
+        last: Index,
+    },
     /// The node cannot serve now, for this reason.
     Refused(&'static str),
 }

@@ -1,10 +1,10 @@
 //! The frames with which nodes compare their datasets; see `repair/datasets.rs`.
 
 use super::fields::Fields;
-use super::kinds::{COMPARE, DIFFERS, DIGEST, RENEW};
+use super::kinds::{COMPARE, DIFFERS, DIGEST, RENEW, VALUES};
 use super::{Encoded, WireError};
 use crate::consensus::{Index, Position};
-use crate::node::digest::{Digest, DIGEST_BYTES};
+use crate::node::digest::{Digest, ModuleValues, DIGEST_BYTES};
 use bytes::Bytes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +13,8 @@ pub enum ComparisonFrame {
     Compare { at: Position },
     /// The reply to `Compare`. The digest is `None` if the dataset was past that entry or the server failed.
     Digest { at: Position, digest: Option<Digest> },
+    /// Precedes `Digest`.
+    Values { at: Position, values: ModuleValues },
     /// The leader tells a node that its dataset differs from the majority's.
     Differs { at: Position },
     /// A node with a wrong dataset asks the leader for a snapshot of entry `through` or a later one.
@@ -25,6 +27,9 @@ pub(super) fn encode(frame: &ComparisonFrame) -> Encoded {
         ComparisonFrame::Compare { at } => (COMPARE, position(at)),
         ComparisonFrame::Digest { at, digest } => {
             (DIGEST, [position(at), digest.map_or(Vec::new(), Vec::from)].concat())
+        }
+        ComparisonFrame::Values { at, values } => {
+            (VALUES, [&position(at)[..], &values.readers, &values.digest].concat())
         }
         ComparisonFrame::Differs { at } => (DIFFERS, position(at)),
         ComparisonFrame::Renew { through } => (RENEW, through.to_le_bytes().to_vec()),
@@ -42,10 +47,14 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Compari
             let at = fields.position()?;
             let digest = match fields.is_empty() {
                 true => None,
-                false => Some(fields.take(DIGEST_BYTES)?.try_into().expect("as many bytes as were taken")),
+                false => Some(digest(&mut fields)?),
             };
             ComparisonFrame::Digest { at, digest }
         }
+        VALUES => ComparisonFrame::Values {
+            at: fields.position()?,
+            values: ModuleValues { readers: digest(&mut fields)?, digest: digest(&mut fields)? },
+        },
         DIFFERS => ComparisonFrame::Differs { at: fields.position()? },
         RENEW => ComparisonFrame::Renew { through: fields.u64()? },
         kind => return Err(WireError::UnknownKind { kind }),
@@ -55,6 +64,10 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Compari
         true => Ok(frame),
         false => Err(WireError::Length { kind, length: header.len() + payload.len() }),
     }
+}
+
+fn digest(fields: &mut Fields) -> Result<Digest, WireError> {
+    Ok(fields.take(DIGEST_BYTES)?.try_into().expect("as many bytes as were taken"))
 }
 
 #[cfg(test)]
@@ -68,6 +81,10 @@ mod tests {
             ComparisonFrame::Compare { at },
             ComparisonFrame::Digest { at, digest: None },
             ComparisonFrame::Digest { at, digest: Some([9; DIGEST_BYTES]) },
+            ComparisonFrame::Values {
+                at,
+                values: ModuleValues { readers: [1; DIGEST_BYTES], digest: [2; DIGEST_BYTES] },
+            },
             ComparisonFrame::Differs { at },
             ComparisonFrame::Renew { through: u64::MAX },
         ] {

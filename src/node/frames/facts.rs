@@ -3,6 +3,7 @@
 //! The text has one `key=value` per line. Unknown keys are ignored, so a new fact needs no new protocol version.
 
 use crate::consensus::Index;
+use crate::node::status::backups::BackupFacts;
 use crate::node::version::Server;
 
 /// Longest `trouble`, in bytes.
@@ -25,6 +26,7 @@ pub struct Facts {
     pub sentinel_port: u16,
     /// The node knows that the cluster has Sentinel clients.
     pub has_sentinel_clients: bool,
+    pub backup: BackupFacts,
 }
 
 impl Facts {
@@ -41,6 +43,12 @@ impl Facts {
         }
         if self.has_sentinel_clients {
             text += "\nsentinel_clients=yes";
+        }
+        let BackupFacts { interval_secs, last_time, failure, is_busy } = &self.backup;
+        if *interval_secs != 0 {
+            let (failure, busy) = (shortened(failure).replace(char::is_control, " "), u8::from(*is_busy));
+            text += &format!("\nbackup_interval={interval_secs}\nbackup_last_time={last_time}");
+            text += &format!("\nbackup_failure={failure}\nbackup_busy={busy}");
         }
         text
     }
@@ -61,6 +69,10 @@ impl Facts {
                 "abstains" => facts.abstains = value == "yes",
                 "sentinel_port" => facts.sentinel_port = value.parse().ok()?,
                 "sentinel_clients" => facts.has_sentinel_clients = value == "yes",
+                "backup_interval" => facts.backup.interval_secs = value.parse().ok()?,
+                "backup_last_time" => facts.backup.last_time = value.parse().ok()?,
+                "backup_failure" => facts.backup.failure = shortened(value).to_string(),
+                "backup_busy" => facts.backup.is_busy = value == "1",
                 _ => {}
             }
         }
@@ -90,6 +102,7 @@ mod tests {
             abstains: true,
             sentinel_port: 26379,
             has_sentinel_clients: true,
+            backup: BackupFacts { interval_secs: 60, last_time: 7, failure: "no room".into(), is_busy: true },
         };
         assert_eq!(Facts::from_text(&facts.to_text()), Some(facts.clone()));
         assert_eq!(Facts::from_text(&Facts::default().to_text()), Some(Facts::default()));

@@ -45,16 +45,33 @@ pub const COMPARE: u8 = 96;
 pub const DIGEST: u8 = 97;
 pub const DIFFERS: u8 = 98;
 pub const RENEW: u8 = 99;
+pub const VALUES: u8 = 100;
 
 // Frame::Presence: 112 to 127.
 pub const PRESENCE: u8 = 112;
 pub const DUPLICATE: u8 = 113;
 
+// Frame::Sharing: 160 to 164.
+pub const CONFIG_ASK: u8 = 160;
+pub const CONFIG_OUTCOME: u8 = 161;
+pub const CONFIG_CHECK: u8 = 162;
+pub const CONFIG_CHECKED: u8 = 163;
+pub const CONFIG_PROFILE: u8 = 164;
+
+// Frame::Rotation: 176 to 191.
+pub const ROTATE: u8 = 176;
+pub const ROTATED: u8 = 177;
+pub const SECRETS_ASK: u8 = 178;
+pub const SECRETS_HELD: u8 = 179;
+pub const SECRETS_ORDER: u8 = 180;
+
 /// The protocol version that introduced this kind. Peers with a lower version are never sent it.
 pub fn since(kind: u8) -> u32 {
     match kind {
         FACTS | COMPARE | DIGEST | DIFFERS | RENEW => 2,
-        PRESENCE | DUPLICATE => INCARNATIONS_VERSION,
+        PRESENCE | DUPLICATE | VALUES => INCARNATIONS_VERSION,
+        CONFIG_ASK..=CONFIG_PROFILE => INCARNATIONS_VERSION,
+        ROTATE..=SECRETS_ORDER => INCARNATIONS_VERSION,
         _ => FIRST_VERSION,
     }
 }

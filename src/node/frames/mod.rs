@@ -12,7 +12,10 @@ mod membership;
 mod presence;
 mod raft;
 mod read;
+mod rotation;
+mod sharing;
 mod snapshot;
+mod vitals;
 
 use super::members::MembersError;
 use crate::consensus::Message;
@@ -27,6 +30,8 @@ pub(super) use membership::END;
 pub use presence::{Presence, PresenceFrame};
 pub use raft::entry_meta;
 pub use read::{ReadFrame, ReadRequest};
+pub use rotation::{PublicKey, RotationFrame, Sealed, SecretNames};
+pub use sharing::{Made, SharingFrame};
 pub use snapshot::SnapshotFrame;
 use thiserror::Error;
 
@@ -43,8 +48,12 @@ pub enum Frame {
     Snapshot(SnapshotFrame),
     /// A read on a follower.
     Read(ReadFrame),
+    /// A change or the comparison of users and settings.
+    Sharing(SharingFrame),
     /// The comparison of datasets.
     Comparison(ComparisonFrame),
+    /// The change of the cluster's secret.
+    Rotation(RotationFrame),
     /// Where a process is, and what it holds.
     Presence(PresenceFrame),
 }
@@ -57,7 +66,9 @@ impl Frame {
             Frame::Membership(frame) => membership::encode(frame),
             Frame::Snapshot(frame) => snapshot::encode(frame),
             Frame::Read(frame) => read::encode(frame),
+            Frame::Sharing(frame) => sharing::encode(frame),
             Frame::Comparison(frame) => comparison::encode(frame),
+            Frame::Rotation(frame) => rotation::encode(frame),
             Frame::Presence(frame) => presence::encode(frame),
         }
     }
@@ -76,6 +87,8 @@ impl Frame {
             80..=95 => read::decode(kind, header, payload.bytes).map(Frame::Read),
             96..=111 => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
             112..=127 => presence::decode(kind, header, payload.bytes).map(Frame::Presence),
+            160..=164 => sharing::decode(kind, header, payload.bytes).map(Frame::Sharing),
+            176..=191 => rotation::decode(kind, header, payload.bytes).map(Frame::Rotation),
             _ => Err(WireError::UnknownKind { kind }),
         }
     }
@@ -104,6 +117,8 @@ impl<'a> From<&'a Bytes> for Payload<'a> {
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum WireError {
+    #[error("a presence names the unknown flaw {code}")]
+    UnknownFlaw { code: u8 },
     #[error("peer frame of kind {kind}: unknown")]
     UnknownKind { kind: u8 },
     #[error("peer frame of kind {kind}: header of {length} bytes is too short or too long")]

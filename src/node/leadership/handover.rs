@@ -86,6 +86,7 @@ pub(crate) struct Handover {
     /// The target of the last failed attempt. Other voters are preferred next time.
     pub(crate) failed_target: Option<NodeId>,
     next_offer_us: u64,
+    was_stuck: bool,
     pub done: u64,
     pub failed: u64,
 }
@@ -174,7 +175,7 @@ impl Node {
     }
 
     /// `any` is `true` if this node chose the target.
-    fn hand_over_to(&mut self, target: NodeId, any: bool, now_us: u64) {
+    pub(crate) fn hand_over_to(&mut self, target: NodeId, any: bool, now_us: u64) {
         log::info!("handing leadership over to node {target}");
         self.leadership.handover.attempts += 1;
         self.leadership.handover.current = Some(Attempt {
@@ -209,12 +210,16 @@ impl Node {
         }
     }
 
-    /// The reachable voter with the longest log. The target that failed last is chosen only if there is no other.
+    /// The reachable voter with the longest log, of those that do not differ. The target that failed last is chosen only if there is no other.
     fn best_target(&self, now_us: u64) -> Option<NodeId> {
         let failed = self.leadership.handover.failed_target;
         let voters =
             self.raft.progress().filter(|(_, peer)| !peer.learner && self.is_reachable(peer, now_us));
-        voters.max_by_key(|(id, peer)| (Some(*id) != failed, peer.matched, peer.heard_us)).map(|(id, _)| id)
+        let agrees =
+            |id, peer: &PeerProgress| !peer.needs_snapshot && !self.sharing.differences.is_outvoted(id);
+        voters
+            .max_by_key(|(id, peer)| (Some(*id) != failed, agrees(*id, peer), peer.matched, peer.heard_us))
+            .map(|(id, _)| id)
     }
 
     /// Whether the peer was heard within half an election timeout. The settings ensure that this exceeds the
@@ -251,6 +256,12 @@ impl Node {
         if let Some(ping) = self.leadership.watchdog.ping(now_us) {
             world.bridge().ping(ping);
         }
+        // An attempt that has failed for want of a commit says nothing about one that needs none.
+        let is_stuck = self.is_stuck(now_us);
+        if !std::mem::replace(&mut self.leadership.handover.was_stuck, is_stuck) && is_stuck {
+            self.leadership.handover.next_offer_us = now_us;
+            self.leadership.handover.failed_target = None;
+        }
         let replacement = self.successor_if_not_ready(world);
         let leads = self.raft.role() == Role::Leader;
         // A stalled disk is no reason to hand over while no majority can write: no other node could do better.
@@ -260,7 +271,7 @@ impl Node {
             || is_unfit
             || (disk && !self.server.outage.refuses_writes())
             || self.repair.datasets.differs()
-            || self.is_stuck(now_us);
+            || is_stuck;
         let offers = leads && should_go && self.leadership.handover.current.is_none();
         if offers && now_us >= self.leadership.handover.next_offer_us {
             self.leadership.handover.next_offer_us = now_us + RETRY_US;

@@ -112,7 +112,13 @@ impl Node {
         });
         let ranked = voters.map(|(id, peer)| {
             let has_failed = self.leadership.handover.failed_target == Some(id);
-            (self.left_behind(world, id).len(), has_failed, u64::MAX - peer.matched, id)
+            (
+                self.left_behind(world, id).len(),
+                has_failed,
+                self.sharing.differences.is_outvoted(id),
+                u64::MAX - peer.matched,
+                id,
+            )
         });
         ranked.filter(|(behind, ..)| *behind < limit).min().map(|(.., id)| id)
     }

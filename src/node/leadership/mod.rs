@@ -35,7 +35,7 @@
 
 mod backoff;
 mod handover;
-mod mixed_versions;
+pub(super) mod mixed_versions;
 mod not_ready;
 mod watchdog;
 

@@ -55,6 +55,7 @@ impl Node {
             (
                 is_new(self.leadership.handover.failed_target),
                 is_new(self.leadership.not_ready.relieved_by),
+                !self.sharing.differences.is_outvoted(id),
                 heard_us,
             )
         };

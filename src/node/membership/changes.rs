@@ -42,6 +42,9 @@ impl fmt::Display for Change {
                 write!(f, "node {id} joins: {address}, for the other nodes {peer_address}")
             }
             Change::Promote { id } => write!(f, "node {id} has caught up, and votes"),
+            Change::Remove(Removal { id, asked_by: AskedBy::Successor(_), .. }) => {
+                write!(f, "node {id} is removed: an empty node has its address, and replaces it")
+            }
             Change::Remove(Removal { id, .. }) => write!(f, "node {id} is removed"),
             Change::Move(moves) => {
                 let lines = moves.iter().map(|Move { id, addresses: Addresses { clients, peers } }| {
@@ -128,7 +131,7 @@ enum Next {
     Invite(NodeId),
     /// Try again in a later turn.
     Wait,
-    /// Remove this member first: its log was in memory, and the joiner has its address.
+    /// Remove this member first: it has lost its log, and the joiner has its address.
     Replace(NodeId),
     Refuse(String),
 }
@@ -148,14 +151,6 @@ impl ClusterMembership {
             .iter()
             .find(|(other, member)| **other != id && claimed(member))
             .map(|(other, _)| *other)
-    }
-
-    /// The in-memory member that shares an address with `joiner`. Its process has ended, and its log is lost. One
-    /// address is enough, as the other may have changed with the restart.
-    fn former(&self, joiner: &Member) -> Option<NodeId> {
-        let same = |member: &Member| member.in_memory && member.addresses().overlap(&joiner.addresses());
-        let mut members = self.history.latest().0.iter().filter(|(id, _)| **id != self.own_id);
-        members.find(|(_, member)| same(member)).map(|(id, _)| *id)
     }
 
     fn id_is_used(&self, id: NodeId) -> bool {
@@ -281,16 +276,16 @@ impl Node {
                     return Next::Invite(known);
                 }
                 let addresses = member.addresses();
-                if let Some(former) = self.membership.former(member) {
+                if let Some((former, obstacle)) = self.predecessor(world, member) {
                     let now_us = world.now_us();
-                    let is_up = self.may_be_up(former, now_us);
-                    let may_go_later = || self.check_removal(former, now_us).is_err_and(|it| !it.lasting);
-                    return match is_up {
-                        _ if now_us < *wait_until_us && (is_up || may_go_later()) => Next::Wait,
-                        false => Next::Replace(former),
-                        true => {
-                            Next::Refuse(format!("{addresses} is the address of node {former}, which is up"))
-                        }
+                    let may_pass = match &obstacle {
+                        Some(obstacle) => !obstacle.lasting,
+                        None => self.check_removal(former, now_us).is_err_and(|it| !it.lasting),
+                    };
+                    return match obstacle {
+                        _ if may_pass && now_us < *wait_until_us => Next::Wait,
+                        Some(obstacle) => Next::Refuse(obstacle.reason),
+                        None => Next::Replace(former),
                     };
                 }
                 let refusal = self.membership.used_before(*id).or_else(|| {
@@ -299,6 +294,15 @@ impl Node {
                 });
                 if let Some(reason) = refusal {
                     return Next::Refuse(reason);
+                }
+                // An invitation has one secret (N21).
+                if self.rotation.is_under_way() {
+                    let reason = "the cluster's secret is being rotated, which ends when every member is up or removed";
+                    return if world.now_us() < *wait_until_us {
+                        Next::Wait
+                    } else {
+                        Next::Refuse(reason.into())
+                    };
                 }
                 members.0.insert(*id, member.clone());
             }

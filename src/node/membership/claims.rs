@@ -81,6 +81,11 @@ impl Claims {
         ripe.map(|(_, claim)| claim).min_by_key(|claim| claim.since_us).map(|claim| &claim.addresses)
     }
 
+    /// Whether a process that has not been turned away claims to be node `id`.
+    pub fn has_open(&self, id: NodeId) -> bool {
+        self.open.iter().any(|(caller, claim)| caller.id == id && claim.objection.is_none())
+    }
+
     /// The nodes with a ripe claim that the leader has not refused.
     pub fn movers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.open.iter().filter(|(_, claim)| claim.is_ripe && !claim.is_refused).map(|(caller, _)| caller.id)

@@ -15,14 +15,7 @@
 //! * **A node that has moved** repeats its *presence* to each peer: its addresses and the end of its log. `claims.rs`
 //!   tells it from a copy. The leader logs the move unless another member has one of the addresses. The scheme needs a
 //!   majority that has not moved; `identity.rs` has the argument.
-//!
-//! # A log in memory
-//!
-//! A restarted process has forgotten its node's entries and vote. Under the old id it could vote twice in one term, and
-//! be counted for entries that it no longer has. It therefore gets a new id. The old id is removed first, by a majority
-//! *that counts the dead node among the voters*. That majority holds every answered write, and so does every later
-//! leader. The new id then joins as a learner. The leader does this when a `JOIN` comes from the address of a silent
-//! in-memory member, and never for a member with a log on disk.
+//! * **A node that has lost its log** joins under a new id, which replaces the old one (`replacement.rs`).
 
 mod address_book;
 mod announcements;
@@ -35,6 +28,7 @@ mod learners;
 mod moves;
 mod removal;
 mod removed;
+mod replacement;
 
 use super::address::Addresses;
 use super::frames::MembershipFrame;

@@ -6,6 +6,7 @@
 
 use crate::consensus::NodeId;
 use crate::node::address::Addresses;
+use crate::node::bridge::Answer;
 use crate::node::frames::{Frame, MembershipFrame};
 use crate::node::members::Members;
 use crate::node::{Node, World};
@@ -129,10 +130,15 @@ impl Node {
     /// Answers all waiting requests of this removed node and closes its links. The caller disposes of the dataset and
     /// the log.
     pub fn retire<W: World>(&mut self, world: &mut W) {
+        self.sharing.asking.give_up(world.bridge());
         assert!(self.is_removed(), "a member does not retire");
         self.membership.has_left(world);
         self.changes_lost(world);
+        let refusal =
+            Answer::Refused("this node was removed meanwhile: repeat the command at a member".into());
+        self.rotation.take_requests().for_each(|ticket| world.bridge().answer(ticket, refusal.clone()));
         self.snapshots.answer_before_role_change(world);
+        self.backups.answer_before_role_change(world);
         world.set_peers(&[]);
     }
 

@@ -8,6 +8,7 @@
 use super::Peers;
 use crate::consensus::{Index, NodeId};
 use crate::node::frames::{Facts, MembershipFrame};
+use crate::node::status::backups::BackupFacts;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ pub(crate) struct PeerFacts {
     told_trouble: String,
     told_abstains: bool,
     told_sentinel_clients: bool,
+    told_backup: BackupFacts,
     /// A learner's last progress report: the leader and the index, then its time and the time of the next one.
     told_progress: Option<(NodeId, Index)>,
     told_us: u64,
@@ -52,6 +54,7 @@ impl Node {
             abstains: self.abstains(),
             sentinel_port: self.settings.sentinel_port as u16,
             has_sentinel_clients: world.bridge().has_sentinel_clients(),
+            backup: self.backups.facts.clone(),
         }
     }
 
@@ -85,6 +88,11 @@ impl Node {
                 .peer_addresses(self.committed)
                 .into_keys()
                 .for_each(|peer| self.send_facts(world, peer));
+        }
+        if self.peers.facts.told_backup != self.backups.facts {
+            self.peers.facts.told_backup = self.backups.facts.clone();
+            let peers = self.membership.peer_addresses(self.committed);
+            peers.into_keys().for_each(|peer| self.send_facts(world, peer));
         }
         self.peers.facts.due_us = None;
         let is_learner = self.members().0.get(&self.id).is_some_and(|member| !member.voting);

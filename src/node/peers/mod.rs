@@ -4,12 +4,14 @@ pub(super) mod dialects;
 mod facts;
 pub(super) mod failure_detector;
 mod presences;
+mod vitals;
 mod warnings;
 
 use dialects::Dialects;
 use facts::PeerFacts;
 use failure_detector::FailureDetector;
 use presences::Presences;
+use vitals::PeerVitals;
 use warnings::Warnings;
 
 /// The reported facts, dialect and liveness of each peer.
@@ -19,6 +21,7 @@ pub(super) struct Peers {
     dialects: Dialects,
     pub failures: FailureDetector,
     pub presences: Presences,
+    vitals: PeerVitals,
     warnings: Warnings,
 }
 

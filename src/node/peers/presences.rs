@@ -1,7 +1,8 @@
 //! The exchange of [`Presence`] frames, and what this node remembers of each peer from them.
 //!
 //! A presence serves two ends. From a process that does not count it is a claim (`membership/claims.rs`). From one that
-//! counts it shows how much that node has on its disk, and whether frames get through in both directions.
+//! counts it shows how much that node has on its disk, and whether frames get through in both directions. It also
+//! carries the node's vitals (`vitals.rs`).
 
 use crate::consensus::{Index, NodeId};
 use crate::link::Caller;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 const BUSY_PERIOD_US: u64 = 100_000;
 const IDLE_PERIOD_US: u64 = 500_000;
 /// A peer is no longer heard when several of its presences are missing.
-const SILENCE_US: u64 = 4 * IDLE_PERIOD_US;
+pub(super) const SILENCE_US: u64 = 4 * IDLE_PERIOD_US;
 
 #[derive(Default)]
 struct Known {
@@ -56,6 +57,7 @@ impl Node {
                     self.membership.claims.close(Caller { id: from, incarnation }, &presence.addresses);
                 }
                 self.note_way_back(world, from, &presence);
+                self.on_vitals(world, from, presence.vitals);
             }
             PresenceFrame::Duplicate(addresses) => self.on_own_duplicate(world, &addresses.peers),
         }
@@ -93,7 +95,7 @@ impl Node {
         })
     }
 
-    fn hears_other_leader(&self, now_us: u64) -> bool {
+    pub(super) fn hears_other_leader(&self, now_us: u64) -> bool {
         let timeout_us = self.settings.election_timeout_ms * 1000;
         self.raft.leader_silence_us(now_us).is_some_and(|silent_us| silent_us <= timeout_us)
     }
@@ -114,6 +116,7 @@ impl Node {
             is_copy: self.membership.duplicates.is_copy(),
             has_leader: self.raft.leader() == Some(self.id) || self.hears_other_leader(now_us),
             hears_you: heard_us.is_some_and(|heard_us| now_us <= heard_us + SILENCE_US),
+            vitals: self.own_vitals(world),
         };
         world.send(peer, Frame::Presence(PresenceFrame::Presence(presence)));
     }
@@ -138,6 +141,7 @@ impl Node {
         if now_us >= due_us {
             self.membership.claims.expire(now_us, self.settings.election_timeout_ms * 1000);
             self.review_duplicates(world);
+            self.note_unproven(now_us);
             self.send_presences(world);
             due_us = now_us + IDLE_PERIOD_US;
         }

@@ -16,15 +16,16 @@
 //! not fed the entry yet, and can pause its feed there while the server forks.
 //!
 //! Only servers of the same release are compared, because different releases may compute different digests of one
-//! dataset.
+//! dataset. The values of other modules have a second digest, which counts only if all nodes read them alike.
 
 use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::node::bridge::{Answer, Ticket, ToMain};
+use crate::node::digest::ModuleValues;
 use crate::node::frames::{kinds, ComparisonFrame, Frame};
 use crate::node::server::{Digest, Server};
 use crate::node::status::ComparisonStatus;
 use crate::node::{Fatal, Node, World};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Once the leader has its own digest, it waits this long for the others, plus a multiple of the time that its own
 /// took.
@@ -43,8 +44,33 @@ struct Comparison {
     at: Option<Position>,
     /// The replies so far. `None` means that the node could not compute a digest.
     digests: BTreeMap<NodeId, Option<Digest>>,
+    values: BTreeMap<NodeId, ModuleValues>,
+    /// What the leader's digests do not cover.
+    unseen: String,
     /// The deadline for replies, set when the leader has its own digest.
     until_us: Option<u64>,
+}
+
+impl Comparison {
+    /// Adds the values of other modules to the digests if all nodes have read them alike, and otherwise to `unseen`.
+    fn add_values(&mut self) {
+        let answered = self.digests.iter().filter(|(_, digest)| digest.is_some());
+        let readers: Option<BTreeSet<Digest>> =
+            answered.map(|(id, _)| Some(self.values.get(id)?.readers)).collect();
+        if readers.is_some_and(|readers| readers.len() == 1) {
+            for (id, digest) in &mut self.digests {
+                digest
+                    .iter_mut()
+                    .flatten()
+                    .enumerate()
+                    .for_each(|(at, byte)| *byte ^= self.values[id].digest[at]);
+            }
+        } else if self.values.values().any(|values| values.digest != Digest::default()) {
+            let separator = if self.unseen.is_empty() { "" } else { ", " };
+            self.unseen +=
+                &format!("{separator}values of other modules, as not all nodes have the same versions");
+        }
+    }
 }
 
 /// A pending digest of this node's dataset.
@@ -56,7 +82,7 @@ struct Own {
     told: bool,
 }
 
-/// This node's dataset differed from the majority's at `index`.
+/// This node's dataset differs from the majority's, until it has loaded a snapshot of entry `index` or a later one.
 struct Difference {
     index: Index,
     ask_again_us: u64,
@@ -223,9 +249,9 @@ impl Node {
         self.repair.datasets.next_us = (period_us > 0).then_some(now_us + period_us);
         self.repair.datasets.interval = Some(Interval { began_us: now_us, length_us: period_us });
         let attempt = self.snapshots.next_attempt();
-        let digests = BTreeMap::new();
+        let (digests, values, unseen) = Default::default();
         self.repair.datasets.current =
-            Some(Comparison { attempt, began_us: now_us, at: None, digests, until_us: None });
+            Some(Comparison { attempt, began_us: now_us, at: None, digests, values, unseen, until_us: None });
         self.repair.datasets.own = Some(Own { attempt, at: None, asked_by: self.id, told: true });
         world.bridge().tell_main(ToMain::Digest { epoch, attempt });
         Ok(())
@@ -242,6 +268,21 @@ impl Node {
                 true => world.send(peer, Frame::Comparison(ComparisonFrame::Compare { at })),
                 false => self.repair.datasets.take_digest(peer, at, None),
             }
+        }
+    }
+
+    /// The server has read the values of other modules.
+    pub fn on_values<W: World>(&mut self, world: &mut W, attempt: u64, values: ModuleValues, unseen: String) {
+        let Comparisons { own, current, .. } = &mut self.repair.datasets;
+        match (own.as_ref().filter(|own| own.attempt == attempt), current) {
+            (Some(Own { at: Some(at), asked_by, .. }), _) => {
+                world.send(*asked_by, Frame::Comparison(ComparisonFrame::Values { at: *at, values }))
+            }
+            (Some(_), Some(comparison)) => {
+                comparison.values.insert(self.id, values);
+                comparison.unseen = unseen;
+            }
+            _ => {}
         }
     }
 
@@ -286,6 +327,11 @@ impl Node {
         match frame {
             ComparisonFrame::Compare { at } => self.digest_wanted(world, from, at),
             ComparisonFrame::Digest { at, digest } => self.repair.datasets.take_digest(from, at, digest),
+            ComparisonFrame::Values { at, values } => {
+                if let Some(comparison) = self.repair.datasets.current.as_mut().filter(|c| c.at == Some(at)) {
+                    comparison.values.insert(from, values);
+                }
+            }
             // Another dataset may have been loaded since.
             ComparisonFrame::Differs { at } if self.repair.datasets.own_load == self.server.loads => {
                 return self.dataset_differs(world, at.index)
@@ -294,6 +340,11 @@ impl Node {
             ComparisonFrame::Renew { through }
                 if self.raft.role() == Role::Leader && !self.repair.datasets.differs() =>
             {
+                // An idle cluster needs another entry for another snapshot.
+                if through > self.raft.last().index {
+                    let members = self.members().clone();
+                    self.propose_members(world, &members)?;
+                }
                 match self.snapshots.newest_index() >= through {
                     true => self.offer(world, from),
                     false => self.snapshots.asked |= !self.snapshots.is_expected(),
@@ -316,7 +367,9 @@ impl Node {
 
     /// Finishes a comparison whose replies are complete or overdue.
     fn judge<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let Some(Comparison { at, digests, .. }) = self.repair.datasets.current.take() else { return Ok(()) };
+        let Some(mut comparison) = self.repair.datasets.current.take() else { return Ok(()) };
+        comparison.add_values();
+        let Comparison { at, digests, unseen, .. } = comparison;
         let Some(at) = at else {
             let text = "datasets were not compared: the stream of the local server has stopped";
             self.repair.datasets.answer_comparison(world, Answer::Refused(text.into()));
@@ -343,7 +396,12 @@ impl Node {
         self.reports.touch();
         let answer = match (verdict.is_decided, &verdict.different[..]) {
             (true, []) => {
-                Answer::Text(format!("{equal} of {} nodes agree at entry {}", known.len(), at.index))
+                let mut text = format!("{equal} of {} nodes agree at entry {}", known.len(), at.index);
+                if !unseen.is_empty() {
+                    text += &format!("; not compared: {unseen}");
+                    log::info!("{text}");
+                }
+                Answer::Text(text)
             }
             (true, different) => {
                 let names: Vec<String> = different.iter().map(NodeId::to_string).collect();
@@ -380,6 +438,8 @@ impl Node {
             "the dataset of this node differs from the majority's at entry {index}: it answers no reads and \
              does not lead until it has loaded a snapshot of another node"
         );
+        // This node's own snapshot may be wrong too, and only a later one can replace it.
+        let index = index.max(self.snapshots.newest_index() + 1);
         self.repair.datasets.difference = Some(Difference { index, ask_again_us: 0 });
         self.snapshots.abandon();
         self.abstain(world)?;
@@ -498,5 +558,29 @@ mod tests {
         nodes[1] = known(2, "redis 8.0.2", 6);
         nodes[1].voting = false;
         assert!(!judge(&nodes).is_decided, "a learner is no part of a majority");
+    }
+
+    /// A node of release 0.2 sends no values.
+    #[test]
+    fn values_of_modules_count_only_if_all_nodes_read_them_alike() {
+        for (readers, counts) in
+            [([Some(1), Some(1)], true), ([Some(1), Some(2)], false), ([Some(1), None], false)]
+        {
+            let read = |(id, readers): (u8, Option<u8>)| {
+                Some((id.into(), ModuleValues { readers: [readers?; 20], digest: [id; 20] }))
+            };
+            let mut comparison = Comparison {
+                attempt: 1,
+                began_us: 0,
+                at: None,
+                digests: [(1, Some([7; 20])), (2, Some([7; 20])), (3, None)].into(),
+                values: (1..).zip(readers).filter_map(read).collect(),
+                unseen: String::new(),
+                until_us: None,
+            };
+            comparison.add_values();
+            assert_eq!(comparison.digests[&1] != comparison.digests[&2], counts, "{readers:?}");
+            assert_eq!(comparison.unseen.is_empty(), counts, "{readers:?}");
+        }
     }
 }

@@ -10,6 +10,7 @@ use crate::node::address::Addresses;
 use crate::node::capabilities::Capabilities;
 use crate::node::members::Members;
 use crate::node::settings::check_cluster_name;
+use crate::node::shared::{JOINER_IS_TOO_OLD, JOINS_SHARING};
 use crate::resp::{info_field, Reply};
 use std::time::{Duration, Instant};
 
@@ -101,7 +102,15 @@ fn ask_one(address: &str, client: &JoinClient, joiner: &Joiner) -> Result<Invita
     }
     let id = joiner.id.to_string();
     let words = ["RAFT.NODE", "INVITE", &id, &joiner.addresses.clients, &joiner.addresses.peers, "MEMORY"];
-    match client.call(address, if joiner.in_memory { &words } else { &words[..5] }) {
+    let words = if joiner.in_memory { &words } else { &words[..5] };
+    // Earlier releases refuse the further word, so it is sent only where it is asked for.
+    let reply = match client.call(address, words) {
+        Ok((_, Reply::Error(error))) if error == JOINER_IS_TOO_OLD => {
+            client.call(address, &[words, &[JOINS_SHARING]].concat())
+        }
+        reply => reply,
+    };
+    match reply {
         Ok((address, Reply::Error(error))) => Err(refusal(&address, &error)),
         Ok((address, reply)) => {
             let no_invitation =

@@ -7,6 +7,7 @@
 mod busy_poll;
 mod first_contact;
 mod invitation;
+mod keyring;
 mod leftovers;
 mod replicas;
 mod retire;
@@ -21,6 +22,8 @@ use super::frames::Payload;
 use super::limits::DELIVERED_CACHE_BYTES;
 use super::requests::without_node;
 use super::settings::Settings;
+use super::shared::Change;
+use super::sharing::Ledger;
 pub use super::snapshots::dump_name;
 use super::status::{LogStatus, State, Status};
 use super::{Fatal, Node, World};
@@ -28,6 +31,7 @@ use crate::consensus::Role;
 use crate::halt::AtWork;
 use crate::link::{Event, Links};
 use crate::log::disk::Disk;
+use crate::log::Kind;
 use crate::log::Log;
 use busy_poll::BusyPoll;
 use first_contact::FirstContact;
@@ -57,6 +61,8 @@ pub struct Setup {
     pub server: std::net::SocketAddr,
     /// The server's kind and version, if the module recognises it.
     pub server_release: Option<super::server::Server>,
+    /// The users and settings in the dump that the server has loaded, if that is a backup with such.
+    pub restored_config: Option<Change>,
     /// The local server is reached over TLS, because it has no other port.
     pub server_in_tls: bool,
     /// The secrets that let the capture link and the feed pass the command filter. Only this process knows them.
@@ -66,6 +72,18 @@ pub struct Setup {
 
 /// An existing log. It is opened while the module loads, so that damage makes the load fail.
 pub struct Found(OnDisk);
+
+impl Found {
+    /// The shared users and settings at the end of the log, if it has any.
+    pub fn shared_config(&self) -> Result<Option<Change>, String> {
+        let Found(OnDisk { log, snapshot, .. }) = self;
+        let is_membership = |index: &u64| log.info(*index).is_some_and(|info| info.kind == Kind::Membership);
+        let entries =
+            (log.first_index()..=log.last_index()).filter(is_membership).map(|index| log.read(index));
+        let entries: Vec<_> = entries.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+        Ok(Ledger::new(snapshot.as_ref(), entries.into_iter()).latest())
+    }
+}
 
 /// Opens the existing log, or returns `None` if there is none.
 pub fn find_log(setup: &Setup, links: &Links) -> Result<Option<Found>, String> {
@@ -336,6 +354,8 @@ impl Runtime {
             }
             (_, ToRuntime::Replica { replica, request, reply }) => self.replicas.ask(replica, request, reply),
             (_, ToRuntime::ReplicaGone { replica }) => self.replicas.forget(replica),
+            (Some(node), ToRuntime::Backup(request)) => node.on_backup_request(&mut self.world, request)?,
+            (None, ToRuntime::Backup(_)) => {}
             (_, ToRuntime::Shutdown) => self.stop = true,
         }
         Ok(())

@@ -45,7 +45,7 @@ impl Replicas {
         };
         for (replica, mut waiting) in std::mem::take(&mut self.waiting) {
             let reply = match waiting.request {
-                Request::Start(_) => start(&mut waiting, node, world)?,
+                Request::Start(_) | Request::Hold => start(&mut waiting, node, world)?,
                 Request::Position => {
                     Some(Reply::Position(node.stream_position(world, node.raft().commit())?))
                 }
@@ -61,6 +61,7 @@ impl Replicas {
             match &reply {
                 Some(Reply::Continue(cursor)) => self.sent.extend([(replica, cursor.index - 1)]),
                 Some(Reply::Base(base)) => self.sent.extend([(replica, base.about.id.index)]),
+                Some(Reply::Held { first, .. }) => self.sent.extend([(replica, first - 1)]),
                 _ => {}
             }
             match reply {
@@ -85,6 +86,9 @@ fn start(waiting: &mut Waiting, node: &mut Node, world: &mut RealWorld) -> Resul
     let wanted = current.min(*waiting.wanted.get_or_insert(current));
     if node.raft().commit() < wanted {
         return Ok(node.is_stalled().then_some(Reply::Refused("this node's disk or main thread is stalled")));
+    }
+    if matches!(waiting.request, Request::Hold) {
+        return Ok(Some(Reply::Held { first: node.raft().base().index + 1, last: node.raft().commit() }));
     }
     if let Request::Start(Some((replid, offset))) = &waiting.request {
         match node.resume_replica(world, replid, *offset)? {

@@ -20,7 +20,7 @@ use crate::node::members::{Member, Members};
 use crate::node::membership::random_id;
 use crate::node::snapshots::dump_name;
 use crate::node::status::State;
-use crate::node::{Fatal, Node, Start, World};
+use crate::node::{shared, Fatal, Node, Start, World};
 use crate::snapshot::{About, Done, Draft, Job, Store};
 use bytes::Bytes;
 use mio::Waker;
@@ -151,7 +151,7 @@ impl Runtime {
     /// Starts the node that the log describes.
     pub(super) fn start_node(&mut self, on_disk: OnDisk) -> Result<(), Fatal> {
         let OnDisk { log, store, snapshot } = on_disk;
-        let identity = log.identity().clone();
+        let (identity, secrets) = (log.identity().clone(), log.secrets()?);
         let (entries, members) = read_back(&log, snapshot.as_ref())?;
         let (index, term) = log.base();
         if !log.is_trusted() {
@@ -176,17 +176,18 @@ impl Runtime {
             addresses: self.setup.addresses.clone(),
             feed_token: self.setup.feed_token.clone(),
         };
-        self.world.log = Some(log);
+        (self.world.log, self.world.storing) = (Some(log), None);
         let worker = Worker::start(store, self.world.links.waker());
         self.world.snapshots =
             Some(worker.map_err(|error| Fatal::Start(format!("cannot start a thread: {error}")))?);
         self.world.configure(&self.setup.settings);
         let Identity { cluster_id, node_id, secret } = identity;
-        let identity = PeerIdentity { cluster_id, node_id, secret };
+        let identity = PeerIdentity { cluster_id, node_id, secret, other_secret: secrets.other() };
         self.world.bridge.set_identity(Some(identity.clone()));
         self.world.links.set_identity(identity);
         self.durable = 0;
         let mut node = Node::new(start, &mut self.world);
+        node.resume_rotation(secrets);
         node.report_now(&mut self.world); // before any client learns of the cluster
 
         // Remove the dumps that a killed process has left behind.
@@ -238,9 +239,26 @@ impl Runtime {
             self.founding = Some(Founding { ticket, identity, members, position });
             return Ok(());
         }
-        let first = Entry::new(1, 1, Kind::Membership, Bytes::from(members.encode()));
-        let log = self.create_log(identity, Some(HardState { term: 1, vote: None }), vec![first]);
+        let mut entries = vec![Entry::new(1, 1, Kind::Membership, Bytes::from(members.encode()))];
+        let restored = self.restored_config();
+        if !restored.is_empty() {
+            entries.push(Entry::new(2, 1, Kind::Membership, [members.encode(), restored].concat().into()));
+        }
+        let log = self.create_log(identity, Some(HardState { term: 1, vote: None }), entries);
         self.founded(ticket, log.map_err(|error| error.to_string()), None)
+    }
+
+    /// The users and settings with which a new cluster begins: those of the backup that the server has loaded.
+    fn restored_config(&self) -> Vec<u8> {
+        match &self.setup.restored_config {
+            Some(whole)
+                if self.without_cluster == State::Uninitialized && self.setup.settings.share_config =>
+            {
+                log::info!("the new cluster has the users and settings of the backup");
+                whole.encode()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Continues `INIT` with the finished dump. The cluster exists only once the log starts after the dump; a restart
@@ -257,7 +275,8 @@ impl Runtime {
             }
             return Ok(());
         };
-        let (cluster_id, draft) = (identity.cluster_id.clone(), first_draft(&identity, &members));
+        let (cluster_id, mut draft) = (identity.cluster_id.clone(), first_draft(&identity, &members));
+        draft.members = [&draft.members[..], &self.restored_config()].concat().into();
         let log = self.create_log(identity, Some(HardState { term: 1, vote: None }), Vec::new());
         let log = log.map_err(|error| error.to_string()).and_then(|log| {
             let opened = Store::open(self.setup.disk.clone(), &self.setup.log_directory, &cluster_id);
@@ -354,7 +373,10 @@ impl Runtime {
             return self.world.bridge.answer(ticket, Answer::Refused(text));
         }
         let settings = self.setup.settings.clone();
-        let credentials = settings.credentials();
+        let credentials = match settings.credentials() {
+            Ok(credentials) => credentials,
+            Err(reason) => return self.world.bridge.answer(ticket, Answer::Refused(reason)),
+        };
         let timeout = Duration::from_millis(settings.connection_timeout_ms + settings.response_timeout_ms);
         let client = JoinClient { tls: self.world.links.required_tls(), credentials, timeout };
         self.joining = Some(Joining { ticket, addresses: addresses.clone(), client: client.clone() });
@@ -460,7 +482,10 @@ pub fn read_back(log: &Log, snapshot: Option<&About>) -> Result<ReadBack, Fatal>
             Kind::Membership => {
                 let entry = log.read(index)?;
                 let meta = entry_meta(&entry)?;
-                members.push((index, Members::decode(&entry.payload).expect("entry_meta decoded it")));
+                // An entry with a change of the shared configuration only repeats the members.
+                if shared::behind_members(&entry.payload).is_empty() {
+                    members.push((index, Members::decode(&entry.payload).expect("entry_meta decoded it")));
+                }
                 meta
             }
             Kind::Normal => EntryMeta {

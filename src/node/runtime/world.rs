@@ -4,11 +4,12 @@ use super::snapshots::Worker;
 use super::{start, Setup};
 use crate::consensus::{NodeId, Position};
 use crate::link::{Caller, CaptureRequest, Incarnation, Links, OutFrame};
-use crate::log::{Entry, Hole, Log, LogError, WriteRequest};
+use crate::log::{Entry, Hole, Log, LogError, Secrets, WriteRequest};
 use crate::node::bridge::Bridge;
 use crate::node::frames::Encoded;
 use crate::node::limits::ENTRY_TARGET_BYTES;
 use crate::node::report::{LogReport, PeerReport};
+use crate::node::rotation::Keyring;
 use crate::node::server::Server;
 use crate::node::settings::Settings;
 use crate::node::status::Latency;
@@ -23,6 +24,8 @@ pub(super) struct RealWorld {
     pub links: Links,
     pub bridge: Arc<Bridge>,
     pub log: Option<Log>,
+    /// The secrets that the log is writing.
+    pub storing: Option<Secrets>,
     pub snapshots: Option<Worker>,
     /// Replaces the log with an empty one that starts after the given entry.
     replace: start::Replace,
@@ -42,6 +45,7 @@ impl RealWorld {
             links,
             bridge,
             log: None,
+            storing: None,
             snapshots: None,
             replace,
             server: setup.server,
@@ -125,6 +129,10 @@ impl World for RealWorld {
         &self.bridge
     }
 
+    fn keyring(&mut self) -> Option<&mut dyn Keyring> {
+        Some(self)
+    }
+
     fn server(&self) -> Option<Server> {
         self.server_release
     }
@@ -148,6 +156,10 @@ impl World for RealWorld {
 
     fn incarnation_at(&self, id: NodeId) -> Option<Incarnation> {
         self.links.incarnation_at(id)
+    }
+
+    fn is_vacant(&self, id: NodeId) -> bool {
+        self.links.is_vacant(id)
     }
 
     fn turn_away(&mut self, caller: Caller, reason: &str) {
@@ -203,6 +215,10 @@ impl World for RealWorld {
         self.log = None;
         self.log = Some((self.replace)(base)?);
         self.configure_log();
+        // The former log has taken the result of that write with it.
+        if let Some(secrets) = self.storing {
+            self.store(secrets);
+        }
         Ok(())
     }
 
@@ -317,6 +333,7 @@ mod tests {
             reconnect_interval: Duration::from_secs(1),
         });
         let setup = Setup {
+            restored_config: None,
             settings: Arc::new(careless()),
             log_directory: directory.to_path_buf(),
             disk: Arc::new(SystemDisk),

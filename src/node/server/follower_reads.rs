@@ -177,7 +177,9 @@ impl Node {
             return Ok(()); // reads wait for a correct dataset
         }
         self.ask_leader(world);
-        self.server.grant(world, self.raft.commit());
+        if self.sharing.ledger.is_applied() {
+            self.server.grant(world, self.raft.commit()); // N13
+        }
         Ok(())
     }
 

@@ -81,6 +81,7 @@ impl Node {
         let at_once = self.raft.role() == Role::Leader || self.server.follower_reads.are_due();
         let digest_at = self.repair.datasets.feed_stop().map(|at| at.index);
         let end = digest_at.map_or(commit, |at| at.min(commit));
+        let end = if self.sharing.ledger.is_applied() { end } else { 0 }; // N13
         let ServerRole::Following(following) = &mut self.server.role else { return Ok(()) };
         let Following {
             feed: Some(feed),

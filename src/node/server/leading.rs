@@ -68,6 +68,9 @@ impl Node {
             return;
         }
         assert_eq!(world.bridge().applied(), last, "N2: the dataset is ahead of the log");
+        if self.makes_way(world.now_us()) {
+            return;
+        }
         self.server.epochs += 1;
         world.bridge().start_epoch(self.server.epochs);
         world.bridge().tell_main(ToMain::Promote { epoch: self.server.epochs });
@@ -130,6 +133,7 @@ impl Node {
                 world.bridge().tell_main(ToMain::Demote { epoch: leading.epoch });
                 leading.dirty = true;
                 self.snapshots.answer_before_role_change(world);
+                self.backups.answer_before_role_change(world);
                 self.follow_again(world);
             }
             ServerRole::Draining(leading) => {
@@ -365,6 +369,7 @@ impl Node {
     pub(crate) fn leadership_lost<W: World>(&mut self, world: &mut W) {
         if matches!(self.server.role, ServerRole::Leading(_) | ServerRole::Promoting { .. }) {
             self.snapshots.answer_before_role_change(world);
+            self.backups.answer_before_role_change(world);
         }
         world.bridge().set_lease(0);
         self.snapshots.leadership_lost();

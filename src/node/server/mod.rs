@@ -21,6 +21,7 @@ use role::ServerRole;
 
 pub use super::capabilities;
 pub use super::digest::{Digest, DIGEST_BYTES};
+pub use super::leadership::mixed_versions::can_follow;
 pub use super::version::{Kind, Server};
 
 /// The state of the server that this node runs in.

@@ -217,3 +217,13 @@ fn values_assigned_past_the_checks_are_found() {
     let settings = Settings { addr: "nowhere".to_owned(), ..Settings::default() };
     assert!(matches!(settings.validate(), Err(SettingsError::Invalid { name: "addr", .. })));
 }
+
+#[test]
+fn a_lowered_count_bounds_its_window_exactly_and_the_default_leaves_it_to_the_bytes() {
+    let windows = |append_req_max_count, snapshot_req_max_count| {
+        let settings = Settings { append_req_max_count, snapshot_req_max_count, ..Settings::default() };
+        (settings.messages_in_flight(), settings.parts_in_flight())
+    };
+    assert_eq!([windows(1, 1), windows(7, 31)], [(1, 1), (7, 31)]);
+    assert_eq!([windows(8, 32), windows(1024, 1024)], [(1024, 256), (1024, 1024)]);
+}

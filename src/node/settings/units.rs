@@ -20,7 +20,7 @@ const TIMES_MS: [(&str, u64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
 impl Unit {
-    pub(super) fn parse(self, text: &str) -> Result<u64, Cause> {
+    pub fn parse(self, text: &str) -> Result<u64, Cause> {
         if is_digits(text) {
             return text.parse().map_err(|_| None);
         }

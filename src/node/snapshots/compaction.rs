@@ -37,9 +37,8 @@ impl Node {
             (self.settings.log_max_file_bytes / KEPT_PART).min(id.bytes).max(self.settings.log_keep_bytes);
         let settled = self.committed.min(self.raft.durable());
         let tail = self.raft.leaving(id.index, kept_bytes).max(id.index.saturating_sub(MOST_ENTRIES));
-        // The offsets of external replicas continue from the last timestamp.
-        let timestamp =
-            if self.settings.replication_port != 0 { self.timestamp_up_to(world, settled)? } else { None };
+        // The offsets of external replicas, and the times of backups, continue from the last timestamp.
+        let timestamp = if self.needs_timestamps() { self.timestamp_up_to(world, settled)? } else { None };
         let tail = timestamp.map_or(tail, |(index, _)| tail.min(index - 1));
         // Always purge past a hole, because no peer may be able to fill it.
         let wanted = tail.max(self.repair.entries.last_hole_up_to(id.index).unwrap_or(0));
@@ -76,7 +75,13 @@ impl Node {
             |peer: &PeerProgress| is_recent(peer.heard_us, now_us) && peer.reachable && !peer.needs_snapshot;
         let following = self.raft.progress().filter(|(_, peer)| follows(peer));
         let (most_bytes, last) = (self.most_bytes_for_peers(), self.raft.last().index);
-        let replicas = self.snapshots.sent_to_replicas.iter().filter(|sent| **sent >= self.raft.base().index);
+        let saved = self.backups.saved(self.raft.base().index);
+        let replicas = self
+            .snapshots
+            .sent_to_replicas
+            .iter()
+            .chain(&saved)
+            .filter(|sent| **sent >= self.raft.base().index);
         let matched = following.map(|(_, peer)| peer.matched).chain(replicas.copied());
         let within_reach = matched.filter(|matched| self.raft.bytes_after(*matched) <= most_bytes);
         let needed = self.snapshots.transfers.being_sent(now_us).map(|id| id.index).chain(within_reach);

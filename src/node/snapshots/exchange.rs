@@ -117,7 +117,7 @@ impl SnapshotTransfers {
     fn ask_for_parts<W: World>(&mut self, world: &mut W, settings: &Settings) {
         let Some(incoming) = &mut self.incoming else { return };
         let part_bytes = settings.snapshot_req_max_bytes.min(LONGEST_PART_BYTES);
-        let most_bytes = (settings.snapshot_req_max_count * part_bytes).min(MAX_PEER_QUEUE_BYTES as u64 / 2);
+        let most_bytes = (settings.parts_in_flight() * part_bytes).min(MAX_PEER_QUEUE_BYTES as u64 / 2);
         let window = incoming.window.bytes(part_bytes, most_bytes);
         let id = incoming.about.id;
         while incoming.asked < id.bytes
@@ -166,7 +166,9 @@ impl Node {
         for to in &needing {
             self.offer(world, *to);
         }
-        let period_us = self.settings.request_timeout_ms * 1000;
+        // An offer holds the shared users. It takes no more than a megabyte a second.
+        let offer_bytes = self.snapshots.to_offer().map_or(0, |about| about.members.len() as u64);
+        let period_us = (self.settings.request_timeout_ms * 1000).max(offer_bytes);
         self.snapshots.transfers.offer_at_us = (!needing.is_empty()).then_some(now_us + period_us);
     }
 
@@ -395,6 +397,9 @@ impl Node {
         }
         let Incoming { about, members, .. } = self.snapshots.transfers.incoming.take().expect("just seen");
         self.snapshots.received += 1;
+        if self.sharing.ledger.adopt(world.bridge(), &about) || replaces {
+            self.sharing.asking.skipped_changes();
+        }
         let membership = members.membership();
         if replaces {
             assert!(
@@ -404,6 +409,7 @@ impl Node {
             self.snapshots.abandon();
             self.load_anew(world);
             world.replace_log(position)?;
+            self.sharing.ledger.truncated(world.bridge(), 0);
             self.membership.history.replaced(self.committed, position.index, members);
             self.repair.entries.look_again();
             self.adopt_snapshot(*about);

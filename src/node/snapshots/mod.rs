@@ -464,10 +464,11 @@ impl Node {
             "N7: the committed entry at {position:?} has another term"
         );
         making.keeping = true;
+        let members = self.membership.history.at(position.index).encode();
         let draft = Draft {
             index: position.index,
             term: position.term,
-            members: Bytes::from(self.membership.history.at(position.index).encode()),
+            members: Bytes::from([members, self.sharing.ledger.committed().encode()].concat()),
             used_ids: self.membership.history.used_ids(position.index),
         };
         world.snapshot(Job::Keep { source: file, draft });

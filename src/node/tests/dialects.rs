@@ -2,6 +2,7 @@
 
 use super::{Driven, OWN};
 use crate::node::address::Addresses;
+use crate::node::bridge::{Answer, ToMain, ToNode};
 use crate::node::frames::kinds::{ADDRESS_OF, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
 use crate::node::frames::{kinds, MembershipFrame};
 use bytes::Bytes;
@@ -32,6 +33,15 @@ fn beside_former() -> Driven {
     driven.node.on_peer_up(&mut driven.world, 3).unwrap();
     assert_eq!(sent(&mut driven, 3), [], "it is to show its dialect first");
     driven
+}
+
+#[test]
+fn the_secret_is_not_rotated_beside_a_former_release() {
+    let mut node = Driven::leader_of_three();
+    node.world.former.insert(3);
+    node.node.on_request(&mut node.world, ToNode::RotateSecret { ticket: 7 }).unwrap();
+    let reason = "node 3 at host:5003 runs a release before 0.3, which cannot change its secret";
+    assert_eq!(node.told(), [ToMain::Answer { ticket: 7, answer: Answer::Refused(reason.into()) }]);
 }
 
 #[test]

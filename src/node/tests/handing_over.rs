@@ -11,7 +11,7 @@ fn end_of(commands: &[&str]) -> u64 {
     OFFSET + stream(commands).len() as u64
 }
 
-fn ask(leader: &mut Driven, target: Option<NodeId>) {
+pub(super) fn ask(leader: &mut Driven, target: Option<NodeId>) {
     leader.node.on_transfer(&mut leader.world, 77, target);
     leader.turn();
 }

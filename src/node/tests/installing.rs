@@ -698,8 +698,8 @@ fn a_leader_with_a_damaged_snapshot_that_voters_wait_for_hands_over_what_it_cann
     refuse(&mut driven);
     driven.execute(&["SET b 1", "RAFT.MARK 1 2"]);
     driven.persist();
-    let told_to_stand = |driven: &mut Driven| {
-        (0..8).any(|_| {
+    let told_to_stand = |driven: &mut Driven, half_seconds| {
+        (0..half_seconds).any(|_| {
             driven.world.now_us += 500_000;
             refuse(driven);
             let messages = driven.sent(2);
@@ -713,10 +713,12 @@ fn a_leader_with_a_damaged_snapshot_that_voters_wait_for_hands_over_what_it_cann
         })
     };
     assert_eq!((driven.node.raft.commit(), driven.node.raft.last().index), (3, 4));
-    assert!(!told_to_stand(&mut driven), "the snapshot is on its way to them");
+    super::handing_over::ask(&mut driven, Some(2));
+    assert!(!told_to_stand(&mut driven, 8), "the snapshot is on its way to them");
+    assert_eq!(driven.node.leadership.handover.failed, 1, "which begins a pause");
     let error = crate::snapshot::SnapshotError::Received { expected: 1, found: 2 };
     driven.done(Done::Checked { id: kept.id, result: Err(error) });
-    assert!(told_to_stand(&mut driven), "node 2 has another one, or all entries");
+    assert!(told_to_stand(&mut driven, 2), "node 2 has another one, or all entries");
 }
 
 #[test]

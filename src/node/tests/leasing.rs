@@ -40,9 +40,9 @@ fn a_lease_is_renewed_by_each_heartbeat_and_ends_with_the_setting() {
 }
 
 #[test]
-fn a_lease_is_a_fifth_of_the_election_timeout_unless_it_is_set_and_never_longer_than_that() {
+fn a_lease_lasts_an_election_timeout_unless_it_is_set_shorter() {
     let mut leader = leaseholder();
-    for (read_lease_ms, usable_us) in [(0, 160_000), (50, 40_000), (5000, 800_000)] {
+    for (read_lease_ms, usable_us) in [(50, 40_000), (0, 800_000), (200, 160_000), (5000, 800_000)] {
         let settings = Settings { read_lease: true, read_lease_ms, ..settings() };
         leader.node.on_settings(&mut leader.world, Arc::new(settings)).unwrap();
         assert_eq!(lease_until_us(&leader), 0, "what was promised was of another length");

@@ -2,6 +2,7 @@
 //! peers.
 
 mod addresses;
+mod backing_up;
 mod changing;
 mod comparing;
 mod copies;
@@ -19,8 +20,11 @@ mod not_ready;
 mod outage;
 mod reading;
 mod released;
+mod replacing;
+mod sharing;
 mod snapshots;
 mod standing_still;
+mod vitals;
 mod world;
 
 use super::address::Addresses;

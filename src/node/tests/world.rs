@@ -6,6 +6,7 @@ use crate::log::{Entry, Hole, LogError, WriteRequest};
 use crate::node::bridge::Bridge;
 use crate::node::frames::{kinds, Encoded};
 use crate::node::report::{LogReport, PeerReport};
+use crate::node::rotation::{tests::Disk, Keyring};
 use crate::node::server::Server;
 use crate::node::{Damage, World};
 use crate::snapshot::Job;
@@ -45,6 +46,9 @@ pub struct PaperWorld {
     pub in_memory: bool,
     /// Links that are down.
     pub unconnected: BTreeSet<NodeId>,
+    /// Peers at whose address a process without a cluster answers.
+    pub vacant: BTreeSet<NodeId>,
+    keyring: Disk,
     pub trust_written: bool,
     /// Last write taken; it is durable when the test says so.
     pub submitted: u64,
@@ -88,6 +92,8 @@ impl PaperWorld {
             lists: Cell::new(0),
             in_memory: false,
             unconnected: BTreeSet::new(),
+            vacant: BTreeSet::new(),
+            keyring: Disk::new(0),
             trust_written: false,
             submitted: 0,
             fed: Vec::new(),
@@ -181,6 +187,10 @@ impl World for PaperWorld {
         &self.bridge
     }
 
+    fn keyring(&mut self) -> Option<&mut dyn Keyring> {
+        Some(&mut self.keyring)
+    }
+
     fn server(&self) -> Option<Server> {
         self.server
     }
@@ -220,6 +230,10 @@ impl World for PaperWorld {
 
     fn turn_away(&mut self, caller: Caller, reason: &str) {
         self.turned_away.push((caller, reason.to_string()));
+    }
+
+    fn is_vacant(&self, id: NodeId) -> bool {
+        self.vacant.contains(&id)
     }
 
     fn peer_report(&mut self, id: NodeId) -> PeerReport {

@@ -7,6 +7,7 @@
 //! alone. A replica counts pings too, so those of an idle cluster are timestamps as well. A leader that finds no
 //! timestamp starts a new stream. So does the first leader after a recovery (`origin.rs`).
 
+pub(super) mod backups;
 pub mod origin;
 pub mod replicas;
 mod timestamp;
@@ -19,11 +20,16 @@ use crate::log::LogError;
 
 /// A leader logs a timestamp after this many entries at the latest, which bounds the search for one.
 const MAX_DISTANCE: u64 = 4096;
-/// The period of timestamps on an idle cluster with `raft.replication-port`. They keep replicas from timing out, like the
-/// pings of a stock master.
+/// The period of timestamps on an idle cluster that needs them. They keep replicas from timing out, like the pings of a
+/// stock master, and show that backups lack no write.
 const IDLE_PERIOD_MS: u64 = 10_000;
 
 impl Node {
+    /// Whether the log must have a recent timestamp even if nothing is written.
+    pub(super) fn needs_timestamps(&self) -> bool {
+        self.settings.replication_port != 0 || self.has_backups()
+    }
+
     /// The timestamp that this leader must append next, if one is due. `writes` is true if effects follow it.
     pub(super) fn due_timestamp<W: World>(
         &mut self,
@@ -32,7 +38,7 @@ impl Node {
     ) -> Result<Option<Timestamp>, Fatal> {
         let last = self.raft.last().index;
         let is_idle = self.raft.commit() == last && !self.leadership.handover.holds_clients();
-        if !(writes || is_idle && self.settings.replication_port != 0) {
+        if !(writes || is_idle && self.needs_timestamps()) {
             return Ok(None);
         }
         let (Some(time_ms), Some(_)) = (world.wall_clock_ms(), self.server.epoch()) else {

@@ -57,6 +57,9 @@ impl Node {
         world: &mut W,
         wanted: Index,
     ) -> Result<Option<Base>, Fatal> {
+        if !self.sharing.ledger.is_applied() {
+            return Ok(None); // N13
+        }
         let is_usable = |about: &&About| (wanted..=self.raft.commit()).contains(&about.id.index);
         let Some(about) = self.snapshots.to_offer().filter(is_usable).cloned() else {
             let has_rested = world.now_us() >= self.snapshots.rests_until_us && !self.snapshots.is_making();
@@ -93,6 +96,9 @@ impl Node {
     pub fn chunk_for_replica<W: World>(&self, world: &W, from: Index) -> Result<Chunk, Fatal> {
         if from < self.first_index() {
             return Ok(Chunk::Purged);
+        }
+        if !self.sharing.ledger.is_applied() {
+            return Ok(Chunk::Entries(Vec::new())); // N13
         }
         let (mut payloads, mut bytes) = (Vec::new(), 0);
         for index in from..=self.raft.commit() {

@@ -1,20 +1,28 @@
-//! The commands that load or save users, which the filter wraps so that every user keeps the rights to the wrappers.
+//! The commands about users that the filter wraps, so that every user keeps the rights to the wrappers, or because
+//! users are shared.
 
 use crate::redis::acl;
-use crate::redis::clients::gate::Gate;
+use crate::redis::admin::Admin;
 use crate::redis::config::{protected_mode, saved_files};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, How, Str};
 use crate::redis::sys::internals::symbols;
 
-/// `RAFT.ACL <command>`: the filter's wrapper for `ACL LOAD`, `ACL SAVE` and `CONFIG REWRITE`.
-pub fn acl_command(ctx: &Ctx, gate: &Gate, words: &[&Str]) -> Done {
+/// `RAFT.ACL <command>`: the filter's wrapper for `ACL LOAD`, `ACL SAVE` and `CONFIG REWRITE`, and for what changes
+/// shared users and settings.
+pub fn acl_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let command = &words[1..];
     let is = |position: usize, name: &str| {
         command.get(position).is_some_and(|word| word.bytes().eq_ignore_ascii_case(name.as_bytes()))
     };
     if command.len() == 3 && is(0, "psync") {
         return check_replica(ctx, command, is(1, "local"));
+    }
+    if state.sharing.takes(state, command) {
+        return state.sharing.run(ctx, state, command);
+    }
+    if is(0, "acl") && is(1, "setuser") || is(0, "config") && is(1, "set") {
+        (3..words.len()).for_each(|position| ctx.redact(position));
     }
     let saves = is(0, "acl") && is(1, "save") || is(0, "config") && is(1, "rewrite");
     if command.len() != 2 || !(saves || is(0, "acl") && is(1, "load")) {
@@ -26,7 +34,7 @@ pub fn acl_command(ctx: &Ctx, gate: &Gate, words: &[&Str]) -> Done {
     if saves {
         return saved_files::save(ctx, command);
     }
-    if !gate.leads() {
+    if !state.serving.gate.leads() {
         // Valkey 8.0.1 dereferences the user of every client, and the feed has none. The feed reconnects and resumes.
         let _ = ctx.call(&["CLIENT", "KILL", "TYPE", "master"]);
     }

@@ -1,6 +1,7 @@
 //! The data that a server has before it is in a cluster: in memory, and in files that it has not loaded.
 
-use crate::machine::existing_data::{LoadedDump, Places};
+use crate::machine::existing_data::{self, LoadedDump, Places};
+use crate::node::shared::Change;
 use crate::redis::sys::api::{info, Ctx};
 use crate::server::tree::Tree;
 use std::sync::OnceLock;
@@ -16,6 +17,12 @@ pub fn note(ctx: &Ctx) -> Result<(), String> {
         LOADED.get_or_init(|| LoadedDump::at(places.directory.join(places.dump)));
     }
     Ok(())
+}
+
+/// The users and settings in the dump that the server is about to load.
+pub fn shared_config(ctx: &Ctx) -> Result<Option<Change>, String> {
+    let Places { directory, dump, .. } = places(ctx)?;
+    Ok(info::is_starting(ctx).then(|| existing_data::shared_config(&directory.join(dump))).flatten())
 }
 
 /// Returns an error that describes the server's keys and functions, if it has any.

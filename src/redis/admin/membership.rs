@@ -4,11 +4,15 @@ use super::tickets::{Form, GRACE_MS, LONG_MS, SUBSCRIBED};
 use crate::limits::CLUSTER_ID_BYTES;
 use crate::node::address::{Addresses, HostPort};
 use crate::node::bridge::{ToNode, ToRaft, ToRuntime};
-use crate::node::status::State;
+use crate::node::shared::{JOINER_IS_TOO_OLD, JOINS_SHARING};
+use crate::node::status::{Role, State, Status};
 use crate::redis::admin::{existing_data, founding, tickets, Admin};
 use crate::redis::clients::wait;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, info, Ctx, Done, Str};
+use crate::server::overview::names::{parse_id, Name};
+use crate::server::overview::Overview;
+use crate::server::{cluster_views, routing};
 
 /// `RAFT.CLUSTER INIT [id] [FORCE|TAKEOVER]`, `RAFT.CLUSTER JOIN host:port [host:port ..] [FORCE]`.
 pub fn cluster_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
@@ -129,8 +133,9 @@ fn join_cluster(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     tickets::issue(ctx, state, Form::Status, timeout_ms, request)
 }
 
-/// `RAFT.NODE ADD|INVITE <id or 0> <host:port> [peer host:port]`, `RAFT.NODE REMOVE <id>`; a node that keeps its log in
-/// memory asks by `RAFT.NODE INVITE 0 <host:port> <peer host:port> MEMORY`. Seeds are asked `RAFT.NODE STANDING`.
+/// `RAFT.NODE ADD|INVITE <id or 0> <host:port> [peer host:port]`, `RAFT.NODE REMOVE <node> [DRYRUN]`; a node that keeps
+/// its log in memory asks by `RAFT.NODE INVITE 0 <host:port> <peer host:port> MEMORY`.
+/// Seeds are asked `RAFT.NODE STANDING`.
 pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let form = match words.get(1) {
         Some(word) if word.is("add") => Form::Added,
@@ -145,6 +150,11 @@ pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         }
         None => return ctx.wrong_arity(),
     };
+    let can_share = words.len() > 5 && words[words.len() - 1].is(JOINS_SHARING);
+    if matches!(form, Form::Invitation) && !can_share && state.sharing.is_in_the_log() {
+        return ctx.reply_error(JOINER_IS_TOO_OLD);
+    }
+    let words = &words[..words.len() - usize::from(can_share)];
     let in_memory = words.len() == 6 && words[5].is("memory") && matches!(form, Form::Invitation);
     let end = if in_memory { 5 } else { words.len() };
     let (id, address, peer) = match &words[2..end] {
@@ -183,21 +193,47 @@ pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 }
 
 fn remove_node(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
-    let [id] = words else { return ctx.wrong_arity() };
-    match parse_id(&id.lossy()) {
-        Err(reason) => ctx.reply_error(&format!("ERR {reason}")),
+    let status = state.serving.bridge.status();
+    let id = match words {
+        [node] => for_leader(&status, node),
+        [node, option] if option.is("dryrun") => {
+            let id = Name::parse(&node.lossy()).and_then(|name| name.find(&status));
+            return match id.and_then(|id| Overview::of(&status).after_removal(id)) {
+                Ok(rest) => ctx.reply_status(&format!("OK {rest}")),
+                Err(reason) => ctx.reply_error(&format!("ERR {reason}")),
+            };
+        }
+        _ => return ctx.wrong_arity(),
+    };
+    match id {
+        Err(error) => ctx.reply_error(&error),
         Ok(id) => {
             let timeout_ms = module_settings::current().join_timeout_ms;
-            tickets::issue(ctx, state, Form::Done, timeout_ms, |ticket| ToNode::RemoveNode { ticket, id })
+            tickets::issue(ctx, state, Form::Done, timeout_ms, |ticket| {
+                let is_taken = status.role == Role::Leader && status.member(id).is_some();
+                if let Some(Ok(rest)) = is_taken.then(|| Overview::of(&status).after_removal(id)) {
+                    log::info!("{rest}");
+                }
+                ToNode::RemoveNode { ticket, id }
+            })
         }
     }
 }
 
-fn parse_id(id: &str) -> Result<u64, String> {
-    id.parse().ok().filter(|id| i64::try_from(*id).is_ok()).ok_or_else(|| {
-        let shown: String = id.chars().take(64).collect();
-        format!("'{}' is not a node id: a positive number, or 0 to have one chosen", shown.escape_debug())
-    })
+/// The id of the node that a command for the leader names, or the error to reply with. Only the leader says that there
+/// is no such member, as a follower may not have heard of it yet.
+fn for_leader(status: &Status, node: &Str) -> Result<u64, String> {
+    match (Name::parse(&node.lossy()), routing::leader_elsewhere(status)) {
+        (Err(reason), _) => Err(format!("ERR {reason}")),
+        (Ok(Name::Id(id)), _) => Ok(id),
+        (Ok(name), Some(_)) if status.leader().is_some_and(|leader| leader.told.is_earlier_release) => {
+            let advice =
+                |id| format!("the leader is of an earlier release, and takes only ids: the id is {id}");
+            Err(format!("ERR {}", name.find(status).map_or_else(|reason| reason, advice)))
+        }
+        (Ok(_), Some(leader)) => Err(cluster_views::moved(0, leader)),
+        (Ok(name), None) => name.find(status).map_err(|reason| format!("ERR {reason}")),
+    }
 }
 
 fn parse_node(id: &str, address: &str, peer: Option<String>) -> Result<(u64, Addresses), String> {
@@ -224,13 +260,13 @@ pub fn default_peer_address(address: &HostPort) -> Result<String, String> {
     Ok(HostPort { host: address.host, port }.to_string())
 }
 
-/// `RAFT.TRANSFER_LEADER [id]`: answers `+OK` when the target leads.
+/// `RAFT.TRANSFER_LEADER [node]`: answers `+OK` when the target leads.
 pub fn transfer_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let target = match words {
         [_] => None,
-        [_, id] => match parse_id(&id.lossy()) {
+        [_, node] => match for_leader(&state.serving.bridge.status(), node) {
             Ok(id) => Some(id),
-            Err(reason) => return ctx.reply_error(&format!("ERR {reason}")),
+            Err(error) => return ctx.reply_error(&error),
         },
         _ => return ctx.wrong_arity(),
     };

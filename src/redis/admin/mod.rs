@@ -1,6 +1,7 @@
 //! The administrator's commands, and what begins or ends a node.
 
 pub mod acl;
+pub mod backups;
 pub mod debug;
 pub mod denied;
 pub mod existing_data;
@@ -8,7 +9,10 @@ pub mod founding;
 pub mod import;
 pub mod membership;
 pub mod reload;
+pub mod restore;
+pub mod restoring;
 pub mod seeds;
+pub mod sharing;
 pub mod shutdown;
 pub mod takeover;
 pub mod tickets;
@@ -23,9 +27,12 @@ pub struct Admin {
     pub saver: &'static Saver,
     pub tickets: tickets::Tickets,
     pub seeds: seeds::Seeds,
+    pub sharing: sharing::Sharing,
     pub import: import::Import,
     pub founding: founding::Founding,
     pub reload: reload::Reload,
+    pub restorer: &'static crate::restore::Restorer,
+    pub restoring: restoring::Restoring,
     pub shutdown: shutdown::Shutdown,
     /// The value of `raft.tls-enabled` that was last sent to the links.
     pub tls_enabled: Cell<bool>,

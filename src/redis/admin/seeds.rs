@@ -188,13 +188,16 @@ impl Seeds {
     fn survey(&self, ctx: &Ctx, own: Standing, settings: Arc<Settings>) -> Result<Activity, String> {
         let tls = settings.tls_enabled.then(|| tls::for_clients(ctx)).transpose()?;
         let timeout = Duration::from_millis(settings.connection_timeout_ms);
-        let client = JoinClient { tls, credentials: settings.credentials(), timeout };
         let (terms, file) = (own.terms.clone(), self.file.clone());
-        let survey = move || match (forming::survey(&own, &settings, &client), file) {
-            (Step::Pledge(seed), Some(file)) => {
-                file.write(&own.terms, &seed).map_or_else(Step::Wait, |()| Step::Pledge(seed))
+        let survey = move || {
+            let ask =
+                |credentials| forming::survey(&own, &settings, &JoinClient { tls, credentials, timeout });
+            match (settings.credentials().map_or_else(Step::Wait, ask), file) {
+                (Step::Pledge(seed), Some(file)) => {
+                    file.write(&own.terms, &seed).map_or_else(Step::Wait, |()| Step::Pledge(seed))
+                }
+                (step, _) => step,
             }
-            (step, _) => step,
         };
         let thread = std::thread::Builder::new().name("raft-seeds".into()).spawn(survey);
         Ok(Activity::Surveying {

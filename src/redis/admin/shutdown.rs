@@ -23,6 +23,7 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
 use crate::redis::sys::output::{self, Pinned};
 use crate::redis::sys::process::signals;
+use crate::server::overview::watch;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
@@ -54,6 +55,7 @@ pub struct Shutdown {
     /// The former value of `shutdown-on-sigterm`, once the signal was passed to the server.
     former: RefCell<Option<String>>,
     given_on: Cell<bool>,
+    has_told_margin: Cell<bool>,
 }
 
 fn is(word: &[u8], name: &str) -> bool {
@@ -82,6 +84,14 @@ impl Shutdown {
         self.asked.borrow().is_some()
     }
 
+    /// Logs what this shutdown leaves of the cluster, once. A leader does so before its hand-over disturbs the picture.
+    pub fn tell_margin(&self, state: &Admin) {
+        let is_due = !self.has_told_margin.replace(true);
+        if let Some((level, line)) = watch::at_shutdown(&state.serving.bridge.status()).filter(|_| is_due) {
+            log::log!(level, "{line}");
+        }
+    }
+
     /// A signal came while this node leads or forwards.
     pub fn signalled(&self, ctx: &Ctx, state: &'static Admin, signal: i32) {
         if self.asked.borrow().is_none() {
@@ -90,6 +100,7 @@ impl Shutdown {
     }
 
     fn begin(&self, ctx: &Ctx, state: &'static Admin, asked: Asked) {
+        self.tell_margin(state);
         let ticket = state.tickets.number();
         *self.asked.borrow_mut() = Some(Asked { ticket, ..asked });
         if !state.serving.gate.leads() {
@@ -164,6 +175,7 @@ impl Shutdown {
     /// Takes a waiting shutdown back. Returns whether there was one.
     fn abort(&self, state: &'static Admin) -> bool {
         let Some(asked) = self.asked.take() else { return false };
+        self.has_told_margin.set(false);
         signals::forget();
         state.serving.forwarding.follower.resume();
         asked.clients.iter().for_each(|client| output::cut_off(client.id()));

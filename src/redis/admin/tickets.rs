@@ -6,6 +6,7 @@ use crate::redis::clients::wait;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{timers, Ctx, Done};
 use crate::resp::Part;
+use crate::server::tree::Tree;
 use crate::server::views::{LOADING, NO_LEADER};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -24,12 +25,16 @@ pub enum Form {
     Status,
     /// `+OK`, for a request that only the leader can answer.
     Done,
+    /// `:<number of users that were deleted>`.
+    Count,
     /// `*2 :id +cluster-id`.
     Added,
     /// `[id, cluster id, secret, members]`, for a node that joins.
     Invitation,
     /// `+OK` once the dataset is reloaded from the snapshot that was asked for.
     Reloaded,
+    /// An array with the lines of the text, for `RAFT.RESTORE`.
+    Lines,
 }
 
 #[derive(Default)]
@@ -69,6 +74,17 @@ pub fn issue<M: Into<ToRaft>>(
     timeout_ms: u64,
     request: impl FnOnce(Ticket) -> M,
 ) -> Done {
+    block(ctx, state, form, timeout_ms, |ticket| state.serving.bridge.tell_raft(request(ticket)))
+}
+
+/// Blocks the client, and calls `begin` with the ticket by which any thread can answer it.
+pub fn block(
+    ctx: &Ctx,
+    state: &'static Admin,
+    form: Form,
+    timeout_ms: u64,
+    begin: impl FnOnce(Ticket),
+) -> Done {
     if !ctx.can_block() {
         return ctx.reply_error("ERR not allowed inside a transaction or a script");
     }
@@ -80,7 +96,7 @@ pub fn issue<M: Into<ToRaft>>(
     state.tickets.forget_finished();
     state.tickets.issued.borrow_mut().insert(ticket, (client, form));
     timers::after(ctx, Duration::from_millis(timeout_ms), move |_| answer(state, ticket, None));
-    state.serving.bridge.tell_raft(request(ticket));
+    begin(ticket);
     Done
 }
 
@@ -90,6 +106,9 @@ pub fn answer(state: &'static Admin, ticket: Ticket, answer: Option<Answer>) {
     client.wake(move |ctx, _| match (answer, form) {
         (Some(Answer::Ok), Form::Reloaded) => state.reload.begin(ctx, state.serving),
         (Some(answer), _) => send(ctx, &answer, form),
+        (None, Form::Lines) => {
+            ctx.reply_error("ERR no answer yet; the request goes on, see RAFT.RESTORE STATUS")
+        }
         (None, _) => ctx.reply_error("ERR no answer yet; the request goes on, see RAFT.INFO"),
     });
 }
@@ -114,7 +133,9 @@ fn refuse_while_loading(ctx: &Ctx, bridge: &Bridge, form: Form) -> Done {
 
 fn send(ctx: &Ctx, answer: &Answer, form: Form) -> Done {
     match (answer, form) {
-        (Answer::Ok, _) => ctx.reply_status("OK"),
+        (Answer::Count(count), Form::Count) => ctx.reply_part(Part::Integer(*count as i64)),
+        (Answer::Ok | Answer::Count(_), _) => ctx.reply_status("OK"),
+        (Answer::Text(text), Form::Lines) => reply_lines(ctx, text),
         (Answer::Text(text), _) => ctx.reply_status(text),
         (Answer::Created { cluster_id }, _) => ctx.reply_status(&format!("OK {cluster_id}")),
         (Answer::Added { id, cluster_id, secret, members }, Form::Invitation) => {
@@ -136,6 +157,10 @@ fn send(ctx: &Ctx, answer: &Answer, form: Form) -> Done {
                 "ERR leadership was lost meanwhile: the change of node {id} may have been made or not, see RAFT.INFO"
             )),
     }
+}
+
+pub fn reply_lines(ctx: &Ctx, text: &str) -> Done {
+    ctx.reply_tree(&Tree::Array(text.lines().map(|line| Tree::Status(line.into())).collect()))
 }
 
 /// Blocks the client until the raft thread answers with a status. The timeout is long enough for a large snapshot.

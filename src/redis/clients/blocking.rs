@@ -6,7 +6,7 @@
 //! that can succeed by the passing of time (`XREADGROUP .. CLAIM`) is also retried periodically.
 
 use crate::node::bridge::Bridge;
-use crate::redis::clients::{calls, data, redirect, Serving};
+use crate::redis::clients::{calls, data, redirect, tracking, Serving};
 use crate::redis::sys::api::blocked::{self, WaitsForKeys};
 use crate::redis::sys::api::{self, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
@@ -181,6 +181,7 @@ fn try_now(ctx: &Ctx, state: &'static Serving, command: &[&Str], on_nothing: OnN
         Ok(reply) => reply.forward(ctx),
         Err(message) => ctx.reply_error(&message),
     };
+    tracking::note_read(ctx, state, command);
     Tried::Answered
 }
 

@@ -1,24 +1,25 @@
 //! Runs a data command inside the module, with the workarounds that it needs.
 
 use crate::redis::acl;
-use crate::redis::clients::{foreign, forwarding, once, Serving};
+use crate::redis::clients::{forwarding, module_writes, Serving};
 use crate::redis::sys::api::{CallReply, Ctx, How, Str};
-use crate::server::scripts;
 use crate::server::vector_sets::unthreaded;
+use crate::server::{once, scripts};
 use std::time::Instant;
 
 /// Runs a data command for the calling client. Returns `Err` with the reply if the command is refused.
 pub fn call<'c>(ctx: &'c Ctx, state: &'static Serving, command: &[&Str]) -> Result<CallReply<'c>, String> {
-    call_or_promise(ctx, state, command).and_then(without_promise)
+    call_or_promise(ctx, state, command, false)
 }
 
-/// As [`call`]; a command of another module may be answered later.
+/// As [`call`]. With `may_block` a command of another module may be answered later.
 pub fn call_or_promise<'c>(
     ctx: &'c Ctx,
     state: &'static Serving,
     command: &[&Str],
+    may_block: bool,
 ) -> Result<CallReply<'c>, String> {
-    with_usual_refusal(ctx, command, call_as(ctx, state, command, How::WRITE)?)
+    with_usual_refusal(ctx, command, call_as(ctx, state, command, How { may_block, ..How::WRITE })?)
 }
 
 /// Redis 7.0 uses another text for ACL errors inside a module.
@@ -39,27 +40,18 @@ pub fn call_in_script<'c>(
     state: &'static Serving,
     command: &[&Str],
 ) -> Result<CallReply<'c>, String> {
-    let reply = call_as(ctx, state, command, How { respects_maxmemory: false, ..How::WRITE })
-        .and_then(without_promise)?;
+    let reply = call_as(ctx, state, command, How { respects_maxmemory: false, ..How::WRITE })?;
     with_usual_refusal(ctx, command, reply)
 }
 
-/// Runs a read as the context's user, whose right to the command has already been checked.
+/// Runs a read as the context's user, whose right to the command has already been checked. The reply may be a
+/// promise.
 pub fn call_in_feed<'c>(
     ctx: &'c Ctx,
     state: &'static Serving,
     command: &[&Str],
 ) -> Result<CallReply<'c>, String> {
-    call_as(ctx, state, command, How::READ).and_then(without_promise)
-}
-
-fn without_promise<'c>(reply: CallReply<'c>) -> Result<CallReply<'c>, String> {
-    match reply.is_promise() {
-        true => {
-            Err("ERR this command of another module blocks its client, which is not possible here".into())
-        }
-        false => Ok(reply),
-    }
+    call_as(ctx, state, command, How { may_block: true, ..How::READ })
 }
 
 fn call_as<'c>(
@@ -74,13 +66,15 @@ fn call_as<'c>(
     let unthreaded = unthreaded(command, Str::bytes, &*state.nothread);
     let command = unthreaded.as_deref().unwrap_or(command);
     let name = command[0].c_str().ok_or("ERR unknown command")?;
+    let known = state.look_up(command);
+    let care = known.care.with(command.iter().skip(2).map(|word| word.bytes()))?;
     let elsewhere_since = (!state.gate.is_open()).then(Instant::now);
     let outer = state.executing.replace(true);
     let outer_plain = state.in_plain_call.replace(!scripts::is_writing(name.to_bytes()));
     let reply = state.quirks.prepare(ctx, command).map(|()| {
-        match state.look_up(command).is_foreign && !once::is_named(name.to_bytes()) {
-            true => foreign::call(ctx, &state.gate, name, how, command),
-            false => state.quirks.call(ctx, name, how, command),
+        match known.is_foreign && !once::is_named(name.to_bytes()) {
+            true => module_writes::call(ctx, state, care, name, how, command),
+            false => state.quirks.call(ctx, name, How { may_block: false, ..how }, command),
         }
     });
     state.executing.set(outer);

@@ -7,15 +7,18 @@ use crate::node::clock;
 use crate::node::status::Status;
 use crate::node::touched::name_of;
 use crate::redis::acl;
-use crate::redis::clients::{blocking, calls, forwarding, once, redirect, transactions, wait, Serving};
+use crate::redis::clients::{
+    blocking, calls, foreign, forwarding, once, redirect, tracking, transactions, wait, Serving,
+};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, Ctx, Done, Str};
 use crate::redis::sys::internals::{sender, symbols};
+use crate::redis::sys::output;
 use crate::resp::Part;
 use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{self, Turn};
 use crate::server::gate::Shows;
-use crate::server::routing::{self, Elsewhere};
+use crate::server::routing::{self, Elsewhere, ReadsHere};
 use crate::server::tree::Tree;
 use crate::server::views::{NO_CLUSTER, NO_LEADER, REMOVED};
 pub fn raft_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
@@ -100,13 +103,19 @@ pub fn execute(
         Turn::Elsewhere => return elsewhere(ctx, state, command, class, patience),
     };
     let has_waited = patience == wait::Patience::Over;
+    let is_awaited =
+        || state.roles.due_hand_over().is_some_and(|attempt| state.foreign.awaited.has_delayed(attempt));
+    if known.is_foreign && !has_waited && is_awaited() && wait::begin(ctx, state, again(state)).is_ok() {
+        return Done;
+    }
     let blocks = matches!(class, Class::Blocking { .. }) && blocking_words(state, command);
     match class {
-        Class::Read if state.tracks(ctx.client_id()) => {
-            return match known.is_foreign {
-                true => ctx.reply_error(NOT_TRACKED),
-                false => redirect::send_here(ctx, state, command), // the client has waited for a leader
-            };
+        // The client has waited for a leader.
+        Class::Read if state.tracks(ctx.client_id()) && !known.is_foreign => {
+            return redirect::send_here(ctx, state, command);
+        }
+        Class::Read if state.tracks(ctx.client_id()) && !state.gate.is_checked => {
+            return ctx.reply_error(NOT_TRACKED)
         }
         // Unlike a fresh command, one that has waited for a leader is not postponed by the server.
         _ if has_waited && (blocks || (class.writes() || class == Class::Publish) && api::is_paused()) => {
@@ -144,9 +153,26 @@ fn blocking_words(state: &'static Serving, command: &[&Str]) -> bool {
 }
 
 fn call_and_reply(ctx: &Ctx, state: &'static Serving, command: &[&Str], patience: wait::Patience) -> Done {
-    match calls::call_or_promise(ctx, state, command) {
-        Ok(reply) if reply.is_promise() => {
-            state.foreign.wait_for(ctx, &state.gate, reply, patience == wait::Patience::Fresh)
+    let is_fresh = patience == wait::Patience::Fresh;
+    let result = calls::call_or_promise(ctx, state, command, is_fresh && ctx.can_block());
+    // The server does not track the keys of another module's command that this module calls.
+    if state.tracks(ctx.client_id())
+        && state.look_up(command).is_foreign
+        && acl::refusal(ctx, command).is_none()
+    {
+        tracking::note_read(ctx, state, command);
+    }
+    match result {
+        Ok(reply) if reply.is_promise() => state.foreign.wait_for(ctx, state, command, reply),
+        // The command would have worked if its client had not waited for a leader.
+        Ok(reply) if !is_fresh && api::is_since_7_2() && foreign::could_not_block(&reply) => {
+            match state.look_up(command).class {
+                Class::Read => redirect::send_here(ctx, state, command),
+                _ => {
+                    output::cut_off(ctx.client_id()); // the module's thread may still write
+                    Done
+                }
+            }
         }
         Ok(reply) if reply.is_error() && reply.bytes().starts_with(b"OOM") => {
             once::answer_retry(ctx, state, command).unwrap_or_else(|| reply.forward(ctx))
@@ -209,7 +235,11 @@ fn elsewhere(
     if can_wait {
         sender::learn(ctx.client_id()); // after a start, a client's `MULTI` can come before the feed
     }
-    let reads_here = is_fresh && is_read_here(ctx, state, command, class);
+    let reads_here = match is_fresh && is_read_here(ctx, state, command, class) {
+        false => ReadsHere::No,
+        true if state.clients.get(ctx.client_id()).is_readonly => ReadsHere::IfUp,
+        true => ReadsHere::Always,
+    };
     let mut way = routing::elsewhere(&status, can_wait, reads_here);
     if way == Elsewhere::ReadHere {
         if let Some(result) = state.follower_reads.ask(ctx, state, command) {
@@ -218,7 +248,7 @@ fn elsewhere(
             }
             return result;
         }
-        way = routing::elsewhere(&status, can_wait, false);
+        way = routing::elsewhere(&status, can_wait, ReadsHere::No);
     }
     match way {
         Elsewhere::NoCluster => ctx.reply_error(NO_CLUSTER),
@@ -247,14 +277,17 @@ fn came_to_cluster(ctx: &Ctx, state: &'static Serving, status: &Status) -> bool 
 
 /// Whether this follower answers the command from its own dataset, because its client has said `READONLY`.
 pub fn is_read_here(ctx: &Ctx, state: &'static Serving, command: &[&Str], class: Class) -> bool {
-    only_reads(state, command, class) && state.follower_reads.serve(ctx, state)
+    only_reads(state, command, class) && state.follower_reads.serve(ctx, state, command)
 }
 
 /// Whether the command changes nothing and never waits.
 fn only_reads(state: &'static Serving, command: &[&Str], class: Class) -> bool {
     match class {
-        // Redis 7.0 would end if a command of another module blocked its client in the feed.
-        Class::Read => api::is_since_7_2() || !state.look_up(command).is_foreign,
+        // On Redis 7.0 a command of another module cannot block its client.
+        Class::Read if state.look_up(command).is_foreign => {
+            api::is_since_7_2() && !state.quirks.lags_on_followers(command[0].bytes())
+        }
+        Class::Read => true,
         Class::Blocking { write: false } => !blocking_words(state, command),
         _ => false,
     }

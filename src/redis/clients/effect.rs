@@ -3,8 +3,9 @@
 //! The filter cannot put a wrapper in front of a script's command, because Valkey 9.1 crashes if such a command grows. So it
 //! replaces the first two words, which wait here until the server calls the wrapper.
 
-use crate::redis::clients::{calls, Serving};
+use crate::redis::clients::{calls, module_writes, Serving};
 use crate::redis::sys::api::{Ctx, Done, How, OwnedStr, Str};
+use crate::server::modules::is_correction;
 use std::ffi::CStr;
 
 pub const NAME: &CStr = c"RAFT.EFFECT";
@@ -25,11 +26,15 @@ pub fn script_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Don
     ctx.reply_result(calls::call_in_script(ctx, state, &[&[&*name, &*key], &words[2..]].concat()))
 }
 
-/// `RAFT.EFFECT TRY <command ..>`, sent by the feed: runs a command whose error is harmless. See `node/server/translator.rs`.
+/// `RAFT.EFFECT TRY <command ..>`, sent by the feed: runs a command whose error is harmless. See `node/server/translator.rs`
+/// and `server/modules.rs`.
 pub fn try_command(ctx: &Ctx, words: &[&Str]) -> Done {
     let Some(name) = words.get(2).and_then(|name| name.c_str()).filter(|_| ctx.is_from_feed()) else {
         return ctx.reply_error(OWN);
     };
-    ctx.call_as(How::PLAIN, name, &words[3..]);
+    match is_correction(|at| words.get(2 + at).map(|word| word.bytes())) {
+        true => module_writes::follow_correction(ctx, &words[2..]),
+        false => drop(ctx.call_as(How::PLAIN, name, &words[3..])),
+    }
     ctx.reply_status("OK")
 }

@@ -38,6 +38,8 @@ pub struct FollowerReads {
     last: Cell<u64>,
     /// The number of the last read that was reported to the raft thread.
     told: Cell<u64>,
+    /// The number of the last read that the feed has reached.
+    reached: Cell<u64>,
     /// The main thread's last change of role made the server a replica of the feed.
     following: Cell<bool>,
     timer_runs: Cell<bool>,
@@ -49,12 +51,12 @@ impl FollowerReads {
         self.served.get()
     }
 
-    /// Whether this client's reads are answered here.
-    pub fn serve(&self, ctx: &Ctx, state: &'static Serving) -> bool {
+    /// Whether this client's read is answered here.
+    pub fn serve(&self, ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> bool {
         let client = ctx.client_id();
         self.following.get()
             && !wait::is_loading(ctx, &state.roles)
-            && (state.clients.get(client).is_readonly || send_away::serves_reads(state, client))
+            && (state.clients.get(client).is_readonly || send_away::serves_read(ctx, state, command))
             && !state.tracks(client)
             && ctx.can_block()
     }
@@ -80,6 +82,18 @@ impl FollowerReads {
         Some(Done)
     }
 
+    /// Asks for a read without a command, and returns its number. Returns `None` unless the server follows.
+    pub fn ask_for_barrier(&self) -> Option<u64> {
+        self.following.get().then(|| {
+            self.last.set(self.last.get() + 1);
+            self.last.get()
+        })
+    }
+
+    pub fn reached(&self) -> u64 {
+        self.reached.get()
+    }
+
     /// Sends the raft thread one request for all reads of this turn of the event loop.
     pub fn tell(&self, bridge: &Bridge) {
         if self.told.replace(self.last.get()) != self.last.get() {
@@ -102,6 +116,7 @@ impl FollowerReads {
         for pending in self.pending.take() {
             pending.blocked.wake(data::again(state));
         }
+        state.foreign.restart_reads(state);
     }
 
     fn take_due(&self, is_due: impl Fn(&Pending) -> bool) -> Option<Pending> {
@@ -131,22 +146,28 @@ impl FollowerReads {
 /// `RAFT.READ <through>`, sent by the feed: executes the pending reads up to this number.
 pub fn execute_through(ctx: &Ctx, state: &'static Serving, through: u64) {
     let reads = &state.follower_reads;
+    reads.reached.set(through);
     // The feed may be closed while a slow script runs, and its client must outlive this command.
     symbols::shield(ctx.client_id(), || {
         while let Some(read) = reads.take_due(|read| read.number <= through) {
-            let is_served = read.blocked.answer(|ctx| execute(ctx, state, &read));
+            let is_served = read.blocked.attend(|ctx| execute(ctx, state, &read));
             reads.served.set(reads.served.get() + u64::from(is_served));
         }
     });
 }
 
-fn execute(ctx: &Ctx, state: &'static Serving, read: &Pending) -> Done {
+/// Returns `None` if a thread of another module answers later. It sees this entry of the log, or a later committed one.
+fn execute(ctx: &Ctx, state: &'static Serving, read: &Pending) -> Option<Done> {
     let words = OwnedStr::borrow_all(&read.words);
     // The user's rights may have changed while it waited. Redis 7.0 would crash if the call itself refused the command.
     let call = || {
         acl::refusal_for(&read.user, ctx, &words).map_or_else(|| calls::call_in_feed(ctx, state, &words), Err)
     };
-    ctx.reply_result(
-        read.user.lend(ctx, call).unwrap_or_else(|| Err("NOPERM this user has been deleted".into())),
-    )
+    match read.user.lend(ctx, call).unwrap_or_else(|| Err("NOPERM this user has been deleted".into())) {
+        Ok(promise) if promise.is_promise() => {
+            state.foreign.wait_for_read(read.blocked, promise);
+            None
+        }
+        result => Some(ctx.reply_result(result)),
+    }
 }

@@ -5,72 +5,90 @@
 //! meanwhile, and the reply is held like any other. A promise is never aborted, because Redis 8.0 and Valkey then fail
 //! an assertion if the command has taken any time. So the command continues even if its client disconnects.
 //!
-//! Redis 7.0 has no promises, but inside a script it refuses to block a client and returns an error. So the command
-//! runs inside a script there.
+//! Where the real client cannot wait, and on Redis 7.0, the command runs inside a script. There a module knows that it
+//! must do without its threads, and the server answers one that blocks all the same with an error.
+//!
+//! | when the server's role or dataset changes | |
+//! |---|---|
+//! | a read | starts over, and its first result is dropped |
+//! | a write | is awaited by a hand-over, during which no new command of a module begins. Otherwise its client is disconnected |
+//! | a write of the server's own, whose reply a module's keyspace callback delays | is answered if it is committed |
 
+use crate::node::clock;
 use crate::redis::clients::gate::Gate;
+use crate::redis::clients::{data, module_writes, Serving};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::User;
-use crate::redis::sys::api::{self, script, CallReply, Ctx, Done, How, Str};
+use crate::redis::sys::api::{self, client_list, script, CallReply, Ctx, Done, How, Str};
 use crate::redis::sys::output;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use crate::server::modules::{Awaited, MAX_WAIT_US};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
-use std::time::{Duration, Instant};
 
 #[derive(Default)]
 pub struct Foreign {
-    /// The clients that wait for the reply of another module.
-    waiting: RefCell<BTreeMap<Blocked, u64>>,
-    /// The hand-over that waits for these clients, and since when.
-    awaited: Cell<Option<(u64, Instant)>>,
+    /// The clients that wait for the reply to a read of another module.
+    readers: RefCell<BTreeSet<Blocked>>,
+    /// The same for writes, each with its id.
+    writers: RefCell<BTreeMap<Blocked, u64>>,
+    pub awaited: Awaited,
+    /// The clients whose replies were delayed when the leadership ended, and that time.
+    delayed: RefCell<Option<(Vec<u64>, u64)>>,
 }
 
-/// Like [`Ctx::call_as`] for `command`, whose first word is `name`. The reply may be a promise.
+/// Like [`Ctx::call_as`] for `command`, whose first word is `name`. With `how.may_block` the reply may be a promise.
 pub fn call<'c>(ctx: &'c Ctx, gate: &Gate, name: &CStr, how: How, command: &[&Str]) -> Option<CallReply<'c>> {
     gate.may_publish();
     let call = |how| ctx.call_as(how, name, &command[1..]);
-    if api::is_since_7_2() {
-        return call(How { may_block: true, ..how });
+    let at_once = How { may_block: false, ..how };
+    if ctx.runs_transaction() || ctx.runs_script() {
+        return call(at_once);
     }
-    if ctx.runs_transaction() {
-        return call(how); // no client can be blocked there either
+    if how.may_block && api::is_since_7_2() {
+        return call(how);
     }
     let user = ctx.user_name().and_then(User::named);
     if user.as_ref().is_some_and(|user| !user.may_run(ctx, command)) {
-        return call(how); // the server refuses it before it runs
+        return call(at_once); // the server refuses it before it runs
     }
-    let (mut reply, how) = (None, How { as_user: user.is_some(), ..how });
+    let (mut reply, how) = (None, How { as_user: user.is_some(), ..at_once });
     let of_script = script::run_inside(ctx, how.replicates, &mut || reply = call(how));
     // Fall back to the script's own reply if it did not reach the command.
     reply.or(of_script)
 }
 
-/// How long a hand-over waits for other modules. A module may write from its own thread, and the server aborts if
-/// anything is replicated during the hand-over.
-const MAX_HAND_OVER_WAIT: Duration = Duration::from_secs(1);
+/// Whether the server has answered in the place of a module that blocked where it may not. The module's work goes on.
+pub fn could_not_block(reply: &CallReply) -> bool {
+    reply.is_error() && reply.bytes().starts_with(b"ERR Blocking module command called from")
+}
 
 impl Foreign {
-    /// Blocks the client until the other module answers. `can_wait` is false if the client has already been blocked for
-    /// this command; it is then disconnected.
+    /// Blocks the client until the other module answers `command`.
     pub fn wait_for(
         &'static self,
         ctx: &Ctx,
-        gate: &'static Gate,
+        state: &'static Serving,
+        command: &[&Str],
         promise: CallReply,
-        can_wait: bool,
     ) -> Done {
         let client = ctx.client_id();
-        let Some(blocked) = can_wait.then(|| Blocked::new(ctx)).flatten() else {
+        let Some(blocked) = Blocked::new(ctx) else {
             // The command has begun, and its outcome cannot be reported.
             output::cut_off(client);
             return Done;
         };
-        self.waiting.borrow_mut().insert(blocked, client);
+        if !state.look_up(command).class.writes() {
+            self.wait_for_read(blocked, promise);
+            return Done;
+        }
+        self.writers.borrow_mut().insert(blocked, client);
+        let at_end = module_writes::at_end(ctx, state, command);
         // The command's writes so far are already in the stream.
         promise.then(move |reply| {
-            self.waiting.borrow_mut().remove(&blocked);
-            if gate.is_open() {
+            self.writers.borrow_mut().remove(&blocked);
+            at_end();
+            if state.gate.is_open() {
                 blocked.answer(|ctx| reply.forward(ctx));
             } else if blocked.is_waiting() {
                 output::cut_off(client);
@@ -80,31 +98,67 @@ impl Foreign {
         Done
     }
 
-    fn clients(&self) -> Vec<u64> {
-        self.waiting.borrow_mut().retain(|blocked, _| blocked.is_waiting());
-        self.waiting.borrow().values().copied().collect()
+    /// Gives the result of a read to a client that is blocked, unless [`Foreign::restart_reads`] comes first.
+    pub fn wait_for_read(&'static self, blocked: Blocked, promise: CallReply) {
+        self.readers.borrow_mut().insert(blocked);
+        promise.then(move |reply| {
+            self.readers.borrow_mut().remove(&blocked);
+            blocked.answer(|ctx| reply.forward(ctx));
+        });
     }
 
-    /// Whether the hand-over `attempt` may proceed because no client waits for another module. Disconnects the waiting
-    /// clients after [`MAX_HAND_OVER_WAIT`].
+    /// Makes the reads start over. From now on their threads may see another dataset, or writes that no gate covers.
+    pub fn restart_reads(&self, state: &'static Serving) {
+        self.readers.take().into_iter().for_each(|blocked| blocked.wake(data::again(state)));
+    }
+
+    fn writers(&self) -> Vec<u64> {
+        self.writers.borrow_mut().retain(|blocked, _| blocked.is_waiting());
+        self.writers.borrow().values().copied().collect()
+    }
+
+    /// Whether the hand-over `attempt` may proceed because no client waits for a write of another module. Disconnects
+    /// such clients after [`MAX_WAIT_US`].
     pub fn are_done(&self, attempt: u64) -> bool {
-        if self.clients().is_empty() {
+        if self.writers().is_empty() {
             return true;
         }
-        let awaited = self.awaited.get().filter(|(of, _)| *of == attempt);
-        let (_, since) = awaited.unwrap_or_else(|| (attempt, Instant::now()));
-        self.awaited.set(Some((attempt, since)));
-        if since.elapsed() >= MAX_HAND_OVER_WAIT {
-            self.cut_all();
+        if self.awaited.is_overdue(attempt, clock::now_us()) {
+            self.cut_writers();
         }
         false
     }
 
-    /// Disconnects all waiting clients, whose outcome is unknown once leadership ends. Returns `true` if there were
-    /// any.
-    pub fn cut_all(&self) -> bool {
-        let clients = self.clients();
+    /// Disconnects the writers, whose outcome is unknown once leadership ends. Returns `true` if there were any.
+    fn cut_writers(&self) -> bool {
+        let clients = self.writers();
         clients.iter().for_each(|client| output::cut_off(*client));
         !clients.is_empty()
     }
+
+    /// Called before the gate closes. Returns the clients that are blocked although their write has been executed.
+    pub fn find_delayed(&self, ctx: &Ctx, state: &Serving) -> Vec<u64> {
+        let clients = client_list::all(ctx).into_iter().filter(|client| is_delayed(state, client));
+        let clients: Vec<u64> = clients.map(|client| client.id).collect();
+        self.delayed.replace(Some((clients.clone(), clock::now_us())));
+        clients
+    }
+
+    /// Ends the waits for other modules. Returns `true` if some clients are still blocked.
+    pub fn end_waits(&self, ctx: &Ctx, state: &'static Serving) -> bool {
+        self.restart_reads(state);
+        let Some((mut clients, since_us)) = self.delayed.take() else { return self.cut_writers() };
+        clients.retain(|id| client_list::one(ctx, *id).is_some_and(|client| is_delayed(state, &client)));
+        if clock::now_us() >= since_us + MAX_WAIT_US {
+            clients.iter().for_each(|client| output::cut_off(*client));
+        }
+        let are_left = !clients.is_empty();
+        self.delayed.replace(are_left.then_some((clients, since_us)));
+        self.cut_writers() || are_left
+    }
+}
+
+/// A write that has not run yet is blocked in a wrapper, a blocking command or a script.
+fn is_delayed(state: &Serving, client: &client_list::Client) -> bool {
+    client.flags.contains('b') && state.table.borrow().is_immediate_write(client.command.as_bytes())
 }

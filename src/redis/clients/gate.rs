@@ -158,12 +158,13 @@ impl Gate {
         output::follow_gate();
     }
 
-    /// Closes the gate and disconnects the clients whose replies are not released.
-    pub fn fail(&self, ctx: &Ctx) {
+    /// Closes the gate and disconnects the clients whose replies are not released. The `delayed` clients are blocked with a
+    /// reply that the server has yet to write.
+    pub fn fail(&self, ctx: &Ctx, delayed: &[u64]) {
         with_gate(|gate| gate.update(clock::now_us()));
         output::outlet().send_all();
         marks::flush_effects();
-        let ask = |id| (output::has_replies(id), api::is_blocked(id));
+        let ask = |id| (output::has_replies(id) || delayed.contains(&id), api::is_blocked(id));
         let Failed { clients, mark } = self.change(|gate| gate.fail(stream_offset(), ask));
         output::outlet().send_all();
         clients.into_iter().for_each(output::cut_off);

@@ -8,8 +8,10 @@ pub mod follower_reads;
 pub mod foreign;
 pub mod forwarding;
 pub mod gate;
+pub mod guests;
 pub mod listeners;
 pub mod lone_multi;
+pub mod module_writes;
 pub mod once;
 pub mod pause;
 pub mod quirks;
@@ -28,6 +30,7 @@ use crate::redis::sys::output;
 use crate::server::clients::Clients;
 use crate::server::commands::{CommandTable, Known};
 use crate::server::forwarding::Forwarding;
+use crate::server::guests::Guests;
 use crate::server::listeners::Watch;
 use crate::server::roles::Roles;
 use std::cell::{Cell, RefCell};
@@ -44,13 +47,16 @@ pub struct Serving {
     pub table: &'static RefCell<CommandTable>,
     pub quirks: quirks::Quirks,
     pub clients: Clients,
+    pub guests: Guests,
     pub waiters: wait::Waiters,
     pub follower_reads: follower_reads::FollowerReads,
     pub transactions: transactions::Transactions,
     pub forwarding: Forwarding<forwarding::Real>,
+    pub mirror: forwarding::mirror::Mirror,
     pub blocking: blocking::Blocking,
     pub pause: pause::Pause,
     pub foreign: foreign::Foreign,
+    pub module_writes: module_writes::ModuleWrites,
     pub tracking: tracking::Tracking,
     /// The server is a plain replica of another one: see `admin/import.rs`.
     pub is_importing: Cell<bool>,
@@ -86,13 +92,16 @@ impl Serving {
             nothread: OwnedStr::new("NOTHREAD"),
             roles: Default::default(),
             clients: Default::default(),
+            guests: Default::default(),
             waiters: Default::default(),
             follower_reads: Default::default(),
             transactions: Default::default(),
             forwarding: Default::default(),
+            mirror: Default::default(),
             blocking: Default::default(),
             pause: Default::default(),
             foreign: Default::default(),
+            module_writes: Default::default(),
             tracking: Default::default(),
             is_importing: Default::default(),
             executing: Default::default(),
@@ -119,7 +128,7 @@ impl Serving {
     /// Whether the client uses `CLIENT TRACKING`. It would get no invalidations for keys that it reads inside the
     /// module.
     pub fn tracks(&self, client: u64) -> bool {
-        self.clients.get(client).tracks_keys && api::is_tracking(client)
+        self.tracking.trackers.borrow().tracks(client, || api::is_tracking(client))
     }
 
     /// Ends `READONLY` and forwarding when the calling client next changes its user. That is also how `RESET` is detected,
@@ -141,7 +150,10 @@ impl Serving {
     /// The client has disconnected.
     pub fn forget(&'static self, client: u64) {
         self.clients.forget(client);
+        self.guests.forget(client);
         self.pause.forget(client);
+        self.tracking.trackers.borrow_mut().forget(client);
+        self.mirror.patterns.borrow_mut().unsubscribe(client, &[]);
         self.forwarding.forget(&mut forwarding::host(self), client);
     }
 }

@@ -10,23 +10,16 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::{CallReply, Ctx, Done, How, OwnedStr, Str};
 use crate::server::commands::{Class, Tree};
 use crate::server::gate::Shows;
-use crate::server::once::{Request, Usage, DAMAGED, KEYS, USAGE};
+use crate::server::once::{inner, is_named, Request, Usage, DAMAGED, INNER, KEYS, USAGE};
 use crate::server::removed::ONCE_NEEDS;
 use std::ffi::CStr;
 use std::time::SystemTime;
 
 pub const NAME: &CStr = c"RAFT.ONCE";
-/// The position of the inner command's name.
-const INNER: usize = 3;
-
-pub fn is_named(name: &[u8]) -> bool {
-    name.eq_ignore_ascii_case(NAME.to_bytes())
-}
 
 pub fn once_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
     // The server needs the keys of the inner command for ACLs, redirections and `COMMAND GETKEYS`.
-    let inner = words.get(INNER..).filter(|inner| inner.first().is_some_and(|name| !is_named(name.bytes())));
-    if ctx.names_keys(inner.unwrap_or_default(), INNER) {
+    if ctx.names_keys(inner(words, |word| word.bytes()).unwrap_or_default(), INNER) {
         return Done;
     }
     if words.len() <= INNER {

@@ -29,6 +29,8 @@ pub struct Quirks {
     hides_changed_vectors: bool,
     /// Valkey since 9.0 leaves expired fields that it has not deleted yet out of a leader's digest, but not out of a follower's.
     pub digests_by_clock: bool,
+    /// valkey-search indexes a write on a thread, and only a leader waits for that.
+    indexes_late: bool,
 }
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -57,6 +59,7 @@ impl Quirks {
             copies_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
             hides_changed_vectors: has(Kind::Redis, [8, 0, 0], LATER),
             digests_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
+            indexes_late: has(Kind::Valkey, [0, 0, 0], LATER),
         }
     }
 
@@ -70,8 +73,13 @@ impl Quirks {
         match word(0).unwrap_or_default() {
             name if is(name, b"move") || is(name, b"copy") => self.misplaces_expiry,
             name if is(name, b"vadd") => self.hides_changed_vectors,
-            _ => self.plan(word, is_queued).is_some(),
+            name => self.plan(word, is_queued).is_some() || self.table.borrow().needs_care(name, word(1)),
         }
+    }
+
+    /// Whether a follower's answer to this read of another module may lack a write that it has executed.
+    pub fn lags_on_followers(&self, name: &[u8]) -> bool {
+        self.indexes_late && (is(name, b"ft.search") || is(name, b"ft.aggregate"))
     }
 
     fn plan<'a>(&self, word: impl Fn(usize) -> Option<&'a [u8]> + Copy, is_queued: bool) -> Option<Plan> {

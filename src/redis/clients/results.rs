@@ -57,7 +57,7 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
 }
 
 /// Runs a command whatever the client's rights, and does not replicate it.
-fn ask<'c>(ctx: &'c Ctx, words: &[&[u8]]) -> Option<CallReply<'c>> {
+pub fn ask<'c>(ctx: &'c Ctx, words: &[&[u8]]) -> Option<CallReply<'c>> {
     ctx.call_words(How::PLAIN, words).filter(|reply| !reply.is_error())
 }
 
@@ -78,14 +78,14 @@ fn strings(ctx: &Ctx, words: &[&[u8]]) -> Vec<Vec<u8>> {
 }
 
 /// 0 if the key has another type.
-fn integer(ctx: &Ctx, words: &[&[u8]]) -> i64 {
+pub(super) fn integer(ctx: &Ctx, words: &[&[u8]]) -> i64 {
     match ask(ctx, words).map(|reply| reply.tree()) {
         Some(Tree::Integer(number)) => number,
         _ => 0,
     }
 }
 
-fn replicate<W: AsRef<[u8]>>(ctx: &Ctx, words: &[W]) {
+pub(super) fn replicate<W: AsRef<[u8]>>(ctx: &Ctx, words: &[W]) {
     let name = CString::new(words[0].as_ref()).expect("the module's own word");
     OwnedStr::with(&words[1..], |args| ctx.replicate(&name, args));
 }

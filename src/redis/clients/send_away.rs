@@ -2,25 +2,31 @@
 
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{client_list, timers, Ctx};
+use crate::redis::sys::api::{client_list, timers, Ctx, Str};
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
 use crate::server::clients::Clients;
+use crate::server::library::Library;
 use crate::server::sentinel::Policy;
 use std::collections::HashSet;
 
 /// The server's own words, which clients compare.
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 /// A connection whose last command is one of these belongs to an administrator or to the module, or asks for the next master.
-const KEPT_COMMANDS: [&str; 8] = [
+const KEPT_COMMANDS: [&str; 13] = [
     "sentinel",
+    "raft.acl",
     "raft.transfer_leader",
+    "raft.rotate_secret",
     "raft.node",
     "raft.cluster",
     "raft.shutdown",
     "raft.debug",
+    "raft.backup",
     "raft.capture",
     "raft.forward",
+    "raft.restore",
+    "raft.restoring",
 ];
 
 fn policy(state: &'static Serving) -> Policy {
@@ -36,15 +42,24 @@ pub fn exempt(clients: &Clients, client: u64) {
 }
 
 fn policy_for(state: &'static Serving, client: u64) -> Policy {
-    match state.clients.get(client).knows_topology || state.forwarding.nodes.has(client) {
-        true => Policy::Redirect,
-        false => policy(state),
+    let record = state.clients.get(client);
+    match record.library.policy(&module_settings::current()) {
+        Some(policy) => policy,
+        None if record.knows_topology || state.forwarding.nodes.has(client) => Policy::Redirect,
+        None => policy(state),
     }
 }
 
-/// Whether a follower serves this client's reads without `READONLY`.
-pub fn serves_reads(state: &'static Serving, client: u64) -> bool {
+/// Whether a follower serves this read without `READONLY`.
+pub fn serves_read(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> bool {
+    let client = ctx.client_id();
+    let is_about_all_keys = || {
+        let known = state.look_up(command);
+        !known.is_script && !known.is_foreign && ctx.keys(command).is_empty()
+    };
     policy_for(state, client) >= Policy::CloseAtStepDown
+        || state.clients.get(client).library.reads_all_keys_here(&module_settings::current())
+            && is_about_all_keys()
 }
 
 /// Returns the error that the client must get: `moved`, unless the policy has another.
@@ -68,7 +83,10 @@ pub fn close_after_replies(state: &'static Serving, client: u64) {
 
 /// This node has stopped leading. Subscribers stay connected, because messages reach every node.
 pub fn step_down(ctx: &Ctx, state: &'static Serving) {
-    if policy(state) < Policy::CloseAtStepDown {
+    let settings = module_settings::current();
+    let has_such_library =
+        || !matching(state, |library| library.policy(&settings) >= Some(Policy::CloseAtStepDown)).is_empty();
+    if policy(state) < Policy::CloseAtStepDown && !has_such_library() {
         return;
     }
     for client_list::Client { id: client, command, .. } in client_list::of_type(ctx, "normal") {
@@ -82,6 +100,17 @@ pub fn step_down(ctx: &Ctx, state: &'static Serving) {
             false => output::cut_off(client),
         }
     }
+}
+
+/// This node was elected. Libraries that take it for a replica must ask again.
+pub fn elected(state: &'static Serving) {
+    let settings = module_settings::current();
+    matching(state, |library| library.is_closed_at_election(&settings)).into_iter().for_each(output::cut_off);
+}
+
+fn matching(state: &'static Serving, is_wanted: impl Fn(Library) -> bool) -> Vec<u64> {
+    let found = state.clients.change_all(|client| is_wanted(client.library).then_some(()));
+    found.into_iter().map(|(client, ())| client).collect()
 }
 
 /// A turn of the event loop begins: the server has written replies, and has not read new commands yet.

@@ -5,6 +5,7 @@ use crate::node::settings::SETTINGS;
 use crate::redis::sys::api::{info, logger, Ctx};
 use crate::redis::sys::process;
 pub use crate::server::config_lines::Line;
+use crate::server::rewritten_config::Files;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -20,18 +21,18 @@ pub fn lines(file: &Path) -> Vec<Line> {
     lines_within(file, &[])
 }
 
+/// Warns of the lines of included files that `CONFIG REWRITE` has overridden in `file`.
+pub fn warn_of_overridden(file: &Path, lines: &[Line]) {
+    let text = std::fs::read(file).unwrap_or_default();
+    Files { path: file, text: &text, lines }.overridden().iter().for_each(|warning| log::warn!("{warning}"));
+}
+
 /// `outer` holds the files that include this one.
 fn lines_within(file: &Path, outer: &[&Path]) -> Vec<Line> {
     let (text, mut lines) = (std::fs::read(file).unwrap_or_default(), Vec::new());
     let outer = [outer, &[file]].concat();
     for (position, line) in String::from_utf8_lossy(&text).lines().enumerate() {
-        let line = line.trim_ascii();
-        let (name, value) = line.split_once([' ', '\t']).unwrap_or((line, ""));
-        if name.is_empty() || name.starts_with('#') {
-            continue;
-        }
-        let (name, value) = (name.to_ascii_lowercase(), value.trim_ascii().to_string());
-        let line = Line { file: file.into(), number: position + 1, name, value };
+        let Some(line) = Line::parse(file, position + 1, line) else { continue };
         let inner = if line.name == "include" { included(&line.joined()) } else { Vec::new() };
         lines.push(line);
         for inner in inner.iter().filter(|inner| !outer.contains(&inner.as_path())) {
@@ -67,11 +68,16 @@ pub fn all_settings_are_known() {
 }
 
 extern "C" fn explain() {
+    const NAMES_IN_A_LINE: usize = 24;
     if STARTING.load(Ordering::Relaxed) == std::process::id() {
         let names: Vec<_> = SETTINGS.iter().map(|setting| format!("raft.{}", setting.name)).collect();
         let text = "the server is exiting during startup. If `Module Configuration detected` is the reason, a setting of its \
                     command line is misspelt; there are";
-        logger::log_line(c"warning", &format!("{text} {}", names.join(", ")));
+        // The server cuts a line at 1,024 bytes.
+        for (number, part) in names.chunks(NAMES_IN_A_LINE).enumerate() {
+            let start = if number == 0 { text } else { "and" };
+            logger::log_line(c"warning", &format!("{start} {}", part.join(", ")));
+        }
     }
 }
 

@@ -15,6 +15,7 @@ pub fn at_load(
         mistakes.extend(check_ignored(ctx, &settings.ignored_commands).err());
         list_ignored(ctx, settings);
     }
+    mistakes.extend(settings.credentials().err());
     if !has_log && !mistakes.is_empty() {
         return Err(mistakes.join("; "));
     }

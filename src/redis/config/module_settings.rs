@@ -5,7 +5,9 @@
 //!
 //! Times and sizes are registered as strings, because the server's own numbers take no `1s` or `1.5gb`.
 
-use crate::node::settings::{foreign_is_ignored, Kind, Setting, Settings, Unit, Value, FOREIGN, SETTINGS};
+use crate::node::settings::{
+    foreign_is_ignored, password_file, Kind, Setting, Settings, Unit, Value, FOREIGN, SETTINGS,
+};
 use crate::redis::config::mistakes;
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::callbacks::configs::{self, Access, Configs, Form};
@@ -29,6 +31,11 @@ pub fn current() -> Arc<Settings> {
 /// The settings that were in force before the last change.
 pub fn previous() -> Arc<Settings> {
     store().previous.clone()
+}
+
+/// The settings that apply where no file has a line for them.
+pub fn given() -> Settings {
+    store().given.clone()
 }
 
 /// Registers the hook that runs on the main thread after each change of the settings.
@@ -104,6 +111,12 @@ impl Configs for Own {
         }
         if setting.name == "ignored-commands" && store().is_new(setting, &value) {
             mistakes::check_ignored(Ctx::lasting(), &value.to_string())?;
+        }
+        if setting.name == "cluster-password-file" && store().is_new(setting, &value) {
+            Some(value.to_string())
+                .filter(|path| !path.is_empty())
+                .map(|path| password_file::read(&path))
+                .transpose()?;
         }
         store().stage(setting, value).map_err(|reason| reason.to_string())
     }

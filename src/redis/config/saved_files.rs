@@ -1,10 +1,11 @@
 //! Runs `ACL SAVE` and `CONFIG REWRITE`. `machine/saved_files.rs` cleans what they write.
 
-use crate::machine::saved_files::{clean, own_rules, OwnLine, GRANTED};
-use crate::redis::config::{config_file, server_settings};
+use crate::machine::saved_files::{clean, own_rules, replace, OwnLine, GRANTED};
+use crate::redis::config::{config_file, module_settings, server_settings};
 use crate::redis::sys::api::{Ctx, Done, How, Str};
+use crate::server::rewritten_config::Files;
 use crate::server::tree::Tree;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// Runs `ACL SAVE` or `CONFIG REWRITE` and cleans the file. The caller has checked the user's rights.
@@ -29,6 +30,7 @@ pub fn save(ctx: &Ctx, command: &[&Str]) -> Done {
             );
         }
         if is_config {
+            path.as_deref().inspect(|path| correct(path));
             tell_what_is_owned(ctx);
         }
         let rules = path.map(|path| fs::read(path).map_or(Default::default(), |text| own_rules(&text)));
@@ -40,6 +42,27 @@ pub fn save(ctx: &Ctx, command: &[&Str]) -> Done {
         }
     }
     reply.forward(ctx)
+}
+
+/// Makes the configuration files give the running settings (`server/rewritten_config.rs`).
+fn correct(path: &Path) {
+    let (lines, running, given) =
+        (config_file::lines(path), module_settings::current(), module_settings::given());
+    let corrected = fs::read(path).and_then(|text| {
+        let corrected = Files { path, text: &text, lines: &lines }.corrected(&running, &given);
+        if corrected == text {
+            Ok(())
+        } else {
+            replace(path, &corrected)
+        }
+    });
+    match corrected {
+        Ok(()) => config_file::warn_of_overridden(path, &config_file::lines(path)),
+        Err(error) => log::warn!(
+            "cannot correct {}, which now overrides the files that it includes, and lacks any raft.cluster-password: {error}",
+            path.display()
+        ),
+    }
 }
 
 fn own_line(ctx: &Ctx) -> Option<OwnLine> {

@@ -1,5 +1,6 @@
 //! The server settings that the module controls while it runs, and those with which it refuses to load.
 
+use crate::node::server::Kind;
 use crate::redis::config::{descriptors, module_settings, removed};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::process::{crash, signals};
@@ -45,6 +46,13 @@ const OWNED: &[(&str, &str, &str)] = &[
 const WITH_THREADS: (&str, &str, &str) =
     ("appendfsync", "always", "I/O threads then get replies only at the end of a turn");
 static HAS_THREADS: AtomicBool = AtomicBool::new(false);
+static IS_REDIS: AtomicBool = AtomicBool::new(false);
+
+/// Since Redis 8.4 an I/O thread finds the keys of a command. If it calls a module for that, it changes the main thread's
+/// count of nested commands without a lock, and the server fails an assertion. Older versions are treated alike.
+pub fn threads_find_keys() -> bool {
+    HAS_THREADS.load(Ordering::Relaxed) && IS_REDIS.load(Ordering::Relaxed)
+}
 
 /// The settings that the module controls from its load on, even outside a cluster.
 const OWNED_FROM_LOAD: &[(&str, &str, &str)] = &[(
@@ -86,16 +94,20 @@ static SURVIVES_ERRORS: AtomicBool = AtomicBool::new(false);
 /// Updates `propagation-error-behavior`.
 pub fn own_errors(ctx: &Ctx, survives: bool) {
     SURVIVES_ERRORS.store(survives, Ordering::Relaxed);
-    owned().filter(|(name, ..)| *name == ERRORS).for_each(|(name, value, reason)| {
-        own(ctx, name, value, reason);
-    });
+    let kept = KEEPS.swap(true, Ordering::Relaxed);
+    for (name, value, reason) in OWNED.iter().filter(|(name, ..)| *name == ERRORS) {
+        set(ctx, name, if skips_errors() { "ignore" } else { value }, reason);
+    }
+    KEEPS.store(kept, Ordering::Relaxed);
+}
+
+fn skips_errors() -> bool {
+    SURVIVES_ERRORS.load(Ordering::Relaxed) || module_settings::current().skip_failing_commands
 }
 
 /// Enforces one owned setting. Returns the new value if the setting had another.
 fn own<'v>(ctx: &Ctx, name: &str, value: &'v str, reason: &str) -> Option<&'v str> {
-    let skips =
-        || SURVIVES_ERRORS.load(Ordering::Relaxed) || module_settings::current().skip_failing_commands;
-    let value = if name == ERRORS && skips() { "ignore" } else { value };
+    let value = if name == ERRORS && skips_errors() { "ignore" } else { value };
     // Not every server has every setting, for example one built without TLS.
     let current = ctx.config_get(name).ok()?;
     let is_set = match name {
@@ -221,6 +233,10 @@ pub fn check(ctx: &Ctx) -> Result<(), String> {
             .into());
     }
     HAS_THREADS.store(!is("io-threads", "1")?, Ordering::Relaxed);
+    IS_REDIS.store(
+        crate::redis::sys::api::info::release(ctx).is_some_and(|server| server.kind == Kind::Redis),
+        Ordering::Relaxed,
+    );
     let mut listening = vec![("port", ctx.config_get("port")?), ("bind", ctx.config_get("bind")?)];
     // A server built without TLS has no `tls-port`.
     listening.extend(ctx.config_get("tls-port").map(|port| ("tls-port", port)));

@@ -2,16 +2,20 @@
 //!
 //! The server's `DEBUG DIGEST` covers keys and values regardless of their encoding, and whether a key expires, but not
 //! when. It reads the whole dataset, so it runs in a forked child, which returns the digest through a pipe.
-//! `sys/internals/digest.rs` computes the same value in less memory.
+//! `sys/internals/digest.rs` computes the same value in less memory, and `module_values.rs` reads what it leaves out.
 
 use crate::node::bridge::{Bridge, Epoch, ToNode};
-use crate::node::server::{Digest, DIGEST_BYTES};
+use crate::node::digest::{Digest, ModuleValues, DIGEST_BYTES};
+use crate::redis::dataset::module_values;
 use crate::redis::sys::api::fork::{self, Child};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::{self, symbols};
 use std::cell::{Cell, RefCell};
 use std::io::{Read, Write};
 use std::sync::Arc;
+
+/// The child writes its three digests, and then the names of what they do not cover. A pipe takes so many bytes in one piece.
+const REPORT_BYTES: usize = 4096;
 
 pub struct Digester {
     bridge: Arc<Bridge>,
@@ -59,35 +63,49 @@ impl Digester {
         let (reader, mut writer) =
             std::io::pipe().map_err(|error| format!("no pipe for the digest: {error}"))?;
         // On any failure the child exits without a digest, which the parent reports.
-        let work =
-            |child: &Child| self.compute(ctx, child).is_ok_and(|digest| writer.write_all(&digest).is_ok());
+        let work = |child: &Child| {
+            self.compute(ctx, child)
+                .is_ok_and(|report| writer.write_all(&report[..report.len().min(REPORT_BYTES)]).is_ok())
+        };
         fork::spawn(ctx, work, || self.report()).ok_or("the server cannot fork now; its log says why")?;
         *self.running.borrow_mut() = Some((attempt, reader));
         Ok(())
     }
 
-    fn compute(&self, ctx: &Ctx, child: &Child) -> Result<Digest, String> {
+    fn compute(&self, ctx: &Ctx, child: &Child) -> Result<Vec<u8>, String> {
         // Each write of the server copies a page while the child lives. If memory runs out, the kernel ends the child
         // first. Without this file it chooses by size.
         let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
         if self.goes_by_clock {
             symbols::turn_clock_back(child)?;
         }
-        internals::digest::digest(child).or_else(|reason| {
-            log::warn!("comparing by DEBUG DIGEST, which may copy the dataset: {reason}");
-            parse(&ctx.call(&["DEBUG", "DIGEST"])?.text()).ok_or(reason)
-        })
+        let (digest, (values, unseen)) = match internals::digest::digest(child) {
+            Ok((digest, opaque, mixer)) => (digest, module_values::read(ctx, mixer, &opaque)),
+            Err(reason) => {
+                log::warn!("comparing by DEBUG DIGEST, which may copy the dataset: {reason}");
+                let digest = parse(&ctx.call(&["DEBUG", "DIGEST"])?.text()).ok_or(reason)?;
+                (digest, (ModuleValues::default(), ["values of other modules".into()].into()))
+            }
+        };
+        let unseen = Vec::from_iter(unseen).join(", ");
+        Ok([&digest, &values.readers, &values.digest, unseen.as_bytes()].concat())
     }
 
     fn report(&self) {
         let Some((attempt, mut reader)) = self.running.take() else { return };
-        let mut digest = [0; DIGEST_BYTES];
+        let mut report = [0; REPORT_BYTES];
         // The child is gone, so this does not wait.
-        let digest = reader
-            .read_exact(&mut digest)
-            .map(|()| digest)
-            .map_err(|_| "the server computed no digest".into());
-        self.bridge.tell_raft(ToNode::Digested { attempt, digest });
+        let length = reader.read(&mut report).unwrap_or(0);
+        let Some((digests, unseen)) = report[..length].split_at_checked(3 * DIGEST_BYTES) else {
+            let digest = Err("the server computed no digest".into());
+            return self.bridge.tell_raft(ToNode::Digested { attempt, digest });
+        };
+        let [digest, readers, of_values] =
+            [0, 1, 2].map(|at| std::array::from_fn(|byte| digests[at * DIGEST_BYTES + byte]));
+        let (values, unseen) =
+            (ModuleValues { readers, digest: of_values }, String::from_utf8_lossy(unseen).into());
+        self.bridge.tell_raft(ToNode::ValuesRead { attempt, values, unseen });
+        self.bridge.tell_raft(ToNode::Digested { attempt, digest: Ok(digest) });
     }
 }
 

@@ -1,5 +1,6 @@
 //! Work on the dataset at one position of the log.
 
 pub mod digest;
-pub mod feed_errors;
+mod feed_errors;
+mod module_values;
 pub mod snapshot;

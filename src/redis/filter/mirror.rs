@@ -1,13 +1,14 @@
 //! Mirrors the state of clients that the module API does not show: transactions, watched keys, tracking and subscriptions.
 
-use crate::redis::clients::Serving;
-use crate::redis::sys::api::{self, OwnedStr};
+use crate::redis::clients::{forwarding, Serving};
+use crate::redis::sys::api::{self, users, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::server::commands::{self, Step};
 use crate::server::dispatch::{self, Exec};
 use crate::server::gate::Hears;
 use crate::server::pause::Ending;
-use crate::server::{proofs, refusals};
+use crate::server::proofs;
+use crate::server::tracking::Mode;
 
 /// Mirrors server state that the command changes: transactions, client tracking, and whether hash fields may expire.
 pub fn note(state: &'static Serving, command: &Filtered) {
@@ -18,6 +19,11 @@ pub fn note(state: &'static Serving, command: &Filtered) {
         command.sender().into_iter().for_each(|it| state.clients.change(it.id(), |client| client.runs(step)))
     };
     note_listener(state, command);
+    if let Some(client) = (is(b"reset") && count == 1).then(|| command.sender_id()).flatten() {
+        state.tracking.trackers.borrow_mut().doubt(client);
+        state.mirror.patterns.borrow_mut().unsubscribe(client, &[]);
+        state.clients.change(client, |client| client.leaves_untouched = false);
+    }
     match Step::of(name) {
         Step::Exec => execute_transaction(state, command, count),
         Step::Watch if command.sender_id().is_none() => state.transactions.has_unseen_watch.set(true),
@@ -26,16 +32,55 @@ pub fn note(state: &'static Serving, command: &Filtered) {
         step @ (Step::Unwatch | Step::Discard | Step::Reset) if count == 1 => runs(step),
         _ if is(b"publish") || is(b"spublish") => note_message(state, command),
         _ if is(b"select") && count == 2 => note_database(state, command, word(1)),
-        _ if is(b"client") && count > 2 && word(1).eq_ignore_ascii_case(b"tracking") => {
-            if let Some(id) = command.sender_id().filter(|_| word(2).eq_ignore_ascii_case(b"on")) {
-                let (is_on, is_queued) = (api::is_tracking(id), api::is_in_transaction(id));
-                state.clients.change(id, |client| {
-                    client.turn_tracking_on(!refusals::tracks_keys(|at| command.word(at)), is_on, is_queued)
-                });
-            }
+        _ if is(b"eval") || is(b"eval_ro") || is(b"script") => {
+            forwarding::mirror::note_script(state, command)
         }
+        _ if is(b"psubscribe") && count > 1 || is(b"punsubscribe") => {
+            forwarding::mirror::note_patterns(state, command)
+        }
+        _ if is(b"client") && count == 3 && command.has(1, "no-touch") => note_touching(state, command),
+        _ if is(b"client") && count > 2 && (command.has(1, "tracking") || command.has(1, "caching")) => {
+            note_tracking(state, command)
+        }
+        _ if count > 2 && (is(b"client") || is(b"config")) => note_library(state, command),
         _ if commands::lets_fields_expire(name) => state.quirks.has_field_expiry.set(true),
         _ => {}
+    }
+}
+
+/// Libraries send these when they connect.
+fn note_library(state: &'static Serving, command: &Filtered) {
+    let Some(id) = command.sender().map(|client| client.id()) else { return };
+    if command.has(1, "setinfo") && command.has(2, "lib-name") {
+        state.clients.change(id, |client| client.library.is_named(command.word(3).unwrap_or_default()));
+    } else if command.has(1, "get") && command.has(2, "databases") && state.context.has_database(1) {
+        state.clients.change(id, |client| client.library.learns_databases());
+    }
+}
+
+fn note_touching(state: &'static Serving, command: &Filtered) {
+    let is_valid = (command.has(2, "on") || command.has(2, "off")) && api::is_since_7_2();
+    if let Some(client) =
+        command.sender().filter(|it| is_valid && !users::is_denied_to(it.id(), None, &command.words()))
+    {
+        state.clients.change(client.id(), |client| client.leaves_untouched = command.has(2, "on"));
+    }
+}
+
+/// Mirrors `CLIENT TRACKING` and `CLIENT CACHING`.
+fn note_tracking(state: &'static Serving, command: &Filtered) {
+    let Some(id) = command.sender_id() else { return };
+    let trackers = || state.tracking.trackers.borrow_mut();
+    if command.has(1, "tracking") && command.has(2, "on") {
+        let mode = Mode::of(&(3..).map_while(|at| command.word(at)).collect::<Vec<_>>());
+        trackers().turn_on(id, mode, api::is_tracking(id), api::is_in_transaction(id));
+    } else if command.has(1, "tracking") {
+        trackers().doubt(id);
+    } else if command.has(1, "caching")
+        && command.count() == 3
+        && !users::is_denied_to(id, None, &command.words())
+    {
+        trackers().give_caching(id, command.word(2).unwrap_or_default());
     }
 }
 

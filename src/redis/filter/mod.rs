@@ -3,6 +3,7 @@
 //! | command | becomes |
 //! |---|---|
 //! | from the feed: `<token> SET k v` | `SET k v`, native: the log is never intercepted again |
+//! | from the feed: a correction after a write of another module | `RAFT.EFFECT TRY RESTORE ..`: see `server/modules.rs` |
 //! | from the feed of a learner, after an error | `PING` |
 //! | a data command during an import | the same: the server is a plain replica, see `import.rs` |
 //! | a data command, on a leader whose server identifies the sender | the same, and its reply is held: see `server/dispatch/mod.rs` |
@@ -16,13 +17,16 @@
 //! | `SHUTDOWN` of a leader | `RAFT.SHUTDOWN SHUTDOWN ..`, which hands leadership over first |
 //! | `ACL SETUSER ..` | the same with the rights to these commands at its end |
 //! | `ACL LOAD` | `RAFT.ACL ACL LOAD`, which gives them to everybody again |
+//! | a change of users or settings that are shared | `RAFT.ACL ACL SETUSER ..`, which asks the cluster |
 //! | `ACL SAVE`, `CONFIG REWRITE` | `RAFT.ACL ACL SAVE`, which keeps them out of the file |
 //! | `CLUSTER`, `READONLY`, `ROLE`, `INFO`, .. | `RAFT.TOPOLOGY CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
+//! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `server/guests.rs` |
 //! | a name with a zero byte in it | `RAFT.DENIED ..`, by [`see_all`] |
 //! | in a script: a command that the server replicates wrongly | `RAFT.EFFECT ..`, which corrects that, by [`see_all`] |
 //! | `PUBLISH` on a leader whose disk is far behind | `RAFT PUBLISH ..`, whose reply waits for the disk |
 //! | `CLIENT UNBLOCK <id>` of a client that was just served | `CLIENT UNBLOCK 0`, which matches no client |
+//! | `COMMAND GETKEYS RAFT.ONCE ..`, if the server cannot ask the module | the same for the inner command |
 //! | any other command, and one that the server will refuse itself | untouched |
 //!
 //! A transaction is all or nothing. A command that would be refused in the middle of `EXEC` is therefore refused when
@@ -33,16 +37,20 @@ mod mirror;
 
 use crate::machine::saved_files::GRANTED;
 use crate::redis::clients::{data, effect, forwarding, listeners, lone_multi, redirect, Serving};
+use crate::redis::config::server_settings;
 use crate::redis::main_thread::{self, MainThread};
-use crate::redis::sys::api::{users, OwnedStr, Str};
+use crate::redis::sys::api::{self, users, OwnedStr, Str};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::output::{self, Client};
 use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{dispatch, postponed, while_busy, Fact, Verdict};
 use crate::server::forwarding::Word;
 use crate::server::gate::Shows;
+use crate::server::modules::is_correction;
+use crate::server::once;
 use crate::server::refusals::denial;
 use crate::server::replication_views::changes_info;
+use crate::server::sharing::IN_TRANSACTION;
 use std::cell::Cell;
 
 pub struct Filter {
@@ -72,11 +80,11 @@ pub fn run(command: &mut Filtered) {
     let Some(name) = command.word(0) else { return };
     if name.first() == filter.feed_token.first() && name == filter.feed_token {
         // The log is executed as it is. Nothing that is known or suspected of clients applies to it.
-        filter.seen.set((command.identity(), true));
-        return match module.feed_errors.are_met() {
-            true => ignore(command),
-            false => command.delete(0),
-        };
+        of_feed(module, command);
+        return filter.seen.set((command.identity(), true));
+    }
+    if refuses_guest(state, command) {
+        return filter.seen.set((command.identity(), true));
     }
     let count = command.count();
     if count == 4 && name.eq_ignore_ascii_case(b"RAFT.PSYNC") {
@@ -89,7 +97,7 @@ pub fn run(command: &mut Filtered) {
         return filter.seen.set((command.identity(), true));
     }
     let (id, admits) = (client.map(Client::id), state.gate.admits());
-    let record = id.map(|id| arrives(state, id));
+    let record = id.map(|id| arrives(state, id, name));
     let claim =
         state.forwarding.claim(&mut forwarding::host(state), || id, name, || command.word(1), known.class);
     let verdict = dispatch(&known, record.as_ref(), admits, |fact| match fact {
@@ -123,14 +131,42 @@ pub fn run(command: &mut Filtered) {
     filter.seen.set((command.identity(), known.is_plain && !is_rewritten && client.is_some()));
 }
 
+/// Wraps the command of a client beyond `maxclients`, unless it may run. Returns whether it has.
+#[inline]
+fn refuses_guest(state: &Serving, command: &Filtered) -> bool {
+    let is_refused = !state.guests.is_empty()
+        && command.sender().is_some_and(|client| state.guests.refuse(client.id(), |at| command.word(at)));
+    if is_refused {
+        command.insert(0, &OwnedStr::new("RAFT.FULL"));
+    }
+    is_refused
+}
+
+/// Removes the token from a command of the feed.
+#[inline]
+fn of_feed(module: &MainThread, command: &mut Filtered) {
+    let kind = module.serving.table.borrow().fed(command.word(1).unwrap_or_default());
+    module.feed_errors.before(module.serving.context, kind);
+    if module.feed_errors.are_met() {
+        ignore(command);
+    } else if is_correction(|at| command.word(at + 1)) {
+        command.replace(0, &OwnedStr::new("TRY"));
+        command.insert(0, &OwnedStr::new(effect::NAME.to_bytes()));
+    } else {
+        command.delete(0);
+    }
+}
+
 /// Returns the record of a client that has sent a command, so that its previous one waits no longer.
 #[inline]
-fn arrives(state: &Serving, client: u64) -> crate::server::clients::Client {
+fn arrives(state: &Serving, client: u64, name: &[u8]) -> crate::server::clients::Client {
     let record = state.clients.get(client);
     if record.blocked_on.is_some() {
         state.clients.change(client, |client| client.blocked_on = None);
     }
     state.pause.forget(client);
+    let is_queuing = || record.transaction.is_some() || state.forwarding.follower.is_queuing(client);
+    state.tracking.trackers.borrow_mut().arrives(client, name, is_queuing);
     record
 }
 
@@ -199,7 +235,18 @@ fn wrapper(module: &MainThread, command: &Filtered, class: Class) -> Option<&'st
         !runs_script()
             && !command.sender_id().is_some_and(|id| users::is_denied_to(id, None, &command.words()))
     };
+    let sharing = &module.admin.sharing;
     match class {
+        Class::Local
+            if (is(0, "acl") || is(0, "config"))
+                && sharing.sees(module.admin, &command.words(), command.sender_id()) =>
+        {
+            match command.sender_id().is_some_and(api::is_in_transaction) {
+                // The server refuses an unknown command, and with it the transaction.
+                true => Some(IN_TRANSACTION),
+                false => may_wrap().then_some("RAFT.ACL"),
+            }
+        }
         Class::Local if (is(0, "info") || is(0, "role")) && changes_info(arguments()) && may_wrap() => {
             Some("RAFT.TOPOLOGY")
         }
@@ -221,6 +268,11 @@ fn amend(state: &Serving, command: &mut Filtered, class: Class) {
     // The server refuses a script's `ACL`. Valkey 9.1 would crash first, as it does if a script's command grows twice.
     if is("acl", "setuser") && !state.context.runs_script() {
         GRANTED.iter().for_each(|rule| command.insert(command.count(), &OwnedStr::new(rule)));
+    } else if (is("command", "getkeys") || is("command", "getkeysandflags"))
+        && server_settings::threads_find_keys()
+        && once::inner(&command.words()[2..], |word| word.bytes()).is_some()
+    {
+        (0..once::INNER).for_each(|_| command.delete(2));
     } else if is("client", "unblock")
         && command.get(2).and_then(Str::parse).is_some_and(|id| state.blocking.was_served(id))
     {
@@ -287,7 +339,11 @@ pub fn see_all(command: &mut Filtered) {
 
 /// Decides on a client's command that [`run`] does not see, because another yields inside the module.
 fn run_while_busy(module: &MainThread, command: &mut Filtered, client: Client) {
+    if refuses_guest(module.serving, command) {
+        return;
+    }
     let (state, known) = (module.serving, module.serving.look_up(&command.words()));
+    state.tracking.trackers.borrow_mut().arrives(client.id(), command.word(0).unwrap_or_default(), || false);
     state.forwarding.follower.came_while_busy(&mut forwarding::host(state), client.id());
     let verdict = while_busy(&known, |fact| facts::is(state, command, known.class, Some(client.id()), fact));
     if let Verdict::Wraps { .. } = verdict {

@@ -7,6 +7,7 @@ use crate::node::status::GateStats;
 use crate::redis::sys::output;
 use crate::redis::views::{health, topology, Views};
 use crate::server::info::{self, Build, Field};
+use crate::server::overview::Overview;
 
 fn build() -> Build {
     Build {
@@ -31,6 +32,7 @@ pub fn all(views: &Views) -> Vec<Field> {
     let mut fields = info::fields(&build(), &status, &gate);
     fields.extend(info::of_process(
         health::ready(views.admin, &status).is_ok(),
+        Overview::of(&status).may_fail(),
         (state.bridge.self_test(), state.gate.is_checked),
         disk_space::current(),
         &views.replicas,

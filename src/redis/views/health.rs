@@ -1,28 +1,70 @@
-//! `RAFT.HEALTH [READY|LIVE|LEADER]`, for probes and load balancers. It never waits.
+//! `RAFT.HEALTH`, for probes, load balancers and scripts, and `RAFT.STATUS`. Neither ever waits.
 
 use crate::node::clock;
 use crate::node::status::Status;
 use crate::redis::admin::Admin;
 use crate::redis::sys::api::{Ctx, Done, Str};
+use crate::redis::views::Views;
 use crate::server::health;
+use crate::server::overview::names::Name;
+use crate::server::overview::{map, table, Overview};
 
 pub fn health_command(ctx: &Ctx, state: &Admin, words: &[&Str]) -> Done {
+    let status = state.serving.bridge.status();
     let question = match words {
         [_] => "ready".to_string(),
+        [_, word, nodes @ ..] if word.is("without") => return without(ctx, &status, nodes),
         [_, word] => word.lossy().to_ascii_lowercase(),
         _ => return ctx.wrong_arity(),
     };
-    let status = state.serving.bridge.status();
     let verdict = match question.as_str() {
         "ready" => ready(state, &status),
         "live" => health::live(&status, clock::now_us()),
         "leader" => state.serving.bridge.self_test_failure().map_or_else(|| health::leader(&status), Err),
-        _ => return ctx.reply_error("ERR RAFT.HEALTH takes READY, LIVE or LEADER"),
+        "cluster" => {
+            return match Overview::of(&status).health(&own_verdict(state, &status)) {
+                Ok(()) => ctx.reply_status("healthy"),
+                Err(reasons) => ctx.reply_error(&format!("UNHEALTHY {reasons}")),
+            }
+        }
+        _ => return ctx.reply_error("ERR RAFT.HEALTH takes READY, LIVE, LEADER, CLUSTER or WITHOUT"),
     };
     match verdict {
         Ok(()) => ctx.reply_status(&question),
         Err(reason) => ctx.reply_error(&format!("NOT{} {reason}", question.to_ascii_uppercase())),
     }
+}
+
+/// `RAFT.HEALTH WITHOUT [node ..]`.
+fn without(ctx: &Ctx, status: &Status, nodes: &[&Str]) -> Done {
+    let stopped: Result<Vec<_>, String> = match nodes {
+        [] => Name::Id(status.node_id).find(status).map(|own| vec![own]),
+        _ => nodes.iter().map(|node| Name::parse(&node.lossy())?.find(status)).collect(),
+    };
+    match health::recent(status, clock::now_us())
+        .and(stopped)
+        .map(|stopped| Overview::of(status).without(&stopped))
+    {
+        Ok(Ok(rest)) => ctx.reply_status(&format!("OK {rest}")),
+        Ok(Err(lack)) => ctx.reply_error(&format!("NOMAJORITY {lack}")),
+        Err(reason) => ctx.reply_error(&format!("ERR {reason}")),
+    }
+}
+
+/// `RAFT.STATUS [MAP]`.
+pub fn status_command(ctx: &Ctx, state: &Admin, words: &[&Str]) -> Done {
+    let reply = match words {
+        [_] => table::reply,
+        [_, word] if word.is("map") => map::reply,
+        _ => return ctx.reply_error("ERR RAFT.STATUS takes MAP, or nothing"),
+    };
+    let status = state.serving.bridge.status();
+    ctx.reply_tree(&reply(&Overview::of(&status), &own_verdict(state, &status)))
+}
+
+/// What this node adds to a verdict on the cluster.
+fn own_verdict(state: &Admin, status: &Status) -> Result<(), String> {
+    health::recent(status, clock::now_us()).and_then(|()| ready(state, status))
 }
 
 pub fn ready(state: &Admin, status: &Status) -> Result<(), String> {
@@ -32,5 +74,13 @@ pub fn ready(state: &Admin, status: &Status) -> Result<(), String> {
         Some(reason) => Err(format!("forming a cluster: {reason}")),
         None if state.shutdown.is_asked() => Err("this node is shutting down".into()),
         None => health::ready(status),
+    }
+}
+
+/// Logs a change of the margin. Called from the server's cron.
+pub fn watch_margin(views: &Views) {
+    let status = views.admin.serving.bridge.status();
+    if let Some((level, line)) = views.margin.borrow_mut().look(&status, clock::now_us()) {
+        log::log!(level, "{line}");
     }
 }

@@ -6,10 +6,13 @@ pub mod sentinel;
 pub mod topology;
 
 use crate::redis::admin::Admin;
+use crate::server::overview::watch::Watch;
+use std::cell::RefCell;
 use std::sync::Arc;
 
 pub struct Views {
     pub admin: &'static Admin,
     pub replicas: Arc<crate::replicas::Counters>,
+    pub margin: RefCell<Watch>,
     pub sentinel: sentinel::Sentinel,
 }

@@ -3,6 +3,7 @@
 use crate::node::bridge::Bridge;
 use crate::node::clock;
 use crate::node::settings::SentinelClients;
+use crate::node::status::Role;
 use crate::redis::clients::wait::{self, Patience};
 use crate::redis::clients::{send_away, Serving};
 use crate::redis::config::module_settings;
@@ -19,6 +20,8 @@ const OBSERVE_PERIOD_US: u64 = 100_000;
 pub struct Sentinel {
     observer: RefCell<Observer>,
     observed_us: Cell<u64>,
+    /// The last term in which this node was elected.
+    led_term: Cell<u64>,
 }
 
 /// `words`: `SENTINEL` and its arguments.
@@ -27,6 +30,9 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], patience: Patienc
     let (status, settings) = (topology::current_status(&state.bridge), module_settings::current());
     let answer = View { status: &status, settings: &settings, port: Port::Data }.answer(&arguments);
     send_away::exempt(&state.clients, ctx.client_id());
+    if matches!(words, [_, word] if word.is("masters")) {
+        state.clients.change(ctx.client_id(), |client| client.library.asks_for_masters());
+    }
     match Asker::of(&arguments, &answer) {
         Asker::SentinelClient => state.bridge.note_sentinel_clients(),
         Asker::Unknown if !state.bridge.has_sentinel_clients() => judge_later(ctx, state),
@@ -54,8 +60,16 @@ impl Sentinel {
         }
     }
 
+    pub fn leader_changed(&self, ctx: &Ctx, state: &'static Serving) {
+        self.publish_events(ctx, &state.bridge);
+        let status = state.bridge.status();
+        if status.role == Role::Leader && self.led_term.replace(status.term) != status.term {
+            send_away::elected(state);
+        }
+    }
+
     /// Publishes changes of the topology to the subscribers of this node. The messages are not replicated.
-    pub fn publish_events(&self, ctx: &Ctx, bridge: &Bridge) {
+    fn publish_events(&self, ctx: &Ctx, bridge: &Bridge) {
         self.observed_us.set(clock::now_us());
         let settings = module_settings::current();
         let events = self.observer.borrow_mut().observe(&bridge.status(), &settings.sentinel_name);

@@ -21,9 +21,15 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], patience: Patience)
     let status = current_status(&state.bridge);
     let name = name.bytes().to_ascii_lowercase();
     if name == b"info" {
-        let cluster_enabled = module_settings::current().info_cluster_enabled;
+        let settings = module_settings::current();
+        let stands_in = state.clients.get(ctx.client_id()).library.is_shown_a_master(&status, &settings);
         return replace_reply(ctx, &words[1..], |own| {
-            Some(Tree::Verbatim(replication_views::info(&own.text(), &status, cluster_enabled)))
+            Some(Tree::Verbatim(replication_views::info(
+                &own.text(),
+                &status,
+                settings.info_cluster_enabled,
+                stands_in,
+            )))
         });
     }
     if name == b"role" {

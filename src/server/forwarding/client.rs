@@ -1,25 +1,53 @@
 //! One client with forwarded commands: takes its commands, and gives it their replies.
 
 use super::attempts::Attempts;
-use super::host::{Call, Effect, Handles, Host};
+use super::host::{Call, Effect, Fact, Handles, Host};
+use super::library::{Library, Script};
+use super::notes::Notes;
 use super::pipeline::{encode, Command, Disconnect, Pipeline, Refusal};
+use super::pool::Kind;
 use super::slot::Slot;
 use super::transaction::{Place, Verb};
 use crate::link::Guise;
 use crate::server::cluster_views::moved;
 use crate::server::commands::Class;
-use crate::server::views::NO_LEADER;
 use bytes::Bytes;
+use std::cell::RefCell;
+use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
+
+/// No server has this command. Unlike `DISCARD`, it needs no right.
+const SPOILER: &[u8] = b"RAFT.SPOILED-TRANSACTION";
+
+/// A batch of this node's own, which settles the scripts of a client's next batch.
+pub struct Errands {
+    pub connection: u64,
+    /// Those that have no reply yet.
+    pub scripts: VecDeque<Rc<Script>>,
+}
 
 pub struct Client<H: Handles> {
     pub id: u64,
     pub pipeline: Pipeline<Slot<H>>,
     /// The replies that wait for the placeholder of a later command.
     joined: Vec<u8>,
+    /// The notes on the commands that the transaction has queued, and their number.
+    queued: (Notes, usize),
+    /// How many reports on its batch wait for this node to catch up.
+    pub waiting_reports: usize,
     /// The number of the last batch, and the node that it went to.
     pub batch: (u64, u64),
+    /// The term in which that node leads.
+    pub term: u64,
+    /// That batch, if it is not one of the client's commands.
+    pub errands: Option<Errands>,
+    /// The connection of the client's batch, or of its transaction.
+    pub connection: Option<u64>,
+    /// That connection has ended, or is about to.
+    pub is_spent: bool,
+    /// It has found no connection of this kind for its next batch.
+    pub lacks: Option<Kind>,
     pub attempts: Attempts,
 }
 
@@ -29,7 +57,14 @@ impl<H: Handles> Client<H> {
             id,
             pipeline: Pipeline::default(),
             joined: Vec::new(),
+            queued: Default::default(),
+            waiting_reports: 0,
             batch: (0, 0),
+            term: 0,
+            errands: None,
+            connection: None,
+            is_spent: false,
+            lacks: None,
             attempts: Attempts::new(host.leader_wait(), host.now()),
         }
     }
@@ -53,6 +88,7 @@ impl<H: Handles> Client<H> {
     pub fn push(
         &mut self,
         host: &mut impl Host<H>,
+        library: &RefCell<Library>,
         call: Call,
         is_withheld: bool,
     ) -> Result<Option<H::User>, String> {
@@ -60,24 +96,21 @@ impl<H: Handles> Client<H> {
         let is_only_message =
             class == Class::Publish && !self.pipeline.transaction.is_open() && !super::is_on(host);
         let guise = if is_only_message { Rc::new(Guise::publisher()) } else { self.share(host.guise()) };
-        let (mut verb, guise) = match self.pipeline.transaction.place(words[0], class, guise) {
-            Place::Leader(verb, guise) => (verb, guise),
-            Place::Refused(reason) => return Err(reason),
-        };
         // The leader words the error for an unknown command.
         let authorized = if class == Class::Unknown { Ok(None) } else { host.authorize() };
-        let user = authorized.inspect_err(|_| self.pipeline.transaction.spoil())?;
-        // The client has begun to track keys behind forwarded commands, or inside a `WATCH`.
-        if class != Class::Transaction && super::is_for_tracker(host, self.id, class) {
+        if authorized.is_err() {
             self.pipeline.transaction.spoil();
-            let leader = host.status().leader_addr.clone();
-            return Err(leader.map_or(NO_LEADER.into(), |at| moved(host.slot_of(&words), &at)));
         }
+        let (mut verb, guise, user, aborts) = match self.pipeline.transaction.place(&words, class, guise) {
+            Place::Leader(verb, guise) => (verb, guise, authorized?, false),
+            Place::Abort(guise) => (Verb::Exec, guise, None, true),
+            Place::Refused(reason) => return Err(authorized.err().unwrap_or(reason)),
+        };
         let may_block = matches!(class, Class::Blocking { .. }) && !self.pipeline.transaction.is_queuing();
         if may_block && host.blocks(&words) {
             verb = Verb::Block;
         }
-        let encoded = if verb == Verb::Abort { encode(&[b"DISCARD"]) } else { encode(&words) };
+        let encoded = encode(&words);
         let stops = is_withheld || self.is_parked() || self.pipeline.is_filled_by(encoded.len());
         let blocks = (stops || verb == Verb::Block) && call.is_fresh;
         let slot = match blocks.then(|| host.block()).flatten() {
@@ -92,9 +125,48 @@ impl<H: Handles> Client<H> {
             self.restart_wait(host);
         }
         let is_plain = matches!(class, Class::Read | Class::Write) && !self.pipeline.transaction.is_open();
-        let begins_burst = is_plain && !stops && slot.can_be_joined();
-        self.pipeline.push(Command { encoded, guise, verb, is_withheld, slot });
+        let begins_burst = is_plain && !stops && slot.can_be_joined() && !host.is(Fact::Tracks(self.id));
+        if aborts {
+            let (encoded, guise, notes) = (encode(&[SPOILER]), guise.clone(), Notes::default());
+            self.pipeline.push(Command {
+                encoded,
+                guise,
+                verb: Verb::Other,
+                is_withheld,
+                notes,
+                slot: Slot::Hidden,
+            });
+        }
+        let mut notes = self.place_notes(Notes::of(host, library, self.id, class, &words), verb);
+        notes.accept(host, self.id, matches!(slot, Slot::Reserved(_)));
+        self.pipeline.push(Command { encoded, guise, verb, is_withheld, notes, slot });
         Ok(user.filter(|_| begins_burst))
+    }
+
+    /// Returns the notes that go with the reply to the next command.
+    fn place_notes(&mut self, mut notes: Notes, verb: Verb) -> Notes {
+        match verb {
+            _ if !self.pipeline.transaction.is_queuing() => self.queued = Default::default(),
+            Verb::Exec => return std::mem::take(&mut self.queued).0,
+            Verb::Multi | Verb::Watch | Verb::Discard => {}
+            _ => {
+                self.queued.0.queue(&mut notes, self.queued.1);
+                self.queued.1 += 1;
+            }
+        }
+        notes
+    }
+
+    /// Whether a batch is under way.
+    pub fn is_sending(&self) -> bool {
+        self.pipeline.sent() > 0 || self.errands.is_some()
+    }
+
+    /// The scripts of the next batch that are not settled with the leader of `term`, each once.
+    pub fn unsettled_scripts(&self, term: u64) -> VecDeque<Rc<Script>> {
+        let named = self.pipeline.next_batch().flat_map(|command| command.notes.named_scripts());
+        let mut seen = HashSet::new();
+        named.filter(|script| !script.is_settled(term) && seen.insert(Rc::as_ptr(script))).cloned().collect()
     }
 
     /// Adds the next command of a burst, unless it would fill the window.
@@ -105,7 +177,8 @@ impl<H: Handles> Client<H> {
         let last = self.pipeline.commands().next_back().expect("a burst begins with a command");
         assert!(last.slot.can_be_joined(), "only the end of a turn fills a slot, and that ends the burst");
         let (slot, guise) = (std::mem::replace(&mut last.slot, Slot::Joined), last.guise.clone());
-        self.pipeline.push(Command { encoded, guise, verb: Verb::Other, is_withheld: false, slot });
+        let notes = Notes::of_plain();
+        self.pipeline.push(Command { encoded, guise, verb: Verb::Other, is_withheld: false, notes, slot });
         true
     }
 
@@ -138,14 +211,27 @@ impl<H: Handles> Client<H> {
         }
     }
 
-    /// Answers the first command.
-    pub fn answer(&mut self, host: &mut impl Host<H>, reply: &[u8]) -> Result<(), Disconnect> {
-        let waits_for_key = self.pipeline.first().is_some_and(|first| first.verb == Verb::Block);
+    /// Answers the first command with the leader's reply.
+    pub fn pass_on(
+        &mut self,
+        host: &mut impl Host<H>,
+        library: &RefCell<Library>,
+        reply: &[u8],
+    ) -> Result<(), Disconnect> {
+        let first = self.pipeline.first().expect("a reply has a command");
+        let reply = first.notes.read(host, library, (self.batch.1, self.term), reply);
+        self.answer(host, &reply)
+    }
+
+    fn answer(&mut self, host: &mut impl Host<H>, reply: &[u8]) -> Result<(), Disconnect> {
+        let first = self.pipeline.commands().next().expect("a reply has a command");
+        let (waits_for_key, notes) = (first.verb == Verb::Block, std::mem::take(&mut first.notes));
         let (slot, reply) = self.pipeline.answer(reply)?;
         if matches!(slot, Slot::Blocked(_) | Slot::Parked) && !waits_for_key {
             host.carry_out(Effect::NoteLateReply(self.id));
         }
         slot.fill(host, self.id, &mut self.joined, reply);
+        notes.conclude(host, self.id);
         Ok(())
     }
 

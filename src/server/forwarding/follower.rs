@@ -7,25 +7,28 @@
 
 use super::attempts::{Leader, MIN_PAUSE};
 use super::burst::Burst;
-use super::client::Client;
+use super::catch_up::CatchUp;
+use super::client::{Client, Errands};
 use super::host::{Call, Effect, Fact, Handles, Host};
+use super::library::Library;
 use super::pipeline::{Disconnect, Encoder, Refusal};
+use super::pool::{Kind, Pool};
+use super::switch::Switch;
 use super::transaction::Verb;
 use super::{is_on, is_wrapped, Route};
-use crate::link::{Forward, Forwarded, Outcome};
+use crate::link::{Forward, Forwarded, Guise, Outcome};
 use crate::node::bridge::ToLinks;
 use crate::node::status::Status;
 use crate::server::commands::Class;
+use crate::server::guests::REFUSAL as FULL;
 use crate::server::routing::leader_elsewhere;
+use crate::server::tracking::keeps_up;
 use crate::server::views::NO_LEADER;
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
 
-/// Clients that only publish share this many connections, so that the default settings need no second descriptor for each client.
-const SHARED_CONNECTIONS: usize = 16;
-/// Shared connections are numbered from here on, the others by their client.
-const FIRST_SHARED: u64 = 1 << 63;
 /// So many commands are sent without waiting for the end of the turn. The leader then works while this server reads on.
 const EARLY_COMMANDS: usize = 16;
 /// A leader that has declined commands is not asked again for this long.
@@ -49,16 +52,18 @@ enum Withheld {
 pub struct Follower<H: Handles> {
     /// The clients whose pipelines are not idle.
     clients: RefCell<FxHashMap<u64, Client<H>>>,
-    /// The clients with commands but no batch under way, in order of arrival.
+    /// The clients with commands but no batch under way, in order of arrival, unless they stand in line at the pool.
     due: RefCell<Vec<u64>>,
     /// How many commands were accepted since the last batches were sent.
     unsent: Cell<usize>,
     burst: Burst<H::User>,
     encoder: RefCell<Encoder>,
-    /// The client that has a batch on each shared connection.
-    shared: [Cell<Option<u64>>; SHARED_CONNECTIONS],
+    catch_up: RefCell<CatchUp>,
+    pool: RefCell<Pool>,
+    pub library: RefCell<Library>,
     /// The node that has last declined the commands of users, the one that has declined messages, and when.
     declined: [Cell<Option<(u64, Duration)>>; 2],
+    pub(super) switch: Cell<Switch>,
     last_batch: Cell<u64>,
     leaderless_since: Cell<Option<Duration>>,
     timer_runs: Cell<bool>,
@@ -89,8 +94,11 @@ impl<H: Handles> Default for Follower<H> {
             unsent: Default::default(),
             burst: Default::default(),
             encoder: Default::default(),
-            shared: Default::default(),
+            catch_up: Default::default(),
+            pool: Default::default(),
+            library: Default::default(),
             declined: Default::default(),
+            switch: Default::default(),
             last_batch: Default::default(),
             leaderless_since: Default::default(),
             timer_runs: Default::default(),
@@ -107,6 +115,11 @@ impl<H: Handles> Follower<H> {
         self.clients.borrow().values().map(|client| client.pipeline.unanswered() as u64).sum()
     }
 
+    /// Whether the leader queues the client's commands.
+    pub fn is_queuing(&self, id: u64) -> bool {
+        self.clients.borrow().get(&id).is_some_and(|client| client.pipeline.transaction.is_queuing())
+    }
+
     /// Whether a command must go the way of its client's earlier ones. If not, the server may answer it behind their slots.
     pub(super) fn claims(
         &self,
@@ -121,6 +134,13 @@ impl<H: Handles> Follower<H> {
         }
         let mut clients = self.clients.borrow_mut();
         let Some(client) = client().and_then(|id| clients.get_mut(&id)) else { return false };
+        // The server never refuses `RESET`. The leader drops the transaction with its connection.
+        if class == Class::Local && name.eq_ignore_ascii_case(b"reset") && client.pipeline.unanswered() == 0 {
+            let id = client.id;
+            drop(clients);
+            self.forget(host, id);
+            return false;
+        }
         let follows = class.is_data()
             || is_for_scripts
             || client.pipeline.transaction.takes(name, class) && !is_wrapped(name);
@@ -174,7 +194,8 @@ impl<H: Handles> Follower<H> {
             Withheld::Blocking => matches!(class, Class::Blocking { .. }),
             Withheld::All => true,
         };
-        match client.push(host, call, is_withheld) {
+        let is_first = client.pipeline.unanswered() == 0;
+        match client.push(host, &self.library, call, is_withheld) {
             Ok(Some(user)) if call.is_fresh && !host.admits().leads() => self.burst.begin(id, user),
             Ok(_) => {}
             Err(reason) => {
@@ -186,7 +207,7 @@ impl<H: Handles> Follower<H> {
             }
         }
         self.count_accepted();
-        if client.pipeline.unanswered() == 1 {
+        if is_first {
             self.due.borrow_mut().push(id);
             host.carry_out(Effect::Began);
         }
@@ -225,24 +246,51 @@ impl<H: Handles> Follower<H> {
     /// Sends the commands that are due, except those of the client whose command is running.
     fn send_due(&self, host: &mut impl Host<H>, running: Option<u64>) {
         self.unsent.set(0);
-        if self.due.borrow().is_empty() {
+        if self.clients.borrow().is_empty() && self.due.borrow().is_empty() {
             return;
         }
         let (status, now) = (host.status(), host.now());
+        if self.awaits_switch(host, running) {
+            return;
+        }
         let leader = leader(host, &status);
-        for id in self.due.take() {
+        let in_line =
+            std::iter::from_fn(|| self.pool.borrow_mut().next_in_line(leader.map(|(node, _)| node), now));
+        for id in in_line.chain(self.due.take()) {
             match running == Some(id) {
                 true => self.due.borrow_mut().push(id),
-                false => self.update(host, id, |host, client| self.advance(host, client, leader, now)),
+                false => {
+                    self.update(host, id, |host, client| self.advance(host, client, leader, status.term, now))
+                }
             }
         }
+    }
+
+    /// Whether nothing may be sent yet: see [`Switch`].
+    fn awaits_switch(&self, host: &mut impl Host<H>, running: Option<u64>) -> bool {
+        if self.switch.get() == Switch::None {
+            return false;
+        }
+        let is_succeeded = leader_elsewhere(&host.status()).is_some();
+        let is_wanted = || is_on(host) && host.is(Fact::HasSentinelClients);
+        self.switch.set(self.switch.get().at(host.now(), is_succeeded, is_wanted));
+        if self.switch.get() == Switch::Over {
+            let mut gone: Vec<u64> = self.clients.borrow().keys().copied().collect();
+            gone.retain(|id| running != Some(*id) && host.is(Fact::HasHungUp(*id)));
+            gone.into_iter().for_each(|id| self.disconnect(host, id));
+        }
+        matches!(self.switch.get(), Switch::Until(_))
     }
 
     /// Sends the commands of this turn, and those that are due again. Called before the server writes to its clients.
     pub fn end_turn(&self, host: &mut impl Host<H>) {
         self.burst.end();
+        self.release_reports(host, if host.admits().leads() { u64::MAX } else { host.last_barrier() });
         self.send_due(host, None);
-        if !self.due.borrow().is_empty() && !self.timer_runs.replace(true) {
+        let has_waits = !self.due.borrow().is_empty()
+            || matches!(self.switch.get(), Switch::Until(_)) && !self.clients.borrow().is_empty()
+            || !self.catch_up.borrow().is_empty();
+        if has_waits && !self.timer_runs.replace(true) {
             host.carry_out(Effect::StartTimer(MIN_PAUSE));
         }
     }
@@ -251,7 +299,7 @@ impl<H: Handles> Follower<H> {
         self.timer_runs.set(false);
     }
 
-    /// Changes a client that is not in `due`, and restores the invariants of `clients`, `due` and `shared`.
+    /// Changes a client that is not in `due`, and restores the invariants of `clients`, `due` and `pool`.
     fn update<S: Host<H>>(
         &self,
         host: &mut S,
@@ -261,13 +309,17 @@ impl<H: Handles> Follower<H> {
         // Taken out meanwhile, because the server may call back.
         let Some(mut client) = self.clients.borrow_mut().remove(&id) else { return };
         let result = change(host, &mut client);
-        if client.pipeline.sent() == 0 {
-            self.release_shared(id);
-            if client.pipeline.unanswered() > 0 {
-                self.due.borrow_mut().push(id);
+        if !client.is_sending() && result.is_ok() {
+            if !client.pipeline.continues() {
+                self.release(host, &mut client);
+            }
+            match client.lacks.take() {
+                Some(kind) => self.pool.borrow_mut().line_up(id, kind),
+                None if client.pipeline.unanswered() > 0 => self.due.borrow_mut().push(id),
+                None => {}
             }
         }
-        if !client.pipeline.is_idle() {
+        if !client.pipeline.is_idle() || result.is_err() {
             self.clients.borrow_mut().insert(id, client);
         }
         if result.is_err() {
@@ -287,12 +339,13 @@ impl<H: Handles> Follower<H> {
         host: &mut impl Host<H>,
         client: &mut Client<H>,
         leader: Option<(u64, &str)>,
+        term: u64,
         now: Duration,
     ) -> Result<(), Disconnect> {
         while let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) {
-            let is_shared = first.guise.is_publisher();
-            let declined =
-                self.declined[usize::from(is_shared)].get().filter(|(_, at)| now < *at + DECLINED_FOR);
+            let declined = self.declined[Kind::of(&first.guise) as usize]
+                .get()
+                .filter(|(_, at)| now < *at + DECLINED_FOR);
             let declines =
                 |node| !client.pipeline.continues() && declined.is_some_and(|(other, _)| other == node);
             match (client.pipeline.aborted().cloned(), leader) {
@@ -302,7 +355,7 @@ impl<H: Handles> Follower<H> {
                     client.refuse(host, &refusal(leader))?
                 }
                 (_, Some(leader)) if client.attempts.may_send(now) => {
-                    self.send(host, client, leader, is_shared);
+                    self.send(host, client, leader, term);
                     break;
                 }
                 _ => break,
@@ -311,45 +364,90 @@ impl<H: Handles> Follower<H> {
         Ok(())
     }
 
-    fn send(
-        &self,
-        host: &mut impl Host<H>,
-        client: &mut Client<H>,
-        (node, address): (u64, &str),
-        is_shared: bool,
-    ) {
-        let mut connection = client.id;
-        if is_shared {
-            let Some(free) = self.shared.iter().position(|user| user.get().is_none()) else { return };
-            self.shared[free].set(Some(client.id));
-            connection = FIRST_SHARED + free as u64;
-        }
+    /// Sends the client's next batch, or first the errands for its scripts (P8).
+    fn send(&self, host: &mut impl Host<H>, client: &mut Client<H>, (node, address): (u64, &str), term: u64) {
+        let scripts = client.unsettled_scripts(term);
+        let (guise, is_brief, own) = match scripts.is_empty() {
+            true => {
+                let first = client.pipeline.first().expect("a command is due");
+                (first.guise.clone(), client.pipeline.is_brief(), client.connection)
+            }
+            false => (Rc::new(Guise::publisher()), true, None),
+        };
+        let borrow = || self.pool.borrow_mut().lend(client.id, &guise, node, is_brief, host.now());
+        let Some(connection) = own.or_else(borrow) else {
+            client.lacks = Some(Kind::of(&guise));
+            return;
+        };
         let number = self.last_batch.get() + 1;
         self.last_batch.set(number);
-        client.batch = (number, node);
+        (client.batch, client.term) = ((number, node), term);
         client.attempts.sends(node, host.now());
-        let ((guise, commands), continues) = (client.pipeline.send(), client.pipeline.continues());
+        let ((guise, commands), continues) = if scripts.is_empty() {
+            client.connection = Some(connection);
+            (client.pipeline.send(), client.pipeline.continues())
+        } else {
+            let commands = scripts.iter().map(|script| script.errand()).collect();
+            client.errands = Some(Errands { connection, scripts });
+            ((Guise::publisher(), commands), false)
+        };
         let batch =
             Forward { client: connection, number, node, address: address.into(), guise, commands, continues };
         host.carry_out(Effect::TellRaft(ToLinks::Forward(batch)));
     }
 
-    /// Returns the number of the shared connection that the client had.
-    fn release_shared(&self, id: u64) -> Option<u64> {
-        let used = self.shared.iter().position(|user| user.get() == Some(id))?;
-        self.shared[used].set(None);
-        Some(FIRST_SHARED + used as u64)
+    fn give_back(&self, host: &mut impl Host<H>, connection: u64, is_clean: bool) {
+        if !self.pool.borrow_mut().take_back(connection, is_clean) {
+            host.carry_out(Effect::TellRaft(ToLinks::EndForward { client: connection }));
+        }
+    }
+
+    /// Gives the client's connection back. Another client gets it only if the leader keeps nothing on it (P7).
+    fn release(&self, host: &mut impl Host<H>, client: &mut Client<H>) {
+        let Some(connection) = client.connection.take() else { return };
+        let is_clean = !std::mem::take(&mut client.is_spent)
+            && client.pipeline.sent() == 0
+            && !client.pipeline.continues();
+        self.give_back(host, connection, is_clean);
+    }
+
+    /// The client that awaits this report.
+    fn addressee(&self, report: &Forwarded) -> Option<u64> {
+        let id = self.pool.borrow().borrower(report.client)?;
+        let awaits = |client: &Client<H>| client.batch.0 == report.number && client.is_sending();
+        self.clients.borrow().get(&id).is_some_and(awaits).then_some(id)
     }
 
     /// Handles the raft thread's report on a batch.
-    pub fn answered(&self, host: &mut impl Host<H>, forwarded: Forwarded) {
-        let Forwarded { client, number, outcome } = forwarded;
-        let id = client
-            .checked_sub(FIRST_SHARED)
-            .map_or(Some(client), |shared| self.shared[shared as usize].get());
-        let awaits = |client: &Client<H>| client.batch.0 == number && client.pipeline.sent() > 0;
-        if let Some(id) = id.filter(|id| self.clients.borrow().get(id).is_some_and(awaits)) {
-            self.update(host, id, |host, client| self.conclude(host, client, outcome));
+    pub fn answered(&self, host: &mut impl Host<H>, report: Forwarded) {
+        let Some(id) = self.addressee(&report) else { return };
+        self.update(host, id, |host, client| {
+            if client.errands.is_some() {
+                return self.conclude_errands(host, client, report.outcome);
+            }
+            let is_behind = client.waiting_reports > 0;
+            let invalidates = matches!(&report.outcome, Outcome::Replies(replies) if host.is(Fact::HasTrackers)
+                && (is_behind || client.pipeline.commands().take(replies.len()).any(|command| command.notes.writes)));
+            let barrier = (invalidates && keeps_up(&host.status())).then(|| host.ask_for_barrier()).flatten();
+            if barrier.is_none() && !is_behind {
+                return self.conclude(host, client, report.outcome);
+            }
+            client.waiting_reports += 1;
+            self.catch_up.borrow_mut().push(report, barrier.unwrap_or(0), host.now());
+            Ok(())
+        });
+    }
+
+    /// Handles the reports that have waited for a barrier up to `passed`, or for too long.
+    fn release_reports(&self, host: &mut impl Host<H>, passed: u64) {
+        while !self.catch_up.borrow().is_empty() {
+            let Some(report) = self.catch_up.borrow_mut().take(passed, host.now()) else { return };
+            if let Some(id) = self.addressee(&report) {
+                self.update(host, id, |host, client| {
+                    client.waiting_reports -= 1;
+                    self.conclude(host, client, report.outcome)
+                });
+            }
         }
     }
 
@@ -359,13 +457,23 @@ impl<H: Handles> Follower<H> {
         client: &mut Client<H>,
         outcome: Outcome,
     ) -> Result<(), Disconnect> {
+        client.is_spent |= !matches!(outcome, Outcome::Replies(_));
+        let can_wait = |client: &Client<H>| {
+            let connection = client.connection.expect("it has carried the batch");
+            self.pool.borrow_mut().note_full(connection, client.batch.1, host.now())
+        };
         match outcome {
+            Outcome::Refused(reason) if reason.starts_with(FULL) && can_wait(client) => {
+                client.restart_wait(host);
+                client.pipeline.take_back();
+                Ok(())
+            }
             Outcome::Replies(replies) => {
                 client.restart_wait(host);
                 if client.pipeline.commands().take(replies.len()).any(|command| command.verb == Verb::Block) {
                     self.unblocked_at.set(Some(host.now()));
                 }
-                replies.iter().try_for_each(|reply| client.answer(host, reply))
+                replies.iter().try_for_each(|reply| client.pass_on(host, &self.library, reply))
             }
             Outcome::Elsewhere { stream_ids } => {
                 client.attempts.discount_attempt(host.now());
@@ -382,8 +490,8 @@ impl<H: Handles> Follower<H> {
                 }
             }
             Outcome::Declined => {
-                let is_shared = client.pipeline.first().is_some_and(|first| first.guise.is_publisher());
-                self.declined[usize::from(is_shared)].set(Some((client.batch.1, host.now())));
+                let kind = Kind::of(&client.pipeline.first().expect("it was sent").guise);
+                self.declined[kind as usize].set(Some((client.batch.1, host.now())));
                 client.retry(host.now())
             }
             Outcome::Refused(reason) => {
@@ -404,8 +512,56 @@ impl<H: Handles> Follower<H> {
         }
     }
 
+    /// An errand may be repeated. It leaves the connection of the client's transaction alone.
+    fn conclude_errands(
+        &self,
+        host: &mut impl Host<H>,
+        client: &mut Client<H>,
+        outcome: Outcome,
+    ) -> Result<(), Disconnect> {
+        let Errands { connection, mut scripts } = client.errands.take().expect("they are under way");
+        let (mut is_clean, mut refusal) = (false, None);
+        match outcome {
+            Outcome::Replies(replies) => {
+                refusal = replies
+                    .iter()
+                    .find(|reply| reply.starts_with(b"-BUSY"))
+                    .map(|busy| String::from_utf8_lossy(&busy[1..]).trim_end().to_string());
+                for (reply, script) in
+                    replies.iter().zip(scripts.drain(..replies.len())).filter(|_| refusal.is_none())
+                {
+                    self.library.borrow_mut().conclude(&script, reply, client.term);
+                }
+                client.restart_wait(host);
+                is_clean = scripts.is_empty();
+                if !is_clean && refusal.is_none() {
+                    client.errands = Some(Errands { connection, scripts });
+                    return Ok(());
+                }
+            }
+            Outcome::Declined => scripts.iter().for_each(|script| script.settle(client.term)),
+            Outcome::Refused(reason)
+                if reason.starts_with(FULL)
+                    && self.pool.borrow_mut().note_full(connection, client.batch.1, host.now()) =>
+            {
+                client.restart_wait(host)
+            }
+            // The script is probably there, and a client that has a connection should not fail for the lack of another one.
+            Outcome::Refused(_) if scripts.iter().all(|script| script.body().is_none()) => {
+                scripts.iter().for_each(|script| script.settle(client.term))
+            }
+            Outcome::Refused(reason) => refusal = Some(reason),
+            Outcome::Elsewhere { .. } | Outcome::NotSent(_) | Outcome::Unknown(_) => {
+                client.attempts.pause(host.now())
+            }
+        }
+        self.give_back(host, connection, is_clean);
+        refusal.map_or(Ok(()), |reason| client.refuse(host, &Refusal::Error(reason)))
+    }
+
     /// Another node leads, or none.
     pub fn leader_changed(&self, host: &mut impl Host<H>) {
+        self.awaits_switch(host, None); // the time begins with Sentinel's event
         if self.forwarded.get() > 0 {
             let address = host.status().leader_addr.clone();
             host.carry_out(Effect::TellRaft(ToLinks::ForwardTo { address }));
@@ -435,6 +591,7 @@ impl<H: Handles> Follower<H> {
     /// Leaves no client blocked, as `REPLICAOF` would answer it with an error although its command may be executed. Before a long load,
     /// during which no reply is passed on, clients with unanswered commands are disconnected.
     pub fn end_waits(&self, host: &mut impl Host<H>) {
+        self.release_reports(host, u64::MAX);
         let mut waiting = Vec::new();
         for (id, client) in self.clients.borrow_mut().iter_mut() {
             if let Some(slot) = client.last_slot() {
@@ -453,12 +610,15 @@ impl<H: Handles> Follower<H> {
     /// `is_late`: no time is left for [`FOLLOW_UP`].
     pub fn drain(&self, host: &mut impl Host<H>, is_late: bool) -> bool {
         let (mut is_drained, mut may_follow_up) = (true, self.expects_follow_up(host));
-        for client in self.clients.borrow().values() {
+        for client in self.clients.borrow_mut().values_mut() {
             let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) else { continue };
             is_drained = false;
             may_follow_up |= first.verb == Verb::Block;
-            if first.verb == Verb::Block && client.attempts.since_sent(host.now()) >= BLOCKED_AFTER {
-                host.carry_out(Effect::TellRaft(ToLinks::HangUp { client: client.id }));
+            let is_blocked =
+                first.verb == Verb::Block && client.attempts.since_sent(host.now()) >= BLOCKED_AFTER;
+            if let Some(connection) = client.connection.filter(|_| is_blocked) {
+                client.is_spent = true;
+                host.carry_out(Effect::TellRaft(ToLinks::HangUp { client: connection }));
             }
         }
         may_follow_up &= !is_late;
@@ -486,7 +646,7 @@ impl<H: Handles> Follower<H> {
         }
     }
 
-    /// `AUTH` or `RESET` has changed the client's user, to whom its transaction belongs.
+    /// `AUTH`, or a `RESET` behind unanswered commands, has changed the client's user, to whom its transaction belongs.
     pub fn user_changed(&self, host: &mut impl Host<H>, id: u64) {
         if self.clients.borrow().get(&id).is_some_and(|client| client.pipeline.transaction.is_open()) {
             disconnect_later(host, id);
@@ -506,14 +666,10 @@ impl<H: Handles> Follower<H> {
 
     /// Drops the commands of a client to which the server writes no more.
     pub(super) fn forget(&self, host: &mut impl Host<H>, id: u64) {
-        if self.forwarded.get() == 0 {
-            return;
-        }
-        let client = self.clients.borrow_mut().remove(&id);
-        client.into_iter().for_each(|client| client.abandon(host));
-        for client in self.release_shared(id).into_iter().chain([id]) {
-            host.carry_out(Effect::TellRaft(ToLinks::EndForward { client }));
-        }
+        let Some(mut client) = self.clients.borrow_mut().remove(&id) else { return };
+        self.release(host, &mut client);
+        client.errands.iter().for_each(|errands| self.give_back(host, errands.connection, false));
+        client.abandon(host);
     }
 }
 

@@ -37,11 +37,20 @@ pub enum Fact {
     CanWait,
     /// Scripts and modules call commands through clients that have no connection.
     IsConnected(u64),
+    /// The client has `CLIENT TRACKING` on, without `BCAST`.
     Tracks(u64),
+    /// It tracks the keys of its present command.
+    Caches(u64),
+    /// Some client of this node has `CLIENT TRACKING` on.
+    HasTrackers,
     /// This node's server queues the client's commands.
     IsQueuing(u64),
     /// This node's server may watch keys for the client.
     MayWatch(u64),
+    /// A Sentinel client has asked some node of the cluster.
+    HasSentinelClients,
+    /// The client has closed its end, which a server that does not read it has not seen.
+    HasHungUp(u64),
 }
 
 pub enum Effect<'a, H: Handles> {
@@ -53,6 +62,14 @@ pub enum Effect<'a, H: Handles> {
     Unblock(H::Blocked),
     /// The client has had to wait for a reply, although its command does not wait for keys.
     NoteLateReply(u64),
+    /// This node's server tells the client when the key changes.
+    Track(u64, &'a [u8]),
+    /// The client is told to drop the key from its cache.
+    Invalidate(u64, &'a [u8]),
+    /// Puts a script into the cache of this node's server.
+    LoadScript(&'a [u8]),
+    /// Empties that cache.
+    FlushScripts,
     /// No further command of the client is executed.
     Doom(u64),
     /// Closes the connection without a byte of what is in its output.
@@ -108,8 +125,17 @@ pub trait Host<H: Handles> {
     fn reserve(&mut self, client: u64) -> H::Placeholder;
     /// The hash slot of the first key.
     fn slot_of(&self, words: &[&[u8]]) -> u16;
+    /// The keys that a command names.
+    fn keys(&self, words: &[&[u8]]) -> Vec<Vec<u8>>;
+    /// Returns the number of a barrier, which the server passes once it has executed all that is committed now. Returns
+    /// `None` unless the server follows.
+    fn ask_for_barrier(&mut self) -> Option<u64>;
+    /// The number of the last barrier that the server has passed.
+    fn last_barrier(&self) -> u64;
     /// Whether a command of class [`Class::Blocking`] may wait with these options.
     fn blocks(&self, words: &[&[u8]]) -> bool;
+    /// The number of subscriptions on this node that a message reaches.
+    fn subscribers(&self, channel: &[u8], is_sharded: bool) -> i64;
     /// Executes `PUBLISH` or `SPUBLISH` for the subscribers of this node alone, and returns their number.
     fn publish_here(&mut self, words: &[&[u8]]) -> Option<i64>;
 

@@ -13,15 +13,24 @@
 //! * P3: A transaction stays on one connection to one leader, from `WATCH` or `MULTI` on, or its client is disconnected.
 //! * P4: A command runs as the user, in the database and with the protocol that its client had when it came.
 //! * P5: A node that shuts down sends no command whose reply it will not pass on.
+//! * P6: A client that tracks keys is told of each change that a reply does not show, and after that reply.
+//! * P7: A connection to the leader passes to another client only without a command, a transaction or a watched key.
+//! * P8: A script that a client of this node has loaded or run is in the cache of whichever server executes its commands.
 
 mod attempts;
 mod burst;
+mod catch_up;
 mod client;
 mod follower;
 mod host;
 mod leader;
+mod library;
+mod notes;
 mod pipeline;
+mod pool;
 mod slot;
+mod subscribers;
+mod switch;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -29,12 +38,16 @@ mod transaction;
 pub use follower::Follower;
 pub use host::{Call, Effect, Fact, Handles, Host};
 pub use leader::Nodes;
+pub use library::{hash_of, Hash, Use};
+pub use subscribers::Patterns;
 
 use super::commands::Class;
-use super::routing::{elsewhere, Elsewhere};
+use super::routing::{elsewhere, Elsewhere, ReadsHere};
 use super::scripts;
+use crate::limits::Secret;
 use leader::Admission;
 pub use pipeline::stream_ids;
+use switch::Switch;
 
 /// The word that the filter puts before a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +90,16 @@ impl<H: Handles> Forwarding<H> {
         self.follower.forget(host, client);
     }
 
+    /// Only these secrets count from now on. A node that has proven another one cannot be sent back from within `MULTI`,
+    /// as the server would queue the redirection (P3).
+    pub fn accept_only(&self, host: &mut impl Host<H>, secrets: &[Secret]) {
+        for client in self.nodes.outdate(secrets) {
+            if host.is(Fact::IsQueuing(client)) {
+                host.carry_out(Effect::CutOff(client));
+            }
+        }
+    }
+
     /// The word that the filter must put before this command, if forwarding needs one.
     pub fn claim<'w>(
         &self,
@@ -86,10 +109,10 @@ impl<H: Handles> Forwarding<H> {
         second: impl Fn() -> Option<&'w [u8]>,
         class: Class,
     ) -> Option<Word> {
-        if let Some(word) = self.nodes.claim(&client, name, class, || host.admits()) {
+        let is_for_scripts = is_for_scripts(name, &second, class);
+        if let Some(word) = self.nodes.claim(&client, name, &second, class, || host.admits()) {
             return Some(word);
         }
-        let is_for_scripts = is_for_scripts(name, second, class);
         if self.follower.claims(host, &client, name, class, is_for_scripts) {
             return Some(Word::Raft);
         }
@@ -100,7 +123,7 @@ impl<H: Handles> Forwarding<H> {
             }
             // Only a client that the module has blocked can be taken along to the next leader.
             Class::Blocking { .. } if host.is(Fact::ShowsSenders) => {
-                client().is_some_and(|id| self.nodes.has(id) || is_on(host) && !host.is(Fact::Tracks(id)))
+                client().is_some_and(|id| self.nodes.has(id) || is_on(host))
             }
             _ => is_for_scripts && !host.admits().is_open() && is_on(host),
         };
@@ -143,7 +166,7 @@ impl<H: Handles> Forwarding<H> {
             return Some(Route::PublishHere);
         }
         let is_wanted = class == Class::Publish || (class.is_data() || is_for_scripts) && is_on(host);
-        if !is_wanted || is_for_tracker(host, client, class) || is_fresh && is_read_here() {
+        if !is_wanted || is_fresh && is_read_here() && self.has_script_here(host, call) {
             return None;
         }
         if is_fresh {
@@ -160,18 +183,45 @@ impl<H: Handles> Forwarding<H> {
         is_for_scripts.then_some(Route::SendHere)
     }
 
-    /// Takes the place of a `-MOVED` for a forwarding node, and for a blocking command that can continue to wait at the
-    /// leader.
+    /// Takes the place of a `-MOVED` for a forwarding node, for a blocking command that can continue to wait at the
+    /// leader, and for a read that this node was to answer itself and cannot yet.
     pub fn redirect(&self, host: &mut impl Host<H>, call: Call) -> Option<Route> {
         if self.nodes.has(call.client) {
             return Some(self.send_back(host, call));
         }
-        let waits_on = matches!(call.class, Class::Blocking { .. })
+        let is_read = call.class == Class::Read && !host.admits().leads();
+        let goes_on = (is_read || matches!(call.class, Class::Blocking { .. }))
             && !host.is(Fact::IsQueuing(call.client))
             && is_on(host)
-            && !host.is(Fact::Tracks(call.client))
             && is_possible(host, call.client);
-        waits_on.then(|| self.follower.accept(host, Call { is_fresh: false, ..call }))
+        goes_on.then(|| self.follower.accept(host, Call { is_fresh: false, ..call }))
+    }
+
+    /// Puts the script that a read names into this server's cache. Returns `false` if only the leader can have it.
+    fn has_script_here(&self, host: &mut impl Host<H>, call: Call) -> bool {
+        if !scripts::is_read_only(call.name()) {
+            return true;
+        }
+        let words = call.words();
+        let Some(Use::Names([hash])) = Use::of(&words) else { return true };
+        let script = self.follower.library.borrow_mut().name(hash);
+        let Some((script, body)) = script.as_ref().and_then(|script| Some((script, script.body()?))) else {
+            return false;
+        };
+        if !script.is_here.replace(true) {
+            host.carry_out(Effect::LoadScript(body));
+        }
+        true
+    }
+
+    /// This node's server begins to execute the commands of its clients itself.
+    pub fn begin_leading(&self, host: &mut impl Host<H>) {
+        self.follower.switch.set(Switch::Led);
+        let scripts = self.follower.library.borrow().all();
+        for script in scripts {
+            script.is_here.set(true);
+            host.carry_out(Effect::LoadScript(script.body().expect("the library has it")));
+        }
     }
 
     fn send_back(&self, host: &impl Host<H>, call: Call) -> Route {
@@ -184,16 +234,14 @@ fn is_on<H: Handles>(host: &impl Host<H>) -> bool {
     host.is(Fact::IsMember) && host.is(Fact::Proxies)
 }
 
-/// Whether the command is redirected although this node forwards, because its client tracks keys: see `tracking.rs`.
-fn is_for_tracker<H: Handles>(host: &impl Host<H>, client: u64, class: Class) -> bool {
-    class.is_data() && class != Class::Publish && host.is(Fact::Tracks(client))
-}
-
-/// Whether the command is about the script cache, which matters on the node that executes the scripts.
+/// Whether the command is about the cache of scripts or a running script, which matter on the node that executes them.
 fn is_for_scripts<'w>(name: &[u8], second: impl Fn() -> Option<&'w [u8]>, class: Class) -> bool {
-    let is_one =
-        |word: &[u8]| [&b"load"[..], b"exists", b"flush"].iter().any(|one| word.eq_ignore_ascii_case(one));
-    class == Class::Local && name.eq_ignore_ascii_case(b"script") && second().is_some_and(is_one)
+    let has = |verbs: &[&[u8]]| {
+        second().is_some_and(|word| verbs.iter().any(|verb| word.eq_ignore_ascii_case(verb)))
+    };
+    class == Class::Local
+        && (name.eq_ignore_ascii_case(b"script") && has(&[b"load", b"exists", b"flush", b"show", b"kill"])
+            || name.eq_ignore_ascii_case(b"function") && has(&[b"kill"]))
 }
 
 /// Whether the command has been through the filter. Redis 7.0 filters a command again after a pause of clients.
@@ -203,7 +251,7 @@ fn is_wrapped(name: &[u8]) -> bool {
 
 /// Whether the calling client can be answered later.
 fn is_possible<H: Handles>(host: &impl Host<H>, client: u64) -> bool {
-    !matches!(elsewhere(&host.status(), false, false), Elsewhere::NoCluster | Elsewhere::Removed)
+    !matches!(elsewhere(&host.status(), false, ReadsHere::No), Elsewhere::NoCluster | Elsewhere::Removed)
         && host.is(Fact::CanWait)
         && host.is(Fact::IsConnected(client))
         && host.is(Fact::KnowsSenders)

@@ -3,6 +3,7 @@
 //! A [`Pipeline`] has at most one batch under way. The leader executes a batch in order, and executes nothing behind a command that
 //! it has redirected. So the unanswered commands can be sent to the next leader without repeating or reordering any.
 
+use super::notes::Notes;
 use super::transaction::{Stage, Transaction, Verb};
 use crate::link::Guise;
 use crate::resp::{encode_command, write_array_header, write_bulk, CommandParser, Limits};
@@ -24,6 +25,7 @@ pub struct Command<S> {
     pub verb: Verb,
     /// The command came during a shutdown, and is sent only if that is aborted.
     pub is_withheld: bool,
+    pub notes: Notes,
     pub slot: S,
 }
 
@@ -151,14 +153,24 @@ impl<S> Pipeline<S> {
         self.commands.push_back(command);
     }
 
-    /// Begins a batch with the first commands, as far as they have the same guise.
+    /// The first commands, as far as they have the same guise.
+    pub fn next_batch(&self) -> impl Iterator<Item = &Command<S>> {
+        self.commands.iter().take_while(|next| next.guise == self.commands[0].guise && !next.is_withheld)
+    }
+
+    /// Whether the next batch neither waits for a key nor leaves a transaction open.
+    pub fn is_brief(&self) -> bool {
+        let after =
+            |stage: Stage, next: &Command<S>| (next.verb != Verb::Block).then(|| stage.after(next.verb));
+        self.next_batch().try_fold(self.answered, after) == Some(Stage::None)
+    }
+
+    /// Begins the next batch.
     pub fn send(&mut self) -> (Guise, Vec<Bytes>) {
         assert_eq!(self.sent, 0, "a client has one batch under way");
-        let guise = &self.commands[0].guise;
-        let batch = self.commands.iter().take_while(|next| next.guise == *guise && !next.is_withheld);
-        let batch: Vec<Bytes> = batch.map(|command| command.encoded.clone()).collect();
+        let batch: Vec<Bytes> = self.next_batch().map(|command| command.encoded.clone()).collect();
         self.sent = batch.len();
-        (Guise::clone(guise), batch)
+        (Guise::clone(&self.commands[0].guise), batch)
     }
 
     /// Ends a batch whose unanswered commands were not executed, and returns their number.
@@ -194,19 +206,19 @@ impl<S> Pipeline<S> {
             self.answered = expected;
         } else if expected != self.answered || verb == Verb::Watch && expected == Stage::Watching {
             // The commands behind this one were accepted for another state of the transaction.
-            let is_lasting = reply.starts_with(b"-NOPERM") && verb != Verb::Abort;
+            let is_lasting = reply.starts_with(b"-NOPERM");
             if self.commands.len() > 1 || !is_lasting {
                 return Err(Disconnect);
             }
         }
-        Ok((self.pop(), if verb == Verb::Abort { ABORTED } else { reply }))
+        Ok((self.pop(), reply))
     }
 
     /// As [`Self::answer`], for a command that no leader has executed. `error` is `refusal` as a reply.
     pub fn refuse<'r>(&mut self, refusal: &Refusal, error: &'r [u8]) -> Result<(S, &'r [u8]), Disconnect> {
         let verb = self.commands[0].verb;
         match verb {
-            Verb::Exec | Verb::Discard | Verb::Abort if self.aborted.is_some() => {
+            Verb::Exec | Verb::Discard if self.aborted.is_some() => {
                 self.aborted = None;
                 self.answer(if verb == Verb::Exec { ABORTED } else { OK })
             }
@@ -244,13 +256,20 @@ mod tests {
     use crate::server::commands::Class;
 
     fn guise(database: i32) -> Rc<Guise> {
-        Rc::new(Guise { user: b"default".to_vec(), database, resp3: false })
+        Rc::new(Guise { user: b"default".to_vec(), database, resp3: false, leaves_untouched: false })
     }
 
     fn push(pipeline: &mut Pipeline<()>, line: &str, database: i32) {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let (encoded, verb) = (encode(&words), Verb::of(words[0], Class::Local));
-        pipeline.push(Command { encoded, guise: guise(database), verb, is_withheld: false, slot: () });
+        pipeline.push(Command {
+            encoded,
+            guise: guise(database),
+            verb,
+            is_withheld: false,
+            notes: Notes::default(),
+            slot: (),
+        });
     }
 
     fn pipeline(lines: &[&str]) -> Pipeline<()> {
@@ -298,12 +317,9 @@ mod tests {
     fn a_command_that_the_leader_does_not_see_spoils_the_transaction() {
         for (name, class, database) in [("set", Class::Write, 1), ("subscribe", Class::Local, 0)] {
             let mut transaction = pipeline(&["MULTI"]).transaction;
-            let place = transaction.place(name.as_bytes(), class, guise(database));
+            let place = transaction.place(&[name.as_bytes()], class, guise(database));
             assert!(matches!(place, Place::Refused(_)), "{name}");
-            assert_eq!(
-                transaction.place(b"EXEC", Class::Local, guise(0)),
-                Place::Leader(Verb::Abort, guise(0))
-            );
+            assert_eq!(transaction.place(&[b"EXEC"], Class::Local, guise(0)), Place::Abort(guise(0)));
         }
     }
 

@@ -13,6 +13,8 @@ pub enum Slot<H: Handles> {
     Reserved(H::Placeholder),
     /// The reply shares the placeholder of the next command.
     Joined,
+    /// The command is this node's own, and the client gets no reply. Another slot follows.
+    Hidden,
     /// The client is not blocked, although its command has no reply yet. Unlike a blocked client it survives
     /// `REPLICAOF`. The slot must be reserved before the server answers a later command.
     Parked,
@@ -38,6 +40,7 @@ impl<H: Handles> Slot<H> {
     pub fn fill(mut self, host: &mut impl Host<H>, client: u64, joined: &mut Vec<u8>, reply: &[u8]) {
         self.park(host);
         match self {
+            Slot::Hidden => {}
             Slot::Joined => {
                 if joined.is_empty() {
                     joined.reserve(JOINED_BYTES);

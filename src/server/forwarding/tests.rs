@@ -4,7 +4,7 @@ use super::pipeline::encode;
 use super::*;
 use crate::link::{Forward, Forwarded, Guise, Outcome};
 use crate::node::bridge::ToLinks;
-use crate::node::status::{State, Status};
+use crate::node::status::{MemberStatus, State, Status};
 use crate::server::dispatch::Admits;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,8 +22,15 @@ struct Server {
     /// A placeholder is an index of this.
     output: Vec<Vec<u8>>,
     batches: Vec<Forward>,
+    /// The connections that were closed.
+    ended: Vec<u64>,
     is_cut_off: bool,
     is_busy: bool,
+    tracks: bool,
+    has_sentinel_clients: bool,
+    has_hung_up: bool,
+    /// The last barrier that was asked for, and the last that was passed.
+    barriers: (u64, u64),
 }
 
 impl Handles for Server {
@@ -47,7 +54,11 @@ impl Host<Server> for Server {
 
     fn status(&self) -> Arc<Status> {
         let (leader_id, leader_addr) = (self.leader, self.leader.map(|id| format!("host:{id}")));
-        Arc::new(Status { state: State::Up, node_id: 1, leader_id, leader_addr, ..Status::default() })
+        let members = (1..=3).map(|id| MemberStatus { id, ..MemberStatus::default() }).collect();
+        let mut status =
+            Status { state: State::Up, node_id: 1, leader_id, leader_addr, members, ..Status::default() };
+        (status.term, status.log.lag_ms) = (self.leader.unwrap_or(0), Some(0));
+        Arc::new(status)
     }
 
     fn admits(&self) -> Admits {
@@ -58,13 +69,19 @@ impl Host<Server> for Server {
         use Fact::{CanWait, IsConnected, IsMember, KnowsSenders, Proxies, ShowsSenders};
         matches!(fact, IsMember | Proxies | ShowsSenders | KnowsSenders | CanWait | IsConnected(_))
             || fact == Fact::IsBusy && self.is_busy
+            || fact == Fact::HasSentinelClients && self.has_sentinel_clients
+            || fact == Fact::HasHungUp(CLIENT) && self.has_hung_up
+            || matches!(fact, Fact::Tracks(_) | Fact::Caches(_) | Fact::HasTrackers) && self.tracks
     }
 
     fn carry_out(&mut self, effect: Effect<Server>) {
         match effect {
             Effect::TellRaft(ToLinks::Forward(batch)) => self.batches.push(batch),
+            Effect::TellRaft(ToLinks::EndForward { client }) => self.ended.push(client),
             Effect::Fill(index, reply) => self.output[index] = reply.to_vec(),
             Effect::Append(_, reply) => self.output.push(reply.to_vec()),
+            Effect::Track(_, key) => self.output.push([b"track ", key, b";"].concat()),
+            Effect::Invalidate(_, key) => self.output.push([b"drop ", key, b";"].concat()),
             Effect::CutOff(_) | Effect::DisconnectLater(_) => self.is_cut_off = true,
             _ => {}
         }
@@ -79,8 +96,25 @@ impl Host<Server> for Server {
         5
     }
 
+    fn keys(&self, words: &[&[u8]]) -> Vec<Vec<u8>> {
+        vec![words[1].to_vec()]
+    }
+
+    fn ask_for_barrier(&mut self) -> Option<u64> {
+        self.barriers.0 += 1;
+        Some(self.barriers.0)
+    }
+
+    fn last_barrier(&self) -> u64 {
+        self.barriers.1
+    }
+
     fn blocks(&self, _: &[&[u8]]) -> bool {
         true
+    }
+
+    fn subscribers(&self, _: &[u8], _: bool) -> i64 {
+        3
     }
 
     fn publish_here(&mut self, _: &[&[u8]]) -> Option<i64> {
@@ -88,7 +122,7 @@ impl Host<Server> for Server {
     }
 
     fn guise(&self) -> Guise {
-        Guise { user: b"default".to_vec(), database: self.database, resp3: false }
+        Guise { user: b"default".to_vec(), database: self.database, resp3: false, leaves_untouched: false }
     }
 
     fn authorize(&self) -> Result<Option<()>, String> {
@@ -111,8 +145,13 @@ impl Server {
             database: 0,
             output: Vec::new(),
             batches: Vec::new(),
+            ended: Vec::new(),
             is_cut_off: false,
             is_busy: false,
+            tracks: false,
+            has_sentinel_clients: false,
+            has_hung_up: false,
+            barriers: (0, 0),
         };
         lines.iter().for_each(|line| assert_eq!(server.run(line), Some(Route::Taken), "{line}"));
         server.pass(Duration::ZERO);
@@ -126,10 +165,12 @@ impl Server {
             b"MULTI" | b"WATCH" => Class::Transaction,
             b"SELECT" | b"EXEC" => Class::Local,
             b"PUBLISH" => Class::Publish,
+            b"GET" => Class::Read,
+            b"XREAD" => Class::Blocking { write: false },
             _ => Class::Write,
         };
         let forwarding = self.forwarding.clone();
-        if !forwarding.follower.continues_burst(class == Class::Write, || Some(CLIENT)) {
+        if !forwarding.follower.continues_burst(words[0] == b"INCR", || Some(CLIENT)) {
             let word = forwarding.claim(self, || Some(CLIENT), words[0], || None, class);
             if word.is_none() && (class == Class::Local || self.admits.is_open()) {
                 return None;
@@ -289,4 +330,103 @@ fn a_leader_that_declines_gets_only_messages_and_then_nothing() {
     assert!(server.batches[1].guise.is_publisher());
     server.report(Outcome::Declined);
     assert_eq!(server.output(), "-MOVED 5 host:2\r\n:3\r\n");
+}
+
+/// A follower whose client tracks keys, and has sent `lines` in one turn.
+fn tracking(lines: &[&str]) -> Server {
+    let mut server = Server::after(&[]);
+    server.tracks = true;
+    lines.iter().for_each(|line| assert_eq!(server.run(line), Some(Route::Taken), "{line}"));
+    server.pass(Duration::ZERO);
+    server
+}
+
+#[test]
+fn a_key_is_tracked_from_the_place_of_its_value_on() {
+    assert_eq!(tracking(&["GET a", "GET b"]).output(), "track a;track b;");
+    let mut server = tracking(&["MULTI", "GET a", "EXEC"]);
+    server.report(replies(&["+OK\r\n", "+QUEUED\r\n", "value;"]));
+    assert_eq!(server.output(), "+OK\r\n+QUEUED\r\nvalue;track a;track a;");
+    let mut server = tracking(&["XREAD s"]);
+    server.report(replies(&["value;"]));
+    assert_eq!(server.output(), "value;drop s;");
+}
+
+#[test]
+fn the_reply_to_a_write_waits_until_this_node_has_it_and_keeps_its_turn() {
+    for is_passed in [true, false] {
+        let mut server = tracking(&["INCR a", "INCR b"]);
+        server.report(replies(&[":1\r\n"]));
+        server.report(redirected());
+        assert_eq!((server.output().as_str(), server.sent()), ("", vec![2]));
+        server.barriers.1 = u64::from(is_passed);
+        server.pass(if is_passed { Duration::ZERO } else { WAIT });
+        server.pass(WAIT / 10);
+        assert_eq!((server.output().as_str(), server.sent()), (":1\r\n", vec![2, 1]));
+    }
+}
+
+#[test]
+fn a_connection_is_closed_with_its_client_only_if_the_leader_keeps_something_on_it() {
+    for (line, is_answered, is_closed) in
+        [("INCR a", true, false), ("INCR a", false, true), ("WATCH a", true, true)]
+    {
+        let mut server = Server::after(&[line]);
+        if is_answered {
+            server.report(replies(&["+OK\r\n"]));
+        }
+        server.forwarding.clone().forget(&mut server, CLIENT);
+        server.run("INCR b");
+        server.pass(Duration::ZERO);
+        let [first, second] = [0, 1].map(|at| server.batches[at].client);
+        assert_eq!((server.ended == [first], first != second), (is_closed, is_closed), "{line}");
+    }
+}
+
+const HASH: &str = "11f6ad8ec52a2984abaafd7c3b516503785c2072";
+
+#[test]
+fn a_script_is_given_to_each_new_leader_before_a_command_names_it() {
+    let mut server = Server::after(&["EVAL x 0"]);
+    server.report(replies(&[":1\r\n"]));
+    for leader in [2, 3, 3] {
+        server.leader = Some(leader);
+        server.run(&format!("EVALSHA {HASH} 0"));
+        server.pass(Duration::ZERO);
+        if server.batches.last().unwrap().guise.is_publisher() {
+            server.report(Outcome::Unknown("reset".into()));
+            server.report(replies(&["+OK\r\n"]));
+        }
+        server.report(replies(&[":1\r\n"]));
+    }
+    let given =
+        server.batches.iter().map(|batch| batch.commands == [encode(&[b"RAFT.FORWARD", b"GIVE", b"x"])]);
+    assert_eq!(given.collect::<Vec<_>>(), [false, false, true, true, false, false]);
+    assert_eq!((server.output(), server.is_cut_off), (":1\r\n".repeat(4), false));
+}
+
+#[test]
+fn a_leader_that_runs_no_errands_gets_the_command_all_the_same() {
+    for outcome in [Outcome::Declined, replies(&["-ERR wrong number of arguments\r\n"])] {
+        let mut server = Server::after(&[&format!("EVALSHA {HASH} 0")]);
+        assert_eq!(server.batches[0].commands, [encode(&[b"RAFT.FORWARD", b"FETCH", HASH.as_bytes()])]);
+        server.report(outcome);
+        server.report(replies(&[":1\r\n"]));
+        assert_eq!(server.output(), ":1\r\n");
+    }
+}
+
+#[test]
+fn a_former_leader_lets_sentinel_clients_leave_before_it_forwards() {
+    for (has_sentinel_clients, hangs_up) in [(false, false), (true, false), (true, true)] {
+        let mut server = Server { has_sentinel_clients, ..Server::after(&[]) };
+        server.forwarding.clone().begin_leading(&mut server);
+        server.forwarding.clone().follower.leader_changed(&mut server);
+        server.run("INCR a");
+        server.pass(switch::SWITCH_TIME / 2);
+        assert_eq!(server.sent().is_empty(), has_sentinel_clients);
+        server.has_hung_up = hangs_up;
+        server.pass(switch::SWITCH_TIME / 2);
+        assert_eq!((server.sent().is_empty(), server.is_cut_off), (hangs_up, hangs_up));
+    }
 }

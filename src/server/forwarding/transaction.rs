@@ -14,8 +14,6 @@ pub enum Verb {
     Exec,
     Discard,
     Unwatch,
-    /// The `EXEC` of a spoiled transaction, which is sent as `DISCARD`.
-    Abort,
     Publish,
     /// A command that may wait for a key.
     Block,
@@ -53,9 +51,7 @@ impl Stage {
         match (self, verb) {
             (_, Verb::Multi) => Stage::Queuing,
             (Stage::None, Verb::Watch) => Stage::Watching,
-            (Stage::Queuing, Verb::Exec | Verb::Discard | Verb::Abort) | (Stage::Watching, Verb::Unwatch) => {
-                Stage::None
-            }
+            (Stage::Queuing, Verb::Exec | Verb::Discard) | (Stage::Watching, Verb::Unwatch) => Stage::None,
             _ => self,
         }
     }
@@ -74,6 +70,8 @@ pub struct Transaction {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Place {
     Leader(Verb, Rc<Guise>),
+    /// The `EXEC` of a spoiled transaction. An unknown command goes before it, so that the leader discards the others.
+    Abort(Rc<Guise>),
     Refused(String),
 }
 
@@ -102,20 +100,20 @@ impl Transaction {
     }
 
     /// Decides on a command of a client that now speaks as `guise`.
-    pub fn place(&mut self, name: &[u8], class: Class, guise: Rc<Guise>) -> Place {
+    pub fn place(&mut self, words: &[&[u8]], class: Class, guise: Rc<Guise>) -> Place {
+        let name = words[0];
+        let is_for_scripts = super::is_for_scripts(name, || words.get(1).copied(), class);
         let verb = Verb::of(name, class);
         let Some(begun_as) = self.begun_as.clone().filter(|_| self.is_queuing()) else {
             return Place::Leader(verb, guise);
         };
         let refusal = match verb {
             Verb::Discard => None,
-            Verb::Exec if self.is_spoiled || guise != begun_as => {
-                return Place::Leader(Verb::Abort, begun_as)
-            }
+            Verb::Exec if self.is_spoiled || guise != begun_as => return Place::Abort(begun_as),
             _ if guise != begun_as => {
                 Some("ERR the database cannot change in a transaction that another node executes".to_string())
             }
-            _ if verb != Verb::Other || can_be_queued(name, class) => None,
+            _ if verb != Verb::Other || is_for_scripts || can_be_queued(name, class) => None,
             _ => {
                 let name = String::from_utf8_lossy(name);
                 Some(format!("ERR {name} cannot be in a transaction that another node executes"))

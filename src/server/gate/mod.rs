@@ -194,6 +194,8 @@ pub struct Gate {
     waiting: Waiting,
     /// The connections whose handlers the server must remove or restore.
     changed: Vec<Socket>,
+    /// The clients to which a send has failed. The server cannot see that, as it no longer reads from them.
+    broken: Vec<u64>,
     kept_bytes: usize,
     failed_clients: u64,
     immediate_batches: u64,
@@ -219,6 +221,7 @@ impl Gate {
             connections: FxHashMap::default(),
             waiting: Waiting::default(),
             changed: Vec::new(),
+            broken: Vec::new(),
             kept_bytes: 0,
             failed_clients: 0,
             immediate_batches: 0,
@@ -653,7 +656,14 @@ impl Gate {
         self.kept_bytes -= before - connection.kept_bytes();
         if is_broken {
             self.kept_bytes -= connection.cut();
+            self.broken.extend(Some(connection.client).filter(|client| *client != 0));
+            self.needs_turn |= self.phase != Phase::Executing;
         }
+    }
+
+    /// Returns the clients whose connections were cut because a send has failed. The caller disconnects them.
+    pub fn take_broken(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.broken)
     }
 
     /// Whether a thread is sending to the socket.

@@ -6,7 +6,8 @@ use crate::node::status::{Role, State, Status};
 use crate::server::views::is_healthy;
 
 /// Fields that hold a text while something is wrong. Their twins are 1 then.
-const TROUBLES: [&str; 4] = ["trouble", "duplicate_id", "first_hole", "log_prepare_last_error"];
+const TROUBLES: [&str; 5] =
+    ["backup_failure", "trouble", "duplicate_id", "first_hole", "log_prepare_last_error"];
 /// Names, which may consist of digits by chance.
 const NAMES: [&str; 4] = ["git_sha1", "dbid", "snapshot_filename", "addr"];
 const STATES: [State; 5] = [State::Uninitialized, State::Joining, State::Loading, State::Up, State::Removed];
@@ -27,6 +28,7 @@ pub fn lines(fields: &[Field], status: &Status) -> String {
                     add(&format!("{name}_{part}"), number(part, value));
                 }
                 add(&format!("{name}_trouble"), number("trouble", &member.trouble));
+                add(&format!("{name}_differs"), Some((!member.differs.is_empty()).into()));
             }
             None => add(name, number(name, value)),
         }

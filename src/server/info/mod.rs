@@ -93,6 +93,7 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add_known("digest_last_idx", status.comparison.index);
     fields.add("digest_equal_nodes", status.comparison.equal);
     fields.add("digest_different_nodes", status.comparison.different);
+    add_differences(&mut fields, status);
     for (reason, count) in &status.rejected_links {
         fields.add(format!("rejected_links_{reason}"), count);
     }
@@ -101,18 +102,21 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add_latency("apply", status.stages.apply);
     fields.add_latency("read_barrier", status.stages.read_barrier);
     fields.add_latency("held", gate.held);
+    add_backups(&mut fields, status);
     fields.0
 }
 
 /// The fields that follow those of [`fields`]. `disk` holds the free and the total bytes.
 pub fn of_process(
     is_ready: bool,
+    may_fail: usize,
     (self_test, is_checked): (SelfTest, bool),
     disk: Option<(u64, u64)>,
     replicas: &replicas::Counters,
 ) -> Vec<Field> {
     let mut fields = Fields::default();
     fields.add_flag("ready", is_ready);
+    fields.add("may_fail", may_fail);
     fields.add("self_test", self_test);
     fields.add_flag("server_checked", is_checked);
     fields.add_known("disk_free_bytes", disk.map(|(free, _)| free));
@@ -138,12 +142,22 @@ fn add_cluster(fields: &mut Fields, status: &Status) {
     for (position, member) in status.members.iter().enumerate() {
         fields.add(format!("node{position}"), member_line(member));
     }
+    fields.add_flag("secret_rotating", status.is_rotating_secret);
     fields.add("duplicate_id", &status.duplicate);
     fields.add("trouble", &status.trouble);
     for (position, member) in status.members.iter().enumerate() {
         if !member.trouble.is_empty() {
             fields.add(format!("node{position}_trouble"), format!("node {} {}", member.id, member.trouble));
         }
+    }
+}
+
+fn add_differences(fields: &mut Fields, status: &Status) {
+    let differing = || status.members.iter().enumerate().filter(|(_, member)| !member.differs.is_empty());
+    fields.add_flag("config_shared", status.shares_config);
+    fields.add("differing_nodes", differing().count());
+    for (position, member) in differing() {
+        fields.add(format!("node{position}_differs"), &member.differs);
     }
 }
 
@@ -198,6 +212,16 @@ fn add_snapshot(fields: &mut Fields, status: &Status) {
     fields.add_flag("snapshot_in_progress", snapshot.in_progress);
 }
 
+fn add_backups(fields: &mut Fields, status: &Status) {
+    let (facts, listing) = (&status.backup.facts, status.backup.listing.as_ref());
+    fields.add("backup_interval", facts.interval_secs);
+    fields.add("backup_last_time", facts.last_time);
+    fields.add("backup_covered_time", listing.map_or(0, |listing| listing.covered_time));
+    fields.add("backup_failing", u8::from(!facts.failure.is_empty()));
+    fields.add("backup_failure", &facts.failure);
+    fields.add("backup_unusable_files", listing.map_or(0, |listing| listing.unusable.len()));
+}
+
 /// The reply of `RAFT.INFO`: what `INFO raft` shows.
 pub fn to_text(fields: &[Field]) -> String {
     let mut text = format!("# {PREFIX}\r\n");
@@ -216,14 +240,15 @@ mod tests {
 
     /// The fields in the order in which they were released.
     const DOCUMENTED: &str = "version git_sha1 dbid node_id state role is_voting voted_for leader_id current_term \
-        num_nodes num_voting_nodes node0 node1 duplicate_id trouble node1_trouble log_entries current_index commit_index last_applied_index lag_ms file_size \
+        num_nodes num_voting_nodes node0 node1 secret_rotating duplicate_id trouble node1_trouble log_entries current_index commit_index last_applied_index lag_ms file_size \
         cache_memory_size cache_entries fsync_count fsync_max_microseconds fsync_avg_microseconds snapshot_filename \
         snapshot_last_idx snapshot_last_term snapshot_size snapshot_time_secs snapshots_created snapshots_received \
         snapshot_in_progress proxy_reqs proxy_failed_reqs proxy_outstanding_reqs leader_changes transfers failed_transfers \
         stalled disk_stalls main_stalls held_clients held_bytes \
         released_batches failed_clients immediate_batches follower_reads lease_ms_left corrupt_entries repaired_entries first_hole trusted \
         log_prepare_failures log_prepare_last_error \
-        dataset_differs digest_last_idx digest_equal_nodes digest_different_nodes";
+        dataset_differs digest_last_idx digest_equal_nodes digest_different_nodes \
+        config_shared differing_nodes";
 
     fn status() -> Status {
         let member = |id: u64, connection, addr: &str| MemberStatus {
@@ -269,7 +294,7 @@ mod tests {
         let documented: Vec<&str> = DOCUMENTED.split_whitespace().collect();
         assert_eq!(names[..documented.len()], documented);
         assert_eq!(names[documented.len()], "rejected_links_wrong_cluster");
-        assert_eq!(names.len(), documented.len() + 1 + 5 * 5);
+        assert_eq!(names.len(), documented.len() + 1 + 5 * 5 + 6);
     }
 
     #[test]

@@ -146,6 +146,8 @@ impl Session {
                 (b"id", []) => Answer::Now(Tree::Integer(self.id)),
                 // Libraries send these when they connect. No command of this port shows the values.
                 (b"setname", [_]) | (b"setinfo", [_, _]) => status("OK"),
+                // rueidis gives a Sentinel the options of its data connections. This port has no keys.
+                (b"tracking", [_, ..]) | (b"no-evict" | b"no-touch", [_]) => status("OK"),
                 _ => error(&format!(
                     "ERR unknown subcommand '{}'. This port has CLIENT ID, SETNAME and SETINFO.",
                     echo(subcommand)

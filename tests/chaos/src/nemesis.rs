@@ -307,6 +307,11 @@ impl<'a> Nemesis<'a> {
                 self.errand(self.leader(), &["DEBUG", word], "OK", "reloads that were made");
                 Some(Undo::Nothing)
             }
+            Fault::Rotate(target) => {
+                let node = self.resolve(target);
+                self.errand(node, &["RAFT.ROTATE_SECRET"], "OK", "rotations of the secret");
+                Some(Undo::Nothing)
+            }
             Fault::Join => {
                 let node = self.fleet.spawn()?;
                 self.join_when_ready(node);

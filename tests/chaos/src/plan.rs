@@ -108,6 +108,8 @@ pub enum Fault {
     Reload,
     /// `DEBUG LOADAOF` on the leader.
     LoadLog,
+    /// `RAFT.ROTATE_SECRET`.
+    Rotate(Target),
     /// A new node.
     Join,
     /// A node is taken out, and a new one comes in its place.
@@ -115,7 +117,7 @@ pub enum Fault {
 }
 
 /// The kinds that a run draws from, and that a long run must all have had.
-pub const KINDS: [&str; 23] = [
+pub const KINDS: [&str; 24] = [
     "kill",
     "kill several",
     "pause",
@@ -139,9 +141,12 @@ pub const KINDS: [&str; 23] = [
     "writing script",
     "client pause",
     "reload",
+    "rotation",
 ];
 /// The kinds from here on are drawn apart, so that older seeds keep the rest of their plan.
 const LATER_KINDS: usize = 20;
+/// So is this one, for the same reason.
+const ROTATION: usize = 23;
 
 impl Fault {
     /// One of [`KINDS`].
@@ -168,6 +173,7 @@ impl Fault {
             Fault::WritingScript(..) => "writing script",
             Fault::PauseClients(..) => "client pause",
             Fault::Reload | Fault::LoadLog => "reload",
+            Fault::Rotate(_) => "rotation",
             Fault::Join => "join",
             Fault::Remove(_) => "removal",
         }
@@ -220,6 +226,7 @@ impl Fault {
                 Fault::PauseClients(random.between(50, 1_000), *random.pick(&[Paused::Writes, Paused::All]))
             }
             "reload" => *random.pick(&[Fault::Reload, Fault::LoadLog]),
+            "rotation" => Fault::Rotate(target),
             "join" => Fault::Join,
             "removal" => Fault::Remove(target),
             other => unreachable!("{other} is not one of KINDS"),
@@ -278,6 +285,7 @@ impl Plan {
             format!("read-lease={}", random.pick(&["no", "no", "yes"])),
             // Drawn apart, so that older seeds keep the rest of their plan.
             format!("follower-proxy={}", Random::new(seed, 2).pick(&["no", "yes"])),
+            format!("read-lease-ms={}", Random::new(seed, 32).pick(&[0, election_timeout_ms / 5])),
         ];
         let clients = random.between(scale.clients / 2 + 1, scale.clients) as usize;
         let think_us = *random.pick(&[2_000, 5_000, 10_000]);
@@ -294,9 +302,15 @@ impl Plan {
         // These faults have a schedule of their own, so they overlap with the others. They stop all clients, and are rarer.
         let random = &mut Random::new(seed, 3);
         let busy_ms = *random.pick(&[5, 50, 5_000]);
-        let kinds = draw_kinds(&KINDS[LATER_KINDS..], random);
+        let kinds = draw_kinds(&KINDS[LATER_KINDS..ROTATION], random);
         for events in rounds.iter_mut().filter(|_| !kinds.is_empty()) {
             events.extend(round(&kinds, &[1_500, 3_000], nodes, scale, random));
+            events.sort_by_key(|event| event.at_ms);
+        }
+        let random = &mut Random::new(seed, 40);
+        let is_rotated = random.chance(700);
+        for events in rounds.iter_mut().filter(|_| is_rotated) {
+            events.extend(round(&KINDS[ROTATION..=ROTATION], &[800, 3_000], nodes, scale, random));
             events.sort_by_key(|event| event.at_ms);
         }
         Plan { seed, nodes, clients, think_us, expiring_per_mille, settings, busy_ms, tls: false, rounds }

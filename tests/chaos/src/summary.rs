@@ -53,7 +53,7 @@ const OPERATIONS: [&str; 12] = [
 const READ_ON_REPLICA: &str = "elements read on an external replica";
 
 /// What must have come of the faults of a long run.
-const EFFECTS: [&str; 22] = [
+const EFFECTS: [&str; 23] = [
     READ_ON_REPLICA,
     "connections torn at a byte",
     "connections cut",
@@ -75,6 +75,7 @@ const EFFECTS: [&str; 22] = [
     "scripts to their end",
     "slow scripts that have written",
     "reloads that were made",
+    "rotations of the secret",
     "commands that followers forwarded",
 ];
 

@@ -321,6 +321,15 @@ impl Cluster {
         self.running().into_iter().find(|node| *node != leader).expect("a second node")
     }
 
+    /// Hands the leadership over to this node, unless it leads.
+    pub fn transfer(&mut self, to: usize) {
+        let request = format!("RAFT.TRANSFER_LEADER {}", self.id(to));
+        wait_for("a transfer", Duration::from_secs(60), || {
+            let leader = self.leader();
+            leader == to || self.connect(leader).run(&request).is_ok()
+        });
+    }
+
     /// `kill -9`.
     pub fn kill(&mut self, node: usize) {
         self.nodes[node].kill();
@@ -402,8 +411,8 @@ impl Cluster {
         last()
     }
 
-    /// Whether the leader has committed its whole log, and every running node has applied it and holds the same
-    /// dataset. Under load this is a matter of luck.
+    /// Whether the leader has committed its whole log, and every running node has applied it, has told the leader that it
+    /// is on its disk, and holds the same dataset. Under load this is a matter of luck.
     pub fn has_converged(&mut self) -> bool {
         // What was written just before may not be reported yet, and not all of it shows in a digest.
         std::thread::sleep(REPORTED);
@@ -416,7 +425,17 @@ impl Cluster {
         commit.is_some()
             && commit == info.remove("raft_current_index")
             && running.iter().all(|node| applied(*node) == commit)
+            && running.iter().all(|node| !self.owes_acknowledgement(*node, &info))
             && running.iter().all(|node| self.digest(*node) == self.digest(leader))
+    }
+
+    /// Whether the leader with this `INFO raft` waits for the disk of `node`. A node applies what the others have
+    /// committed, however long its own sync takes.
+    fn owes_acknowledgement(&self, node: usize, leader: &Info) -> bool {
+        let Ok(own) = self.try_info(node) else { return true };
+        let id = format!("id={},", own["raft_node_id"]);
+        let lag = leader.values().filter(|line| line.starts_with(&id)).flat_map(|line| line.split(','));
+        lag.filter_map(|field| field.strip_prefix("lag_entries=")?.parse::<i64>().ok()).any(|lag| lag > 0)
     }
 
     /// Waits until [`has_converged`](Self::has_converged) for all nodes, and returns their common digest.

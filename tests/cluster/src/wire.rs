@@ -117,8 +117,11 @@ pub fn parse(bytes: &[u8]) -> io::Result<Option<(Value, usize)>> {
             }
             Ok(Some((Value::Bulk(bytes[after_line..end].to_vec()), end + 2)))
         }
-        b'*' => {
+        b'_' => Ok(Some((Value::Nil, after_line))),
+        // A push of RESP3 is read as an array, and a map as one of its keys and values.
+        kind @ (b'*' | b'>' | b'%') => {
             let Ok(count) = usize::try_from(number()?) else { return Ok(Some((Value::Nil, after_line))) };
+            let count = if kind == b'%' { 2 * count } else { count };
             let mut values = Vec::new();
             let mut position = after_line;
             for _ in 0..count {

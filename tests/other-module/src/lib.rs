@@ -8,10 +8,17 @@
 //! | `OTHER.BLOCKSET key value` | write | the same on a thread, while the client is blocked |
 //! | `OTHER.GET key [key]` | readonly | reads the last key, and declares only the first |
 //! | `OTHER.YIELDGET key` | readonly | reads, and yields before and after its reply |
-//! | `OTHER.BLOCKGET key` | readonly | reads on a thread, while the client is blocked |
+//! | `OTHER.BLOCKGET key`, `FT.SEARCH key` | readonly | reads on a thread, while the client is blocked |
 //! | `OTHER.LATER TIMER\|THREAD API\|CALL key value` | | writes in a later turn, by the API of keys or by a call of `SET` |
 //! | `OTHER.PENDING` | | counts the writes of `OTHER.LATER` that are still to come |
+//! | `OTHER.SUSPEND`, `OTHER.RESUME`, `OTHER.SUSPENDED` | | make threads wait before their work, let them go on, and count them |
+//! | `OTHER.SUSPEND UNPAUSED` | | makes them wait until the server pauses its clients, when nobody can resume them |
+//! | `OTHER.CANDELAY` | | tells whether the server lets a callback block its client, as Valkey does since 8.1 |
 //!
+//! The last three rows and `FT.SEARCH` need the argument `types`, which also adds the commands of `types.rs`. Those read the
+//! clock and draw random numbers.
+//!
+//! A change of the string `awaited` makes a callback block the client for a thread, as valkey-search does while it indexes.
 //! A change of the string `indexed` makes a callback yield. A change of the string `source` makes it copy that to `derived`.
 //!
 //! Loaded with a number, it keeps the server's own function at that word of the table of TCP connections, as a server
@@ -21,7 +28,7 @@
 
 use std::ffi::{c_char, c_int, c_longlong, c_void, CStr};
 use std::ptr::null_mut;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
@@ -44,6 +51,9 @@ const DELAY_MS: u8 = 5;
 
 static GET_API: OnceLock<GetApi> = OnceLock::new();
 static PENDING: AtomicI64 = AtomicI64::new(0);
+static SUSPENDS: AtomicBool = AtomicBool::new(false);
+static RESUMES_AT_PAUSE: AtomicBool = AtomicBool::new(false);
+static SUSPENDED: AtomicI64 = AtomicI64::new(0);
 
 /// The function of the API with this name and signature.
 macro_rules! api {
@@ -52,11 +62,21 @@ macro_rules! api {
     };
 }
 
+mod types;
+
 fn find(name: &str) -> Object {
+    look_up(name).unwrap_or_else(|| panic!("the server has no {name}"))
+}
+
+fn look_up(name: &str) -> Option<Object> {
     let mut function = null_mut();
     unsafe { GET_API.get().expect("the module is loaded")(name.as_ptr().cast(), &mut function) };
-    assert!(!function.is_null(), "the server has no {name}");
-    function
+    (!function.is_null()).then_some(function)
+}
+
+/// Detected by a function of the same release.
+fn can_delay() -> bool {
+    look_up("ValkeyModule_MustObeyClient\0").is_some()
 }
 
 fn bytes_of(string: Object) -> Vec<u8> {
@@ -138,6 +158,10 @@ impl Context {
         }
     }
 
+    fn integer(self, number: i64) -> c_int {
+        unsafe { api!("ReplyWithLongLong", fn(Object, c_longlong) -> c_int)(self.0, number) }
+    }
+
     /// The server serves other clients meanwhile, if its `busy-reply-threshold` is below 15 ms.
     fn work_and_yield(self) {
         // There a plain server would fail an assertion at the next command of another client.
@@ -168,6 +192,21 @@ fn on_thread<T>(blocked: Object, work: impl FnOnce(Context) -> T + Send + 'stati
     thread::spawn(move || unsafe {
         let [blocked, context]: [Object; 2] = addresses.map(std::ptr::with_exposed_provenance_mut);
         thread::sleep(Duration::from_millis(DELAY_MS.into()));
+        thread::sleep(types::time_of_thread());
+        if SUSPENDS.load(Ordering::SeqCst) {
+            SUSPENDED.fetch_add(1, Ordering::SeqCst);
+            let is_paused = || {
+                api!("ThreadSafeContextLock", fn(Object))(context);
+                let is_paused = api!("AvoidReplicaTraffic", fn() -> c_int)() != 0;
+                api!("ThreadSafeContextUnlock", fn(Object))(context);
+                is_paused
+            };
+            while SUSPENDS.load(Ordering::SeqCst) && !(RESUMES_AT_PAUSE.load(Ordering::SeqCst) && is_paused())
+            {
+                thread::sleep(Duration::from_millis(1));
+            }
+            SUSPENDED.fetch_sub(1, Ordering::SeqCst);
+        }
         api!("ThreadSafeContextLock", fn(Object))(context);
         work(Context(context));
         api!("ThreadSafeContextUnlock", fn(Object))(context);
@@ -237,7 +276,7 @@ extern "C" fn command(context: Object, words: *const Object, count: c_int) -> c_
             context.work_and_yield();
             0
         }
-        (b"other.blockget", [key]) => {
+        (b"other.blockget" | b"ft.search", [key]) => {
             let key = key.clone();
             context.block_for(move |context| get(context, &key))
         }
@@ -246,12 +285,14 @@ extern "C" fn command(context: Object, words: *const Object, count: c_int) -> c_
             later.start(context, origin == b"TIMER");
             context.reply(Some(b"OK"))
         }
-        (b"other.pending", []) => unsafe {
-            api!("ReplyWithLongLong", fn(Object, c_longlong) -> c_int)(
-                context.0,
-                PENDING.load(Ordering::SeqCst),
-            )
-        },
+        (b"other.pending", []) => context.integer(PENDING.load(Ordering::SeqCst)),
+        (name @ (b"other.suspend" | b"other.resume"), until @ ([] | [_])) => {
+            RESUMES_AT_PAUSE.store(!until.is_empty(), Ordering::SeqCst);
+            SUSPENDS.store(name == b"other.suspend", Ordering::SeqCst);
+            unsafe { api!("ReplyWithSimpleString", fn(Object, Text) -> c_int)(context.0, c"OK".as_ptr()) }
+        }
+        (b"other.suspended", []) => context.integer(SUSPENDED.load(Ordering::SeqCst)),
+        (b"other.candelay", []) => context.integer(can_delay().into()),
         _ => unsafe { api!("WrongArity", fn(Object) -> c_int)(context.0) },
     }
 }
@@ -260,6 +301,7 @@ extern "C" fn string_changed(context: Object, _kind: c_int, _event: Text, key: O
     let context = Context(context);
     match bytes_of(key).as_slice() {
         _ if !context.has(IS_MASTER) => {}
+        b"awaited" if can_delay() && !context.has(IN_SCRIPT_OR_TRANSACTION) => drop(context.block_for(|_| 0)),
         b"indexed" => context.work_and_yield(),
         b"source" => context.set(b"derived", &context.get(b"source").unwrap_or_default()),
         _ => {}
@@ -303,6 +345,14 @@ const COMMANDS: [(&CStr, &CStr, c_int); 9] = [
     (c"other.later", c"", 0),
     (c"other.pending", c"", 0),
 ];
+/// Those that only a module with `types` has. The search for leaks sends every command that it finds, with any words.
+const WITH_TYPES: [(&CStr, &CStr, c_int); 5] = [
+    (c"ft.search", c"readonly", 0),
+    (c"other.suspend", c"", 0),
+    (c"other.resume", c"", 0),
+    (c"other.suspended", c"", 0),
+    (c"other.candelay", c"", 0),
+];
 
 /// # Safety
 /// `context` is the server's, whose first word is its function `GetApi`.
@@ -311,14 +361,18 @@ pub unsafe extern "C" fn RedisModule_OnLoad(context: Object, words: *const Objec
     type Callback = extern "C" fn(Object, c_int, Text, Object) -> c_int;
     GET_API.get_or_init(|| *context.cast::<GetApi>());
     api!("SetModuleAttribs", fn(Object, Text, c_int, c_int))(context, c"other".as_ptr(), 1, 1);
-    if count == 1 {
+    let has_types = count == 1 && bytes_of(*words) == b"types";
+    if count == 1 && !has_types {
         return keep_function(context, String::from_utf8_lossy(&bytes_of(*words)).parse().expect("a number"));
     }
     let create = api!("CreateCommand", fn(Object, Text, Handler, Text, c_int, c_int, c_int) -> c_int);
-    for (name, flags, key) in COMMANDS {
+    for (name, flags, key) in COMMANDS.into_iter().chain(WITH_TYPES.into_iter().filter(|_| has_types)) {
         if create(context, name.as_ptr(), command, flags.as_ptr(), key, key, key) != 0 {
             return 1;
         }
+    }
+    if has_types && !types::register(context) {
+        return 1;
     }
     api!("SubscribeToKeyspaceEvents", fn(Object, c_int, Callback) -> c_int)(
         context,

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Instant;
 
-use cluster::{encode, millis, wait_for, PATIENCE};
+use cluster::{encode, millis, seconds, wait_for, PATIENCE};
 
 use super::client::{bulk, Client};
 use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, LEADER};
@@ -227,5 +227,21 @@ fn orphaned_sockets_take_no_place_of_a_client_and_have_a_bound() {
             assert_eq!(client.rest(), format!(":{count}\r\n+OK\r\n").as_bytes());
         }
         assert_eq!(stage.number("stats", "rejected_connections"), 0);
+    });
+}
+
+#[test]
+fn a_client_that_leaves_while_it_is_not_read_is_freed_when_its_reply_cannot_be_sent() {
+    on_each([PLAIN], |stage| {
+        stage.run(&format!("SETRANGE long {} x", 4 * FOR_A_CLIENT));
+        let mut client = stage.client();
+        client.run("CLIENT SETNAME leaver");
+        stage.stall();
+        client.send("SET k v;GET long");
+        wait_for("the bound", PATIENCE, || held_bytes(stage) >= FOR_A_CLIENT);
+        stage.settle();
+        drop(client);
+        stage.heal();
+        wait_for("the client to be freed", seconds(20), || !stage.run("CLIENT LIST").contains("leaver"));
     });
 }

@@ -84,7 +84,7 @@ impl Search<'_> {
         self.stage.settle();
         for waiter in &mut waiters {
             let name = waiter.name.clone();
-            if let bytes @ [_, ..] = waiter.arrived() {
+            if let bytes @ [_, ..] = without_idle_consumers(waiter.arrived()) {
                 self.leaks.push(format!("{name} got {}", shown(bytes)));
             }
         }
@@ -205,6 +205,16 @@ impl Search<'_> {
             }
         }
     }
+}
+
+/// The server does not replicate a consumer that has received nothing, so its notification has no commit to wait for.
+fn without_idle_consumers(mut bytes: &[u8]) -> &[u8] {
+    while let Some(length) =
+        frame_length(bytes).filter(|end| contains(&bytes[..*end], "xgroup-createconsumer"))
+    {
+        bytes = &bytes[length..];
+    }
+    bytes
 }
 
 fn replies_in(mut bytes: &[u8]) -> Vec<Vec<u8>> {

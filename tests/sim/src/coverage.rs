@@ -105,6 +105,8 @@ pub const EXPECTED: &[&str] = &[
     "link flaps",
     "log cut by an operator",
     "log in memory lost",
+    "disk lost",
+    "empty node took the place of a lost one",
     "log purged",
     "log scrubbed",
     "log waits for space",

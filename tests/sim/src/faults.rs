@@ -264,9 +264,9 @@ impl Simulation {
         if !self.atlas_allows(host) {
             return;
         }
-        // A loss of power may have taken the end of the index file: then nothing on this machine could tell that the newest
-        // segment is an older one.
-        if self.machines[host].process.is_none() {
+        // A loss of power or a lost write may have taken a part of the index file: then nothing on this machine could tell
+        // that the newest segment is an older one.
+        if self.machines[host].process.is_none() || self.machines[host].disk.is_lying() {
             return;
         }
         let Some((name, copy)) = self.machines[host].backup.take() else {

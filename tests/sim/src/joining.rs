@@ -112,6 +112,9 @@ impl Simulation {
         };
         let local_us = machine.clock.local_us(now_us);
         let addresses = machine.addresses.clone();
+        if std::mem::take(&mut machine.has_lost_disk) {
+            coverage::mark("empty node took the place of a lost one");
+        }
         (machine.promise, machine.snapshot_index, machine.last_id) = (None, 0, id);
         let process = machine.process_of(life).expect("checked above");
         process.world.store = Some(store);

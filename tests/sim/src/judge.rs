@@ -8,6 +8,7 @@ use crate::store::Store;
 use redisraft::consensus::{Index, Role, Term};
 use redisraft::log::{Entry, Kind, LogError, RecordInfo};
 use redisraft::node::members::Members;
+use redisraft::node::shared::Change;
 use redisraft::node::timeline::Timestamp;
 use redisraft::node::Node;
 use redisraft::resp;
@@ -43,6 +44,7 @@ pub struct Judge {
     ends: Vec<u64>,
     /// Entries that changed the membership, and what they made it.
     members: BTreeMap<Index, Members>,
+    pub shared: crate::sharing::Committed,
     pub leader_changes: u64,
 }
 
@@ -185,6 +187,9 @@ impl Judge {
             for id in members.0.keys() {
                 assert!(!self.was_removed(*id), "entry {}: node id {id} is used again", entry.index);
             }
+            Change::behind_members(&entry.payload)
+                .iter()
+                .for_each(|change| self.shared.take(entry.index, change));
             self.members.insert(entry.index, members);
         }
         self.digests.push(self.reference.digest());

@@ -159,6 +159,9 @@ impl Simulation {
             if is_member && host != leader && applied != last {
                 return Some(format!("the server of machine {host} holds {applied} of {last}"));
             }
+            if let Some(missing) = is_member.then(|| self.lacks_users(host)).flatten() {
+                return Some(missing);
+            }
             if is_member && process.server.dataset.digest() != self.judge.digest(last) {
                 return Some(format!("the server of machine {host} holds another dataset"));
             }

@@ -67,6 +67,8 @@ pub struct Machine {
     pub last_id: NodeId,
     /// Its node keeps its log in memory: what lies on the disk goes with the process.
     pub in_memory: bool,
+    /// The node `last_id` has gone with the disk.
+    pub has_lost_disk: bool,
     /// The members that its last node knew.
     pub membership: Membership,
     /// How often it got another address.
@@ -94,6 +96,7 @@ fn settings(plan: &Plan, id: NodeId) -> Settings {
         append_req_max_bytes: plan.max_message_bytes,
         log_max_file_bytes: plan.log_max_file_bytes,
         read_lease: plan.read_lease,
+        share_config: plan.shares_users,
         read_lease_ms: plan.read_lease_ms,
         replication_port: plan.replication_port,
         snapshot_req_max_count: plan.snapshot_parts,
@@ -102,6 +105,7 @@ fn settings(plan: &Plan, id: NodeId) -> Settings {
         digest_interval_secs: plan.digest_interval_secs,
         disk_stall_limit_ms: plan.disk_stall_limit_ms,
         main_stall_limit_ms: plan.main_stall_limit_ms,
+        replace_lost_nodes: plan.loses_disks_from_us.is_some(),
         ..Settings::default()
     }
 }
@@ -136,6 +140,7 @@ impl Machine {
             snapshot_index: 0,
             last_id: id,
             in_memory: plan.in_memory.contains(&host),
+            has_lost_disk: false,
             membership: Membership::default(),
             moves: 0,
             removals: BTreeMap::new(),
@@ -477,7 +482,10 @@ impl Simulation {
             }
         }
         if machine.in_memory {
-            machine.forget_node(node.is_some());
+            machine.forget_node();
+            if node.is_some() {
+                coverage::mark("log in memory lost");
+            }
         }
         machine.paused_until_us = 0;
         machine.stalled_until_us = 0;

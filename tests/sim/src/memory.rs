@@ -4,7 +4,6 @@
 //! A dead node remains a member until it is removed. The atlas keeps a majority alive in every membership that any
 //! log could bring into force.
 
-use crate::coverage;
 use crate::machine::Machine;
 use crate::network::Host;
 use crate::simulation::Simulation;
@@ -15,17 +14,14 @@ impl Machine {
     fn keeps(&self, id: NodeId) -> bool {
         match self.in_memory {
             true => self.node_id() == Some(id),
-            false => self.last_id == id,
+            false => self.last_id == id && !self.has_lost_disk,
         }
     }
 
-    /// The process has ended; `was_member`: with a node.
-    pub fn forget_node(&mut self, was_member: bool) {
+    /// The process has ended, and its log is gone.
+    pub fn forget_node(&mut self) {
         self.wipe();
         self.membership = Membership::default();
-        if was_member {
-            coverage::mark("log in memory lost");
-        }
     }
 
     fn known_membership(&self) -> &Membership {
@@ -38,10 +34,13 @@ impl Simulation {
     /// Whether the process on this machine may end now.
     pub fn atlas_allows_end(&self, host: Host) -> bool {
         let ends = self.machines[host].node_id().filter(|_| self.machines[host].in_memory);
-        ends.is_none_or(|id| {
-            let memberships = self.machines.iter().map(Machine::known_membership);
-            memberships.filter(|members| !members.voters.is_empty()).all(|members| self.survives(members, id))
-        })
+        ends.is_none_or(|id| self.atlas_allows_loss(id))
+    }
+
+    /// Whether node `id` may be lost for good.
+    pub fn atlas_allows_loss(&self, id: NodeId) -> bool {
+        let memberships = self.machines.iter().map(Machine::known_membership);
+        memberships.filter(|members| !members.voters.is_empty()).all(|members| self.survives(members, id))
     }
 
     /// Whether the seats that are left without node `ends` are a majority. A learner's seat may become a voter's.

@@ -190,8 +190,12 @@ pub struct Plan {
     pub lease_switch_per_mille: u64,
     /// Of a thousand starts of the first machine, so many are under another address.
     pub moving_per_mille: u64,
+    /// `raft.share-config`, and administrators who change users.
+    pub shares_users: bool,
     /// Machines whose nodes keep their log in memory.
     pub in_memory: BTreeSet<Host>,
+    /// From when on disks are lost, and empty nodes replace their members.
+    pub loses_disks_from_us: Option<u64>,
     /// Machines whose first processes are of a release that speaks the first version of the peer protocol, and how many.
     pub former_lives: BTreeMap<Host, u64>,
     /// Machines whose first processes have an older server than the others, and how many. Empty: all servers are the same.
@@ -228,9 +232,13 @@ const COPIES: u64 = 50;
 const LEASE: u64 = 61;
 const LEASE_SWITCHES: u64 = 70;
 const HABITS: u64 = 62;
+const LOST_DISKS: u64 = 80;
+
+/// These seeds share their users. Others do not, as each change is a membership entry, which shifts their worst moments.
+pub const SHARING_SEEDS: std::ops::Range<u64> = 1_000_000..2_000_000;
 
 /// A fifth of the election timeout, about a heartbeat, and the whole election timeout.
-pub const LEASES_MS: [u64; 4] = [0, 60, 1000, 1000];
+pub const LEASES_MS: [u64; 4] = [20, 60, 0, 1000];
 
 impl Plan {
     pub fn is_unable(&self, host: Host) -> bool {
@@ -284,7 +292,9 @@ impl Plan {
             read_lease: random.chance(300),
             read_lease_ms: *Random::new(seed, LEASE).pick(&LEASES_MS),
             lease_switch_per_mille: 0,
+            shares_users: SHARING_SEEDS.contains(&seed),
             in_memory: BTreeSet::new(),
+            loses_disks_from_us: None,
             former_lives: BTreeMap::new(),
             old_servers: BTreeMap::new(),
             unable: None,
@@ -330,7 +340,21 @@ impl Plan {
         plan.draw_stall_limits(&mut Random::new(seed, STALLS));
         plan.draw_copies(&mut Random::new(seed, COPIES));
         plan.draw_habits(calm, &mut Random::new(seed, HABITS));
+        plan.draw_lost_disks(&mut Random::new(seed, LOST_DISKS));
         plan
+    }
+
+    /// Not where other faults take a node or its vote for good: the atlas counts those apart. Nor where a machine moves,
+    /// as its successor would have another address.
+    fn draw_lost_disks(&mut self, random: &mut Random) {
+        let (Weights { damage, remove, copy, old_directory, .. }, worst) = (&self.weights, &self.worst);
+        let rots = worst.sending_per_mille + worst.dump_per_mille + worst.forget_per_mille;
+        let others =
+            damage + remove + copy + old_directory + rots + worst.away_per_mille + self.moving_per_mille;
+        if others == 0 && self.in_memory.is_empty() && self.founders >= 3 && random.chance(800) {
+            self.loses_disks_from_us = Some(self.fault_us);
+            self.fault_us += crate::losing::LOSING_US;
+        }
     }
 
     /// These matter most when the leader changes, so it is often asked to hand over.
@@ -353,7 +377,7 @@ impl Plan {
 
     /// In half of the seeds a cluster is upgraded, node by node.
     fn draw_former(&mut self, random: &mut Random) {
-        if random.chance(500) {
+        if random.chance(500) && !self.shares_users {
             let machines = 0..self.founders + self.joiners;
             let mut lives = || machines.clone().map(|host| (host, *random.pick(&[0, 1, 1, 2, 5]))).collect();
             (self.former_lives, self.old_servers) = (lives(), lives());

@@ -123,6 +123,7 @@ pub enum Event {
         to: Host,
     },
     RollingRestart,
+    EditUsers,
     CopiesTurn,
     /// The module hears that its server crashes.
     ServerCrashes {
@@ -140,6 +141,7 @@ pub enum Event {
     DiskFullOver {
         host: Host,
     },
+    DiskLost,
     MatchLogs,
     Join {
         host: Host,
@@ -182,7 +184,9 @@ pub struct Simulation {
     pub faults: Random,
     pub asking: Random,
     pub reading: Random,
+    pub losing: Random,
     pub worst: Worst,
+    pub administrators: crate::sharing::Administrators,
     /// The rolling restart under way.
     pub rolling: Option<Rolling>,
     /// Faults are over: the cluster has to converge.
@@ -219,9 +223,11 @@ impl Simulation {
             faults: Random::new(seed, 4),
             asking: Random::new(seed, 5),
             reading: Random::new(seed, 30),
+            losing: Random::new(seed, 81),
             worst: Worst::new(seed),
             rolling: None,
             healed: false,
+            administrators: Default::default(),
             quiet: false,
             to_audit: Vec::new(),
             audit_from_us: 0,
@@ -237,7 +243,13 @@ impl Simulation {
             simulation.queue.at(1000 * client as u64, Event::ClientActs { client });
         }
         simulation.queue.at(500_000, Event::Fault);
+        if simulation.plan.shares_users {
+            simulation.queue.at(0, Event::EditUsers);
+        }
         simulation.queue.at(1_000_000, Event::MatchLogs);
+        if let Some(at_us) = simulation.plan.loses_disks_from_us {
+            simulation.queue.at(at_us, Event::DiskLost);
+        }
         simulation
     }
 
@@ -312,11 +324,13 @@ impl Simulation {
             Event::Flap { one, other, left } => self.flap(one, other, left),
             Event::HalfOpenOver { from, to } => self.half_open_over(from, to),
             Event::RollingRestart => self.go_on_restarting(),
+            Event::EditUsers => self.edit_users(),
             Event::CopiesTurn => self.copies_turn(),
             Event::ServerCrashes { host, life } => self.stop_crashing_node(host, life),
             Event::ServerCrashed { host, life } => self.end_crashed_server(host, life),
             Event::SlowDiskOver { host } => self.machines[host].slow_sync_us = 0,
             Event::DiskFullOver { host } => self.machines[host].disk.set_full(false),
+            Event::DiskLost => self.lose_disk(),
             Event::MatchLogs => self.match_logs(),
             Event::Join { host, life } => self.join(host, life),
             Event::Invite { to, joiner, life } => self.invite(to, joiner, life),
@@ -383,9 +397,10 @@ impl Simulation {
         trace::set_machine(host);
         let local_us = machine.clock.local_us(now_us);
         let listeners = self.listeners(host);
-        let versions = self.versions(host);
+        let (versions, vacant) = (self.versions(host), self.vacant(host));
         let process = self.machines[host].process.as_mut().expect("checked above");
         process.world.link(&listeners);
+        process.world.vacant = vacant;
         process.world.versions.extend(versions); // as on the last link that was up
         process.world.wake_raft.take();
         let ended = process.raft_turn(local_us);
@@ -439,6 +454,18 @@ impl Simulation {
             .collect()
     }
 
+    /// The peers at whose addresses a machine reaches a process without a node.
+    fn vacant(&self, host: Host) -> Vec<NodeId> {
+        let is_empty = |machine: &Machine| machine.process.is_some() && machine.node_id().is_none();
+        let peers = || self.machines[host].process.iter().flat_map(|process| &process.world.peers);
+        let machines = self.machines.iter().enumerate();
+        let empty =
+            machines.filter(|(other, machine)| is_empty(machine) && !self.network.is_cut(host, *other));
+        let dialled =
+            empty.flat_map(|(_, machine)| peers().filter(|(_, address)| *address == machine.addresses.peers));
+        dialled.map(|(id, _)| *id).collect()
+    }
+
     /// The incarnation that the process on `host` names in a handshake with the one on `other`.
     fn incarnation_for(&self, host: Host, other: Host) -> Incarnation {
         let names = [host, other]
@@ -460,7 +487,7 @@ impl Simulation {
         self.check_leases(host);
         let machine = &mut self.machines[host];
         let process = machine.process.as_mut().expect("it had a turn");
-        process.note_marks(machine.settings.append_req_max_count);
+        process.note_marks(machine.settings.messages_in_flight());
         if let Some(node) = &process.node {
             let replaced = process.world.replaced.take().filter(|_| !machine.may_be_damaged);
             let store = process.world.store();
@@ -589,6 +616,11 @@ impl Simulation {
         let local_us = machine.clock.local_us(now_us);
         let wall_ms = now_us / 1000 + machine.wall_skew_ms;
         let process = machine.process.as_mut().expect("checked above");
+        let version = process.server.users.state.version;
+        if process.server.users.host.is_none() && self.plan.shares_users {
+            process.server.users.host = Some(host);
+            process.server.users.tell_values(&process.world.bridge);
+        }
         let outcome = process.main_turn(local_us, wall_ms, &mut self.random);
         if self.healed {
             process.server.check_held(local_us);
@@ -596,6 +628,7 @@ impl Simulation {
         let node = process.node.as_ref().map_or(0, |node| node.id());
         for applied in outcome.applied {
             self.judge.applied(node, applied);
+            self.judge.shared.check_fed(applied.index, version);
             self.note(applied.digest);
         }
         outcome.executed.into_iter().for_each(|(origin, number)| self.history.executed(origin, number));

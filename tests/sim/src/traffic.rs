@@ -132,6 +132,7 @@ impl Simulation {
     }
 
     fn answer(&mut self, host: Host, ticket: u64, answer: Answer) {
+        self.edit_answered(host, ticket, &answer);
         let now_us = self.now_us();
         if self.machines[host].transfers.remove(&ticket) {
             coverage::mark(if answer == Answer::Ok { "leadership handed over" } else { "transfer refused" });

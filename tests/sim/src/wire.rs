@@ -12,6 +12,8 @@ use redisraft::link::{Caller, FrameParser, OutFrame};
 
 /// Longest time between two reads of a connection that has more.
 const READ_US: u64 = 300;
+/// As on a real link, only a long frame shows life before it is complete. Here that is one longer than a vote or a presence.
+const SIGN_OF_LIFE_BYTES: usize = 128;
 
 /// The receiving end of a connection that node `from` has dialled.
 #[derive(Default)]
@@ -82,7 +84,7 @@ impl Simulation {
                     payload,
                 });
                 process.inbox.extend(events);
-                if !wire.input.is_empty() {
+                if wire.input.len() > SIGN_OF_LIFE_BYTES {
                     process.inbox.push_back(RaftEvent::PeerSending { from });
                 }
                 if has_more {

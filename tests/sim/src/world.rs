@@ -71,6 +71,8 @@ pub struct SimWorld {
     pub peers: Vec<(NodeId, String)>,
     /// Those of them whose link takes frames.
     connected: Vec<NodeId>,
+    /// Those at whose address a process without a node answers.
+    pub vacant: Vec<NodeId>,
     pub incarnation: Incarnation,
     /// The process that last answered at the address of each peer.
     pub incarnations: BTreeMap<NodeId, Incarnation>,
@@ -112,6 +114,7 @@ impl SimWorld {
             sent: Vec::new(),
             peers: Vec::new(),
             connected: Vec::new(),
+            vacant: Vec::new(),
             incarnation: 0,
             incarnations: BTreeMap::new(),
             turned_away: Vec::new(),
@@ -212,6 +215,8 @@ impl World for SimWorld {
             let stays = |id: &NodeId| self.peers.iter().any(|peer| peer.0 == *id && peers.contains(peer));
             self.connected.retain(stays);
             self.incarnations.retain(|id, _| stays(id));
+            // What is queued for a link is lost with it, and never reaches the node's next address.
+            self.sent.retain(|(id, _)| stays(id) || !peers.iter().any(|peer| peer.0 == *id));
             self.peers = peers.to_vec();
         }
     }
@@ -228,6 +233,10 @@ impl World for SimWorld {
         if self.lives() {
             self.turned_away.push((caller, reason.to_string()));
         }
+    }
+
+    fn is_vacant(&self, id: NodeId) -> bool {
+        self.vacant.contains(&id)
     }
 
     fn peer_report(&mut self, id: NodeId) -> PeerReport {

@@ -1,11 +1,14 @@
-//! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server. See `link/forwarding/proof.rs`.
+//! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server (`link/forwarding/proof.rs`), and its errands
+//! (`server/forwarding/library.rs`).
 
-use crate::link::{challenge, is_proven, Guise, DECLINED};
+use crate::link::{challenge, proven_secret, Guise, DECLINED};
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::ModuleUser;
-use crate::redis::sys::api::{Ctx, Done, Locked, Str};
+use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
 use crate::server::forwarding::Nodes;
+use crate::server::scripts::{hides_writes, HIDES_WRITES};
+use crate::server::tree::Tree;
 use std::ffi::CStr;
 
 /// The rights of [`Guise::publisher`]. The forwarding node has checked those of its client.
@@ -31,10 +34,10 @@ fn admit(
     let (Some(nonce), Some(identity), Some(database)) = (nodes.nonce(client), identity, database) else {
         return Err("ERR RAFT.FORWARD is for the nodes of this cluster".into());
     };
-    let guise = Guise { user: user.to_vec(), database, resp3: false };
-    if !is_proven(&identity, nonce.as_bytes(), &guise, proof) {
+    let guise = Guise { user: user.to_vec(), database, resp3: false, leaves_untouched: false };
+    let Some(secret) = proven_secret(&identity, nonce.as_bytes(), &guise, proof) else {
         return Err("ERR RAFT.FORWARD is for the nodes of this cluster: that is not its secret".into());
-    }
+    };
     if !guise.is_publisher() && !module_settings::current().follower_proxy {
         return Err(DECLINED.into());
     }
@@ -46,7 +49,7 @@ fn admit(
         let user = String::from_utf8_lossy(user);
         return Err(format!("NOPERM the leader does not know the user '{user}', or has it disabled"));
     }
-    nodes.admit(client, guise.is_publisher());
+    nodes.admit(client, secret, guise.is_publisher());
     Ok(ctx.reply_status("OK"))
 }
 
@@ -55,12 +58,42 @@ fn become_publisher(ctx: &Ctx) -> bool {
     user.as_ref().is_some_and(|user| user.admit(ctx))
 }
 
+/// `RAFT.FORWARD GIVE <script>` and `RAFT.FORWARD FETCH <hash>`.
+fn run_errand(ctx: &Ctx, state: &'static Serving, verb: &Str, argument: &[u8]) -> Result<Done, String> {
+    if !state.forwarding.nodes.is_proven(ctx.client_id()) {
+        return Err("ERR RAFT.FORWARD is for the nodes of this cluster".into());
+    }
+    if !module_settings::current().follower_proxy {
+        return Err(DECLINED.into());
+    }
+    if verb.is("fetch") {
+        let script = state.forwarding.follower.library.borrow_mut().name(argument);
+        let body = script.as_ref().and_then(|script| script.body());
+        return Ok(body.map_or_else(|| ctx.reply_tree(&Tree::Nil), |body| ctx.reply_bulk(body)));
+    }
+    let load = [b"SCRIPT", &b"LOAD"[..], argument];
+    if state.is_in_command() {
+        return Err(
+            "BUSY the leader is busy running a script. You can only call SCRIPT KILL or FUNCTION KILL."
+                .into(),
+        );
+    }
+    if hides_writes(|at| load.get(at).copied()) {
+        return Err(HIDES_WRITES.into());
+    }
+    ctx.call_words(How::PLAIN, &load);
+    Ok(ctx.reply_status("OK"))
+}
+
 pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
     let nodes = &state.forwarding.nodes;
     let result = match *words {
         [_] if !module_settings::current().follower_proxy => Err(DECLINED.into()),
         [_] => ask_for_proof(ctx, nodes, false),
         [_, option] if option.bytes().eq_ignore_ascii_case(b"pipeline") => ask_for_proof(ctx, nodes, true),
+        [_, verb, argument] if verb.is("give") || verb.is("fetch") => {
+            run_errand(ctx, state, verb, argument.bytes())
+        }
         [_, user, database, proof] => {
             admit(ctx, state, user.bytes(), database.lossy().parse().ok(), proof.bytes())
         }

@@ -1,6 +1,7 @@
 //! Carries out on the real server what `server/forwarding/` decides.
 
 mod leader_side;
+pub mod mirror;
 
 pub use leader_side::forward_command;
 
@@ -8,13 +9,13 @@ use crate::link::Guise;
 use crate::node::{clock, status::Status};
 use crate::redis::acl;
 use crate::redis::clients::wait::Patience;
-use crate::redis::clients::{data, listeners, redirect, Serving};
+use crate::redis::clients::{data, listeners, redirect, tracking, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
-use crate::redis::sys::api::{client_list, timers, CallReply, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{self, client_list, timers, CallReply, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::placeholder::{self, Placeholder};
-use crate::redis::sys::internals::{sender, symbols};
+use crate::redis::sys::internals::{self, sender, symbols};
 use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
 use crate::server::commands::{Class, Tree};
@@ -93,6 +94,13 @@ fn publish<'c>(ctx: &'c Ctx, command: &[&Str]) -> Option<CallReply<'c>> {
     ctx.call_as(How::PLAIN, name, &command[1..])
 }
 
+/// The server's own error for a command that the caller has no right to. Asking for it also makes the entry in `ACL LOG`.
+fn refusal_of_server(ctx: &Ctx, command: &[&Str]) -> Option<String> {
+    let name = command[0].c_str().filter(|_| api::is_since_7_2())?;
+    let reply = ctx.call_as(How { as_user: true, is_dry_run: true, ..How::PLAIN }, name, &command[1..])?;
+    reply.is_error().then(|| reply.text()).filter(|text| text.starts_with("NOPERM"))
+}
+
 impl Host<Real> for Server<'_> {
     fn now(&self) -> Duration {
         Duration::from_micros(clock::now_us())
@@ -124,7 +132,11 @@ impl Host<Real> for Server<'_> {
             Fact::CanWait => self.ctx.can_block(),
             Fact::IsConnected(id) => symbols::is_connected(id),
             Fact::Tracks(id) => state.tracks(id),
+            Fact::Caches(id) => tracking::caches(state, id),
+            Fact::HasTrackers => !state.tracking.trackers.borrow().is_empty(),
             Fact::IsQueuing(id) => state.clients.get(id).transaction.is_some(),
+            Fact::HasSentinelClients => state.bridge.has_sentinel_clients(),
+            Fact::HasHungUp(id) => output::has_hung_up(id),
             Fact::MayWatch(id) => state.clients.get(id).watches,
         }
     }
@@ -137,6 +149,11 @@ impl Host<Real> for Server<'_> {
             Effect::Append(id, reply) => placeholder::append_reply(id, reply),
             Effect::Unblock(blocked) => blocked.release(),
             Effect::NoteLateReply(id) => state.tracking.note_late_reply(id),
+            Effect::Track(id, key) => tracking::remember(state, id, key),
+            Effect::Invalidate(id, key) => internals::tracking::invalidate(id, key),
+            // The command that names a script gets the error for one that does not compile.
+            Effect::LoadScript(body) => drop(ctx.call_words(How::PLAIN, &[b"SCRIPT", &b"LOAD"[..], body])),
+            Effect::FlushScripts => drop(ctx.call_words(How::PLAIN, &["SCRIPT", "FLUSH"])),
             Effect::Doom(id) => state.clients.change(id, |client| client.is_closing = true),
             Effect::CutOff(id) => output::cut_off(id),
             Effect::DisconnectLater(id) => timers::after(state.context, Duration::ZERO, move |_| {
@@ -166,8 +183,38 @@ impl Host<Real> for Server<'_> {
         OwnedStr::with(words, |command| redirect::slot_of(self.ctx, command))
     }
 
+    fn keys(&self, words: &[&[u8]]) -> Vec<Vec<u8>> {
+        OwnedStr::with(words, |command| {
+            self.ctx.keys(command).iter().map(|key| key.bytes().to_vec()).collect()
+        })
+    }
+
+    fn ask_for_barrier(&mut self) -> Option<u64> {
+        self.state.follower_reads.ask_for_barrier()
+    }
+
+    fn last_barrier(&self) -> u64 {
+        self.state.follower_reads.reached()
+    }
+
     fn blocks(&self, words: &[&[u8]]) -> bool {
         self.state.table.borrow().blocks(words)
+    }
+
+    fn subscribers(&self, channel: &[u8], is_sharded: bool) -> i64 {
+        let question: &[u8] = if is_sharded { b"SHARDNUMSUB" } else { b"NUMSUB" };
+        let by_name = match self
+            .ctx
+            .call_words(How::PLAIN, &[b"PUBSUB", question, channel])
+            .map(|reply| reply.tree())
+        {
+            Some(Tree::Array(pair)) => match pair[..] {
+                [_, Tree::Integer(count)] => count,
+                _ => 0,
+            },
+            _ => 0,
+        };
+        by_name + if is_sharded { 0 } else { self.state.mirror.patterns.borrow().count(channel) }
     }
 
     fn publish_here(&mut self, words: &[&[u8]]) -> Option<i64> {
@@ -181,7 +228,8 @@ impl Host<Real> for Server<'_> {
     fn guise(&self) -> Guise {
         let resp3 = self.ctx.speaks_resp3();
         let user = users::name_of(self.ctx.client_id()).map_or(Vec::new(), |name| name.bytes().to_vec());
-        Guise { user, database: self.ctx.selected_database(), resp3 }
+        let leaves_untouched = self.state.clients.get(self.ctx.client_id()).leaves_untouched;
+        Guise { user, database: self.ctx.selected_database(), resp3, leaves_untouched }
     }
 
     fn authorize(&self) -> Result<Option<User>, String> {
@@ -189,7 +237,7 @@ impl Host<Real> for Server<'_> {
         let user = users::name_of(ctx.client_id()).and_then(User::named);
         user.as_ref()
             .map_or_else(|| acl::refusal(ctx, command), |user| acl::refusal_for(user, ctx, command))
-            .map_or(Ok(user), Err)
+            .map_or(Ok(user), |refusal| Err(refusal_of_server(ctx, command).unwrap_or(refusal)))
     }
 
     fn block(&mut self) -> Option<Blocked> {

@@ -88,15 +88,24 @@ impl Blocked {
 
     /// Lets `reply` answer now, and unblocks the client. Returns `false` if it no longer waits.
     pub fn answer(self, reply: impl FnOnce(&Ctx) -> Done) -> bool {
+        self.attend(|ctx| Some(reply(ctx)))
+    }
+
+    /// As [`Blocked::answer`], but the client goes on waiting if `reply` returns `None`.
+    pub fn attend(self, reply: impl FnOnce(&Ctx) -> Option<Done>) -> bool {
         let is_taken = self.take();
         if is_taken {
             // SAFETY: the client stays blocked until the context is freed. The global lock is neither taken nor given up.
-            unsafe {
+            let done = unsafe {
                 let ctx = api!(RedisModule_GetThreadSafeContext)(self.pointer);
-                reply(Ctx::enter(ctx));
+                let done = reply(Ctx::enter(ctx));
                 api!(RedisModule_FreeThreadSafeContext)(ctx);
+                done
+            };
+            match done {
+                Some(Done) => self.unblock(None),
+                None => drop(table().waits.insert(self.pointer, (self.number, false))),
             }
-            self.unblock(None);
         }
         is_taken
     }

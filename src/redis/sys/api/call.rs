@@ -19,6 +19,8 @@ pub struct How {
     pub respects_maxmemory: bool,
     /// The reply may be a promise. Since Redis 7.2.
     pub may_block: bool,
+    /// The server only checks the command. Since Redis 7.2.
+    pub is_dry_run: bool,
 }
 
 impl How {
@@ -28,11 +30,12 @@ impl How {
         for_client: false,
         respects_maxmemory: false,
         may_block: false,
+        is_dry_run: false,
     };
     pub const READ: How = How { as_user: true, for_client: true, ..How::PLAIN };
     pub const WRITE: How = How { replicates: true, respects_maxmemory: true, ..How::READ };
 
-    fn format(self) -> [u8; 8] {
+    fn format(self) -> [u8; 9] {
         let flags = [
             (self.replicates, b'!'),
             (true, b'E'),
@@ -40,9 +43,10 @@ impl How {
             (self.as_user, b'C'),
             (self.respects_maxmemory, b'M'),
             (self.may_block, b'K'),
+            (self.is_dry_run, b'D'),
             (true, b'v'),
         ];
-        let mut format = [0; 8];
+        let mut format = [0; 9];
         format
             .iter_mut()
             .zip(flags.iter().filter(|(is_set, _)| *is_set))

@@ -18,6 +18,11 @@ pub fn is_blocked(client: u64) -> bool {
     has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_BLOCKED)
 }
 
+/// Whether the server has neither queued nor postponed a command of the client.
+pub fn has_run_all(client: u64) -> bool {
+    !has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_MULTI | raw::REDISMODULE_CLIENTINFO_FLAG_BLOCKED)
+}
+
 pub fn is_subscribed(client: u64) -> bool {
     has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_PUBSUB)
 }

@@ -131,6 +131,7 @@ impl Ctx {
 
     /// The keys among the command's words, in order.
     pub fn keys<'w>(&self, command: &[&'w Str]) -> Vec<&'w Str> {
+        let command = crate::server::once::inner(command, |word| word.bytes()).unwrap_or(command);
         let positions = self.key_positions(command);
         if positions.is_empty()
             && command.first().is_some_and(|name| name.is("xreadgroup") || name.is("xread"))
@@ -190,6 +191,12 @@ impl Ctx {
 
     pub fn has_database(&self, database: i32) -> bool {
         self.in_database(database, || self.selected_database() == database)
+    }
+
+    /// The number of keys in `database`.
+    pub fn size_of(&self, database: i32) -> u64 {
+        // SAFETY: plain call.
+        self.in_database(database, || unsafe { api!(RedisModule_DbSize)(self.pointer()) })
     }
 
     /// Makes the server retry the clients that are blocked on `key` in `database`.

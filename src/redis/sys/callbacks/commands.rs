@@ -70,6 +70,29 @@ pub fn create_in<F: Fn(&Ctx, &[&Str]) -> Done + Stateless>(
     }
 }
 
+/// Declares that a command has keys whose positions the server cannot find. Cluster libraries then ask `COMMAND GETKEYS`.
+pub fn declare_unknown_keys(ctx: &Ctx, name: &CStr) -> Result<(), String> {
+    let version = raw::RedisModuleCommandInfoVersion {
+        version: 1,
+        sizeof_historyentry: size_of::<raw::RedisModuleCommandHistoryEntry>(),
+        sizeof_keyspec: size_of::<raw::RedisModuleCommandKeySpec>(),
+        sizeof_arg: size_of::<raw::RedisModuleCommandArg>(),
+    };
+    // SAFETY: zeros mean "none" in both structures, and end the list. The server copies what it keeps.
+    created(name, unsafe {
+        let mut specs: [raw::RedisModuleCommandKeySpec; 2] = std::mem::zeroed();
+        specs[0].flags = u64::from(raw::REDISMODULE_CMD_KEY_RW | raw::REDISMODULE_CMD_KEY_INCOMPLETE);
+        specs[0].begin_search_type = raw::RedisModuleKeySpecBeginSearchType_REDISMODULE_KSPEC_BS_UNKNOWN;
+        specs[0].find_keys_type = raw::RedisModuleKeySpecFindKeysType_REDISMODULE_KSPEC_FK_UNKNOWN;
+        let info = raw::RedisModuleCommandInfo {
+            version: &version,
+            key_specs: specs.as_mut_ptr(),
+            ..std::mem::zeroed()
+        };
+        api!(RedisModule_SetCommandInfo)(api!(RedisModule_GetCommand)(ctx.pointer(), name.as_ptr()), &info)
+    })
+}
+
 /// Puts a command of the module into ACL categories, if the server supports that.
 pub fn categorize(ctx: &Ctx, name: &CStr, categories: &CStr) -> Result<(), String> {
     // SAFETY: the server refuses a null command.

@@ -4,11 +4,14 @@
 //! then copies: most of a dataset of short strings. Here the keys are scanned, a short string is read from a temporary
 //! copy, and every other value goes to the server's function, which only reads it. The result is the server's digest
 //! bit for bit, so it can be compared with that of a node of any release.
+//!
+//! That digest leaves out the values of a module that has no function for it. Their keys are returned as [`Opaque`].
 
 use super::function;
 use crate::node::server::{Digest, DIGEST_BYTES};
-use crate::redis::sys::api::{api, fork::Child};
+use crate::redis::sys::api::{api, fork::Child, Str};
 use redis_module::raw;
+use std::collections::BTreeMap;
 use std::ffi::c_void;
 
 type Context = *mut raw::RedisModuleCtx;
@@ -20,11 +23,33 @@ const SHORT_BYTES: usize = 256 << 10;
 const CHECKED_STRINGS: u32 = 16;
 /// The server's number for the type of strings, in network byte order.
 const STRING_TYPE: [u8; 4] = [0; 4];
+/// The same for the types of modules.
+const MODULE_TYPE: [u8; 4] = [0, 0, 0, 5];
 const EXPIRES: &[u8] = b"!!expire!!";
 
 type AddBytes = unsafe extern "C" fn(digest: *mut u8, bytes: *const u8, length: usize);
 type AddString = unsafe extern "C" fn(digest: *mut u8, string: Text);
 type AddValue = unsafe extern "C" fn(database: *mut c_void, name: Text, digest: *mut u8, value: Text);
+
+type RemoveExpiry = unsafe extern "C" fn(database: *mut c_void, name: Text) -> std::ffi::c_int;
+
+/// The keys of one type in one database whose values are not in the digest. In the child they no longer expire, so that
+/// commands can read them whatever the time.
+pub struct Opaque {
+    pub database: i32,
+    pub keys: Vec<Vec<u8>>,
+}
+
+/// The server's hash function.
+#[derive(Clone, Copy)]
+pub struct Mixer(AddBytes);
+
+impl Mixer {
+    pub fn mix(self, digest: &mut Digest, bytes: &[u8]) {
+        // SAFETY: the digest has the server's length, and the bytes are only read.
+        unsafe { (self.0)(digest.as_mut_ptr(), bytes.as_ptr(), bytes.len()) }
+    }
+}
 
 /// The first fields of a `RedisModuleKey`, in Redis 7.0 to 8.8 and Valkey 8.0 to 9.1.
 #[repr(C)]
@@ -41,7 +66,10 @@ struct Scan {
     mix: AddBytes,
     mix_string: AddString,
     mix_value: AddValue,
+    remove_expiry: RemoveExpiry,
     digest: Digest,
+    /// The opaque keys of this database, by the address of their type.
+    opaque: BTreeMap<usize, Vec<Vec<u8>>>,
     keys: u64,
     /// The number of checked strings without and with a time to live.
     checked: [u32; 2],
@@ -50,8 +78,8 @@ struct Scan {
 }
 
 /// The digest of all databases. Fails on a server that is not as this file assumes.
-pub fn digest(child: &Child) -> Result<Digest, String> {
-    let ctx = child.ctx.pointer();
+pub fn digest(child: &Child) -> Result<(Digest, Vec<Opaque>, Mixer), String> {
+    let (ctx, mut opaque) = (child.ctx.pointer(), Vec::new());
     // SAFETY: the functions have these signatures in all supported servers.
     let mut scan = unsafe {
         Scan {
@@ -59,7 +87,9 @@ pub fn digest(child: &Child) -> Result<Digest, String> {
             mix: function::<AddBytes>(c"mixDigest")?,
             mix_string: function::<AddString>(c"mixStringObjectDigest")?,
             mix_value: function::<AddValue>(c"xorObjectDigest")?,
+            remove_expiry: function::<RemoveExpiry>(c"removeExpire")?,
             digest: [0; DIGEST_BYTES],
+            opaque: BTreeMap::new(),
             keys: 0,
             checked: [0; 2],
             surprise: None,
@@ -83,8 +113,9 @@ pub fn digest(child: &Child) -> Result<Digest, String> {
                 return Err(surprise.into());
             }
         }
+        opaque.extend(std::mem::take(&mut scan.opaque).into_values().map(|keys| Opaque { database, keys }));
     }
-    Ok(scan.digest)
+    Ok((scan.digest, opaque, Mixer(scan.mix)))
 }
 
 unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModuleKey, scan: *mut c_void) {
@@ -102,9 +133,10 @@ unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModule
         mix_value(open.database, name, digest.as_mut_ptr(), open.value);
         digest
     };
-    let is_string = api!(RedisModule_KeyType)(key) as isize == raw::REDISMODULE_KEYTYPE_STRING;
+    let kind = api!(RedisModule_KeyType)(key) as isize;
+    let expires = api!(RedisModule_GetAbsExpire)(key) != i64::from(raw::REDISMODULE_NO_EXPIRE);
+    let is_string = kind == raw::REDISMODULE_KEYTYPE_STRING;
     let digest = if is_string && api!(RedisModule_ValueLength)(key) <= SHORT_BYTES {
-        let expires = api!(RedisModule_GetAbsExpire)(key) != i64::from(raw::REDISMODULE_NO_EXPIRE);
         let digest = scan.with_string(of_name, open.value, expires);
         let checked = &mut scan.checked[usize::from(expires)];
         if *checked < CHECKED_STRINGS {
@@ -117,11 +149,27 @@ unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModule
     } else {
         by_server()
     };
+    if kind == raw::REDISMODULE_KEYTYPE_MODULE && digest == scan.without_value(of_name, expires) {
+        let keys = scan.opaque.entry(api!(RedisModule_ModuleTypeGetType)(key).addr()).or_default();
+        keys.push(Str::at(name).bytes().to_vec());
+        if expires {
+            (scan.remove_expiry)(open.database, name); // this changes the table of times, not the one that is scanned
+        }
+    }
     (scan.xor)(scan.digest.as_mut_ptr(), digest.as_ptr(), DIGEST_BYTES);
     scan.keys += 1;
 }
 
 impl Scan {
+    /// Adds to `digest` what the server adds for a value of a module that it cannot read.
+    fn without_value(&self, mut digest: Digest, expires: bool) -> Digest {
+        Mixer(self.mix).mix(&mut digest, &MODULE_TYPE);
+        if expires {
+            Mixer(self.xor).mix(&mut digest, EXPIRES);
+        }
+        digest
+    }
+
     /// Adds a string value to `digest`, without writing to the value.
     ///
     /// # Safety

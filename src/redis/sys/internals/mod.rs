@@ -7,11 +7,13 @@
 //! | `symbols.rs` | `lookupClientByID`, `protectClient`, `unprotectClient`, `prepareClientToWrite`, `unblockClientOnError`, `rdbSave`, `multiCommand`, `discardTransaction`, `initClientMultiState`, `watchForKey`, `trackingInvalidateKeysOnFlush` | |
 //! | `marks.rs` | `enterExecutionUnit`, `exitExecutionUnit`, `postExecutionUnitOperations`, `propagatePendingCommands`, `replicationFeedReplicas`, `replicationFeedSlaves`, `listCreate` | |
 //! | `placeholder.rs` | `addReplyDeferredLen`, `setDeferredReply`, `addReplyProto` | `listNode`, `clientReplyBlock` |
+//! | `tracking.rs` | `TrackingTable`, `TrackingTableTotalItems`, `raxNew`, `raxFree`, `raxTryInsert`, `sendTrackingMessage` | the table of tracked keys |
 //! | `sender.rs` | `server` | the context of a filter; on Redis 7.0 the current client in `server`, and a client's id |
 //! | `paused_expiry.rs` | `isPausedActions`, `pauseActions` | the bits of a pause |
 //! | `command_flags.rs` | `lookupCommandByCString` | the flags in `redisCommand` |
-//! | `digest.rs` | `xorDigest`, `mixDigest`, `mixStringObjectDigest`, `xorObjectDigest` | `RedisModuleKey` |
+//! | `digest.rs` | `xorDigest`, `mixDigest`, `mixStringObjectDigest`, `xorObjectDigest`, `removeExpire` | `RedisModuleKey` |
 //! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
+//! | `../output/door.rs` | `createClient`, `clientAcceptHandler` | a client's id |
 //! | `../output/tls.rs` | of OpenSSL: `SSL_get_fd`, `SSL_get_wbio`, `SSL_set0_wbio`, `BIO_new`, `BIO_method_type`, `BIO_meth_new`, `BIO_meth_set_write`, `BIO_meth_set_ctrl`, `BIO_set_init`, `BIO_set_data`, `BIO_get_data`, `BIO_set_flags`, `BIO_clear_flags` | `tls_connection` |
 
 pub mod command_flags;
@@ -21,6 +23,7 @@ pub mod paused_expiry;
 pub mod placeholder;
 pub mod sender;
 pub mod symbols;
+pub mod tracking;
 
 use std::ffi::{c_void, CStr};
 

@@ -10,7 +10,7 @@
 //! transaction for the client. So the module calls `multiCommand`, `initClientMultiState` and `watchForKey`, as the
 //! server's own commands do. `discardTransaction` ends a transaction whose `EXEC` must not run.
 
-use super::{function, placeholder};
+use super::{function, placeholder, tracking};
 use crate::redis::sys::api::fork::Child;
 use crate::redis::sys::api::{self, Str};
 use crate::redis::sys::output::Client;
@@ -63,6 +63,7 @@ pub fn find() -> Result<(), String> {
         }
     };
     SYMBOLS.get_or_init(|| symbols);
+    tracking::find()?;
     placeholder::find()
 }
 

@@ -48,15 +48,23 @@ pub fn has_unsent(id: u64) -> bool {
     has_replies(id) || with_client(id, |gate, client| gate.keeps(client.socket)).unwrap_or(false)
 }
 
+/// Whether the client has closed its end of the connection.
+pub fn has_hung_up(id: u64) -> bool {
+    Client::find(id).and_then(at_gate).is_some_and(|client| super::sockets::has_hung_up(client.socket))
+}
+
 /// Disconnects a client without another byte. The server frees it at the end of the turn.
 pub fn cut_off(id: u64) {
     with_client(id, gate::Gate::cut);
     Client::find(id).into_iter().for_each(Client::free_later);
 }
 
-/// Takes the sockets that the gate has shut out of the event loop, and puts those back that it has opened.
+/// Takes the sockets that the gate has shut out of the event loop, puts those back that it has opened, and frees the
+/// clients of broken ones.
 pub fn follow_gate() {
-    for (id, is_shut) in with_gate(gate::Gate::take_changed) {
+    let (changed, broken) = with_gate(|gate| (gate.take_changed(), gate.take_broken()));
+    broken.into_iter().filter_map(Client::find).for_each(Client::free_later);
+    for (id, is_shut) in changed {
         Client::find(id).into_iter().for_each(if is_shut { Client::park } else { Client::resume });
     }
 }

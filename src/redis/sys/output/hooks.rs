@@ -4,7 +4,7 @@
 //! encryption (`tls.rs`), so the gate deals only with descriptors and bytes, and any thread can send for all.
 
 use super::layout::{layout, Client, Connection, SetHandler, Table};
-use super::{tls, with_gate, Offer};
+use super::{door, tls, with_gate, Offer};
 use crate::redis::sys::api;
 use nix::errno::Errno;
 use std::ffi::{c_int, c_void};
@@ -104,6 +104,9 @@ unsafe extern "C" fn write<const KIND: usize>(
     length: usize,
 ) -> c_int {
     let piece = from_raw_parts(bytes.cast(), length);
+    if door::withholds(connection, piece) {
+        return length as c_int;
+    }
     intercept::<KIND>(connection, [piece].into_iter())
         .unwrap_or_else(|| (own::<KIND>().write)(connection, bytes, length))
 }
@@ -152,6 +155,9 @@ unsafe extern "C" fn shutdown<const KIND: usize>(connection: Connection) {
 }
 
 unsafe extern "C" fn close<const KIND: usize>(connection: Connection) {
+    if door::lets_in(connection) {
+        return;
+    }
     match KIND {
         TLS => with_gate(|gate| gate.closing(connection.fd())),
         _ => super::outlet().closed(connection.fd()),

@@ -38,6 +38,7 @@ pub struct Table(pub usize);
 pub struct Slots {
     pub shutdown: Option<usize>,
     pub close: usize,
+    pub accept: usize,
     pub write: usize,
     pub writev: usize,
     pub read: usize,
@@ -104,8 +105,16 @@ pub fn find(server: Option<Server>, replid: &str) -> Result<(), String> {
                 let (writev, read, set_write_handler, set_read_handler) =
                     (write + 1, write + 2, write + 3, write + 4);
                 let (shutdown, close) = (Some(write - 5), write - 4);
-                let slots =
-                    Slots { shutdown, close, write, writev, read, set_write_handler, set_read_handler };
+                let slots = Slots {
+                    shutdown,
+                    close,
+                    accept: write - 1,
+                    write,
+                    writev,
+                    read,
+                    set_write_handler,
+                    set_read_handler,
+                };
                 (
                     slots,
                     tcp(),
@@ -118,6 +127,7 @@ pub fn find(server: Option<Server>, replid: &str) -> Result<(), String> {
                 let slots = Slots {
                     shutdown: None,
                     close: 5,
+                    accept: 6,
                     write: 2,
                     writev: 3,
                     read: 4,
@@ -220,6 +230,10 @@ impl Connection {
 
     pub fn fd(self) -> c_int {
         self.field(layout().fd)
+    }
+
+    pub fn has_client(self) -> bool {
+        self.field::<usize>(layout().client) != 0
     }
 
     pub fn has_write_handler(self) -> bool {

@@ -5,17 +5,19 @@
 //! | `layout.rs` | the server's clients, connections and threads |
 //! | `clients.rs` | pins and disconnects clients |
 //! | `hooks.rs`, `tls.rs` | let every read and write of a client ask the gate |
+//! | `door.rs` | lets probes in at `maxclients` |
 //! | `yielding.rs` | makes the server yield, for the self-test |
 //! | `sockets.rs` | the system calls that send what the gate releases |
 
 mod clients;
+pub mod door;
 mod hooks;
 mod layout;
 mod sockets;
 mod tls;
 pub mod yielding;
 
-pub use clients::{at_gate, cut_off, follow_gate, has_replies, has_unsent, with_client, Pinned};
+pub use clients::{at_gate, cut_off, follow_gate, has_hung_up, has_replies, has_unsent, with_client, Pinned};
 pub use layout::{find, is_yielding, sharing_pauses, stream_offset, Client};
 pub use sockets::System;
 

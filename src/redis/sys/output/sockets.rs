@@ -3,6 +3,7 @@
 use crate::server::gate::{Sent, Socket, Sockets, MAX_ORPHANS};
 use nix::errno::Errno;
 use nix::fcntl::{fcntl, FcntlArg};
+use nix::libc;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use nix::sys::resource::{getrlimit, Resource};
 use nix::sys::socket::{send, MsgFlags};
@@ -40,6 +41,13 @@ fn await_room(socket: Socket) -> bool {
     let fd = unsafe { BorrowedFd::borrow_raw(socket) };
     let mut event = EpollEvent::new(EpollFlags::EPOLLOUT | EpollFlags::EPOLLONESHOT, socket as u64);
     full().modify(fd, &mut event).or_else(|_| full().add(fd, event)).is_ok()
+}
+
+/// Whether the other side has closed the open `socket`, also behind bytes that were not read.
+pub(super) fn has_hung_up(socket: Socket) -> bool {
+    let mut asked = libc::pollfd { fd: socket, events: libc::POLLRDHUP, revents: 0 };
+    // SAFETY: the array has one element.
+    unsafe { libc::poll(&mut asked, 1, 0) == 1 }
 }
 
 impl Sockets for System {

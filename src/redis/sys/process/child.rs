@@ -5,6 +5,8 @@ use crate::log::LOCK_NAME;
 use crate::redis::sys::process::open_files;
 use std::fs::File;
 use std::os::fd::AsRawFd;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -42,6 +44,21 @@ unsafe extern "C" fn let_go() {
             libc::dup3(null, open.number, libc::O_CLOEXEC);
         }
     });
+}
+
+/// Makes the kernel end the program of `command` with the thread that starts it.
+pub fn tie(command: &mut Command) {
+    let parent = std::process::id();
+    // SAFETY: two system calls between fork and exec, and no allocation.
+    unsafe {
+        command.pre_exec(move || {
+            let is_tied = libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) == 0;
+            if !is_tied || libc::getppid() as u32 != parent {
+                libc::_exit(1);
+            }
+            Ok(())
+        })
+    };
 }
 
 /// The server's process id: a child that it forks has another.

@@ -258,6 +258,10 @@ impl SimDisk {
         self.state().lies.per_mille = per_mille;
     }
 
+    pub fn is_lying(&self) -> bool {
+        self.state().lies.per_mille > 0
+    }
+
     /// All faults that are still to come are called off.
     pub fn heal(&self) {
         let mut state = self.state();

@@ -8,7 +8,7 @@ use redisraft::server::commands::{Class, Known};
 use redisraft::server::dispatch::{self, dispatch, Exec, Fact, Verdict};
 use redisraft::server::gate::Shows;
 use redisraft::server::pause::Ending;
-use redisraft::server::routing::{elsewhere, Elsewhere};
+use redisraft::server::routing::{elsewhere, Elsewhere, ReadsHere};
 
 /// A request that has passed the filter.
 pub(super) struct Filtered {
@@ -240,7 +240,8 @@ impl Server {
         let is_node = self.proxy.forwarding.nodes.has(id);
         assert!(!is_node, "P2: a forwarded command waits, or is redirected like a client's");
         let connection = self.connections.get_mut(&id).expect("it asks");
-        let reply = match elsewhere(&status, is_fresh, is_read_here) {
+        let reads_here = if is_read_here { ReadsHere::IfUp } else { ReadsHere::No };
+        let reply = match elsewhere(&status, is_fresh, reads_here) {
             Elsewhere::ReadHere => {
                 connection.reading = true;
                 return self.reads.ask(id, request, turn.now_us + LEADER_WAIT_US, turn.bridge);

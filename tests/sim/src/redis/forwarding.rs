@@ -170,7 +170,9 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             Fact::ShowsSenders => server.runs_natively,
             Fact::KnowsSenders | Fact::CanWait => true,
             Fact::IsConnected(id) => server.connections.contains_key(&id),
-            Fact::Tracks(_) => false,
+            Fact::Tracks(_) | Fact::Caches(_) | Fact::HasSentinelClients | Fact::HasHungUp(_) => false,
+            // The replies to writes then wait for the feed.
+            Fact::HasTrackers => self.status().node_id % 2 == 0,
             Fact::IsQueuing(id) => server.clients.get(id).transaction.is_some(),
             Fact::MayWatch(id) => server.clients.get(id).watches,
         }
@@ -206,8 +208,12 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             }
             Effect::StartTimer(time) => server.proxy.timer_us = Some(turn.now_us + time.as_micros() as u64),
             Effect::Began => server.proxy.is_due = true,
-            // These servers have no signals, no users and no tracking, and run no script while they follow.
+            // These servers have no signals, users, tracking or cache of scripts, and run no script while they follow.
             Effect::NoteLateReply(_)
+            | Effect::Track(..)
+            | Effect::Invalidate(..)
+            | Effect::LoadScript(_)
+            | Effect::FlushScripts
             | Effect::GaveUp
             | Effect::WatchUser
             | Effect::LearnSender(_)
@@ -225,8 +231,24 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
         0
     }
 
+    fn keys(&self, _: &[&[u8]]) -> Vec<Vec<u8>> {
+        unreachable!("no client caches keys")
+    }
+
+    fn ask_for_barrier(&mut self) -> Option<u64> {
+        (!self.server.gate.admits().leads()).then(|| self.server.reads.ask_for_barrier())
+    }
+
+    fn last_barrier(&self) -> u64 {
+        self.server.reads.reached
+    }
+
     fn blocks(&self, _: &[&[u8]]) -> bool {
         unreachable!("no client waits for keys")
+    }
+
+    fn subscribers(&self, _: &[u8], _: bool) -> i64 {
+        unreachable!("no client publishes")
     }
 
     fn publish_here(&mut self, _: &[&[u8]]) -> Option<i64> {
@@ -234,7 +256,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
     }
 
     fn guise(&self) -> Guise {
-        Guise { user: b"default".to_vec(), database: 0, resp3: false }
+        Guise { user: b"default".to_vec(), database: 0, resp3: false, leaves_untouched: false }
     }
 
     fn authorize(&self) -> Result<Option<()>, String> {

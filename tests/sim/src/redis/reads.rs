@@ -24,6 +24,8 @@ pub struct Reads {
     last: u64,
     /// The raft thread knows of reads up to here.
     told: u64,
+    /// The last read that the feed has reached.
+    pub reached: u64,
     /// Connections, numbers of requests, and their replies, to be given to the connections.
     answered: Vec<(u64, u64, Reply)>,
 }
@@ -33,6 +35,12 @@ impl Reads {
         self.last += 1;
         let applied = bridge.applied();
         self.pending.push_back(Pending { number: self.last, connection, request, deadline_us, applied });
+    }
+
+    /// Asks for a read without a command, and returns its number.
+    pub fn ask_for_barrier(&mut self) -> u64 {
+        self.last += 1;
+        self.last
     }
 
     /// One request of the raft thread for all reads of a turn.
@@ -46,6 +54,7 @@ impl Reads {
     /// `RAFT.READ <through>` was run.
     pub fn run(&mut self, through: u64, dataset: &Dataset, applied: Index) {
         assert!(through <= self.last, "RAFT.READ {through}, and {} were asked for", self.last);
+        self.reached = through;
         while let Some(read) = self.take_due(|read| read.number <= through) {
             coverage::mark("read at a follower");
             if applied > read.applied {

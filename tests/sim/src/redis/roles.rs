@@ -37,14 +37,20 @@ impl Server {
             ToMain::Seal { attempt } => roles.seal(&mut host, attempt),
             ToMain::Unseal => roles.unseal(&mut host),
             ToMain::Empty { load, is_long } => roles.load(&mut host, load, is_long),
-            ToMain::Retire => roles.retire(&mut host),
+            ToMain::Retire => {
+                roles.retire(&mut host);
+                self.users.state = Default::default();
+            }
+            ToMain::Sharing(message) => self.users.handle(message, turn.bridge),
             ToMain::Outage { epoch, refuses_writes } => self.gate.set_outage(epoch, refuses_writes),
             ToMain::Snapshot { epoch, attempt, file } => self.saver.ask(epoch, attempt, file),
             ToMain::Digest { epoch, attempt } => self.saver.ask_digest(epoch, attempt),
             ToMain::Forwarded(report) => {
                 self.forwarding(turn, |all, host| all.follower.answered(host, report))
             }
+            ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
             ToMain::LeaderChanged => {
+                self.users.tell_values(turn.bridge);
                 if leader_elsewhere(&turn.bridge.status()).is_some() {
                     self.wake_waiters();
                 }

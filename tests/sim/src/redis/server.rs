@@ -133,6 +133,7 @@ pub struct Server {
     /// The raft thread goes on sending in its next turn.
     pub raft_thread_sends: bool,
     pub saver: Saver,
+    pub users: crate::sharing::Users,
     pub(super) reads: Reads,
     pub(super) proxy: Proxy,
     pub(super) clients: Clients,
@@ -203,6 +204,7 @@ impl Server {
             parcel: None,
             raft_thread_sends: false,
             saver: Saver::default(),
+            users: Default::default(),
             reads: Reads::default(),
             proxy: Proxy::default(),
             clients: Clients::default(),

@@ -1,11 +1,9 @@
-//! Reads a time of the command line, in the forms that logs and people use.
+//! Reads a time in the forms that logs and people use, for `RAFT.RESTORE` and `raftlog-tool`.
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{Span, Timestamp, Zoned};
-
-use crate::time;
 
 const FORMS: &str =
     "write 2026-12-23T14:05, 2026-12-23T14:05:30+01:00, '23 Dec 2026 14:05:30.123', 14:05 for today, \
@@ -27,20 +25,23 @@ const WITHOUT_YEAR: [&str; 3] = ["%b %d %H:%M:%S%.f", "%b %d %H:%M", "%d %b %H:%
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GivenTime {
     pub second: Timestamp,
-    is_rounded: bool,
+    pub is_rounded: bool,
 }
 
 impl GivenTime {
     pub fn parse(text: &str) -> Result<GivenTime, String> {
-        Here { now: Timestamp::now(), zone: time::zone() }.parse(text)
+        Here { now: Timestamp::now(), zone: zone() }.parse(text)
     }
+}
 
-    /// Says on stderr how the value of `flag` was understood.
-    pub fn say(&self, flag: &str) {
-        let (local, second) = (time::local(self.second), self.second);
-        let rounded = if self.is_rounded { ", rounded down to the second" } else { "" };
-        eprintln!("raftlog-tool: {flag} is {local} ({second}, @{}){rounded}", second.as_second());
-    }
+/// This machine's time zone. Without `TZ` and `/etc/localtime` it is UTC, as for other programs.
+pub fn zone() -> Result<TimeZone, String> {
+    TimeZone::try_system().or_else(|_| match std::env::var_os("TZ") {
+        Some(name) => Err(format!(
+            "TZ is {name:?}, which is no time zone known here (such as Europe/Berlin, from tzdata)"
+        )),
+        None => Ok(TimeZone::UTC),
+    })
 }
 
 /// The clock and the time zone of this machine. An unknown zone is an error only for a time that needs it.
@@ -232,7 +233,7 @@ fn in_zone(civil: DateTime, zone: &TimeZone, abbreviation: Option<&str>) -> Resu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redisraft::random::split_mix;
+    use crate::random::split_mix;
 
     const SAME_SECOND: &[&str] = &[
         "2026-12-23T14:05",

@@ -1,0 +1,196 @@
+//! `backups`, and a backup directory in the place of a log for `export` and `find`.
+
+use std::io::Write;
+use std::ops::{ControlFlow, RangeInclusive};
+use std::path::Path;
+
+use redisraft::backup::{Backup, BackupError, Catalog, Entries, Folder, Second};
+use redisraft::log::record::{RecordHeader, RecordType};
+use redisraft::log::scan::Record;
+use redisraft::log::{Entry, Kind, Log, ReadRecord};
+use serde::Serialize;
+
+use crate::cli::{BackupsArguments, ReportFormat};
+use crate::failure::{Failure, CLEAN, DAMAGE};
+use crate::object::SCHEMA;
+use crate::source::{EntryState, Item};
+use crate::text::{self, file_name, size, Output};
+use crate::time::{self, Clock};
+
+/// The catalog of `directory` if that has backups and no log. Fails if they are of several clusters.
+pub fn instead_of_log(directory: &Path) -> Result<Option<Catalog>, Failure> {
+    // A directory that cannot be listed is reported by the reader of logs.
+    let clusters = Catalog::clusters(directory).ok().filter(|_| !Log::exists(directory)).unwrap_or_default();
+    let mut catalogs = catalogs(directory, clusters)?;
+    match catalogs.len() {
+        0 | 1 => Ok(catalogs.pop()),
+        _ => Err(name_one(directory, catalogs.iter().flat_map(|catalog| &catalog.folders))),
+    }
+}
+
+fn catalogs(
+    directory: &Path,
+    clusters: impl IntoIterator<Item = String>,
+) -> Result<Vec<Catalog>, BackupError> {
+    let mut all =
+        clusters.into_iter().map(|id| Catalog::read(directory, &id)).collect::<Result<Vec<_>, _>>()?;
+    all.retain(|catalog| !catalog.folders.is_empty());
+    Ok(all)
+}
+
+/// The folder of a catalog that has only one history.
+pub fn only_folder<'c>(catalog: &'c Catalog, directory: &Path) -> Result<&'c Folder, Failure> {
+    match &catalog.folders[..] {
+        [folder] => Ok(folder),
+        folders => Err(name_one(directory, folders.iter())),
+    }
+}
+
+fn name_one<'f>(directory: &Path, folders: impl Iterator<Item = &'f Folder>) -> Failure {
+    let paths: Vec<String> = folders.map(|folder| folder.path.display().to_string()).collect();
+    Failure::Usage(format!(
+        "{} has backups of several clusters: name {}",
+        directory.display(),
+        paths.join(" or ")
+    ))
+}
+
+/// Visits the saved entries within `indexes` as if they were read from a log. Their times need the entries before them.
+pub fn read(
+    folder: &Folder,
+    indexes: &RangeInclusive<u64>,
+    visit: &mut dyn FnMut(Item<'_>) -> Result<ControlFlow<()>, Failure>,
+) -> Result<(), Failure> {
+    for (backup, end) in folder.chains().into_iter().filter(|(_, end)| end.index >= *indexes.start()) {
+        let mut clock = Clock::after(backup.term, backup.written);
+        for entry in Entries::new(folder, backup.index + 1..=end.index.min(*indexes.end())) {
+            let entry = entry?;
+            let read = as_record(&folder.path, &entry);
+            if visit(Item { time: clock.time_of(&read), read, state: Some(EntryState::Live) })?.is_break() {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+fn as_record<'e>(file: &'e Path, entry: &'e Entry) -> ReadRecord<'e> {
+    let record_type = match entry.kind {
+        Kind::Normal => RecordType::Normal,
+        Kind::NoOp => RecordType::NoOp,
+        Kind::Membership => RecordType::Membership,
+    };
+    let Entry { index, term, ref payload, payload_crc, .. } = *entry;
+    let header = RecordHeader {
+        crc: 0,
+        length: payload.len() as u32,
+        index,
+        term,
+        record_type: record_type as u8,
+        flags: 0,
+        zero: 0,
+        prev_crc: 0,
+    };
+    let record = Record { record_type, offset: 0, header, payload, payload_crc };
+    ReadRecord { file, segment_sequence: 0, record, hole: None }
+}
+
+#[derive(Serialize)]
+struct Report {
+    schema: u64,
+    folders: Vec<FolderReport>,
+}
+
+#[derive(Serialize)]
+struct FolderReport {
+    path: String,
+    cluster_id: String,
+    backups: Vec<BackupReport>,
+    /// The first and the last of each run.
+    times: Vec<[String; 2]>,
+    entries: Vec<[u64; 2]>,
+    damage: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct BackupReport {
+    file: String,
+    time: String,
+    index: u64,
+    term: u64,
+    bytes: u64,
+}
+
+pub fn run(arguments: &BackupsArguments, output: &mut Output) -> Result<u8, Failure> {
+    let catalogs = catalogs(&arguments.directory, Catalog::clusters(&arguments.directory)?)?;
+    let folders = catalogs.iter().flat_map(|catalog| &catalog.folders);
+    let folders = folders.map(|folder| report(folder, arguments)).collect::<Result<Vec<_>, _>>()?;
+    if folders.is_empty() {
+        return Err(Failure::Usage(format!("{} has no backups", arguments.directory.display())));
+    }
+    let is_damaged = folders.iter().any(|folder| !folder.damage.is_empty());
+    if arguments.format == ReportFormat::Json {
+        serde_json::to_writer(&mut *output.writer, &Report { schema: SCHEMA, folders })?;
+        writeln!(output)?;
+    } else {
+        folders.iter().try_for_each(|folder| print(folder, arguments.verify, output))?;
+    }
+    Ok(if is_damaged { DAMAGE } else { CLEAN })
+}
+
+fn report(folder: &Folder, arguments: &BackupsArguments) -> Result<FolderReport, BackupError> {
+    let shown = |second: Second| {
+        let time = jiff::Timestamp::from_second(second).unwrap_or(jiff::Timestamp::MAX);
+        if arguments.format == ReportFormat::Json {
+            time.to_string()
+        } else {
+            time::local(time)
+        }
+    };
+    let backup = |Backup { path, index, term, time, bytes, .. }: &Backup| BackupReport {
+        file: file_name(path),
+        time: shown(*time),
+        index: *index,
+        term: *term,
+        bytes: *bytes,
+    };
+    let mut damage: Vec<String> = folder.unusable.values().cloned().collect();
+    if arguments.verify {
+        let dumps = folder.backups.iter().map(|backup| folder.verify(backup, &mut || ()).err());
+        // Each stretch is read by itself, as damage before a backup does not harm the moments after it.
+        let stretches = folder.backups.iter().enumerate().map(|(position, backup)| {
+            let chain = folder.entries().into_iter().find(|chain| chain.contains(&backup.index));
+            let end = *chain.expect("each backup is in a chain").end();
+            let end = folder.backups.get(position + 1).map_or(end, |next| next.index.min(end));
+            Entries::new(folder, backup.index + 1..=end).find_map(Result::err)
+        });
+        for error in dumps.chain(stretches).flatten() {
+            match error {
+                BackupError::Damaged { .. } => damage.push(error.to_string()),
+                _ => return Err(error),
+            }
+        }
+    }
+    Ok(FolderReport {
+        path: folder.path.display().to_string(),
+        cluster_id: folder.cluster_id.clone(),
+        backups: folder.backups.iter().map(backup).collect(),
+        times: folder.spans().iter().map(|span| [span.from, span.to].map(shown)).collect(),
+        entries: folder.entries().iter().map(|chain| [*chain.start(), *chain.end()]).collect(),
+        damage,
+    })
+}
+
+fn print(folder: &FolderReport, is_verified: bool, output: &mut Output) -> std::io::Result<()> {
+    writeln!(output, "folder   {}", folder.path)?;
+    for BackupReport { file, time, index, bytes, .. } in &folder.backups {
+        writeln!(output, "backup   {time}  entry {index}  {}  {file}", size(*bytes))?;
+    }
+    folder.times.iter().try_for_each(|[from, to]| writeln!(output, "times    {from} to {to}"))?;
+    folder.entries.iter().try_for_each(|[from, to]| writeln!(output, "entries  {from} to {to}"))?;
+    folder.damage.iter().try_for_each(|line| output.styled(text::BAD, &format!("damage   {line}\n")))?;
+    match is_verified && folder.damage.is_empty() {
+        true => output.styled(text::GOOD, "verified\n"),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,80 @@
+//! `backups`, and `export` and `find` in a backup directory.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use redisraft::backup::{Dump, Writer};
+use redisraft::log::disk::{Disk, Mode, SystemDisk};
+use redisraft::log::{Entry, Kind};
+use redisraft::node::timeline::Timestamp;
+use redisraft::snapshot::Id;
+
+use crate::support::*;
+
+/// Adds a backup of entry 10, and a write in each of two seconds. Returns the backup's path.
+fn fill(directory: &Path, cluster_id: &str) -> PathBuf {
+    let (path, bytes) = (directory.join("snapshot"), b"REDIS0009\xff\0\0\0\0\0\0\0\0");
+    std::fs::write(&path, bytes).expect("write");
+    let id = Id { index: 10, term: 1, bytes: bytes.len() as u64, crc: crc32fast::hash(bytes) };
+    let dump = Dump {
+        file: SystemDisk.open(&path, Mode::Read).expect("open"),
+        path,
+        id,
+        written: Some(1_700_000_000),
+        config: Vec::new(),
+    };
+    let mut writer = Writer::open(Arc::new(SystemDisk), directory, cluster_id, 1, 1).expect("a folder");
+    let backup = writer.store(&dump, 1_700_000_000, &mut |_| ()).expect("a backup");
+    let time =
+        |second: u64| Timestamp { time_ms: (1_700_000_000 + second) * 1000, origin: 1, offset: 1 }.encode();
+    let payloads = [time(1), effects(&["SET k first"]), time(2), effects(&["SET k second"])];
+    let entry = |(payload, index): (Vec<u8>, u64)| Entry::new(index, 1, Kind::Normal, payload.into());
+    let entries: Vec<Entry> = payloads.into_iter().zip(11..).map(entry).collect();
+    writer.append(&backup.reach(), &entries).and_then(|_| writer.complete()).expect("entries");
+    backup.path
+}
+
+#[test]
+fn a_backup_directory_is_listed_searched_and_exported() {
+    let home = tempfile::tempdir().expect("tempdir");
+    let (backup, directory) = (fill(home.path(), "one"), home.path().to_str().expect("text"));
+    let folder = &json(&run(0, &["backups", "--verify", "--format", "json", directory]))["folders"][0];
+    assert_eq!(folder["times"].to_string(), r#"[["2023-11-14T22:13:21Z","2023-11-14T22:13:22Z"]]"#);
+    assert_eq!(
+        (folder["entries"].to_string(), folder["backups"][0]["index"].as_u64()),
+        ("[[10,14]]".into(), Some(10))
+    );
+    let found = run(0, &["find", "--key", "k", "--since", "@1700000002", directory]);
+    assert!(lines(&found).len() == 1 && found.starts_with("14 term 1"), "{found}");
+    let exported = tool(&["export", "--until", "@1700000002", directory]).stdout;
+    assert_eq!(exported, [std::fs::read(backup).expect("read"), effects(&["SET k first"])].concat());
+    assert!(complaint(2, &["export", "--until", "@1700000003", directory])
+        .contains("they cover 2023-11-14T22:13:21Z"));
+    assert!(
+        complaint(2, &["export", "--all", "--from", "11", directory]).contains("leave --base and --from out")
+    );
+}
+
+#[test]
+fn damaged_backups_and_those_of_several_clusters_are_not_exported() {
+    let home = tempfile::tempdir().expect("tempdir");
+    let directory = home.path().to_str().expect("text");
+    assert!(complaint(2, &["backups", directory]).contains("has no backups"));
+    let [backup, _] = ["one", "two"].map(|cluster_id| fill(home.path(), cluster_id));
+    assert!(complaint(2, &["export", "--all", directory]).contains("has backups of several clusters: name"));
+    let folder = backup.parent().expect("a folder");
+    for file in std::fs::read_dir(folder).expect("list") {
+        let flip = |bytes: &mut Vec<u8>| {
+            let at = bytes.windows(6).position(|word| word == b"second").unwrap_or(8);
+            bytes[at] ^= 1
+        };
+        change(&file.expect("a file").path(), flip);
+    }
+    run(0, &["backups", directory]);
+    let report = run(1, &["backups", "--verify", directory]);
+    assert!(
+        report.contains("-10.rdb is damaged") && report.contains("entry 14 has a wrong checksum"),
+        "{report}"
+    );
+    assert!(complaint(1, &["export", "--all", folder.to_str().expect("text")]).contains("-10.rdb is damaged"));
+}

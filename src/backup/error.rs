@@ -1,0 +1,66 @@
+//! The errors of backups. Each message names the file, or what is covered instead.
+
+use super::clock::Span;
+use crate::snapshot::SnapshotError;
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error("cannot {operation} {}: {source}", .file.display())]
+    Io {
+        /// The verb, as in "cannot write".
+        operation: &'static str,
+        file: PathBuf,
+        source: io::Error,
+    },
+    #[error("{} is damaged at offset {offset}: {reason}", .file.display())]
+    Damaged { file: PathBuf, offset: u64, reason: String },
+    #[error("{} was written in a newer format; use the newer program", .file.display())]
+    NewerFormat { file: PathBuf },
+    #[error("the backups in {} do not cover {wanted}; they cover {}", .directory.display(), covered(.times, .entries))]
+    NotCovered { directory: PathBuf, wanted: String, times: Vec<Span>, entries: Vec<RangeInclusive<u64>> },
+    /// More than one dataset could be meant. The text says how to choose.
+    #[error("{0}")]
+    Ambiguous(String),
+}
+
+fn covered(times: &[Span], entries: &[RangeInclusive<u64>]) -> String {
+    let times: Vec<String> = times.iter().map(Span::to_string).collect();
+    let entries: Vec<String> =
+        entries.iter().map(|all| format!("{} to {}", all.start(), all.end())).collect();
+    match (times.join(", "), entries.join(", ")) {
+        (_, entries) if entries.is_empty() => "nothing: there is no backup of this cluster".into(),
+        (times, entries) if times.is_empty() => format!("no time yet, and the entries {entries}"),
+        (times, entries) => format!("{times}, and the entries {entries}"),
+    }
+}
+
+impl BackupError {
+    /// For `map_err`: the operation that failed, and on which file.
+    pub(super) fn io<'a>(operation: &'static str, file: &'a Path) -> impl FnOnce(io::Error) -> Self + 'a {
+        move |source| BackupError::Io { operation, file: file.to_path_buf(), source }
+    }
+
+    pub(super) fn damaged(file: &Path, offset: u64, reason: impl Into<String>) -> Self {
+        BackupError::Damaged { file: file.to_path_buf(), offset, reason: reason.into() }
+    }
+
+    /// An error of the dump `file`, without the advice that suits only a node's own snapshot.
+    pub(super) fn of_dump(file: &Path, error: SnapshotError) -> Self {
+        match error {
+            SnapshotError::Io { operation, file, source } => BackupError::Io { operation, file, source },
+            SnapshotError::Dump { offset, expected, found, .. }
+            | SnapshotError::Damaged { offset, expected, found, .. } => {
+                BackupError::damaged(file, offset, format!("expected {expected}, found {found}"))
+            }
+            other => BackupError::damaged(file, 0, other.to_string()),
+        }
+    }
+
+    /// Whether the file or directory does not exist. Another node may have removed it just now.
+    pub(super) fn is_missing(&self) -> bool {
+        matches!(self, BackupError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+}

@@ -1,0 +1,264 @@
+//! The folder of one history: its dumps and files of entries, and how far they lead.
+
+use super::clock::{Second, Span, Tick};
+use super::entries::{Reader, Summary};
+use super::error::BackupError;
+use super::names::Name;
+use crate::log::disk::{Disk, FileHandle, Mode};
+use crate::snapshot::Label;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A dump that was verified when it got its name (K1).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backup {
+    pub path: PathBuf,
+    /// The last entry that it holds, and the term of that entry.
+    pub index: u64,
+    pub term: u64,
+    /// When it was taken, by the clock of the node that took it.
+    pub time: Second,
+    /// The leader's clock at its last write, if the log had it.
+    pub written: Option<Second>,
+    pub bytes: u64,
+}
+
+impl Backup {
+    /// The place from which entries continue this backup.
+    pub fn reach(&self) -> Reach {
+        Reach::of_dump(self.index, self.term, self.written)
+    }
+}
+
+/// The last entry that a dump and the entries after it lead to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reach {
+    pub index: u64,
+    pub term: u64,
+    /// The checksum of its payload, unless only a dump holds it.
+    pub crc: Option<u32>,
+    pub(super) tick: Option<Tick>,
+}
+
+impl Reach {
+    pub(super) fn of_dump(index: u64, term: u64, written: Option<Second>) -> Reach {
+        Reach { index, term, crc: None, tick: written.map(|second| Tick { index, term, second }) }
+    }
+
+    pub(super) fn of_file(Summary { last, term, crc, clock }: &Summary) -> Reach {
+        Reach { index: *last, term: *term, crc: Some(*crc), tick: clock.last }
+    }
+}
+
+/// A dump that node `node` began at `time`, and has not finished.
+#[derive(Clone, Debug)]
+pub(super) struct Partial {
+    pub path: PathBuf,
+    pub time: Second,
+    pub node: u64,
+}
+
+/// A file of entries.
+#[derive(Clone, Debug)]
+pub(super) struct LogFile {
+    pub path: PathBuf,
+    pub first: u64,
+    pub salt: u32,
+    pub summary: Summary,
+    /// Where reading continues, unless the file is complete.
+    offset: Option<u64>,
+}
+
+impl LogFile {
+    pub fn holds(&self, index: u64) -> bool {
+        (self.first..=self.summary.last).contains(&index)
+    }
+
+    /// A reader at the first entry.
+    pub fn open(&self, disk: &dyn Disk) -> Result<Reader, BackupError> {
+        let mut reader = Reader::new(open(disk, &self.path)?, &self.path, self.salt, 0)?;
+        reader.head(self.first)?;
+        Ok(reader)
+    }
+
+    /// Reads what was added since the last call. Returns `false` if the file belongs to another cluster.
+    fn read_on(&mut self, disk: &dyn Disk, cluster_id: &str) -> Result<bool, BackupError> {
+        let Some(offset) = self.offset else { return Ok(true) };
+        let mut reader = Reader::new(open(disk, &self.path)?, &self.path, self.salt, offset)?;
+        if offset == 0 {
+            match reader.head(self.first)? {
+                Some(head) if head.cluster_id == cluster_id => self.summary.clock.last = head.tick,
+                Some(_) => return Ok(false),
+                None => return Ok(true),
+            }
+        }
+        if let Some(summary) = reader.summary()?.filter(|_| offset == 0) {
+            (self.summary, self.offset) = (summary, None);
+            return Ok(true);
+        }
+        loop {
+            self.offset = Some(reader.offset);
+            match reader.entry(self.summary.last + 1) {
+                Ok(Some(entry)) => self.summary.take(&entry),
+                // A power loss leaves any bytes after the last sync (K2).
+                Ok(None) | Err(BackupError::Damaged { .. }) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        if reader.summary()?.as_ref() == Some(&self.summary) {
+            self.offset = None;
+        }
+        Ok(true)
+    }
+}
+
+fn open(disk: &dyn Disk, path: &Path) -> Result<FileHandle, BackupError> {
+    disk.open(path, Mode::Read).map_err(BackupError::io("open", path))
+}
+
+/// What a folder held when it was last read.
+#[derive(Clone)]
+pub struct Folder {
+    pub(super) disk: Arc<dyn Disk>,
+    pub path: PathBuf,
+    pub cluster_id: String,
+    /// By entry, and then by time.
+    pub backups: Vec<Backup>,
+    /// By first entry.
+    pub(super) logs: Vec<LogFile>,
+    pub(super) partials: Vec<Partial>,
+    /// The files that have one of our names and cannot be used, with the reason. They are never removed.
+    pub unusable: BTreeMap<PathBuf, String>,
+}
+
+impl Folder {
+    /// A folder that has not been read yet.
+    pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, cluster_id: &str) -> Folder {
+        let (backups, logs, partials, unusable) = Default::default();
+        Folder { disk, path, cluster_id: cluster_id.into(), backups, logs, partials, unusable }
+    }
+
+    /// Reads what is new, and forgets what is gone. Dumps and complete files of entries are looked at only once.
+    pub fn refresh(&mut self) -> Result<(), BackupError> {
+        let names = self.disk.list(&self.path).map_err(BackupError::io("list", &self.path))?;
+        let listed: BTreeMap<PathBuf, Name> =
+            names.iter().filter_map(|text| Some((self.path.join(text), Name::parse(text)?))).collect();
+        self.backups.retain(|backup| listed.contains_key(&backup.path));
+        self.logs.retain(|log| listed.contains_key(&log.path));
+        self.partials.clear();
+        self.unusable.retain(|path, _| listed.contains_key(path));
+        let known = self.backups.iter().map(|it| &it.path).chain(self.logs.iter().map(|it| &it.path));
+        let known: BTreeSet<PathBuf> = known.chain(self.unusable.keys()).cloned().collect();
+        let mut outcome = Ok(());
+        for (path, name) in listed.into_iter().filter(|(path, _)| !known.contains(path)) {
+            match name {
+                Name::Dump { time, index } => match self.read_backup(&path, time, index) {
+                    Ok(backup) => self.backups.push(backup),
+                    Err(error) => outcome = outcome.and(self.set_aside(path, error)),
+                },
+                Name::Entries { first, salt } => {
+                    let summary = Summary::before(first, None);
+                    self.logs.push(LogFile { path, first, salt, summary, offset: Some(0) })
+                }
+                Name::Partial { time, node } => self.partials.push(Partial { path, time, node }),
+            }
+        }
+        for mut log in std::mem::take(&mut self.logs) {
+            match log.read_on(&*self.disk, &self.cluster_id) {
+                Ok(true) => self.logs.push(log),
+                Ok(false) => drop(self.unusable.insert(log.path.clone(), foreign(&log.path))),
+                Err(error) => outcome = outcome.and(self.set_aside(log.path, error)),
+            }
+        }
+        self.backups.sort_by_key(|backup| (backup.index, backup.time));
+        self.logs.sort_by_key(|log| (log.first, log.salt));
+        outcome
+    }
+
+    /// Notes a file that is damaged. A failure of the disk is returned instead, as it may pass.
+    pub(super) fn set_aside(&mut self, path: PathBuf, error: BackupError) -> Result<(), BackupError> {
+        match error {
+            _ if error.is_missing() => {}
+            BackupError::Io { .. } => return Err(error),
+            _ => drop(self.unusable.insert(path.clone(), error.to_string())),
+        }
+        self.backups.retain(|backup| backup.path != path);
+        Ok(())
+    }
+
+    fn read_backup(&self, path: &Path, time: Second, index: u64) -> Result<Backup, BackupError> {
+        let file = open(&*self.disk, path)?;
+        let bytes = file.length().map_err(BackupError::io("find the length of", path))?;
+        match Label::peek(&file, path).map_err(|error| BackupError::of_dump(path, error))? {
+            Some((label, written)) if label.cluster_id == self.cluster_id && label.index == index => {
+                Ok(Backup { path: path.into(), index, term: label.term, time, written, bytes })
+            }
+            _ => Err(BackupError::damaged(
+                path,
+                bytes,
+                format!("it lacks this cluster's label of entry {index}"),
+            )),
+        }
+    }
+
+    /// Opens a backup, and checks all its bytes. `between` is called after each piece.
+    pub fn verify(&self, backup: &Backup, between: &mut dyn FnMut()) -> Result<FileHandle, BackupError> {
+        let Backup { ref path, index, term, .. } = *backup;
+        let file = open(&*self.disk, path)?;
+        let label =
+            Label::read_in_steps(&file, path, between).map_err(|it| BackupError::of_dump(path, it))?;
+        match label == Some(Label { cluster_id: self.cluster_id.clone(), index, term }) {
+            true => Ok(file),
+            false => Err(BackupError::damaged(path, 0, format!("it is not the dump of entry {index}"))),
+        }
+    }
+
+    /// Each unbroken run of entries: its oldest backup, and how far it leads.
+    pub fn chains(&self) -> Vec<(&Backup, Reach)> {
+        let mut chains: Vec<(&Backup, Reach)> = Vec::new();
+        for backup in &self.backups {
+            if chains.last().is_none_or(|(_, reach)| backup.index > reach.index) {
+                chains.push((backup, self.follow(backup.reach())));
+            }
+        }
+        chains
+    }
+
+    /// How far the entries lead on from `reach`.
+    pub(super) fn follow(&self, reach: Reach) -> Reach {
+        self.logs.iter().fold(reach, |reach, log| match log.holds(reach.index + 1) {
+            true => Reach::of_file(&log.summary),
+            false => reach,
+        })
+    }
+
+    /// When the backups were taken, in the order of their entries.
+    pub(super) fn times(&self) -> Vec<Second> {
+        self.backups.iter().map(|backup| backup.time).collect()
+    }
+
+    /// The entries whose datasets can be rebuilt.
+    pub fn entries(&self) -> Vec<RangeInclusive<u64>> {
+        self.chains().iter().map(|(backup, reach)| backup.index..=reach.index).collect()
+    }
+
+    /// The times whose datasets can be rebuilt.
+    pub fn spans(&self) -> Vec<Span> {
+        let mut spans = Vec::new();
+        for (backup, reach) in self.chains() {
+            let runs = self.logs.iter().flat_map(|log| &log.summary.clock.runs);
+            for run in runs.filter(|run| (backup.index + 1..=reach.index).contains(&run.to.index)) {
+                let is_cut = run.from.index < backup.index;
+                let after = if is_cut { backup.written.unwrap_or(backup.time) } else { run.from.second };
+                spans.push(Span { from: after.max(run.from.second) + 1, to: run.to.second });
+            }
+        }
+        Span::joined(spans)
+    }
+}
+
+fn foreign(path: &Path) -> String {
+    format!("{} belongs to another cluster", path.display())
+}

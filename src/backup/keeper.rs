@@ -1,0 +1,388 @@
+//! The work of the backup thread. Each round reads the directory, saves new entries, removes what has expired, and takes
+//! a backup if one is due.
+//!
+//! Every decision follows from what the directory holds, so it does not matter who has written that, or whether a
+//! process died in the middle. A node saves entries if the last ones are its own, or if nobody else has saved them in
+//! time. Nodes that share a directory thus keep one copy.
+//!
+//! * K6 Nothing is added to or removed from a folder that has other entries than this node's log.
+
+use super::clock::{utc, Second};
+use super::error::BackupError;
+use super::folder::{Folder, Reach};
+use super::retention::Retention;
+use super::schedule::{self, patience_for_entries, Schedule, Turn};
+use super::writer::{Dump, Writer};
+use crate::log::disk::Disk;
+use crate::log::Entry;
+use crate::node::bridge::backups::{Report, View};
+use crate::node::status::backups::{Listed, Listing};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time between two rounds, and so the age of the newest entries that the directory lacks.
+const PERIOD: Duration = Duration::from_secs(1);
+/// The same while a snapshot is awaited.
+const SHORT_PERIOD: Duration = Duration::from_millis(100);
+/// An obstacle is a failure when it has lasted this long. An election takes less.
+const OBSTACLE_PATIENCE: Duration = Duration::from_secs(5);
+/// The same for a folder that is ahead of the cluster, and for entries that the node does not give.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The node and the clocks. `bridge/backups.rs` of the node describes the requests.
+pub(super) trait Source {
+    /// Returns `None` if there is nothing to back up.
+    fn look(&self, report: Option<Report>) -> Option<View>;
+    fn entries(&self, wanted: RangeInclusive<u64>) -> Vec<Entry>;
+    fn dump(&self, wanted: u64) -> Result<Option<Dump>, BackupError>;
+    /// The free bytes in `folder`, if that is on the file system of the log.
+    fn free_beside_log(&self, folder: &Path) -> Option<u64>;
+    /// Monotonic.
+    fn now(&self) -> Duration;
+    fn wall_clock(&self) -> Second;
+}
+
+pub(super) struct Keeper<S> {
+    source: S,
+    disk: Arc<dyn Disk>,
+    /// The server's `dir`.
+    home: PathBuf,
+    writer: Option<Writer>,
+    state: State,
+}
+
+/// A backup whose snapshot is awaited.
+#[derive(Clone, Copy)]
+struct Attempt {
+    wanted: u64,
+    time: Second,
+    ticket: Option<u64>,
+}
+
+/// What is known about one place.
+#[derive(Default)]
+struct State {
+    view: View,
+    report: Report,
+    /// When entries were last saved, and why that failed.
+    saved_at: Duration,
+    entries_failure: Option<String>,
+    /// The ends of the folder's chains that the log has confirmed.
+    confirmed: Vec<Reach>,
+    /// Since when the folder has had entries that the cluster lacks.
+    ahead_since: Option<Duration>,
+    /// The last entry that this node has saved.
+    own_end: Option<u64>,
+    /// An entry that was committed at that time, and is not saved yet.
+    awaited: Option<(u64, Duration)>,
+    /// The entry of the newest backup when entries were last saved.
+    newest_index: Option<u64>,
+    /// The dump that is being copied. The entries after it are saved meanwhile.
+    copying: Option<Reach>,
+
+    turn: Option<Turn>,
+    attempt: Option<Attempt>,
+    obstacle_since: Option<Duration>,
+    /// Why the last attempt failed, and the entry and time of the folder's newest backup then. Any later backup ends the failure.
+    dump_failure: Option<(String, Option<(u64, Second)>)>,
+    /// The attempts that have failed or were caused by a gap, since the schedule last had its way.
+    extra_attempts: u32,
+    rests_until: Duration,
+
+    retention: Retention,
+    retention_failure: Option<String>,
+}
+
+impl<S: Source> Keeper<S> {
+    pub fn new(source: S, disk: Arc<dyn Disk>, home: PathBuf) -> Keeper<S> {
+        Keeper { source, disk, home, writer: None, state: State::default() }
+    }
+
+    /// Returns the pause before the next round, or `None` if there is no work until the node says so.
+    pub fn round(&mut self) -> Option<Duration> {
+        let view = self.source.look(None);
+        if view.as_ref().is_none_or(|view| view.place != self.state.view.place) {
+            // A file without its summary is only slower to read.
+            drop(self.writer.take().map(|mut writer| writer.complete()));
+            self.state = State::default();
+        }
+        self.state.view = view?;
+        let (source, state) = (&self.source, &mut self.state);
+        let place = state.view.place.clone();
+        let open = || {
+            let directory = self.home.join(&place.directory);
+            Writer::open(self.disk.clone(), &directory, &place.cluster_id, place.history, place.node)
+        };
+        let result = self.writer.take().map_or_else(open, Ok).map_err(|error| error.to_string());
+        let result = result.and_then(|writer| {
+            let writer = self.writer.insert(writer);
+            let is_level = state.read(source, writer)?;
+            state.save_entries(source, writer, is_level);
+            if is_level {
+                state.remove_expired(source, writer);
+            }
+            state.back_up(source, writer, is_level);
+            Ok(())
+        });
+        if let Err(failure) = result {
+            state.report.outcome = state.view.asked.map(|ticket| (ticket, Err(failure.clone())));
+            (state.entries_failure, state.attempt) = (Some(failure), None);
+            // The folder is made again if its directory is there.
+            self.writer.take_if(|writer| !self.disk.exists(&writer.folder.path));
+        }
+        state.tell(source, self.writer.as_ref().map(|writer| &writer.folder));
+        Some(if state.attempt.is_some() { SHORT_PERIOD } else { PERIOD })
+    }
+}
+
+impl State {
+    fn schedule(&self) -> Schedule {
+        Schedule {
+            interval: self.view.interval_secs as Second,
+            retention: self.view.retention_secs as Second,
+        }
+    }
+
+    /// Reports to the node, and looks at it again.
+    fn tell(&mut self, source: &impl Source, folder: Option<&Folder>) {
+        let gap = folder.and_then(|folder| self.gap(folder));
+        let dump_failure = self.dump_failure.as_ref().map(|(failure, _)| failure);
+        let failures = [self.entries_failure.as_ref(), dump_failure, self.retention_failure.as_ref()];
+        let last_time = folder.and_then(|folder| schedule::newest(&folder.times(), source.wall_clock()));
+        self.report = Report {
+            place: self.view.place.clone(),
+            listing: folder.map(|folder| Arc::new(listing(folder))),
+            last_time: last_time.unwrap_or(0) as u64,
+            failure: failures.into_iter().flatten().next().cloned().or(gap).unwrap_or_default(),
+            is_busy: self.attempt.is_some(),
+            saved: folder.and_then(|folder| self.end(folder)).map(|end| end.index),
+            outcome: self.report.outcome.take(),
+        };
+        self.look(source);
+    }
+
+    /// Repeats the last report, as a sign of life.
+    fn look(&mut self, source: &impl Source) {
+        let view = source.look(Some(self.report.clone()));
+        self.report.outcome = None;
+        match view.filter(|view| view.place == self.view.place) {
+            Some(view) => self.view = view,
+            // The entries of another node, in another cluster perhaps, must not get into this folder.
+            None => self.view.commit = 0,
+        }
+    }
+
+    /// The first end of a chain that the log continues.
+    fn end(&self, folder: &Folder) -> Option<Reach> {
+        let ends = folder.chains().into_iter().map(|(_, end)| end);
+        ends.chain(self.copying.map(|dump| folder.follow(dump))).find(|end| end.index >= self.view.base)
+    }
+
+    fn gap(&self, folder: &Folder) -> Option<String> {
+        let (_, end) = folder.chains().pop().filter(|_| self.end(folder).is_none())?;
+        Some(format!(
+            "the log no longer has the entries after {}: no time is covered until the next backup",
+            end.index
+        ))
+    }
+
+    /// Reads the folder, and compares its ends with the log (K6). Returns `false` while it has entries that the node
+    /// lacks, which another node may have saved.
+    fn read(&mut self, source: &impl Source, writer: &mut Writer) -> Result<bool, String> {
+        writer.folder.refresh().map_err(|error| error.to_string())?;
+        self.look(source);
+        let foreign = |index: u64| {
+            format!(
+                "{} has an entry {index} that this cluster does not have: were old log directories put back, or does a \
+                 copy of the cluster use it? Move that folder away",
+                writer.folder.path.display()
+            )
+        };
+        let ends: Vec<Reach> = writer.folder.chains().into_iter().map(|(_, end)| end).collect();
+        self.confirmed.retain(|end| ends.contains(end));
+        for end in &ends {
+            let is_new = end.index <= self.view.commit && !self.confirmed.contains(end);
+            if let Some(entry) = is_new.then(|| source.entries(end.index..=end.index).pop()).flatten() {
+                if entry.term != end.term || end.crc.is_some_and(|crc| crc != entry.payload_crc) {
+                    return Err(foreign(end.index));
+                }
+                self.confirmed.push(*end);
+            }
+        }
+        let last = ends.last().map_or(0, |end| end.index);
+        let is_ahead = self.view.current.is_some_and(|current| current < last);
+        self.ahead_since = is_ahead.then(|| self.ahead_since.unwrap_or(source.now()));
+        match self.ahead_since {
+            Some(since) if source.now() - since >= PATIENCE => Err(foreign(last)),
+            _ => Ok(last <= self.view.commit),
+        }
+    }
+
+    fn save_entries(&mut self, source: &impl Source, writer: &mut Writer, is_level: bool) {
+        self.awaited.take_if(|_| !is_level);
+        let result = if is_level { self.append(source, writer) } else { Ok(()) };
+        self.entries_failure = result.err().map(|error| error.to_string());
+        self.saved_at = source.now();
+        if let Some((index, _)) = self.awaited.filter(|(_, since)| self.saved_at - *since >= PATIENCE) {
+            self.entries_failure
+                .get_or_insert(format!("entry {index} has waited for more than a minute to be saved"));
+        }
+    }
+
+    fn append(&mut self, source: &impl Source, writer: &mut Writer) -> Result<(), BackupError> {
+        let (now, commit) = (source.now(), self.view.commit);
+        let Some(mut end) = self.end(&writer.folder) else {
+            self.awaited = None;
+            return writer.complete();
+        };
+        // A file that ends soon after a backup can expire with the backup before that.
+        let newest_index = writer.folder.backups.last().map(|backup| backup.index);
+        let is_own = self.own_end == Some(end.index);
+        if std::mem::replace(&mut self.newest_index, newest_index) != newest_index || !is_own {
+            writer.complete()?;
+        }
+        self.awaited.take_if(|(index, _)| *index <= end.index);
+        if commit <= end.index {
+            return Ok(());
+        }
+        let (_, since) = *self.awaited.get_or_insert((commit, now));
+        if !is_own && self.entries_failure.is_none() && now - since < patience_for_entries(self.view.rank) {
+            return Ok(());
+        }
+        let start = end;
+        while end.index < commit {
+            let entries = source.entries(end.index + 1..=commit);
+            self.look(source);
+            if entries.is_empty() || self.view.commit == 0 {
+                break;
+            }
+            self.spare_log(source, writer, entries.iter().map(|entry| entry.payload.len() as u64).sum())?;
+            end = writer.append(&end, &entries)?;
+            self.own_end = Some(end.index);
+            self.confirmed.push(end);
+        }
+        writer.folder.refresh()?;
+        if writer.folder.follow(start).index < end.index {
+            let reason = format!("the entries up to {} are not read as they were written", end.index);
+            return Err(BackupError::io("verify", &writer.folder.path)(std::io::Error::other(reason)));
+        }
+        self.awaited.take_if(|(index, _)| *index <= end.index);
+        Ok(())
+    }
+
+    /// Fails if writing `bytes` would take room that the log needs.
+    fn spare_log(&self, source: &impl Source, writer: &Writer, bytes: u64) -> Result<(), BackupError> {
+        let (path, reserve) = (&writer.folder.path, self.view.reserve_bytes);
+        if source.free_beside_log(path).is_none_or(|free| free >= reserve + bytes) {
+            return Ok(());
+        }
+        let reason = format!("the log is on the same file system, and needs its last {} MiB", reserve >> 20);
+        Err(BackupError::io("write to", path)(std::io::Error::other(reason)))
+    }
+
+    /// Keeps the entries and the reports going during long work.
+    fn between(&mut self, source: &impl Source, writer: &mut Writer) {
+        if source.now() - self.saved_at >= PERIOD {
+            match self.read(source, writer) {
+                Ok(is_level) => self.save_entries(source, writer, is_level),
+                Err(failure) => (self.entries_failure, self.saved_at) = (Some(failure), source.now()),
+            }
+            self.tell(source, Some(&writer.folder));
+        }
+    }
+
+    fn remove_expired(&mut self, source: &impl Source, writer: &mut Writer) {
+        let (mut retention, schedule) = (std::mem::take(&mut self.retention), self.schedule());
+        let result = retention.run(writer, schedule, source.wall_clock(), &mut |it| self.between(source, it));
+        (self.retention, self.retention_failure) = (retention, result.err().map(|error| error.to_string()));
+    }
+
+    fn back_up(&mut self, source: &impl Source, writer: &mut Writer, is_level: bool) {
+        let (now, time, schedule) = (source.now(), source.wall_clock(), self.schedule());
+        let newest = writer.folder.backups.last().map(|backup| (backup.index, backup.time));
+        self.dump_failure.take_if(|(_, then)| *then != newest);
+        let is_scheduled = schedule.is_due(&writer.folder.times(), time);
+        let is_due = is_scheduled || self.dump_failure.is_some() || self.end(&writer.folder).is_none();
+        let View { obstacle, current, asked, rank, is_peer_busy, .. } = self.view;
+        if !is_due && asked.is_none() && self.attempt.is_none() {
+            (self.turn, self.obstacle_since) = (None, None);
+            return;
+        }
+        self.obstacle_since = obstacle.map(|_| self.obstacle_since.unwrap_or(now));
+        if let Some(obstacle) = obstacle {
+            if self.obstacle_since.is_some_and(|since| now - since >= OBSTACLE_PATIENCE) {
+                self.report.outcome = asked.map(|ticket| (ticket, Err(obstacle.into())));
+                self.dump_failure = is_due.then(|| (obstacle.into(), newest));
+                self.attempt = None;
+            }
+            return;
+        }
+        let Some(current) = current.filter(|_| is_level) else { return };
+        if self.attempt.is_none() {
+            let turn = self.turn.get_or_insert(Turn::new(now.max(self.rests_until), rank));
+            if asked.is_none()
+                && !(turn.has_come(now, rank, is_peer_busy, schedule) && now >= self.rests_until)
+            {
+                return;
+            }
+            (self.turn, self.attempt) = (None, Some(Attempt { wanted: current, time, ticket: asked }));
+            self.tell(source, Some(&writer.folder));
+        }
+        let Attempt { wanted, time, ticket } = self.attempt.expect("set above");
+        // A new leader may have cut the wanted entry off.
+        let Some(result) = self.store(source, writer, wanted.min(current), time).transpose() else { return };
+        let is_extra = result.is_err() || !is_scheduled && ticket.is_none();
+        self.extra_attempts = if is_extra { self.extra_attempts + 1 } else { 0 };
+        self.rests_until = if is_extra { source.now() + schedule.pause(self.extra_attempts) } else { now };
+        let result = result.map(|path| path.display().to_string()).map_err(|error| error.to_string());
+        self.dump_failure = result.clone().err().map(|failure| (failure, newest));
+        (self.attempt, self.report.outcome) = (None, ticket.map(|ticket| (ticket, result)));
+    }
+
+    /// Returns `None` while the node makes the snapshot.
+    fn store(
+        &mut self,
+        source: &impl Source,
+        writer: &mut Writer,
+        wanted: u64,
+        time: Second,
+    ) -> Result<Option<PathBuf>, BackupError> {
+        let Some(dump) = source.dump(wanted)? else { return Ok(None) };
+        self.look(source);
+        if self.view.commit < dump.id.index {
+            return Ok(None); // the place has changed
+        }
+        self.spare_log(source, writer, dump.id.bytes)?;
+        if self.end(&writer.folder).is_none() {
+            self.own_end = Some(dump.id.index);
+        }
+        self.copying = Some(Reach::of_dump(dump.id.index, dump.id.term, dump.written));
+        let stored = writer.store(&dump, time, &mut |writer| self.between(source, writer));
+        self.copying = None;
+        let backup = stored?;
+        log::info!("backup of entry {} at {}: {}", backup.index, utc(time), backup.path.display());
+        writer.folder.refresh().map(|()| Some(backup.path))
+    }
+}
+
+fn listing(folder: &Folder) -> Listing {
+    let listed = |it: &super::Backup| Listed {
+        path: it.path.clone(),
+        index: it.index,
+        time: it.time,
+        bytes: it.bytes,
+    };
+    let times: Vec<(Second, Second)> = folder.spans().iter().map(|span| (span.from, span.to)).collect();
+    // A time of the future, which a wrong clock has left behind, must not hide that nothing new is saved.
+    let last = folder.chains().pop().and_then(|(_, end)| end.tick).map(|tick| tick.second);
+    let is_covered = |time: &Second| times.iter().any(|(from, to)| (from..=to).contains(&time));
+    Listing {
+        backups: folder.backups.iter().map(listed).collect(),
+        entries: folder.entries().into_iter().map(RangeInclusive::into_inner).collect(),
+        unusable: folder.unusable.values().cloned().collect(),
+        covered_time: last.filter(is_covered).unwrap_or(0) as u64,
+        times,
+    }
+}

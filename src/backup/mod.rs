@@ -1,0 +1,38 @@
+//! The backup directory: labelled dumps, and the committed entries after them.
+//!
+//! ```text
+//!   <raft.backup-dir>/raft-<cluster id>-<history>/
+//!       backup-20261223T000002Z-81200.rdb           the dataset of entry 81200, taken at that time
+//!       log-00000000000000081201-5f0c22a1.entries   the entries from 81201 on
+//! ```
+//!
+//! A cluster that was restored may have the id of the former one, so the name of a folder also tells their histories
+//! apart. Within a history a committed entry is the same on every node. Any node may therefore add files, without a
+//! lock, and files of entries may overlap.
+//!
+//! * K1 A dump gets its name only after it is durable, and was read back with the right checksum.
+//! * K2 A file of entries is appended to only by the process that created it. Readers ignore a torn end.
+//! * K3 A moment is rebuilt from one dump and an unbroken run of entries, all verified, or it is refused.
+//!
+//! [`Catalog`] reads a directory, and [`Writer`] fills it, when `keeper.rs` says so. docs/internals/log-format.md has the bytes.
+
+mod catalog;
+mod clock;
+mod entries;
+mod error;
+mod folder;
+mod keeper;
+mod names;
+mod retention;
+mod schedule;
+#[cfg(test)]
+mod tests;
+mod thread;
+mod writer;
+
+pub use catalog::{Catalog, Entries, Moment, Past};
+pub use clock::{utc, Second, Span};
+pub use error::BackupError;
+pub use folder::{Backup, Folder, Reach};
+pub use thread::LocalNode;
+pub use writer::{Dump, Writer};

@@ -1,0 +1,105 @@
+//! The names in a backup directory. A file with any other name is the operator's, and is never touched.
+
+use super::clock::Second;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use jiff::Timestamp;
+
+const TIME: &str = "%Y%m%dT%H%M%SZ";
+const FOLDER: &str = "raft-";
+
+/// The name of a file in a folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Name {
+    Dump {
+        time: Second,
+        index: u64,
+    },
+    /// A dump that node `node` is writing, or was when it died.
+    Partial {
+        time: Second,
+        node: u64,
+    },
+    Entries {
+        first: u64,
+        salt: u32,
+    },
+}
+
+impl Name {
+    pub fn parse(text: &str) -> Option<Name> {
+        let (stem, extension) = text.split_once('.')?;
+        let time =
+            |text| Some(Offset::UTC.to_timestamp(DateTime::strptime(TIME, text).ok()?).ok()?.as_second());
+        let name = match (&stem.split('-').collect::<Vec<_>>()[..], extension) {
+            (["backup", at, index], "rdb") => Name::Dump { time: time(at)?, index: index.parse().ok()? },
+            (["partial", at, node], "tmp") => Name::Partial { time: time(at)?, node: node.parse().ok()? },
+            (["log", first, salt], "entries") => Name::Entries {
+                first: first.parse().ok().filter(|first| *first > 0)?,
+                salt: u32::from_str_radix(salt, 16).ok()?,
+            },
+            _ => return None,
+        };
+        (name.to_string() == text).then_some(name)
+    }
+}
+
+impl std::fmt::Display for Name {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let at = |time: &Second| Timestamp::from_second(*time).unwrap_or_default().strftime(TIME);
+        match self {
+            Name::Dump { time, index } => write!(f, "backup-{}-{index}.rdb", at(time)),
+            Name::Partial { time, node } => write!(f, "partial-{}-{node}.tmp", at(time)),
+            Name::Entries { first, salt } => write!(f, "log-{first:020}-{salt:08x}.entries"),
+        }
+    }
+}
+
+/// The folder of one history of a cluster. A cluster id may have any visible character, such as a slash.
+pub(super) fn folder(cluster_id: &str, history: u32) -> String {
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02x}"),
+    };
+    format!("{FOLDER}{}-{history:08x}", cluster_id.bytes().map(escape).collect::<String>())
+}
+
+/// The cluster whose folder has this name.
+pub(super) fn cluster_of(name: &str) -> Option<String> {
+    let (escaped, history) = name.strip_prefix(FOLDER)?.split_once('-')?;
+    let mut parts = escaped.split('%');
+    let mut cluster_id = parts.next()?.to_string();
+    for part in parts {
+        let (code, rest) = part.split_at_checked(2)?;
+        cluster_id.push(u8::from_str_radix(code, 16).ok()?.into());
+        cluster_id.push_str(rest);
+    }
+    (folder(&cluster_id, u32::from_str_radix(history, 16).ok()?) == name).then_some(cluster_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_that_a_node_would_write_are_ours() {
+        for (name, text) in [
+            (Name::Dump { time: 1_797_984_002, index: 7 }, "backup-20261223T000002Z-7.rdb"),
+            (Name::Partial { time: 0, node: 3 }, "partial-19700101T000000Z-3.tmp"),
+            (Name::Entries { first: 8, salt: 10 }, "log-00000000000000000008-0000000a.entries"),
+        ] {
+            assert_eq!((name.to_string().as_str(), Name::parse(text)), (text, Some(name)));
+            assert_eq!(Name::parse(&format!("{text}.gz")), None);
+        }
+        for text in ["dump.rdb", "backup-20261223T000002Z-07.rdb", "backup-old-7.rdb", "log-8-a.entries"] {
+            assert_eq!(Name::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn any_cluster_id_makes_one_folder() {
+        assert_eq!(folder("../a-%", 255), "raft-%2e%2e%2fa%2d%25-000000ff");
+        assert_eq!(cluster_of(&folder("../a-%", 255)).as_deref(), Some("../a-%"));
+        assert_eq!(cluster_of("raft-old-copy"), None);
+    }
+}

@@ -1,0 +1,64 @@
+//! Removes the backups that have expired, the entries before the oldest one that stays, and abandoned partial dumps.
+
+use super::clock::Second;
+use super::error::BackupError;
+use super::schedule::Schedule;
+use super::writer::Writer;
+use crate::snapshot::{Removal, STEP_PAUSE};
+use std::path::PathBuf;
+
+/// Another node's partial dump is abandoned after this many seconds.
+const ABANDONED: Second = 86_400;
+
+#[derive(Default)]
+pub(super) struct Retention {
+    /// The backup that was last verified, so that a failing removal does not read it in each round.
+    verified: Option<PathBuf>,
+}
+
+impl Retention {
+    /// `between` is called during long work.
+    pub fn run(
+        &mut self,
+        writer: &mut Writer,
+        schedule: Schedule,
+        now: Second,
+        between: &mut dyn FnMut(&mut Writer),
+    ) -> Result<(), BackupError> {
+        let folder = writer.folder.clone();
+        let (expired, kept) = folder.backups.split_at(schedule.expired(&folder.times(), now));
+        // K5: what replaces the expired backups may have rotted since it was written.
+        if !expired.is_empty() && self.verified.as_ref() != Some(&kept[0].path) {
+            if let Err(error) = folder.verify(&kept[0], &mut || between(writer)) {
+                if matches!(error, BackupError::Damaged { .. }) {
+                    log::error!("{error}. An older backup is kept in its place: remove this one");
+                }
+                return writer.folder.set_aside(kept[0].path.clone(), error);
+            }
+            self.verified = Some(kept[0].path.clone());
+        }
+        let logs =
+            folder.logs.iter().filter(|log| kept.first().is_some_and(|it| log.summary.last < it.index));
+        let partials =
+            folder.partials.iter().filter(|it| it.node == writer.node || it.time < now - ABANDONED);
+        // Dumps go first: a crash in between must leave none that seems to lead further than it does.
+        let dumps = partials.map(|it| &it.path).chain(expired.iter().map(|it| &it.path));
+        let paths: Vec<&PathBuf> = dumps.chain(logs.map(|it| &it.path)).collect();
+        for path in &paths {
+            let mut removal = Removal::default();
+            match removal.unlink(&*folder.disk, path).map_err(BackupError::io("remove", path)) {
+                Err(error) if !error.is_missing() => return Err(error),
+                _ => log::debug!("removed {}", path.display()),
+            }
+            while !removal.is_done() {
+                removal.step();
+                folder.disk.pause(STEP_PAUSE);
+                between(writer);
+            }
+        }
+        if paths.is_empty() {
+            return Ok(());
+        }
+        writer.folder.refresh()
+    }
+}

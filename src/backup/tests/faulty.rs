@@ -1,0 +1,106 @@
+//! A disk that fails at a chosen step.
+
+use crate::log::disk::{Disk, DiskFile, FileHandle, Guard, Mode, SystemDisk};
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
+use std::sync::Arc;
+
+pub struct Faults {
+    /// The changes that still succeed. The next one is made by half, and no later one, as when the process is killed.
+    pub steps_left: AtomicI64,
+    /// Writes fail, and files can be made and removed.
+    pub is_full: AtomicBool,
+    /// Each write flips a bit.
+    pub lies: AtomicBool,
+}
+
+impl Faults {
+    pub fn none() -> Arc<Faults> {
+        Arc::new(Faults { steps_left: i64::MAX.into(), is_full: false.into(), lies: false.into() })
+    }
+
+    fn step(&self) -> io::Result<()> {
+        match self.steps_left.fetch_sub(1, SeqCst) {
+            1.. => Ok(()),
+            _ => Err(io::ErrorKind::ReadOnlyFilesystem.into()),
+        }
+    }
+}
+
+/// Real files, which are never synced: no test here loses power.
+pub struct FaultyDisk(pub Arc<Faults>);
+
+struct FaultyFile(FileHandle, Arc<Faults>);
+
+impl Disk for FaultyDisk {
+    fn create_directory(&self, path: &Path) -> io::Result<()> {
+        self.0.step().and_then(|()| SystemDisk.create_directory(path))
+    }
+
+    fn sync_directory(&self, _: &Path) -> io::Result<()> {
+        self.0.step()
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
+        SystemDisk.list(path)
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        SystemDisk.exists(path)
+    }
+
+    fn open(&self, path: &Path, mode: Mode) -> io::Result<FileHandle> {
+        if mode != Mode::Read {
+            self.0.step()?;
+        }
+        Ok(Arc::new(FaultyFile(SystemDisk.open(path, mode)?, self.0.clone())))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.step().and_then(|()| SystemDisk.rename(from, to))
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.0.step().and_then(|()| SystemDisk.remove(path))
+    }
+
+    fn lock(&self, _: &Path) -> io::Result<Option<Guard>> {
+        unreachable!("backups take no lock")
+    }
+}
+
+impl DiskFile for FaultyFile {
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let (FaultyFile(file, faults), mut bytes) = (self, bytes.to_vec());
+        if faults.is_full.load(SeqCst) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        if faults.steps_left.load(SeqCst) == 0 {
+            file.write_at(&bytes[..bytes.len() / 2], offset)?;
+        }
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= u8::from(faults.lies.load(SeqCst));
+        faults.step().and_then(|()| file.write_at(&bytes, offset))
+    }
+
+    fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        self.0.read_at(bytes, offset)
+    }
+
+    fn allocate(&self, _: u64) -> io::Result<()> {
+        unreachable!("backups reserve no space")
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.1.step()
+    }
+
+    fn sync_all(&self) -> io::Result<()> {
+        self.1.step()
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        self.0.length()
+    }
+}

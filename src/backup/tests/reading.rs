@@ -1,0 +1,156 @@
+//! What a catalog finds in a directory that was filled by hand.
+
+use super::*;
+
+struct Directory(tempfile::TempDir);
+
+impl Directory {
+    fn new() -> Directory {
+        Directory(tempfile::tempdir().unwrap())
+    }
+
+    fn writer(&self, history: u32) -> Writer {
+        Writer::open(Arc::new(SystemDisk), self.0.path(), CLUSTER, history, 1).unwrap()
+    }
+
+    /// Adds a backup of entry `index` whose last write was at `written`, and the entries after it.
+    fn fill(&self, history: u32, index: u64, written: Second, text: &str) -> Writer {
+        let mut writer = self.writer(history);
+        let backup =
+            writer.store(&dump(self.0.path(), index, 1, Some(written)), written, &mut |_| ()).unwrap();
+        writer.append(&backup.reach(), &entries(index + 1, text)).unwrap();
+        writer
+    }
+
+    fn catalog(&self) -> Catalog {
+        Catalog::read(self.0.path(), CLUSTER).unwrap()
+    }
+
+    /// The entry of the backup, and the last entry on top of it.
+    fn at(&self, moment: Moment) -> Result<(u64, u64), String> {
+        let past = self.catalog().at(moment).map_err(|error| error.to_string())?;
+        let read: Result<Vec<u64>, _> = past.entries.map(|entry| entry.map(|entry| entry.index)).collect();
+        assert!(read.map_err(|error| error.to_string())?.into_iter().eq(past.backup.index + 1..=past.index));
+        Ok((past.backup.index, past.index))
+    }
+}
+
+#[test]
+fn a_time_has_the_writes_before_it_from_the_newest_backup_before_it() {
+    let directory = Directory::new();
+    let mut writer = directory.fill(1, 10, 100, "w 101 w w 105 w 106");
+    writer.store(&dump(directory.0.path(), 14, 1, Some(101)), 103, &mut |_| ()).unwrap();
+    for is_complete in [false, true] {
+        let catalog = directory.catalog();
+        let backups: Vec<_> = catalog.backups().map(|it| (it.index, it.term, it.time, it.written)).collect();
+        assert_eq!(backups, [(10, 1, 100, Some(100)), (14, 1, 103, Some(101))]);
+        assert_eq!((catalog.spans(), catalog.entries()), (vec![Span { from: 101, to: 106 }], vec![10..=17]));
+        let found = [101, 102, 105, 106].map(|time| directory.at(Moment::Time(time)).unwrap());
+        assert_eq!(found, [(10, 11), (14, 14), (14, 14), (14, 16)], "{is_complete}");
+        let read: Vec<Entry> = catalog.at(Moment::Entry(13)).unwrap().entries.map(Result::unwrap).collect();
+        assert_eq!(read, entries(11, "w 101 w"));
+        writer.complete().unwrap();
+    }
+    for moment in [Moment::Time(100), Moment::Time(107), Moment::Entry(9), Moment::Entry(18)] {
+        let covered = "they cover 1970-01-01T00:01:41Z to 1970-01-01T00:01:46Z, and the entries 10 to 17";
+        assert!(directory.at(moment).unwrap_err().ends_with(covered), "{moment:?}");
+    }
+}
+
+#[test]
+fn a_gap_in_the_entries_and_writes_without_a_time_are_not_covered() {
+    let directory = Directory::new();
+    directory.fill(1, 10, 100, "101 w 103");
+    directory.fill(1, 20, 110, "112 w | 114 | w 120 121");
+    let spans = [(101, 103), (111, 114), (121, 121)].map(|(from, to)| Span { from, to });
+    assert_eq!(directory.catalog().spans(), spans);
+    for time in 95..125 {
+        let is_listed = spans.iter().any(|span| (span.from..=span.to).contains(&time));
+        assert_eq!(directory.at(Moment::Time(time)).is_ok(), is_listed, "{time}");
+    }
+    assert!(directory.at(Moment::Entry(14)).is_err());
+}
+
+#[test]
+fn a_time_that_a_wrong_clock_has_touched_is_refused_with_the_entries() {
+    let directory = Directory::new();
+    directory.fill(1, 10, 100, "101 w 104 w 103 w 105 w 9000 w 150");
+    assert_eq!(directory.at(Moment::Time(101)), Ok((10, 10)));
+    let error = directory.at(Moment::Time(104)).unwrap_err();
+    assert!(error.contains("at entry 15") && error.ends_with("entry 12 or entry 16"), "{error}");
+    assert!(directory.at(Moment::Time(120)).unwrap_err().contains("went back from 1970-01-01T02:30:00Z"));
+    let directory = Directory::new();
+    directory.fill(1, 10, 100, "101 w 99000000000");
+    assert!(directory.at(Moment::Time(120)).unwrap_err().contains("has not come yet"));
+}
+
+#[test]
+fn a_file_that_is_cut_anywhere_gives_the_entries_before_the_cut() {
+    let directory = Directory::new();
+    let mut writer = directory.fill(1, 10, 100, "101 w 102");
+    writer.complete().unwrap();
+    let path = &files(&writer.folder.path, ".entries")[0];
+    let (bytes, mut reached) = (std::fs::read(path).unwrap(), 10);
+    for length in 0..=bytes.len() {
+        std::fs::write(path, &bytes[..length]).unwrap();
+        writer.folder.refresh().unwrap();
+        let last = *directory.catalog().entries()[0].end();
+        assert!(last >= reached && directory.at(Moment::Entry(last)).is_ok(), "{length}");
+        assert_eq!(writer.folder.entries(), [10..=last], "read as it grows");
+        reached = last;
+    }
+    assert_eq!(reached, 13);
+    // After a power loss a file may have its length without its bytes.
+    std::fs::write(path, [&bytes[..bytes.len() / 2], &[0; 500]].concat()).unwrap();
+    assert_eq!(directory.at(Moment::Entry(11)), Ok((10, 11)));
+}
+
+#[test]
+fn no_flipped_bit_gives_other_entries() {
+    let directory = Directory::new();
+    let mut writer = directory.fill(1, 10, 100, "101 w");
+    writer.complete().unwrap();
+    let path = &files(&writer.folder.path, ".entries")[0];
+    let mut refused = 0;
+    for offset in 0..std::fs::read(path).unwrap().len() {
+        flip(path, offset);
+        let past = directory.catalog().at(Moment::Entry(12));
+        match past.and_then(|past| past.entries.collect::<Result<Vec<_>, _>>()) {
+            Ok(read) => assert_eq!(read, entries(11, "101 w")),
+            Err(_) => refused += 1,
+        }
+        flip(path, offset);
+    }
+    assert!(refused > 200, "{refused}");
+}
+
+#[test]
+fn damage_is_passed_by_an_older_backup_and_by_another_nodes_entries() {
+    let directory = Directory::new();
+    directory.fill(1, 10, 100, "w w w w").complete().unwrap();
+    let mut other = directory.fill(1, 12, 100, "w w");
+    other.complete().unwrap();
+    let folder = &other.folder.path;
+    assert_eq!(directory.at(Moment::Entry(14)), Ok((12, 14)));
+    flip(&files(folder, ".entries")[1], 130);
+    assert_eq!(directory.at(Moment::Entry(14)), Ok((12, 14)));
+    flip(&files(folder, ".rdb")[1], 12);
+    assert_eq!(directory.at(Moment::Entry(14)), Ok((10, 14)));
+    flip(&files(folder, ".rdb")[0], 12);
+    assert!(directory.at(Moment::Entry(14)).unwrap_err().contains("-12.rdb is damaged at offset"));
+}
+
+#[test]
+fn two_histories_of_one_cluster_id_are_never_mixed() {
+    let directory = Directory::new();
+    directory.fill(1, 10, 100, "101 w");
+    let restored = directory.fill(2, 12, 200, "201 w");
+    assert_eq!(directory.at(Moment::Entry(14)), Ok((12, 14)));
+    assert_eq!(directory.at(Moment::Time(101)), Ok((10, 10)));
+    assert!(directory.at(Moment::Entry(12)).unwrap_err().contains("name one of these folders"));
+    assert_eq!(Catalog::read(&restored.folder.path, CLUSTER).unwrap().entries(), [12..=14]);
+    for path in [directory.0.path(), &restored.folder.path] {
+        assert!(Catalog::clusters(path).unwrap().into_iter().eq([CLUSTER]));
+        assert_eq!(Catalog::read(path, "another").unwrap().backups().count(), 0);
+    }
+}

@@ -1,0 +1,82 @@
+//! The backup thread, which alone touches `raft.backup-dir`. It sleeps while that is not set.
+
+use super::clock::Second;
+use super::error::BackupError;
+use super::keeper::{Keeper, Source};
+use super::writer::Dump;
+use crate::log::disk::{Disk, Mode, SystemDisk};
+use crate::log::Entry;
+use crate::node::bridge::backups::{Report, Request, View};
+use crate::node::bridge::{Bridge, ToRuntime};
+use crate::node::shared;
+use std::ops::RangeInclusive;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{channel, Sender};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The node in this process.
+pub struct LocalNode {
+    pub bridge: Arc<Bridge>,
+    /// The disk of the log, which may be memory.
+    pub disk: Arc<dyn Disk>,
+    pub log_directory: PathBuf,
+}
+
+impl LocalNode {
+    /// Starts the thread. A relative `raft.backup-dir` is below `home`.
+    pub fn start_backups(self, home: PathBuf) -> Result<(), String> {
+        let alarm = self.bridge.backup_alarm();
+        let mut keeper = Keeper::new(self, Arc::new(SystemDisk), home);
+        // The bridge, which the keeper holds, has the other end of the alarm. So a wait cannot fail.
+        let run = move || loop {
+            match keeper.round() {
+                Some(pause) => alarm.recv_timeout(pause).unwrap_or_default(),
+                None => alarm.recv().unwrap_or_default(),
+            }
+        };
+        let thread = std::thread::Builder::new().name("raft-backup".into()).spawn(run);
+        thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+    }
+
+    fn ask<T>(&self, request: impl FnOnce(Sender<T>) -> Request) -> Option<T> {
+        crate::halt::pass();
+        let (sender, receiver) = channel();
+        self.bridge.tell_raft(ToRuntime::Backup(request(sender)));
+        receiver.recv().ok()
+    }
+}
+
+impl Source for LocalNode {
+    fn look(&self, report: Option<Report>) -> Option<View> {
+        self.ask(|reply| Request::Look(report, reply))
+    }
+
+    fn entries(&self, wanted: RangeInclusive<u64>) -> Vec<Entry> {
+        self.ask(|reply| Request::Entries(wanted, reply)).unwrap_or_default()
+    }
+
+    fn dump(&self, wanted: u64) -> Result<Option<Dump>, BackupError> {
+        let Some(base) = self.ask(|reply| Request::Snapshot(wanted, reply)) else { return Ok(None) };
+        let path = self.log_directory.join(base.about.file_name());
+        let file = self.disk.open(&path, Mode::Read).map_err(BackupError::io("open", &path))?;
+        let written = base.time_ms.map(|time_ms| (time_ms / 1000) as Second);
+        let config = shared::backed_up(&base.about.members).to_vec();
+        Ok(Some(Dump { file, path, id: base.about.id, written, config }))
+    }
+
+    fn free_beside_log(&self, folder: &Path) -> Option<u64> {
+        let is_beside = folder.metadata().ok()?.dev() == self.log_directory.metadata().ok()?.dev();
+        let space = is_beside.then(|| nix::sys::statvfs::statvfs(folder).ok())??;
+        Some(space.blocks_available() * space.fragment_size())
+    }
+
+    fn now(&self) -> Duration {
+        SystemDisk.now()
+    }
+
+    fn wall_clock(&self) -> Second {
+        jiff::Timestamp::now().as_second()
+    }
+}

@@ -1,0 +1,43 @@
+//! The addresses of the leaders' names, so that no connection waits for the resolver and none needs it to work.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+
+struct Known {
+    addresses: Vec<SocketAddr>,
+    /// Neither has the leader changed since they were found, nor has a handshake failed.
+    is_fresh: bool,
+}
+
+/// By `host:port`.
+#[derive(Default)]
+pub(super) struct Names(HashMap<String, Known>);
+
+impl Names {
+    pub fn learn(&mut self, name: &str, addresses: Vec<SocketAddr>) {
+        self.0.insert(name.into(), Known { addresses, is_fresh: true });
+    }
+
+    /// A peer link has reached the name's host at `ip`. That will do if the name has never been resolved here.
+    pub fn suggest(&mut self, name: &str, ip: impl FnOnce(&str) -> Option<IpAddr>) {
+        let Some((host, port)) = name.rsplit_once(':').filter(|_| !self.0.contains_key(name)) else { return };
+        if let Some(address) = ip(host).zip(port.parse().ok()) {
+            self.0.insert(name.into(), Known { addresses: vec![address.into()], is_fresh: false });
+        }
+    }
+
+    pub fn fresh(&self, name: &str) -> Option<Vec<SocketAddr>> {
+        self.0.get(name).filter(|known| known.is_fresh).map(|known| known.addresses.clone())
+    }
+
+    /// The resolver fails or hangs, so the last addresses are used from now on. No proof is valid for another node there.
+    pub fn fall_back(&mut self, name: &str) -> Option<Vec<SocketAddr>> {
+        self.0.get_mut(name)?.is_fresh = true;
+        self.fresh(name)
+    }
+
+    /// The name is looked up again for the next connection.
+    pub fn doubt(&mut self, name: &str) {
+        self.0.get_mut(name).into_iter().for_each(|known| known.is_fresh = false);
+    }
+}

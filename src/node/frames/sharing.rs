@@ -1,0 +1,153 @@
+//! The frames with which users and settings are changed and compared. `sharing/mod.rs` has their order.
+
+use super::fields::Fields;
+use super::kinds::{CONFIG_ASK, CONFIG_CHECK, CONFIG_CHECKED, CONFIG_OUTCOME, CONFIG_PROFILE};
+use super::{Encoded, WireError};
+use crate::consensus::Term;
+use crate::node::shared::profile::Profile;
+use crate::node::shared::{Edit, Items, RequestId, Scope};
+use bytes::Bytes;
+
+/// A request that was carried out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Made {
+    /// A server that has this version shows the result.
+    pub version: u64,
+    pub deleted_users: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SharingFrame {
+    /// Only the leader of `term` takes the request.
+    Ask {
+        term: Term,
+        request: RequestId,
+        edit: Edit,
+    },
+    Outcome {
+        request: RequestId,
+        result: Result<Made, String>,
+    },
+    Check {
+        term: Term,
+        number: u64,
+        items: Items,
+    },
+    Checked {
+        term: Term,
+        number: u64,
+        refusal: Option<String>,
+    },
+    Profile(Profile),
+}
+
+/// The header is a checksum, four numbers, and either items or a text.
+pub(super) fn encode(frame: &SharingFrame) -> Encoded {
+    let mut rest = Vec::new();
+    let (kind, numbers) = match frame {
+        SharingFrame::Ask { term, request, edit } => {
+            edit.items.encode(&mut rest);
+            let scope = match edit.scope {
+                Scope::Amend => 0,
+                Scope::AllUsers => 1,
+                Scope::Begin { after } => after + 2,
+            };
+            (CONFIG_ASK, [*term, request.nonce, request.number, scope])
+        }
+        SharingFrame::Outcome { request, result } => {
+            rest.extend(result.as_ref().err().map_or(&[][..], String::as_bytes));
+            let made = result.as_ref().map_or([0, 0], |made| [made.version, made.deleted_users]);
+            (CONFIG_OUTCOME, [request.nonce, request.number, made[0], made[1]])
+        }
+        SharingFrame::Check { term, number, items } => {
+            items.encode(&mut rest);
+            (CONFIG_CHECK, [*term, *number, 0, 0])
+        }
+        SharingFrame::Checked { term, number, refusal } => {
+            rest.extend(refusal.as_ref().map_or(&[][..], String::as_bytes));
+            (CONFIG_CHECKED, [*term, *number, refusal.is_some().into(), 0])
+        }
+        SharingFrame::Profile(Profile { version, has_majority, values }) => {
+            Items { settings: values.clone(), ..Items::default() }.encode(&mut rest);
+            (CONFIG_PROFILE, [*version, (*has_majority).into(), 0, 0])
+        }
+    };
+    let body: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).chain(rest).collect();
+    let header = [&checksum(kind, &body).to_le_bytes()[..], &body].concat();
+    Encoded { kind, header, payloads: Vec::new() }
+}
+
+fn checksum(kind: u8, body: &[u8]) -> u32 {
+    crc32fast::hash(body) ^ u32::from(kind)
+}
+
+/// # Errors
+/// The bytes are not in the form that [`encode`] writes.
+pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<SharingFrame, WireError> {
+    let malformed = || WireError::Length { kind, length: header.len() + payload.len() };
+    let mut fields = Fields::new(kind, header);
+    if fields.u32()? != checksum(kind, &header[4..]) || !payload.is_empty() {
+        return Err(malformed());
+    }
+    let numbers = [fields.u64()?, fields.u64()?, fields.u64()?, fields.u64()?];
+    let rest = fields.rest();
+    let items = || Items::decode(rest).ok_or_else(malformed);
+    let text = || String::from_utf8(rest.to_vec()).map_err(|_| malformed());
+    Ok(match (kind, numbers) {
+        (CONFIG_ASK, [term, nonce, number, scope]) => {
+            let scope = match scope {
+                0 => Scope::Amend,
+                1 => Scope::AllUsers,
+                _ => Scope::Begin { after: scope - 2 },
+            };
+            SharingFrame::Ask {
+                term,
+                request: RequestId { nonce, number },
+                edit: Edit { scope, items: items()? },
+            }
+        }
+        (CONFIG_OUTCOME, [nonce, number, version, deleted_users]) => {
+            let result = if rest.is_empty() { Ok(Made { version, deleted_users }) } else { Err(text()?) };
+            SharingFrame::Outcome { request: RequestId { nonce, number }, result }
+        }
+        (CONFIG_CHECK, [term, number, ..]) => SharingFrame::Check { term, number, items: items()? },
+        (CONFIG_CHECKED, [term, number, refuses, _]) => {
+            SharingFrame::Checked { term, number, refusal: (refuses != 0).then(text).transpose()? }
+        }
+        (CONFIG_PROFILE, [version, has_majority, ..]) => SharingFrame::Profile(Profile {
+            version,
+            has_majority: has_majority != 0,
+            values: items()?.settings,
+        }),
+        _ => return Err(WireError::UnknownKind { kind }),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_come_back_and_no_part_of_one_does() {
+        let request = RequestId { nonce: u64::MAX, number: 3 };
+        let users = [(b"a".to_vec(), Some(vec![b"on".to_vec()])), (b"b".to_vec(), None)];
+        let edit = |scope| Edit::of_users(scope, users.clone());
+        let values = [("maxmemory".to_string(), "0".to_string())].into();
+        for frame in [
+            SharingFrame::Ask { term: 2, request, edit: edit(Scope::Amend) },
+            SharingFrame::Ask { term: 2, request, edit: edit(Scope::AllUsers) },
+            SharingFrame::Ask { term: 2, request, edit: edit(Scope::Begin { after: 0 }) },
+            SharingFrame::Outcome { request, result: Ok(Made { version: 4, deleted_users: 1 }) },
+            SharingFrame::Outcome { request, result: Err("no".into()) },
+            SharingFrame::Check { term: 2, number: 5, items: edit(Scope::Amend).items },
+            SharingFrame::Checked { term: 2, number: 5, refusal: None },
+            SharingFrame::Checked { term: 2, number: 5, refusal: Some("no".into()) },
+            SharingFrame::Profile(Profile { version: 7, has_majority: true, values }),
+        ] {
+            let Encoded { kind, header, .. } = encode(&frame);
+            assert_eq!(decode(kind, &header, &Bytes::new()), Ok(frame));
+            assert!(decode(kind, &header, &Bytes::from_static(b"x")).is_err());
+            assert!((0..header.len()).all(|end| decode(kind, &header[..end], &Bytes::new()).is_err()));
+        }
+    }
+}

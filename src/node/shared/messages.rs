@@ -1,0 +1,36 @@
+//! What the raft thread and the main thread tell each other about the shared configuration.
+
+use super::profile::Values;
+use super::{Change, Edit, Items};
+use crate::consensus::{NodeId, Term};
+use std::sync::Arc;
+
+/// Names a leader's question whether a change can be made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Check {
+    pub leader: NodeId,
+    pub term: Term,
+    pub number: u64,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum ToServer {
+    /// Make the change, and answer `Applied`.
+    Apply(Arc<Change>),
+    /// Try the items without changing anything, and answer `Checked`.
+    Check(Check, Items),
+    /// Answer `Begin`.
+    Describe,
+}
+
+#[derive(Debug)]
+pub enum FromServer {
+    /// The server has made the oldest change that it had not answered.
+    Applied,
+    /// With the server's error, if it refuses.
+    Checked(Check, Option<String>),
+    /// The server's own users and settings.
+    Begin(Edit),
+    /// The values that are compared among nodes have changed, or the node may not know them.
+    Values(Values),
+}

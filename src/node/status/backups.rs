@@ -1,0 +1,50 @@
+//! A node's backups, as plain data.
+
+use crate::consensus::Index;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// What a node tells its peers about its backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupFacts {
+    /// `raft.backup-interval`, or 0 if the node takes no backups.
+    pub interval_secs: u64,
+    /// When the newest verified backup in its directory was taken, in seconds since 1970; 0 if there is none.
+    pub last_time: u64,
+    /// Why backups fail; empty if they do not.
+    pub failure: String,
+    /// It is taking one, so its peers wait with theirs.
+    pub is_busy: bool,
+}
+
+/// One backup of a [`Listing`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    pub path: PathBuf,
+    pub index: Index,
+    pub time: i64,
+    pub bytes: u64,
+}
+
+/// What the backup directory held when it was last read. Times are seconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// Oldest first.
+    pub backups: Vec<Listed>,
+    /// The first and the last of each run of covered times, and of covered entries.
+    pub times: Vec<(i64, i64)>,
+    pub entries: Vec<(Index, Index)>,
+    /// One line for each file that is damaged.
+    pub unusable: Vec<String>,
+    /// The last second that the newest entries cover; 0 if they cover none.
+    pub covered_time: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// This node's clock, in seconds since 1970.
+    pub now: u64,
+    pub facts: BackupFacts,
+    /// `None` until the directory has been read.
+    pub listing: Option<Arc<Listing>>,
+}

@@ -1,0 +1,72 @@
+//! What a member tells the others about its condition, so that each node can judge the whole cluster.
+
+use crate::consensus::NodeId;
+
+/// A node that needs longer to store or to execute an entry is still catching up.
+pub const MAX_LAG_MS: u64 = 2000;
+
+/// Why a node is less than a full member, by its own account. The numbers are those on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    Copy = 1,
+    /// Its server cannot execute the log or load the snapshot.
+    Trouble = 2,
+    DiskStalled = 3,
+    /// The disk has no room for another file of the log.
+    DiskFull = 4,
+    /// The log is distrusted, or has a hole.
+    Repairing = 5,
+    NoLeader = 6,
+    MainStalled = 7,
+    DatasetDiffers = 8,
+    SelfTestFailed = 9,
+    Loading = 10,
+    /// Its server lags behind its own log.
+    Executing = 11,
+}
+
+impl Flaw {
+    /// The gravest first.
+    pub const ALL: [Flaw; 11] = [
+        Flaw::Copy,
+        Flaw::Trouble,
+        Flaw::DiskStalled,
+        Flaw::DiskFull,
+        Flaw::Repairing,
+        Flaw::NoLeader,
+        Flaw::MainStalled,
+        Flaw::DatasetDiffers,
+        Flaw::SelfTestFailed,
+        Flaw::Loading,
+        Flaw::Executing,
+    ];
+}
+
+/// The part of a node's condition that changes all the time. It travels with each presence.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Vitals {
+    /// The gravest one.
+    pub flaw: Option<Flaw>,
+    /// As [`super::LogStatus::lag_ms`].
+    pub lag_ms: Option<u64>,
+    pub disk_free_bytes: Option<u64>,
+    /// The members with which it has no working link.
+    pub unheard: Vec<NodeId>,
+    /// From a leader: the members that have lacked an entry for longer than [`MAX_LAG_MS`], and for how long.
+    pub behind_ms: Vec<(NodeId, u64)>,
+}
+
+/// All that a member has told this node about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Told {
+    /// The version of its module. Release 0.1 tells nothing.
+    pub module: Option<String>,
+    /// Why its server cannot work; empty if there is no problem.
+    pub trouble: String,
+    /// It does not campaign. That is all that release 0.2 tells of a stall or of a wrong dataset.
+    pub abstains: bool,
+    /// Its release sends no vitals.
+    pub is_earlier_release: bool,
+    /// `None` unless they are recent, and of the process that runs now.
+    pub vitals: Option<Vitals>,
+}

@@ -1,0 +1,18 @@
+//! `RAFT.BACKUP NOW` and `RAFT.BACKUP LIST`.
+
+use crate::node::bridge::ToNode;
+use crate::redis::admin::{tickets, Admin};
+use crate::redis::config::module_settings;
+use crate::redis::sys::api::{Ctx, Done, Str};
+use crate::server::backups;
+
+pub fn backup_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    let is = |name: &[u8]| words.len() == 2 && words[1].bytes().eq_ignore_ascii_case(name);
+    let (status, is_on) = (state.serving.bridge.status(), !module_settings::current().backup_dir.is_empty());
+    match () {
+        _ if is(b"list") => ctx.reply_tree(&backups::list(&status, is_on)),
+        _ if is(b"now") && is_on => tickets::ask(ctx, state, |ticket| ToNode::BackUp { ticket }),
+        _ if is(b"now") => ctx.reply_error(&format!("ERR {}", backups::none_here(&status))),
+        _ => ctx.reply_error("ERR RAFT.BACKUP takes NOW or LIST"),
+    }
+}

@@ -1,0 +1,90 @@
+//! Mirrors the scripts and the patterns of this node's server. The filter sees their commands before the server has accepted them, so
+//! the server is asked at the end of the turn.
+
+use crate::redis::clients::Serving;
+use crate::redis::config::module_settings;
+use crate::redis::sys::api::{self, users, Ctx, How};
+use crate::redis::sys::callbacks::filter::Filtered;
+use crate::server::forwarding::{hash_of, Hash, Patterns, Use};
+use crate::server::tree::Tree;
+use std::cell::RefCell;
+
+enum Doubt {
+    Brought { hash: Hash, body: Vec<u8>, is_loaded: bool },
+    Flushed,
+}
+
+#[derive(Default)]
+pub struct Mirror {
+    /// Each with the client that has sent the command.
+    scripts: RefCell<Vec<(Option<u64>, Doubt)>>,
+    pub patterns: RefCell<Patterns>,
+}
+
+/// To be called for `EVAL`, `EVAL_RO` and `SCRIPT`, whoever sends them to this node's server.
+pub fn note_script(state: &Serving, command: &Filtered) {
+    if !module_settings::current().follower_proxy {
+        return;
+    }
+    let words: Vec<&[u8]> = (0..4).map_while(|at| command.word(at)).collect();
+    let doubt = match Use::of(&words) {
+        Some(Use::Brings { body, is_loaded }) => {
+            let hash = hash_of(body);
+            let known = state.forwarding.follower.library.borrow_mut().name(&hash);
+            if !is_loaded && known.is_some_and(|script| script.is_here.get()) {
+                return;
+            }
+            Doubt::Brought { hash, body: body.to_vec(), is_loaded }
+        }
+        Some(Use::Flushes) => Doubt::Flushed,
+        _ => return,
+    };
+    state.mirror.scripts.borrow_mut().push((command.sender_id(), doubt));
+}
+
+/// To be called for `PSUBSCRIBE` and `PUNSUBSCRIBE`.
+pub fn note_patterns(state: &Serving, command: &Filtered) {
+    let Some(client) = command.sender_id().filter(|id| !users::is_denied_to(*id, None, &command.words()))
+    else {
+        return;
+    };
+    let patterns: Vec<&[u8]> = (1..).map_while(|at| command.word(at)).collect();
+    match command.has(0, "psubscribe") {
+        true => state.mirror.patterns.borrow_mut().subscribe(client, &patterns),
+        false => state.mirror.patterns.borrow_mut().unsubscribe(client, &patterns),
+    }
+}
+
+pub fn end_turn(ctx: &Ctx, state: &Serving) {
+    state
+        .mirror
+        .patterns
+        .borrow_mut()
+        .settle(|client| api::has_run_all(client).then(|| api::is_subscribed(client)));
+    if state.mirror.scripts.borrow().is_empty() {
+        return;
+    }
+    let (done, waiting): (Vec<_>, _) =
+        state.mirror.scripts.take().into_iter().partition(|(client, _)| client.is_none_or(api::has_run_all));
+    state.mirror.scripts.replace(waiting);
+    let library = &state.forwarding.follower.library;
+    if done.iter().any(|(_, doubt)| matches!(doubt, Doubt::Flushed)) {
+        let scripts = library.borrow().all();
+        for script in scripts.iter().filter(|script| script.is_here.get() && !has_script(ctx, &script.hash)) {
+            library.borrow_mut().forget(&script.hash);
+        }
+    }
+    for (_, doubt) in done {
+        match doubt {
+            Doubt::Brought { hash, body, is_loaded } if has_script(ctx, &hash) => {
+                library.borrow_mut().learn(hash, &body, is_loaded).is_here.set(true)
+            }
+            _ => {}
+        }
+    }
+}
+
+fn has_script(ctx: &Ctx, hash: &Hash) -> bool {
+    let reply = ctx.call_words(How::PLAIN, &[&b"SCRIPT"[..], b"EXISTS", hash]);
+    reply.is_some_and(|reply| reply.tree() == Tree::Array(vec![Tree::Integer(1)]))
+}

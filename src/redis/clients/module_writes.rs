@@ -1,0 +1,175 @@
+//! Runs a write of another module with the [`Care`] that it needs. See `server/modules.rs`.
+
+use crate::node::touched::name_of;
+use crate::redis::clients::results::{ask, integer, replicate};
+use crate::redis::clients::{foreign, Serving};
+use crate::redis::sys::api::{self, CallReply, Ctx, How, OwnedStr, Str};
+use crate::server::modules::{place_of_time, Care, Logs, Sequel, CORRECTION, NEEDS, SMALL_BYTES};
+use crate::server::tree::Tree;
+use redis_module::raw::KeyType;
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::ffi::CStr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The most keys that are remembered as large.
+const MAX_LARGE_KEYS: usize = 1 << 16;
+
+#[derive(Default)]
+pub struct ModuleWrites {
+    /// The hashes of the keys whose dump was not small. A module need not tell the size of its values, and a dump costs time.
+    large: RefCell<HashSet<u64>>,
+    /// The commands that the log has named for a large value.
+    reported: RefCell<HashSet<String>>,
+}
+
+/// Like [`foreign::call`].
+pub fn call<'c>(
+    ctx: &'c Ctx,
+    state: &'static Serving,
+    care: Care,
+    name: &CStr,
+    how: How,
+    command: &[&Str],
+) -> Option<CallReply<'c>> {
+    let time =
+        care.takes_time.then(|| place_of_time(|at| command.get(at).map(|word| word.bytes()))).flatten();
+    let time = time.map(|at| (at, ["TIMESTAMP", &now_ms().to_string()].map(OwnedStr::new)));
+    let timed =
+        time.as_ref().map(|(at, [word, ms])| [&command[..*at], &[word, ms], &command[*at..]].concat());
+    let command = timed.as_deref().unwrap_or(command);
+
+    let keys = keys_to_log(ctx, state, care, command);
+    let is_replaced = care.logs == Logs::Instead && !keys.is_empty();
+    let how = How { replicates: how.replicates && !is_replaced, ..how };
+    let reply = foreign::call(ctx, &state.gate, name, how, command)?;
+    if reply.is_promise() {
+        return Some(reply);
+    }
+    let have_rules = || keys.iter().any(|key| has_rules(ctx, name, key.bytes()));
+    match care.logs.sequel(reply.is_error().then(|| reply.bytes()), have_rules) {
+        Sequel::Nothing => {}
+        Sequel::Values => keys.iter().for_each(|key| replace(ctx, key.bytes())),
+        Sequel::Corrections => state.module_writes.correct(ctx, care, command[0], &keys),
+    }
+    if let Some(key) = command.get(1).filter(|_| care.merges_buffer && !reply.is_error()) {
+        let read = [b"TDIGEST.CDF", key.bytes(), b"0"];
+        ask(ctx, &read).into_iter().for_each(|_| replicate(ctx, &read));
+    }
+    Some(reply)
+}
+
+/// Returns what must run when a command that has blocked its client is over.
+pub fn at_end(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> impl FnOnce() + 'static {
+    let (care, database) = (state.look_up(command).care, ctx.selected_database());
+    let keys = if care.logs == Logs::Always { keys_to_log(ctx, state, care, command) } else { Vec::new() };
+    let keys: Vec<OwnedStr> = keys.iter().map(|key| OwnedStr::new(key.bytes())).collect();
+    let name = OwnedStr::new(command[0].bytes());
+    move || {
+        if state.gate.is_open() && !api::is_paused() {
+            let correct =
+                || state.module_writes.correct(state.context, care, &name, &OwnedStr::borrow_all(&keys));
+            state.context.in_database(database, correct);
+        }
+    }
+}
+
+fn now_ms() -> u128 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()
+}
+
+/// The keys whose values the log may get. Asked before the command runs.
+fn keys_to_log<'w>(ctx: &Ctx, state: &Serving, care: Care, command: &[&'w Str]) -> Vec<&'w Str> {
+    if care.logs == Logs::Never || !NEEDS.iter().all(|name| state.table.borrow().has(name)) {
+        return Vec::new();
+    }
+    let (mut keys, mut seen) = (ctx.keys(command), HashSet::new());
+    keys.retain(|key| seen.insert(key.bytes()) && (care.logs != Logs::IfCreated || is_missing(ctx, key)));
+    keys
+}
+
+fn is_missing(ctx: &Ctx, key: &Str) -> bool {
+    ctx.kind_of(ctx.selected_database(), key) == Some(KeyType::Empty)
+}
+
+fn has_rules(ctx: &Ctx, name: &CStr, key: &[u8]) -> bool {
+    let is_series = name.to_bytes().get(..3).is_some_and(|start| start.eq_ignore_ascii_case(b"ts."));
+    let info = is_series.then(|| ask(ctx, &[b"TS.INFO", key])).flatten().map(|reply| reply.tree());
+    matches!(info.as_ref().and_then(|info| info.field("rules")), Some(Tree::Array(rules)) if !rules.is_empty())
+}
+
+fn dump<'c>(ctx: &'c Ctx, key: &[u8]) -> Option<CallReply<'c>> {
+    ask(ctx, &[b"DUMP", key]).filter(|dump| !dump.is_null())
+}
+
+/// When the key expires, as `RESTORE .. ABSTTL` takes it.
+fn expiry(ctx: &Ctx, key: &[u8]) -> Vec<u8> {
+    integer(ctx, &[b"PEXPIRETIME", key]).max(0).to_string().into_bytes()
+}
+
+fn replace(ctx: &Ctx, key: &[u8]) {
+    if let Some(dump) = dump(ctx, key) {
+        replicate(ctx, &[b"RESTORE", key, &expiry(ctx, key), dump.bytes(), b"REPLACE", b"ABSTTL"]);
+    }
+}
+
+impl ModuleWrites {
+    /// Replicates a correction for each of `keys` that has a small value.
+    fn correct(&self, ctx: &Ctx, care: Care, name: &Str, keys: &[&Str]) {
+        let is_unread = care.logs == Logs::Always;
+        for key in keys {
+            match (!is_missing(ctx, key)).then(|| self.small_dump(ctx, key.bytes())) {
+                Some(Some(dump)) => {
+                    let restore = [b"RESTORE", key.bytes(), &expiry(ctx, key.bytes()), dump.bytes()];
+                    replicate(ctx, &[&restore[..], &CORRECTION].concat());
+                }
+                Some(None) if is_unread => self.report_large(name.lossy().to_ascii_uppercase()),
+                None if is_unread => replicate(ctx, &[b"DEL", key.bytes()]),
+                _ => {}
+            }
+        }
+    }
+
+    fn small_dump<'c>(&self, ctx: &'c Ctx, key: &[u8]) -> Option<CallReply<'c>> {
+        let is_known = self.large.borrow().contains(&name_of(key));
+        if is_known || integer(ctx, &[b"MEMORY", b"USAGE", key]) > SMALL_BYTES as i64 {
+            return None;
+        }
+        let dump = dump(ctx, key)?;
+        if dump.bytes().len() <= SMALL_BYTES {
+            return Some(dump);
+        }
+        let mut large = self.large.borrow_mut();
+        if large.len() == MAX_LARGE_KEYS {
+            large.clear();
+        }
+        large.insert(name_of(key));
+        None
+    }
+
+    fn report_large(&self, name: String) {
+        if self.reported.borrow_mut().insert(name.clone()) {
+            log::warn!(
+                "{name} has written a value of more than {SMALL_BYTES} bytes, which is not copied into the log: nodes \
+                 differ if its module replicates a command that depends on the clock or on chance"
+            );
+        }
+    }
+}
+
+/// Executes a correction of the log, `RESTORE key expiry dump ..`, unless the key is already as the leader has it.
+pub fn follow_correction(ctx: &Ctx, command: &[&Str]) {
+    // A dump ends with the version of its format and a checksum.
+    fn content(dump: &[u8]) -> &[u8] {
+        &dump[..dump.len().saturating_sub(10)]
+    }
+    let [key, expires, wanted] = [1, 2, 3].map(|at| command[at].bytes());
+    if dump(ctx, key).is_some_and(|own| content(own.bytes()) == content(wanted))
+        && expiry(ctx, key) == expires
+    {
+        return;
+    }
+    if let Some(error) = ctx.call_as(How::PLAIN, c"RESTORE", &command[1..]).filter(CallReply::is_error) {
+        log::error!("cannot take the leader's value after a command of another module: {}", error.text());
+    }
+}

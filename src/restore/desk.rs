@@ -1,0 +1,148 @@
+//! What a node is doing about restores. It has one plan at a time, and a plan is carried out at most once.
+
+/// The state between the main thread and the workers. `W` wakes the worker of a plan: dropping it discards the plan.
+pub struct Desk<W> {
+    phase: Phase<W>,
+    /// The last reply, or what is being done.
+    text: String,
+}
+
+enum Phase<W> {
+    Idle,
+    /// The id is that of the worker, which may be one that was cancelled.
+    Planning(String),
+    Planned {
+        id: String,
+        user: Vec<u8>,
+        worker: W,
+    },
+    Restoring(String),
+}
+
+impl<W> Default for Desk<W> {
+    fn default() -> Self {
+        Desk { phase: Phase::Idle, text: "No restore was planned at this node since it started.".into() }
+    }
+}
+
+impl<W> Desk<W> {
+    pub fn status(&self) -> String {
+        let state = match self.phase {
+            Phase::Idle => "idle",
+            Phase::Planning(_) => "planning",
+            Phase::Planned { .. } => "planned",
+            Phase::Restoring(_) => "restoring",
+        };
+        format!("state: {state}\n{}", self.text)
+    }
+
+    /// Whether worker `id` is still wanted.
+    pub fn wants(&self, wanted: &str) -> bool {
+        matches!(&self.phase, Phase::Planning(id) | Phase::Planned { id, .. } | Phase::Restoring(id) if id == wanted)
+    }
+
+    /// A new plan replaces one that was not confirmed.
+    pub fn begin(&mut self, id: &str) -> Result<(), String> {
+        if matches!(self.phase, Phase::Planning(_) | Phase::Restoring(_)) {
+            return Err("this node is busy with another restore: see RAFT.RESTORE STATUS".into());
+        }
+        (self.phase, self.text) = (Phase::Planning(id.into()), String::new());
+        Ok(())
+    }
+
+    pub fn report(&mut self, id: &str, text: &str) {
+        if self.wants(id) {
+            self.text = text.into();
+        }
+    }
+
+    /// Returns `false` if the plan was cancelled meanwhile.
+    pub fn offer(&mut self, id: &str, user: Vec<u8>, worker: W, text: &str) -> bool {
+        let is_wanted = self.wants(id);
+        if is_wanted {
+            (self.phase, self.text) = (Phase::Planned { id: id.into(), user, worker }, text.into());
+        }
+        is_wanted
+    }
+
+    pub fn confirm(&mut self, wanted: &str, caller: &[u8]) -> Result<W, String> {
+        match std::mem::replace(&mut self.phase, Phase::Restoring(wanted.into())) {
+            Phase::Planned { id, user, worker } if id == wanted && user == caller => Ok(worker),
+            other => {
+                self.phase = other;
+                Err(format!(
+                    "this user has no plan {wanted} at this node: a plan is confirmed once, where it was made, and before \
+                     it expires or another is made; see RAFT.RESTORE STATUS"
+                ))
+            }
+        }
+    }
+
+    pub fn cancel(&mut self) -> Result<(), String> {
+        match self.phase {
+            Phase::Idle => return Err("there is no plan at this node".into()),
+            Phase::Restoring(_) => {
+                return Err("the restore is confirmed: wait for its end, and undo it".into())
+            }
+            _ => (self.phase, self.text) = (Phase::Idle, "The plan was cancelled.".into()),
+        }
+        Ok(())
+    }
+
+    /// Discards plan `id` unless it is confirmed.
+    pub fn expire(&mut self, id: &str) {
+        if matches!(self.phase, Phase::Planned { .. }) {
+            self.end(id, "The plan has expired.");
+        }
+    }
+
+    pub fn end(&mut self, id: &str, text: &str) {
+        if self.wants(id) {
+            (self.phase, self.text) = (Phase::Idle, text.into());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn planned() -> Desk<u8> {
+        let mut desk = Desk::default();
+        desk.begin("a").unwrap();
+        assert!(desk.begin("b").is_err() && desk.confirm("a", b"ann").is_err());
+        assert!(desk.offer("a", b"ann".to_vec(), 7, "plan"));
+        desk
+    }
+
+    #[test]
+    fn a_plan_is_confirmed_once_and_by_its_user() {
+        let mut desk = planned();
+        assert!(desk.confirm("b", b"ann").is_err() && desk.confirm("a", b"bob").is_err());
+        assert_eq!(desk.confirm("a", b"ann"), Ok(7));
+        desk.expire("a");
+        assert!(desk.confirm("a", b"ann").is_err() && desk.cancel().is_err() && desk.begin("b").is_err());
+        desk.end("a", "done");
+        assert_eq!(desk.status(), "state: idle\ndone");
+    }
+
+    #[test]
+    fn a_plan_that_is_gone_cannot_be_confirmed() {
+        let ends: [fn(&mut Desk<u8>); 3] =
+            [|desk| desk.expire("a"), |desk| desk.cancel().unwrap(), |desk| desk.begin("b").unwrap()];
+        for end in ends {
+            let mut desk = planned();
+            end(&mut desk);
+            assert!(desk.confirm("a", b"ann").is_err() && !desk.wants("a"));
+        }
+    }
+
+    #[test]
+    fn a_cancelled_worker_does_not_disturb_the_next() {
+        let mut desk = Desk::default();
+        desk.begin("a").and_then(|()| desk.cancel()).and_then(|()| desk.begin("b")).unwrap();
+        assert!(!desk.offer("a", Vec::new(), 7, "plan"));
+        desk.end("a", "cancelled");
+        assert_eq!(desk.status(), "state: planning\n");
+    }
+}

@@ -1,0 +1,348 @@
+//! Writes the past as an append-only file: a dump, and the commands after it.
+//!
+//! A server that loads such a file lets no key expire before its end. From a plain dump it would drop a key whose time
+//! to live a later command has removed.
+
+use super::files::{failed, Tape};
+use super::job::Restorer;
+use super::moment::{local, Cut, Found, Moment, Search};
+use super::order::Target;
+use super::undo;
+use crate::backup::{self, Catalog, Entries};
+use crate::log::disk::{Disk, FileHandle, Mode, SystemDisk};
+use crate::log::Kind;
+use crate::node::bridge::replicas::{Chunk, Reply, Request};
+use crate::node::bridge::ToRuntime;
+use crate::snapshot::{survey, Depth, DumpHead, Label};
+use bytes::Bytes;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{channel, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+/// How often a thread that waits asks whether it is still wanted.
+pub const PERIOD: Duration = Duration::from_millis(50);
+/// How long a committed entry may stay unreadable. The node fetches a damaged one meanwhile.
+const PATIENCE: Duration = Duration::from_secs(30);
+const HEAD_BYTES: u64 = 4096;
+
+/// Fails when the work is no longer wanted.
+pub type Check<'a> = &'a dyn Fn() -> Result<(), String>;
+
+/// Reads this node's committed entries as an external replica does. The log is kept from the next entry on.
+pub struct OwnLog {
+    node: &'static Restorer,
+    reader: u64,
+    pub first: u64,
+    /// All writes that were answered before the log was opened are among the entries up to this one.
+    pub last: u64,
+}
+
+impl OwnLog {
+    pub fn open(node: &'static Restorer) -> Result<OwnLog, String> {
+        /// External replicas count from 0.
+        static READERS: AtomicU64 = AtomicU64::new(u64::MAX);
+        let mut log = OwnLog { node, reader: READERS.fetch_sub(1, Ordering::Relaxed), first: 0, last: 0 };
+        let Reply::Held { first, last } = log.ask(Request::Hold, &patient("the leader's entries"))? else {
+            unreachable!("the reply to Hold")
+        };
+        (log.first, log.last) = (first, last);
+        Ok(log)
+    }
+
+    fn ask(&self, request: Request, check: Check) -> Result<Reply, String> {
+        let (reply, receiver) = channel();
+        self.node.bridge.tell_raft(ToRuntime::Replica { replica: self.reader, request, reply });
+        loop {
+            check()?;
+            match receiver.recv_timeout(PERIOD) {
+                Ok(Reply::Refused(reason)) => return Err(reason.into()),
+                Ok(reply) => return Ok(reply),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err("this node is not a member of a cluster".into())
+                }
+            }
+        }
+    }
+
+    /// Waits for one or more entries from `index` on.
+    pub fn entries(&self, index: u64, check: Check) -> Result<Vec<Bytes>, String> {
+        match self.ask(Request::Chunk(index), check)? {
+            Reply::Chunk(Chunk::Entries(payloads)) => Ok(payloads),
+            _ => Err(format!("entry {index} was purged while it was needed; raft.log-keep-size keeps more")),
+        }
+    }
+
+    /// Visits the committed entries from `from` on and before `end`.
+    pub fn read(
+        &self,
+        (mut from, end): (u64, u64),
+        check: Check,
+        mut visit: impl FnMut(u64, &[u8]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        while from < end {
+            let patient = patient(&format!("entry {from}"));
+            for payload in
+                self.entries(from, &|| check().and_then(|()| patient()))?.iter().take((end - from) as usize)
+            {
+                visit(from, payload)?;
+                from += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// The dumps that this log continues, newest first.
+    pub fn bases(&self) -> Result<Vec<Base>, String> {
+        let Restorer { disk, log_directory, bridge, .. } = self.node;
+        let found = survey(&**disk, log_directory, &bridge.status().cluster_id, Depth::Length);
+        // A snapshot may be replaced at any time, but stays readable once it is open.
+        let open = |about: crate::snapshot::About| {
+            let dump = Dump::open(&**disk, log_directory.join(about.file_name())).ok()?;
+            Some(Base { index: about.id.index, dump: Some(dump) })
+        };
+        let snapshots = found.map_err(|error| error.to_string())?.into_iter().flatten().filter_map(open);
+        let all = snapshots.chain([Base { index: 0, dump: None }]);
+        Ok(all.filter(|base| base.index + 1 >= self.first).collect())
+    }
+}
+
+impl Drop for OwnLog {
+    fn drop(&mut self) {
+        self.node.bridge.tell_raft(ToRuntime::ReplicaGone { replica: self.reader });
+    }
+}
+
+fn patient(awaited: &str) -> impl Fn() -> Result<(), String> {
+    let (since, reason) = (Instant::now(), format!("this node cannot read {awaited}: ask another one"));
+    move || if since.elapsed() < PATIENCE { Ok(()) } else { Err(reason.clone()) }
+}
+
+pub struct Dump {
+    file: FileHandle,
+    path: PathBuf,
+    /// The second in which the server began to write it.
+    begun: Option<i64>,
+}
+
+impl Dump {
+    fn open(disk: &dyn Disk, path: PathBuf) -> Result<Dump, String> {
+        let file = disk.open(&path, Mode::Read).map_err(failed("open", &path))?;
+        let mut head = vec![0; file.length().map_err(failed("read", &path))?.min(HEAD_BYTES) as usize];
+        file.read_at(&mut head, 0).map_err(failed("read", &path))?;
+        let begun = DumpHead::parse(&head).and_then(|head| head.begun_s).map(|second| second as i64);
+        Ok(Dump { file, path, begun })
+    }
+
+    /// Copies the dump if its checksum is right.
+    fn write(&self, tape: &mut Tape) -> Result<Option<Label>, String> {
+        let label =
+            Label::read(&self.file, &self.path).map_err(|error| format!("the dump is damaged: {error}"))?;
+        tape.copy(&self.file, &self.path).map(|()| label)
+    }
+}
+
+/// The dataset after one entry. That before the first entry has no dump.
+pub struct Base {
+    pub index: u64,
+    dump: Option<Dump>,
+}
+
+impl Base {
+    pub fn write(&self, tape: &mut Tape) -> Result<(), String> {
+        self.dump.as_ref().map_or(Ok(()), |dump| dump.write(tape).map(drop))
+    }
+
+    fn begun(&self) -> Option<i64> {
+        self.dump.as_ref()?.begun
+    }
+}
+
+/// What was written to the tape.
+pub struct Past {
+    /// The first lines of the plan.
+    pub lines: Vec<String>,
+    /// The pattern of the restore that is undone.
+    pub pattern: Option<Vec<u8>>,
+}
+
+/// Tries this node's undo, its log, and then its `backups`.
+pub fn write(
+    node: &'static Restorer,
+    target: &Target,
+    backups: Option<&Path>,
+    tape: &mut Tape,
+    check: Check,
+) -> Result<Past, String> {
+    let backups = backups.map(|directory| node.home.join(directory));
+    let catalog = || {
+        let directory = backups.as_ref().ok_or("this node has no raft.backup-dir")?;
+        Catalog::read(directory, &node.bridge.status().cluster_id).map_err(|error| error.to_string())
+    };
+    let moment = match target {
+        Target::Moment(moment) => moment,
+        Target::Backup(file) if file.is_absolute() || node.home.join(file).exists() => {
+            return of_backup(node, &node.home.join(file), tape)
+        }
+        Target::Backup(name) => {
+            let missing = |reason| format!("there is no {name:?} in {}, and {reason}", node.home.display());
+            let catalog = catalog().map_err(missing)?;
+            let found =
+                catalog.backups().filter(|backup| name == Path::new("latest") || backup.path.ends_with(name));
+            let found = found
+                .max_by_key(|backup| backup.time)
+                .ok_or_else(|| missing("no such backup in raft.backup-dir".into()))?;
+            return of_backup(node, &found.path, tape);
+        }
+    };
+    if let Moment::BeforeRestore(id) = moment {
+        if let Some(past) = undo::write(node, id, tape)? {
+            return Ok(past);
+        }
+    }
+    of_log(node, moment, tape, check)?.or_else(|Miss { cut, reason }| {
+        let past = catalog().and_then(|catalog| of_catalog(&catalog, moment, cut, tape, check));
+        past.map_err(|other| format!("{reason}; {other}"))
+    })
+}
+
+/// The log does not lead to the moment, though it may have the place.
+struct Miss {
+    cut: Option<Cut>,
+    reason: String,
+}
+
+/// The last place of a moment that is no time and no entry, and the bytes of its entry before it.
+fn search_catalog(
+    catalog: &Catalog,
+    moment: &Moment,
+    check: Check,
+) -> Result<Option<(Found, Bytes)>, String> {
+    let Some(folder) = catalog.folders.last() else { return Ok(None) };
+    for chain in folder.entries().into_iter().rev() {
+        let (mut search, mut head) = (Search::new(moment.clone(), chain.start() + 1), Bytes::new());
+        for entry in Entries::new(folder, chain.start() + 1..=*chain.end()) {
+            let entry = check().and(entry.map_err(|error| error.to_string()))?;
+            search.take(if entry.kind == Kind::Membership {
+                b"*1\r\n$4\r\nPING\r\n"
+            } else {
+                &entry.payload
+            });
+            if let Some(cut) = search.cut().filter(|cut| cut.index == entry.index) {
+                head = entry.payload.slice(..cut.bytes);
+            }
+        }
+        if let Some(found) = search.finish(i64::MAX)? {
+            return Ok(Some((found, head)));
+        }
+    }
+    Ok(None)
+}
+
+/// The backups may be of an earlier cluster with the same id, so nothing of this node's log is mixed with them.
+fn of_catalog(
+    catalog: &Catalog,
+    moment: &Moment,
+    known: Option<Cut>,
+    tape: &mut Tape,
+    check: Check,
+) -> Result<Past, String> {
+    let (wanted, found, head) = match moment {
+        Moment::Time(second) => (backup::Moment::Time(*second), None, Bytes::new()),
+        Moment::Entry(index) => (backup::Moment::Entry(*index), None, Bytes::new()),
+        _ => {
+            // Backups that lag would offer an earlier flush.
+            let found = search_catalog(catalog, moment, check)?
+                .filter(|(found, _)| known.is_none_or(|cut| cut == found.cut));
+            let (found, head) = found.ok_or("the backups do not have it")?;
+            (backup::Moment::Entry(found.cut.index - 1), Some(found), head)
+        }
+    };
+    let past = catalog.at(wanted).map_err(|error| error.to_string())?;
+    tape.copy(&past.dump, &past.backup.path)?;
+    for entry in past.entries {
+        let entry = check().and(entry.map_err(|error| error.to_string()))?;
+        tape.write(if entry.kind == Kind::Normal { &entry.payload } else { &[] })?;
+    }
+    tape.write(&head)?;
+    let (second, pattern) = found.map_or((None, None), |found| (found.second, found.pattern));
+    let from = format!("from: {:?} and the entries after it, up to entry {}", past.backup.path, past.index);
+    Ok(Past { lines: vec![name(moment, second), from], pattern })
+}
+
+fn of_backup(node: &Restorer, path: &Path, tape: &mut Tape) -> Result<Past, String> {
+    // Opening a pipe would never end.
+    if !path.metadata().map_err(failed("open", path))?.is_file() {
+        return Err(format!("{} is not a file", path.display()));
+    }
+    let dump = Dump::open(&SystemDisk, path.into())?;
+    let origin = match dump.write(tape)? {
+        Some(label) if label.cluster_id == node.bridge.status().cluster_id => {
+            format!("entry {} of this cluster", label.index)
+        }
+        Some(label) => format!("ANOTHER CLUSTER, {}", label.cluster_id.escape_default()),
+        None => "a dump that does not name its cluster".into(),
+    };
+    let written = Label::peek(&dump.file, path).ok().flatten().and_then(|(_, second)| second);
+    let time = written.or(dump.begun).map_or(String::new(), |second| format!(", of {}", local(second)));
+    Ok(Past {
+        lines: vec![format!("to: the backup {path:?}{time}"), format!("from: {origin}")],
+        pattern: None,
+    })
+}
+
+fn of_log(
+    node: &'static Restorer,
+    moment: &Moment,
+    tape: &mut Tape,
+    check: Check,
+) -> Result<Result<Past, Miss>, String> {
+    // This one keeps the log while the other one searches it.
+    let log = OwnLog::open(node)?;
+    let (bases, searched) = (log.bases()?, OwnLog::open(node)?);
+    let mut search = Search::new(moment.clone(), searched.first);
+    searched.read((searched.first, searched.last + 1), check, |_, payload| {
+        search.take(payload);
+        Ok(())
+    })?;
+    let found = search.finish(jiff::Timestamp::now().as_second())?;
+    let begins = |found: &Found| bases.iter().find(|base| found.can_begin_with(base.index, base.begun()));
+    let Some((found, base)) = found.as_ref().and_then(|found| Some((found, begins(found)?))) else {
+        let since = bases.last().and_then(Base::begun).or(search.earliest());
+        let reason = not_covered(moment, found.is_some(), bases.last().map(|base| base.index), since);
+        return Ok(Err(Miss { cut: found.map(|found| found.cut), reason }));
+    };
+    base.write(tape)?;
+    let Cut { index: cut, bytes } = found.cut;
+    log.read((base.index + 1, cut + u64::from(bytes > 0)), check, |index, payload| {
+        tape.write(if index == cut { &payload[..bytes] } else { payload })
+    })?;
+    let from = format!("from: this node's log, up to entry {} of {}", cut - 1, searched.last);
+    Ok(Ok(Past { lines: vec![name(moment, found.second), from], pattern: found.pattern.clone() }))
+}
+
+fn name(moment: &Moment, second: Option<i64>) -> String {
+    let time = |words: &str| second.map_or(String::new(), |second| format!("{words} {}", local(second)));
+    match moment {
+        Moment::Time(second) => format!("to: {}{}", local(*second), time(", with the writes up to")),
+        Moment::Entry(index) => format!("to: entry {index}{}", time(", of")),
+        Moment::BeforeFlush => format!("to: just before the last FLUSHALL or FLUSHDB{}", time(", of")),
+        Moment::BeforeRestore(id) => format!("to: just before restore {id}{}", time(", of")),
+    }
+}
+
+fn not_covered(moment: &Moment, is_found: bool, index: Option<u64>, since: Option<i64>) -> String {
+    let what = match moment {
+        Moment::Time(second) => format!("{} is not covered", local(*second)),
+        Moment::Entry(index) => format!("entry {index} is not covered"),
+        Moment::BeforeFlush if !is_found => "no FLUSHALL or FLUSHDB was found".into(),
+        Moment::BeforeRestore(id) if !is_found => format!("restore {id} was not found"),
+        _ => "that moment is not covered".into(),
+    };
+    let time = since.map_or(String::new(), |second| format!(" and to the times after {}", local(second)));
+    let reach = index.map_or("has no snapshot that it continues".into(), |index| {
+        format!("reaches back to entry {index}{time}")
+    });
+    format!("{what}: this node's log {reach}")
+}

@@ -1,0 +1,430 @@
+//! The thread that makes a plan, waits for its confirmation, and carries it out.
+
+use super::desk::Desk;
+use super::files::{Scratch, Tape};
+use super::history::{self, Check, PERIOD};
+use super::leader::{Failure, Leader};
+use super::order::Wish;
+use super::past::{PastServer, Recipe, INPUT};
+use super::plan::{Difference, Facts, Plan, Way, DELETE_BYTES, RESTORE_BYTES};
+use super::records::{fingerprint, hash, shown, Record, MODULE_TYPE};
+use super::stage::{scope, MISSING, SAME};
+use super::undo::{Outcome, Recorder};
+use crate::log::disk::Disk;
+use crate::node::bridge::{Answer, Bridge, Ticket};
+use crate::node::runtime::Setup;
+use crate::node::server::{can_follow, Server};
+use std::collections::HashSet;
+use std::fs::File;
+use std::net::SocketAddr;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{channel, Sender};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+/// How long a plan can be confirmed.
+const VALIDITY: Duration = Duration::from_secs(600);
+/// How long a leader is awaited, and a receipt.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The bytes of records in one step. `proto-max-bulk-len` cannot be set below it.
+const STEP_BYTES: u64 = 512 << 10;
+const UNREADABLE: &str = "the leader's reply is malformed";
+
+/// What lives as long as the process.
+pub struct Restorer {
+    pub(super) bridge: Arc<Bridge>,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) log_directory: PathBuf,
+    /// The server's `dir`.
+    pub(super) home: PathBuf,
+    pub(super) server: SocketAddr,
+    pub(super) server_in_tls: bool,
+    release: Option<Server>,
+    /// Makes a program end with the thread that starts it.
+    tie: fn(&mut Command),
+    desk: Mutex<Desk<Sender<Ticket>>>,
+}
+
+/// What the main thread knows when a plan is asked for.
+pub struct Local {
+    pub user: Vec<u8>,
+    pub recipe: Recipe,
+    /// `raft.backup-dir`.
+    pub backups: Option<PathBuf>,
+}
+
+impl Restorer {
+    pub fn new(setup: &Setup, bridge: Arc<Bridge>, home: &Path, tie: fn(&mut Command)) -> Restorer {
+        Scratch::remove_all(home, setup.server.port());
+        Restorer {
+            bridge,
+            disk: setup.disk.clone(),
+            log_directory: setup.log_directory.clone(),
+            home: home.into(),
+            server: setup.server,
+            server_in_tls: setup.server_in_tls,
+            release: setup.server_release,
+            tie,
+            desk: Mutex::default(),
+        }
+    }
+
+    fn desk(&self) -> MutexGuard<'_, Desk<Sender<Ticket>>> {
+        self.desk.lock().expect("no holder of this lock can panic")
+    }
+
+    pub fn status(&self) -> String {
+        self.desk().status()
+    }
+
+    pub fn cancel(&self) -> Result<(), String> {
+        self.desk().cancel()
+    }
+
+    /// Answers `ticket` with the plan, when it is made.
+    pub fn plan(&'static self, wish: Wish, local: Local, ticket: Ticket) {
+        let begin = || {
+            let id =
+                format!("{:08x}", getrandom::u32().map_err(|error| format!("no random number: {error}"))?);
+            self.desk().begin(&id)?;
+            let job = Job { node: self, id: id.clone() };
+            let started = std::thread::Builder::new()
+                .name("raft-restore".into())
+                .spawn(move || job.run(wish, local, ticket));
+            started
+                .map_err(|error| format!("cannot start a thread: {error}"))
+                .inspect_err(|reason| self.desk().end(&id, reason))
+        };
+        if let Err(reason) = begin() {
+            self.bridge.answer(ticket, Answer::Refused(reason));
+        }
+    }
+
+    /// Answers `ticket` with the outcome, when it is known.
+    pub fn confirm(&self, id: &str, user: &[u8], ticket: Ticket) {
+        match self.desk().confirm(id, user) {
+            Ok(worker) => worker.send(ticket).expect("a worker waits as long as its plan is at the desk"),
+            Err(reason) => self.bridge.answer(ticket, Answer::Refused(reason)),
+        }
+    }
+}
+
+struct Job {
+    node: &'static Restorer,
+    id: String,
+}
+
+/// A plan with all that carrying it out needs.
+struct Prepared {
+    plan: Plan,
+    lines: Vec<String>,
+    pattern: Option<Vec<u8>>,
+    /// A file without a name.
+    records: File,
+    length: u64,
+    /// Empty if the functions stay.
+    functions: Vec<u8>,
+}
+
+impl Job {
+    fn run(&self, wish: Wish, local: Local, ticket: Ticket) {
+        let prepared = match self.prepare(wish, &local) {
+            Ok(prepared) => prepared,
+            Err(reason) => return self.end(ticket, Err(reason)),
+        };
+        let (worker, confirmation) = channel();
+        let text = format!(
+            "{}\nNothing has changed yet. To go on, send this to the same node within {} minutes:\nRAFT.RESTORE CONFIRM {}",
+            prepared.lines.join("\n"),
+            VALIDITY.as_secs() / 60,
+            self.id
+        );
+        if !self.node.desk().offer(&self.id, local.user.clone(), worker, &text) {
+            return self.end(ticket, Err(CANCELLED.into()));
+        }
+        self.node.bridge.answer(ticket, Answer::Text(text));
+        let confirmed = confirmation.recv_timeout(VALIDITY).or_else(|_| {
+            self.node.desk().expire(&self.id);
+            confirmation.recv()
+        });
+        let Ok(ticket) = confirmed else { return };
+        log::warn!(
+            "restore {} is confirmed by user {}: {}",
+            self.id,
+            shown(&local.user),
+            prepared.lines[..3].join("; ")
+        );
+        let outcome = self.carry_out(&prepared);
+        let (Ok(text) | Err(text)) = &outcome;
+        log::warn!("restore {}: {}", self.id, text.replace('\n', "; "));
+        self.end(ticket, outcome);
+    }
+
+    fn end(&self, ticket: Ticket, outcome: Result<String, String>) {
+        let outcome = outcome.map_err(|reason| reason.replace(char::is_control, " "));
+        self.node.desk().end(&self.id, &outcome.clone().unwrap_or_else(|reason| format!("failed: {reason}")));
+        self.node.bridge.answer(ticket, outcome.map_or_else(Answer::Refused, Answer::Text));
+    }
+
+    fn check(&self) -> Result<(), String> {
+        crate::halt::pass();
+        self.node.desk().wants(&self.id).then_some(()).ok_or_else(|| CANCELLED.into())
+    }
+
+    fn report(&self, text: &str) {
+        self.node.desk().report(&self.id, text);
+    }
+
+    /// Runs a step that may be repeated, with whichever node leads.
+    fn insist(&self, leader: &mut Option<Leader>, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+        let since = Instant::now();
+        loop {
+            self.check()?;
+            let connected = leader.take().map_or_else(|| Leader::connect(self.node), Ok);
+            match connected.and_then(|mut connected| Ok((connected.step(words)?, connected))) {
+                Ok((reply, connected)) => {
+                    *leader = Some(connected);
+                    return Ok(reply);
+                }
+                Err(Failure::Passing(_)) if since.elapsed() < PATIENCE => std::thread::sleep(PERIOD),
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+    }
+
+    /// The values are dumps of this node's server, and a follower stops at one that it cannot read.
+    fn check_members(&self) -> Result<(), String> {
+        let status = self.node.bridge.status();
+        let mut servers =
+            status.members.iter().filter_map(|member| Some((member.id, member.server?, self.node.release?)));
+        servers.find(|(_, other, own)| !can_follow(*other, *own)).map_or(Ok(()), |(id, other, own)| {
+            Err(format!(
+                "node {id} runs {other}, which may not read the values of this node's {own}: ask that node"
+            ))
+        })
+    }
+
+    fn prepare(&self, wish: Wish, local: &Local) -> Result<Prepared, String> {
+        let (node, check): (_, Check) = (self.node, &|| self.check());
+        self.check_members()?;
+        self.report("The past is being read.");
+        let scratch = Scratch::new(&node.home, node.server.port(), &self.id)?;
+        let mut input = Tape::create(scratch.0.join(INPUT), false)?;
+        let past = history::write(node, &wish.target, local.backups.as_deref(), &mut input, check)?;
+        input.finish()?;
+        let pattern = match (past.pattern, wish.pattern) {
+            (Some(own), Some(_)) => {
+                return Err(format!(
+                    "that restore was for {}, and so is its undo: leave MATCH out",
+                    shown(&own)
+                ))
+            }
+            (own, wished) => own.or(wished),
+        };
+        let mut leader = None;
+        let mut ask = |words: &[&[u8]]| self.insist(&mut leader, words);
+        let databases = Facts::decode(&ask(&[b"FACTS"])?).ok_or(UNREADABLE)?.databases;
+        self.report("A second server is loading the past.");
+        let mut records = Tape::create(scratch.0.join("records"), false)?;
+        let mut server = PastServer::start(&scratch, &local.recipe, node.tie, check)?;
+        drop(scratch);
+
+        self.report("The past is being compared with the present.");
+        let mut comparison = Comparison::default();
+        server.export(pattern.as_deref().unwrap_or(b"*"), |batch| {
+            let mut bytes = Vec::new();
+            batch.iter().for_each(|(record, _)| record.encode(&mut bytes));
+            check().and_then(|()| records.write(&bytes))?;
+            comparison.add_past(batch, databases, &mut ask)
+        })?;
+        let mut functions = if pattern.is_none() { server.functions()? } else { Vec::new() };
+        drop(server);
+        let facts = Facts::decode(&ask(&[b"FACTS"])?).ok_or(UNREADABLE)?;
+        for database in facts.sizes.keys() {
+            comparison.add_present(*database, pattern.as_deref(), &mut ask)?;
+        }
+        let mut difference = comparison.difference;
+        let present = ask(&[b"FUNCTIONS"])?;
+        if present.is_empty() {
+            functions.clear();
+        }
+        difference.functions_differ = !functions.is_empty() && present != fingerprint(&functions);
+        let plan = difference.plan(&facts, pattern.is_none(), wish.way)?;
+        let lines = [past.lines, difference.describe(&plan, pattern.as_deref())].concat();
+        Ok(Prepared { plan, lines, pattern, length: records.length, records: records.finish()?, functions })
+    }
+
+    fn carry_out(&self, prepared: &Prepared) -> Result<String, String> {
+        let (id, unchanged) = (&self.id, |reason: String| format!("nothing was restored: {reason}"));
+        self.check_members().map_err(unchanged)?;
+        self.report("The present is being saved, for an undo.");
+        let recorder = Recorder::begin(self.node, id, &|| self.check()).map_err(unchanged)?;
+        let spares: Vec<u32> = prepared.plan.spares.values().copied().collect();
+        let is_over = AtomicBool::new(false);
+        let goes_on = || {
+            (!is_over.load(Ordering::Relaxed))
+                .then_some(())
+                .ok_or("its receipt has not reached this node".to_string())
+        };
+        let mut has_committed = false;
+        let (sent, outcome) = std::thread::scope(|threads| {
+            let thread = std::thread::Builder::new().name("raft-undo".into());
+            let recording = thread.spawn_scoped(threads, || recorder.finish(id, &spares, &goes_on));
+            let recording =
+                recording.map_err(|error| unchanged(format!("cannot start a thread: {error}")))?;
+            let sent = self.send(prepared, &|| recording.is_finished(), &mut has_committed);
+            // U3: whichever receipt comes first is the outcome.
+            let is_decided = sent.is_ok() || self.insist(&mut None, &[b"END", id.as_bytes()]).is_ok();
+            let since = Instant::now();
+            while !recording.is_finished() && (is_decided || has_committed) && since.elapsed() < PATIENCE {
+                std::thread::sleep(PERIOD / 10);
+            }
+            is_over.store(true, Ordering::Relaxed);
+            Ok::<_, String>((sent, recording.join().expect("a panic ends the process")))
+        })?;
+        conclude(id, sent, has_committed, outcome)
+    }
+
+    /// Returns the leader's summary. `has_committed` is set once the transaction may have reached it.
+    fn send(
+        &self,
+        prepared: &Prepared,
+        has_no_undo: &dyn Fn() -> bool,
+        has_committed: &mut bool,
+    ) -> Result<String, String> {
+        let Prepared { plan, pattern, records, length, functions, .. } = prepared;
+        let mut leader = None;
+        self.insist(&mut leader, &[b"FACTS"])?;
+        let mut leader = leader.expect("it has answered");
+        let mut words =
+            vec![b"BEGIN".to_vec(), self.id.clone().into(), scope(pattern.as_deref(), plan.way == Way::Swap)];
+        words.extend(
+            plan.spares
+                .iter()
+                .flat_map(|(database, spare)| [database, spare])
+                .map(|it| it.to_string().into()),
+        );
+        leader.step(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        let mut piece = Vec::new();
+        for offset in (0..*length).step_by(STEP_BYTES as usize).take_while(|_| !has_no_undo()) {
+            self.report(&format!("{} % of the past were sent to the leader.", offset * 100 / length));
+            piece.resize(STEP_BYTES.min(length - offset) as usize, 0);
+            records
+                .read_exact_at(&mut piece, offset)
+                .map_err(|error| format!("cannot read the plan's file: {error}"))?;
+            leader.step(&[b"ADD", &piece])?;
+        }
+        if has_no_undo() {
+            return Err("the present cannot be saved for an undo".into()); // U4
+        }
+        self.report("The leader is executing the transaction.");
+        *has_committed = true;
+        let summary = leader.step(&[b"COMMIT", length.to_string().as_bytes(), functions])?;
+        Ok(String::from_utf8_lossy(&summary).into())
+    }
+}
+
+const CANCELLED: &str = "the plan was cancelled";
+
+/// The reply to a confirmation, from what the leader has said and what the log says.
+fn conclude(
+    id: &str,
+    sent: Result<String, String>,
+    has_committed: bool,
+    outcome: Result<Outcome, String>,
+) -> Result<String, String> {
+    let done = |summary: &str, kept: Result<(), String>| {
+        let undo = kept.map_or_else(
+            |reason| format!("This node could not save the state before it ({reason}). While a log has it, this undoes it:"),
+            |()| "To undo it, send this to the same node:".into(),
+        );
+        Ok(format!("restored: {summary}\n{undo}\nRAFT.RESTORE UNDO {id}"))
+    };
+    match (sent, outcome) {
+        (sent, Ok(Outcome::Done(kept))) => done(&sent.unwrap_or("the leader's reply was lost, but the log has it".into()), kept),
+        (Ok(summary), Ok(Outcome::Abandoned)) => done(&summary, Err("a client has imitated its receipt".into())),
+        (Ok(summary), Err(reason)) => done(&summary, Err(reason)),
+        (Err(reason), Ok(Outcome::Abandoned)) => Err(format!("nothing was restored: {reason}")),
+        (Err(reason), Err(other)) if !has_committed => Err(format!("nothing was restored: {reason}; {other}")),
+        (Err(reason), Err(other)) => Err(format!(
+            "it is not known whether all or nothing was restored: {reason}; {other}. RAFT.RESTORE UNDO {id} makes a plan only \
+             if all was"
+        )),
+    }
+}
+
+type Ask<'a> = &'a mut dyn FnMut(&[&[u8]]) -> Result<Vec<u8>, String>;
+
+/// Asks the leader how the past differs, a few keys at a time.
+#[derive(Default)]
+struct Comparison {
+    difference: Difference,
+    /// The databases and the hashes of the keys that are counted.
+    seen: HashSet<(u32, u64)>,
+}
+
+impl Comparison {
+    fn add_past(&mut self, batch: &[(Record, u64)], databases: u32, ask: Ask) -> Result<(), String> {
+        self.difference.databases.extend(batch.first().map(|(record, _)| record.database));
+        // The plan refuses a database that the leader lacks.
+        let is_new = |(record, _): &&(Record, u64)| {
+            record.database < databases && self.seen.insert((record.database, hash(record.key)))
+        };
+        let (batch, mut bytes): (Vec<_>, _) = (batch.iter().filter(is_new).collect(), Vec::new());
+        batch.iter().for_each(|(record, _)| {
+            Record { value: &fingerprint(record.value), ..*record }.encode(&mut bytes)
+        });
+        let verdicts = if batch.is_empty() { Vec::new() } else { ask(&[b"COMPARE", &bytes])? };
+        for ((Record { database, key, value, .. }, memory), verdict) in batch.into_iter().zip(verdicts) {
+            self.difference.has_module_values |= value[0] == MODULE_TYPE;
+            let keys = match verdict {
+                SAME => &mut self.difference.unchanged,
+                MISSING => &mut self.difference.brought_back,
+                _ => &mut self.difference.overwritten,
+            };
+            keys.add(*database, key, (key.len() + value.len()) as u64 + RESTORE_BYTES, *memory);
+        }
+        Ok(())
+    }
+
+    fn add_present(&mut self, database: u32, pattern: Option<&[u8]>, ask: Ask) -> Result<(), String> {
+        let mut next = Some(0);
+        while let Some(cursor) = next {
+            let reply = ask(&[
+                b"LIST",
+                database.to_string().as_bytes(),
+                u64::to_string(&cursor).as_bytes(),
+                &scope(pattern, false),
+            ])?;
+            let (cursor, names) = reply.split_first_chunk().ok_or(UNREADABLE)?;
+            next = Some(u64::from_le_bytes(*cursor)).filter(|cursor| *cursor != 0);
+            for Record { key, expiry: length, value, .. } in Record::decode_all(names)?.0 {
+                if self.seen.insert((database, u64::from_le_bytes(value.try_into().map_err(|_| UNREADABLE)?)))
+                {
+                    self.difference.deleted.add(database, key, length + DELETE_BYTES, 0);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_says_nothing_only_if_that_is_certain() {
+        let lost = || Err("lost".to_string());
+        let said = |has_committed, outcome| {
+            conclude("7", lost(), has_committed, outcome).unwrap_or_else(|reason| reason)
+        };
+        assert!(said(true, Ok(Outcome::Done(Ok(())))).starts_with("restored"));
+        assert!(said(true, Ok(Outcome::Abandoned)).starts_with("nothing"));
+        assert!(said(false, Err("silence".into())).starts_with("nothing"));
+        assert!(said(true, Err("silence".into())).starts_with("it is not known"));
+    }
+}

@@ -1,0 +1,41 @@
+//! `RAFT.RESTORE`: returns the running cluster to a backup or to a past moment.
+//!
+//! ```text
+//!   the node that is asked, on a thread of its own                          the leader's main thread
+//!
+//!   dump + entries --> a second server --> records in a file --- compare --> |
+//!   (history.rs)       (past.rs)           (records.rs)      <-- the plan    | stage/
+//!                                                CONFIRM     --- records --> |
+//!   what undoes it <-- its own log <------------------------------- one transaction, which ends with a receipt
+//!   (undo.rs)
+//! ```
+//!
+//! The past enters the log as ordinary writes, so nodes of any release, external replicas and backups need to know nothing.
+//!
+//! * U1 A plan changes nothing.
+//! * U2 The data of clients changes in one transaction. Its effect does not depend on the comparison of the plan, so
+//!   writes between plan and confirmation cannot make it wrong.
+//! * U3 The log gets one receipt that says "done", or one that says "abandoned" and then none that says "done".
+//! * U4 The transaction is sent only while this node records what undoes it.
+
+mod desk;
+mod files;
+pub mod given_time;
+mod history;
+mod job;
+mod leader;
+mod moment;
+mod order;
+mod past;
+mod plan;
+mod receipt;
+mod records;
+pub mod stage;
+mod undo;
+
+pub use job::{Local, Restorer};
+pub use leader::guise;
+pub use order::Order;
+pub use past::{Recipe, COPIED_SETTINGS};
+pub use plan::Facts;
+pub use records::flatten;

@@ -1,0 +1,305 @@
+//! Finds a moment among the committed entries of a log.
+
+use super::given_time::zone;
+use super::receipt::Receipt;
+use super::records::number;
+use crate::node::timeline::Timestamp;
+use crate::resp::{parse_command, Limits};
+use jiff::tz::TimeZone;
+use std::ops::Range;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Moment {
+    /// Before the writes of this second since 1970, by the leader's clock.
+    Time(i64),
+    /// After this entry.
+    Entry(u64),
+    /// Before the last `FLUSHALL` or `FLUSHDB` of a client.
+    BeforeFlush,
+    BeforeRestore(String),
+}
+
+/// A place in the log: after the entries before `index`, and after `bytes` of that one. An entry may hold the writes of
+/// several clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cut {
+    pub index: u64,
+    pub bytes: usize,
+}
+
+/// One command of an entry.
+pub struct Command<'a> {
+    pub bytes: &'a [u8],
+    pub database: u32,
+    /// The offset in the entry of the command's transaction, or of the command itself.
+    pub unit: usize,
+    words: &'a [Range<usize>],
+}
+
+impl Command<'_> {
+    fn word(&self, position: usize) -> &[u8] {
+        self.words.get(position).map_or(&[], |range| &self.bytes[range.clone()])
+    }
+
+    pub fn is(&self, name: &str) -> bool {
+        self.word(0).eq_ignore_ascii_case(name.as_bytes())
+    }
+
+    pub fn receipt(&self) -> Option<Receipt> {
+        self.is("del").then(|| Receipt::of_key(self.word(1))).flatten()
+    }
+}
+
+pub fn each_command(payload: &[u8], mut visit: impl FnMut(&Command)) {
+    let (mut at, mut words, mut database, mut transaction) = (0, Vec::new(), 0, None);
+    while let Ok(Some(length)) = parse_command(&payload[at..], &Limits::STREAM, &mut words) {
+        let unit = transaction.unwrap_or(at);
+        let command = Command { bytes: &payload[at..at + length], database, unit, words: &words };
+        visit(&command);
+        match () {
+            _ if command.is("multi") => transaction = Some(at),
+            _ if command.is("exec") => transaction = None,
+            _ if command.is("select") => database = number(command.word(1)).unwrap_or(database),
+            _ => {}
+        }
+        at += length;
+    }
+}
+
+/// A second since 1970 in this machine's zone, with its offset.
+pub fn local(second: i64) -> String {
+    let time = jiff::Timestamp::from_second(second).unwrap_or_default();
+    time.display_with_offset(zone().unwrap_or(TimeZone::UTC).to_offset(time)).to_string()
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    pub cut: Cut,
+    /// The second of the last write before the cut, or of the command at it.
+    pub second: Option<i64>,
+    /// The pattern of the restore that is undone.
+    pub pattern: Option<Vec<u8>>,
+    /// The log does not prove that the entries up to this one are older than this wanted second.
+    unproven: Option<(u64, i64)>,
+}
+
+impl Found {
+    fn at(cut: Cut, second: Option<i64>) -> Found {
+        Found { cut, second, pattern: None, unproven: None }
+    }
+
+    /// Whether a dump of entry `index`, which was begun in second `begun`, and the entries after it lead to the moment.
+    pub fn can_begin_with(&self, index: u64, begun: Option<i64>) -> bool {
+        let proves = |(through, wanted)| index >= through && begun.is_some_and(|begun| begun < wanted);
+        index < self.cut.index && self.unproven.is_none_or(proves)
+    }
+}
+
+/// Is given the entries in their order.
+pub struct Search {
+    moment: Moment,
+    next: u64,
+    /// The second of the entries that come now. The leader of a new term may log none.
+    clock: Option<i64>,
+    /// The first and the last second that were seen before the moment.
+    earliest: Option<i64>,
+    latest: Option<i64>,
+    /// The last entry before the moment whose time is not known.
+    untimed: Option<u64>,
+    found: Option<Found>,
+    refusal: Option<String>,
+}
+
+impl Search {
+    pub fn new(moment: Moment, first: u64) -> Search {
+        let untimed = Some(first - 1);
+        Search {
+            moment,
+            next: first,
+            clock: None,
+            earliest: None,
+            latest: None,
+            untimed,
+            found: None,
+            refusal: None,
+        }
+    }
+
+    pub fn take(&mut self, payload: &[u8]) {
+        let (index, stamp) = (self.next, Timestamp::decode(payload).map(|it| (it.time_ms / 1000) as i64));
+        self.next += 1;
+        self.clock = stamp.or(self.clock.filter(|_| !payload.is_empty()));
+        self.earliest = self.earliest.or(stamp);
+        match self.moment.clone() {
+            Moment::Time(wanted) => self.look_for_time(wanted, index, stamp, payload),
+            Moment::Entry(wanted) if wanted == index => {
+                self.found = Some(Found::at(Cut { index: index + 1, bytes: 0 }, self.clock))
+            }
+            Moment::Entry(_) => {}
+            Moment::BeforeFlush => self.look_for_flush(index, payload),
+            Moment::BeforeRestore(id) => each_command(payload, |command| {
+                match command.receipt().filter(|receipt| receipt.id == id && self.found.is_none()) {
+                    Some(Receipt { is_done: true, pattern, .. }) => {
+                        self.found = Some(Found {
+                            pattern,
+                            ..Found::at(Cut { index, bytes: command.unit }, self.clock)
+                        })
+                    }
+                    Some(_) => {
+                        self.refusal = Some(format!("restore {id} was abandoned, and has changed nothing"))
+                    }
+                    None => {}
+                }
+            }),
+        }
+    }
+
+    fn look_for_time(&mut self, wanted: i64, index: u64, stamp: Option<i64>, payload: &[u8]) {
+        match (stamp, &self.found) {
+            (Some(second), None) if second < wanted => (self.latest, self.untimed) = (stamp, None),
+            (Some(_), None) => self.found = Some(self.before(index, wanted)),
+            (Some(second), Some(found)) if second < wanted => {
+                self.refusal.get_or_insert(format!(
+                    "the leader's clock has passed {} at entry {}, and went back to {} at entry {index}: choose by \
+                     RAFT.RESTORE ENTRY; raftlog-tool dump shows the entries",
+                    local(wanted),
+                    found.cut.index,
+                    local(second)
+                ));
+            }
+            (None, None) if self.clock.is_none() => each_command(payload, |command| {
+                self.untimed = self.untimed.max((!command.is("ping")).then_some(index))
+            }),
+            _ => {}
+        }
+    }
+
+    fn before(&self, index: u64, wanted: i64) -> Found {
+        let unproven = self.untimed.map(|through| (through, wanted));
+        Found { unproven, ..Found::at(Cut { index, bytes: 0 }, self.latest) }
+    }
+
+    /// The flushes of a restore are followed by its receipt, in the same transaction.
+    fn look_for_flush(&mut self, index: u64, payload: &[u8]) {
+        let mut units = Vec::new();
+        each_command(payload, |command| {
+            if command.is("flushall") || command.is("flushdb") {
+                units.push(command.unit);
+            } else if command.receipt().is_some() {
+                units.retain(|unit| *unit != command.unit);
+            }
+        });
+        if let Some(bytes) = units.pop() {
+            self.found = Some(Found::at(Cut { index, bytes }, self.clock));
+        }
+    }
+
+    /// The place that was found so far.
+    pub fn cut(&self) -> Option<Cut> {
+        self.found.as_ref().map(|found| found.cut)
+    }
+
+    /// The first second that the entries name.
+    pub fn earliest(&self) -> Option<i64> {
+        self.earliest
+    }
+
+    /// To be called after the last committed entry. `Ok(None)` means that the moment is not among the entries.
+    pub fn finish(&self, now: i64) -> Result<Option<Found>, String> {
+        match (&self.moment, &self.found, &self.refusal) {
+            (Moment::Time(wanted), ..) if *wanted > now => {
+                Err(format!("{} has not come yet: it is {}", local(*wanted), local(now)))
+            }
+            (Moment::BeforeRestore(_), Some(found), _) | (_, Some(found), None) => Ok(Some(found.clone())),
+            (_, _, Some(refusal)) => Err(refusal.clone()),
+            (Moment::Time(wanted), ..) => Ok(Some(self.before(self.next, *wanted))),
+            (Moment::Entry(wanted), ..) if *wanted >= self.next => {
+                Err(format!("there is no entry {wanted}: the last committed one is {}", self.next - 1))
+            }
+            (Moment::Entry(wanted), ..) => Ok(Some(Found::at(Cut { index: wanted + 1, bytes: 0 }, None))),
+            _ => Ok(None),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// `@7` is a timestamp, and `;` separates commands. In a word `~` stands for a blank.
+    pub fn entry(text: &str) -> Vec<u8> {
+        if let Some(second) = text.strip_prefix('@') {
+            return Timestamp { time_ms: second.parse::<u64>().unwrap() * 1000 + 999, origin: 0, offset: 0 }
+                .encode();
+        }
+        let mut payload = Vec::new();
+        for command in text.split_terminator(';') {
+            let words: Vec<String> = command.split_whitespace().map(|word| word.replace('~', " ")).collect();
+            crate::resp::encode_command(
+                &mut payload,
+                &words.iter().map(String::as_bytes).collect::<Vec<_>>(),
+            );
+        }
+        payload
+    }
+
+    /// The first entry is number 11, and it is second 100.
+    fn search(moment: Moment, entries: &[&str]) -> Result<Option<Found>, String> {
+        let mut search = Search::new(moment, 11);
+        entries.iter().for_each(|text| search.take(&entry(text)));
+        search.finish(100)
+    }
+
+    fn found(moment: Moment, entries: &[&str]) -> Found {
+        search(moment, entries).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_time_lies_before_the_writes_of_its_second() {
+        let log = ["@5", "SET a 1", "@7", "SET a 2", "", "@7", "SET a 3"];
+        for (second, index) in [(6, 13), (7, 13), (8, 18), (100, 18)] {
+            let found = found(Moment::Time(second), &log);
+            assert_eq!(found.cut, Cut { index, bytes: 0 }, "{second}");
+            assert!(found.can_begin_with(10, None) && !found.can_begin_with(index, Some(0)));
+        }
+        assert!(search(Moment::Time(101), &log).unwrap_err().contains("has not come yet"));
+    }
+
+    #[test]
+    fn writes_without_a_time_need_a_dump_that_is_older_than_the_time() {
+        let purged = found(Moment::Time(5), &["@5", "FLUSHALL"]);
+        assert!(purged.can_begin_with(10, Some(4)));
+        assert!(!purged.can_begin_with(10, Some(5)) && !purged.can_begin_with(10, None));
+        let of_old_leader = found(Moment::Time(6), &["@5", "SET a 1", "", "SET a 2", "PING", "", "@7"]);
+        assert!(of_old_leader.can_begin_with(14, Some(5)) && !of_old_leader.can_begin_with(13, Some(5)));
+    }
+
+    #[test]
+    fn a_time_that_came_twice_is_refused() {
+        let log = ["@5", "@8", "SET a 1", "@6", "SET a 2", "@9"];
+        assert!(search(Moment::Time(7), &log).unwrap_err().contains("went back"));
+        assert_eq!(found(Moment::Time(9), &log).cut.index, 16);
+    }
+
+    #[test]
+    fn the_writes_before_a_flush_in_its_own_entry_are_kept() {
+        let own = "MULTI; FLUSHDB ASYNC; DEL __raft_restore__~1~done; EXEC";
+        let log = ["FLUSHDB", &format!("SET a 1; MULTI; SET b 1; FLUSHALL; EXEC; {own}"), own];
+        assert_eq!(found(Moment::BeforeFlush, &log).cut, Cut { index: 12, bytes: entry("SET a 1").len() });
+        assert_eq!(search(Moment::BeforeFlush, &log[2..]), Ok(None));
+    }
+
+    #[test]
+    fn a_restore_is_found_by_its_receipt() {
+        let log = [
+            "DEL __raft_restore__~1~abandoned",
+            "SET a 1; MULTI; DEL a; DEL __raft_restore__~2~done~a~*; EXEC",
+            "DEL __raft_restore__~2~abandoned",
+        ];
+        let before = |id: &str| search(Moment::BeforeRestore(id.into()), &log);
+        assert!(before("1").unwrap_err().contains("abandoned"));
+        let found = before("2").unwrap().unwrap();
+        assert_eq!(found.cut, Cut { index: 12, bytes: entry("SET a 1").len() });
+        assert_eq!((found.pattern, before("3")), (Some(b"a *".to_vec()), Ok(None)));
+    }
+}

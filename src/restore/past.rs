@@ -1,0 +1,219 @@
+//! The second server, which loads the past and hands out its keys.
+//!
+//! It is this server's own program with the other modules, but without this one. It listens only on a Unix socket in a
+//! private directory, and the kernel ends it with the thread that has started it.
+
+use super::files::{failed, Scratch};
+use super::history::{Check, PERIOD};
+use super::records::{flatten, number, Record};
+use super::stage::{is_kept, seal, SEAL_KEY};
+use crate::resp::encode_command;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+/// The name of the file that the server loads.
+pub const INPUT: &str = "appendonly.aof";
+/// The settings that decide what a command of the log does, or how a value is encoded. The last are those of modules.
+pub const COPIED_SETTINGS: [&str; 13] = [
+    "databases",
+    "rdbcompression",
+    "proto-max-bulk-len",
+    "hash-max-listpack-*",
+    "set-max-*",
+    "zset-max-listpack-*",
+    "list-max-listpack-size",
+    "list-compress-depth",
+    "stream-node-max-*",
+    "hll-sparse-max-bytes",
+    "bf-*",
+    "cf-*",
+    "ts-*",
+];
+const OWN_SETTINGS: &str = "port 0\nunixsocket socket\nunixsocketperm 600\nsave \"\"\nappendonly yes\nappendfsync no\n\
+                            aof-load-truncated no\nauto-aof-rewrite-percentage 0\ncrash-memcheck-enabled no\nloglevel warning\n";
+/// A server that takes longer for one reply is given up.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// What the second server needs to be like this one.
+#[derive(Default)]
+pub struct Recipe {
+    /// Lines of its configuration, as words.
+    pub lines: Vec<Vec<Vec<u8>>>,
+}
+
+impl Recipe {
+    fn text(&self) -> String {
+        let quoted = |word: &Vec<u8>| format!("\"{}\"", word.escape_ascii());
+        let line = |words: &Vec<Vec<u8>>| words.iter().map(quoted).collect::<Vec<_>>().join(" ") + "\n";
+        self.lines.iter().map(line).collect::<String>() + OWN_SETTINGS
+    }
+}
+
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The server may have reaped it already, along with a child of its own.
+        if matches!(self.0.try_wait(), Ok(None)) {
+            let _ = self.0.kill().and_then(|()| self.0.wait());
+        }
+    }
+}
+
+pub struct PastServer {
+    stream: BufReader<UnixStream>,
+    _process: Process,
+}
+
+/// Why the server has ended, by the end of its log and the first bytes of its input.
+fn explain(log: &str, magic: &[u8]) -> String {
+    let is_newer = log.contains("Can't handle RDB format version")
+        || magic.starts_with(b"VALKEY") && log.contains("Bad file format");
+    if is_newer {
+        return format!(
+            "the dump is of a newer or another server than this node's: its format is {}",
+            magic.escape_ascii()
+        );
+    }
+    let is_advice = |line: &&str| line.contains("WARNING") || line.contains("Server initialized");
+    let lines = log.lines().filter(|line| !is_advice(line) && !line.trim().is_empty());
+    let said: Vec<&str> =
+        lines.map(|line| line.split_once(" # ").map_or(line, |(_, text)| text)).take(4).collect();
+    match said.is_empty() {
+        true => "the server that loads the past has ended without a word, perhaps for lack of memory".into(),
+        false => format!("the past cannot be loaded: {}", said.join("; ")),
+    }
+}
+
+impl PastServer {
+    /// Starts the server, and waits until it has loaded [`INPUT`]. It needs its directory no longer then.
+    pub fn start(
+        Scratch(home): &Scratch,
+        recipe: &Recipe,
+        tie: fn(&mut Command),
+        check: Check,
+    ) -> Result<PastServer, String> {
+        let (mut magic, unwritable) = (Vec::new(), failed("write to", home));
+        File::open(home.join(INPUT))
+            .and_then(|file| file.take(9).read_to_end(&mut magic))
+            .map_err(failed("read", home))?;
+        fs::write(home.join("conf"), recipe.text()).map_err(&unwritable)?;
+        let log = File::create(home.join("log")).map_err(&unwritable)?;
+        // This path also leads to a program that an upgrade has replaced. Under another name it would check files.
+        let mut command = Command::new("/proc/self/exe");
+        command
+            .arg0("redis-server")
+            .arg("./conf")
+            .current_dir(home)
+            .env_remove("NOTIFY_SOCKET")
+            .stdin(Stdio::null());
+        tie(command.stdout(log.try_clone().map_err(&unwritable)?).stderr(log));
+        let mut process =
+            Process(command.spawn().map_err(|error| format!("cannot start a second server: {error}"))?);
+        // If memory runs out, the kernel ends this one first.
+        let _ = fs::write(format!("/proc/{}/oom_score_adj", process.0.id()), "1000");
+        // The path of a socket must be short.
+        let directory = File::open(home).map_err(failed("open", home))?;
+        let socket = format!("/proc/self/fd/{}/socket", directory.as_raw_fd());
+        while matches!(process.0.try_wait(), Ok(None)) {
+            check()?;
+            match connect(Path::new(&socket)) {
+                Ok(stream) => return Ok(PastServer { stream, _process: process }),
+                Err(_) => std::thread::sleep(PERIOD),
+            }
+        }
+        Err(explain(&String::from_utf8_lossy(&fs::read(home.join("log")).unwrap_or_default()), &magic))
+    }
+
+    fn ask(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Vec<u8>>, String> {
+        ask(&mut self.stream, commands)
+            .map_err(|error| format!("the server that holds the past has failed: {error}"))
+    }
+
+    pub fn functions(&mut self) -> Result<Vec<u8>, String> {
+        Ok(self.ask(&[vec![b"FUNCTION", b"DUMP"]])?.concat())
+    }
+
+    /// Visits the keys of `pattern` in all databases, some at a time, each with the memory that it takes.
+    pub fn export(
+        &mut self,
+        pattern: &[u8],
+        mut visit: impl FnMut(&[(Record, u64)]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let keyspace =
+            String::from_utf8_lossy(&self.ask(&[vec![b"INFO", b"keyspace"]])?.concat()).into_owned();
+        for database in keyspace
+            .lines()
+            .filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse::<u32>().ok())
+        {
+            // At that moment another restore may have been filling this database.
+            let found =
+                self.ask(&[vec![b"SELECT", database.to_string().as_bytes()], vec![b"MGET", SEAL_KEY]])?;
+            let mut cursor = (found[1] != seal(database)).then(|| b"0".to_vec());
+            while let Some(at) = cursor {
+                let mut keys = self.ask(&[vec![b"SCAN", &at, b"MATCH", pattern, b"COUNT", b"1000"]])?;
+                cursor = Some(keys.remove(0)).filter(|next| next != b"0");
+                keys.retain(|key| !is_kept(key));
+                self.visit_keys(database, &keys, &mut visit)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn visit_keys(
+        &mut self,
+        database: u32,
+        keys: &[Vec<u8>],
+        visit: &mut impl FnMut(&[(Record, u64)]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        /// The values that are asked for at once take about this much memory.
+        const BATCH_BYTES: u64 = 8 << 20;
+        let sizes =
+            self.ask(&keys.iter().map(|key| vec![&b"MEMORY"[..], b"USAGE", key]).collect::<Vec<_>>())?;
+        let mut rest = keys.iter().zip(sizes.iter().map(|size| number::<u64>(size).unwrap_or(0))).peekable();
+        // The visitor also learns that no key has matched, so that it can end a long search.
+        visit(&[])?;
+        while rest.peek().is_some() {
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            while let Some((key, size)) = rest.next_if(|_| bytes < BATCH_BYTES) {
+                batch.push((key, size));
+                bytes += size;
+            }
+            let questions =
+                batch.iter().flat_map(|(key, _)| [vec![&b"DUMP"[..], key], vec![b"PEXPIRETIME", key]]);
+            let answers = self.ask(&questions.collect::<Vec<_>>())?;
+            // A key may have expired meanwhile.
+            let found = batch
+                .iter()
+                .zip(answers.chunks_exact(2))
+                .filter(|(_, it)| !it[0].is_empty() && it[1] != b"-2");
+            let records = found.map(|((key, size), it)| {
+                (Record { database, key, expiry: number(&it[1]).unwrap_or(0), value: &it[0] }, *size)
+            });
+            visit(&records.collect::<Vec<_>>())?;
+        }
+        Ok(())
+    }
+}
+
+/// Fails while the server is loading.
+fn connect(socket: &Path) -> io::Result<BufReader<UnixStream>> {
+    let stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
+    let mut stream = BufReader::with_capacity(1 << 16, stream);
+    ask(&mut stream, &[vec![b"DBSIZE"]]).map(|_| stream)
+}
+
+fn ask(stream: &mut BufReader<UnixStream>, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Vec<u8>>> {
+    let (mut bytes, mut words) = (Vec::new(), Vec::new());
+    commands.iter().for_each(|command| encode_command(&mut bytes, command));
+    stream.get_mut().write_all(&bytes)?;
+    commands.iter().try_for_each(|_| flatten(stream, &mut words)).map(|()| words)
+}

@@ -1,0 +1,32 @@
+//! The command by which the log says how a restore has ended.
+//!
+//! It is the `DEL` of a key that does not exist, so every server executes it without harm. No server replicates such a
+//! `DEL` of a client.
+
+const HEAD: &[u8] = b"__raft_restore__ ";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    pub id: String,
+    pub is_done: bool,
+    pub pattern: Option<Vec<u8>>,
+}
+
+impl Receipt {
+    pub fn abandoned(id: &str) -> Receipt {
+        Receipt { id: id.into(), is_done: false, pattern: None }
+    }
+
+    /// The key of the `DEL`.
+    pub fn key(&self) -> Vec<u8> {
+        let outcome: &[u8] = if self.is_done { b" done" } else { b" abandoned" };
+        let pattern = self.pattern.as_ref().map_or(Vec::new(), |pattern| [b" ", &pattern[..]].concat());
+        [HEAD, self.id.as_bytes(), outcome, &pattern].concat()
+    }
+
+    pub fn of_key(key: &[u8]) -> Option<Receipt> {
+        let mut words = key.strip_prefix(HEAD)?.splitn(3, |byte| *byte == b' ');
+        let id = String::from_utf8_lossy(words.next()?).into();
+        Some(Receipt { id, is_done: words.next()? == b"done", pattern: words.next().map(<[u8]>::to_vec) })
+    }
+}

@@ -1,0 +1,428 @@
+//! The leader's side: the steps of `RAFT.RESTORING`, each of which is one command of its server.
+//!
+//! | step | does |
+//! |---|---|
+//! | `FACTS`, `COMPARE records`, `LIST database cursor scope`, `FUNCTIONS` | only read, for the plan |
+//! | `BEGIN id scope [database spare ..]` | binds a restore to this connection and this leadership |
+//! | `ADD bytes` | keeps records in memory, or writes them to the spare databases |
+//! | `COMMIT length functions` | the one transaction (U2), which ends with the receipt |
+//! | `END id` | makes sure that the restore is not committed later, and says so in the log (U3) |
+//!
+//! A spare database holds the key [`SEAL_KEY`] while it is filled. So any later leader can tell it from the data of
+//! clients, and empties it.
+
+use super::plan::{Facts, DELETE_BYTES, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RESTORE_BYTES};
+use super::receipt::Receipt;
+use super::records::{fingerprint, hash, is_same, number, Record, SHOWN_BYTES};
+use crate::server::once;
+use std::collections::{BTreeMap, HashSet};
+
+pub const SEAL_KEY: &[u8] = b"__raft_restore__";
+/// A restore whose node is silent for this long is abandoned.
+const PATIENCE_US: u64 = 60_000_000;
+const KEYS_PER_DELETE: usize = 256;
+/// The answers of `COMPARE`, one byte for each record.
+pub const SAME: u8 = b'=';
+pub const OTHER: u8 = b'!';
+pub const MISSING: u8 = b'-';
+const MALFORMED: &str = "this step is malformed";
+
+/// The reply of `DUMP`, and when the key expires.
+pub type Value = (Vec<u8>, u64);
+
+/// The leader's server.
+pub trait Dataset {
+    fn facts(&mut self) -> Result<Facts, String>;
+    fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String>;
+    /// One step of `SCAN`: the next cursor, and the keys.
+    fn scan(&mut self, database: u32, cursor: u64, pattern: &[u8]) -> Result<(u64, Vec<Vec<u8>>), String>;
+    /// `FUNCTION DUMP`; empty on a server without that command.
+    fn functions(&mut self) -> Vec<u8>;
+    /// The number of keys without a time to live.
+    fn lasting_keys(&mut self, database: u32) -> u64;
+    fn evicted_keys(&mut self) -> u64;
+    /// The databases that hold their seal.
+    fn sealed(&mut self) -> Vec<u32>;
+    /// Executes a command, and replicates it.
+    fn write(&mut self, database: u32, words: &[&[u8]]) -> Result<(), String>;
+    fn delete(&mut self, database: u32, keys: &[&[u8]]);
+    /// Replicates the `DEL` of a key without executing it.
+    fn log_deletion(&mut self, key: &[u8]);
+}
+
+/// Who sends a step, in which leadership, and when.
+#[derive(Clone, Copy)]
+pub struct Caller {
+    pub client: u64,
+    pub epoch: u64,
+    pub now_us: u64,
+}
+
+struct Begun {
+    caller: Caller,
+    id: String,
+    pattern: Option<Vec<u8>>,
+    /// For each database of the past: its spare one, and the lasting keys that were put there.
+    spares: BTreeMap<u32, (u32, u64)>,
+    is_swap: bool,
+    evicted_keys: u64,
+    /// The records that are not written yet.
+    held: Vec<u8>,
+    received_bytes: u64,
+}
+
+#[derive(Default)]
+pub struct Stage {
+    begun: Option<Begun>,
+    /// The leadership in which the spare databases were last looked for.
+    swept_epoch: u64,
+}
+
+/// The value of [`SEAL_KEY`] in a spare database. It names the database, so a copy elsewhere seals nothing.
+pub fn seal(database: u32) -> Vec<u8> {
+    format!("database {database} is filled by RAFT.RESTORE, and emptied if that fails").into_bytes()
+}
+
+/// A pattern or the whole dataset, as one word.
+pub fn scope(pattern: Option<&[u8]>, is_swap: bool) -> Vec<u8> {
+    pattern
+        .map_or(if is_swap { b"swap".to_vec() } else { b"all".to_vec() }, |pattern| [b"=", pattern].concat())
+}
+
+/// A restore leaves these keys as they are. A retry of `RAFT.ONCE` must not be executed again.
+pub fn is_kept(key: &[u8]) -> bool {
+    once::KEYS.contains(&key)
+}
+
+fn put(data: &mut impl Dataset, database: u32, key: &[u8], dump: &[u8], expiry: u64) -> Result<(), String> {
+    data.write(database, &[b"RESTORE", key, expiry.to_string().as_bytes(), dump, b"REPLACE", b"ABSTTL"])
+}
+
+fn put_functions(data: &mut impl Dataset, functions: &[u8]) -> Result<(), String> {
+    match functions.is_empty() || is_same(&data.functions(), functions) {
+        true => Ok(()),
+        false => data.write(0, &[b"FUNCTION", b"RESTORE", functions, b"FLUSH"]),
+    }
+}
+
+impl Stage {
+    /// Runs one step, and returns its reply. The gate must be open for writes.
+    pub fn step(
+        &mut self,
+        data: &mut impl Dataset,
+        caller: Caller,
+        words: &[&[u8]],
+    ) -> Result<Vec<u8>, String> {
+        let parsed = |word: &[u8]| number::<u64>(word).ok_or(MALFORMED);
+        match words {
+            [b"FACTS"] => {
+                self.sweep_if_due(data, caller.epoch, caller.now_us, |_| true);
+                data.facts().map(|facts| facts.encode())
+            }
+            [b"FUNCTIONS"] => Ok(Some(data.functions())
+                .filter(|it| !it.is_empty())
+                .map_or(Vec::new(), |it| fingerprint(&it).to_vec())),
+            [b"COMPARE", records] => compare(data, records),
+            [b"LIST", database, cursor, scope] => {
+                list(data, parsed(database)? as u32, parsed(cursor)?, scope)
+            }
+            [b"BEGIN", id, scope, spares @ ..] => {
+                self.begin(data, caller, id, scope, spares).map(|()| Vec::new())
+            }
+            [b"ADD", bytes] => {
+                self.go_on(data, caller, |begun, data| begun.add(data, bytes).map(|()| Vec::new()))
+            }
+            [b"COMMIT", length, functions] => {
+                let length = parsed(length)?;
+                let reply = self.go_on(data, caller, |begun, data| begun.commit(data, length, functions))?;
+                self.begun = None;
+                Ok(reply)
+            }
+            [b"END", id] => {
+                let id = String::from_utf8_lossy(id);
+                self.begun.take_if(|begun| begun.id == id || begun.caller.epoch != caller.epoch);
+                if self.begun.is_none() {
+                    self.sweep(data, caller.epoch);
+                }
+                data.log_deletion(&Receipt::abandoned(&id).key());
+                Ok(Vec::new())
+            }
+            _ => Err(MALFORMED.into()),
+        }
+    }
+
+    /// Whether [`Stage::sweep_if_due`] has work.
+    pub fn is_due(&self, epoch: u64, now_us: u64, is_connected: impl Fn(u64) -> bool) -> bool {
+        let is_left = |Begun { caller, .. }: &Begun| {
+            !is_connected(caller.client) || now_us > caller.now_us + PATIENCE_US
+        };
+        self.swept_epoch != epoch || self.begun.as_ref().is_some_and(is_left)
+    }
+
+    /// Abandons a restore whose connection or leadership is gone, be it that of another leader.
+    pub fn sweep_if_due(
+        &mut self,
+        data: &mut impl Dataset,
+        epoch: u64,
+        now_us: u64,
+        is_connected: impl Fn(u64) -> bool,
+    ) {
+        if self.is_due(epoch, now_us, is_connected) {
+            self.sweep(data, epoch);
+        }
+    }
+
+    /// This node does not lead.
+    pub fn forget(&mut self) {
+        *self = Stage::default();
+    }
+
+    fn sweep(&mut self, data: &mut impl Dataset, epoch: u64) {
+        (self.begun, self.swept_epoch) = (None, epoch);
+        for database in data.sealed() {
+            match data.write(database, &[b"FLUSHDB", b"ASYNC"]) {
+                Ok(()) => log::warn!(
+                    "database {database} was emptied: it held a part of a restore that was abandoned"
+                ),
+                Err(error) => {
+                    log::error!("database {database} holds a part of a restore that was abandoned: {error}")
+                }
+            }
+            data.log_deletion(&Receipt::abandoned("-").key());
+        }
+    }
+
+    fn begin(
+        &mut self,
+        data: &mut impl Dataset,
+        caller: Caller,
+        id: &[u8],
+        scope: &[u8],
+        pairs: &[&[u8]],
+    ) -> Result<(), String> {
+        self.sweep_if_due(data, caller.epoch, caller.now_us, |_| true);
+        if let Some(other) = &self.begun {
+            return Err(format!("restore {} is running", other.id));
+        }
+        let facts = data.facts()?;
+        let mut spares = BTreeMap::new();
+        for pair in pairs.chunks(2) {
+            let known =
+                |at: usize| number::<u32>(pair.get(at)?).filter(|database| *database < facts.databases);
+            let (database, spare) =
+                known(0).zip(known(1)).ok_or("the leader lacks a database: plan again")?;
+            if facts.sizes.contains_key(&spare) || !facts.can_swap {
+                return Err(format!("database {spare} can no longer serve for a swap: plan again"));
+            }
+            spares.insert(database, (spare, 1));
+        }
+        for (spare, _) in spares.values() {
+            data.write(*spare, &[b"SET", SEAL_KEY, &seal(*spare)])?;
+        }
+        self.begun = Some(Begun {
+            caller,
+            id: String::from_utf8_lossy(id).into(),
+            pattern: scope.strip_prefix(b"=").map(<[u8]>::to_vec),
+            spares,
+            is_swap: scope == b"swap",
+            evicted_keys: data.evicted_keys(),
+            held: Vec::new(),
+            received_bytes: 0,
+        });
+        Ok(())
+    }
+
+    /// Runs a step of the caller's restore. A failure abandons that.
+    fn go_on<D: Dataset>(
+        &mut self,
+        data: &mut D,
+        caller: Caller,
+        work: impl FnOnce(&mut Begun, &mut D) -> Result<Vec<u8>, String>,
+    ) -> Result<Vec<u8>, String> {
+        let is_own =
+            |begun: &&mut Begun| (begun.caller.client, begun.caller.epoch) == (caller.client, caller.epoch);
+        let begun = self.begun.as_mut().filter(is_own).ok_or("the leadership has changed meanwhile")?;
+        begun.caller = caller;
+        begun
+            .check_seals(data)
+            .and_then(|()| work(begun, data))
+            .inspect_err(|_| self.sweep(data, caller.epoch))
+    }
+}
+
+fn compare(data: &mut impl Dataset, records: &[u8]) -> Result<Vec<u8>, String> {
+    let verdict = |record: &Record| {
+        Ok(match data.value(record.database, record.key)? {
+            None => MISSING,
+            Some((dump, expiry)) if expiry == record.expiry && fingerprint(&dump) == record.value => SAME,
+            Some(_) => OTHER,
+        })
+    };
+    Record::decode_all(records)?.0.iter().map(verdict).collect()
+}
+
+/// Records with the start of each name, its length in place of the expiry, and its hash. The next cursor comes first.
+fn list(data: &mut impl Dataset, database: u32, cursor: u64, scope: &[u8]) -> Result<Vec<u8>, String> {
+    let (cursor, keys) = data.scan(database, cursor, scope.strip_prefix(b"=").unwrap_or(b"*"))?;
+    let mut reply = cursor.to_le_bytes().to_vec();
+    for key in keys.iter().filter(|key| !is_kept(key)) {
+        let start = &key[..key.len().min(SHOWN_BYTES + 1)];
+        Record { database, key: start, expiry: key.len() as u64, value: &hash(key).to_le_bytes() }
+            .encode(&mut reply);
+    }
+    Ok(reply)
+}
+
+impl Begun {
+    fn check_seals(&self, data: &mut impl Dataset) -> Result<(), String> {
+        let sealed = if self.is_swap { data.sealed() } else { Vec::new() };
+        match self.spares.values().find(|(spare, _)| !sealed.contains(spare)) {
+            Some((spare, _)) => Err(format!("a client has flushed or swapped the spare database {spare}")),
+            None if self.is_swap && data.evicted_keys() != self.evicted_keys => {
+                Err("the leader has evicted keys meanwhile: raise maxmemory".into())
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn add(&mut self, data: &mut impl Dataset, bytes: &[u8]) -> Result<(), String> {
+        self.received_bytes += bytes.len() as u64;
+        if (self.held.len() + bytes.len()) as u64 > MAX_HELD_BYTES {
+            return Err("there are too many keys for a transaction".into());
+        }
+        self.held.extend_from_slice(bytes);
+        if !self.is_swap {
+            return Ok(());
+        }
+        let (records, length) = Record::decode_all(&self.held)?;
+        for Record { database, key, expiry, value } in records {
+            let (spare, lasting) = self.spares.get_mut(&database).ok_or(MALFORMED)?;
+            match data.write(*spare, &[b"RESTORE", key, expiry.to_string().as_bytes(), value, b"ABSTTL"]) {
+                Ok(()) => *lasting += u64::from(expiry == 0),
+                // `SCAN` may name a key twice. A key that a client has put there is found by the count.
+                Err(error) if error.starts_with("BUSYKEY") => {}
+                Err(error) => return Err(refused(key, &error)),
+            }
+        }
+        self.held.drain(..length);
+        Ok(())
+    }
+
+    fn commit(&mut self, data: &mut impl Dataset, length: u64, functions: &[u8]) -> Result<Vec<u8>, String> {
+        let (records, whole) = Record::decode_all(&self.held)?;
+        if length != self.received_bytes || whole != self.held.len() {
+            return Err(MALFORMED.into());
+        }
+        let facts = data.facts()?;
+        let summary = match self.is_swap {
+            true => self.swap(data, &facts, functions)?,
+            false => rewrite(data, &facts, &records, self.pattern.as_deref(), functions)?,
+        };
+        data.log_deletion(
+            &Receipt { id: self.id.clone(), is_done: true, pattern: self.pattern.clone() }.key(),
+        );
+        log::warn!("restore {} is executed: {summary}", self.id);
+        Ok(summary.into_bytes())
+    }
+
+    fn swap(&self, data: &mut impl Dataset, facts: &Facts, functions: &[u8]) -> Result<String, String> {
+        if let Some((spare, _)) =
+            self.spares.values().find(|(spare, lasting)| data.lasting_keys(*spare) != *lasting)
+        {
+            return Err(format!("a client has written to the spare database {spare}"));
+        }
+        let is_spare = |database: &u32| self.spares.values().any(|(spare, _)| spare == database);
+        let in_use: Vec<u32> = facts.sizes.keys().copied().filter(|database| !is_spare(database)).collect();
+        let mut kept = Vec::new();
+        for (database, key) in in_use.iter().flat_map(|database| once::KEYS.map(|key| (*database, key))) {
+            kept.extend(data.value(database, key)?.map(|value| (database, key, value)));
+        }
+        put_functions(data, functions)?;
+        // Nothing can fail from here on: the server has these commands, and has made these dumps.
+        for (database, (spare, _)) in &self.spares {
+            data.delete(*spare, &[SEAL_KEY]);
+            data.write(0, &[b"SWAPDB", database.to_string().as_bytes(), spare.to_string().as_bytes()])?;
+        }
+        // A flush is also what tells tracking clients, which a swap does not.
+        let emptied = in_use.iter().filter(|database| !self.spares.contains_key(database));
+        for database in emptied.chain(self.spares.values().map(|(spare, _)| spare)) {
+            data.write(*database, &[b"FLUSHDB", b"ASYNC"])?;
+        }
+        for (database, key, (dump, expiry)) in &kept {
+            put(data, *database, key, dump, *expiry)?;
+        }
+        let count = |spares: bool| -> u64 {
+            facts
+                .sizes
+                .iter()
+                .filter(|(database, _)| is_spare(database) == spares)
+                .map(|(_, keys)| keys)
+                .sum()
+        };
+        let (restored, replaced) = (count(true) - self.spares.len() as u64, count(false) - kept.len() as u64);
+        Ok(format!("{restored} keys have taken the place of {replaced}"))
+    }
+}
+
+fn refused(key: &[u8], error: &str) -> String {
+    format!("the leader does not take the value of {}: {error}", super::records::shown(key))
+}
+
+/// Makes the keys of `pattern` those of `records`. After an `Err` the dataset is as it was.
+fn rewrite(
+    data: &mut impl Dataset,
+    facts: &Facts,
+    records: &[Record],
+    pattern: Option<&[u8]>,
+    functions: &[u8],
+) -> Result<String, String> {
+    let (mut known, mut changes, mut bytes) = (HashSet::with_capacity(records.len()), Vec::new(), 0);
+    for record in records.iter().filter(|record| known.insert((record.database, record.key))) {
+        let old = data.value(record.database, record.key)?;
+        if !old.as_ref().is_some_and(|(dump, expiry)| *expiry == record.expiry && is_same(dump, record.value))
+        {
+            bytes += (record.key.len() + record.value.len()) as u64 + RESTORE_BYTES;
+            changes.push((record, old));
+        }
+    }
+    let mut surplus: BTreeMap<u32, HashSet<Vec<u8>>> = BTreeMap::new();
+    for database in facts.sizes.keys() {
+        let mut next = Some(0);
+        while let Some(cursor) = next {
+            let (cursor, mut keys) = data.scan(*database, cursor, pattern.unwrap_or(b"*"))?;
+            keys.retain(|key| !known.contains(&(*database, key.as_slice())) && !is_kept(key));
+            bytes += keys.iter().map(|key| key.len() as u64 + DELETE_BYTES).sum::<u64>();
+            surplus.entry(*database).or_default().extend(keys);
+            next = Some(cursor).filter(|cursor| *cursor != 0);
+        }
+    }
+    if bytes + functions.len() as u64 > MAX_TRANSACTION_BYTES {
+        return Err("too much has changed since the plan for one transaction: plan again".into());
+    }
+    let mut done = 0;
+    let written = changes.iter().try_for_each(|(Record { database, key, expiry, value }, _)| {
+        put(data, *database, key, value, *expiry).map(|()| done += 1).map_err(|error| refused(key, &error))
+    });
+    if let Err(reason) = written.and_then(|()| put_functions(data, functions)) {
+        for (Record { database, key, .. }, old) in &changes[..done] {
+            match old {
+                Some((dump, expiry)) => put(data, *database, key, dump, *expiry)?,
+                None => data.delete(*database, &[key]),
+            }
+        }
+        return Err(reason);
+    }
+    for (database, keys) in &surplus {
+        let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
+        keys.chunks(KEYS_PER_DELETE).for_each(|keys| data.delete(*database, keys));
+    }
+    let deleted: usize = surplus.values().map(HashSet::len).sum();
+    let overwritten = changes.iter().filter(|(_, old)| old.is_some()).count();
+    Ok(format!(
+        "{deleted} keys deleted, {overwritten} overwritten, {} brought back",
+        changes.len() - overwritten
+    ))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,222 @@
+//! The leader's steps on a model of its server.
+
+use super::*;
+use crate::server::glob::Glob;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Model {
+    keys: BTreeMap<(u32, Vec<u8>), Value>,
+    functions: Vec<u8>,
+    evicted: u64,
+    writes: usize,
+    receipts: Vec<Receipt>,
+}
+
+fn dump(text: &str) -> Vec<u8> {
+    format!("\0{text}0123456789").into_bytes()
+}
+
+/// Each key is `database key value`.
+fn model(keys: &[&str]) -> Model {
+    let key = |text: &&str| {
+        let words: Vec<&str> = text.split(' ').collect();
+        ((words[0].parse().unwrap(), words[1].into()), (dump(words[2]), 0))
+    };
+    Model { keys: keys.iter().map(key).collect(), functions: dump("now"), ..Model::default() }
+}
+
+impl Dataset for Model {
+    fn facts(&mut self) -> Result<Facts, String> {
+        let mut facts = Facts { databases: 16, can_swap: true, ..Facts::default() };
+        self.keys.keys().for_each(|(database, _)| *facts.sizes.entry(*database).or_default() += 1);
+        Ok(facts)
+    }
+
+    fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String> {
+        Ok(self.keys.get(&(database, key.to_vec())).cloned())
+    }
+
+    /// One key at each step.
+    fn scan(&mut self, database: u32, cursor: u64, pattern: &[u8]) -> Result<(u64, Vec<Vec<u8>>), String> {
+        let Some((found, key)) = self.keys.keys().nth(cursor as usize) else { return Ok((0, Vec::new())) };
+        let is_wanted = *found == database && Glob::new(pattern).matches(key);
+        Ok((cursor + 1, is_wanted.then(|| key.clone()).into_iter().collect()))
+    }
+
+    fn functions(&mut self) -> Vec<u8> {
+        self.functions.clone()
+    }
+
+    fn lasting_keys(&mut self, database: u32) -> u64 {
+        self.keys.iter().filter(|((found, _), (_, expiry))| *found == database && *expiry == 0).count() as u64
+    }
+
+    fn evicted_keys(&mut self) -> u64 {
+        self.evicted
+    }
+
+    fn sealed(&mut self) -> Vec<u32> {
+        (1..16).filter(|at| self.keys.get(&(*at, SEAL_KEY.to_vec())) == Some(&(seal(*at), 0))).collect()
+    }
+
+    fn write(&mut self, database: u32, words: &[&[u8]]) -> Result<(), String> {
+        match *words {
+            [b"RESTORE", _, _, value, ..] | [b"FUNCTION", _, value, _] if value == dump("bad") => {
+                return Err("ERR Bad data format".into())
+            }
+            [b"RESTORE", key, _, _, b"ABSTTL"] if self.keys.contains_key(&(database, key.to_vec())) => {
+                return Err("BUSYKEY".into())
+            }
+            [b"RESTORE", key, expiry, value, ..] => {
+                self.keys.insert((database, key.to_vec()), (value.to_vec(), number(expiry).unwrap()));
+            }
+            [b"SET", key, value] => drop(self.keys.insert((database, key.to_vec()), (value.to_vec(), 0))),
+            [b"FUNCTION", _, value, _] => self.functions = value.to_vec(),
+            [b"FLUSHDB", _] => self.keys.retain(|(found, _), _| *found != database),
+            [b"SWAPDB", one, other] => {
+                let pair: [u32; 2] = [one, other].map(|word| number(word).unwrap());
+                let moved = |at: u32| if pair.contains(&at) { pair[0] + pair[1] - at } else { at };
+                let keys = std::mem::take(&mut self.keys).into_iter();
+                self.keys = keys.map(|((at, key), value)| ((moved(at), key), value)).collect();
+            }
+            _ => panic!("{words:?}"),
+        }
+        self.writes += 1;
+        Ok(())
+    }
+
+    fn delete(&mut self, database: u32, keys: &[&[u8]]) {
+        self.keys.retain(|(found, key), _| *found != database || !keys.contains(&key.as_slice()));
+    }
+
+    fn log_deletion(&mut self, key: &[u8]) {
+        self.receipts.push(Receipt::of_key(key).unwrap());
+    }
+}
+
+const CALLER: Caller = Caller { client: 1, epoch: 1, now_us: 0 };
+const NOW: [&str; 6] = ["0 a1 same", "0 a2 new", "0 a3 new", "0 b new", "0 __raft_once__ table", "2 a4 new"];
+const PAST: [&str; 4] = ["0 a1 same", "0 a2 old", "0 a5 old", "1 a6 old"];
+const SWAP: &str = "swap 0 15 1 14";
+
+struct Scene {
+    stage: Stage,
+    data: Model,
+    length: usize,
+}
+
+impl Scene {
+    /// All records are added, the first one twice, in pieces that end anywhere.
+    fn staged(scope: &str, past: &Model) -> Scene {
+        let (mut bytes, mut scene) =
+            (Vec::new(), Scene { stage: Stage::default(), data: model(&NOW), length: 0 });
+        for ((database, key), (value, expiry)) in past.keys.iter().chain(past.keys.first_key_value()) {
+            Record { database: *database, key, expiry: *expiry, value }.encode(&mut bytes);
+        }
+        scene.run(CALLER, &format!("BEGIN 7 {scope}")).unwrap();
+        // After a failure the other pieces are refused.
+        bytes.chunks(7).for_each(|piece| drop(scene.stage.step(&mut scene.data, CALLER, &[b"ADD", piece])));
+        Scene { length: bytes.len(), ..scene }
+    }
+
+    fn run(&mut self, caller: Caller, line: &str) -> Result<Vec<u8>, String> {
+        self.stage.step(&mut self.data, caller, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+    }
+
+    fn commit(&mut self, caller: Caller, functions: &[u8]) -> Result<String, String> {
+        let words = [b"COMMIT", self.length.to_string().as_bytes(), functions].map(<[u8]>::to_vec);
+        let reply = self.stage.step(&mut self.data, caller, &words.each_ref().map(Vec::as_slice));
+        reply.map(|reply| String::from_utf8(reply).unwrap())
+    }
+
+    fn assert_unchanged(&self) {
+        assert_eq!((&self.data.keys, &self.data.functions), (&model(&NOW).keys, &dump("now")));
+        assert!(self.data.receipts.iter().all(|receipt| !receipt.is_done));
+    }
+}
+
+#[test]
+fn both_ways_lead_to_the_past_and_keep_the_table_of_retries() {
+    let expected = model(&[&PAST[..], &["0 __raft_once__ table"]].concat());
+    for (scope, summary) in
+        [("all", "3 keys deleted, 1 overwritten, 2 brought back"), (SWAP, "4 keys have taken the place of 5")]
+    {
+        let mut scene = Scene::staged(scope, &model(&PAST));
+        assert!(model(&NOW).keys.iter().all(|(key, value)| scene.data.keys[key] == *value), "U2");
+        assert_eq!(scene.commit(CALLER, &dump("then")).as_deref(), Ok(summary));
+        assert_eq!((&scene.data.keys, &scene.data.functions), (&expected.keys, &dump("then")));
+        assert_eq!(scene.data.receipts, [Receipt { id: "7".into(), is_done: true, pattern: None }]);
+        assert!(scene.commit(CALLER, b"").is_err());
+    }
+}
+
+#[test]
+fn a_pattern_leaves_other_keys_and_writes_only_what_differs() {
+    let mut past = model(&PAST);
+    let mut scene = Scene::staged("=a*", &past);
+    scene.commit(CALLER, b"").unwrap();
+    assert_eq!(scene.data.keys, model(&[&PAST[..], &["0 b new", "0 __raft_once__ table"]].concat()).keys);
+    assert_eq!((scene.data.writes, &scene.data.functions), (3, &dump("now")));
+    past.keys.values_mut().for_each(|(_, expiry)| *expiry = 9);
+    let mut scene = Scene::staged("=a*", &past);
+    scene.commit(CALLER, b"").unwrap();
+    assert_eq!(scene.data.value(0, b"a1"), Ok(Some((dump("same"), 9))));
+}
+
+#[test]
+fn a_value_that_the_leader_does_not_take_changes_nothing() {
+    for scope in ["all", SWAP] {
+        for (last, functions) in [("1 z bad", "then"), ("1 z good", "bad")] {
+            let mut scene = Scene::staged(scope, &model(&[&PAST[..], &[last]].concat()));
+            assert!(scene.commit(CALLER, &dump(functions)).is_err());
+            scene.assert_unchanged();
+        }
+    }
+}
+
+#[test]
+fn a_restore_ends_with_its_connection_its_leadership_or_its_end() {
+    let (next, stranger) = (Caller { epoch: 2, ..CALLER }, Caller { client: 2, ..CALLER });
+    let ends: [&dyn Fn(&mut Scene); 5] = [
+        &|scene| scene.stage.sweep_if_due(&mut scene.data, 1, 0, |_| false),
+        &|scene| scene.stage.sweep_if_due(&mut scene.data, 1, PATIENCE_US + 1, |_| true),
+        &|scene| Stage::default().sweep_if_due(&mut scene.data, 2, 0, |_| true),
+        &|scene| drop(scene.run(stranger, "END 7")),
+        &|scene| drop(scene.run(next, "FACTS")),
+    ];
+    for end in ends {
+        let mut scene = Scene::staged(SWAP, &model(&PAST));
+        assert!(scene.commit(next, b"").is_err() && scene.commit(stranger, b"").is_err());
+        assert_eq!(scene.run(stranger, "BEGIN 8 all"), Err("restore 7 is running".into()));
+        scene.run(stranger, "END 8").unwrap();
+        assert_eq!(scene.data.sealed(), [14, 15]);
+        end(&mut scene);
+        scene.assert_unchanged();
+        assert!(scene.commit(CALLER, b"").is_err(), "U3");
+        scene.assert_unchanged();
+    }
+}
+
+#[test]
+fn a_spare_database_that_was_disturbed_is_not_swapped_in() {
+    type Disturb = fn(&mut Model);
+    let cases: [(Disturb, &str); 3] = [
+        (|data| data.evicted += 1, "evicted"),
+        (|data| data.write(15, &[b"SET", b"k", b"v"]).unwrap(), "has written"),
+        (|data| data.write(14, &[b"FLUSHDB", b"SYNC"]).unwrap(), "has flushed"),
+    ];
+    for (disturb, reason) in cases {
+        let mut scene = Scene::staged(SWAP, &model(&PAST));
+        disturb(&mut scene.data);
+        assert!(scene.commit(CALLER, b"").unwrap_err().contains(reason));
+        scene.assert_unchanged();
+    }
+}
+
+#[test]
+fn only_a_sealed_database_is_swept() {
+    let mut data = model(&["3 k v", "15 k v"]);
+    data.keys.extend([3, 15].map(|database| ((database, SEAL_KEY.to_vec()), (seal(15), 0))));
+    Stage::default().sweep_if_due(&mut data, 1, 0, |_| true);
+    assert_eq!(data.facts().unwrap().sizes, [(3, 2)].into());
+}

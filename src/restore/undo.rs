@@ -1,0 +1,146 @@
+//! Keeps the dataset of the moment before a restore (U4). The log would lose it with the next snapshot.
+//!
+//! `raft-undo-<port>/<id>.aof` is this node's newest snapshot and its entries up to the restore's transaction.
+//! `<id>.about` is written last: the checksum of that file, the time, and the receipt.
+
+use super::files::{create_private, failed, Scratch, Tape};
+use super::history::{Check, OwnLog, Past};
+use super::job::Restorer;
+use super::moment::{each_command, local};
+use super::receipt::Receipt;
+use super::records::number;
+use crate::log::disk::{Disk, Mode, SystemDisk};
+use std::fs;
+use std::path::PathBuf;
+
+fn directory(node: &Restorer) -> PathBuf {
+    node.home.join(format!("raft-undo-{}", node.server.port()))
+}
+
+/// What is kept of an entry, and the receipt of restore `id` if the entry has it.
+fn sift(payload: &[u8], id: &str, spares: &[u32]) -> (Vec<u8>, Option<Receipt>) {
+    let (mut kept, mut receipt, mut unit) = (Vec::new(), None, (0, 0));
+    each_command(payload, |command| {
+        if receipt.is_some() {
+            return;
+        }
+        if command.unit != unit.0 {
+            unit = (command.unit, kept.len());
+        }
+        receipt = command.receipt().filter(|receipt| receipt.id == id);
+        if receipt.is_some() {
+            kept.truncate(unit.1);
+        } else if !(command.is("restore") && spares.contains(&command.database)) {
+            kept.extend_from_slice(command.bytes);
+        }
+    });
+    (kept, receipt)
+}
+
+/// How a restore has ended, by this node's committed log.
+pub enum Outcome {
+    /// With the reason if its undo could not be kept.
+    Done(Result<(), String>),
+    Abandoned,
+}
+
+pub struct Recorder {
+    node: &'static Restorer,
+    log: OwnLog,
+    next: u64,
+    scratch: Scratch,
+    tape: Tape,
+}
+
+impl Recorder {
+    /// Records all that is committed so far.
+    pub fn begin(node: &'static Restorer, id: &str, check: Check) -> Result<Recorder, String> {
+        let scratch = Scratch::new(&node.home, node.server.port(), &format!("{id}-undo"))?;
+        let (mut tape, log) = (Tape::create(scratch.0.join("aof"), true)?, OwnLog::open(node)?);
+        let base =
+            log.bases()?.into_iter().next().ok_or("this node has no snapshot that its log continues")?;
+        base.write(&mut tape)?;
+        log.read((base.index + 1, log.last + 1), check, |_, payload| tape.write(payload))?;
+        Ok(Recorder { node, next: base.index.max(log.last) + 1, log, scratch, tape })
+    }
+
+    /// Follows the log up to the receipt. What is written to the `spares` is left out.
+    pub fn finish(mut self, id: &str, spares: &[u32], check: Check) -> Result<Outcome, String> {
+        loop {
+            for payload in self.log.entries(self.next, check)? {
+                let (kept, receipt) = sift(&payload, id, spares);
+                let written = self.tape.write(&kept);
+                match receipt {
+                    Some(receipt) if receipt.is_done => {
+                        return Ok(Outcome::Done(written.and_then(|()| self.keep(&receipt))))
+                    }
+                    Some(_) => return Ok(Outcome::Abandoned),
+                    None => written?,
+                }
+                self.next += 1;
+            }
+        }
+    }
+
+    /// Puts the files in the place of those of the restore before.
+    fn keep(self, receipt: &Receipt) -> Result<(), String> {
+        let (crc, id, directory) = (self.tape.crc(), &receipt.id, directory(self.node));
+        self.tape.finish()?;
+        let mut about = Tape::create(self.scratch.0.join("about"), true)?;
+        about.write(
+            &[format!("{crc} {} ", jiff::Timestamp::now().as_second()).as_bytes(), &receipt.key()].concat(),
+        )?;
+        about.finish()?;
+        create_private(&directory)?;
+        for kind in ["aof", "about"] {
+            let renamed = fs::rename(self.scratch.0.join(kind), directory.join(format!("{id}.{kind}")));
+            renamed
+                .and_then(|()| SystemDisk.sync_directory(&directory))
+                .map_err(failed("write to", &directory))?;
+        }
+        for file in fs::read_dir(&directory).into_iter().flatten().flatten().map(|it| it.path()) {
+            if file.file_stem().is_some_and(|stem| stem != id.as_str()) {
+                let _ = fs::remove_file(file);
+            }
+        }
+        SystemDisk.sync_directory(&self.node.home).map_err(failed("sync", &self.node.home))
+    }
+}
+
+/// Writes the moment before restore `id`, if this node has kept it. `tape` must be empty.
+pub fn write(node: &Restorer, id: &str, tape: &mut Tape) -> Result<Option<Past>, String> {
+    let [path, about] = ["aof", "about"].map(|kind| directory(node).join(format!("{id}.{kind}")));
+    let Ok(about) = fs::read(about) else { return Ok(None) };
+    tape.copy(&SystemDisk.open(&path, Mode::Read).map_err(failed("open", &path))?, &path)?;
+    let mut words = about.splitn(3, |byte| *byte == b' ');
+    let mut parse =
+        || Some((number::<u32>(words.next()?)?, number(words.next()?)?, Receipt::of_key(words.next()?)?));
+    let (_, second, receipt) = parse().filter(|(crc, ..)| *crc == tape.crc()).ok_or_else(|| {
+        format!(
+            "{} is damaged: remove its directory, and the log or the backups are searched",
+            path.display()
+        )
+    })?;
+    let lines =
+        vec![format!("to: just before restore {id}, of {}", local(second)), format!("from: {path:?}")];
+    Ok(Some(Past { lines, pattern: receipt.pattern }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restore::moment::tests::entry;
+
+    #[test]
+    fn all_is_kept_up_to_the_transaction_but_the_filling_of_spare_databases() {
+        let before = "RESTORE a 0 x; SELECT 15; SET __raft_restore__ seal; MULTI;";
+        let after = "EXEC; SELECT 0; DEL __raft_restore__~8~done; INCR n;";
+        let restore = "MULTI; SWAPDB 0 15; DEL __raft_restore__~7~done; EXEC; INCR n";
+        let (kept, receipt) = sift(&entry(&format!("{before} RESTORE b 0 x; {after} {restore}")), "7", &[15]);
+        assert_eq!(
+            kept.escape_ascii().to_string(),
+            entry(&format!("{before} {after}")).escape_ascii().to_string()
+        );
+        assert!(receipt.is_some_and(|receipt| receipt.is_done));
+    }
+}

@@ -1,0 +1,45 @@
+//! The reply of `RAFT.BACKUP LIST`. It comes from the published status, so it never waits for a disk.
+
+use super::tree::Tree;
+use crate::node::status::backups::{Listed, Listing};
+use crate::node::status::Status;
+
+/// One line for each backup and for each run of covered times and entries. Its first word says which it is.
+/// `is_on` tells whether `raft.backup-dir` is set, which the status may not show yet.
+pub fn list(status: &Status, is_on: bool) -> Tree {
+    let (facts, listing) = (&status.backup.facts, &status.backup.listing);
+    match listing {
+        _ if !is_on || status.members.is_empty() => Tree::Error(format!("ERR {}", none_here(status))),
+        None if facts.failure.is_empty() => Tree::Error("ERR raft.backup-dir has not been read yet".into()),
+        None => Tree::Error(format!("ERR {}", facts.failure)),
+        Some(listing) => {
+            let failure = Some(format!("failing {}", facts.failure)).filter(|_| !facts.failure.is_empty());
+            let line = |text: String| Tree::Status(text.replace(char::is_control, " "));
+            Tree::Array(lines(listing).chain(failure).map(line).collect())
+        }
+    }
+}
+
+/// Why this node has no backups, and which members do.
+pub fn none_here(status: &Status) -> String {
+    let others = status
+        .members
+        .iter()
+        .filter(|member| member.id != status.node_id && member.backup.interval_secs != 0);
+    match others.map(|member| member.addr.as_str()).collect::<Vec<_>>().join(" or ") {
+        _ if status.members.is_empty() => "this node is not a member of a cluster".into(),
+        others if others.is_empty() => "this node has no raft.backup-dir: set it to a directory".into(),
+        others => format!("this node has no raft.backup-dir: ask {others}"),
+    }
+}
+
+fn lines(listing: &Listing) -> impl Iterator<Item = String> + '_ {
+    let utc = |second: &i64| jiff::Timestamp::from_second(*second).unwrap_or_default();
+    let backup = move |Listed { path, index, time, bytes }: &Listed| {
+        format!("backup {} entry {index} bytes {bytes} {}", utc(time), path.display())
+    };
+    let times = listing.times.iter().map(move |(from, to)| format!("times {} to {}", utc(from), utc(to)));
+    let entries = listing.entries.iter().map(|(from, to)| format!("entries {from} to {to}"));
+    let unusable = listing.unusable.iter().map(|reason| format!("unusable {reason}"));
+    listing.backups.iter().map(backup).chain(times).chain(entries).chain(unusable)
+}

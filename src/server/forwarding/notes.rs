@@ -1,0 +1,144 @@
+//! What this node must do before it sends a forwarded command and with its reply, beside passing both on.
+
+use super::host::{Effect, Fact, Handles, Host};
+use super::library::{hash_of, Library, Script, Use};
+use super::subscribers;
+use crate::server::commands::Class;
+use crate::server::tracking::reads_keys;
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+struct Message {
+    /// The position of the command in its transaction.
+    position: Option<usize>,
+    channel: Vec<u8>,
+    is_sharded: bool,
+}
+
+/// What concerns the result of a queued command goes to its `EXEC`.
+#[derive(Default)]
+pub struct Notes {
+    pub writes: bool,
+    /// The reply has no place in the output yet, so an invalidation may come before it.
+    is_late: bool,
+    /// Few commands have any.
+    details: Option<Box<Details>>,
+}
+
+#[derive(Default)]
+struct Details {
+    /// The keys that the client may cache.
+    tracked: Vec<Vec<u8>>,
+    messages: Vec<Message>,
+    /// The scripts that the command names by their hashes.
+    named: Vec<Rc<Script>>,
+    brought: Option<Rc<Script>>,
+}
+
+impl Notes {
+    /// The notes on a command of the calling client, which has the right to it.
+    pub fn of<H: Handles>(
+        host: &mut impl Host<H>,
+        library: &RefCell<Library>,
+        client: u64,
+        class: Class,
+        words: &[&[u8]],
+    ) -> Notes {
+        let mut notes = Notes { writes: class.writes(), ..Notes::default() };
+        if reads_keys(words[0], class) && host.is(Fact::Caches(client)) {
+            notes.details().tracked = host.keys(words);
+        }
+        if class == Class::Publish && host.is(Fact::Proxies) {
+            let is_sharded = words[0].eq_ignore_ascii_case(b"spublish");
+            notes.details().messages.push(Message { position: None, channel: words[1].to_vec(), is_sharded });
+        }
+        match Use::of(words) {
+            Some(Use::Brings { body, is_loaded }) => {
+                notes.details().brought = Some(library.borrow_mut().learn(hash_of(body), body, is_loaded))
+            }
+            Some(Use::Names(hashes)) => {
+                notes.details().named =
+                    hashes.iter().filter_map(|hash| library.borrow_mut().name(hash)).collect()
+            }
+            Some(Use::Flushes) => {
+                library.take();
+                if !host.admits().leads() {
+                    host.carry_out(Effect::FlushScripts);
+                }
+            }
+            None => {}
+        }
+        notes
+    }
+
+    /// The notes on a command of a burst, which is not looked at.
+    pub fn of_plain() -> Notes {
+        Notes { writes: true, ..Notes::default() }
+    }
+
+    fn details(&mut self) -> &mut Details {
+        self.details.get_or_insert_default()
+    }
+
+    /// Takes over what concerns the result of the command at this position of the transaction.
+    pub fn queue(&mut self, queued: &mut Notes, position: usize) {
+        self.writes |= std::mem::take(&mut queued.writes);
+        let Some(queued) = &mut queued.details else { return };
+        self.details().tracked.append(&mut queued.tracked);
+        let placed = |message| Message { position: Some(position), ..message };
+        self.details().messages.extend(queued.messages.drain(..).map(placed));
+    }
+
+    /// The scripts that the leader must have.
+    pub fn named_scripts(&self) -> &[Rc<Script>] {
+        self.details.as_ref().map_or(&[], |details| &details.named)
+    }
+
+    fn tracked(&self) -> &[Vec<u8>] {
+        self.details.as_ref().map_or(&[], |details| &details.tracked)
+    }
+
+    /// The command is accepted. `has_place`: the place of its reply is reserved.
+    pub fn accept<H: Handles>(&mut self, host: &mut impl Host<H>, client: u64, has_place: bool) {
+        self.is_late = !has_place;
+        if has_place {
+            self.tracked().iter().for_each(|key| host.carry_out(Effect::Track(client, key)));
+        }
+    }
+
+    /// Learns from the reply of the leader of `term`, which is `node`. Returns the reply for the client.
+    pub fn read<'r, H: Handles>(
+        &self,
+        host: &mut impl Host<H>,
+        library: &RefCell<Library>,
+        (node, term): (u64, u64),
+        reply: &'r [u8],
+    ) -> Cow<'r, [u8]> {
+        let mut reply = Cow::Borrowed(reply);
+        let Some(details) = &self.details else { return reply };
+        if reply.starts_with(b"-NOSCRIPT") {
+            // A client of another node has flushed the scripts.
+            details
+                .named
+                .iter()
+                .filter(|script| script.body().is_some())
+                .for_each(|script| _ = library.borrow_mut().forget(&script.hash));
+        } else if !reply.starts_with(b"-") && *reply != *b"+QUEUED\r\n" {
+            details.brought.iter().for_each(|script| script.settle(term));
+        }
+        for Message { position, channel, is_sharded } in &details.messages {
+            let here = if node == host.status().node_id { 0 } else { host.subscribers(channel, *is_sharded) };
+            if let Some(counted) = (here > 0).then(|| subscribers::add(&reply, *position, here)).flatten() {
+                reply = Cow::Owned(counted);
+            }
+        }
+        reply
+    }
+
+    /// The client has its reply. The keys are tracked again, because `REDIRECT` may have delivered an invalidation earlier.
+    pub fn conclude<H: Handles>(&self, host: &mut impl Host<H>, client: u64) {
+        let effect = if self.is_late { Effect::Invalidate } else { Effect::Track };
+        self.tracked().iter().for_each(|key| host.carry_out(effect(client, key)));
+    }
+}

@@ -1,0 +1,195 @@
+//! The connections to the leader's server, which the clients of this node share.
+//!
+//! A client has a connection while its batch is under way, and for as long as the leader keeps a transaction for it. A *brief*
+//! batch neither waits for a key nor leaves a transaction open. Only so many of those are at a leader at a time, and the other
+//! clients stand in line. So thousands of clients neither fill the leader's `maxclients`, nor make a handshake each with a new leader.
+//!
+//! A connection is only a number here. The raft thread opens it when a batch needs it.
+
+use crate::link::Guise;
+use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The brief batches of users at a time, and the idle connections that are kept.
+pub const USERS: usize = 1024;
+/// The same for clients that only publish, so that the default settings need few descriptors.
+const PUBLISHERS: usize = 16;
+/// No connection is opened for this long after the leader has refused one for its `maxclients`.
+const FULL_FOR: Duration = Duration::from_secs(1);
+
+/// The connections of users, and those in the guise of a publisher, are kept apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    User,
+    Publisher,
+}
+
+impl Kind {
+    pub const ALL: [Kind; 2] = [Kind::User, Kind::Publisher];
+
+    pub fn of(guise: &Guise) -> Kind {
+        match guise.is_publisher() {
+            true => Kind::Publisher,
+            false => Kind::User,
+        }
+    }
+
+    fn limit(self) -> usize {
+        [USERS, PUBLISHERS][self as usize]
+    }
+}
+
+struct Loan {
+    client: u64,
+    guise: Rc<Guise>,
+    /// The node that has the batch, if that is brief.
+    brief_at: Option<u64>,
+}
+
+#[derive(Default)]
+struct Shelf {
+    /// Each with the guise that it last had. The most recently used one is last.
+    idle: Vec<(u64, Rc<Guise>)>,
+    /// The number of brief batches at each node. Those at a former leader keep nobody from the next one.
+    brief: FxHashMap<u64, usize>,
+    /// The clients that wait for a connection.
+    line: VecDeque<u64>,
+}
+
+#[derive(Default)]
+pub struct Pool {
+    shelves: [Shelf; 2],
+    loans: FxHashMap<u64, Loan>,
+    last: u64,
+    full_until: Duration,
+}
+
+impl Pool {
+    fn brief(&self, kind: Kind, node: u64) -> usize {
+        self.shelves[kind as usize].brief.get(&node).copied().unwrap_or(0)
+    }
+
+    fn has_room(&self, kind: Kind, node: u64, is_brief: bool, now: Duration) -> bool {
+        let (brief, has_idle) = (self.brief(kind, node), !self.shelves[kind as usize].idle.is_empty());
+        (!is_brief || brief < kind.limit()) && (self.full_until <= now || has_idle || brief == 0)
+    }
+
+    /// Returns a connection for a batch to `node`, or `None` if the client must stand in line.
+    pub fn lend(
+        &mut self,
+        client: u64,
+        guise: &Rc<Guise>,
+        node: u64,
+        is_brief: bool,
+        now: Duration,
+    ) -> Option<u64> {
+        let kind = Kind::of(guise);
+        if !self.has_room(kind, node, is_brief, now) {
+            return None;
+        }
+        let may_open = self.full_until <= now
+            && self.shelves[kind as usize].idle.len() + self.brief(kind, node) < kind.limit();
+        let shelf = &mut self.shelves[kind as usize];
+        // A change of guise costs a round trip each time.
+        let fitting = shelf.idle.iter().rposition(|(_, last)| last == guise);
+        let connection = match fitting.or((!may_open && !shelf.idle.is_empty()).then_some(0)) {
+            Some(at) => shelf.idle.remove(at).0,
+            None => {
+                self.last += 1;
+                self.last
+            }
+        };
+        *shelf.brief.entry(node).or_default() += usize::from(is_brief);
+        self.loans
+            .insert(connection, Loan { client, guise: guise.clone(), brief_at: is_brief.then_some(node) });
+        Some(connection)
+    }
+
+    /// The client that has this connection.
+    pub fn borrower(&self, connection: u64) -> Option<u64> {
+        self.loans.get(&connection).map(|loan| loan.client)
+    }
+
+    /// Ends a loan, and returns whether the connection is kept. `is_clean`: the leader keeps nothing on it for its client.
+    pub fn take_back(&mut self, connection: u64, is_clean: bool) -> bool {
+        let Loan { guise, brief_at, .. } = self.loans.remove(&connection).expect("it was lent");
+        let kind = Kind::of(&guise);
+        let shelf = &mut self.shelves[kind as usize];
+        if let Some(node) = brief_at {
+            *shelf.brief.get_mut(&node).expect("it was counted") -= 1;
+        }
+        let is_kept = is_clean && shelf.idle.len() < kind.limit();
+        shelf.idle.extend(is_kept.then_some((connection, guise)));
+        is_kept
+    }
+
+    /// The leader has refused this connection for its `maxclients`. Returns whether its client can wait for another one.
+    pub fn note_full(&mut self, connection: u64, node: u64, now: Duration) -> bool {
+        self.full_until = now + FULL_FOR;
+        let loan = &self.loans[&connection];
+        let kind = Kind::of(&loan.guise);
+        !self.shelves[kind as usize].idle.is_empty()
+            || self.brief(kind, node) > usize::from(loan.brief_at.is_some())
+    }
+
+    pub fn line_up(&mut self, client: u64, kind: Kind) {
+        self.shelves[kind as usize].line.push_back(client);
+    }
+
+    /// Takes the next client out of the line if `leader` has room. Without a leader nobody waits for a connection.
+    pub fn next_in_line(&mut self, leader: Option<u64>, now: Duration) -> Option<u64> {
+        Kind::ALL.into_iter().find_map(|kind| {
+            let has_room = leader.is_none_or(|node| self.has_room(kind, node, true, now));
+            has_room.then(|| self.shelves[kind as usize].line.pop_front()).flatten()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(100);
+
+    fn guise(database: i32) -> Rc<Guise> {
+        Rc::new(Guise { user: b"alice".to_vec(), database, ..Guise::publisher() })
+    }
+
+    #[test]
+    fn only_brief_batches_at_one_leader_stand_in_line() {
+        let mut pool = Pool::default();
+        let lent: Vec<u64> = (0..).map_while(|client| pool.lend(client, &guise(0), 2, true, NOW)).collect();
+        assert_eq!(lent.len(), USERS);
+        assert!(pool.lend(7, &guise(0), 2, false, NOW).is_some());
+        [8, 9, 10].into_iter().for_each(|client| pool.line_up(client, Kind::User));
+        assert_eq!(
+            [Some(2), Some(3), None].map(|node| pool.next_in_line(node, NOW)),
+            [None, Some(8), Some(9)]
+        );
+        assert!(pool.take_back(lent[5], true));
+        assert_eq!(pool.next_in_line(Some(2), NOW), Some(10));
+        assert_eq!(pool.lend(10, &guise(1), 2, true, NOW), Some(lent[5]));
+    }
+
+    #[test]
+    fn a_clean_connection_is_lent_again_in_its_guise() {
+        let mut pool = Pool::default();
+        for (database, is_clean, expected) in [(0, true, 1), (1, true, 2), (0, false, 1), (0, true, 3)] {
+            assert_eq!(pool.lend(7, &guise(database), 2, true, NOW), Some(expected));
+            pool.take_back(expected, is_clean);
+        }
+    }
+
+    #[test]
+    fn at_a_full_leader_clients_wait_for_the_connections_that_it_has_taken() {
+        let mut pool = Pool::default();
+        let [taken, refused] = [7, 8].map(|client| pool.lend(client, &guise(0), 2, true, NOW).unwrap());
+        assert!(pool.note_full(refused, 2, NOW) && !pool.take_back(refused, false));
+        assert_eq!(pool.lend(8, &guise(1), 2, true, NOW), None);
+        pool.take_back(taken, true);
+        assert_eq!(pool.lend(8, &guise(1), 2, true, NOW), Some(taken));
+        assert!(!pool.note_full(taken, 2, NOW), "there is no other");
+    }
+}

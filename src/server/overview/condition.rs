@@ -1,0 +1,90 @@
+//! The condition of one member, from this node's link to it, its own account, and the leader's.
+
+use super::margin::Worth;
+use crate::node::status::vitals::Flaw;
+use crate::node::status::{Connection, MemberStatus, Status};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    Ready,
+    /// It answers, and its release tells no more. It is taken to work, or no upgrade could begin.
+    Unknown,
+    Down,
+    /// It reaches this node, which does not reach it.
+    OneWay,
+    /// Its link is up, and its vitals are missing.
+    Silent,
+    /// The leader waits for it to store entries.
+    Behind,
+    /// An earlier release does not campaign, and does not say why.
+    Abstains,
+    Flawed(Flaw),
+}
+
+impl Condition {
+    pub fn of(status: &Status, member: &MemberStatus) -> Condition {
+        let told = &member.told;
+        let flaw = told.vitals.as_ref().and_then(|vitals| vitals.flaw).map(Condition::Flawed);
+        let answers = matches!(member.connection, Connection::Own | Connection::Connected) && !member.failed;
+        match flaw {
+            _ if member.is_one_way => Condition::OneWay,
+            _ if !answers => Condition::Down,
+            _ if !told.trouble.is_empty() => Condition::Flawed(Flaw::Trouble),
+            Some(flaw) if flaw.worth() == Worth::Nothing => flaw,
+            _ if behind_ms(status, member).is_some() => Condition::Behind,
+            Some(flaw) => flaw,
+            None if told.vitals.is_some() => Condition::Ready,
+            None if !told.is_earlier_release => Condition::Silent,
+            None if told.abstains => Condition::Abstains,
+            None => Condition::Unknown,
+        }
+    }
+
+    pub fn worth(self) -> Worth {
+        self.row().0
+    }
+
+    /// One word, for the table and for programs.
+    pub fn word(self) -> &'static str {
+        self.row().1
+    }
+
+    /// What can follow the member's name in a sentence.
+    pub fn phrase(self) -> &'static str {
+        self.row().2
+    }
+
+    fn row(self) -> (Worth, &'static str, &'static str) {
+        use Worth::{Leads, Nothing, Votes};
+        match self {
+            Condition::Ready => (Leads, "ready", "is ready"),
+            Condition::Unknown => {
+                (Leads, "unknown", "answers, and counts as ready: its release does not tell its state")
+            }
+            Condition::Down => (Nothing, "down", "does not answer"),
+            Condition::OneWay => (Nothing, "cut-off", "is heard, but not reached at its port for peers"),
+            Condition::Silent => (Nothing, "silent", "has not told its state lately"),
+            Condition::Behind => (Nothing, "behind", "lacks entries of the log"),
+            Condition::Abstains => (Nothing, "stalled", "is stalled, or its dataset is wrong"),
+            Condition::Flawed(flaw) => match flaw {
+                Flaw::Copy => (Nothing, "copy", "is a copy of a node"),
+                Flaw::Trouble => (Nothing, "broken", "cannot work"),
+                Flaw::DiskStalled => (Nothing, "stalled", "has a stalled disk"),
+                Flaw::DiskFull => (Nothing, "full", "has no room for another file of the log"),
+                Flaw::Repairing => (Nothing, "damaged", "is repairing its log"),
+                Flaw::NoLeader => (Nothing, "waiting", "hears no leader"),
+                Flaw::MainStalled => (Votes, "stalled", "has a stalled main thread"),
+                Flaw::DatasetDiffers => (Votes, "damaged", "has another dataset than the majority"),
+                Flaw::SelfTestFailed => (Votes, "unfit", "has failed the self-test, and never leads"),
+                Flaw::Loading => (Votes, "loading", "is loading its dataset or changing its role"),
+                Flaw::Executing => (Votes, "behind", "has a server that is catching up"),
+            },
+        }
+    }
+}
+
+/// For how long the member has lacked an entry, if the leader says that this is too long.
+pub fn behind_ms(status: &Status, member: &MemberStatus) -> Option<u64> {
+    let behind = &status.leader()?.told.vitals.as_ref()?.behind_ms;
+    behind.iter().find(|(id, _)| *id == member.id).map(|(_, lag_ms)| *lag_ms)
+}

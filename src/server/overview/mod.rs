@@ -1,0 +1,192 @@
+//! The whole cluster as one node sees it: the verdicts of `RAFT.HEALTH CLUSTER`, the replies of `RAFT.STATUS`, and what
+//! a shutdown or a removal would leave.
+//!
+//! All of it is computed from the published [`Status`], so it needs no leader and never waits.
+
+mod condition;
+pub mod map;
+mod margin;
+pub mod names;
+pub mod table;
+#[cfg(test)]
+mod tests;
+pub mod watch;
+
+use crate::node::status::vitals::{Flaw, Vitals};
+use crate::node::status::{MemberStatus, NodeId, Status};
+use condition::Condition;
+use margin::{Voter, Worth};
+
+const NO_LEADER: &str = "no leader is heard";
+
+/// A member with its condition.
+struct Seen<'s> {
+    member: &'s MemberStatus,
+    condition: Condition,
+}
+
+impl Seen<'_> {
+    fn unheard(&self) -> &[NodeId] {
+        self.member.told.vitals.as_ref().map_or(&[], |vitals| &vitals.unheard)
+    }
+
+    /// The member's own account, if it is recent.
+    fn vitals(&self) -> Option<&Vitals> {
+        self.member.told.vitals.as_ref().filter(|_| self.condition != Condition::Down)
+    }
+
+    fn sentence(&self) -> String {
+        let MemberStatus { addr, told, .. } = self.member;
+        match told.trouble.as_str() {
+            "" => format!("{addr} {}", self.condition.phrase()),
+            trouble => format!("{addr} {}: {trouble}", self.condition.phrase()),
+        }
+    }
+}
+
+pub struct Overview<'s> {
+    status: &'s Status,
+    /// In the order of their addresses.
+    members: Vec<Seen<'s>>,
+}
+
+impl<'s> Overview<'s> {
+    pub fn of(status: &'s Status) -> Overview<'s> {
+        let seen = |member| Seen { member, condition: Condition::of(status, member) };
+        let mut members: Vec<Seen> = status.members.iter().map(seen).collect();
+        members.sort_by_key(|seen| &seen.member.addr);
+        Overview { status, members }
+    }
+
+    /// How many more voters may fail. Without a leader none may.
+    pub fn may_fail(&self) -> usize {
+        self.margin(&[]).unwrap_or(0)
+    }
+
+    /// The verdict of `RAFT.HEALTH CLUSTER`: there is a leader, and all members vote, are ready and hear each other.
+    /// `own` is this node's verdict on itself, which also knows of a shutdown and of a cluster that is being formed.
+    pub fn health(&self, own: &Result<(), String>) -> Result<(), String> {
+        match self.reasons(own) {
+            reasons if reasons.is_empty() => Ok(()),
+            reasons => Err(reasons.join("; ")),
+        }
+    }
+
+    fn reasons(&self, own: &Result<(), String>) -> Vec<String> {
+        match self.problems() {
+            problems if !problems.is_empty() && !self.members.is_empty() => problems,
+            _ => own.clone().err().into_iter().collect(),
+        }
+    }
+
+    /// What is left if the members `stopped` stop. An error says that the cluster would not serve.
+    pub fn without(&self, stopped: &[NodeId]) -> Result<String, String> {
+        let names: Vec<&str> = self.named(stopped).map(|seen| seen.member.addr.as_str()).collect();
+        let names = names.join(" and ");
+        match self.margin(stopped) {
+            Some(margin) => Ok(format!("a majority works without {names}, and {}", may_fail(margin))),
+            None => Err(format!("without {names} {}", self.lack(&self.voters(), stopped))),
+        }
+    }
+
+    /// What is left if member `id` is removed. An error says that the cluster would not serve.
+    pub fn after_removal(&self, id: NodeId) -> Result<String, String> {
+        let name = self.status.member(id).map_or("", |member| &member.addr);
+        let left: Vec<NodeId> = self.voters().into_iter().filter(|voter| *voter != id).collect();
+        if left.is_empty() {
+            return Err(format!("{name} is the last voter: without it there is no cluster"));
+        }
+        match self.margin(&[]).and(self.margin_among(&left, &[])) {
+            Some(margin) => {
+                let voters = count(left.len(), "voter");
+                Ok(format!("the removal of {name} leaves {voters}, and {}", may_fail(margin)))
+            }
+            None => Err(format!("after the removal of {name} {}", self.lack(&left, &[]))),
+        }
+    }
+
+    fn named<'a>(&'a self, ids: &'a [NodeId]) -> impl Iterator<Item = &'a Seen<'s>> {
+        self.members.iter().filter(|seen| ids.contains(&seen.member.id))
+    }
+
+    fn voters(&self) -> Vec<NodeId> {
+        self.status.members.iter().filter(|member| member.voting).map(|member| member.id).collect()
+    }
+
+    /// A change of the membership that is not committed may be undone, so the margin is that of the worse outcome.
+    fn margin(&self, stopped: &[NodeId]) -> Option<usize> {
+        self.status.leader()?;
+        let former = self.status.former_voters.iter().map(|voters| self.margin_among(voters, stopped));
+        former.fold(self.margin_among(&self.voters(), stopped), Option::min)
+    }
+
+    fn margin_among(&self, voters: &[NodeId], stopped: &[NodeId]) -> Option<usize> {
+        let voter = |id: &NodeId| match self.members.iter().find(|seen| seen.member.id == *id) {
+            Some(seen) if !stopped.contains(id) => {
+                Voter { id: *id, worth: seen.condition.worth(), unheard: seen.unheard() }
+            }
+            _ => Voter { id: *id, worth: Worth::Nothing, unheard: &[] },
+        };
+        margin::may_fail(&voters.iter().map(voter).collect::<Vec<_>>())
+    }
+
+    /// Says why `voters` do not serve without those that are `stopped`.
+    fn lack(&self, voters: &[NodeId], stopped: &[NodeId]) -> String {
+        let (needed, all) = (margin::majority(voters.len()), count(voters.len(), "voter"));
+        let works =
+            |seen: &&Seen| seen.condition.worth() >= Worth::Votes && !stopped.contains(&seen.member.id);
+        let mut reasons = self.problems();
+        let working = self.named(voters).filter(works).count();
+        if working < needed && self.status.leader().is_some() {
+            reasons.insert(0, format!("it needs {needed} of {all}, and would have {working}"));
+        }
+        format!("the cluster does not serve: {}", reasons.join("; "))
+    }
+
+    /// All that keeps the cluster from being healthy, in sentences.
+    fn problems(&self) -> Vec<String> {
+        let has_leader = self.status.leader().is_some();
+        let mut problems: Vec<String> = (!has_leader).then(|| NO_LEADER.to_owned()).into_iter().collect();
+        let is_there = |seen: &&Seen| !matches!(seen.condition, Condition::Down | Condition::OneWay);
+        for seen in &self.members {
+            let addr = &seen.member.addr;
+            match seen.condition {
+                Condition::Flawed(Flaw::NoLeader) if !has_leader => {}
+                Condition::Ready | Condition::Unknown if seen.member.voting => {}
+                Condition::Ready | Condition::Unknown => problems.push(format!("{addr} has no vote yet")),
+                _ => problems.push(seen.sentence()),
+            }
+            let unheard = self.named(seen.unheard()).filter(|other| is_there(&seen) && is_there(other));
+            problems.extend(unheard.map(|other| format!("{addr} has no link to {}", other.member.addr)));
+        }
+        if has_leader && !self.status.former_voters.is_empty() {
+            problems.push("a change of the membership is not committed yet".into());
+        }
+        problems
+    }
+
+    fn role(&self, member: &MemberStatus) -> &'static str {
+        match self.status.leader() {
+            Some(leader) if leader.id == member.id => "leader",
+            _ if member.voting => "follower",
+            _ => "learner",
+        }
+    }
+
+    /// For how long the member's server has lacked an entry.
+    fn lag_ms(&self, seen: &Seen) -> Option<u64> {
+        let own = seen.vitals().and_then(|vitals| vitals.lag_ms).filter(|_| self.status.leader().is_some());
+        own.max(condition::behind_ms(self.status, seen.member))
+    }
+}
+
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+fn may_fail(margin: usize) -> String {
+    match margin {
+        0 => "one more failure stops the cluster".into(),
+        _ => format!("{} may fail", count(margin, "more node")),
+    }
+}

@@ -1,0 +1,227 @@
+//! Brings the local server to the shared configuration, tries changes on it, and describes it.
+//!
+//! A server that refuses a user's rules gets that user without any right: leaving a rule out might grant too much.
+
+use super::{users_of_file, values, Server};
+use crate::node::server::Server as Release;
+use crate::node::settings::{Setting, Settings};
+use crate::node::shared::profile::{Values, AS_SHARED, COMPARED, NOT_AS_SHARED, USERS};
+use crate::node::shared::{rules, Change, Edit, Items, Scope, State, Word, SETTINGS, SWITCH};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// No server knows this rule. `ACL SETUSER` changes nothing unless all rules are valid, and names the first that is not.
+const END_OF_TRIAL: &str = "end-of-trial";
+
+pub struct Local {
+    state: State,
+    /// The rules that every user has besides its own.
+    granted: &'static [&'static str],
+    /// `raft.local-user`.
+    own_user: Option<Word>,
+    refused_users: BTreeSet<Word>,
+    refused_settings: BTreeSet<String>,
+}
+
+impl Local {
+    pub fn new(granted: &'static [&'static str], own_user: &str) -> Local {
+        Local {
+            state: State::default(),
+            granted,
+            own_user: (!own_user.is_empty()).then(|| own_user.into()),
+            refused_users: BTreeSet::new(),
+            refused_settings: BTreeSet::new(),
+        }
+    }
+
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub fn apply(&mut self, server: &impl Server, change: &Change) {
+        if !change.is_whole {
+            self.apply_settings(server, &change.items.settings, false);
+            for (name, user) in &change.items.users {
+                self.apply_user(server, name, user.as_ref().map(|user| &user.rules[..]));
+            }
+            return self.state.apply(change);
+        }
+        let before = std::mem::take(&mut self.state);
+        self.state.apply(change);
+        match (before.is_on(), self.state.is_on()) {
+            (false, true) => log::info!("users and settings are those of the cluster ({SWITCH})"),
+            (true, false) => log::info!("users and settings are this node's own from now on ({SWITCH})"),
+            _ => {}
+        }
+        self.apply_all(server, &before);
+    }
+
+    /// Undoes whatever has changed the server behind the cluster's back.
+    pub fn enforce(&mut self, server: &impl Server) {
+        self.apply_all(server, &State::default());
+    }
+
+    /// The server is known to have `before`.
+    fn apply_all(&mut self, server: &impl Server, before: &State) {
+        let state = std::mem::take(&mut self.state);
+        if state.settings != before.settings {
+            self.refused_settings.clear();
+            self.apply_settings(server, &state.settings, !before.is_on());
+        }
+        if state.is_on() {
+            let is_gone = |name: &Word| match (state.users.get(name), before.users.get(name)) {
+                (Some(user), Some(former)) => user.born != former.born,
+                (user, _) => user.is_none(),
+            };
+            for name in server.call(&[b"ACL", b"USERS"]).unwrap_or_default().into_iter().filter(is_gone) {
+                if !before.is_on() && self.own_user.as_ref() != Some(&name) {
+                    log::warn!("the user '{}' is deleted here, as the cluster has none", name.escape_ascii());
+                }
+                self.apply_user(server, &name, None);
+            }
+            for (name, user) in
+                state.users.iter().filter(|(name, user)| before.users.get(*name) != Some(user))
+            {
+                self.apply_user(server, name, Some(&user.rules));
+            }
+        }
+        self.refused_users.retain(|name| state.users.contains_key(name));
+        self.state = state;
+    }
+
+    fn apply_user(&mut self, server: &impl Server, name: &[u8], rules: Option<&[Word]>) {
+        self.refused_users.remove(name);
+        if self.own_user.as_deref() == Some(name) {
+            return;
+        }
+        let delete = || drop(server.call(&[b"ACL", b"DELUSER", name]));
+        let Some(rules) = rules else { return delete() };
+        if let Err(error) = set_user(server, name, rules, self.granted) {
+            log::error!(
+                "the user '{}' has no rights on this node, whose server says: {error}",
+                name.escape_ascii()
+            );
+            self.refused_users.insert(name.to_vec());
+            set_user(server, name, &[], self.granted).expect("every server takes a user without rights");
+        }
+    }
+
+    /// With `tells`, a value that gives way is logged, as it is from this server's own files.
+    fn apply_settings(&mut self, server: &impl Server, settings: &BTreeMap<String, String>, tells: bool) {
+        let before = read(server, settings.keys().map(String::as_str));
+        let changed = settings.iter().filter(|(name, value)| before.get(*name) != Some(value));
+        self.refused_settings.retain(|name| !settings.contains_key(name));
+        // All at once, as some are valid only together.
+        if set(server, changed.clone()).is_err() {
+            for (name, value) in changed.clone() {
+                if let Err(error) = set(server, [(name, value)].into_iter()) {
+                    log::error!("this node lacks the cluster's {name}, as its server says: {error}");
+                    self.refused_settings.insert(name.clone());
+                }
+            }
+        }
+        for (name, now) in read(server, changed.filter(|_| tells).map(|(name, _)| name.as_str())) {
+            if let Some(own) = before.get(&name).filter(|own| **own != now) {
+                log::warn!("{name} is '{now}' as in the cluster, not '{own}' as here before: change it by CONFIG SET");
+            }
+        }
+    }
+
+    /// Whether the server would take these items. It is left as it was.
+    pub fn check(&self, server: &impl Server, items: &Items, own: &Settings) -> Result<(), String> {
+        for (name, user) in &items.users {
+            let rules = user.as_ref().map_or(&[][..], |user| &user.rules);
+            let error =
+                set_user(server, name, rules, &[END_OF_TRIAL]).expect_err("no server knows the last rule");
+            let is_at_end = error.contains(&format!("modifier '{END_OF_TRIAL}'"))
+                && !rules
+                    .iter()
+                    .any(|rule| rule.split(|byte| *byte == 0).next() == Some(END_OF_TRIAL.as_bytes()));
+            match items.users.len() {
+                _ if is_at_end => {}
+                1 => return Err(error),
+                _ => return Err(format!("user '{}': {error}", name.escape_ascii())),
+            }
+        }
+        // The module's own settings would take effect at once, on the other thread.
+        let (mut tried, mut of_server) = (own.clone(), BTreeMap::new());
+        for (name, value) in &items.settings {
+            match name.strip_prefix("raft.").and_then(Setting::find) {
+                Some(setting) => {
+                    let written = setting.parse(value).and_then(|value| setting.write(&mut tried, value));
+                    written.map_err(|error| {
+                        format!("CONFIG SET failed (possibly related to argument '{name}') - {error}")
+                    })?
+                }
+                None => drop(of_server.insert(name.clone(), value.clone())),
+            }
+        }
+        tried.adapt_defaults();
+        tried.validate().map_err(|error| format!("CONFIG SET failed - {error}"))?;
+        // The server evicts only before a command or in a later turn.
+        let before = read(server, of_server.keys().map(String::as_str));
+        set(server, of_server.iter())?;
+        set(server, before.iter())
+    }
+
+    /// The request to share the users and settings of this server.
+    pub fn describe(&self, server: &impl Server) -> Edit {
+        let users = self.users(server).into_iter().map(|(name, rules)| (name, Some(rules)));
+        let mut edit = Edit::of_users(Scope::Begin { after: self.state.version }, users);
+        edit.items.settings = read(server, SETTINGS.into_iter());
+        edit.items.settings.insert(SWITCH.into(), "yes".into());
+        edit
+    }
+
+    fn users(&self, server: &impl Server) -> BTreeMap<Word, Vec<Word>> {
+        // Valkey 9.1 says `alldbs` of every user. It is the default there, and other servers refuse it.
+        let is_own =
+            |word: &&[u8]| *word != b"alldbs" && !self.granted.iter().any(|rule| rule.as_bytes() == *word);
+        let line = |line: &Word| {
+            let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
+            let (head, rules) = words.split_at(2);
+            head.iter().copied().chain(rules.iter().copied().filter(is_own)).collect::<Vec<_>>().join(&b' ')
+        };
+        let lines: Vec<Word> = server.call(&[b"ACL", b"LIST"]).unwrap_or_default().iter().map(line).collect();
+        users_of_file(lines.iter().map(Vec::as_slice), false).expect("a selector ends with its parenthesis")
+    }
+
+    /// The values that are compared with those of other nodes, except those of users.
+    pub fn values_of_settings(&self, server: &impl Server) -> Values {
+        let mut values =
+            read(server, COMPARED.into_iter().filter(|name| !self.state.settings.contains_key(*name)));
+        let shared = COMPARED.into_iter().filter(|name| self.state.settings.contains_key(*name));
+        values.extend(shared.map(|name| (name.into(), AS_SHARED.into())));
+        values.extend(self.refused_settings.iter().map(|name| (name.clone(), NOT_AS_SHARED.into())));
+        values
+    }
+
+    pub fn values_of_users(&self, server: &impl Server, release: Option<Release>) -> Values {
+        let is_as_shared = self.refused_users.is_empty() && self.own_user.is_none();
+        match self.state.is_on() {
+            true => [(USERS.into(), if is_as_shared { AS_SHARED } else { NOT_AS_SHARED }.into())].into(),
+            false => values::of_users(&self.users(server), release),
+        }
+    }
+}
+
+fn set_user(server: &impl Server, name: &[u8], rules: &[Word], last: &[&str]) -> Result<(), String> {
+    let words = [&b"ACL"[..], b"SETUSER", name].into_iter().chain(rules::BASE.map(str::as_bytes));
+    let words = words.chain(rules.iter().map(Vec::as_slice)).chain(last.iter().map(|rule| rule.as_bytes()));
+    server.call(&words.collect::<Vec<_>>()).map(drop)
+}
+
+fn read<'n>(server: &impl Server, names: impl Iterator<Item = &'n str>) -> BTreeMap<String, String> {
+    names.filter_map(|name| Some((name.into(), server.setting(name)?))).collect()
+}
+
+fn set<'s>(
+    server: &impl Server,
+    settings: impl Iterator<Item = (&'s String, &'s String)>,
+) -> Result<(), String> {
+    let mut words = vec![&b"CONFIG"[..], b"SET"];
+    words.extend(settings.flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]));
+    match words.len() {
+        2 => Ok(()),
+        _ => server.call(&words).map(drop),
+    }
+}

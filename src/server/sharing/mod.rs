@@ -1,0 +1,28 @@
+//! The main thread's part of the shared configuration: the commands that change it, and the server that follows it.
+
+mod commands;
+mod local;
+mod values;
+
+pub use commands::{edit, is_about_users, is_shared, users_of_file};
+pub use local::Local;
+
+use crate::node::shared::Word;
+
+/// Takes the place of the command's name. `EXEC` could not wait for the cluster.
+pub const IN_TRANSACTION: &str = "shared users and settings cannot be changed in a transaction";
+
+/// The local server.
+pub trait Server {
+    /// Runs a command with all rights. Returns the strings of an array, or the error without its code.
+    fn call(&self, words: &[&[u8]]) -> Result<Vec<Word>, String>;
+
+    fn setting(&self, name: &str) -> Option<String> {
+        String::from_utf8(self.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.pop()?).ok()
+    }
+
+    /// Whether a new user may use all channels.
+    fn opens_channels(&self) -> bool {
+        self.setting("acl-pubsub-default").is_some_and(|value| value == "allchannels")
+    }
+}

@@ -1,0 +1,146 @@
+//! Backups that take themselves. `src/backup/tests/` has the stories of disks and clocks.
+
+use cluster::damage::raftlog_tool;
+use cluster::load::Load;
+use cluster::{holds_within, millis, seconds, serial, wait_for};
+use cluster::{Cluster, Options, Server, Setup, Value, PATIENCE};
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+/// The words after `first` of each line of `RAFT.BACKUP LIST` that begins with it.
+fn listed(server: &Server, first: &str) -> Vec<Vec<String>> {
+    let reply = server.connect().run("RAFT.BACKUP LIST");
+    let lines =
+        if reply.is_error("ERR") { Vec::new() } else { reply.array().iter().map(Value::text).collect() };
+    let words =
+        |line: &String| Some(line.strip_prefix(first)?.split_whitespace().map(String::from).collect());
+    lines.iter().filter_map(words).collect()
+}
+
+/// Asks until a backup is taken, as an election may refuse one. Returns its path.
+fn back_up(server: &Server) -> String {
+    let mut reply = String::new();
+    wait_for("a backup", PATIENCE, || {
+        reply = server.connect().call(&["RAFT.BACKUP", "NOW"]).map_or(String::new(), |reply| reply.text());
+        reply.starts_with("OK ")
+    });
+    reply[3..].to_string()
+}
+
+/// Waits for the next second, and returns it.
+fn next_second() -> u64 {
+    let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let second = now() + 1;
+    while now() < second {
+        std::thread::sleep(millis(5));
+    }
+    second
+}
+
+/// Starts a plain server with the export of a moment, where `command` must give `expected`.
+fn assert_restored(directory: &Path, moment: &str, command: &str, expected: &str) {
+    let (home, export) =
+        (tempfile::tempdir().unwrap(), raftlog_tool(&["export", moment, directory.to_str().unwrap()]));
+    assert!(export.status.success(), "{}", String::from_utf8_lossy(&export.stderr));
+    std::fs::write(home.path().join("appendonly.aof"), export.stdout).unwrap();
+    let plain = Server::start(Setup::plain().directory(home.path()).server_arguments("--appendonly yes"));
+    wait_for("the load", PATIENCE, || !plain.connect().run("DBSIZE").is_error("LOADING"));
+    assert_eq!(plain.connect().run(command).text(), expected, "{moment}");
+}
+
+#[test]
+fn a_shared_directory_alone_restores_each_moment_across_failures() {
+    let _serial = serial(seconds(240));
+    let home = tempfile::tempdir().unwrap();
+    let module_arguments =
+        vec!["log-segment-size=64kb".into(), format!("backup-dir={}", home.path().display())];
+    let mut cluster = Cluster::start_with(&Options { module_arguments, ..Options::default() });
+    wait_for("the first backup", PATIENCE, || {
+        (0..3).all(|node| cluster.number(node, "raft_backup_last_time") > 0)
+    });
+    next_second();
+    let (load, mut client, mut moments) = (Load::start(&cluster.ports(), 2), cluster.client(), Vec::new());
+    let mut write = || {
+        client.repeat(&["SADD", "answered", &moments.len().to_string()]);
+        load.wait_for_more(100);
+        moments.push(next_second());
+    };
+    write();
+    // The first follower to take a backup also saves the entries, so each node is killed once.
+    let leader = cluster.leader();
+    for node in [leader + 1, leader + 2, leader].map(|node| node % 3) {
+        cluster.kill(node);
+        write();
+        for other in cluster.running() {
+            wait_for("a snapshot", PATIENCE, || {
+                cluster.connect(other).call(&["RAFT.DEBUG", "COMPACT"]).is_ok_and(|reply| reply.is_ok())
+            });
+        }
+        // Another node may be the only one left whose log continues the directory.
+        let (other, wanted) = ((node + 1) % 3, cluster.number((node + 1) % 3, "raft_commit_index"));
+        wait_saved(cluster.server_at(other), wanted);
+        cluster.restart(node);
+        cluster.wait_voting(3);
+    }
+    back_up(cluster.server_at(leader));
+    write();
+    write();
+    load.stop();
+    let digest = cluster.wait_converged();
+    client.repeat(&["FLUSHALL"]);
+    let leader = cluster.leader();
+    cluster.wait_converged();
+    wait_saved(cluster.server_at(leader), cluster.number(leader, "raft_commit_index"));
+    (0..3).for_each(|node| cluster.kill(node));
+
+    for (count, second) in (1..).zip(moments) {
+        assert_restored(home.path(), &format!("--until=@{second}"), "SCARD answered", &count.to_string());
+    }
+    let directory = home.path().to_str().unwrap();
+    let found = String::from_utf8(raftlog_tool(&["find", "--key", "none", directory]).stdout).unwrap();
+    let flushed: u64 = found.split(' ').next().and_then(|index| index.parse().ok()).expect(&found);
+    assert_restored(home.path(), &format!("--to={}", flushed - 1), "DEBUG DIGEST", &digest);
+    assert_restored(home.path(), "--all", "DBSIZE", "0");
+    assert!(raftlog_tool(&["backups", "--verify", directory]).status.success());
+}
+
+fn wait_saved(server: &Server, index: i64) {
+    let is_saved =
+        || matches!(&listed(server, "entries")[..], [only] if only[2].parse::<i64>().unwrap() >= index);
+    assert!(holds_within(PATIENCE, is_saved), "{index}: {:?}", listed(server, ""));
+}
+
+#[test]
+fn a_node_says_why_its_backups_fail_and_keeps_them_for_the_retention() {
+    let _serial = serial(seconds(120));
+    let node = Server::start(Setup::with_module().module_argument("share-config=yes"));
+    let run = |line: &str| node.connect().run(line);
+    assert!(run("RAFT.BACKUP NOW").is_error("ERR this node is not a member"));
+    assert!(run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    node.wait_leading();
+    wait_for("shared users", PATIENCE, || node.field("raft_config_shared") == "yes");
+    assert!(run("SET k v").is_ok() && run("ACL SETUSER auditor on nopass").is_ok());
+    assert!(run("RAFT.BACKUP").is_error("ERR RAFT.BACKUP takes NOW or LIST"));
+    assert!(run("RAFT.BACKUP LIST").is_error("ERR this node has no raft.backup-dir"));
+    assert_eq!(node.field("raft_backup_interval"), "0");
+
+    assert!(run("CONFIG SET raft.backup-dir backups").is_ok());
+    assert!(run("RAFT.BACKUP NOW").is_error("ERR no backup was taken: cannot use the directory"));
+    assert!(node.field("raft_backup_failure").contains("No such file"));
+    assert!(run("CLUSTER INFO").text().contains("cluster_raft_backup_failing:1"));
+    std::fs::create_dir(node.directory().join("backups")).unwrap();
+    let first = back_up(&node);
+    assert_eq!(listed(&node, "backup").last().unwrap().last(), Some(&first));
+    let fields = ["raft_backup_failing", "raft_backup_interval"].map(|name| node.field(name));
+    assert_eq!(fields, ["0", "86400"]);
+
+    assert!(String::from_utf8_lossy(&std::fs::read(&first).unwrap()).contains("auditor"));
+    let home = tempfile::tempdir().unwrap();
+    std::fs::copy(&first, home.path().join("dump.rdb")).unwrap();
+    let plain = Server::start(Setup::plain().directory(home.path()));
+    wait_for("a plain server to load it", PATIENCE, || plain.connect().run("GET k").text() == "v");
+
+    assert!(run("CONFIG SET raft.backup-interval 1s raft.backup-retention 1s").is_ok());
+    wait_for("the first backup to expire", PATIENCE, || !Path::new(&first).exists());
+    assert!(!listed(&node, "backup").is_empty());
+}

@@ -1,0 +1,267 @@
+//! `RAFT.RESTORE`: the running cluster returns to a backup or to a past moment.
+
+use cluster::load::noise;
+use cluster::{seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value, PATIENCE};
+use std::time::UNIX_EPOCH;
+
+const LIBRARY: &str = "#!lua name=shop\nredis.register_function('price', function() return 7 end)";
+
+fn run_all(connection: &mut Connection, lines: &str) {
+    for line in lines.split(';') {
+        let reply = connection.run(line.trim());
+        assert!(!reply.is_error(""), "{line}: {reply}");
+    }
+}
+
+fn ask(cluster: &Cluster, node: usize, line: &str) -> Value {
+    let mut connection = cluster.connect(node);
+    connection.set_timeout(seconds(200)).unwrap();
+    connection.run(line)
+}
+
+/// Sends an order, and returns its reply after checking that it has these `parts`.
+fn expect(cluster: &Cluster, node: usize, line: &str, parts: &[&str]) -> Value {
+    let reply = ask(cluster, node, line);
+    parts.iter().for_each(|part| assert!(reply.text().contains(part), "{line}: no '{part}' in {reply}"));
+    reply
+}
+
+/// The command that a plan or an outcome ends with.
+fn next(reply: &Value) -> String {
+    assert!(!reply.is_error(""), "{reply}");
+    reply.array().last().expect("lines").text()
+}
+
+/// Plans and confirms. Returns the command that undoes it.
+fn restore(cluster: &Cluster, node: usize, line: &str, parts: &[&str]) -> String {
+    next(&expect(cluster, node, &next(&expect(cluster, node, line, parts)), &["restored: "]))
+}
+
+/// A second that lies after all writes so far, and has begun.
+fn next_second() -> u64 {
+    let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let second = now() + 1;
+    wait_for("the next second", PATIENCE, || now() >= second);
+    second
+}
+
+fn assert_no_scratch(server: &Server) {
+    let names = std::fs::read_dir(server.directory()).unwrap().map(|file| file.unwrap().file_name());
+    assert_eq!(names.filter(|name| name.to_string_lossy().starts_with("raft-restore")).count(), 0);
+}
+
+#[test]
+fn a_flush_is_undone_at_a_follower_and_everybody_notices() {
+    let _serial = serial(seconds(300));
+    let module_arguments = vec!["log-segment-size=64kb".into()];
+    let mut cluster =
+        Cluster::start_with(&Options { replication: true, module_arguments, ..Options::default() });
+    cluster.calm();
+    let leader = cluster.leader();
+    let (asked, down) = ((leader + 1) % 3, (leader + 2) % 3);
+    let replica = Server::start(Setup::plain());
+    replica.connect().run(&format!("REPLICAOF 127.0.0.1 {}", cluster.server_at(leader).replication_port()));
+    wait_for("the replica", PATIENCE, || replica.field("master_link_status") == "up");
+    let mut client = cluster.connect(leader);
+    run_all(
+        &mut client,
+        "SET a old PXAT 99999999999999; XADD s 1-1 f v; XGROUP CREATE s g 0; SELECT 3; SET b old; SELECT 0",
+    );
+    assert!(client.call(&["FUNCTION", "LOAD", LIBRARY]).unwrap().text() == "shop");
+    cluster.kill(down);
+
+    for way in ["TRANSACTION", "SWAP"] {
+        run_all(&mut client, "RPUSH jobs 1 2; FLUSHALL; FUNCTION FLUSH; SET a new; SET c new");
+        let [mut watcher, mut blocked, mut tracker, mut listener] = [(); 4].map(|()| cluster.connect(leader));
+        run_all(&mut watcher, "WATCH a; MULTI; SET c watched");
+        let id = listener.run("CLIENT ID").integer();
+        listener.run("SUBSCRIBE __redis__:invalidate");
+        run_all(&mut tracker, &format!("CLIENT TRACKING on REDIRECT {id} BCAST PREFIX a"));
+        blocked.send(&["BLPOP", "jobs", "0"]).unwrap();
+        wait_for("the blocked client", PATIENCE, || {
+            client.run("INFO clients").text().contains("blocked_clients:1")
+        });
+
+        let parts =
+            ["deleted: 1 (\"c\")", "overwritten: 1 (\"a\")", "brought back: 3", "functions: replaced"];
+        let confirmation =
+            next(&expect(&cluster, asked, &format!("RAFT.RESTORE BEFORE-FLUSH BY {way}"), &parts));
+        assert_eq!(client.run("GET a").text(), "new", "a plan changes nothing");
+        assert_eq!(client.run(&format!("RAFT.ONCE {way} 1 INCR late")).integer(), 1);
+        expect(&cluster, leader, &confirmation, &["no plan"]);
+        expect(&cluster, asked, &confirmation, &["restored: "]);
+        expect(&cluster, asked, &confirmation, &["no plan"]);
+
+        assert_eq!(watcher.run("EXEC"), Value::Nil, "{way}");
+        assert_eq!(blocked.receive().unwrap().text(), "jobs 1", "{way}");
+        assert!(listener.receive().unwrap().text().starts_with("message __redis__:invalidate"), "{way}");
+        assert_eq!(client.run(&format!("RAFT.ONCE {way} 1 INCR late")).integer(), 1);
+        let found = [
+            "MGET a c late",
+            "PEXPIRETIME a",
+            "FCALL price 0",
+            "LPOP jobs 9",
+            "XREADGROUP GROUP g c STREAMS s 0",
+        ];
+        assert_eq!(
+            found.map(|line| client.run(line).text()),
+            ["old (nil) (nil)", "99999999999999", "7", "2", "s "]
+        );
+        assert!(!client.run("INFO keyspace").text().contains("db15"));
+    }
+
+    // An undo needs no log, and is one for the pattern.
+    let second = next_second();
+    run_all(&mut client, "SET a new; SET a2 new; SET c new");
+    let undo = restore(
+        &cluster,
+        asked,
+        &format!("RAFT.RESTORE TIME {second} MATCH a*"),
+        &["deleted: 1", "unchanged: 0"],
+    );
+    assert_eq!(client.run("MGET a a2 c").text(), "old (nil) new");
+    (0..4).for_each(|seed| assert!(client.call(&["SET", "c", &noise(seed, 60_000)]).unwrap().is_ok()));
+    run_all(&mut client, "SET c newer");
+    cluster.wait_converged();
+    assert!(!ask(&cluster, asked, "RAFT.DEBUG COMPACT").is_error(""));
+    let redo = restore(&cluster, asked, &undo, &["match \"a*\"", "raft-undo"]);
+    assert_eq!(client.run("MGET a a2 c").text(), "new new newer");
+    restore(&cluster, leader, &redo, &["this node's log"]);
+    assert_eq!(client.run("MGET a a2 c").text(), "old (nil) newer");
+
+    cluster.restart(down);
+    let digest = cluster.wait_converged();
+    wait_for("the replica's dataset", PATIENCE, || replica.connect().run("DEBUG DIGEST").text() == digest);
+    assert_eq!(replica.log_text().matches("Full resync from").count(), 1);
+    assert_no_scratch(cluster.server_at(asked));
+}
+
+#[test]
+fn bad_input_changes_nothing_and_gets_its_reason() {
+    let _serial = serial(seconds(300));
+    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let server_arguments = Some(format!("--loadmodule {} types", library.display()));
+    let mut cluster = Cluster::start_with(&Options { size: 1, server_arguments, ..Options::default() });
+    let (mut client, home) = (cluster.connect(0), cluster.server_at(0).directory().to_path_buf());
+    run_all(&mut client, "SET a old; OTHER.DRAW of-module; SAVE; SET a new; DEL of-module");
+    let dump = std::fs::read(home.join("dump.rdb")).unwrap();
+    let write = |name: &str, change: fn(&mut Vec<u8>)| {
+        let mut bytes = dump.clone();
+        change(&mut bytes);
+        std::fs::write(home.join(name), bytes).unwrap();
+    };
+    write("flipped.rdb", |bytes| bytes[30] ^= 1);
+    write("cut.rdb", |bytes| bytes.truncate(40));
+    write("newer.rdb", |bytes| *bytes = b"REDIS0999\xff\0\0\0\0\0\0\0\0".to_vec());
+    write("garbled.rdb", |bytes| *bytes = b"REDIS0009\x63\x01k\xff\0\0\0\0\0\0\0\0".to_vec());
+    let digest = cluster.wait_converged();
+    for (line, reason) in [
+        ("BACKUP flipped.rdb", "damaged"),
+        ("BACKUP cut.rdb", "damaged"),
+        ("BACKUP newer.rdb", "newer or another server"),
+        ("BACKUP garbled.rdb", "cannot be loaded"),
+        ("BACKUP none.rdb", "there is no \"none.rdb\""),
+        ("BACKUP .", "not a file"),
+        ("TIME 2 days ago", "is not covered"),
+        ("TIME 2999-01-01", "has not come yet"),
+        ("TIME yesterday", "a whole day"),
+        ("ENTRY 999999", "there is no entry"),
+        ("BEFORE-FLUSH", "no FLUSHALL"),
+        ("UNDO 1234", "was not found"),
+        ("BACKUP dump.rdb BY SWAP", "values of modules"),
+        ("CONFIRM 1234", "no plan"),
+    ] {
+        assert!(expect(&cluster, 0, &format!("RAFT.RESTORE {line}"), &[reason]).is_error("ERR"));
+    }
+    for line in ["FACTS", "END 1", "PROOF 00"] {
+        expect(&cluster, 0, &format!("RAFT.RESTORING {line}"), &["for the nodes"]);
+    }
+    assert_no_scratch(cluster.server_at(0));
+
+    let confirmation = next(&ask(&cluster, 0, "RAFT.RESTORE BACKUP dump.rdb"));
+    let mut as_user = |rules: &str| {
+        run_all(&mut client, &format!("ACL SETUSER ann reset on nopass {rules}"));
+        let mut user = cluster.connect(0);
+        user.set_timeout(seconds(200)).unwrap();
+        run_all(&mut user, "AUTH ann x");
+        user
+    };
+    for rules in
+        ["~* +@all -@admin -@dangerous", "~* +@all -raft.restore", "~a* +raft.restore", "%R~* +raft.restore"]
+    {
+        assert!(as_user(rules).run("RAFT.RESTORE BACKUP dump.rdb").is_error("NOPERM"), "{rules}");
+    }
+    let mut user = as_user("~* +raft.restore");
+    assert!(user.run(&confirmation).text().contains("no plan"));
+    assert!(user.run("RAFT.RESTORE CANCEL").is_ok());
+    expect(&cluster, 0, &confirmation, &["no plan"]);
+    assert_eq!(cluster.digest(0), digest);
+    let confirmation = next(&user.run("RAFT.RESTORE BACKUP dump.rdb"));
+    assert!(user.run(&confirmation).text().contains("1 overwritten, 1 brought back"));
+    assert_eq!(client.run("EXISTS of-module").integer(), 1);
+}
+
+#[test]
+fn a_leader_that_dies_in_a_swap_leaves_all_or_nothing() {
+    let _serial = serial(seconds(300));
+    let mut cluster = Cluster::start(3);
+    let mut client = cluster.client();
+    (0..16).for_each(|key| drop(client.repeat(&["SET", &key.to_string(), &noise(key, 400_000)])));
+    let past = cluster.wait_converged();
+    let (asked, index) = (cluster.follower(), cluster.number(0, "raft_commit_index"));
+    client.repeat(&["SET", "0", "new"]);
+    let present = cluster.wait_converged();
+    let mut plan = Value::Nil;
+    wait_for("a plan", seconds(200), || {
+        plan = ask(&cluster, asked, &format!("RAFT.RESTORE ENTRY {index} BY SWAP"));
+        !plan.is_error("")
+    });
+    // An election may end the wait of this client, so the outcome is read from the status.
+    let mut confirming = cluster.connect(asked);
+    confirming.send(&next(&plan).split(' ').collect::<Vec<_>>()).unwrap();
+    let status = |cluster: &Cluster| ask(cluster, asked, "RAFT.RESTORE STATUS").text();
+    let is_filling = |cluster: &Cluster| cluster.connect(asked).run("INFO keyspace").text().contains("db15");
+    wait_for("the spare database", seconds(100), || {
+        is_filling(&cluster) || status(&cluster).starts_with("state: idle")
+    });
+    let victim = Some(cluster.leader()).filter(|leader| *leader != asked).unwrap_or((asked + 1) % 3);
+    cluster.kill(victim);
+    wait_for("the outcome", seconds(200), || status(&cluster).starts_with("state: idle"));
+    cluster.restart(victim);
+    let outcome = status(&cluster);
+    let expected = if outcome.contains("nothing was restored") { present } else { past };
+    wait_for(&outcome, PATIENCE, || cluster.wait_converged() == expected);
+}
+
+#[test]
+fn the_backups_serve_where_the_log_is_purged() {
+    let _serial = serial(seconds(300));
+    let home = tempfile::tempdir().unwrap();
+    let module_arguments =
+        vec!["log-segment-size=64kb".into(), format!("backup-dir={}", home.path().display())];
+    let cluster = Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() });
+    let mut client = cluster.connect(0);
+    run_all(&mut client, "SET a 0");
+    wait_for("a backup", PATIENCE, || ask(&cluster, 0, "RAFT.BACKUP NOW").text().starts_with("OK"));
+    run_all(&mut client, "SET a 1");
+    let second = next_second();
+    run_all(&mut client, "SET a 2; FLUSHALL");
+    (0..4).for_each(|seed| assert!(client.call(&["SET", "a", &noise(seed, 60_000)]).unwrap().is_ok()));
+    next_second();
+    run_all(&mut client, "SET a 3");
+    run_all(&mut client, "SET b 0");
+    for (target, value) in [("BEFORE-FLUSH".into(), "2"), (format!("TIME {second}"), "1")] {
+        let mut plan = Value::Nil;
+        // The log is purged only when its entries are saved.
+        wait_for("a plan from the backups", PATIENCE, || {
+            ask(&cluster, 0, "RAFT.DEBUG COMPACT");
+            plan = ask(&cluster, 0, &format!("RAFT.RESTORE {target}"));
+            plan.text().contains(".rdb\" and the entries after it")
+        });
+        expect(&cluster, 0, &next(&plan), &["restored: "]);
+        assert_eq!(client.run("MGET a b").text(), format!("{value} (nil)"));
+    }
+    wait_for("a backup", PATIENCE, || ask(&cluster, 0, "RAFT.BACKUP NOW").text().starts_with("OK"));
+    expect(&cluster, 0, "RAFT.RESTORE BACKUP latest", &["of this cluster"]);
+    expect(&cluster, 0, "RAFT.RESTORE TIME 2 days ago", &["is not covered", "do not cover"]);
+}

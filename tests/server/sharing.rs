@@ -1,0 +1,259 @@
+//! Users and settings that belong to the cluster, and nodes that differ in their own.
+
+use cluster::damage::raftlog_tool;
+use cluster::{
+    fetched_server, is_native, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value,
+};
+use cluster::{CALM, PATIENCE};
+use std::process::Command;
+
+fn arguments(further: &[&str]) -> Vec<String> {
+    CALM.iter().chain(further).map(|argument| argument.to_string()).collect()
+}
+
+fn start(size: usize, further: &[&str]) -> Cluster {
+    let options =
+        Options { size, replication: true, module_arguments: arguments(further), ..Options::default() };
+    Cluster::start_with(&options)
+}
+
+fn wait_field(cluster: &Cluster, node: usize, field: &str, value: &str) {
+    wait_for(&format!("{field} of node {node} to be {value}"), PATIENCE, || {
+        cluster.try_info(node).is_ok_and(|info| info.get(field).is_some_and(|found| found == value))
+    });
+}
+
+#[track_caller]
+fn ok(connection: &mut Connection, line: &str) {
+    let reply = connection.run(line);
+    assert!(reply.is_ok(), "{line}: {reply}");
+}
+
+#[track_caller]
+fn refused(connection: &mut Connection, line: &str, reason: &str) {
+    let reply = connection.run(line);
+    assert!(reply.is_error("") && reply.text().contains(reason), "{line}: {reply}");
+}
+
+fn log_in(server: &Server, credentials: &str) -> Option<Connection> {
+    let mut connection = server.connect();
+    connection.run(&format!("AUTH {credentials}")).is_ok().then_some(connection)
+}
+
+fn setting(connection: &mut Connection, name: &str) -> String {
+    connection.run(&format!("CONFIG GET {name}")).array()[1].text()
+}
+
+fn users(connection: &mut Connection) -> Vec<String> {
+    connection.run("ACL USERS").array().iter().map(Value::text).collect()
+}
+
+#[test]
+fn users_and_settings_hold_on_all_nodes_through_failures_snapshots_and_joins() {
+    let _serial = serial(seconds(240));
+    let mut cluster = start(3, &["follower-proxy=yes", "log-segment-size=64kb", "log-max-file-size=4kb"]);
+    cluster.transfer(0);
+    let mut admin = cluster.connect(1);
+    ok(&mut admin, "CONFIG SET raft.share-config yes");
+    ok(&mut admin, "ACL SETUSER gone on >secret ~* +@all");
+    ok(&mut admin, "ACL SETUSER app on >old ~app:* +@read +@write");
+    let mut open: Vec<_> =
+        (0..3).map(|node| log_in(cluster.server_at(node), "gone secret").unwrap()).collect();
+    ok(&mut open[2], "READONLY");
+    let mut replica = Connection::open(cluster.server_at(1).replication_port()).unwrap();
+    ok(&mut replica, "AUTH gone secret");
+    assert_eq!(admin.run("ACL DELUSER gone nobody").integer(), 1);
+    open.iter_mut().for_each(|connection| assert!(connection.call(&["GET", "k"]).is_err()));
+    refused(&mut replica, "SYNC", "WRONGPASS");
+
+    // Node 2 misses changes that only a snapshot has afterwards, and the leader is killed in the middle of them.
+    cluster.kill_noticed(2);
+    ok(&mut admin, "ACL SETUSER app >new");
+    ok(&mut admin, "CONFIG SET maxmemory 300mb maxmemory-policy allkeys-lru");
+    for _ in 0..4 {
+        assert!(admin.call(&["SET", "app:k", &"v".repeat(60_000)]).unwrap().is_ok());
+        ok(&mut cluster.connect(0), "RAFT.DEBUG COMPACT");
+        ok(&mut cluster.connect(1), "RAFT.DEBUG COMPACT");
+    }
+    cluster.restart(2);
+    cluster.wait_converged();
+    (0..50).for_each(|user| {
+        admin.send(&["ACL", "SETUSER", &format!("user{user}"), "on", ">a", "<a", ">b"]).unwrap()
+    });
+    admin.send(&["ACL", "SETUSER", "app", "<old"]).unwrap();
+    assert!(admin.receive().unwrap().is_ok());
+    cluster.kill(0);
+    (0..50).for_each(|_| assert_eq!(admin.receive().unwrap().text(), "OK"));
+    cluster.restart(0);
+    assert!(log_in(cluster.server_at(0), "app new").is_some(), "from its own log");
+    let newcomer = cluster.grow();
+    assert!(cluster.join(newcomer, 1).is_ok());
+    cluster.wait_voting(4);
+    ok(&mut admin, "FLUSHALL");
+    ok(&mut admin, "ACL SETUSER app -del");
+    for node in 0..4 {
+        let (server, mut own) = (cluster.server_at(node), cluster.connect(node));
+        wait_for("the last change", PATIENCE, || {
+            own.run("ACL DRYRUN app DEL app:k").text().contains("no permissions")
+        });
+        assert_eq!((users(&mut own).len(), setting(&mut own, "maxmemory")), (52, (300 << 20).to_string()));
+        assert!(log_in(server, "app old").is_none() && log_in(server, "gone secret").is_none());
+        ok(&mut log_in(server, "app new").unwrap(), "SET app:k v");
+        wait_field(&cluster, node, "raft_differing_nodes", "0");
+    }
+}
+
+#[test]
+fn bad_input_changes_nothing_and_passwords_are_shown_nowhere() {
+    let _serial = serial(seconds(120));
+    let mut cluster = start(1, &["share-config=yes"]);
+    let (mut admin, mut monitor) = (cluster.connect(0), cluster.connect(0));
+    ok(&mut admin, "CONFIG SET slowlog-log-slower-than 0");
+    ok(&mut monitor, "MONITOR");
+    ok(&mut admin, "ACL SETUSER app on >sesame ~* +get +acl|whoami");
+    let before = (admin.run("ACL LIST"), setting(&mut admin, "maxmemory"));
+    for (line, reason) in [
+        ("ACL SETUSER app off +nonsense", "modifier '+nonsense': Unknown command"),
+        ("ACL SETUSER new on nonsense reset", "Syntax error"),
+        ("ACL SETUSER app end-of-trial", "Syntax error"),
+        ("ACL SETUSER app <other", "does not exist"),
+        ("ACL SETUSER app ~more", "after the * pattern"),
+        ("ACL DELUSER app default", "cannot be removed"),
+        ("ACL LOAD", "no aclfile"),
+        ("CONFIG SET maxmemory 1gb maxmemory-policy nonsense", "maxmemory-policy"),
+        ("CONFIG SET maxmemory 1gb raft.election-timeout 10", "more than twice"),
+        ("CONFIG SET maxmemory 1gb hz 20", "set it separately"),
+        ("CONFIG SET raft.share-config perhaps", "yes or no"),
+        ("RAFT ACL SETUSER app off", "ERR"),
+        ("RAFT.ONCE a 1 ACL SETUSER app off", "ERR"),
+    ] {
+        refused(&mut admin, line, reason);
+    }
+    ok(&mut admin, "MULTI");
+    refused(&mut admin, "ACL DELUSER app", "cannot be changed in a transaction");
+    refused(&mut admin, "EXEC", "EXECABORT");
+    let mut app = log_in(cluster.server_at(0), "app sesame").unwrap();
+    for line in ["ACL SETUSER app +@all", "RAFT.ACL ACL SETUSER app +@all", "RAFT.ACL CONFIG SET maxmemory 1"]
+    {
+        refused(&mut app, line, "NOPERM");
+    }
+    assert_eq!((admin.run("ACL LIST"), setting(&mut admin, "maxmemory")), before);
+
+    ok(&mut admin, "CONFIG SET requirepass sesame");
+    assert!(log_in(cluster.server_at(0), "default sesame").is_some());
+    assert!(admin.call(&["CONFIG", "SET", "requirepass", ""]).unwrap().is_ok());
+    let mut shown = admin.run("SLOWLOG GET 1000").text();
+    admin.run("ECHO last");
+    while !shown.contains("\"last\"") {
+        shown += &monitor.receive().unwrap().text();
+    }
+    let log = cluster.log_directory(0);
+    let dump = String::from_utf8(raftlog_tool(&["dump", log.to_str().unwrap()]).stdout).unwrap();
+    assert!(dump.contains("app") && !dump.contains("sesame"), "{dump}");
+    assert!(!shown.contains("sesame"), "{shown}");
+    assert!(raftlog_tool(&["verify", "--deep", log.to_str().unwrap()]).status.success());
+
+    // A joiner of an earlier release lacks the last word.
+    refused(&mut admin, "RAFT.NODE INVITE 0 127.0.0.1:1 127.0.0.1:2", "only release 0.3 or later");
+
+    // A server that knows more commands than another one.
+    let Some(newer) = fetched_server("redis-8.8").filter(|_| !is_native(&mut admin)) else { return };
+    let second = cluster.grow();
+    cluster.kill(second);
+    cluster.server(second).upgrade(Some(newer), None);
+    cluster.restart(second);
+    assert!(cluster.join(second, 0).is_ok());
+    cluster.wait_voting(2);
+    refused(&mut cluster.connect(second), "ACL SETUSER app +hexpire", "Unknown command");
+    assert!(!cluster.connect(second).run("ACL LIST").text().contains("hexpire"));
+}
+
+#[test]
+fn users_outlive_a_backup_and_a_recovery_and_there_is_a_way_back_in() {
+    let _serial = serial(seconds(180));
+    let home = tempfile::tempdir().unwrap();
+    let (file, backup) = (home.path().join("users.acl"), home.path().join("restored"));
+    std::fs::write(&file, "user default on nopass ~* &* +@all\nuser rescue on >own ~* +@all\n").unwrap();
+    let setup = || Setup::with_module().module_argument("share-config=yes");
+    let mut server = Server::start(
+        setup().with_replication_port().server_arguments(&format!("--aclfile {}", file.display())),
+    );
+    let mut admin = server.connect();
+    assert!(admin.run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    ok(&mut admin, "ACL SETUSER app on >secret ~* +@all");
+    assert_eq!(admin.run("ACL DELUSER rescue").integer(), 1);
+    ok(&mut admin, "CONFIG SET maxmemory 200mb");
+    ok(&mut admin, "SET k v");
+
+    std::fs::create_dir(&backup).unwrap();
+    let mut command = Command::new("redis-cli");
+    command.args(["-p", &server.replication_port().to_string(), "--rdb"]).arg(backup.join("dump.rdb"));
+    assert!(command.output().unwrap().status.success());
+    let plain = Server::start(Setup::plain().directory(&backup));
+    assert_eq!((plain.connect().run("DBSIZE").integer(), users(&mut plain.connect()).len()), (1, 1));
+    drop(plain);
+    let restored = Server::start(setup().directory(&backup));
+    assert!(restored.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    let mut app = log_in(&restored, "app secret").expect("the backup's user");
+    assert_eq!(
+        (app.run("GET k").text(), setting(&mut app, "maxmemory")),
+        ("v".into(), (200 << 20).to_string())
+    );
+    ok(&mut app, "ACL SETUSER further");
+
+    ok(&mut admin, "ACL SETUSER app -acl");
+    ok(&mut admin, "ACL SETUSER default -acl");
+    server.kill();
+    let log = server.directory().join("raftlog");
+    assert_eq!(
+        raftlog_tool(&["recover", "--single", "--apply", log.to_str().unwrap()]).status.code(),
+        Some(6)
+    );
+    server.restart();
+    assert!(log_in(&server, "rescue own").is_none(), "the log outranks the file");
+    refused(&mut log_in(&server, "app secret").unwrap(), "ACL SETUSER app +@all", "NOPERM");
+
+    server.kill();
+    let further = ["local-user=rescue".to_string()];
+    server.set_module_arguments(server.setup().module.iter().flatten().cloned().chain(further).collect());
+    server.restart();
+    server.wait_leading();
+    let mut rescuer = log_in(&server, "rescue own").unwrap();
+    ok(&mut rescuer, "ACL LOAD");
+    assert_eq!(users(&mut server.connect()), ["default", "rescue"]);
+    wait_for("the difference", PATIENCE, || server.field("raft_differing_nodes") == "1");
+
+    ok(&mut rescuer, "CONFIG SET raft.share-config no");
+    ok(&mut rescuer, "ACL SETUSER own");
+    wait_for("the end", PATIENCE, || server.field("raft_config_shared") == "no");
+    assert_eq!(users(&mut rescuer), ["default", "own", "rescue"]);
+}
+
+#[test]
+fn a_node_that_differs_is_shown_and_does_not_lead() {
+    let _serial = serial(seconds(180));
+    let mut cluster = start(3, &[]);
+    cluster.transfer(0);
+    (0..2).for_each(|node| ok(&mut cluster.connect(node), "ACL SETUSER app on >secret +get +set"));
+    let mut odd = cluster.connect(2);
+    ok(&mut odd, "CONFIG SET maxmemory 1 maxmemory-policy allkeys-random");
+    (0..100).for_each(|key| ok(&mut cluster.connect(0), &format!("SET key{key} v")));
+    let mut ids = cluster.ids();
+    ids.sort();
+    let field = format!("raft_node{}_differs", ids.binary_search(&cluster.id(2)).unwrap());
+    for node in 0..3 {
+        wait_field(&cluster, node, &field, "users,maxmemory,maxmemory-policy");
+        wait_field(&cluster, node, "raft_differing_nodes", "1");
+    }
+    ok(&mut odd, "CONFIG SET raft.share-config yes");
+    wait_for("a hand-over", PATIENCE, || cluster.connect(0).run("RAFT.TRANSFER_LEADER").is_ok());
+    assert_eq!(cluster.leader(), 1);
+
+    // Node 2 alone has the last entry, so it wins the election.
+    cluster.kill_noticed(0);
+    ok(&mut cluster.connect(1), "SET last v");
+    cluster.kill(1);
+    cluster.restart(0);
+    wait_for("node 0 to serve", PATIENCE, || cluster.connect(0).run("DBSIZE") == Value::Integer(101));
+    assert_eq!(cluster.field(0, "raft_config_shared"), "no", "node 2 does not impose its own");
+}

@@ -1,0 +1,163 @@
+//! Administrators who add and delete shared users at any node, and the checks of N12 and N13.
+
+use crate::network::Host;
+use crate::simulation::{Event, Simulation};
+use redisraft::consensus::Index;
+use redisraft::node::bridge::{Answer, Bridge, Ticket, ToNode};
+use redisraft::node::shared::{Change, Edit, FromServer, Scope, State, ToServer, Word, SWITCH};
+use std::collections::BTreeMap;
+
+/// The mean time between two requests.
+const PERIOD_US: u64 = 150_000;
+/// A rule that the server of the first machine does not know.
+const NEW_RULE: &[u8] = b"+new";
+
+/// The users of one server.
+#[derive(Default)]
+pub struct Users {
+    pub state: State,
+    /// The machine, if users are shared in this seed.
+    pub host: Option<Host>,
+}
+
+impl Users {
+    pub fn handle(&mut self, message: ToServer, bridge: &Bridge) {
+        bridge.tell_raft(ToNode::Sharing(match message {
+            ToServer::Apply(change) => {
+                assert!(
+                    change.is_whole || change.version == self.state.version + 1,
+                    "a server misses a change"
+                );
+                self.state.apply(&change);
+                FromServer::Applied
+            }
+            ToServer::Check(check, items) => {
+                let is_new = items.users.values().flatten().any(|user| user.rules == [NEW_RULE]);
+                FromServer::Checked(check, (is_new && self.host == Some(0)).then(|| "Unknown command".into()))
+            }
+            ToServer::Describe => {
+                let mut edit = Edit::of_users(Scope::Begin { after: self.state.version }, []);
+                edit.items.settings.insert(SWITCH.into(), "yes".into());
+                FromServer::Begin(edit)
+            }
+        }));
+    }
+
+    /// The second machine differs, so that it hands over when it is elected.
+    pub fn tell_values(&self, bridge: &Bridge) {
+        let values =
+            |host| [("databases".to_string(), if host == 1 { "1" } else { "16" }.to_string())].into();
+        self.host
+            .into_iter()
+            .for_each(|host| bridge.tell_raft(ToNode::Sharing(FromServer::Values(values(host)))));
+    }
+}
+
+/// The committed changes.
+#[derive(Default)]
+pub struct Committed {
+    state: State,
+    versions: BTreeMap<Index, u64>,
+    /// How often each user was set.
+    sets: BTreeMap<Word, u64>,
+}
+
+impl Committed {
+    pub fn take(&mut self, index: Index, change: &Change) {
+        assert_eq!(change.version, self.state.version + 1, "N12: entry {index}");
+        self.state.apply(change);
+        self.versions.insert(index, change.version);
+        for (name, _) in change.items.users.iter().filter(|(_, user)| user.is_some()) {
+            let count = self.sets.entry(name.clone()).or_default();
+            *count += 1;
+            assert_eq!(*count, 1, "N12: entry {index} repeats a request");
+        }
+    }
+
+    /// A server that had `version` has executed the feed up to entry `index`.
+    pub fn check_fed(&self, index: Index, version: u64) {
+        let needed = self.versions.range(..=index).next_back().map_or(0, |(_, version)| *version);
+        assert!(
+            version >= needed,
+            "N13: entry {index} is fed to a server with version {version} of {needed}"
+        );
+    }
+}
+
+#[derive(Default)]
+pub struct Administrators {
+    users: u64,
+    /// The requests that wait, by machine, life and ticket: the user, and whether it is deleted.
+    waiting: BTreeMap<(Host, u64, Ticket), (Word, bool)>,
+    /// The users that were answered as set, and are not being deleted.
+    added: Vec<Word>,
+    refused: Vec<Word>,
+    pub answered: u64,
+}
+
+impl Simulation {
+    pub fn edit_users(&mut self) {
+        if self.quiet {
+            return;
+        }
+        self.queue.after(self.asking.below(2 * PERIOD_US), Event::EditUsers);
+        let host = self.asking.index(self.machines.len());
+        let Some(process) = self.machines[host].process.as_mut().filter(|it| it.node.is_some()) else {
+            return;
+        };
+        let administrators = &mut self.administrators;
+        let (name, rules) = match administrators.added.pop_if(|_| self.asking.chance(400)) {
+            Some(name) => (name, None),
+            None => {
+                administrators.users += 1;
+                let rule = if self.asking.chance(100) { NEW_RULE } else { b"on" };
+                (format!("user{}", administrators.users).into_bytes(), Some(vec![rule.to_vec()]))
+            }
+        };
+        let ticket = process.server.new_ticket();
+        administrators.waiting.insert((host, process.life, ticket), (name.clone(), rules.is_none()));
+        process
+            .world
+            .bridge
+            .tell_raft(ToNode::Edit { ticket, edit: Edit::of_users(Scope::Amend, [(name, rules)]) });
+        self.plan_turns(host);
+    }
+
+    pub fn edit_answered(&mut self, host: Host, ticket: Ticket, answer: &Answer) {
+        let administrators = &mut self.administrators;
+        let Some((name, deletes)) = administrators.waiting.remove(&(host, self.machines[host].life, ticket))
+        else {
+            return;
+        };
+        match answer {
+            Answer::Count(deleted) => {
+                let exists = self.judge.shared.state.users.contains_key(&name);
+                assert_eq!(
+                    (exists, *deleted),
+                    (!deletes, deletes.into()),
+                    "an answered change is committed, once"
+                );
+                administrators.answered += 1;
+                administrators.added.extend((!deletes).then_some(name));
+            }
+            Answer::Refused(reason) if reason.contains("may have been made") => {}
+            _ => administrators.refused.extend((!deletes).then_some(name)),
+        }
+    }
+
+    /// What has not converged yet on the machine of a member.
+    pub fn lacks_users(&self, host: Host) -> Option<String> {
+        let (process, committed) = (self.machines[host].process.as_ref()?, &self.judge.shared);
+        let made = self.administrators.refused.iter().find(|name| committed.sets.contains_key(*name));
+        assert_eq!(made, None, "a change that was refused is made");
+        if process.server.users.state != committed.state {
+            return Some(format!("the server of machine {host} has other users"));
+        }
+        let waits = |(at, life, _): &(Host, u64, Ticket)| (*at, *life) == (host, process.life);
+        self.administrators
+            .waiting
+            .keys()
+            .any(waits)
+            .then(|| format!("an administrator waits at machine {host}"))
+    }
+}
