@@ -19,7 +19,16 @@ IOREDIS = ["node", "ioredis.js"]
 NODE_REDIS = ["node", "node_redis.js"]
 RUST = TARGET / "rust" / "debug" / "clients"
 CARGO = ["cargo", "build", "--quiet", "--locked", "--manifest-path=rust/Cargo.toml", f"--target-dir={TARGET}/rust"]
+GO = ["go", "build", "-C", "go", "-o", TARGET / "go"]
 NO_CLUSTER_MULTI = modes(cluster_multi=False)
+LETTUCE = {
+    "default": ["cluster", "cluster-scan"],
+    "data-port": ["cluster", "sentinel"],
+    "sentinel": ["cluster", "cluster-scan", "sentinel"],
+    "proxy": ["cluster", "cluster-scan", "sentinel", "plain"],
+}
+REDISSON = {**modes(), "default": ["cluster", "cluster-multi", "cluster-lock"]}
+GLIDE = {"default": ["cluster", "cluster-multi"], "sentinel": ["cluster"], "proxy": ["cluster", "plain", "plain-multi"]}
 
 # The library reports a closed connection: that of a node that stops, and that of a leader with Sentinel clients.
 NO_RESEND = ["*/restart/errors", "sentinel/*/transfers/errors", "data-port/*/transfers/errors"]
@@ -29,8 +38,17 @@ SENTINEL_ERRORS = ["*/sentinel*/restart/errors", "sentinel/sentinel*/errors", "d
 MULTI_NOT_REDIRECTED = ["default/cluster-multi/*/errors"]
 # A second command fails while the library drops the dead node.
 SLOW_TO_DROP = ["*/cluster*/kill/errors", "*/cluster*/cable/errors"]
-# At an event node-redis drops its connection to the former master, and resends the command that is being forwarded.
+# At an event node-redis drops its connection to the former master, and resends. A busy machine may make it so late that the
+# command has been forwarded.
 OF_NODE_REDIS = NO_RESEND + ["proxy/sentinel/*/doubled"]
+# The library sends nothing again, and each try fails until it knows the next leader.
+FAILS_UNTIL_ELECTION = ["*/sentinel*/kill/errors", "*/sentinel*/cable/errors"]
+# A node that has just started redirects a command without keys until it has its dataset.
+OF_LETTUCE = ["*/cluster-scan/restart/errors", "*/cluster-scan/kill/errors", "*/cluster-scan/cable/errors"]
+# The library closes its connections to a former master, also under a command.
+OF_REDISSON = ["*/cluster*/transfers/errors", "*/sentinel*/transfers/errors", "*/restart/errors"]
+# It resends no transaction. At an event it drops its connection, as node-redis does.
+OF_GO_REDIS = [*NO_MULTI_RESEND, "sentinel/sentinel-multi/transfers/errors", "proxy/sentinel/*/doubled"]
 
 PROGRAMS = [
     Program("redis-py-8", REDIS_PY, modes(), pip=["redis==8.2.1"], short=True, known=["*/sentinel*/kill/errors", *SENTINEL_ERRORS]),
@@ -45,6 +63,13 @@ PROGRAMS = [
     Program("fred", [RUST], modes(), build=CARGO),
     Program("phpredis", ["php", "phpredis.php"], modes(), apt=["php-cli", "php-redis"], known=NO_RESEND + MULTI_NOT_REDIRECTED),
     Program("ruby-redis", ["ruby", "ruby_redis.rb"], modes(), apt=["ruby", "ruby-redis"], known=["*/restart/errors", *SLOW_TO_DROP]),
+    Program("jedis", ["WithJedis"], NO_CLUSTER_MULTI, maven="redis.clients:jedis:8.0.2", known=NO_RESEND + FAILS_UNTIL_ELECTION),
+    Program("lettuce-7", ["WithLettuce"], LETTUCE, maven="io.lettuce:lettuce-core:7.9.0.RELEASE", known=OF_LETTUCE),
+    Program("lettuce-6", ["WithLettuce"], LETTUCE, maven="io.lettuce:lettuce-core:6.8.2.RELEASE", known=OF_LETTUCE),
+    Program("redisson", ["WithRedisson"], REDISSON, maven="org.redisson:redisson:4.8.0", known=OF_REDISSON),
+    Program("go-redis", [TARGET / "go"], modes(), build=GO, known=SLOW_TO_DROP + OF_GO_REDIS),
+    Program("rueidis", [TARGET / "go"], modes(), build=GO, known=NO_RESEND + SLOW_TO_DROP + FAILS_UNTIL_ELECTION),
+    Program("valkey-glide", ["python3", "valkey_glide.py"], GLIDE, pip=["valkey-glide==2.6.2"], known=NO_RESEND),
 ]
 
 # Faults that no library can avoid.

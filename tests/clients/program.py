@@ -14,6 +14,18 @@ from pathlib import Path
 
 SOURCES = Path(__file__).resolve().parent / "programs"
 TARGET = SOURCES.parents[2] / "target" / "clients"
+JAVA_PACKAGES = {"javac": "default-jdk-headless", "mvn": "maven"}
+# Short runs are over before the optimizing compiler has paid off.
+SMALL_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+# The two that are off complain about the libraries' own files.
+JAVAC_LINTS = ["-Xlint:all,-path,-classfile", "-Werror"]
+COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+MAVEN = ["mvn", "--quiet", "--batch-mode", COPY_DEPENDENCIES, "-DoutputDirectory=."]
+POM = """<project>
+  <modelVersion>4.0.0</modelVersion><groupId>clients</groupId><artifactId>program</artifactId><version>1</version>
+  <dependencies><dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency></dependencies>
+</project>
+"""
 
 
 @dataclass
@@ -25,6 +37,8 @@ class Program:
     pip: list = field(default_factory=list)
     npm: list = field(default_factory=list)
     apt: list = field(default_factory=list)
+    # `group:artifact:version`. The first word of the command is then a class of programs/java/.
+    maven: str = ""
     # A command that builds the program.
     build: list = field(default_factory=list)
     least_node_version: int = 18
@@ -40,16 +54,22 @@ class Program:
     def missing_packages(self):
         """The Debian packages that must be installed first."""
         missing = [package for package in self.apt if not is_installed(package)]
+        if self.maven:
+            missing += [package for tool, package in JAVA_PACKAGES.items() if not shutil.which(tool)]
         return missing + (["nodejs", "npm"] if self.npm and not shutil.which("npm") else [])
 
-    def can_run(self):
-        if not self.npm:
-            return True
-        version = subprocess.check_output(["node", "--version"], text=True)
-        return int(version[1:].split(".")[0]) >= self.least_node_version
+    def lacks(self):
+        """A tool that Debian 12 does not have in the needed version, or None."""
+        if self.build[:1] == ["go"] and not shutil.which("go"):
+            return "Go 1.26"
+        if self.npm:
+            version = subprocess.check_output(["node", "--version"], text=True)
+            if int(version[1:].split(".")[0]) < self.least_node_version:
+                return f"Node.js {self.least_node_version}"
+        return None
 
     def install(self):
-        stamp, wanted = self.directory / "installed", " ".join(self.pip + self.npm)
+        stamp, wanted = self.directory / "installed", " ".join(self.pip + self.npm) or self.maven
         if wanted and not (stamp.exists() and stamp.read_text() == wanted):
             print(f"installing {wanted}", flush=True)
             shutil.rmtree(self.directory, ignore_errors=True)
@@ -60,14 +80,22 @@ class Program:
             if self.npm:
                 npm = ["npm", "install", "--loglevel=error", "--no-audit", "--no-fund", "--ignore-scripts"]
                 subprocess.check_call([*npm, "--prefix", self.directory, *self.npm], stdout=subprocess.DEVNULL)
+            if self.maven:
+                (self.directory / "pom.xml").write_text(POM.format(*self.maven.split(":")))
+                subprocess.check_call(MAVEN, cwd=self.directory, env={"MAVEN_OPTS": " ".join(SMALL_JVM), **os.environ})
             stamp.write_text(wanted)
+        if self.maven:
+            javac = ["javac", *(f"-J{option}" for option in SMALL_JVM), *JAVAC_LINTS, "-proc:none", "-d", self.directory]
+            sources = ["Rows.java", f"{self.command[0]}.java"]
+            subprocess.check_call([*javac, "-cp", self.directory / "*", *sources], cwd=SOURCES / "java")
         if self.build:
             subprocess.check_call(self.build, cwd=SOURCES)
 
     def start(self, rows, environment, log):
         paths = {"PYTHONPATH": str(self.directory), "NODE_PATH": str(self.directory / "node_modules")}
+        java = ["java", *SMALL_JVM, "-cp", f"{self.directory}:{self.directory}/*"] if self.maven else []
         return subprocess.Popen(
-            [*self.command, *rows],
+            [*java, *self.command, *rows],
             cwd=SOURCES,
             env={**os.environ, **paths, **environment},
             stdin=subprocess.DEVNULL,

@@ -150,6 +150,7 @@ def parse_options():
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of the module")
     parser.add_argument("--period-ms", type=int, default=100, help="pause between two operations of a client")
     parser.add_argument("--verbose", action="store_true", help="also show the texts of expected errors")
+    parser.add_argument("--install", action="store_true", help="only install and compile the programs")
     parser.add_argument("--missing-packages", action="store_true", help="list the Debian packages to install, and exit")
     options = parser.parse_args()
     for name in set(options.programs) - set(names):
@@ -166,12 +167,14 @@ def main():
         missing = {package for program in options.programs for package in program.missing_packages()}
         return print(*missing, *(["iproute2"] if "cable" in options.scenario and not shutil.which("ip") else []))
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    programs = [program for program in options.programs if program.can_run()]
+    programs = [program for program in options.programs if not program.lacks()]
     for program in options.programs if INSIDE not in os.environ else []:
         if program in programs:
             program.install()
         else:
-            print(f"{program.name} is left out: it needs Node.js {program.least_node_version}")
+            print(f"{program.name} is left out: it needs {program.lacks()}")
+    if options.install:
+        return None
     if "cable" in options.scenario and not enter_private_network():
         print("the pulled cable is left out: this system makes no network namespaces")
         options.scenario.remove("cable")

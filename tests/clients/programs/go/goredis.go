@@ -1,0 +1,36 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+func withGoRedis(kind string, isMulti bool) (push, error) {
+	var client redis.Cmdable
+	switch kind {
+	case "cluster":
+		client = redis.NewClusterClient(&redis.ClusterOptions{
+			Addrs: nodes, DialTimeout: timeout, ReadTimeout: timeout,
+			// A dead node does not make the library ask for the topology.
+			ClusterStateReloadInterval: 200 * time.Millisecond,
+		})
+	case "sentinel":
+		client = redis.NewFailoverClient(&redis.FailoverOptions{
+			MasterName: "mymaster", SentinelAddrs: sentinels, DialTimeout: timeout, ReadTimeout: timeout,
+		})
+	default:
+		client = redis.NewClient(&redis.Options{Addr: nodes[0], DialTimeout: timeout, ReadTimeout: timeout})
+	}
+	return func(ctx context.Context, key, number string) error {
+		if !isMulti {
+			return client.RPush(ctx, key, number).Err()
+		}
+		transaction := client.TxPipeline()
+		transaction.RPush(ctx, key, number)
+		transaction.LLen(ctx, key)
+		_, err := transaction.Exec(ctx)
+		return err
+	}, nil
+}

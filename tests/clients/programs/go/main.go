@@ -1,0 +1,58 @@
+// The Go libraries. The name of a row says which one it uses.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// push is one operation, whose effect is `RPUSH key number`.
+type push func(ctx context.Context, key, number string) error
+
+var (
+	nodes     = strings.Split(os.Getenv("NODES"), ",")
+	sentinels = strings.Split(os.Getenv("SENTINELS"), ",")
+	period    = milliseconds("PERIOD_MS")
+	timeout   = milliseconds("TIMEOUT_MS")
+	libraries = map[string]func(kind string, isMulti bool) (push, error){"go-redis": withGoRedis, "rueidis": withRueidis}
+)
+
+func milliseconds(variable string) time.Duration {
+	count, err := strconv.Atoi(os.Getenv(variable))
+	if err != nil {
+		log.Fatalf("%s: %v", variable, err)
+	}
+	return time.Duration(count) * time.Millisecond
+}
+
+func work(row string) {
+	library, mode, _ := strings.Cut(row, "/")
+	var operation push
+	for number := 1; ; number++ {
+		var err error
+		if operation == nil {
+			operation, err = libraries[library](strings.CutSuffix(mode, "-multi"))
+		}
+		if err == nil {
+			err = operation(context.Background(), "{"+row+"}", strconv.Itoa(number))
+		}
+		if err == nil {
+			fmt.Println("ok", row, number)
+		} else {
+			fmt.Println("error", row, strings.ReplaceAll(err.Error(), "\n", " "))
+		}
+		time.Sleep(period)
+	}
+}
+
+func main() {
+	for _, row := range os.Args[1:] {
+		go work(row)
+	}
+	select {}
+}
