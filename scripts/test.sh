@@ -45,6 +45,7 @@ timed_checks() {
     check "tests with servers and sockets" cargo test --workspace --no-fail-fast --test server --test link --test tool --test smoke
     check "monitoring" scripts/monitoring.sh --short
     check "client libraries" env REDISRAFT_SO="$module" scripts/clients.sh --short
+    check "tests of a client library" env REDIS_SERVER="$newer" REDISRAFT_SO="$module" scripts/client-suites.sh redis-py/scripting
     check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
     check "native commands" env REDIS_SERVER="$newer" cargo test --workspace --test server -- native:: gate:: pause::
     check "tests of Redis itself" env REDIS_SERVER="$newer" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 scripts/redis-suite.sh \
