@@ -169,6 +169,8 @@ fn followers_neither_expire_nor_evict_by_themselves() {
     let leader = cluster.leader();
     let evicted = cluster::parse_info(&cluster.connect(leader).run("INFO stats").text());
     assert!(evicted["evicted_keys"] != "0", "nothing was evicted after {written} writes");
+    // At its limit the leader evicts before any command, also before those with which the nodes are compared.
+    assert!(cluster.connect(leader).run("CONFIG SET maxmemory 0").is_ok());
     cluster.wait_converged();
     let keys = |node: usize| -> BTreeSet<String> {
         cluster.local(node, "KEYS *").array().iter().map(Value::text).collect()
