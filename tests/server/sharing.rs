@@ -221,12 +221,27 @@ fn users_outlive_a_backup_and_a_recovery_and_there_is_a_way_back_in() {
     let mut rescuer = log_in(&server, "rescue own").unwrap();
     ok(&mut rescuer, "ACL LOAD");
     assert_eq!(users(&mut server.connect()), ["default", "rescue"]);
-    wait_for("the difference", PATIENCE, || server.field("raft_differing_nodes") == "1");
 
     ok(&mut rescuer, "CONFIG SET raft.share-config no");
     ok(&mut rescuer, "ACL SETUSER own");
     wait_for("the end", PATIENCE, || server.field("raft_config_shared") == "no");
     assert_eq!(users(&mut rescuer), ["default", "own", "rescue"]);
+}
+
+#[test]
+fn a_local_user_is_a_difference_until_the_other_nodes_have_one_of_that_name() {
+    let _serial = serial(seconds(120));
+    let mut cluster = start(3, &["share-config=yes"]);
+    (0..3).for_each(|node| wait_field(&cluster, node, "raft_config_shared", "yes"));
+    for (node, differing) in [(0, "1"), (1, "1"), (2, "0")] {
+        cluster.kill(node);
+        let server = cluster.server(node);
+        let given = server.setup().module.iter().flatten().cloned();
+        server.set_module_arguments(given.chain(["local-user=probe".to_string()]).collect());
+        cluster.restart(node);
+        wait_field(&cluster, node, "raft_ready", "yes");
+        (0..3).for_each(|asked| wait_field(&cluster, asked, "raft_differing_nodes", differing));
+    }
 }
 
 #[test]

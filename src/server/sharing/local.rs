@@ -196,11 +196,13 @@ impl Local {
     }
 
     pub fn values_of_users(&self, server: &impl Server, release: Option<Release>) -> Values {
-        let is_as_shared = self.refused_users.is_empty() && self.own_user.is_none();
-        match self.state.is_on() {
-            true => [(USERS.into(), if is_as_shared { AS_SHARED } else { NOT_AS_SHARED }.into())].into(),
-            false => values::of_users(&self.users(server), release),
+        if !self.state.is_on() {
+            return values::of_users(&self.users(server), release);
         }
+        let shared = if self.refused_users.is_empty() { AS_SHARED } else { NOT_AS_SHARED };
+        // Only the name counts: all nodes may have such a user for their probes, each with its own password.
+        let own = format!("'{}'", self.own_user.as_deref().unwrap_or_default().escape_ascii());
+        [(USERS.into(), shared.into()), (format!("{USERS} of the node"), own)].into()
     }
 }
 
