@@ -1,6 +1,6 @@
 # A cluster of three. Create it once, when the pods run: kubectl exec redis-raft-0 -- redis-cli RAFT.CLUSTER INIT
 # No argument here creates one, so pods that miss their volumes wait instead of serving an empty dataset.
-# See docs/containers.md; tests/server/seeds.rs runs the arguments and probes below.
+# See docs/kubernetes.md; tests/server/seeds.rs runs the arguments and probes below.
 apiVersion: v1
 kind: Service
 metadata:
@@ -48,7 +48,11 @@ spec:
     metadata:
       labels: {app: redis-raft}
     spec:
-      securityContext: {runAsNonRoot: true, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -58,6 +62,7 @@ spec:
       containers:
         - name: redis
           image: redis-raft:0.3.0
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

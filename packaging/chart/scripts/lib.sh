@@ -1,0 +1,125 @@
+# shellcheck shell=bash
+# What the scripts of a pod share. The chart sets NAME (of the StatefulSet), DOMAIN (of the pods), POD and NAMESPACE.
+: "${NAME:?}" "${DOMAIN:?}" "${POD:?}" "${NAMESPACE:?}"
+
+# The pod's own user, whose password never leaves the pod. It works whatever the log says about users.
+readonly OWN_USER=raft-pod
+# The user as which a pod joins, and asks the others how they are.
+readonly PEER_USER=raft-peer
+readonly RUN=/run/raft ACCOUNT=/var/run/secrets/kubernetes.io/serviceaccount
+
+tls=()
+[ ! -e /etc/raft-tls ] || tls=(--tls --cacert /etc/raft-tls/ca.crt --cert /etc/raft-tls/tls.crt --key /etc/raft-tls/tls.key)
+
+# say TOPIC TEXT: logs the text, unless it is the last one of that topic. An empty one only ends the topic.
+declare -A said
+say() {
+    [ -z "$2" ] || [ "${said[$1]:-}" = "$2" ] || printf '%(%F %T)T %s\n' -1 "$2"
+    said[$1]=$2
+}
+
+cli() {
+    REDISCLI_AUTH=$(<$RUN/password) redis-cli -e "${tls[@]}" --user $OWN_USER "$@"
+}
+
+# ask POD COMMAND..
+ask() {
+    local password=none
+    [ ! -e /etc/raft-auth/password ] || password=$(</etc/raft-auth/password)
+    REDISCLI_AUTH=$password timeout 5 redis-cli -e "${tls[@]}" --user $PEER_USER -h "$1.$DOMAIN" "${@:2}"
+}
+
+# read_info POD: fills `info` with INFO raft of this pod or another one, without the prefix raft_.
+declare -A info
+read_info() {
+    local text name value
+    if [ "$1" = "$POD" ]; then text=$(cli RAFT.INFO 2>&1); else text=$(ask "$1" RAFT.INFO 2>&1); fi || return
+    info=()
+    while IFS=: read -r name value; do
+        [[ $name != raft_* ]] || info[${name#raft_}]=${value%$'\r'}
+    done <<<"$text"
+    [ -n "${info[state]:-}" ]
+}
+
+has_leader() {
+    [ "${info[leader_id]:-0}" -gt 0 ]
+}
+
+# The pods of this release that `info` names as members.
+members() {
+    local i
+    for ((i = 0; i < ${info[num_nodes]:-0}; i++)); do
+        [[ ${info[node$i]:-} =~ (^|,)addr=([^.,]+)\.([^,]+) && ${BASH_REMATCH[3]} = "$DOMAIN" ]] || continue
+        echo "${BASH_REMATCH[2]}"
+    done
+}
+
+# The rules of a user for the passwords in the Secret.
+password_rules() {
+    local file hash
+    [ -e /etc/raft-auth ] || { echo nopass && return; }
+    [ -n "$(</etc/raft-auth/password)" ] || { echo "the password in the Secret is empty" >&2 && return 1; }
+    for file in /etc/raft-auth/{password,previous-password}; do
+        [ -s "$file" ] || continue
+        hash=$(printf %s "$(<"$file")" | sha256sum)
+        printf '#%s ' "${hash%% *}"
+    done
+}
+
+# acl_file USERS: the chart's users, and these lines, which may define `default`.
+acl_file() {
+    local passwords
+    passwords=$(password_rules) || return
+    grep -Eq '^\s*user default( |$)' <<<"$1" || echo "user default on ${passwords% } ~* &* +@all"
+    echo "user $PEER_USER on ${passwords% } +raft.node +raft.info"
+    echo "user $OWN_USER on >$(<$RUN/password) ~* &* +@all"
+    echo "$1"
+}
+
+# api [OPTION..] PATH..: asks Kubernetes. A refusal is an object too, with a `code`.
+api() {
+    local host=$KUBERNETES_SERVICE_HOST
+    [[ $host != *:* ]] || host="[$host]"
+    curl --silent --show-error --fail-early --max-time 5 --noproxy '*' --cacert $ACCOUNT/ca.crt --header @- \
+        "${@/#\//https://$host:$KUBERNETES_SERVICE_PORT/}" <<<"Authorization: Bearer $(<$ACCOUNT/token)"
+}
+
+# Sets `replicas` and `witnesses`, and `is_rolled_out`. No replicas means that the release is paused or being deleted.
+read_sizes() {
+    local sets=/apis/apps/v1/namespaces/$NAMESPACE/statefulsets answer
+    answer=$(api "$sets/$NAME" "$sets/$NAME-witness") && answer=$(jq -rs '
+        def size: if .code == 404 or .metadata.deletionTimestamp then 0 else .spec.replicas // error(.message) end;
+        if .[0].code | IN(401, 403, 404) then "0 0 false" else
+            (.[0] | .status.observedGeneration == .metadata.generation and .status.currentRevision == .status.updateRevision)
+            as $is_rolled_out | "\(.[0] | size) \(.[1] | size) \($is_rolled_out)"
+        end' <<<"$answer") || return
+    # shellcheck disable=SC2034
+    read -r replicas witnesses is_rolled_out <<<"$answer"
+}
+
+wanted_pods() {
+    local i
+    for ((i = 0; i < replicas; i++)); do echo "$NAME-$i"; done
+    for ((i = 0; i < witnesses; i++)); do echo "$NAME-witness-$i"; done
+}
+
+# The members that a StatefulSet has given up.
+surplus_members() {
+    [ "$replicas" = 0 ] || members | grep -vxFf <(wanted_pods) || true
+}
+
+# Sets `founded`, the id of the first cluster of this release, and `abandoned`, those that a recovery has replaced.
+read_record() {
+    local answer
+    answer=$(api "/api/v1/namespaces/$NAMESPACE/configmaps/$NAME-record") &&
+        answer=$(jq -er 'if .code then error(.message) else "\(.data.founded // ""):\(.data.abandoned // "")" end' <<<"$answer") ||
+        return
+    # shellcheck disable=SC2034
+    IFS=: read -r founded abandoned <<<"$answer"
+}
+
+# write_record KEY VALUE
+write_record() {
+    api --fail --request PATCH --header 'Content-Type: application/merge-patch+json' --data "{\"data\":{\"$1\":\"$2\"}}" \
+        "/api/v1/namespaces/$NAMESPACE/configmaps/$NAME-record" >/dev/null
+}

@@ -1,0 +1,56 @@
+{{- /* Refuses values that values.schema.json cannot judge. It renders nothing. */ -}}
+{{- $replicas := int .Values.replicas -}}
+{{- $voters := $replicas -}}
+{{- if lt $replicas 1 -}}
+{{- fail "replicas is 0, so there is no majority. To stop all pods for a while, use kubectl scale" -}}
+{{- else if eq $voters 2 -}}
+{{- fail "two replicas have no majority after any failure or restart: set replicas to 3" -}}
+{{- else if eq (mod $voters 2) 0 -}}
+{{- fail (printf "%d voters have no majority when they split in halves, and survive no more failures than %d: set replicas to %d or %d" $voters (sub $voters 1) (sub $replicas 1) (add1 $replicas)) -}}
+{{- end -}}
+
+{{- with dig "limits" "memory" "" (.Values.resources | default dict) -}}
+{{- $limit := include "raft.bytes" . | int64 -}}
+{{- if lt $limit 201326592 -}}
+{{- fail (printf "resources.limits.memory is %v, and a node needs 192Mi at least" .) -}}
+{{- else if gt (include "raft.maxmemory" $ | int64) (sub $limit 134217728) -}}
+{{- fail (printf "config.maxmemory must stay 128Mi below resources.limits.memory (%v), or the kernel kills the server" .) -}}
+{{- end -}}
+{{- end -}}
+
+{{- $owned := dict
+  "^(requirepass|aclfile|user|raft\\.(cluster-(user|password.*)|local-user))$" "use auth"
+  "^(tls-(port|auth-clients|(cert|key|ca-cert)-file)|raft\\.tls-enabled)$" "use tls"
+  "^raft\\.backup-" "use backups"
+  "^raft\\.(voter|priority)$" "all pods would have the same value"
+  "^loadmodule$" "use modules"
+  "^(appendonly|save|cluster-enabled|replicaof|slaveof|raft\\.persist)$" "the log on the volume keeps the data"
+  "^(port|bind|dir|dbfilename|daemonize|include|unixsocket.*)$" "the chart's scripts depend on it"
+  "^raft\\.(addr|peer-.*|id|seeds|bootstrap|cluster-name|replace-lost-nodes|share-config|log-filename|replication-port)$" "the chart forms the cluster"
+-}}
+{{- range $name, $_ := .Values.config -}}
+{{- range $pattern, $advice := $owned -}}
+{{- if regexMatch $pattern $name }}{{ fail (printf "config.%s cannot be set: %s" $name $advice) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{- if and .Values.restore.until (not (hasPrefix "/" .Values.restore.from)) -}}
+{{- fail "restore.until needs a directory of backups as restore.from" -}}
+{{- else if and .Values.auth.existingSecret (not .Values.auth.enabled) -}}
+{{- fail "auth.existingSecret needs auth.enabled" -}}
+{{- else if and .Values.tls.authClients (not .Values.tls.existingSecret) -}}
+{{- fail "tls.authClients needs tls.existingSecret" -}}
+{{- else if and (or .Values.metrics.serviceMonitor.enabled .Values.metrics.dashboard.enabled) (not .Values.metrics.enabled) -}}
+{{- fail "metrics.serviceMonitor and metrics.dashboard need metrics.enabled" -}}
+{{- else if and .Values.metrics.rules.enabled (not .Values.metrics.serviceMonitor.enabled) -}}
+{{- fail "metrics.rules need metrics.serviceMonitor.enabled, which names the job that they look at" -}}
+{{- end -}}
+
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raft.name" .) -}}
+{{- $annotations := .metadata.annotations | default dict -}}
+{{- if and .spec.replicas (ne (get $annotations "redis-raft/tls") (empty $.Values.tls.existingSecret | not | toString)) -}}
+{{- fail (printf "pods with and without TLS cannot form a majority. Stop all first: kubectl scale statefulset --replicas 0 -n %s -l app.kubernetes.io/instance=%s" $.Release.Namespace $.Release.Name) -}}
+{{- else if ne (get $annotations "redis-raft/domain") (include "raft.domain" $) -}}
+{{- fail (printf "the members know each other in %s: clusterDomain cannot change" (get $annotations "redis-raft/domain")) -}}
+{{- end -}}
+{{- end -}}

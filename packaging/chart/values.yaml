@@ -1,0 +1,134 @@
+# docs/kubernetes.md explains the tasks. values.schema.json refuses names that are not here.
+
+# The pods with data. Their number must be odd: 3 survive one failure, 5 two, and 1 none.
+replicas: 3
+
+# Built by packaging/Containerfile, which chooses the server and its version.
+image:
+  repository: redis-raft
+  # Empty: the chart's appVersion.
+  tag: ""
+  digest: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# maxmemory is 60 % of what the limit leaves beyond 128Mi. The rest is for the forks that make snapshots.
+resources:
+  requests: {cpu: 250m, memory: 1Gi}
+  limits: {memory: 1Gi}
+
+# Settings of the server and of the module, such as maxmemory or raft.read-lease. Shared ones change without a restart.
+config:
+  maxmemory-policy: noeviction
+  raft.follower-proxy: "yes"
+  raft.election-timeout: 1000
+
+# Further modules in the image, each a path with its arguments.
+modules: []
+
+persistence:
+  # Four snapshots and 1 GiB.
+  size: 10Gi
+  # Empty: the default class.
+  storageClass: ""
+
+auth:
+  enabled: true
+  # A Secret with the key `password`, and during a change also `previous-password`. Empty: the chart makes one.
+  existingSecret: ""
+  # A Secret with an ACL file as the key `users.acl`. The cluster then has exactly these users, and the chart's.
+  usersSecret: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt, as cert-manager makes it. All ports of the server then speak only TLS.
+  existingSecret: ""
+  # Whether clients need a certificate too.
+  authClients: false
+
+backups:
+  enabled: true
+  interval: 1d
+  retention: 7d
+  # Each pod with data gets a second volume.
+  size: 20Gi
+  storageClass: ""
+  # Or all share this ReadWriteMany claim.
+  existingClaim: ""
+
+# The data with which a new cluster begins. A release that has a cluster ignores it.
+restore:
+  # The URL or path of a dump, or the path of a directory of backups, such as /backups.
+  from: ""
+  # For a directory: the time to go back to. Empty: its last entry.
+  until: ""
+
+# false: a new cluster waits for RAFT.CLUSTER INIT, as needed to move in from a live server.
+autoInit: true
+
+placement:
+  # required: no two pods on one machine. preferred: unless there are too few machines.
+  hosts: required
+  # required: evenly in three zones or more, so that none has a majority. preferred: as evenly as possible.
+  zones: preferred
+nodeSelector: {}
+tolerations: []
+nodeAffinity: {}
+priorityClassName: ""
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+networkPolicy:
+  enabled: true
+  # Who may reach the ports for clients and replicas. The default is every pod of the namespace.
+  clients:
+    - podSelector: {}
+  # Who may reach the exporter.
+  monitoring:
+    - namespaceSelector: {}
+
+metrics:
+  enabled: false
+  image: docker.io/oliver006/redis_exporter:v1.69.0
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+    limits: {memory: 64Mi}
+  # These two need the Prometheus Operator.
+  serviceMonitor: {enabled: false, interval: 15s, labels: {}}
+  rules: {enabled: false, labels: {}}
+  # A ConfigMap for the sidecar of Grafana's chart.
+  dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}
+
+# The container that founds the cluster, removes and adds members, and applies Secrets and settings.
+steward:
+  resources:
+    requests: {cpu: 20m, memory: 32Mi}
+    limits: {memory: 128Mi}
+
+# A pod that the cluster cannot spare waits nearly this long before it stops.
+terminationGracePeriodSeconds: 600
+
+# On OpenShift, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+fullnameOverride: ""
+clusterDomain: cluster.local
+commonLabels: {}
+podLabels: {}
+podAnnotations: {}
+serviceAccountAnnotations: {}
+# For the pods with data. The mounts are those of the server and of the init container that restores.
+extraVolumes: []
+extraVolumeMounts: []
+sidecars: []

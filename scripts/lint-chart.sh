@@ -1,0 +1,75 @@
+#!/usr/bin/env bash
+# Lints and renders the Helm chart, and checks that bad values are refused with their reason. CI runs this beside
+# scripts/test.sh, which needs no helm. scripts/kubernetes.sh installs the chart.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+tools="$PWD/target/lint/chart" chart=packaging/chart
+[ -x "$tools/bin/helm" ] || micromamba create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge \
+    kubernetes-helm=4 shellcheck=0.11 ruff=0.16
+helm="${HELM:-$tools/bin/helm}"
+
+fail() {
+    echo "$1" >&2
+    exit 1
+}
+
+"$tools/bin/shellcheck" --external-sources "$chart"/scripts/* scripts/lint-chart.sh
+"$tools/bin/shellcheck" --exclude SC1091 scripts/kubernetes.sh
+"$tools/bin/ruff" check --quiet --no-cache tests/kubernetes
+
+# render OPTION ..: sets `output`.
+render() {
+    output="$(KUBECONFIG=/dev/null "$helm" template redis "$chart" "$@" 2>&1)"
+}
+
+# takes TEXT OPTION ..
+takes() {
+    { output="$(KUBECONFIG=/dev/null "$helm" lint --strict "$chart" "${@:2}" 2>&1)" && render "${@:2}"; } || fail "$output"
+    [[ $output = *"$1"* ]] || fail "with '${*:2}' the chart lacks: $1"
+}
+
+# refuses REASON VALUES
+refuses() {
+    ! render --set "$2" || fail "the chart takes $2"
+    [[ $output = *"$1"* ]] || fail "$2 is refused without '$1': $output"
+}
+
+checksum() {
+    render "$@" && grep -m1 checksum/config <<<"$output"
+}
+
+version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)"
+takes "image: \"redis-raft:$version\""
+takes "maxmemory 161061273" --values "$chart/one-machine.yaml"
+takes "maxmemory 1610612736" --set resources.limits.memory=2.5Gi,config.maxmemory=1.5gb
+takes "maxmemory 1000000" --set resources=null,config.maxmemory=1000000
+takes 'lazyfree-lazy-expire "yes"' --set config.lazyfree-lazy-expire=true
+takes 'maxclients "2000000"' --set-json config.maxclients=2000000
+takes "protected-mode no" --set replicas=1,auth.enabled=false,networkPolicy.enabled=false,autoInit=false
+takes "tls-auth-clients yes" --set tls.existingSecret=tls,tls.authClients=true,auth.existingSecret=a,auth.usersSecret=b
+takes 'redis_up{job="redis-raft/default/redis"} == 0 or up{job=' \
+    --set metrics.enabled=true,metrics.serviceMonitor.enabled=true,metrics.rules.enabled=true,metrics.dashboard.enabled=true
+takes "name: copier" --set-json 'sidecars=[{"name":"copier"}],extraVolumes=[{"name":"x"}],extraVolumeMounts=[{"name":"x"}]' \
+    --set backups.existingClaim=shared,podLabels.a=b,commonLabels.c=d,podAnnotations.e=f,'image.pullSecrets={g}',nodeSelector.h=i
+
+refuses "there is no majority" replicas=0
+refuses "two replicas have no majority" replicas=2
+refuses "4 voters have no majority when they split in halves" replicas=4
+refuses "replicaCount" replicaCount=3
+refuses "needs 192Mi at least" resources.limits.memory=128Mi
+refuses "must stay 128Mi below" config.maxmemory=1gb
+refuses "is no size" config.maxmemory=lots
+refuses "set that, or config.maxmemory" resources.limits=null
+refuses "config.requirepass cannot be set: use auth" config.requirepass=x
+refuses "the chart forms the cluster" 'config.raft\.bootstrap=3'
+refuses "restore.until needs a directory" restore.until=now
+refuses "tls.authClients needs" tls.authClients=true
+refuses "need metrics.enabled" metrics.serviceMonitor.enabled=true
+
+[ "$(checksum)" = "$(checksum --set replicas=5,config.maxmemory=1mb,restore.from=/backups)" ] || fail "scaling restarts the pods"
+[ "$(checksum)" != "$(checksum --set config.maxclients=99)" ] || fail "a node's own setting does not restart the pods"
+diff <(sed -n '/^pub const SETTINGS/,/^];/s/^ *"\(.*\)",/\1/p' src/node/shared/mod.rs | sort) \
+    <(sed -n '/define "raft.sharedNames"/,/end/{/{{/!p}' "$chart/templates/_helpers.tpl" | xargs -n1 | sort) ||
+    fail "raft.sharedNames in $chart/templates/_helpers.tpl must list the module's shared settings"
+echo "the chart passes its lints"

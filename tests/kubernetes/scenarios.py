@@ -1,0 +1,431 @@
+"""What an operator does with the chart, under a writer. scripts/kubernetes.sh runs this: WORK IMAGES [SCENARIO ..]."""
+
+import base64
+import functools
+import http.server
+import json
+import re
+import signal
+import socket
+import ssl
+import sys
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from kubelet import Kubelet, in_background
+from plane import ADDRESS, Plane, run, wait_for
+from writer import Connection, Writer
+
+CHART = "packaging/chart"
+
+
+class Release:
+    """The release `redis`, in a namespace that enforces the Pod Security level `restricted`."""
+
+    def __init__(self, kubelet: Kubelet, namespace: str) -> None:
+        self.kubelet, self.namespace, self.work = kubelet, namespace, kubelet.plane.work
+        self.values: dict[str, object] = {}
+        self.writer: Writer
+        self.kubectl("create", "namespace", namespace)
+        self.kubectl("label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
+
+    def kubectl(self, *words: object, given: str = "") -> str:
+        return run("kubectl", "--namespace", self.namespace, *words, given=given)
+
+    def helm(self, values: dict[str, object], *options: str) -> None:
+        """Installs or upgrades, with these values on top of the earlier ones."""
+        self.values |= values
+        settings = [f"--set-json={name}={json.dumps(value)}" for name, value in self.values.items()]
+        run("helm", "upgrade", "--install", "-n", self.namespace, "redis", CHART, "--timeout=8m", *settings, *options)
+
+    def uninstall(self) -> None:
+        run("helm", "uninstall", "-n", self.namespace, "redis")
+        self.wait_for_no_pods()
+
+    def wait_for_no_pods(self) -> None:
+        wait_for("the pods to end", lambda: not self.pods(), seconds=90)
+
+    def pods(self) -> list[Any]:
+        return self.kubelet.plane.items(f"/api/v1/namespaces/{self.namespace}/pods")
+
+    def secret(self, name: str, data: dict[str, str]) -> None:
+        encoded = {key: base64.b64encode(text.encode()).decode() for key, text in data.items()}
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": encoded}
+        self.kubectl("apply", "-f", "-", given=json.dumps(secret))
+
+    def password(self) -> str:
+        return base64.b64decode(self.kubectl("get", "secret", "redis", "-o", "jsonpath={.data.password}")).decode()
+
+    def execute(self, pod: str, *command: object) -> str:
+        container = self.kubelet.pod(self.namespace, pod).containers["redis"]
+        has_passed, output = container.execute([str(word) for word in command], 120)
+        if not has_passed:
+            raise RuntimeError(f"{pod}: {command}: {output}")
+        return output
+
+    def cli(self, *words: object, pod: str = "redis-0") -> str:
+        return self.execute(pod, "/raft/cli", *words)
+
+    def field(self, name: str, pod: str = "redis-0") -> int:
+        return int(re.findall(rf"{name}:(\d+)", self.cli("RAFT.INFO", pod=pod))[0])
+
+    def status(self) -> Any:
+        return json.loads(self.cli("--json", "RAFT.STATUS", "MAP"))
+
+    def leader(self) -> str:
+        leaders = wait_for("a leader", lambda: [it for it in self.status()["members"] if it["role"] == "leader"])
+        return str(leaders[0]["addr"]).split(".")[0]
+
+    def hand_over(self, pod: str) -> None:
+        if (leader := self.leader()) != pod:
+            self.cli(
+                "RAFT.TRANSFER_LEADER", f"{pod}.redis-headless.{self.namespace}.svc.cluster.local:6379", pod=leader
+            )
+
+    def wait_for_log(self, pod: str, text: str) -> None:
+        steward = wait_for(pod, lambda: self.kubelet.pod(self.namespace, pod)).containers["steward"]
+        wait_for(f"{pod} to say '{text}'", lambda: text in steward.log.read_text())
+
+    def settle(self, replicas: int, witness: bool = False) -> None:
+        """Waits until exactly these pods exist, are up to date and ready, and are the voters of a healthy cluster."""
+        names = [f"redis-{number}" for number in range(replicas)] + ["redis-witness-0"] * witness
+
+        def is_settled() -> bool:
+            sets = self.kubelet.plane.items(f"/apis/apps/v1/namespaces/{self.namespace}/statefulsets")
+            for it in sets:
+                counts = {it["status"].get(count) for count in ("replicas", "readyReplicas", "updatedReplicas")}
+                if (
+                    counts != {it["spec"]["replicas"]}
+                    or it["status"]["observedGeneration"] != it["metadata"]["generation"]
+                ):
+                    raise RuntimeError(it["status"])
+            status = self.status()
+            members = sorted(member["addr"].split(".")[0] for member in status["members"])
+            witnesses = sum(member["role"] == "witness" for member in status["members"])
+            differs = any(member["differs"] for member in status["members"])
+            if members != names or witnesses != witness or differs or not status["healthy"]:
+                raise RuntimeError(status)
+            return [it["metadata"].get("deletionTimestamp", it["metadata"]["name"]) for it in self.pods()] == names
+
+        wait_for(f"a cluster of {names}", is_settled, seconds=500, pause=3)
+
+    def lose_volumes(self, *pods: str) -> None:
+        """As when their machines burn: nothing is handed over."""
+        self.kubectl("delete", "--wait=false", *(f"pvc/data-{pod}" for pod in pods))
+        old = {self.kubelet.pod(self.namespace, pod).uid for pod in pods}
+        for uid in old:
+            self.kubelet.pods[uid].is_ending.set()
+            for container in self.kubelet.pods[uid].containers.values():
+                container.send(signal.SIGKILL)
+        wait_for("new pods", lambda: not old & {self.kubelet.pod(self.namespace, pod).uid for pod in pods})
+
+    def start_writer(self, login: list[str], tls: ssl.SSLContext | None = None) -> None:
+        self.writer = Writer(lambda: self.kubelet.services.get((self.namespace, "redis"), []), login, tls)
+
+    def pause_writer(self, pod: str) -> None:
+        """Waits until this pod has every write, because a recovery loses those that it lacks."""
+        self.writer.stop()
+        last = self.field("raft_current_index", self.leader())
+        wait_for("the last write", lambda: self.field("raft_commit_index", pod) >= last)
+
+    def recover(self, pod: str) -> None:
+        self.writer.start()
+        self.wait_for_log("redis-0", "founds no other one")
+        assert "ends with term" in wait_for("the plan", lambda: self.execute(pod, "/raft/recover"))
+        self.execute(pod, "/raft/recover", "--apply")
+
+    @contextmanager
+    def step(self, name: str, may_fail: bool = False) -> Iterator[None]:
+        """No write is lost. Unless the step `may_fail`, the cluster never lacks a majority or refuses the writer."""
+        began = time.monotonic()
+        yield
+        writer, count = self.writer, len(self.writer.answered)
+        wait_for("further writes", lambda: len(writer.answered) > count + 5, pause=1)
+        wait_for("the list", writer.check)
+        # A pod that stops, or has been removed, sends its last clients away.
+        errors = sorted({error for error in writer.errors if not error.startswith("MOVED")})
+        print(
+            f"{self.namespace}: {name}: {time.monotonic() - began:.0f} s, {len(writer.answered)} writes so far and none "
+            f"lost, longest pause {writer.longest_pause:.1f} s, {len(writer.errors)} refused {errors or ''}",
+            flush=True,
+        )
+        assert may_fail or not errors
+        writer.longest_pause, writer.errors = 0, []
+
+    def scale(self, replicas: int) -> None:
+        with self.step(f"scale to {replicas}"):
+            self.helm({"replicas": replicas})
+            self.settle(replicas)
+
+    def drain_leader(self, replicas: int, witness: bool = False) -> None:
+        with self.step("drain the machines of the leader and of another pod at once"):
+            leader = self.leader()
+            machines = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in self.pods()}
+            drained = [machines.pop(leader), machines.popitem()[1]]
+            run("kubectl", "drain", "--delete-emptydir-data", "--timeout=8m", *drained)
+            run("kubectl", "uncordon", *drained)
+            self.settle(replicas, witness)
+
+
+def refused(action: Callable[[], object], reason: str) -> bool:
+    try:
+        action()
+    except RuntimeError as error:
+        return reason in str(error)
+    return False
+
+
+def check_monitoring(release: Release) -> None:
+    address = release.kubelet.pod(release.namespace, "redis-0").address
+    metrics = urllib.request.urlopen(f"http://{address}:9121/metrics", timeout=60).read().decode()
+    assert "\nredis_up 1\n" in metrics and "\nredis_cluster_raft_may_fail 1\n" in metrics, metrics
+    monitor = json.loads(release.kubectl("get", "servicemonitor", "redis", "-o", "json"))["spec"]
+    labels = ",".join(f"{name}={value}" for name, value in monitor["selector"]["matchLabels"].items())
+    ports = release.kubectl("get", "service", "-l", labels, "-o", "jsonpath={.items[*].spec.ports[*].name}")
+    assert monitor["endpoints"][0]["port"] in ports.split()
+    rules = release.kubectl("get", "prometheusrule", "redis", "-o", "jsonpath={.spec}")
+    (release.work / "rules.json").write_text(rules)
+    run(release.kubelet.images / "exporter/usr/bin/promtool", "check", "rules", release.work / "rules.json")
+
+
+def life(release: Release) -> None:
+    for kind in ("ServiceMonitor", "PrometheusRule"):
+        plural, schema = f"{kind.lower()}s", {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+        version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
+        spec = {"group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"kind": kind, "plural": plural}}
+        definition = {"metadata": {"name": f"{plural}.monitoring.coreos.com"}, "spec": spec | {"versions": [version]}}
+        release.kubelet.plane.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+
+    with release.step("install"):
+        metrics = {"enabled": True} | {part: {"enabled": True} for part in ("serviceMonitor", "rules", "dashboard")}
+        release.helm({"image.tag": "redis-7.0", "placement.zones": "required", "metrics": metrics}, "--wait")
+        release.start_writer([release.password()])
+        release.settle(3)
+        assert len({int(pod["spec"]["nodeName"][-1]) % 3 for pod in release.pods()}) == 3, "a pod in each zone"
+        assert release.cli("CONFIG", "GET", "maxmemory").split()[1] == str((1024 - 128) * 2**20 * 6 // 10)
+        check_monitoring(release)
+        release.cli("ACL", "SETUSER", "by-hand", "on", ">secret", "+ping")
+
+    with release.step("upgrade from Redis 7.0 to 8.0, with more memory"):
+        release.helm({"image.tag": "redis-8.0", "resources.limits.memory": "2Gi"}, "--wait")
+        release.settle(3)
+        assert all(member["server"].startswith("redis 8.0") for member in release.status()["members"])
+        maxmemory = str((2048 - 128) * 2**20 * 6 // 10)
+        wait_for("maxmemory", lambda: maxmemory in release.cli("CONFIG", "GET", "maxmemory"))
+
+    first = release.kubelet.pod(release.namespace, "redis-0")
+    release.scale(5)
+    release.hand_over("redis-4")
+    release.scale(3)
+    release.scale(5)
+    with release.step("kubectl scale from 5 to 1, and to 3"):
+        for replicas in (1, 3):
+            release.kubectl("scale", "statefulset", "redis", f"--replicas={replicas}")
+            release.settle(replicas)
+    assert release.kubelet.pod(release.namespace, "redis-0") is first, "scaling restarts no pod"
+
+    with release.step("lose the first pod and its volume", may_fail=True):
+        release.lose_volumes("redis-0")
+        release.settle(3)
+    release.drain_leader(3)
+    with release.step("delete all pods at once"):
+        release.kubectl("delete", "pods", "--all")
+        release.settle(3)
+
+    with release.step("restore a deleted key"):
+        release.cli("SET", "order:1", "paid")
+        count = len(release.writer.answered)
+        wait_for("INFO to show the write", lambda: len(release.writer.answered) > count + 5)
+        entry = release.field("raft_commit_index", release.leader())
+        release.cli("DEL", "order:1")
+        release.cli(*release.cli("RAFT.RESTORE", "ENTRY", entry, "MATCH", "order:*").splitlines()[-1].split())
+        assert release.cli("GET", "order:1") == "paid"
+        assert "by-hand" in release.cli("ACL", "USERS")
+    release.writer.stop()
+    release.uninstall()
+
+
+def disasters(release: Release) -> None:
+    with release.step("install"):
+        release.helm({"image.tag": "redis-8.0"}, "--wait")
+        release.start_writer([release.password()])
+        release.settle(3)
+        assert refused(lambda: release.execute("redis-1", "/raft/recover", "--apply"), "has a leader")
+
+    with release.step("shrink and change the pods at once, while a pod that leaves is down"):
+        release.helm({"replicas": 5})
+        release.settle(5)
+        release.hand_over("redis-2")
+        release.kubelet.pod(release.namespace, "redis-4").containers["redis"].send(signal.SIGSTOP)
+        release.helm({"replicas": 3, "config.maxclients": 5000, "terminationGracePeriodSeconds": 120})
+        wait_for("the removal", lambda: release.status()["voters"] == 3)
+        for container in release.kubelet.pod(release.namespace, "redis-4").containers.values():
+            container.send(signal.SIGKILL)
+        release.settle(3)
+    release.scale(5)
+
+    with release.step("lose three volumes of five, and recover", may_fail=True):
+        release.pause_writer("redis-1")
+        release.lose_volumes("redis-0", "redis-2", "redis-4")
+        release.recover("redis-1")
+        release.settle(5)
+    release.scale(3)
+
+    with release.step("install again on the kept volumes, with another password", may_fail=True):
+        release.uninstall()
+        release.helm({}, "--wait")
+        release.writer.login = [release.password()]
+        release.settle(3)
+
+    def backed_up() -> int:
+        """Waits until the backups hold every write so far, and returns a time after these."""
+        end = int(time.time()) + 1
+        wait_for("the backup", lambda: release.field("raft_backup_covered_time") > end)
+        return end
+
+    def restore(cluster: str, until: str) -> None:
+        folder = release.execute("redis-0", "bash", "-c", f"echo /backups/*{cluster}*")
+        release.uninstall()
+        release.kubectl("delete", "pvc", "--ignore-not-found", *(f"data-redis-{number}" for number in range(5)))
+        release.helm({"restore.from": folder, "restore.until": until}, "--wait")
+        release.writer.login = [release.password()]
+        release.writer.start()
+        release.settle(3)
+
+    with release.step("lose all volumes, and restore the backups", may_fail=True):
+        release.writer.stop()
+        backed_up()
+        cluster = release.status()["cluster_id"]
+        release.lose_volumes("redis-0", "redis-1", "redis-2")
+        release.wait_for_log("redis-0", "founds no other one")
+        assert refused(lambda: release.cli("DBSIZE"), "NOCLUSTER")
+        restore(cluster, until="")
+
+    with release.step("restore the time before a FLUSHALL", may_fail=True):
+        release.writer.stop()
+        before = backed_up()
+        release.cli("FLUSHALL")
+        backed_up()
+        restore(release.status()["cluster_id"], until=f"@{before}")
+
+    with release.step("lose the first volume while restore.from is still set", may_fail=True):
+        release.lose_volumes("redis-0")
+        release.settle(3)
+    release.writer.stop()
+    release.uninstall()
+
+
+def certificate(work: Path, name: str) -> dict[str, str]:
+    new = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2"]
+    if not (work / "ca.crt").exists():
+        run(*new, "-subj", "/CN=authority", "-keyout", work / "ca.key", "-out", work / "ca.crt")
+    signed = ["-CA", work / "ca.crt", "-CAkey", work / "ca.key", "-addext", "basicConstraints=CA:FALSE"]
+    run(*new, *signed, "-subj", f"/CN={name}", "-keyout", work / "tls.key", "-out", work / "tls.crt")
+    return {file: (work / file).read_text() for file in ("ca.crt", "tls.crt", "tls.key")}
+
+
+def secrets(release: Release) -> None:
+    """Valkey on one machine, with TLS, users and a password from Secrets, and the data of a dump."""
+    users = "user app on >app ~* +@read +@write\n"
+    release.secret("tls", certificate(release.work, "first"))
+    release.secret("users", {"users.acl": users + "user gone on >gone\n"})
+    release.secret("password", {"password": 'an "odd" $one #1'})
+    tls = ssl.create_default_context(cafile=release.work / "ca.crt")
+    tls.check_hostname = False
+    tls.load_cert_chain(release.work / "tls.crt", release.work / "tls.key")
+
+    def logs_in(*login: str) -> bool:
+        addresses = release.writer.addresses()
+        return not any(refused(functools.partial(Connection, it, list(login), tls), "WRONGPASS") for it in addresses)
+
+    def subject(address: str) -> str:
+        with tls.wrap_socket(socket.create_connection((address, 6379), timeout=10)) as connection:
+            return str(connection.getpeercert())
+
+    files = functools.partial(http.server.SimpleHTTPRequestHandler, directory=str(release.work))
+    web = http.server.HTTPServer((ADDRESS, 0), files)
+    in_background(web.serve_forever)
+    run("redis-server", "--dir", release.work, "--daemonize", "yes", "--pidfile", release.work / "plain.pid")
+    wait_for("a plain server", lambda: run("redis-cli", "-e", "SET", "from", "a dump"))
+    run("redis-cli", "SHUTDOWN", "SAVE")
+
+    with release.step("install from a dump"):
+        values: dict[str, object] = {
+            "image.tag": "valkey-8.1",
+            "nodeSelector": {"kubernetes.io/hostname": "machine-0"},
+            "tls": {"existingSecret": "tls", "authClients": True},
+            "auth": {"existingSecret": "password", "usersSecret": "users"},
+            "restore.from": f"http://{ADDRESS}:{web.server_port}/dump.rdb",
+        }
+        small = f"--values={CHART}/one-machine.yaml"
+        release.helm(values, small, "--wait")
+        release.start_writer(["app", "app"], tls)
+        release.settle(3)
+        assert release.cli("GET", "from") == "a dump" and logs_in('an "odd" $one #1')
+
+    with release.step("change users, password, certificate and a setting, without a restart"):
+        pods, closed = set(release.kubelet.pods), len(release.writer.unknown)
+        release.secret("users", {"users.acl": users + "user new on >new\n"})
+        wait_for("the users", lambda: logs_in("new", "new") and not logs_in("gone", "gone"))
+        release.secret("users", {"users.acl": users + "user bad +nonsense\n"})
+        release.wait_for_log(release.leader(), "nonsense")
+        assert logs_in("new", "new")
+        release.secret("users", {"users.acl": users})
+        release.secret("password", {"password": "second", "previous-password": 'an "odd" $one #1'})
+        wait_for("both passwords", lambda: logs_in("second") and logs_in('an "odd" $one #1'))
+        release.secret("password", {"password": "second"})
+        wait_for("one password", lambda: not logs_in('an "odd" $one #1'))
+        release.secret("tls", certificate(release.work, "second"))
+        wait_for("the certificate", lambda: all("second" in subject(it) for it in release.writer.addresses()))
+        release.helm({"config.notify-keyspace-events": "Ex"}, small)
+        wait_for("the setting", lambda: "xE" in release.cli("CONFIG", "GET", "notify-keyspace-events"))
+        assert (set(release.kubelet.pods), len(release.writer.unknown)) == (pods, closed)
+
+    with release.step("lose a volume, and join with the new password", may_fail=True):
+        release.lose_volumes("redis-2")
+        release.settle(3)
+
+    with release.step("turn TLS and the password off", may_fail=True):
+        plain: dict[str, object] = {"tls": {}, "auth": {"enabled": False}}
+        assert refused(lambda: release.helm(plain, small), "Stop all first")
+        release.kubectl("scale", "statefulset", "redis", "--replicas=0")
+        release.wait_for_no_pods()
+        release.helm(plain, small, "--force-conflicts")
+        release.writer.login, release.writer.tls = [], None
+        release.settle(3)
+    with release.step("lose a volume, and join without a password", may_fail=True):
+        release.lose_volumes("redis-1")
+        release.settle(3)
+    release.writer.stop()
+    release.uninstall()
+
+
+def manifest(release: Release) -> None:
+    with release.step("apply packaging/kubernetes.yaml, and restart it", may_fail=True):
+        release.secret("redis-raft", {"password": "secret"})
+        text = re.sub("image: .*", "image: redis-raft:redis-8.0", Path("packaging/kubernetes.yaml").read_text())
+        release.kubectl("apply", "-f", "-", given=text)
+        wait_for("INIT", lambda: release.execute("redis-raft-0", "redis-cli", "-e", "RAFT.CLUSTER", "INIT"))
+        release.start_writer(["secret"])
+        for action in ("status", "restart", "status"):
+            release.kubectl("rollout", action, "statefulset/redis-raft", *["--timeout=8m"] * (action == "status"))
+    release.writer.stop()
+    release.kubectl("delete", "-f", "-", given=text)
+
+
+def main() -> None:
+    scenarios = {scenario.__name__: scenario for scenario in (life, disasters, secrets, manifest)}
+    work, images, *names = sys.argv[1:]
+    if not set(names) <= set(scenarios):
+        sys.exit(f"the scenarios are {', '.join(scenarios)}")
+    kubelet = Kubelet(Plane(Path(work)), Path(images))
+    for name in names or scenarios:
+        scenarios[name](Release(kubelet, name))
+    print("all scenarios passed")
+
+
+main()
