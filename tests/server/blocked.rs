@@ -4,12 +4,6 @@ use cluster::{seconds, serial, wait_for, Cluster, Connection, Options, CALM};
 
 const CLIENTS: usize = 100;
 
-fn wait_blocked(cluster: &Cluster, node: usize) {
-    wait_for("all clients to be blocked", seconds(60), || {
-        cluster.connect(node).run("INFO clients").text().contains(&format!("blocked_clients:{CLIENTS}\r"))
-    });
-}
-
 /// Thousands of clients on a busy machine keep the former leader's server as long as this sleep does.
 #[test]
 fn no_blocked_client_is_lost_with_a_former_leader_that_is_slow_to_redirect_it() {
@@ -19,13 +13,13 @@ fn no_blocked_client_is_lost_with_a_former_leader_that_is_slow_to_redirect_it() 
     let (old, follower) = (cluster.leader(), cluster.follower());
     let mut clients: Vec<Connection> = (0..CLIENTS).map(|_| cluster.connect(follower)).collect();
     clients.iter_mut().for_each(|client| client.send(&["BLPOP", "jobs", "0"]).expect("sent"));
-    wait_blocked(&cluster, old);
-    let old_id = cluster.number(old, "raft_node_id");
+    cluster.wait_blocked(old, CLIENTS);
     let mut admin = cluster.connect(old);
     assert!(admin.run("CONFIG SET raft.main-stall-limit 300").is_ok());
     admin.send(&["DEBUG", "SLEEP", "3"]).expect("sent");
-    wait_for("another leader", seconds(60), || {
-        ![-1, old_id].contains(&cluster.number(follower, "raft_leader_id"))
+    wait_for("another leader that executes commands", seconds(60), || {
+        let mut others = (0..3).filter(|node| *node != old).map(|node| cluster.info(node));
+        others.any(|info| info["raft_role"] == "leader" && info["raft_state"] == "up")
     });
     let jobs: Vec<&str> = ["RPUSH", "jobs"].into_iter().chain(["job"; CLIENTS]).collect();
     assert_eq!(cluster.connect(follower).call(&jobs).expect("a reply").integer(), CLIENTS as i64);

@@ -23,10 +23,12 @@ fn a_long_pipeline_commits_in_few_batches_and_replies_in_order() {
         assert_eq!(connection.receive().expect("a reply"), Value::Integer(expected));
     }
     let batches = cluster.number(leader, "raft_released_batches") - batches;
+    // The followers' disks are enough for a commit, and INFO lags.
+    cluster.wait_converged();
+    wait_for("a sync of the leader", seconds(10), || cluster.number(leader, "raft_fsync_count") > synced);
     let synced = cluster.number(leader, "raft_fsync_count") - synced;
     assert!(batches > 0 && batches < COMMANDS / 10, "{COMMANDS} commands were released in {batches} batches");
-    assert!(synced > 0 && synced < COMMANDS / 10, "{COMMANDS} commands took {synced} syncs");
-    cluster.wait_converged();
+    assert!(synced < COMMANDS / 10, "{COMMANDS} commands took {synced} syncs");
 }
 
 #[test]
@@ -54,8 +56,7 @@ fn clients_that_vanish_while_they_are_held_harm_nothing() {
         assert!(cluster.client().run("SET still here").is_ok());
     }
     wait_for("no client to be held", seconds(10), || cluster.number(leader, "raft_held_clients") == 0);
-    let clients = admin.run("CLIENT LIST").text().lines().count();
-    assert!(clients < 20, "{clients} connections are left");
+    wait_for("their connections to go", seconds(10), || admin.run("CLIENT LIST").text().lines().count() < 20);
     cluster.wait_converged();
 }
 
@@ -116,7 +117,8 @@ fn blocking_commands_wait_and_are_served() {
     ] {
         let words: Vec<&str> = wait.split(' ').collect();
         blocked.send(&words).expect("sent");
-        std::thread::sleep(millis(100));
+        // `BLMOVE` finds what `BLPOP` has left.
+        cluster.wait_blocked(leader, usize::from(serve != "PING"));
         other.run(serve);
         assert_eq!(blocked.receive().expect("a reply").text(), served, "{wait}");
     }
@@ -147,14 +149,14 @@ fn a_blocked_client_is_told_when_its_group_or_its_destination_is_gone() {
         let mut blocked = cluster.connect(leader);
         blocked.run("SELECT 3");
         blocked.send(&wait.split(' ').collect::<Vec<_>>()).expect("sent");
-        std::thread::sleep(millis(300));
+        cluster.wait_blocked(leader, 1);
         other.run(then);
         let reply = blocked.receive().unwrap_or_else(|error| panic!("{wait}, then {then}: {error}"));
         assert!(reply.is_error(told), "{wait}, then {then}: {reply}");
     }
     let mut blocked = cluster.connect(leader);
     blocked.send(&["BLPOP", "k", "0"]).expect("sent");
-    std::thread::sleep(millis(100));
+    cluster.wait_blocked(leader, 1);
     ["SELECT 0", "ZADD k 1 a", "DEL k", "RPUSH k b"].iter().for_each(|line| drop(other.run(line)));
     assert_eq!(blocked.receive().expect("a reply").text(), "k b", "it waits on while the key is no list");
 }

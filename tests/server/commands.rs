@@ -285,8 +285,16 @@ fn commands_of_every_type_answer_as_without_the_module() {
         EVAL return{1,2} 0|EVAL error 0|EVALSHA ffffffffffffffffffffffffffffffffffffffff 0|SORT l2 ALPHA|\
         LMPOP 1 l2 LEFT COUNT 2|BLPOP l2 0.01|BLPOP l 0.01|COPY z z2|SELECT 15|SELECT 16|DBSIZE|ECHO hello|\
         GETDEL nosuch|SETEX e 100 v|GETEX e PERSIST|TTL e|SUBSTR e 0 0|LCS a b|NOSUCH x|SET a|FLUSHDB|DBSIZE";
+    let started = Instant::now();
     for line in lines.split('|') {
-        assert_eq!(with.run(line), without.run(line), "{line}");
+        let replies = [with.run(line), without.run(line)];
+        if line == "TTL s" {
+            // Each server counts from its own `EXPIRE`, and a sync lies between the two.
+            let left = 100 - started.elapsed().as_secs_f64().round() as i64..=100;
+            assert!(replies.iter().all(|reply| left.contains(&reply.integer())), "{line}: {replies:?}");
+        } else {
+            assert_eq!(replies[0], replies[1], "{line}");
+        }
     }
 }
 
@@ -364,8 +372,10 @@ fn without_a_leader_commands_wait_and_are_then_refused() {
         ..Options::default()
     });
     let leader = cluster.leader();
-    let alone = cluster.follower();
-    (0..3).filter(|node| *node != alone).for_each(|node| cluster.kill(node));
+    let (alone, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    // The leader goes last, or the other two could elect one of them in between.
+    cluster.kill(third);
+    cluster.kill(leader);
     let mut connection = cluster.connect(alone);
     // Until it knows that the leader is gone it may still redirect there.
     wait_for("the last node to know that nobody leads", seconds(10), || {

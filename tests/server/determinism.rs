@@ -250,9 +250,11 @@ fn fields_of_hashes_expire_for_all_nodes_at_once() {
     assert_eq!(client.repeat(&["HGET", "late", "goes"]), Value::Nil, "an expired field was read");
     cluster.restart(leader);
     // One that is to stay after all, though the time that it had is over when the log is read again.
-    must(&mut client, &["HSET", "kept", "field", "1"]);
-    must(&mut client, &["HPEXPIRE", "kept", "300", "FIELDS", "1", "field"]);
-    must(&mut client, &["HPERSIST", "kept", "FIELDS", "1", "field"]);
+    wait_for("a field that is made to stay before its time is over", seconds(20), || {
+        must(&mut client, &["HSET", "kept", "field", "1"]);
+        must(&mut client, &["HPEXPIRE", "kept", "300", "FIELDS", "1", "field"]);
+        must(&mut client, &["HPERSIST", "kept", "FIELDS", "1", "field"]).text() == "1"
+    });
     std::thread::sleep(millis(350));
     assert_rebuilt(&mut cluster);
     assert_eq!(client.repeat(&["HGET", "kept", "field"]).text(), "1");

@@ -71,7 +71,11 @@ fn a_follower_with_another_dataset_takes_that_of_the_others() {
     assert!(reply.is_error(&expected), "{reply}");
     cluster.wait_converged();
     assert_eq!(cluster.local(follower, "GET text").text(), "value");
-    wait_for("the node to know", PATIENCE, || cluster.field(follower, "raft_dataset_differs") == "no");
+    // It takes part in a comparison only when it follows the log again.
+    wait_for("the node to know", PATIENCE, || {
+        let info = cluster.info(follower);
+        info["raft_dataset_differs"] == "no" && info["raft_state"] == "up"
+    });
     assert_agreement(&cluster, leader);
 }
 
@@ -164,27 +168,31 @@ fn the_child_copies_little_of_the_dataset() {
     let (pid, mut connection) = (cluster.server_at(0).pid().expect("running"), cluster.connect(0));
     let read = |file: String| std::fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
     let (mut most_kb, mut is_ended_first) = (0, false);
-    wait_for("a child that is seen at work", PATIENCE, || {
-        std::thread::scope(|scope| {
-            let comparison = scope.spawn(|| connection.run("RAFT.DEBUG DIGEST"));
-            while !comparison.is_finished() {
-                for child in read(format!("{pid}/task/{pid}/children")).split_whitespace() {
-                    let memory = parse_info(&read(format!("{child}/smaps_rollup")));
-                    let copied =
-                        memory.get("Private_Dirty").and_then(|kb| kb.split_whitespace().next()?.parse().ok());
-                    most_kb = most_kb.max(copied.unwrap_or(0_u64));
-                    is_ended_first |= read(format!("{child}/oom_score_adj")) == "1000\n";
+    wait_for(
+        "a child that is seen at work, and that the kernel would end before its server",
+        PATIENCE,
+        || {
+            std::thread::scope(|scope| {
+                let comparison = scope.spawn(|| connection.run("RAFT.DEBUG DIGEST"));
+                while !comparison.is_finished() {
+                    for child in read(format!("{pid}/task/{pid}/children")).split_whitespace() {
+                        let memory = parse_info(&read(format!("{child}/smaps_rollup")));
+                        let copied = memory
+                            .get("Private_Dirty")
+                            .and_then(|kb| kb.split_whitespace().next()?.parse().ok());
+                        most_kb = most_kb.max(copied.unwrap_or(0_u64));
+                        is_ended_first |= read(format!("{child}/oom_score_adj")) == "1000\n";
+                    }
+                    std::thread::sleep(millis(5));
                 }
-                std::thread::sleep(millis(5));
-            }
-        });
-        most_kb > 0
-    });
+            });
+            most_kb > 0 && is_ended_first
+        },
+    );
     let used_kb =
         parse_info(&connection.run("INFO memory").text())["used_memory"].parse::<u64>().expect("a number")
             >> 10;
     assert!(most_kb < used_kb / 2, "the child has copied {most_kb} of {used_kb} kB");
-    assert!(is_ended_first, "the kernel would end the server before its child");
 }
 
 /// Nodes of release 0.2 use `DEBUG DIGEST`. So does a node that does not know its server, and says so in its log.

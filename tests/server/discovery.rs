@@ -183,7 +183,7 @@ fn info_keeps_its_rights_and_runs_in_scripts_and_transactions() {
 fn a_transaction_of_a_follower_that_becomes_leader_runs_whole_or_not_at_all() {
     let _serial = serial(seconds(90));
     let mut cluster = Cluster::start_calm(3);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let follower = cluster.follower();
     let [mut aborted, mut empty, mut finished, mut unwatched] = [(); 4].map(|()| cluster.connect(follower));
     assert!(unwatched.run("WATCH half").is_error("MOVED") && finished.run("WATCH half").is_error("MOVED"));
     for connection in [&mut aborted, &mut empty, &mut finished, &mut unwatched] {
@@ -192,7 +192,7 @@ fn a_transaction_of_a_follower_that_becomes_leader_runs_whole_or_not_at_all() {
     }
     assert!(aborted.run("INCR half").is_error("MOVED"));
     assert!(finished.run("INCR half").is_error("MOVED") && finished.run("EXEC").is_error("EXECABORT"));
-    assert!(cluster.connect(leader).run(&format!("RAFT.TRANSFER_LEADER {}", cluster.id(follower))).is_ok());
+    cluster.transfer(follower);
     wait_for("the new leader to serve", seconds(20), || finished.run("SET other 1").is_ok());
     for command in ["INCR half", "RAFT INCR half", "EVAL redis.call('INCR','half') 0"] {
         assert!(aborted.run(command).is_error("MOVED"), "{command}");

@@ -247,7 +247,7 @@ fn a_leader_that_loses_its_stream_while_a_snapshot_is_awaited_lives_on() {
     assert!(writer.run("CONFIG SET repl-backlog-size 16384").is_ok());
     let mut administrator = cluster.connect(0);
     administrator.send(&["RAFT.DEBUG", "COMPACT"]).expect("the request is sent");
-    std::thread::sleep(millis(300));
+    wait_for("the snapshot to begin", seconds(10), || cluster.field(0, "raft_snapshot_in_progress") == "yes");
     let script = "for _ = 1, 100 do redis.call('SET', 'large', string.rep('x', 20000)) end";
     let pipeline = [encode(&["CLIENT", "KILL", "TYPE", "replica"]), encode(&["EVAL", script, "0"])].concat();
     writer.send_raw(&pipeline).expect("the pipeline is sent");

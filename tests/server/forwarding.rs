@@ -228,7 +228,7 @@ fn a_follower_that_was_busy_executes_the_transactions_of_the_log() {
 #[test]
 fn keys_that_the_former_leader_watches_are_not_forgotten() {
     let _serial = serial(seconds(120));
-    let mut cluster = start(&[]);
+    let mut cluster = steady();
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader);
     assert!(connection.run("SET k 5").is_ok());
@@ -239,7 +239,7 @@ fn keys_that_the_former_leader_watches_are_not_forgotten() {
         lines.iter().for_each(|line| assert!(!other.run(line).is_error("")));
         other
     });
-    wait_for("a transfer", seconds(60), || cluster.connect(leader).run("RAFT.TRANSFER_LEADER").is_ok());
+    cluster.transfer_from(leader);
     assert!(cluster.client().run("SET k 6").is_ok());
     // Its server may know of the change by now, or not, and the leader knows nothing of the watch.
     let multi = connection.call(&["MULTI"]);
@@ -366,16 +366,19 @@ fn count_while(cluster: &mut Cluster, leader: usize, disturb: impl FnOnce(&mut C
         std::thread::spawn(move || count_up(port, format!("count:{number}"), stop))
     };
     let threads: Vec<_> = (0..6).map(count).collect();
-    sleep(millis(500));
+    let mut client = cluster.client();
+    let mut wait_for_more_than = |least: i64| {
+        wait_for("each client to have counted for a while", seconds(60), || {
+            (0..6).all(|number| {
+                client.repeat(&["GET", &format!("count:{number}")]).text().parse().unwrap_or(0) > least
+            })
+        })
+    };
+    wait_for_more_than(10);
     disturb(cluster);
     // Longer than a former leader is listened to.
     sleep(millis(2000));
-    let mut client = cluster.client();
-    wait_for("each client to have counted for a while", seconds(60), || {
-        (0..6).all(|number| {
-            client.repeat(&["GET", &format!("count:{number}")]).text().parse().unwrap_or(0) > 40
-        })
-    });
+    wait_for_more_than(40);
     stop.store(true, Ordering::SeqCst);
     let counts: Vec<_> = threads.into_iter().map(|thread| thread.join().expect("no error")).collect();
     for (number, (answered, answers, closed)) in counts.iter().enumerate() {
@@ -392,7 +395,7 @@ fn count_while(cluster: &mut Cluster, leader: usize, disturb: impl FnOnce(&mut C
 #[test]
 fn nothing_answered_is_lost_when_the_leader_dies() {
     let _serial = serial(seconds(240));
-    let mut cluster = start(&[]);
+    let mut cluster = steady();
     let leader = cluster.leader();
     let mut bystander = cluster.connect((leader + 1) % 3);
     assert!(bystander.run("MULTI").is_ok());
@@ -411,7 +414,7 @@ fn nobody_notices_a_transfer() {
     let mut cluster = steady();
     let leader = cluster.leader();
     let closed = count_while(&mut cluster, leader, |cluster| {
-        wait_for("a transfer", seconds(60), || cluster.connect(leader).run("RAFT.TRANSFER_LEADER").is_ok());
+        cluster.transfer_from(leader);
     });
     assert_eq!(closed, 0);
 }
@@ -440,12 +443,20 @@ fn a_node_serves_as_many_clients_as_it_may_have() {
 #[test]
 fn a_leader_that_stands_still_keeps_nobody_waiting() {
     let _serial = serial(seconds(120));
-    let mut cluster = start(&[]);
+    let mut cluster = steady();
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut connection = cluster.connect(follower);
     assert!(connection.run("SET k 1").is_ok());
+    // Nothing is sent to a leader that has missed two heartbeats, so the follower expects few until the command has left.
+    assert!(connection.run("CONFIG SET raft.request-timeout 4000").is_ok());
     cluster.server(leader).pause();
     connection.send(&["SET", "k", "2"]).unwrap();
+    wait_outstanding(&cluster, follower, 1);
+    for node in cluster.running() {
+        for setting in ["request-timeout 100", "election-timeout 1000"] {
+            assert!(cluster.connect(node).run(&format!("CONFIG SET raft.{setting}")).is_ok(), "{setting}");
+        }
+    }
     assert!(connection.receive().is_err(), "closed, as nobody knows whether it was executed");
     let mut connection = cluster.connect(follower);
     assert!(connection.run("SET k 3").is_ok());
@@ -719,15 +730,17 @@ impl Appender {
         });
     }
 
+    fn stop(self) -> std::io::Result<()> {
+        self.stop.store(true, Ordering::SeqCst);
+        self.thread.join().expect("no wrong reply")
+    }
+
     /// Checks that exactly the answered commands were executed, in order. Returns whether the client was disconnected.
     fn finish(self, cluster: &Cluster) -> bool {
-        self.stop.store(true, Ordering::SeqCst);
-        let end = self.thread.join().expect("no wrong reply");
-        let (list, answered) = (
-            cluster.client().run(&format!("LRANGE {} 0 -1", self.key)),
-            self.answered.load(Ordering::SeqCst),
-        );
-        assert_eq!(list.array().len() as i64, answered, "{}", self.key);
+        let (key, answered) = (self.key.clone(), self.answered.clone());
+        let end = self.stop();
+        let list = cluster.client().run(&format!("LRANGE {key} 0 -1"));
+        assert_eq!(list.array().len() as i64, answered.load(Ordering::SeqCst), "{key}");
         assert!(list.array().iter().zip(1..).all(|(found, number)| found.text() == number.to_string()));
         end.is_err()
     }
@@ -750,26 +763,34 @@ fn pipelines_and_transactions_on_every_node_pass_changes_of_leader_in_order() {
 fn a_shutdown_executes_no_command_that_it_does_not_answer() {
     let _serial = serial(seconds(240));
     let mut cluster = steady();
-    for (round, (leads, by_signal)) in
-        [(false, false), (false, true), (true, false), (true, true)].into_iter().enumerate()
-    {
+    let mut ways = vec![(true, true), (true, false), (false, true), (false, false)];
+    for round in 0..8 {
+        let Some(&(leads, by_signal)) = ways.last() else { break };
         let node = if leads { cluster.leader() } else { cluster.follower() };
         let clients: Vec<_> =
             (0..6).map(|n| Appender::start(&cluster, n % 3, format!("{round}:{n}"), n >= 3)).collect();
         let mut blocked = cluster.connect(node);
         send_all(&mut blocked, &["BLPOP nothing 0"]);
         clients.iter().for_each(Appender::wait_for_more);
+        let logged = cluster.server_at(node).log_text().len();
         match by_signal {
             true => cluster.server(node).signal_term(),
             false => assert!(cluster.connect(node).call(&["SHUTDOWN", "NOSAVE"]).is_err()),
         }
         assert_eq!(cluster.server(node).wait_exit(), Some(0));
-        for (number, client) in clients.into_iter().enumerate() {
-            assert_eq!(client.finish(&cluster), number % 3 == node, "round {round}, client {number}");
+        // A leader gives its hand-over up if a sync takes half a second, and then ends like one that crashes.
+        if cluster.server_at(node).log_text()[logged..].contains("shutting down without a successor") {
+            clients.into_iter().for_each(|client| drop(client.stop()));
+        } else {
+            for (number, client) in clients.into_iter().enumerate() {
+                assert_eq!(client.finish(&cluster), number % 3 == node, "round {round}, client {number}");
+            }
+            ways.pop();
         }
         cluster.restart(node);
         cluster.wait_converged();
     }
+    assert!(ways.is_empty(), "no leader has found a successor");
 }
 
 #[test]
@@ -846,8 +867,7 @@ fn blocked_clients_go_on_waiting_whichever_node_leads() {
     // This entry is written before the readers have reached the next leader.
     let (next, last) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.server(last).pause();
-    let request = format!("RAFT.TRANSFER_LEADER {}", cluster.id(next));
-    assert!(cluster.connect(leader).run(&request).is_ok());
+    cluster.transfer(next);
     assert_eq!(cluster.connect(next).run("XADD s 2-1 new entry").text(), "2-1");
     cluster.server(last).resume();
     cluster.connect(next).run("RPUSH l x x x");

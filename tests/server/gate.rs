@@ -22,11 +22,11 @@ fn stream_bytes(connection: &mut Connection) -> u64 {
 fn what_only_looks_like_a_read_is_marked_when_it_has_written() {
     const EFFECT_ALONE: u64 = 40;
     let _serial = serial(seconds(60));
-    // Expired keys wait for whoever reads them.
-    let options = Options { size: 1, server_arguments: Some("--hz 1".to_owned()), ..Options::default() };
-    let mut cluster = Cluster::start_with(&options);
+    let mut cluster = Cluster::start(1);
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader);
+    // Expired keys wait for whoever reads them.
+    assert!(connection.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());
     for (prepare, command) in
         [("SET k v PX 5", "GET k"), ("RPUSH list a", "BLPOP list 0"), ("PFADD log a b", "PFCOUNT log")]
     {
@@ -82,7 +82,9 @@ fn a_leader_that_steps_down_sends_its_waiting_clients_away() {
     let (mut transaction, mut blocked) = (cluster.connect(leader), cluster.connect(leader));
     assert!(transaction.run("MULTI").is_ok() && transaction.run("SET half 1").text() == "QUEUED");
     blocked.send(&["BLPOP", "nothing", "0"]).expect("sent");
-    sleep(millis(100));
+    cluster.wait_blocked(leader, 1);
+    // A client whose batch is not confirmed would be closed instead. This read is confirmed after it.
+    assert_eq!(cluster.connect(leader).run("GET nothing"), Value::Nil);
     cluster.isolate(&ids, leader, Fault::Cut);
     wait_for("the leader to step down", seconds(10), || cluster.field(leader, "raft_role") != "leader");
     let reply = blocked.receive().expect("a blocked client is answered");
@@ -292,8 +294,12 @@ fn a_command_of_another_module_may_block_its_client() {
         assert_eq!(cluster.local(follower, "GET k").text(), "value");
         is_held_until_committed(&mut cluster, &mut connection);
         // Who waits when leadership goes is not kept waiting.
+        let id = connection.run("CLIENT ID").integer();
         connection.send(&["SLOW.SET", "k", "never", "100000"]).expect("sent");
-        assert!(cluster.connect(leader).run("RAFT.TRANSFER_LEADER").is_ok());
+        wait_for("the write to wait", seconds(10), || {
+            cluster.connect(leader).run(&format!("CLIENT LIST ID {id}")).text().contains(" flags=b ")
+        });
+        cluster.transfer_from(leader);
         assert!(connection.receive().is_err(), "the connection goes on");
     }
     cluster.wait_converged();
@@ -322,9 +328,11 @@ fn a_client_that_waited_for_a_leader_is_answered_once() {
         ..Options::default()
     });
     let leader = cluster.leader();
-    let alone = cluster.follower();
+    let (alone, third) = ((leader + 1) % 3, (leader + 2) % 3);
     let mut connections: Vec<Connection> = (0..20).map(|_| cluster.connect(alone)).collect();
-    (0..3).filter(|node| *node != alone).for_each(|node| cluster.kill(node));
+    // The leader goes last, or the other two could elect one of them in between.
+    cluster.kill(third);
+    cluster.kill(leader);
     wait_for("the last node to know that nobody leads", seconds(10), || {
         cluster.field(alone, "raft_leader_id") == "0" || cluster.field(alone, "raft_role") != "follower"
     });

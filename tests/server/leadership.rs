@@ -15,6 +15,11 @@ fn transfer(cluster: &Cluster, leader: usize, target: Option<u64>) -> Value {
     cluster.connect(leader).run(&command)
 }
 
+/// The leader waits only half a second for the word of its successor, whose election takes two syncs.
+fn is_handed_over(reply: &Value) -> bool {
+    reply.is_ok() || reply.text().contains("no successor is known yet")
+}
+
 /// Hands over, and tells how many attempts were given up before: clients are not kept waiting for longer than 1.5 s
 /// where the machine stands still, and leadership may be handed over again.
 fn hand_over(cluster: &Cluster, leader: usize, target: Option<u64>) -> i64 {
@@ -26,7 +31,7 @@ fn hand_over(cluster: &Cluster, leader: usize, target: Option<u64>) -> i64 {
             return given_up;
         }
         // Another node was made leader meanwhile, and this one has not heard of it yet.
-        if reply.text().contains("no successor is known yet") {
+        if is_handed_over(&reply) {
             wait_for("the new leader", seconds(20), || cluster.number(leader, "raft_leader_id") > 0);
             return given_up + 1;
         }
@@ -115,12 +120,9 @@ fn a_leader_that_is_full_of_held_clients_closes_them_and_hands_over() {
         let end = client.receive().expect_err("what was executed is in no log");
         assert_ne!(end.kind(), std::io::ErrorKind::TimedOut, "it is held for ever");
     }
-    let mut successor = None;
-    wait_for("another leader", seconds(10), || {
-        successor = cluster.find_leader().filter(|node| *node != leader);
-        successor.is_some()
-    });
-    assert!(cluster.connect(successor.expect("just seen")).run("SET full y").is_ok());
+    wait_for("another leader", seconds(10), || cluster.find_leader().is_some_and(|node| node != leader));
+    let successor = cluster.serving_leader();
+    assert!(successor != leader && cluster.connect(successor).run("SET full y").is_ok());
     assert!(admin.run("CONFIG SET maxclients 100").is_ok());
     cluster.wait_converged();
 }
@@ -138,12 +140,20 @@ fn a_hand_over_lets_an_open_transaction_end() {
     let mut cluster = Cluster::start_calm(2);
     let leader = cluster.leader();
     let [mut admin, mut client] = [(); 2].map(|()| cluster.connect(leader));
-    assert!(admin.run("CONFIG SET raft.transfer-timeout 3600000").is_ok() && client.run("MULTI").is_ok());
-    admin.send(&["RAFT.TRANSFER_LEADER"]).expect("sent");
-    assert!(!cluster::holds_within(seconds(1), || cluster.field(leader, "raft_role") != "leader"));
-    client.run("INCR n");
-    assert_eq!(client.run("EXEC").text(), "1");
-    assert!(admin.receive().expect("a reply").is_ok());
+    assert!(admin.run("CONFIG SET raft.transfer-timeout 3600000").is_ok());
+    let mut count = 0;
+    // An attempt is given up unless the transaction is committed within 1.5 s. It must be executed in any case.
+    wait_for("a hand-over that is not given up", seconds(60), || {
+        assert!(client.run("MULTI").is_ok());
+        admin.send(&["RAFT.TRANSFER_LEADER"]).expect("sent");
+        assert!(!cluster::holds_within(seconds(1), || cluster.field(leader, "raft_role") != "leader"));
+        client.run("INCR n");
+        count += 1;
+        assert_eq!(client.run("EXEC").text(), count.to_string());
+        let reply = admin.receive().expect("a reply");
+        assert!(is_handed_over(&reply) || reply.text().contains("this node leads on"), "{reply}");
+        is_handed_over(&reply)
+    });
 }
 
 #[test]
@@ -167,7 +177,7 @@ fn only_a_leader_keeps_a_long_backlog() {
     let _serial = serial(seconds(60));
     let mut cluster = Cluster::start_calm(3);
     for _ in 0..2 {
-        let leader = cluster.leader();
+        let leader = cluster.serving_leader();
         let mut connection = cluster.connect(leader);
         let value = "v".repeat(100_000);
         for _ in 0..60 {
@@ -247,8 +257,10 @@ fn a_target_that_stands_still_costs_a_wait_and_the_leader_leads_on() {
     clients.wait_for_more(100);
     cluster.server(follower).pause();
     let reply = transfer(&cluster, leader, Some(id));
-    cluster.server(follower).resume();
     assert!(reply.is_error("ERR ") && reply.text().contains("this node leads on"), "{reply}");
+    // If it was told to stand, only a later message of the leader takes that back.
+    clients.wait_for_more(100);
+    cluster.server(follower).resume();
     clients.wait_for_more(100);
     let accounts = clients.stop_within("a target that stands still", seconds(15));
     without_errors(&accounts);
@@ -632,13 +644,15 @@ fn a_transaction_that_is_begun_during_a_hand_over_is_sent_on() {
     let mut cluster = Cluster::start_calm(3);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let [mut asking, mut beginning] = [(); 2].map(|()| cluster.connect(leader));
+    assert!(asking.run("CONFIG SET raft.leader-wait-ms 60000").is_ok());
     cluster.wait_converged();
     seal(&mut cluster, leader, follower, &mut asking);
     let transaction: [&[&str]; 3] = [&["MULTI"], &["INCR", "begun"], &["EXEC"]];
     beginning.send_raw(&transaction.map(encode).concat()).expect("the socket takes it");
     std::thread::sleep(millis(100));
     cluster.server(follower).resume();
-    assert!(asking.receive().expect("an answer to the transfer").is_ok());
+    let reply = asking.receive().expect("an answer to the transfer");
+    assert!(is_handed_over(&reply), "{reply}");
     let replies = transaction.map(|_| beginning.receive().expect("a reply"));
     assert!(
         replies[0].is_ok() && replies[1].is_error("MOVED ") && replies[2].is_error("EXECABORT"),

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster::{fetched_server, parse_info, seconds, serial, wait_for, Info, Server, Setup, Value};
+use cluster::{fetched_server, parse_info, seconds, serial, wait_for, Info, Server, Setup, Value, CALM};
 
 const LIMIT: Duration = seconds(240);
 /// For one condition: the machine may be busy with other things.
@@ -24,8 +24,13 @@ fn trouble_of_others(server: &Server) -> Option<String> {
     info(server).into_iter().find(|(name, _)| is_trouble(name)).map(|(_, line)| line)
 }
 
+/// The first node leads to the end, however slow the machine is.
+fn calm() -> Setup {
+    CALM.into_iter().fold(Setup::with_module(), Setup::module_argument)
+}
+
 fn started(server: Option<PathBuf>, arguments: &str) -> Server {
-    let mut setup = Setup { server, ..Setup::with_module() };
+    let mut setup = Setup { server, ..calm() };
     setup.arguments.extend(arguments.split_whitespace().map(str::to_owned));
     Server::start(setup)
 }
@@ -78,7 +83,7 @@ fn a_node_with_too_few_databases_is_refused_and_if_forced_gets_no_vote() {
     let mut connection = leader.connect();
     assert!(connection.run("SELECT 20").is_ok() && connection.run("SET a 1").is_ok());
     let home = tempfile::tempdir().expect("a temporary directory");
-    let mut node = Server::start(Setup::with_module().directory(home.path()));
+    let mut node = Server::start(calm().directory(home.path()));
     let refused = join(&node, &leader, "");
     assert!(refused.is_error("ERR ") && refused.text().contains("set databases 32"), "{refused}");
     assert_eq!(field(&leader, "raft_num_nodes"), "1");

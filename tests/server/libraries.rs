@@ -3,9 +3,7 @@
 use cluster::{seconds, serial, wait_for, Cluster, Connection, Value};
 
 fn hand_over(cluster: &mut Cluster, to: usize) {
-    let leader = cluster.leader();
-    let reply = cluster.connect(leader).run(&format!("RAFT.TRANSFER_LEADER {}", cluster.id(to)));
-    assert!(reply.is_ok(), "{reply}");
+    cluster.transfer(to);
     cluster.wait_converged();
 }
 

@@ -321,12 +321,51 @@ impl Cluster {
         self.running().into_iter().find(|node| *node != leader).expect("a second node")
     }
 
-    /// Hands the leadership over to this node, unless it leads.
+    /// The leader, once it executes commands. One that has just been elected waits for syncs first, and these may take longer
+    /// than a command waits for it.
+    pub fn serving_leader(&mut self) -> usize {
+        let mut leader = None;
+        wait_for("a leader that executes commands", ELECTION, || {
+            leader = self.find_leader().filter(|leader| self.serves(*leader));
+            leader.is_some()
+        });
+        leader.expect("the condition has held")
+    }
+
+    fn serves(&self, leader: usize) -> bool {
+        self.try_info(leader).is_ok_and(|info| info["raft_role"] == "leader" && info["raft_state"] == "up")
+    }
+
+    /// Hands the leadership over to this node, unless it leads, and waits until it executes commands.
     pub fn transfer(&mut self, to: usize) {
         let request = format!("RAFT.TRANSFER_LEADER {}", self.id(to));
-        wait_for("a transfer", Duration::from_secs(60), || {
+        self.transfer_until(&request, |leader| leader == to);
+    }
+
+    /// Like [`transfer`](Self::transfer), to the node that this one chooses.
+    pub fn transfer_from(&mut self, from: usize) {
+        self.transfer_until("RAFT.TRANSFER_LEADER", |leader| leader != from);
+    }
+
+    /// The reply decides nothing: with a slow sync it is an error, also if leadership has moved.
+    fn transfer_until(&mut self, request: &str, is_wanted: impl Fn(usize) -> bool) {
+        wait_for("a transfer", ELECTION, || {
             let leader = self.leader();
-            leader == to || self.connect(leader).run(&request).is_ok()
+            if !is_wanted(leader) {
+                let reply = self.connect(leader).run(request);
+                if !reply.is_ok() {
+                    println!("{request} on node {leader}: {reply}");
+                }
+            }
+            is_wanted(leader) && self.serves(leader)
+        });
+    }
+
+    /// Waits until exactly so many clients of this node are blocked.
+    pub fn wait_blocked(&self, node: usize, clients: usize) {
+        let (mut connection, line) = (self.connect(node), format!("\nblocked_clients:{clients}\r"));
+        wait_for(&format!("{clients} blocked clients on node {node}"), PATIENCE, || {
+            connection.run("INFO clients").text().contains(&line)
         });
     }
 

@@ -1,6 +1,7 @@
 //! Ports for servers: the client port and the peer port, 10,000 above it, must both be free.
 
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Distance of the peer port from the client port.
@@ -30,7 +31,10 @@ pub fn free_port() -> u16 {
 
 /// Whether 127.0.0.1:`port` can be bound now.
 pub fn is_free(port: u16) -> bool {
-    TcpListener::bind(("127.0.0.1", port)).is_ok()
+    let Ok(listener) = TcpListener::bind(("127.0.0.1", port)) else { return false };
+    // A child that another thread has just forked keeps the socket until its `exec`. After this it listens for nobody.
+    let _ = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both);
+    true
 }
 
 /// The port on which the peers of the server at `port` arrive.

@@ -342,13 +342,15 @@ impl Server {
         );
     }
 
-    /// Waits until it leads a cluster, as the first node does soon after `INIT` and one alone soon after its start.
+    /// Waits until it leads a cluster and executes commands, as the first node does soon after `INIT` and one alone soon
+    /// after its start.
     ///
     /// # Panics
     /// When it does not in time.
     pub fn wait_leading(&self) {
         wait_for("the node to lead", PATIENCE, || {
-            self.connect().run("INFO raft").text().contains("raft_role:leader")
+            let info = self.connect().run("INFO raft").text();
+            info.contains("raft_role:leader") && info.contains("raft_state:up")
         });
     }
 

@@ -208,10 +208,12 @@ impl Worker {
             Ok(replies) => {
                 let mut moved = false;
                 for reply in replies {
+                    // Behind a command that has waited for a leader in vain, the next one may find one.
+                    let is_redirected = reply.is_error("MOVED ");
                     match self.judge(Ok(reply)) {
                         Outcome::Answer(Value::Integer(value)) if !moved => self.count(value),
                         Outcome::Answer(other) => self.note(format!("{other} after a redirection: {moved}")),
-                        Outcome::Moved => moved = true,
+                        Outcome::Moved => moved |= is_redirected,
                         Outcome::Failed => {}
                     }
                 }

@@ -1,8 +1,6 @@
 //! What is answered while a write is uncommitted: reads of other keys, probes and messages.
 
-use std::thread::sleep;
-
-use cluster::{millis, wait_for, Fault, PATIENCE};
+use cluster::{wait_for, Fault, PATIENCE};
 
 use super::client::{bulk, Client};
 use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, FOLLOWER, LEADER, NATIVE, VALKEY};
@@ -102,15 +100,14 @@ fn a_read_waits_for_a_write_that_does_not_plainly_name_its_key() {
 fn a_read_waits_for_the_last_write_of_its_key() {
     let mut stage = Stage::start(Plan { reads: Reads::Lease, ..Plan::DEFAULT });
     let (leader, follower) = (stage.ids[LEADER], stage.ids[FOLLOWER]);
+    stage.cluster.wait_converged();
+    let before = stage.cluster.number(LEADER, "raft_current_index");
     // The first write reaches the follower, whose answer is kept back. The second does not leave.
     stage.stall();
     let mut first = stage.sender("MSET k first once first");
     wait_for("the follower to have the first write", PATIENCE, || {
         let [ours, theirs] = [LEADER, FOLLOWER].map(|node| stage.cluster.number(node, "raft_current_index"));
-        sleep(millis(40)); // INFO lags
-        stage.local("GET k") == "first"
-            && ours == theirs
-            && ours == stage.cluster.number(LEADER, "raft_current_index")
+        ours > before && theirs == ours
     });
     stage.cluster.proxy().set(leader, follower, Fault::Stall);
     let mut second = stage.writer("k");
