@@ -30,6 +30,7 @@ impl Server {
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let child = Command::new("redis-server")
             .args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""])
+            .args(["--repl-ping-replica-period", "3600"]) // a ping would move the offsets
             .arg("--dir")
             .arg(directory.path())
             .stdout(Stdio::null())
@@ -173,10 +174,9 @@ fn a_real_server_follows_leads_and_follows_again() {
     let asked = |event: &Event| matches!(event, Event::FeedPsync { offset, .. } if *offset == end + 1);
     run(&mut [&mut node], |nodes| nodes[0].saw(asked));
     assert!(node.links.feed_continue(&replid));
-    assert!(node.links.feed_write(command(&["SELECT", "0"]).into()));
-    assert!(node.links.feed_write(command(&["APPEND", "k", "+fed"]).into()));
-    run(&mut [&mut node], |nodes| {
-        nodes[0].saw(|e| matches!(e, Event::FeedAck { offset } if *offset > end as u64))
-    });
+    let stream = [command(&["SELECT", "0"]), command(&["APPEND", "k", "+fed"])].concat();
+    let fed = end as u64 + stream.len() as u64;
+    assert!(node.links.feed_write(stream.into()));
+    run(&mut [&mut node], |nodes| nodes[0].saw(|e| matches!(e, Event::FeedAck { offset } if *offset == fed)));
     assert_eq!(server.text(&["GET", "k"]), "led+fed");
 }

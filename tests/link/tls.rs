@@ -6,6 +6,7 @@ use redisraft::link::{Encryption, LinkConfig, Links, Rejection, Tls, TlsError, T
 use rustls::{ClientConnection, ServerConnection, StreamOwned};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 fn node(id: u64, encryption: Encryption) -> Node {
@@ -105,21 +106,24 @@ fn nodes_change_over_one_by_one_and_back() {
 
 /// Frames both ways over the links that there are now. Whether what the first node says can be read on the way.
 fn exchange(one: &mut Node, two: &mut Node, heard: &Mutex<Vec<u8>>) -> bool {
-    const TEXT: &[u8] = b"said in the open";
+    static SAID: AtomicU32 = AtomicU32::new(0);
+    let mut text = Vec::new();
     // The first time links may still be replaced, which lose what was under way: so it is said until it arrives.
     for _ in 0..2 {
+        // Frames of the time before may still be on their way.
+        text = format!("said in the open ({})", SAID.fetch_add(1, Ordering::Relaxed)).into_bytes();
         one.seen.clear();
         two.seen.clear();
         heard.lock().expect("no panic").clear();
         run(&mut [one, two], |nodes| {
-            nodes[0].links.send(2, frame(1, TEXT, &[]));
-            nodes[1].links.send(1, frame(1, TEXT, &[]));
-            nodes.iter().all(|node| !node.frames().is_empty())
+            nodes[0].links.send(2, frame(1, &text, &[]));
+            nodes[1].links.send(1, frame(1, &text, &[]));
+            nodes.iter().all(|node| node.frames().iter().any(|frame| frame.2 == text))
         });
     }
     let heard = heard.lock().expect("no panic");
     assert!(!heard.is_empty(), "it went another way");
-    heard.windows(TEXT.len()).any(|window| window == TEXT)
+    heard.windows(text.len()).any(|window| window == text)
 }
 
 #[test]

@@ -40,6 +40,7 @@ fn a_removed_node_sends_its_listeners_away_until_it_joins_again() {
     let join = || {
         assert!(node.connect().run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", cluster.port(0))).is_ok());
         wait_for("two voters", PATIENCE, || cluster.field(0, "raft_num_voting_nodes") == "2");
+        wait_for("its server to follow", PATIENCE, || node.field("raft_state") == "up");
     };
     join();
     let commands = LISTENING.into_iter().chain(["MONITOR"]);

@@ -1,7 +1,8 @@
 //! Nodes join, leave, move and are replaced while clients run that tolerate no errors.
 
 use cluster::strict::{verify, without_errors, Manner, Strict};
-use cluster::{can_mount, seconds, serial, wait_for, Cluster, Fault, Options, Server, Setup, Value, CALM};
+use cluster::{can_mount, seconds, serial, wait_for, CALM};
+use cluster::{Client, Cluster, Fault, Options, Server, Setup, Value};
 
 const CLIENTS: [Manner; 3] = [Manner::Plain, Manner::Cluster, Manner::Pipelined];
 
@@ -19,6 +20,16 @@ fn remove(cluster: &Cluster, asked: usize, id: u64) -> Value {
     let mut connection = cluster.connect(asked);
     connection.set_timeout(seconds(60)).expect("a timeout");
     connection.run(&format!("RAFT.NODE REMOVE {id}"))
+}
+
+/// Asks until the node is removed. A cluster that is not calm refuses that while a voter is slow, or leadership moves.
+pub fn remove_amid_elections(ports: Vec<u16>, id: &str) {
+    let mut client = Client::new(ports);
+    wait_for(&format!("node {id} to be removed"), seconds(90), || {
+        let reply = client.run(&format!("RAFT.NODE REMOVE {id}"));
+        println!("removal of node {id}: {reply}");
+        reply.is_ok() || reply.text().contains("removed already")
+    });
 }
 
 /// The leader removes itself. On a machine that is too slow a hand-over is given up, and may be asked for again.
@@ -270,10 +281,12 @@ fn an_isolated_leader_does_not_shrink_itself_into_a_majority() {
     }
     let rest = cluster.connect(leader).run("SET island 1");
     assert!(matches!(rest, Value::Error(_)), "{rest}");
+    // Until the others have committed an entry of their own, the first removal may still become valid.
+    let mut majority = Client::new(followers.iter().map(|node| cluster.port(*node)).collect());
+    assert!(majority.run("SET mainland 1").is_ok());
     cluster.proxy().heal_all();
     cluster.wait_voting(3);
-    let leader = cluster.leader();
-    assert!(cluster.connect(leader).run("SET island 2").is_ok());
+    assert!(cluster.client().run("SET island 2").is_ok());
     cluster.wait_converged();
 }
 
@@ -423,12 +436,7 @@ fn members_survive_two_generations_of_snapshots_with_a_removal_between() {
     };
     compact(&mut cluster, &[0, 1, 2], 1);
     let out = cluster.follower();
-    let id = cluster.id(out);
-    wait_for("a node to be removed", seconds(60), || {
-        let leader = cluster.leader();
-        let reply = remove(&cluster, leader, id);
-        reply.is_ok() || reply.text().contains("removed already")
-    });
+    remove_amid_elections(cluster.ports(), &cluster.id(out).to_string());
     wait_state(&cluster, out, "removed");
     cluster.kill(out);
     let kept = others(&cluster, out);

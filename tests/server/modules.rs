@@ -147,6 +147,7 @@ fn a_command_that_was_answered_with_an_error_ends_no_node_and_costs_no_vote() {
     let leader = cluster.leader();
     assert!(!cluster.join(joined, leader).is_error(""));
     cluster.wait_voting(4);
+    cluster.wait_converged(); // a node votes before its server has executed the log
     assert_eq!(lists(&cluster, joined, &["filter"]), lists(&cluster, 0, &["filter"]));
 }
 
@@ -211,13 +212,15 @@ fn a_command_that_uses_a_thread_works_wherever_it_is_sent() {
 #[test]
 fn a_command_that_uses_a_thread_is_answered_after_an_election() {
     let _serial = serial(seconds(120));
-    let mut cluster = Cluster::start_with(&options(&[]));
+    let mut cluster = start();
     let (leader, follower) = (cluster.leader(), cluster.follower());
     // The node that is down meanwhile lacks an entry, so the other one wins.
     cluster.kill(follower);
     assert!(cluster.client().repeat(&["SET", "k", "value"]).is_ok());
     let winner = 3 - leader - follower;
     cluster.kill(leader);
+    // Its first attempt fails, and the next one is to come soon.
+    assert!(cluster.connect(winner).run("CONFIG SET raft.election-timeout 1000").is_ok());
     wait_for("no leader", PATIENCE, || cluster.field(winner, "raft_role") != "follower");
     let mut connections =
         [["OTHER.BLOCKGET", "k"].as_slice(), &["OTHER.BLOCKSET", "new", "value"]].map(|command| {

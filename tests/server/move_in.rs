@@ -1,6 +1,6 @@
 //! Adding the module to a server that has data, users and a configuration, and running that server without it again.
 
-use cluster::{module_library, seconds, serial, wait_for, Cluster, Server, Setup, PATIENCE};
+use cluster::{module_library, seconds, serial, wait_for, Cluster, Options, Server, Setup, PATIENCE};
 use redisraft::node::settings::SETTINGS;
 use std::fs;
 use std::path::Path;
@@ -36,9 +36,12 @@ fn assert_founded(server: &Server, command: &str) {
     server.wait_leading();
 }
 
+/// With `everysec` a server puts a write off while a sync is under way, and a kill would lose it.
+const APPENDS: &str = "--appendonly yes --appendfsync always";
+
 /// The server's last writes are in its append only file alone.
 fn append_only(home: &TempDir, keys: &[&str]) {
-    let mut before = plain(home, "--appendonly yes");
+    let mut before = plain(home, APPENDS);
     let mut connection = before.connect();
     for key in keys {
         assert!(connection.run(&format!("SET {key} data")).is_ok());
@@ -69,7 +72,7 @@ fn a_cluster_does_not_begin_beside_an_append_only_file_that_was_not_loaded() {
 fn nor_with_the_data_of_an_older_dump() {
     let _serial = serial(seconds(60));
     let home = home();
-    let mut before = plain(&home, "--appendonly yes");
+    let mut before = plain(&home, APPENDS);
     assert!(before.connect().run("SET old data").is_ok());
     assert!(before.connect().run("SAVE").is_ok());
     assert!(before.connect().run("SET new data").is_ok());
@@ -281,7 +284,10 @@ fn a_configuration_of_redisraft_is_taken() {
 #[test]
 fn a_quiet_life_gives_no_reason_for_a_warning() {
     let _serial = serial(seconds(120));
-    let mut cluster = Cluster::start_calm(3);
+    // A slow disk is a reason, also after the restart.
+    let module_arguments = vec!["disk-stall-limit=0".to_owned()];
+    let mut cluster = Cluster::start_with(&Options { module_arguments, ..Options::default() });
+    cluster.calm();
     let leader = cluster.leader();
     assert!(cluster.client().run("SET k v").is_ok());
     assert!(cluster.connect(leader).run("RAFT.DEBUG COMPACT").is_ok());

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::thread::sleep;
 
 use cluster::{encode, is_native, millis, parse_info, seconds, serial, slow_script, wait_for};
-use cluster::{Cluster, Connection, Options, Value};
+use cluster::{Cluster, Connection, Options, Value, CALM};
 
 const SLOW_SCRIPT: &str =
     "local n = 0 for i = 1, 10000000 do n = n + 1 end return redis.call('INCR', 'slow')";
@@ -24,9 +24,9 @@ const FORMS: [(&[&[&str]], &str); 9] = [
     (&[&["MULTI"], &["EVAL", SLOW_SCRIPT, "0"], &["EXEC"]], "2"),
 ];
 
-/// A cluster whose leader stays while it does not hear the others.
+/// A cluster whose leader stays, and takes writes, while it does not hear the others.
 fn patient_cluster() -> Cluster {
-    let module_arguments = ["election-timeout=20000", "main-stall-limit=0"].map(str::to_owned).to_vec();
+    let module_arguments = CALM.iter().chain(&["main-stall-limit=0"]).map(|it| it.to_string()).collect();
     Cluster::start_with(&Options { proxied: true, module_arguments, ..Options::default() })
 }
 
@@ -167,9 +167,7 @@ fn the_commands_of_a_script_are_its_own() {
     assert!(reader.run("READONLY").is_ok());
     assert_eq!(reader.run("GET k").text(), "v");
 
-    let id = cluster.id(follower).to_string();
-    assert!(cluster.client().run(&format!("RAFT.TRANSFER_LEADER {id}")).is_ok());
-    wait_for("the follower to lead", seconds(20), || cluster.find_leader() == Some(follower));
+    cluster.transfer(follower);
     let script = "local n = 0 for i = 1, 1000000 do n = n + 1 end return redis.call('SET', KEYS[1], n)";
     let mut connection = cluster.connect(follower);
     for _ in 0..3 {
@@ -189,16 +187,16 @@ fn a_slow_script_lets_no_reply_out_early() {
     let script = slow_script(seconds(1), "return 7");
     for (name, in_transaction) in [("EVAL", false), ("EVAL", true), ("EVAL_RO", false), ("EVAL_RO", true)] {
         let (mut writer, mut slow) = (cluster.connect(leader), cluster.connect(leader));
-        assert_eq!(writer.run("PING").text(), "PONG");
+        assert_eq!(slow.run("PING").text(), "PONG");
         if in_transaction {
             assert!(slow.run("MULTI").is_ok());
             assert_eq!(slow.call(&[name, &script, "0"]).expect("a reply").text(), "QUEUED");
         }
+        // `epoll` may name the connection first that it has named last.
+        assert_eq!(writer.run("PING").text(), "PONG");
         cluster.stall_commits(&ids, leader);
         // The server finds both commands when it wakes, in this order, and runs them in one turn.
-        sleep(millis(50));
         cluster.server(leader).pause();
-        sleep(millis(50));
         writer.send(&["SET", "k", name]).expect("sent");
         match in_transaction {
             true => slow.send(&["EXEC"]).expect("sent"),

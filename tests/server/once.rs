@@ -1,6 +1,6 @@
 //! `RAFT.ONCE`: a command that is sent again is answered again, and executed once.
 
-use cluster::{seconds, serial, wait_for, Cluster, Fault, Server, Setup, Value};
+use cluster::{seconds, serial, wait_for, Client, Cluster, Fault, Server, Setup, Value};
 
 #[test]
 fn a_retry_gets_the_first_reply() {
@@ -153,17 +153,22 @@ fn a_record_shares_the_fate_of_its_command() {
     cluster.isolate(&ids, leader, Fault::Cut);
     lost.iter_mut().for_each(|connection| connection.send(&["RAFT.ONCE", "c", "3", "INCR", "n"]).unwrap());
     lost.iter_mut().for_each(|connection| assert!(!matches!(connection.receive(), Ok(Value::Integer(_)))));
-    wait_for("another leader", seconds(60), || cluster.find_leader().is_some_and(|found| found != leader));
+    // It could be elected again, with that command, until the others have committed an entry of their own.
+    let mut others = Client::new([1, 2].map(|step| cluster.port((leader + step) % 3)).into());
+    assert!(others.run("SET other 1").is_ok());
     cluster.proxy().heal_all();
     (1..=3).for_each(|sequence| once(&cluster, sequence));
     cluster.wait_converged();
     // Three records come from a snapshot, and one from the log.
-    (0..3).for_each(|node| assert!(cluster.connect(node).run("RAFT.DEBUG COMPACT").is_ok()));
+    for node in 0..3 {
+        wait_for("a snapshot", seconds(60), || cluster.connect(node).run("RAFT.DEBUG COMPACT").is_ok());
+    }
     once(&cluster, 4);
     (0..3).for_each(|node| cluster.kill(node));
     (0..3).for_each(|node| cluster.restart(node));
     (1..=5).rev().for_each(|sequence| once(&cluster, sequence));
 
+    cluster.wait_converged();
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader);
     assert!(connection.run("SAVE").is_ok());

@@ -310,7 +310,8 @@ fn a_key_is_there_until_the_leader_has_said_that_it_is_gone() {
 #[test]
 fn a_connection_outlives_a_change_of_roles() {
     let _serial = serial(seconds(180));
-    let module_arguments = cluster::CALM.map(str::to_owned).to_vec();
+    let module_arguments =
+        cluster::CALM.iter().chain(&["leader-wait-ms=30000"]).map(|it| it.to_string()).collect();
     let mut cluster = Cluster::start_with(&Options { size: 5, module_arguments, ..Options::default() });
     cluster.client().run("SET k value");
     let follower = cluster.follower();

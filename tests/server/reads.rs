@@ -2,7 +2,7 @@
 
 use cluster::history::Recorder;
 use cluster::load::Load;
-use cluster::{millis, seconds, serial, wait_for, Client, Cluster, Connection, Fault, Options, Value};
+use cluster::{seconds, serial, wait_for, Client, Cluster, Connection, Fault, Options, Value};
 
 fn with_leases(proxied: bool) -> Cluster {
     let module_arguments =
@@ -167,8 +167,8 @@ fn leases_keep_registers_linearizable_while_leaders_are_cut_off() {
 #[test]
 fn fast_reads_ask_nobody_and_end_with_leadership() {
     let _serial = serial(seconds(180));
-    let module_arguments = vec!["election-timeout=4000".to_owned()];
-    let mut cluster = Cluster::start_with(&Options { proxied: true, module_arguments, ..Options::default() });
+    let mut cluster = Cluster::start_proxied(3);
+    cluster.calm();
     let ids = cluster.ids();
     cluster.client().run("SET here value");
     let leader = cluster.leader();
@@ -179,10 +179,10 @@ fn fast_reads_ask_nobody_and_end_with_leadership() {
     assert!(writer.run("PING").text().contains("PONG") && reader.run("PING").text().contains("PONG"));
     cluster.isolate(&ids, leader, Fault::Stall);
     // The write is held, for it cannot commit; a read behind it would have seen it, and is held as well.
-    std::thread::sleep(millis(20));
     writer.send(&["SET", "here", "lost"]).expect("the socket takes it");
-    std::thread::sleep(millis(20));
+    wait_for("the write", seconds(30), || cluster.local(leader, "GET here").text() == "lost");
     reader.send(&["GET", "here"]).expect("the socket takes it");
+    set_everywhere(&cluster, "raft.election-timeout", "1000");
     for (name, connection) in [("SET", &mut writer), ("GET", &mut reader)] {
         let reply = connection.receive();
         assert!(is_refusal(&reply), "{name}: {reply:?}");
@@ -191,7 +191,9 @@ fn fast_reads_ask_nobody_and_end_with_leadership() {
     let reply = cluster.connect(leader).call(&["GET", "here"]);
     assert!(is_refusal(&reply), "{reply:?}");
     // Else it may be elected again, for it has the longest log, and what it had not answered would be written after all.
-    wait_for("another leader", seconds(30), || cluster.find_leader().is_some_and(|node| node != leader));
+    let mut others = Client::new([1, 2].map(|step| cluster.port((leader + step) % 3)).into());
+    assert!(others.run("SET other 1").is_ok());
+    cluster.calm();
     cluster.proxy().heal_all();
     cluster.wait_voting(3);
     assert_eq!(cluster.client().run("GET here").text(), "value");

@@ -67,7 +67,10 @@ fn sentinel_masters_closes_connections_only_if_it_comes_from_a_sentinel_client()
         assert!(plain.run("SET k v").is_error("MOVED"));
         plain.call(&["PING"]).is_ok() && plain.call(&["PING"]).is_ok()
     };
-    cluster.connect(follower).run("SENTINEL MASTERS");
+    // In one piece: a probe that is slow to leave is taken for a Sentinel client.
+    let mut probe = cluster.connect(follower);
+    probe.send_raw(b"SENTINEL MASTERS\r\nQUIT\r\n").expect("sent");
+    assert_eq!(first_words(&mut probe), ["name", "OK"]);
     let mut data_connection = cluster.connect(follower);
     data_connection.send_raw(b"SENTINEL MASTERS\r\nINFO server\r\n").expect("sent");
     wait_for("the probes to be judged", seconds(60), || {

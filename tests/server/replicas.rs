@@ -1,5 +1,6 @@
 //! Data on its way out: stock replicas and `redis-cli --rdb` at `raft.replication-port`, and the dataset of a past time.
 
+use crate::membership::remove_amid_elections;
 use cluster::damage::raftlog_tool;
 use cluster::load::{noise, Load};
 use cluster::machine::{in_private_network, Machine};
@@ -44,7 +45,9 @@ fn assert_equal(replica: &Server, cluster: &mut Cluster, node: usize) {
         let info = parse_info(
             &Connection::open(cluster.server_at(node).replication_port()).unwrap().run("INFO").text(),
         );
-        ["master_replid", "master_repl_offset"].iter().all(|name| info[*name] == replica.field(name))
+        ["master_replid", "master_repl_offset"]
+            .iter()
+            .all(|name| info.get(*name) == Some(&replica.field(name)))
     });
     assert_eq!(replica.connect().run("DEBUG DIGEST").text(), digest);
     assert_eq!(replica.field("unexpected_error_replies"), "0");
@@ -98,7 +101,7 @@ fn stock_replicas_go_on_at_any_node_through_failovers_snapshots_and_removals() {
         follow(replica, cluster.server_at(0));
         assert_equal(replica, &mut cluster, 0);
     }
-    assert!(cluster.client().run(&format!("RAFT.NODE REMOVE {}", cluster.id(0))).is_ok());
+    remove_amid_elections(cluster.ports(), &cluster.id(0).to_string());
     wait_for("the removed node to drop its replicas", PATIENCE, || {
         replicas[0].field("master_link_status") == "down"
     });

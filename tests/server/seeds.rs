@@ -1,5 +1,6 @@
 //! Clusters that form themselves from `raft.seeds`, and `RAFT.HEALTH` on the way there.
 
+use crate::membership::remove_amid_elections;
 use cluster::machine::{in_private_network, name_machines, Machine};
 use cluster::{
     holds_within, millis, module_library, number_of, seconds, serial, wait_for, Connection, Server, Setup,
@@ -57,9 +58,9 @@ fn seeds_form_a_cluster_that_later_nodes_join_and_removed_ones_do_not() {
     };
     wait_for("one leader", PATIENCE, || leaders() == 1);
 
-    let mut client = cluster::Client::new(servers.iter().map(Server::port).collect());
+    let ports = servers.iter().map(Server::port).collect();
     let mut removed = servers.remove(0);
-    assert!(client.run(&format!("RAFT.NODE REMOVE {}", removed.field("raft_node_id"))).is_ok());
+    remove_amid_elections(ports, &removed.field("raft_node_id"));
     wait_health(&removed, "was removed");
     removed.kill();
     removed.restart();
@@ -72,9 +73,7 @@ fn seeds_form_a_cluster_that_later_nodes_join_and_removed_ones_do_not() {
     std::fs::remove_dir_all(servers[founder].directory().join("raftlog")).unwrap();
     servers[founder].restart();
     wait_health(&servers[founder], &format!("is the address of node {id}"));
-    let mut client =
-        cluster::Client::new(vec![servers[(founder + 1) % 3].port(), servers[(founder + 2) % 3].port()]);
-    assert!(client.run(&format!("RAFT.NODE REMOVE {id}")).is_ok());
+    remove_amid_elections(vec![servers[(founder + 1) % 3].port(), servers[(founder + 2) % 3].port()], &id);
     assert_one_cluster(&servers);
     assert_eq!(removed.field("raft_state"), "removed");
 
@@ -142,7 +141,7 @@ fn members_that_miss_their_logs_found_no_cluster() {
     let notes: Vec<_> =
         servers.iter().map(|it| it.directory().join(format!("raft-{}.member", it.port()))).collect();
     wait_for("the notes", PATIENCE, || notes.iter().all(|note| note.exists()));
-    assert!(servers[0].log_text().contains("take raft.bootstrap out"));
+    wait_for("the advice", PATIENCE, || servers[0].log_text().contains("take raft.bootstrap out"));
 
     // Only the first remembers its log. The other two would be enough to found a cluster.
     servers.iter_mut().for_each(|server| set_log(server, "raftlog"));

@@ -105,7 +105,9 @@ fn questions_for_the_leader_wait_for_one() {
         (port, "CLUSTER NODES"),
     ];
     let mut admin = open(port);
-    assert!(admin.run("SENTINEL CKQUORUM mymaster").is_error("NOQUORUM 1 usable"));
+    wait_for("both to be missed", seconds(30), || {
+        admin.run("SENTINEL CKQUORUM mymaster").is_error("NOQUORUM 1 usable")
+    });
     assert!(admin.run("CONFIG SET raft.leader-wait-ms 20").is_ok());
     for (port, question) in questions {
         assert!(open(port).run(question).is_error("CLUSTERDOWN"), "{question}");

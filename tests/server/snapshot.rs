@@ -415,9 +415,13 @@ fn a_users_dump_and_the_modules_own_are_paced() {
     let mut connection = cluster.connect(0);
     write_keys(&mut connection, 0, 200);
     assert!(connection.run("CONFIG SET rdb-key-save-delay 5000").is_ok());
-    for command in ["RAFT.DEBUG COMPACT ASYNC 1", "BGSAVE"] {
-        assert!(!connection.run(command).is_error(""), "{command}");
+    for command in ["BGSAVE", "RAFT.DEBUG COMPACT ASYNC 1"] {
         wait_for("a thread that paces the dump", PATIENCE, || {
+            // A dump takes a second, and may be over before it was looked at.
+            if !writes_a_dump(&mut connection) {
+                write_keys(&mut connection, 0, 1);
+                assert!(!connection.run(command).is_error(""), "{command}");
+            }
             let names = dumps(cluster.server(0).directory());
             let children = names.iter().filter_map(|name| name.strip_prefix("temp-")?.strip_suffix(".rdb"));
             children.flat_map(threads_of).any(|thread| thread == "raft-dump-pace\n")
@@ -434,17 +438,18 @@ fn threads_of(process: &str) -> Vec<String> {
 #[test]
 fn a_snapshot_that_is_asked_for_holds_what_was_written_before() {
     let _serial = serial(LIMIT);
-    let cluster = Cluster::start_with(&options(1, NEVER));
+    let mut cluster = Cluster::start_with(&options(1, NEVER));
     let mut connection = cluster.connect(0);
     write_keys(&mut connection, 0, 20);
+    cluster.wait_converged();
+    let early = cluster.number(0, "raft_commit_index");
     // The first dump takes four seconds.
     assert!(connection.run("CONFIG SET rdb-key-save-delay 200000").is_ok());
     assert!(connection.run("RAFT.DEBUG COMPACT ASYNC 1").is_ok());
     wait_for("the child", PATIENCE, || writes_a_dump(&mut connection));
     assert!(connection.run("CONFIG SET rdb-key-save-delay 0").is_ok());
     assert!(connection.run("SET late 1").is_ok());
-    // Two entries before the twenty keys, and one behind them.
-    wait_for("the commit to be told", PATIENCE, || cluster.number(0, "raft_commit_index") >= 23);
+    wait_for("the commit to be told", PATIENCE, || cluster.number(0, "raft_commit_index") > early);
     let written = cluster.number(0, "raft_commit_index");
     assert!(writes_a_dump(&mut connection), "the first one does not hold the late write");
     assert!(connection.run("RAFT.DEBUG COMPACT").is_ok());
@@ -631,6 +636,7 @@ fn times_to_live_of_hash_fields_survive_snapshots() {
         ["HPEXPIRETIME hash FIELDS 4 kept volatile short gone", "HPEXPIRETIME other FIELDS 1 volatile"];
     let before = asked.map(|line| connection.run(line));
     assert!(before[0].array()[1].integer() > 0, "{}", before[0]);
+    cluster.wait_converged(); // nothing is purged that the follower still needs
     (0..2).for_each(|node| compact(&cluster, node));
     let joiner = cluster.grow();
     let joined = cluster.join(joiner, leader);

@@ -10,19 +10,26 @@ fn start(size: usize) -> Option<Cluster> {
         eprintln!("skipped: this account may not mount a small disk");
         return None;
     }
-    let module_arguments = vec!["disk-stall-limit=1000".to_owned()];
+    let module_arguments = ["disk-stall-limit=1000", "election-timeout=20000"].map(str::to_owned).to_vec();
     Some(Cluster::start_with(&Options { size, disk_mb: Some(48), module_arguments, ..Options::default() }))
 }
 
-/// Writes `held:0`, `held:1`, .. until one has no answer: its connection, and how many were answered.
+/// Writes `held:0`, `held:1`, .. until one has no answer and others are refused: its connection, and how many were
+/// answered.
 fn write_until_held(cluster: &Cluster, leader: usize) -> (Connection, usize) {
     let mut writer = cluster.connect(leader);
-    writer.set_timeout(millis(900)).expect("a timeout");
+    writer.set_timeout(millis(100)).expect("a timeout");
     for number in 0..100_000 {
         writer.send(&["SET", &format!("held:{number}"), "executed"]).expect("the socket takes it");
-        match writer.receive() {
-            Ok(reply) => assert!(reply.is_ok(), "{reply}"),
-            Err(_) => {
+        let mut reply = None;
+        // A write may be late only because the machine is busy.
+        wait_for("an answer, or writes to be refused", seconds(20), || {
+            reply = writer.receive().ok();
+            reply.is_some() || refuses_writes(cluster, leader)
+        });
+        match reply {
+            Some(reply) => assert!(reply.is_ok(), "{reply}"),
+            None => {
                 writer.set_timeout(seconds(60)).expect("a timeout");
                 return (writer, number);
             }
@@ -85,7 +92,6 @@ fn full_disks(size: usize, full: &[usize]) {
     let fillers: Vec<Filler> = nodes.iter().map(|node| Filler::on(&mut cluster, *node)).collect();
     let (mut writer, number) = write_until_held(&cluster, leader);
     let held = format!("held:{number}");
-    wait_for("writes to be refused", seconds(20), || refuses_writes(&cluster, leader));
     let mut reader = read_on(&cluster, leader, &held);
     assert_eq!(cluster.leader(), leader);
     drop(fillers);

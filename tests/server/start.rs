@@ -389,7 +389,7 @@ fn a_rewritten_configuration_starts_again() {
     servers[0].wait_leading();
     let join = format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", servers[0].port());
     assert!(servers[1].connect().run(&join).text().starts_with("OK"));
-    assert!(servers[0].connect().run("SET k v").is_ok());
+    assert!(cluster::Client::new(servers.iter().map(Server::port).collect()).run("SET k v").is_ok());
     for server in &mut servers {
         let mut connection = server.connect();
         assert!(connection.run("ACL SETUSER alice on >secret ~* +@all").is_ok());

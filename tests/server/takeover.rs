@@ -124,7 +124,9 @@ fn a_master_under_load_is_taken_over_without_a_loss_or_a_second_load() {
     cluster.kill(0);
     cluster.restart(0);
     assert_eq!(cluster.wait_converged(), digest);
+    cluster.calm();
     let leader = cluster.leader();
+    cluster.server_at(leader).wait_leading();
     assert_eq!(rounds(cluster.connect(leader)), answered.to_string());
 }
 

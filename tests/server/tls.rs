@@ -1,7 +1,7 @@
 //! Nodes that talk TLS, with the certificates of their servers.
 
 use crate::certificates::{settings, text, Authority};
-use cluster::{free_port, parse_info, seconds, serial, wait_for, Connection, Server, Setup, Value};
+use cluster::{free_port, parse_info, seconds, serial, wait_for, Connection, Server, Setup, Value, CALM};
 use redisraft::link::TlsFiles;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::CertificateDer;
@@ -91,7 +91,8 @@ fn three_nodes_talk_tls_and_nothing_else() {
         return;
     }
     let authority = Authority::new();
-    let mut nodes = three_nodes(&authority, "tls-enabled=yes");
+    let mut nodes =
+        three_nodes(&authority, &format!("tls-enabled=yes leader-wait-ms=30000 {}", CALM.join(" ")));
     let (plain, first) = (nodes[0].0.port(), nodes[0].1);
     let refusal = nodes[1].0.connect().run(&format!("RAFT.CLUSTER JOIN 127.0.0.1:{plain}")).text();
     assert!(refusal.contains("a node is asked on its tls-port"), "{refusal}");
@@ -111,6 +112,10 @@ fn three_nodes_talk_tls_and_nothing_else() {
     assert!(refusal.contains("TLS only"), "{refusal}");
     assert_links_need_tls(&nodes[0].0);
 
+    // An election that fails is tried again soon.
+    for (server, _) in &nodes[1..] {
+        assert!(server.connect().run("CONFIG SET raft.election-timeout 1000").is_ok());
+    }
     nodes[0].0.kill();
     write(&nodes[1..], "key", "of the next leader");
     nodes[0].0.restart();
@@ -182,9 +187,7 @@ fn renewed_files_are_noticed() {
     let read = || CertificateDer::from_pem_file(authority.path("node.crt")).expect("a certificate").to_vec();
     assert_eq!(shown_certificate(&authority, peers), read());
     // A certificate without its key is not used.
-    let key = std::fs::read(authority.path("node.key")).expect("a key");
-    authority.issue("node");
-    std::fs::write(authority.path("node.key"), key).expect("written");
+    std::fs::rename(authority.issue("other").certificate, authority.path("node.crt")).expect("moved");
     wait_for("a line that says why", PATIENCE, || {
         server.log_text().contains("links between nodes keep the old")
     });
@@ -210,6 +213,7 @@ fn a_server_without_a_plain_port_is_a_node_as_well() {
     };
     wait_for("the server to answer", PATIENCE, || ask("PING") == "PONG");
     assert!(ask("RAFT.CLUSTER INIT").starts_with("OK "), "{}", server.log_tail(40));
+    wait_for("the node to lead", PATIENCE, || ask("DBSIZE") == "0");
     assert_eq!(ask("SET key value"), "OK");
     server.kill();
     server.relaunch();
@@ -230,6 +234,7 @@ fn tls_without_certificates_is_refused() {
     assert!(refusal.contains(expected), "{refusal}");
     assert_eq!(connection.run("CONFIG GET raft.tls-enabled").array()[1].text(), "no");
     found(&server);
+    server.wait_leading();
     assert!(connection.run("SET key value").is_ok());
 }
 

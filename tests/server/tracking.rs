@@ -12,6 +12,10 @@ fn start(settings: &[&str]) -> Cluster {
     Cluster::start_with(&Options { module_arguments, proxied: true, ..Options::default() })
 }
 
+fn set_election_timeout(cluster: &Cluster, node: usize, timeout_ms: u64) {
+    assert!(cluster.connect(node).run(&format!("CONFIG SET raft.election-timeout {timeout_ms}")).is_ok());
+}
+
 /// A connection with tracking on, and the one that gets its invalidations.
 struct Cache {
     data: Connection,
@@ -110,7 +114,7 @@ fn a_client_is_told_of_the_same_keys_as_on_the_leader() {
 #[test]
 fn a_cache_on_a_follower_stays_fresh_whichever_node_leads() {
     let _serial = serial(seconds(120));
-    let mut cluster = start(&["election-timeout=2000", "transfer-timeout=20000"]);
+    let mut cluster = start(&CALM);
     let (old, node) = (cluster.leader(), cluster.follower());
     let mode = if is_native(&mut cluster.connect(old)) { "NOLOOP" } else { "BCAST" };
     let mut cache = Cache::open(&cluster, node, mode);
@@ -118,13 +122,15 @@ fn a_cache_on_a_follower_stays_fresh_whichever_node_leads() {
     for round in 0..4 {
         cache.skip_invalidations();
         assert_eq!(cache.data.run("GET k").text(), round.to_string());
-        let leader = cluster.leader();
         match round {
             0 => {}
             1 => cluster.transfer(node),
             2 => cluster.transfer(old),
-            _ if leader != node => cluster.kill(leader),
-            _ => {}
+            _ => {
+                // An election that fails is tried again soon.
+                (0..3).for_each(|node| set_election_timeout(&cluster, node, 2000));
+                cluster.kill(old);
+            }
         }
         assert!(cluster.client().repeat(&["SET", "k", &(round + 1).to_string()]).is_ok());
         cache.await_invalidation("k");
@@ -197,7 +203,7 @@ fn a_cache_that_was_filled_at_the_leader_stays_fresh_after_a_hand_over() {
 #[test]
 fn a_node_that_is_cut_off_invalidates_all_keys() {
     let _serial = serial(seconds(120));
-    let mut cluster = start(&["election-timeout=2000"]);
+    let mut cluster = start(&CALM);
     let ids = cluster.ids();
     for leads in [false, true] {
         let node = if leads { cluster.leader() } else { cluster.follower() };
@@ -207,7 +213,9 @@ fn a_node_that_is_cut_off_invalidates_all_keys() {
         let mut cache = Cache::open(&cluster, node, mode);
         assert_eq!(cache.data.run("GET k").text(), "old");
         cluster.isolate(&ids, node, Fault::Stall);
+        set_election_timeout(&cluster, node, 400);
         cache.await_invalidation("k");
+        cluster.calm();
         cluster.proxy().heal_all();
     }
 }

@@ -7,9 +7,8 @@ use std::sync::mpsc::{channel, Sender};
 use std::time::{Duration, Instant};
 
 use cluster::machine::{in_private_network, Machine};
-use cluster::{
-    millis, number_of, parse_info, seconds, serial, wait_for, Cluster, Connection, Info, Server, Setup, Value,
-};
+use cluster::{encode, millis, number_of, parse_info, seconds, serial, wait_for};
+use cluster::{Cluster, Connection, Info, Options, Server, Setup, Value};
 
 /// How a host vanishes, and comes back.
 #[derive(Clone, Copy, Debug)]
@@ -142,7 +141,9 @@ fn who_vanishes_is_succeeded_and_shown_as_failed_by_everybody() {
                     wait_for(&what, seconds(30), || group.is_shown_as_failed(*observer, gone) == [true; 4]);
                 }
                 wait_for("a write to be accepted", seconds(30), || {
-                    left.iter().any(|node| group.ask(*node, "SET key value").is_ok())
+                    // A leader that is deposed closes the connection.
+                    let write = |node: &usize| group.servers[*node].connect().call(&["SET", "key", "value"]);
+                    left.iter().map(write).any(|reply| reply.is_ok_and(|reply| reply.is_ok()))
                 });
                 group.come_back(gone, fault);
                 group.wait_whole();
@@ -156,12 +157,10 @@ fn who_vanishes_is_succeeded_and_shown_as_failed_by_everybody() {
 fn nobody_is_sent_to_a_leader_that_is_not_heard() {
     in_private_network("nobody_is_sent_to_a_leader_that_is_not_heard", || {
         let _serial = serial(seconds(170));
-        let mut group = Group::start(&["leader-wait-ms=300"]);
+        let mut group =
+            Group::start(&["leader-wait-ms=300", "election-timeout=3600000", "disk-stall-limit=0"]);
         let leader = group.wait_leader_of(&[0, 1, 2]);
         let follower = (leader + 1) % 3;
-        for node in 0..3 {
-            assert!(group.ask(node, "CONFIG SET raft.election-timeout 3600000").is_ok());
-        }
         for fault in FAULTS {
             wait_for("clients to be sent to the leader", seconds(30), || {
                 group.ask(follower, "SET key value").is_error("MOVED ")
@@ -285,7 +284,7 @@ fn count_the_elections_under_load() {
 fn transaction(server: &Server) -> Vec<Value> {
     let mut connection = server.connect();
     let commands: [&[&str]; 4] = [&["WATCH", "watched"], &["MULTI"], &["INCR", "counter"], &["EXEC"]];
-    commands.iter().for_each(|command| connection.send(command).expect("the server takes it"));
+    connection.send_raw(&commands.map(encode).concat()).expect("the server takes it");
     let first = connection.receive().expect("the connection is not closed");
     if !first.is_ok() {
         return vec![first];
@@ -296,14 +295,16 @@ fn transaction(server: &Server) -> Vec<Value> {
 
 #[test]
 fn a_transaction_waits_for_a_leader_where_a_write_does() {
+    const WAIT: &str = "leader-wait-ms=50000"; // an election needs several syncs
     let _serial = serial(seconds(120));
     for _ in 0..3 {
-        let server = Server::start(Setup::with_module());
+        let server = Server::start(Setup::with_module().module_argument(WAIT));
         assert!(server.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
         let texts: Vec<String> = transaction(&server).iter().map(Value::text).collect();
         assert_eq!(texts, ["OK", "OK", "QUEUED", "1"]);
     }
-    let mut cluster = Cluster::start(3);
+    let module_arguments = [WAIT, "election-timeout=4000", "disk-stall-limit=0"].map(str::to_owned).to_vec();
+    let mut cluster = Cluster::start_with(&Options { module_arguments, ..Options::default() });
     for round in 1..=4 {
         let leader = cluster.leader();
         let dead = format!("127.0.0.1:{}", cluster.port(leader));
