@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use redisraft::log::disk::{Disk, FileHandle, Mode, SystemDisk};
+use redisraft::restore::replay::{Replay, MAGIC_BYTES};
 use redisraft::snapshot::Label;
 
 use crate::failure::Failure;
@@ -62,15 +63,17 @@ impl Base {
         Ok(Base { file, path, index })
     }
 
-    pub fn write(&self, output: &mut dyn Write) -> Result<(), Failure> {
+    /// Returns what rewrites the commands after this dump.
+    pub fn write(&self, output: &mut dyn Write) -> Result<Replay, Failure> {
         let unreadable = |source| Failure::File { verb: "read", path: self.path.clone(), source };
         let length = self.file.length().map_err(unreadable)?;
-        let mut piece = Vec::new();
+        let (mut magic, mut piece) = ([0; MAGIC_BYTES], Vec::new());
+        self.file.read_at(&mut magic, 0).map_err(unreadable)?;
         for offset in (0..length).step_by(PIECE_BYTES as usize) {
             piece.resize(PIECE_BYTES.min(length - offset) as usize, 0);
             self.file.read_at(&mut piece, offset).map_err(unreadable)?;
             output.write_all(&piece)?;
         }
-        Ok(())
+        Ok(Replay::after(&magic))
     }
 }

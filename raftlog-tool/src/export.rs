@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use redisraft::backup::{Catalog, Moment, Past};
 use redisraft::log::record::RecordType;
 use redisraft::log::Kind;
+use redisraft::restore::replay::Replay;
 
 use crate::backups;
 use crate::base::Base;
@@ -36,11 +37,9 @@ pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failu
         arguments.until.map(|until| last_before(until.second, &mut source)).transpose()?.or(arguments.to);
     let from = base.as_ref().map(|base| first_after(base, to, &source)).transpose()?.or(arguments.from);
     let (from, to) = range(from, to, &source)?;
-    if let Some(base) = &base {
-        base.write(output)?;
-    }
+    let replay = base.map(|base| base.write(output)).transpose()?.unwrap_or_default();
     source.outline.narrow(&(from..=to));
-    let mut export = Export::new();
+    let mut export = Export::new(replay);
     let read = source.read_entries("exporting", &mut |read| {
         let header = &read.record.header;
         let next = if header.index < to { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
@@ -74,8 +73,7 @@ fn of_backups(catalog: &Catalog, arguments: &ExportArguments, output: &mut Outpu
     };
     let Past { backup, dump, index, mut entries } = catalog.at(moment)?;
     eprintln!("raftlog-tool: the export begins with {}, and ends with entry {index}", backup.path.display());
-    Base { file: dump, path: backup.path, index: backup.index }.write(output)?;
-    let mut export = Export::new();
+    let mut export = Export::new(Base { file: dump, path: backup.path, index: backup.index }.write(output)?);
     let read = entries.try_for_each(|entry| match entry? {
         entry if entry.kind == Kind::Normal => {
             export.write(entry.index, &entry.payload, || directory.display().to_string(), output)
@@ -94,9 +92,11 @@ struct Export {
 }
 
 impl Export {
-    fn new() -> Export {
+    fn new(replay: Replay) -> Export {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64);
-        Export { stream: RespStream::default(), now_ms, entries: 0, expired: 0 }
+        let mut stream = RespStream::default();
+        stream.replay = Some(replay);
+        Export { stream, now_ms, entries: 0, expired: 0 }
     }
 
     /// Writes the commands of a normal entry. `place` says where it was read.

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use redisraft::resp::encode_command;
+use redisraft::restore::replay::Replay;
 
 use crate::effects::Effect;
 
@@ -11,6 +12,8 @@ use crate::effects::Effect;
 pub struct RespStream {
     database: u64,
     pub commands: u64,
+    /// Set if the commands are to rebuild a dataset, and not only to be shown.
+    pub replay: Option<Replay>,
 }
 
 impl RespStream {
@@ -21,7 +24,10 @@ impl RespStream {
         }
         self.select(effect.database, output)?;
         self.commands += 1;
-        output.write_all(effect.bytes)
+        match &mut self.replay {
+            Some(replay) => replay.write(effect.bytes, |bytes| output.write_all(bytes)),
+            None => output.write_all(effect.bytes),
+        }
     }
 
     /// Goes back to database 0.

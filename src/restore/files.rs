@@ -1,5 +1,6 @@
 //! The files of a restore, in the server's directory.
 
+use super::replay::Replay;
 use crate::log::disk::FileHandle;
 use nix::sys::statvfs::fstatvfs;
 use std::fs::{self, DirBuilder, File};
@@ -55,6 +56,7 @@ pub struct Tape {
     is_durable: bool,
     pub length: u64,
     crc: crc32fast::Hasher,
+    replay: Replay,
 }
 
 impl Tape {
@@ -66,12 +68,25 @@ impl Tape {
             .open(&path)
             .map_err(failed("create", &path))?;
         let file = BufWriter::with_capacity(PIECE_BYTES, file);
-        Ok(Tape { file, path, is_durable, length: 0, crc: crc32fast::Hasher::new() })
+        Ok(Tape {
+            file,
+            path,
+            is_durable,
+            length: 0,
+            crc: crc32fast::Hasher::new(),
+            replay: Replay::default(),
+        })
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
         let written = bytes.chunks(PIECE_BYTES).try_for_each(|piece| self.write_piece(piece));
         written.map_err(|error| failed("write", &self.path)(error))
+    }
+
+    /// Appends commands of the log, for a server that will load this file.
+    pub fn write_commands(&mut self, commands: &[u8]) -> Result<(), String> {
+        let mut replay = std::mem::take(&mut self.replay);
+        replay.write(commands, |bytes| self.write(bytes)).map(|()| self.replay = replay)
     }
 
     fn write_piece(&mut self, piece: &[u8]) -> io::Result<()> {
@@ -98,11 +113,15 @@ impl Tape {
         }
     }
 
+    /// Begins with a copy of `file`.
     pub fn copy(&mut self, file: &FileHandle, path: &Path) -> Result<(), String> {
         let (length, mut piece) = (file.length().map_err(failed("read", path))?, Vec::new());
         for offset in (0..length).step_by(PIECE_BYTES) {
             piece.resize(PIECE_BYTES.min((length - offset) as usize), 0);
             file.read_at(&mut piece, offset).map_err(failed("read", path))?;
+            if offset == 0 {
+                self.replay = Replay::after(&piece);
+            }
             self.write(&piece)?;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Writes the past as an append-only file: a dump, and the commands after it.
 //!
 //! A server that loads such a file lets no key expire before its end. From a plain dump it would drop a key whose time
-//! to live a later command has removed.
+//! to live a later command has removed. `replay.rs` does the same for the fields of hashes.
 
 use super::files::{failed, Tape};
 use super::job::Restorer;
@@ -263,9 +263,9 @@ fn of_catalog(
     tape.copy(&past.dump, &past.backup.path)?;
     for entry in past.entries {
         let entry = check().and(entry.map_err(|error| error.to_string()))?;
-        tape.write(if entry.kind == Kind::Normal { &entry.payload } else { &[] })?;
+        tape.write_commands(if entry.kind == Kind::Normal { &entry.payload } else { &[] })?;
     }
-    tape.write(&head)?;
+    tape.write_commands(&head)?;
     let (second, pattern) = found.map_or((None, None), |found| (found.second, found.pattern));
     let from = format!("from: {:?} and the entries after it, up to entry {}", past.backup.path, past.index);
     Ok(Past { lines: vec![name(moment, second), from], pattern })
@@ -316,7 +316,7 @@ fn of_log(
     base.write(tape)?;
     let Cut { index: cut, bytes } = found.cut;
     log.read((base.index + 1, cut + u64::from(bytes > 0)), check, |index, payload| {
-        tape.write(if index == cut { &payload[..bytes] } else { payload })
+        tape.write_commands(if index == cut { &payload[..bytes] } else { payload })
     })?;
     let from = format!("from: this node's log, up to entry {} of {}", cut - 1, searched.last);
     Ok(Ok(Past { lines: vec![name(moment, found.second), from], pattern: found.pattern.clone() }))

@@ -30,6 +30,7 @@ mod past;
 mod plan;
 mod receipt;
 mod records;
+pub mod replay;
 pub mod stage;
 mod undo;
 

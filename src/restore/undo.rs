@@ -60,7 +60,7 @@ impl Recorder {
         let base =
             log.bases()?.into_iter().next().ok_or("this node has no snapshot that its log continues")?;
         base.write(&mut tape)?;
-        log.read((base.index + 1, log.last + 1), check, |_, payload| tape.write(payload))?;
+        log.read((base.index + 1, log.last + 1), check, |_, payload| tape.write_commands(payload))?;
         Ok(Recorder { node, next: base.index.max(log.last) + 1, log, scratch, tape })
     }
 
@@ -69,7 +69,7 @@ impl Recorder {
         loop {
             for payload in self.log.entries(self.next, check)? {
                 let (kept, receipt) = sift(&payload, id, spares);
-                let written = self.tape.write(&kept);
+                let written = self.tape.write_commands(&kept);
                 match receipt {
                     Some(receipt) if receipt.is_done => {
                         return Ok(Outcome::Done(written.and_then(|()| self.keep(&receipt))))

@@ -11,6 +11,8 @@
 //! * Pub/Sub messages of replayed or old entries are left out, because subscribers would get them twice or from the
 //!   past.
 //!
+//! `restore/replay.rs` has the rules for a server that loads the commands from a file.
+//!
 //! Each call does a bounded amount of work, however long an entry is. Long commands are shared with the log, not
 //! copied.
 
