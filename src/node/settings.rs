@@ -129,7 +129,7 @@ impl Settings {
             let is_unusual = match unit {
                 Unit::Milliseconds => (1..=default / FACTOR).contains(&number),
                 Unit::Seconds => number >= default * FACTOR,
-                Unit::Count | Unit::Bytes => false,
+                Unit::Count | Unit::Bytes | Unit::Period => false,
             };
             (is_unusual && setting.read(before) != Value::Number(number)).then(|| {
                 let (name, unit) = (setting.name, unit.name());
@@ -222,6 +222,10 @@ const fn millis(default: u64, min: u64, max: u64) -> Kind {
 
 const fn seconds(default: u64, min: u64, max: u64) -> Kind {
     Kind::Number { default, min, max, unit: Unit::Seconds }
+}
+
+const fn period(default: u64, min: u64, max: u64) -> Kind {
+    Kind::Number { default, min, max, unit: Unit::Period }
 }
 
 const fn bytes(default: u64, min: u64, max: u64) -> Kind {
@@ -341,9 +345,9 @@ settings! {
     /// Directory of the backups, relative to the server's `dir`; empty = this node takes none.
     backup_dir: String, "backup-dir", text("", Syntax::Any);
     /// A backup is taken whenever the time since 1970 passes a multiple of this.
-    backup_interval_secs: u64, "backup-interval", seconds(86_400, 1, 31_536_000);
+    backup_interval_secs: u64, "backup-interval", period(86_400, 1, 31_536_000);
     /// For how long every moment can be restored.
-    backup_retention_secs: u64, "backup-retention", seconds(604_800, 1, 3_153_600_000);
+    backup_retention_secs: u64, "backup-retention", period(604_800, 3600, 3_153_600_000);
     /// Size of one file of the log.
     log_segment_bytes: u64, "log-segment-size", bytes(64 * MIB, 64 * KIB, GIB), immutable;
     /// Bytes of the log read and checked in the background each second; 0 = none.

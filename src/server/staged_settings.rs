@@ -98,7 +98,7 @@ impl Store {
     }
 
     pub fn shown(&self, setting: &Setting) -> Value {
-        let value = setting.read(&self.staged);
+        let value = setting.shown(&self.staged);
         if setting.hidden {
             self.mask.of(&value)
         } else {

@@ -140,7 +140,15 @@ fn a_node_says_why_its_backups_fail_and_keeps_them_for_the_retention() {
     let plain = Server::start(Setup::plain().directory(home.path()));
     wait_for("a plain server to load it", PATIENCE, || plain.connect().run("GET k").text() == "v");
 
-    assert!(run("CONFIG SET raft.backup-interval 1s raft.backup-retention 1s").is_ok());
-    wait_for("the first backup to expire", PATIENCE, || !Path::new(&first).exists());
-    assert!(!listed(&node, "backup").is_empty());
+    // The name of a backup has its time. The newest one from before the retention stays.
+    let (start, end) = (first.rsplit_once("/backup-").unwrap().0, first.rsplit_once('-').unwrap().1);
+    let old = [1, 2].map(|day| format!("{start}/backup-2020010{day}T000000Z-{end}"));
+    old.iter().for_each(|path| assert!(std::fs::copy(&first, path).is_ok()));
+    for slip in ["7", "7m"] {
+        assert!(run(&format!("CONFIG SET raft.backup-retention {slip}")).is_error("ERR"));
+    }
+    assert_eq!(run("CONFIG GET raft.backup-retention").text(), "raft.backup-retention 7d");
+    assert!(run("CONFIG SET raft.backup-retention 1h").is_ok());
+    wait_for("the oldest backup to expire", PATIENCE, || !Path::new(&old[0]).exists());
+    assert!(Path::new(&old[1]).exists() && Path::new(&first).exists());
 }

@@ -160,6 +160,16 @@ impl Setting {
         (self.read)(settings)
     }
 
+    /// The same as `CONFIG GET` shows it, unless it is hidden.
+    pub fn shown(&self, settings: &Settings) -> Value {
+        match (self.kind, self.read(settings)) {
+            (Kind::Number { unit: unit @ Unit::Period, .. }, Value::Number(number)) => {
+                Value::Text(unit.shown(number))
+            }
+            (_, value) => value,
+        }
+    }
+
     /// Stores `value` in `settings`, unless it is out of bounds or of the wrong kind. [`Settings::validate`] checks
     /// it against the other settings.
     pub fn write(&self, settings: &mut Settings, value: Value) -> Result<(), SettingsError> {

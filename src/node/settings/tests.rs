@@ -79,7 +79,7 @@ fn every_time_and_size_takes_a_unit() {
         let Kind::Number { unit, .. } = setting.kind else { continue };
         let ends = |ends: &[&str]| ends.iter().any(|end| setting.name.ends_with(end));
         if ends(&["-timeout", "-interval", "-ms", "-stall-limit"]) {
-            assert!(matches!(unit, Unit::Milliseconds | Unit::Seconds), "{}", setting.name);
+            assert!(matches!(unit, Unit::Milliseconds | Unit::Seconds | Unit::Period), "{}", setting.name);
         }
         if ends(&["-size", "-rate"]) {
             assert_eq!(unit, Unit::Bytes, "{}", setting.name);
@@ -87,6 +87,22 @@ fn every_time_and_size_takes_a_unit() {
     }
     assert_eq!(setting("join-timeout").parse("2m"), Ok(Value::Number(120_000)));
     assert_eq!(setting("digest-interval").parse("2m"), Ok(Value::Number(120)));
+}
+
+#[test]
+fn a_slip_cannot_shorten_the_retention_of_backups() {
+    let retention = setting("backup-retention");
+    for (text, said) in
+        [("7", "without a unit"), (" 604800 ", "without a unit"), ("7m", "from 1h"), ("0s", "from 1h")]
+    {
+        assert!(retention.parse(text).is_err_and(|error| error.to_string().contains(said)), "{text}");
+    }
+    for text in ["7d", "36h", "3601s"] {
+        let mut settings = Settings::default();
+        retention.write(&mut settings, retention.parse(text).unwrap()).unwrap();
+        assert_eq!(retention.shown(&settings).to_string(), text);
+    }
+    assert!(setting("backup-interval").parse("1").is_err());
 }
 
 #[test]

@@ -10,6 +10,8 @@ pub enum Unit {
     Bytes,
     Milliseconds,
     Seconds,
+    /// Seconds that must be written with a unit, because a wrong guess would destroy data.
+    Period,
 }
 
 /// The cause of a refusal, unless the description of [`Unit::range`] says it all.
@@ -21,6 +23,9 @@ const TIMES_MS: [(&str, u64); 5] =
 
 impl Unit {
     pub fn parse(self, text: &str) -> Result<u64, Cause> {
+        if self == Unit::Period && is_digits(text.trim()) {
+            return Err(Some("a number without a unit may mean days or seconds".into()));
+        }
         if is_digits(text) {
             return text.parse().map_err(|_| None);
         }
@@ -64,7 +69,7 @@ impl Unit {
     }
 
     fn step_ms(self) -> u64 {
-        if self == Unit::Seconds {
+        if matches!(self, Unit::Seconds | Unit::Period) {
             1000
         } else {
             1
@@ -76,7 +81,7 @@ impl Unit {
             Unit::Count => "times",
             Unit::Bytes => "bytes",
             Unit::Milliseconds => "milliseconds",
-            Unit::Seconds => "seconds",
+            Unit::Seconds | Unit::Period => "seconds",
         }
     }
 
@@ -92,12 +97,30 @@ impl Unit {
                     self.name()
                 )
             }
+            Unit::Period => {
+                format!(
+                    "a time from {} to {}, with the units s, m, h and d",
+                    self.shown(min),
+                    self.shown(max)
+                )
+            }
+        }
+    }
+
+    /// The number as `CONFIG GET` shows it. [`Unit::parse`] takes that.
+    pub fn shown(self, number: u64) -> String {
+        match self {
+            Unit::Period => in_largest(number * self.step_ms(), &TIMES_MS),
+            _ => number.to_string(),
         }
     }
 
     /// The number as `CONFIG REWRITE` writes the server's own numbers of this kind.
     pub fn rewritten(self, number: u64) -> String {
-        in_largest(number, if self == Unit::Bytes { &BINARY } else { &[] })
+        match self {
+            Unit::Bytes => in_largest(number, &BINARY),
+            _ => self.shown(number),
+        }
     }
 }
 

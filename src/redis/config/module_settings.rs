@@ -52,7 +52,7 @@ pub fn register(ctx: &Ctx, arguments: &Arguments) -> Result<(), String> {
     given.unusual_times(&Settings::default()).iter().for_each(|remark| log::info!("{remark}"));
     *store() = Store::new(given.clone());
     for (position, setting) in SETTINGS.iter().enumerate() {
-        register_one(ctx, position, setting, &setting.read(&given))?;
+        register_one(ctx, position, setting, &setting.shown(&given))?;
     }
     // The server exits on an unknown setting, so those of RedisRaft are registered and ignored.
     let mut foreign = (SETTINGS.len()..).zip(FOREIGN);
