@@ -7,7 +7,7 @@ use super::leader::{Failure, Leader};
 use super::order::Wish;
 use super::past::{PastServer, Recipe, INPUT};
 use super::plan::{Difference, Facts, Plan, Way, DELETE_BYTES, RESTORE_BYTES};
-use super::records::{fingerprint, hash, shown, Record, MODULE_TYPE};
+use super::records::{fingerprint, hash, is_time_series, shown, Record, MODULE_TYPE};
 use super::stage::{scope, MISSING, SAME};
 use super::undo::{Outcome, Recorder};
 use crate::log::disk::Disk;
@@ -380,6 +380,9 @@ impl Comparison {
         let verdicts = if batch.is_empty() { Vec::new() } else { ask(&[b"COMPARE", &bytes])? };
         for ((Record { database, key, value, .. }, memory), verdict) in batch.into_iter().zip(verdicts) {
             self.difference.has_module_values |= value[0] == MODULE_TYPE;
+            if verdict != SAME && is_time_series(value) {
+                self.difference.time_series.add(*database, key, 0, 0);
+            }
             let keys = match verdict {
                 SAME => &mut self.difference.unchanged,
                 MISSING => &mut self.difference.brought_back,

@@ -102,6 +102,8 @@ pub struct Difference {
     /// The databases that have keys in the past.
     pub databases: BTreeSet<u32>,
     pub has_module_values: bool,
+    /// The keys of RedisTimeSeries that are written. That module drops the rules of a series that `RESTORE` makes.
+    pub time_series: Keys,
     pub functions_differ: bool,
 }
 
@@ -209,7 +211,7 @@ impl Difference {
     /// The lines that say what `plan` does.
     pub fn describe(&self, plan: &Plan, pattern: Option<&[u8]>) -> Vec<String> {
         let spares: Vec<String> = plan.spares.values().map(u32::to_string).collect();
-        vec![
+        let mut lines = vec![
             pattern.map_or("keys: all".into(), |pattern| format!("keys: those that match {}", shown(pattern))),
             self.deleted.line("deleted"),
             self.overwritten.line("overwritten"),
@@ -229,7 +231,14 @@ impl Difference {
                 ),
             },
             "What is written to these keys until the confirmation is discarded too.".into(),
-        ]
+        ];
+        if self.time_series.count > 0 {
+            let keys = self.time_series.line("WARNING: time series that lose their compaction rules");
+            lines.push(format!(
+                "{keys}. Make the rules again by TS.CREATERULE; an undo does not bring them back."
+            ));
+        }
+        lines
     }
 }
 
@@ -279,6 +288,15 @@ mod tests {
         for facts in [Facts { can_swap: false, ..facts() }, Facts { memory_limit: GB, ..facts() }] {
             assert_eq!(way(&large, facts, true), Way::Transaction);
         }
+    }
+
+    #[test]
+    fn a_plan_warns_of_time_series() {
+        let mut difference = lost(1, 1);
+        let plan = difference.plan(&facts(), true, None).unwrap();
+        assert!(!difference.describe(&plan, None).concat().contains("WARNING"));
+        difference.time_series.add(0, b"cpu", 0, 0);
+        assert!(difference.describe(&plan, None).concat().contains("compaction rules: 1 (\"cpu\")"));
     }
 
     #[test]

@@ -139,6 +139,15 @@ fn parts(dump: &[u8]) -> Vec<&[u8]> {
     sorted().unwrap_or_else(|| vec![content])
 }
 
+/// Whether a dump is of RedisTimeSeries. The id of a module's type has six bits for each of the nine letters of its name,
+/// and ten for its version.
+pub fn is_time_series(dump: &[u8]) -> bool {
+    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    let name = |id: usize| (0..9).map(move |at| LETTERS[id >> (58 - 6 * at) & 63]);
+    let id = dump.strip_prefix(&[MODULE_TYPE]).and_then(length).and_then(|(id, _)| id.ok());
+    id.is_some_and(|id| name(id).eq(*b"TSDB-TYPE"))
+}
+
 /// Whether two dumps are surely of the same value. The same value in another encoding counts as another one.
 pub fn is_same(dump: &[u8], other: &[u8]) -> bool {
     dump == other || dump.len() == other.len() && parts(dump) == parts(other)
@@ -175,6 +184,13 @@ mod tests {
             assert_eq!(is_same(&one, &other), expected, "{}", one.escape_ascii());
             assert_eq!(fingerprint(&one) == fingerprint(&other), expected);
         }
+    }
+
+    #[test]
+    fn a_time_series_is_known_by_the_name_of_its_type() {
+        assert!(is_time_series(b"\x07\x81\x4d\x20\xc1\xf9\x36\x0f\x10\x06.."));
+        assert!(!is_time_series(b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03.."), "ReJSON-RL");
+        assert!(!is_time_series(b"\x07\x81\x4d"));
     }
 
     #[test]
