@@ -28,6 +28,7 @@ mod moment;
 mod order;
 mod past;
 mod plan;
+mod program;
 mod receipt;
 mod records;
 pub mod replay;

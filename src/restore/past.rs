@@ -5,6 +5,7 @@
 
 use super::files::{failed, Scratch};
 use super::history::{Check, PERIOD};
+use super::program;
 use super::records::{flatten, number, Record};
 use super::stage::{is_kept, seal, SEAL_KEY};
 use crate::resp::encode_command;
@@ -12,7 +13,6 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -45,6 +45,8 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 pub struct Recipe {
     /// Lines of its configuration, as words.
     pub lines: Vec<Vec<Vec<u8>>>,
+    /// An address in the code of this server's program.
+    pub code_address: usize,
 }
 
 impl Recipe {
@@ -105,14 +107,8 @@ impl PastServer {
             .map_err(failed("read", home))?;
         fs::write(home.join("conf"), recipe.text()).map_err(&unwritable)?;
         let log = File::create(home.join("log")).map_err(&unwritable)?;
-        // This path also leads to a program that an upgrade has replaced. Under another name it would check files.
-        let mut command = Command::new("/proc/self/exe");
-        command
-            .arg0("redis-server")
-            .arg("./conf")
-            .current_dir(home)
-            .env_remove("NOTIFY_SOCKET")
-            .stdin(Stdio::null());
+        let mut command = program::command(recipe.code_address, home)?;
+        command.arg("./conf").env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
         tie(command.stdout(log.try_clone().map_err(&unwritable)?).stderr(log));
         let mut process =
             Process(command.spawn().map_err(|error| format!("cannot start a second server: {error}"))?);

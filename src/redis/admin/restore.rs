@@ -5,6 +5,7 @@ use crate::redis::admin::Admin;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
+use crate::redis::sys::internals::symbols;
 use crate::restore::{Local, Order, Recipe, COPIED_SETTINGS};
 use crate::server::tree::Tree;
 use crate::server::views::NO_CLUSTER;
@@ -50,7 +51,7 @@ fn recipe(ctx: &Ctx) -> Result<Recipe, String> {
     if let Ok(Tree::Array(modules)) = ctx.call(&["MODULE", "LIST"]).map(|reply| reply.tree()) {
         lines.extend(modules.iter().filter_map(load_line));
     }
-    Ok(Recipe { lines })
+    Ok(Recipe { lines, code_address: symbols::code_address() })
 }
 
 /// Leaves out this module, and those that a server loads by itself.

@@ -78,6 +78,11 @@ pub fn is_of_server(function: usize) -> bool {
     known.is_some() && known == program(function as *const c_void)
 }
 
+/// An address in the code of the server's executable.
+pub fn code_address() -> usize {
+    symbols().protect as usize
+}
+
 fn symbols() -> &'static Symbols {
     api::lock::assert_held();
     SYMBOLS.get().expect("found at load")
