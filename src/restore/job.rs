@@ -8,6 +8,7 @@ use super::order::Wish;
 use super::past::{PastServer, Recipe, INPUT};
 use super::plan::{Difference, Facts, Plan, Way, DELETE_BYTES, RESTORE_BYTES};
 use super::records::{fingerprint, hash, is_time_series, shown, Record, MODULE_TYPE};
+use super::retries::Retries;
 use super::stage::{scope, MISSING, SAME};
 use super::undo::{Outcome, Recorder};
 use crate::log::disk::Disk;
@@ -127,6 +128,7 @@ struct Prepared {
     length: u64,
     /// Empty if the functions stay.
     functions: Vec<u8>,
+    retries: Vec<Retries>,
 }
 
 impl Job {
@@ -234,7 +236,7 @@ impl Job {
 
         self.report("The past is being compared with the present.");
         let mut comparison = Comparison::default();
-        server.export(pattern.as_deref().unwrap_or(b"*"), |batch| {
+        let retries = server.export(pattern.as_deref().unwrap_or(b"*"), |batch| {
             let mut bytes = Vec::new();
             batch.iter().for_each(|(record, _)| record.encode(&mut bytes));
             check().and_then(|()| records.write(&bytes))?;
@@ -247,6 +249,7 @@ impl Job {
             comparison.add_present(*database, pattern.as_deref(), &mut ask)?;
         }
         let mut difference = comparison.difference;
+        difference.databases.extend(retries.iter().map(|retries| retries.database));
         let present = ask(&[b"FUNCTIONS"])?;
         if present.is_empty() {
             functions.clear();
@@ -254,7 +257,15 @@ impl Job {
         difference.functions_differ = !functions.is_empty() && present != fingerprint(&functions);
         let plan = difference.plan(&facts, pattern.is_none(), wish.way)?;
         let lines = [past.lines, difference.describe(&plan, pattern.as_deref())].concat();
-        Ok(Prepared { plan, lines, pattern, length: records.length, records: records.finish()?, functions })
+        Ok(Prepared {
+            plan,
+            lines,
+            pattern,
+            length: records.length,
+            records: records.finish()?,
+            functions,
+            retries,
+        })
     }
 
     fn carry_out(&self, prepared: &Prepared) -> Result<String, String> {
@@ -295,7 +306,7 @@ impl Job {
         has_no_undo: &dyn Fn() -> bool,
         has_committed: &mut bool,
     ) -> Result<String, String> {
-        let Prepared { plan, pattern, records, length, functions, .. } = prepared;
+        let Prepared { plan, pattern, records, length, functions, retries, .. } = prepared;
         let mut leader = None;
         self.insist(&mut leader, &[b"FACTS"])?;
         let mut leader = leader.expect("it has answered");
@@ -316,6 +327,11 @@ impl Job {
                 .read_exact_at(&mut piece, offset)
                 .map_err(|error| format!("cannot read the plan's file: {error}"))?;
             leader.step(&[b"ADD", &piece])?;
+        }
+        for Retries { database, words } in retries {
+            let database = database.to_string();
+            let start: [&[u8]; 2] = [b"REMEMBER", database.as_bytes()];
+            leader.step(&start.into_iter().chain(words.iter().map(Vec::as_slice)).collect::<Vec<_>>())?;
         }
         if has_no_undo() {
             return Err("the present cannot be saved for an undo".into()); // U4

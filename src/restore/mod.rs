@@ -32,6 +32,7 @@ mod program;
 mod receipt;
 mod records;
 pub mod replay;
+mod retries;
 pub mod stage;
 mod undo;
 

@@ -7,8 +7,10 @@ use super::files::{failed, Scratch};
 use super::history::{Check, PERIOD};
 use super::program;
 use super::records::{flatten, number, Record};
+use super::retries::Retries;
 use super::stage::{is_kept, seal, SEAL_KEY};
 use crate::resp::encode_command;
+use crate::server::once;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::os::fd::AsRawFd;
@@ -136,12 +138,14 @@ impl PastServer {
         Ok(self.ask(&[vec![b"FUNCTION", b"DUMP"]])?.concat())
     }
 
-    /// Visits the keys of `pattern` in all databases, some at a time, each with the memory that it takes.
+    /// Visits the keys of `pattern` in all databases, some at a time, each with the memory that it takes. Returns the
+    /// tables of `RAFT.ONCE`, which are not among them.
     pub fn export(
         &mut self,
         pattern: &[u8],
         mut visit: impl FnMut(&[(Record, u64)]) -> Result<(), String>,
-    ) -> Result<(), String> {
+    ) -> Result<Vec<Retries>, String> {
+        let mut retries = Vec::new();
         let keyspace =
             String::from_utf8_lossy(&self.ask(&[vec![b"INFO", b"keyspace"]])?.concat()).into_owned();
         for database in keyspace
@@ -151,7 +155,13 @@ impl PastServer {
             // At that moment another restore may have been filling this database.
             let found =
                 self.ask(&[vec![b"SELECT", database.to_string().as_bytes()], vec![b"MGET", SEAL_KEY]])?;
-            let mut cursor = (found[1] != seal(database)).then(|| b"0".to_vec());
+            if found[1] == seal(database) {
+                continue;
+            }
+            for key in once::KEYS {
+                retries.extend(self.fields(key)?.into_iter().map(|words| Retries { database, words }));
+            }
+            let mut cursor = Some(b"0".to_vec());
             while let Some(at) = cursor {
                 let mut keys = self.ask(&[vec![b"SCAN", &at, b"MATCH", pattern, b"COUNT", b"1000"]])?;
                 cursor = Some(keys.remove(0)).filter(|next| next != b"0");
@@ -159,7 +169,19 @@ impl PastServer {
                 self.visit_keys(database, &keys, &mut visit)?;
             }
         }
-        Ok(())
+        Ok(retries)
+    }
+
+    /// The fields and values of a hash, some at a time.
+    fn fields(&mut self, key: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, String> {
+        let is_hash = self.ask(&[vec![b"TYPE", key]])? == [b"hash"];
+        let (mut batches, mut cursor) = (Vec::new(), is_hash.then(|| b"0".to_vec()));
+        while let Some(at) = cursor {
+            let mut words = self.ask(&[vec![b"HSCAN", key, &at, b"COUNT", b"1000"]])?;
+            cursor = Some(words.remove(0)).filter(|next| next != b"0");
+            batches.push(words);
+        }
+        Ok(batches)
     }
 
     fn visit_keys(

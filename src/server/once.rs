@@ -54,6 +54,11 @@ fn number(word: &[u8]) -> Option<u64> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }
 
+/// The sequence of a stored record.
+pub fn sequence_of(record: &[u8]) -> Option<u64> {
+    number(record.split(|byte| *byte == b' ').next()?)
+}
+
 impl Request {
     /// An error is the reply.
     pub fn new(

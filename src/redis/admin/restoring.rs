@@ -189,6 +189,10 @@ impl Dataset for Server<'_> {
         Ok(Some((dump.bytes().to_vec(), number(&self.words(database, &[b"PEXPIRETIME", key])?.concat()))))
     }
 
+    fn field(&mut self, database: u32, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        Ok(self.words(database, &[b"HGET", key, field])?.pop().filter(|value| !value.is_empty()))
+    }
+
     fn scan(&mut self, database: u32, cursor: u64, pattern: &[u8]) -> Result<(u64, Vec<Vec<u8>>), String> {
         let mut keys = self.words(
             database,

@@ -5,6 +5,7 @@
 //! | `FACTS`, `COMPARE records`, `LIST database cursor scope`, `FUNCTIONS` | only read, for the plan |
 //! | `BEGIN id scope [database spare ..]` | binds a restore to this connection and this leadership |
 //! | `ADD bytes` | keeps records in memory, or writes them to the spare databases |
+//! | `REMEMBER database field record ..` | adds to the table of `RAFT.ONCE` (`retries.rs`) |
 //! | `COMMIT length functions` | the one transaction (U2), which ends with the receipt |
 //! | `END id` | makes sure that the restore is not committed later, and says so in the log (U3) |
 //!
@@ -14,6 +15,7 @@
 use super::plan::{Facts, DELETE_BYTES, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RESTORE_BYTES};
 use super::receipt::Receipt;
 use super::records::{fingerprint, hash, is_same, number, Record, SHOWN_BYTES};
+use super::retries::remember;
 use crate::server::once;
 use std::collections::{BTreeMap, HashSet};
 
@@ -34,6 +36,7 @@ pub type Value = (Vec<u8>, u64);
 pub trait Dataset {
     fn facts(&mut self) -> Result<Facts, String>;
     fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String>;
+    fn field(&mut self, database: u32, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, String>;
     /// One step of `SCAN`: the next cursor, and the keys.
     fn scan(&mut self, database: u32, cursor: u64, pattern: &[u8]) -> Result<(u64, Vec<Vec<u8>>), String>;
     /// `FUNCTION DUMP`; empty on a server without that command.
@@ -89,7 +92,7 @@ pub fn scope(pattern: Option<&[u8]>, is_swap: bool) -> Vec<u8> {
         .map_or(if is_swap { b"swap".to_vec() } else { b"all".to_vec() }, |pattern| [b"=", pattern].concat())
 }
 
-/// A restore leaves these keys as they are. A retry of `RAFT.ONCE` must not be executed again.
+/// A restore only adds to these keys. A retry of `RAFT.ONCE` must not be executed again.
 pub fn is_kept(key: &[u8]) -> bool {
     once::KEYS.contains(&key)
 }
@@ -131,6 +134,10 @@ impl Stage {
             }
             [b"ADD", bytes] => {
                 self.go_on(data, caller, |begun, data| begun.add(data, bytes).map(|()| Vec::new()))
+            }
+            [b"REMEMBER", database, records @ ..] => {
+                let database = parsed(database)? as u32;
+                self.go_on(data, caller, |_, data| remember(data, database, records).map(|()| Vec::new()))
             }
             [b"COMMIT", length, functions] => {
                 let length = parsed(length)?;

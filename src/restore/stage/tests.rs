@@ -6,6 +6,8 @@ use crate::server::glob::Glob;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
     keys: BTreeMap<(u32, Vec<u8>), Value>,
+    /// By key and field, in database 0.
+    fields: BTreeMap<[Vec<u8>; 2], Vec<u8>>,
     functions: Vec<u8>,
     evicted: u64,
     writes: usize,
@@ -34,6 +36,10 @@ impl Dataset for Model {
 
     fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String> {
         Ok(self.keys.get(&(database, key.to_vec())).cloned())
+    }
+
+    fn field(&mut self, _: u32, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        Ok(self.fields.get(&[key.to_vec(), field.to_vec()]).cloned())
     }
 
     /// One key at each step.
@@ -71,6 +77,9 @@ impl Dataset for Model {
                 self.keys.insert((database, key.to_vec()), (value.to_vec(), number(expiry).unwrap()));
             }
             [b"SET", key, value] => drop(self.keys.insert((database, key.to_vec()), (value.to_vec(), 0))),
+            [b"HSET", key, field, value] => {
+                drop(self.fields.insert([key.to_vec(), field.to_vec()], value.to_vec()))
+            }
             [b"FUNCTION", _, value, _] => self.functions = value.to_vec(),
             [b"FLUSHDB", _] => self.keys.retain(|(found, _), _| *found != database),
             [b"SWAPDB", one, other] => {
@@ -148,6 +157,21 @@ fn both_ways_lead_to_the_past_and_keep_the_table_of_retries() {
         assert_eq!(scene.data.receipts, [Receipt { id: "7".into(), is_done: true, pattern: None }]);
         assert!(scene.commit(CALLER, b"").is_err());
     }
+}
+
+#[test]
+fn the_table_of_retries_gains_what_it_has_lost_and_loses_nothing() {
+    let table = |records: &[(usize, &str, &str)]| {
+        records
+            .iter()
+            .map(|(at, field, record)| ([once::KEYS[*at].into(), (*field).into()], (*record).into()))
+            .collect()
+    };
+    let mut scene = Scene::staged("all", &model(&PAST));
+    scene.data.fields = table(&[(0, "newer", "1029"), (0, "older", "5"), (1, "previous", "1029")]);
+    scene.run(CALLER, "REMEMBER 0 usage 1 lost 0 newer 5 older 1029 previous 5").unwrap();
+    let expected = [(0, "newer", "1029"), (0, "older", "1029"), (1, "previous", "1029"), (1, "lost", "0")];
+    assert_eq!(scene.data.fields, table(&expected));
 }
 
 #[test]
