@@ -108,6 +108,8 @@ pub enum ToNode {
     BackUp {
         ticket: Ticket,
     },
+    /// Tell the peers the voucher of this node's restore; empty if it has none.
+    Vouch(String),
     /// Rebuild the dataset of this leadership from the snapshot and the log.
     Reload {
         epoch: Epoch,

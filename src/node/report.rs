@@ -366,6 +366,7 @@ impl Node {
                     true => self.backups.facts.clone(),
                     false => self.peers.facts_of(*id).map(|facts| facts.backup.clone()).unwrap_or_default(),
                 },
+                restore_voucher: self.restore_voucher_of(*id),
                 match_index: matched,
                 lag_entries: matched.map(|matched| last.saturating_sub(matched)),
                 rtt_us: progress.and_then(|known| known.rtt_us),

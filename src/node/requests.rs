@@ -24,6 +24,7 @@ impl Node {
             ToNode::Emptied { load } => self.on_emptied(world, load),
             ToNode::Compact { ticket, wait } => self.on_compact(world, ticket, wait),
             ToNode::BackUp { ticket } => self.on_back_up(world, ticket),
+            ToNode::Vouch(voucher) => self.on_vouch(world, voucher),
             ToNode::Reload { epoch } => self.server.on_reload(epoch),
             ToNode::Compare { ticket } => self.on_compare(world, ticket),
             ToNode::ValuesRead { attempt, values, unseen } => self.on_values(world, attempt, values, unseen),

@@ -120,6 +120,8 @@ pub struct MemberStatus {
     pub differs: String,
     /// What the member has last said of its backups.
     pub backup: backups::BackupFacts,
+    /// See `restore/door.rs`; empty if the member runs no restore.
+    pub restore_voucher: String,
     /// Known on a leader only.
     pub match_index: Option<Index>,
     /// Entries that the member does not have yet. Known on a leader only.

@@ -41,6 +41,10 @@ impl<W> Desk<W> {
         matches!(&self.phase, Phase::Planning(id) | Phase::Planned { id, .. } | Phase::Restoring(id) if id == wanted)
     }
 
+    pub fn is_idle(&self) -> bool {
+        matches!(self.phase, Phase::Idle)
+    }
+
     /// A new plan replaces one that was not confirmed.
     pub fn begin(&mut self, id: &str) -> Result<(), String> {
         if matches!(self.phase, Phase::Planning(_) | Phase::Restoring(_)) {

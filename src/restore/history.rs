@@ -3,8 +3,10 @@
 //! A server that loads such a file lets no key expire before its end. From a plain dump it would drop a key whose time
 //! to live a later command has removed. `replay.rs` does the same for the fields of hashes.
 
+use super::door::reach;
 use super::files::{failed, Tape};
 use super::job::Restorer;
+use super::leader::Leader;
 use super::moment::{local, Cut, Found, Moment, Search};
 use super::order::Target;
 use super::undo;
@@ -13,6 +15,7 @@ use crate::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use crate::log::Kind;
 use crate::node::bridge::replicas::{Chunk, Reply, Request};
 use crate::node::bridge::ToRuntime;
+use crate::server::backups::none_here;
 use crate::snapshot::{survey, Depth, DumpHead, Label};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
@@ -171,14 +174,15 @@ pub struct Past {
 pub fn write(
     node: &'static Restorer,
     target: &Target,
-    backups: Option<&Path>,
+    backups: &str,
     tape: &mut Tape,
     check: Check,
 ) -> Result<Past, String> {
-    let backups = backups.map(|directory| node.home.join(directory));
-    let catalog = || {
-        let directory = backups.as_ref().ok_or("this node has no raft.backup-dir")?;
-        Catalog::read(directory, &node.bridge.status().cluster_id).map_err(|error| error.to_string())
+    let catalog = || match (backups, node.bridge.status()) {
+        ("", status) => Err(none_here(&status)),
+        (_, status) => {
+            Catalog::read(&node.home.join(backups), &status.cluster_id).map_err(|error| error.to_string())
+        }
     };
     let moment = match target {
         Target::Moment(moment) => moment,
@@ -203,8 +207,28 @@ pub fn write(
     }
     of_log(node, moment, tape, check)?.or_else(|Miss { cut, reason }| {
         let past = catalog().and_then(|catalog| of_catalog(&catalog, moment, cut, tape, check));
-        past.map_err(|other| format!("{reason}; {other}"))
+        past.map_err(|other| format!("{reason}; {other}{}", further_back(node, moment, cut)))
     })
+}
+
+/// Names the member that reaches back furthest, if that is far enough. Where the moment's entry is unknown, it must reach
+/// further than this node.
+fn further_back(node: &'static Restorer, moment: &Moment, cut: Option<Cut>) -> String {
+    let status = node.bridge.status();
+    let needed = match (moment, cut) {
+        (Moment::Entry(index), _) => Some(*index),
+        (Moment::Time(_), _) | (_, None) => reach(&status).unwrap_or(u64::MAX).checked_sub(1),
+        (_, Some(cut)) => Some(cut.index - 1),
+    };
+    let Some(needed) = needed else { return String::new() };
+    let others = status.members.iter().filter(|member| member.id != status.node_id && !member.failed);
+    let mut found: Vec<_> =
+        others.filter_map(|member| Some((Leader::reach_of(node, member)?, &member.addr))).collect();
+    found.retain(|(index, _)| *index <= needed);
+    found.sort();
+    let advice =
+        |(index, address): &(u64, &String)| format!(". Ask {address}, which reaches back to entry {index}");
+    found.first().map(advice).unwrap_or_default()
 }
 
 /// The log does not lead to the moment, though it may have the place.

@@ -1,6 +1,7 @@
 //! The thread that makes a plan, waits for its confirmation, and carries it out.
 
 use super::desk::Desk;
+use super::door::{Claim, Operator};
 use super::files::{Scratch, Tape};
 use super::history::{self, Check, PERIOD};
 use super::leader::{Failure, Leader};
@@ -12,7 +13,7 @@ use super::retries::Retries;
 use super::stage::{scope, MISSING, SAME};
 use super::undo::{Outcome, Recorder};
 use crate::log::disk::Disk;
-use crate::node::bridge::{Answer, Bridge, Ticket};
+use crate::node::bridge::{Answer, Bridge, Ticket, ToNode};
 use crate::node::runtime::Setup;
 use crate::node::server::{can_follow, Server};
 use std::collections::HashSet;
@@ -51,10 +52,10 @@ pub struct Restorer {
 
 /// What the main thread knows when a plan is asked for.
 pub struct Local {
-    pub user: Vec<u8>,
+    pub user: Operator,
     pub recipe: Recipe,
-    /// `raft.backup-dir`.
-    pub backups: Option<PathBuf>,
+    /// `raft.backup-dir`, which may be empty.
+    pub backups: String,
 }
 
 impl Restorer {
@@ -88,10 +89,12 @@ impl Restorer {
     /// Answers `ticket` with the plan, when it is made.
     pub fn plan(&'static self, wish: Wish, local: Local, ticket: Ticket) {
         let begin = || {
-            let id =
-                format!("{:08x}", getrandom::u32().map_err(|error| format!("no random number: {error}"))?);
+            let random = || getrandom::u64().map_err(|error| format!("no random number: {error}"));
+            let id = format!("{:08x}", random()? as u32);
+            let token = u128::from(random()?) << 64 | u128::from(random()?);
             self.desk().begin(&id)?;
-            let job = Job { node: self, id: id.clone() };
+            let claim = Claim { id: id.clone(), operator: local.user.clone(), is_confirmed: false, token };
+            let job = Job { node: self, claim };
             let started = std::thread::Builder::new()
                 .name("raft-restore".into())
                 .spawn(move || job.run(wish, local, ticket));
@@ -115,7 +118,17 @@ impl Restorer {
 
 struct Job {
     node: &'static Restorer,
-    id: String,
+    claim: Claim,
+}
+
+impl Drop for Job {
+    /// Takes the voucher back, unless the next job has replaced it.
+    fn drop(&mut self) {
+        let desk = self.node.desk();
+        if desk.is_idle() {
+            self.node.bridge.tell_raft(ToNode::Vouch(String::new()));
+        }
+    }
 }
 
 /// A plan with all that carrying it out needs.
@@ -132,7 +145,7 @@ struct Prepared {
 }
 
 impl Job {
-    fn run(&self, wish: Wish, local: Local, ticket: Ticket) {
+    fn run(mut self, wish: Wish, local: Local, ticket: Ticket) {
         let prepared = match self.prepare(wish, &local) {
             Ok(prepared) => prepared,
             Err(reason) => return self.end(ticket, Err(reason)),
@@ -142,42 +155,55 @@ impl Job {
             "{}\nNothing has changed yet. To go on, send this to the same node within {} minutes:\nRAFT.RESTORE CONFIRM {}",
             prepared.lines.join("\n"),
             VALIDITY.as_secs() / 60,
-            self.id
+            self.claim.id
         );
-        if !self.node.desk().offer(&self.id, local.user.clone(), worker, &text) {
+        if !self.node.desk().offer(&self.claim.id, local.user.name.clone(), worker, &text) {
             return self.end(ticket, Err(CANCELLED.into()));
         }
         self.node.bridge.answer(ticket, Answer::Text(text));
         let confirmed = confirmation.recv_timeout(VALIDITY).or_else(|_| {
-            self.node.desk().expire(&self.id);
+            self.node.desk().expire(&self.claim.id);
             confirmation.recv()
         });
         let Ok(ticket) = confirmed else { return };
         log::warn!(
             "restore {} is confirmed by user {}: {}",
-            self.id,
-            shown(&local.user),
+            self.claim.id,
+            shown(&local.user.name),
             prepared.lines[..3].join("; ")
         );
+        self.claim.is_confirmed = true;
         let outcome = self.carry_out(&prepared);
         let (Ok(text) | Err(text)) = &outcome;
-        log::warn!("restore {}: {}", self.id, text.replace('\n', "; "));
+        log::warn!("restore {}: {}", self.claim.id, text.replace('\n', "; "));
         self.end(ticket, outcome);
     }
 
     fn end(&self, ticket: Ticket, outcome: Result<String, String>) {
         let outcome = outcome.map_err(|reason| reason.replace(char::is_control, " "));
-        self.node.desk().end(&self.id, &outcome.clone().unwrap_or_else(|reason| format!("failed: {reason}")));
+        self.node
+            .desk()
+            .end(&self.claim.id, &outcome.clone().unwrap_or_else(|reason| format!("failed: {reason}")));
         self.node.bridge.answer(ticket, outcome.map_or_else(Answer::Refused, Answer::Text));
     }
 
     fn check(&self) -> Result<(), String> {
         crate::halt::pass();
-        self.node.desk().wants(&self.id).then_some(()).ok_or_else(|| CANCELLED.into())
+        self.node.desk().wants(&self.claim.id).then_some(()).ok_or_else(|| CANCELLED.into())
     }
 
     fn report(&self, text: &str) {
-        self.node.desk().report(&self.id, text);
+        self.node.desk().report(&self.claim.id, text);
+    }
+
+    /// The voucher is sent anew each time, as a frame may be lost. The desk's lock keeps those of two jobs in order.
+    fn connect(&self) -> Result<Leader, Failure> {
+        let desk = self.node.desk();
+        if desk.wants(&self.claim.id) {
+            self.node.bridge.tell_raft(ToNode::Vouch(self.claim.voucher()));
+        }
+        drop(desk);
+        Leader::connect(self.node, &self.claim)
     }
 
     /// Runs a step that may be repeated, with whichever node leads.
@@ -185,7 +211,7 @@ impl Job {
         let since = Instant::now();
         loop {
             self.check()?;
-            let connected = leader.take().map_or_else(|| Leader::connect(self.node), Ok);
+            let connected = leader.take().map_or_else(|| self.connect(), Ok);
             match connected.and_then(|mut connected| Ok((connected.step(words)?, connected))) {
                 Ok((reply, connected)) => {
                     *leader = Some(connected);
@@ -213,9 +239,9 @@ impl Job {
         let (node, check): (_, Check) = (self.node, &|| self.check());
         self.check_members()?;
         self.report("The past is being read.");
-        let scratch = Scratch::new(&node.home, node.server.port(), &self.id)?;
+        let scratch = Scratch::new(&node.home, node.server.port(), &self.claim.id)?;
         let mut input = Tape::create(scratch.0.join(INPUT), false)?;
-        let past = history::write(node, &wish.target, local.backups.as_deref(), &mut input, check)?;
+        let past = history::write(node, &wish.target, &local.backups, &mut input, check)?;
         input.finish()?;
         let pattern = match (past.pattern, wish.pattern) {
             (Some(own), Some(_)) => {
@@ -269,7 +295,7 @@ impl Job {
     }
 
     fn carry_out(&self, prepared: &Prepared) -> Result<String, String> {
-        let (id, unchanged) = (&self.id, |reason: String| format!("nothing was restored: {reason}"));
+        let (id, unchanged) = (&self.claim.id, |reason: String| format!("nothing was restored: {reason}"));
         self.check_members().map_err(unchanged)?;
         self.report("The present is being saved, for an undo.");
         let recorder = Recorder::begin(self.node, id, &|| self.check()).map_err(unchanged)?;
@@ -310,8 +336,11 @@ impl Job {
         let mut leader = None;
         self.insist(&mut leader, &[b"FACTS"])?;
         let mut leader = leader.expect("it has answered");
-        let mut words =
-            vec![b"BEGIN".to_vec(), self.id.clone().into(), scope(pattern.as_deref(), plan.way == Way::Swap)];
+        let mut words = vec![
+            b"BEGIN".to_vec(),
+            self.claim.id.clone().into(),
+            scope(pattern.as_deref(), plan.way == Way::Swap),
+        ];
         words.extend(
             plan.spares
                 .iter()

@@ -1,12 +1,14 @@
 //! The connection of a restore to the leader's server, which may be this node's own.
 //!
-//! The node proves that it knows the cluster's secret, as one that forwards commands does. It has checked the rights of its
-//! client itself.
+//! `door.rs` is its other end.
 
+use super::door::{guise, Claim};
 use super::job::Restorer;
+use super::records::number;
 use crate::link::join::{Conversation, JoinClient};
-use crate::link::{proof, Guise};
+use crate::link::proof;
 use crate::node::bridge::ToLinks;
+use crate::node::status::MemberStatus;
 use crate::resp::Reply;
 use std::time::Duration;
 
@@ -16,11 +18,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often a step that waits looks whether its node still leads.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
-
-/// No ACL user has a blank in its name.
-pub fn guise() -> Guise {
-    Guise { user: b"raft restorer".to_vec(), ..Guise::publisher() }
-}
 
 pub enum Failure {
     /// Another attempt, with the leader of that time, may succeed.
@@ -42,14 +39,30 @@ pub struct Leader {
 }
 
 impl Leader {
-    pub fn connect(node: &'static Restorer) -> Result<Leader, Failure> {
+    pub fn connect(node: &'static Restorer, claim: &Claim) -> Result<Leader, Failure> {
+        let status = node.bridge.status();
+        let leader = status.leader_id.zip(status.leader_addr.clone());
+        let (id, address) = leader.ok_or(Failure::Passing("there is no leader".into()))?;
+        let mut leader = Leader::greet(node, id, address)?;
+        leader.step(&[&[&b"JOB"[..]][..], &claim.words().each_ref().map(Vec::as_slice)].concat())?;
+        Ok(leader)
+    }
+
+    /// The oldest entry that a member can return to, if it answers soon.
+    pub fn reach_of(node: &'static Restorer, member: &MemberStatus) -> Option<u64> {
+        number(
+            &Leader::greet(node, member.id, member.addr.clone())
+                .and_then(|mut it| it.step(&[b"REACH"]))
+                .ok()?,
+        )
+    }
+
+    fn greet(node: &'static Restorer, id: u64, address: String) -> Result<Leader, Failure> {
         let (status, passing) = (node.bridge.status(), |reason: &str| Failure::Passing(reason.into()));
         let identity = node
             .bridge
             .identity()
             .ok_or(Failure::Lasting("this node is not a member of a cluster".into()))?;
-        let (id, address) =
-            status.leader_id.zip(status.leader_addr.clone()).ok_or(passing("there is no leader"))?;
         let (sender, receiver) = std::sync::mpsc::channel();
         node.bridge.tell_raft(ToLinks::TellEncryption(sender));
         let encryption = receiver.recv().map_err(|_| passing("the node is stopping"))?;

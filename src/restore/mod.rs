@@ -17,8 +17,11 @@
 //!   writes between plan and confirmation cannot make it wrong.
 //! * U3 The log gets one receipt that says "done", or one that says "abandoned" and then none that says "done".
 //! * U4 The transaction is sent only while this node records what undoes it.
+//!
+//! `door.rs` says who may take the leader's steps.
 
 mod desk;
+pub mod door;
 mod files;
 pub mod given_time;
 mod history;
@@ -37,8 +40,5 @@ pub mod stage;
 mod undo;
 
 pub use job::{Local, Restorer};
-pub use leader::guise;
 pub use order::Order;
 pub use past::{Recipe, COPIED_SETTINGS};
-pub use plan::Facts;
-pub use records::flatten;

@@ -11,9 +11,11 @@ use super::retries::Retries;
 use super::stage::{is_kept, seal, SEAL_KEY};
 use crate::resp::encode_command;
 use crate::server::once;
+use crate::server::tree::Tree;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -43,15 +45,43 @@ const OWN_SETTINGS: &str = "port 0\nunixsocket socket\nunixsocketperm 600\nsave 
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What the second server needs to be like this one.
-#[derive(Default)]
 pub struct Recipe {
     /// Lines of its configuration, as words.
-    pub lines: Vec<Vec<Vec<u8>>>,
+    lines: Vec<Vec<Vec<u8>>>,
     /// An address in the code of this server's program.
-    pub code_address: usize,
+    code_address: usize,
+}
+
+/// Leaves out this module, and those that a server loads by itself.
+fn load_line(module: &Tree) -> Option<Vec<Vec<u8>>> {
+    let (Tree::Text(name), Tree::Text(path)) = (module.field("name")?, module.field("path")?) else {
+        return None;
+    };
+    if path.is_empty() || name == "lua" || name == "raft" || name.starts_with("raft-again") {
+        return None;
+    }
+    let path = if path.contains('/') { std::path::absolute(path).ok()? } else { Path::new(path).into() };
+    let mut line = vec![b"loadmodule".to_vec(), path.into_os_string().into_vec()];
+    if let Some(Tree::Array(arguments)) = module.field("args") {
+        line.extend(arguments.iter().filter_map(|word| match word {
+            Tree::Text(word) => Some(word.clone().into_bytes()),
+            _ => None,
+        }));
+    }
+    Some(line)
 }
 
 impl Recipe {
+    /// From the replies to `CONFIG GET` of [`COPIED_SETTINGS`], and to `MODULE LIST`.
+    pub fn new(settings: &[Vec<u8>], modules: &Tree, code_address: usize) -> Recipe {
+        let is_set = |pair: &&[Vec<u8>]| !pair[1].is_empty();
+        let mut lines: Vec<_> = settings.chunks_exact(2).filter(is_set).map(<[_]>::to_vec).collect();
+        if let Tree::Array(modules) = modules {
+            lines.extend(modules.iter().filter_map(load_line));
+        }
+        Recipe { lines, code_address }
+    }
+
     fn text(&self) -> String {
         let quoted = |word: &Vec<u8>| format!("\"{}\"", word.escape_ascii());
         let line = |words: &Vec<Vec<u8>>| words.iter().map(quoted).collect::<Vec<_>>().join(" ") + "\n";

@@ -27,6 +27,8 @@ pub struct Facts {
     /// The node knows that the cluster has Sentinel clients.
     pub has_sentinel_clients: bool,
     pub backup: BackupFacts,
+    /// See `restore/door.rs`; empty if the node runs no restore.
+    pub restore_voucher: String,
 }
 
 impl Facts {
@@ -43,6 +45,9 @@ impl Facts {
         }
         if self.has_sentinel_clients {
             text += "\nsentinel_clients=yes";
+        }
+        if !self.restore_voucher.is_empty() {
+            text += &format!("\nrestore_voucher={}", self.restore_voucher);
         }
         let BackupFacts { interval_secs, last_time, failure, is_busy } = &self.backup;
         if *interval_secs != 0 {
@@ -69,6 +74,7 @@ impl Facts {
                 "abstains" => facts.abstains = value == "yes",
                 "sentinel_port" => facts.sentinel_port = value.parse().ok()?,
                 "sentinel_clients" => facts.has_sentinel_clients = value == "yes",
+                "restore_voucher" => facts.restore_voucher = shortened(value).to_string(),
                 "backup_interval" => facts.backup.interval_secs = value.parse().ok()?,
                 "backup_last_time" => facts.backup.last_time = value.parse().ok()?,
                 "backup_failure" => facts.backup.failure = shortened(value).to_string(),
@@ -103,6 +109,7 @@ mod tests {
             sentinel_port: 26379,
             has_sentinel_clients: true,
             backup: BackupFacts { interval_secs: 60, last_time: 7, failure: "no room".into(), is_busy: true },
+            restore_voucher: "5f".into(),
         };
         assert_eq!(Facts::from_text(&facts.to_text()), Some(facts.clone()));
         assert_eq!(Facts::from_text(&Facts::default().to_text()), Some(Facts::default()));

@@ -25,6 +25,7 @@ pub(crate) struct PeerFacts {
     told_abstains: bool,
     told_sentinel_clients: bool,
     told_backup: BackupFacts,
+    restore_voucher: String,
     /// A learner's last progress report: the leader and the index, then its time and the time of the next one.
     told_progress: Option<(NodeId, Index)>,
     told_us: u64,
@@ -55,6 +56,7 @@ impl Node {
             sentinel_port: self.settings.sentinel_port as u16,
             has_sentinel_clients: world.bridge().has_sentinel_clients(),
             backup: self.backups.facts.clone(),
+            restore_voucher: self.peers.facts.restore_voucher.clone(),
         }
     }
 
@@ -64,6 +66,22 @@ impl Node {
         of_peers.retain(|id, _| peers.contains_key(id));
         if peers.contains_key(&from) && of_peers.insert(from, facts.clone()).as_ref() != Some(&facts) {
             self.reports.touch();
+        }
+    }
+
+    pub(crate) fn on_vouch<W: World>(&mut self, world: &mut W, voucher: String) {
+        self.peers.facts.restore_voucher = voucher;
+        self.reports.touch();
+        self.membership
+            .peer_addresses(self.committed)
+            .into_keys()
+            .for_each(|peer| self.send_facts(world, peer));
+    }
+
+    pub(crate) fn restore_voucher_of(&self, id: NodeId) -> String {
+        match id == self.id {
+            true => self.peers.facts.restore_voucher.clone(),
+            false => self.peers.facts_of(id).map(|facts| facts.restore_voucher.clone()).unwrap_or_default(),
         }
     }
 

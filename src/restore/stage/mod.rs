@@ -12,6 +12,10 @@
 //! A spare database holds the key [`SEAL_KEY`] while it is filled. So any later leader can tell it from the data of
 //! clients, and empties it.
 
+mod server;
+
+pub use server::Server;
+
 use super::plan::{Facts, DELETE_BYTES, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RESTORE_BYTES};
 use super::receipt::Receipt;
 use super::records::{fingerprint, hash, is_same, number, Record, SHOWN_BYTES};

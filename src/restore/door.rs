@@ -1,0 +1,228 @@
+//! Decides who may take which step of `RAFT.RESTORING`.
+//!
+//! | step | does |
+//! |---|---|
+//! | `HELLO`, `PROOF proof` | prove the cluster's secret, as a node that forwards commands does |
+//! | `REACH` | at any node: the oldest entry that it can return to |
+//! | `JOB claim ..` | names the job of this connection's further steps, which `stage/` has |
+//!
+//! The secret alone opens nothing. The node of a job sends its *voucher*, a hash of the [`Claim`], to its peers among its
+//! facts. Only that node knows the token in the claim.
+//!
+//! * U5 A step is taken only while a member vouches for its job, and one that writes only if that job is confirmed.
+//! * U6 The job's user has the right to it by the leader's own users, which have every answered change (N13). The node of
+//!   the job may lag.
+
+use super::records::{number, shown};
+use crate::limits::Secret;
+use crate::link::{challenge, proven_secret, Guise, PeerIdentity};
+use crate::node::status::Status;
+use crate::resp::encode_command;
+use sha2::{Digest, Sha256};
+use std::collections::HashMap;
+
+pub const OWN: &str = "ERR RAFT.RESTORING is for the nodes of this cluster";
+
+/// No ACL user has a blank in its name.
+pub fn guise() -> Guise {
+    Guise { user: b"raft restorer".to_vec(), ..Guise::publisher() }
+}
+
+/// A user that has the right to restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Operator {
+    pub name: Vec<u8>,
+    /// Tells a shared user from a deleted one of the same name; 0 for another user.
+    pub born: u64,
+}
+
+impl Operator {
+    /// It needs all keys, as a plan names them too. No pattern short of `*` matches both of these.
+    pub const KEYS: [&str; 2] = ["", "\u{1}any key\u{2}"];
+}
+
+#[derive(Clone)]
+pub struct Claim {
+    pub id: String,
+    pub operator: Operator,
+    pub is_confirmed: bool,
+    pub token: u128,
+}
+
+impl Claim {
+    pub fn words(&self) -> [Vec<u8>; 5] {
+        let Claim { id, operator: Operator { name, born }, is_confirmed, token } = self;
+        let [born, is_confirmed, token] = [born.to_string(), is_confirmed.to_string(), token.to_string()];
+        [id.clone().into(), name.clone(), born.into(), is_confirmed.into(), token.into()]
+    }
+
+    fn parse(words: &[&[u8]]) -> Option<Claim> {
+        let [id, name, born, is_confirmed, token] = words else { return None };
+        let operator = Operator { name: name.to_vec(), born: number(born)? };
+        Some(Claim { id: number(id)?, operator, is_confirmed: number(is_confirmed)?, token: number(token)? })
+    }
+
+    pub fn voucher(&self) -> String {
+        let mut bytes = Vec::new();
+        encode_command(&mut bytes, &self.words().each_ref().map(Vec::as_slice));
+        format!("{:x}", Sha256::digest(bytes))
+    }
+}
+
+/// The oldest entry that a node can return to, by its log or its backups.
+pub fn reach(status: &Status) -> Option<u64> {
+    let is_whole = status.log.entries == status.log.current_index;
+    let saved = status.backup.listing.as_ref().and_then(|listing| listing.entries.first());
+    let logged = if is_whole { Some(0) } else { status.snapshot.last_index };
+    logged.into_iter().chain(saved.map(|(first, _)| *first)).min()
+}
+
+/// This node, at the time of a step.
+pub struct Situation<'s> {
+    pub identity: &'s PeerIdentity,
+    pub status: &'s Status,
+    /// It leads, and its gate is open for writes.
+    pub can_write: bool,
+    /// The user of this name, if it has the right to restore.
+    pub operator: &'s dyn Fn(&[u8]) -> Option<Operator>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Reply(Vec<u8>),
+    /// The client has proven the secret. The reply is empty.
+    Proven,
+    /// The step is one for the stage.
+    Pass,
+}
+
+/// A client that has said hello.
+enum Visitor {
+    /// With the nonce.
+    Awaited(String),
+    Proven(Secret, Option<Claim>),
+}
+
+#[derive(Default)]
+pub struct Door(HashMap<u64, Visitor>);
+
+impl Door {
+    /// An error is the reply.
+    pub fn judge(&mut self, client: u64, words: &[&[u8]], node: &Situation) -> Result<Verdict, String> {
+        match (words, self.0.get_mut(&client)) {
+            ([b"HELLO"], None) => {
+                let nonce = challenge()
+                    .map_err(|error| format!("ERR the system gives no random numbers: {error}"))?;
+                self.0.insert(client, Visitor::Awaited(nonce.clone()));
+                Ok(Verdict::Reply(nonce.into_bytes()))
+            }
+            ([b"PROOF", proof], Some(Visitor::Awaited(nonce))) => {
+                let secret = proven_secret(node.identity, nonce.as_bytes(), &guise(), proof).ok_or(OWN)?;
+                self.0.insert(client, Visitor::Proven(secret, None));
+                Ok(Verdict::Proven)
+            }
+            (_, Some(Visitor::Proven(secret, _))) if node.identity.accepted().all(|it| it != *secret) => {
+                Err("TRYAGAIN the cluster's secret has been rotated".into())
+            }
+            ([b"REACH"], Some(Visitor::Proven(..))) => {
+                Ok(Verdict::Reply(reach(node.status).map_or(Vec::new(), |index| index.to_string().into())))
+            }
+            ([b"JOB", words @ ..], Some(Visitor::Proven(_, claim @ None))) => {
+                *claim = Some(Claim::parse(words).ok_or(OWN)?);
+                Ok(Verdict::Reply(Vec::new()))
+            }
+            (_, Some(Visitor::Proven(_, Some(claim)))) => check(claim, words, node).map(|()| Verdict::Pass),
+            _ => Err(OWN.into()),
+        }
+    }
+
+    pub fn forget_closed(&mut self, is_connected: impl Fn(u64) -> bool) {
+        self.0.retain(|client, _| is_connected(*client));
+    }
+}
+
+fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String> {
+    let (voucher, Operator { name, .. }) = (claim.voucher(), &claim.operator);
+    let is_of_job = match words {
+        [b"FACTS" | b"FUNCTIONS" | b"COMPARE" | b"LIST", ..] => true,
+        [b"BEGIN" | b"END", id, ..] => claim.is_confirmed && *id == claim.id.as_bytes(),
+        _ => claim.is_confirmed,
+    };
+    // A restore whose user has lost the right must still be abandoned.
+    let has_right =
+        || matches!(words, [b"END", ..]) || (node.operator)(name).as_ref() == Some(&claim.operator);
+    Err(match () {
+        _ if !node.can_write => "TRYAGAIN this node does not lead, or cannot write now".into(),
+        _ if node.status.members.iter().all(|member| member.restore_voucher != voucher) => {
+            "TRYAGAIN no member has announced this restore".into()
+        }
+        _ if !is_of_job => "ERR this step needs a restore that is confirmed".into(),
+        _ if !has_right() => format!(
+            "ERR by the leader's users, {} has no right to RAFT.RESTORE and to all keys: grant it there, or let the node \
+             that was asked lead",
+            shown(name)
+        ),
+        _ => return Ok(()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::link::proof;
+    use crate::node::status::MemberStatus;
+
+    const IDENTITY: PeerIdentity =
+        PeerIdentity { cluster_id: String::new(), node_id: 1, secret: [7; 32], other_secret: None };
+
+    fn claim(is_confirmed: bool) -> Claim {
+        Claim { id: "7".into(), operator: Operator { name: b"ann".into(), born: 3 }, is_confirmed, token: 99 }
+    }
+
+    /// Proves the secret, names `claimed`, and sends `line`. A member vouches for `vouched`. `born` is the leader's user.
+    fn step(
+        claimed: Option<Claim>,
+        vouched: &Claim,
+        born: Option<u64>,
+        line: &str,
+    ) -> Result<Verdict, String> {
+        let members = vec![MemberStatus { restore_voucher: vouched.voucher(), ..MemberStatus::default() }];
+        let (status, mut door) = (Status { members, ..Status::default() }, Door::default());
+        let operator = |name: &[u8]| Some(Operator { name: name.into(), born: born? });
+        let node = Situation { identity: &IDENTITY, status: &status, can_write: true, operator: &operator };
+        let Verdict::Reply(nonce) = door.judge(1, &[b"HELLO"], &node)? else { panic!("no nonce") };
+        door.judge(1, &[b"PROOF", proof(&IDENTITY, 1, &nonce, &guise()).as_bytes()], &node)?;
+        if let Some(words) = claimed.map(|claim| claim.words()) {
+            door.judge(1, &[&[&b"JOB"[..]][..], &words.each_ref().map(Vec::as_slice)].concat(), &node)?;
+        }
+        door.judge(1, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &node)
+    }
+
+    #[test]
+    fn a_step_needs_a_job_that_a_member_vouches_for() {
+        let (planned, confirmed) = (claim(false), claim(true));
+        for (claimed, vouched, line, passes) in [
+            (None, &confirmed, "FACTS", false),
+            (Some(Claim { token: 98, ..claim(true) }), &confirmed, "FACTS", false),
+            (Some(claim(false)), &planned, "COMPARE x", true),
+            (Some(claim(false)), &planned, "BEGIN 7 all", false),
+            (Some(claim(false)), &planned, "COMMIT 0 x", false),
+            (Some(claim(true)), &planned, "BEGIN 7 all", false),
+            (Some(claim(true)), &confirmed, "BEGIN 7 all", true),
+            (Some(claim(true)), &confirmed, "END 8", false),
+        ] {
+            assert_eq!(step(claimed, vouched, Some(3), line).ok(), passes.then_some(Verdict::Pass), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_user_that_the_leader_has_deleted_can_only_abandon() {
+        for born in [None, Some(4)] {
+            let step = |line| step(Some(claim(true)), &claim(true), born, line);
+            for line in ["LIST 0 0 all", "BEGIN 7 all", "COMMIT 0 x"] {
+                assert!(step(line).is_err_and(|error| error.contains("has no right")), "{line}");
+            }
+            assert_eq!(step("END 7"), Ok(Verdict::Pass));
+        }
+    }
+}
