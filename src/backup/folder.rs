@@ -3,7 +3,7 @@
 use super::clock::{Second, Span, Tick};
 use super::entries::{Reader, Summary};
 use super::error::BackupError;
-use super::names::Name;
+use super::names::{Name, DAMAGED};
 use crate::log::disk::{Disk, FileHandle, Mode};
 use crate::snapshot::Label;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +68,9 @@ pub(super) struct LogFile {
     pub salt: u32,
     pub summary: Summary,
     /// Where reading continues, unless the file is complete.
-    offset: Option<u64>,
+    pub offset: Option<u64>,
+    /// It was found damaged, so it ends at its first bad entry, whatever its summary says.
+    is_cut: bool,
 }
 
 impl LogFile {
@@ -94,7 +96,7 @@ impl LogFile {
                 None => return Ok(true),
             }
         }
-        if let Some(summary) = reader.summary()?.filter(|_| offset == 0) {
+        if let Some(summary) = reader.summary()?.filter(|_| offset == 0 && !self.is_cut) {
             (self.summary, self.offset) = (summary, None);
             return Ok(true);
         }
@@ -107,7 +109,7 @@ impl LogFile {
                 Err(error) => return Err(error),
             }
         }
-        if reader.summary()?.as_ref() == Some(&self.summary) {
+        if self.is_cut || reader.summary()?.as_ref() == Some(&self.summary) {
             self.offset = None;
         }
         Ok(true)
@@ -129,15 +131,18 @@ pub struct Folder {
     /// By first entry.
     pub(super) logs: Vec<LogFile>,
     pub(super) partials: Vec<Partial>,
-    /// The files that have one of our names and cannot be used, with the reason. They are never removed.
+    /// The files that have one of our names and cannot be used, with the reason. They are never removed, except
+    /// that a file of entries which serves up to its damage expires.
     pub unusable: BTreeMap<PathBuf, String>,
+    /// The files that have a note of damage beside them, or had it before they were removed.
+    pub(super) noted: BTreeSet<PathBuf>,
 }
 
 impl Folder {
     /// A folder that has not been read yet.
     pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, cluster_id: &str) -> Folder {
-        let (backups, logs, partials, unusable) = Default::default();
-        Folder { disk, path, cluster_id: cluster_id.into(), backups, logs, partials, unusable }
+        let (backups, logs, partials, unusable, noted) = Default::default();
+        Folder { disk, path, cluster_id: cluster_id.into(), backups, logs, partials, unusable, noted }
     }
 
     /// Reads what is new, and forgets what is gone. Dumps and complete files of entries are looked at only once.
@@ -145,22 +150,34 @@ impl Folder {
         let names = self.disk.list(&self.path).map_err(BackupError::io("list", &self.path))?;
         let listed: BTreeMap<PathBuf, Name> =
             names.iter().filter_map(|text| Some((self.path.join(text), Name::parse(text)?))).collect();
-        self.backups.retain(|backup| listed.contains_key(&backup.path));
-        self.logs.retain(|log| listed.contains_key(&log.path));
+        let noted =
+            names.iter().filter_map(|text| text.strip_suffix(DAMAGED).filter(|it| Name::parse(it).is_some()));
+        let before = std::mem::replace(&mut self.noted, noted.map(|text| self.path.join(text)).collect());
+        // A file is read anew when its note comes or goes.
+        let stays =
+            |path: &PathBuf| listed.contains_key(path) && before.contains(path) == self.noted.contains(path);
+        self.backups.retain(|backup| stays(&backup.path));
+        self.logs.retain(|log| stays(&log.path));
         self.partials.clear();
-        self.unusable.retain(|path, _| listed.contains_key(path));
+        self.unusable.retain(|path, _| stays(path));
         let known = self.backups.iter().map(|it| &it.path).chain(self.logs.iter().map(|it| &it.path));
         let known: BTreeSet<PathBuf> = known.chain(self.unusable.keys()).cloned().collect();
         let mut outcome = Ok(());
         for (path, name) in listed.into_iter().filter(|(path, _)| !known.contains(path)) {
+            let is_cut = self.noted.contains(&path);
+            if is_cut {
+                let advice = format!("remove it, or put a good copy there and remove its {DAMAGED} file");
+                self.unusable.insert(path.clone(), format!("{} was found damaged: {advice}", path.display()));
+            }
             match name {
+                Name::Dump { .. } if is_cut => {}
                 Name::Dump { time, index } => match self.read_backup(&path, time, index) {
                     Ok(backup) => self.backups.push(backup),
                     Err(error) => outcome = outcome.and(self.set_aside(path, error)),
                 },
                 Name::Entries { first, salt } => {
                     let summary = Summary::before(first, None);
-                    self.logs.push(LogFile { path, first, salt, summary, offset: Some(0) })
+                    self.logs.push(LogFile { path, first, salt, summary, offset: Some(0), is_cut })
                 }
                 Name::Partial { time, node } => self.partials.push(Partial { path, time, node }),
             }
@@ -186,6 +203,26 @@ impl Folder {
         }
         self.backups.retain(|backup| backup.path != path);
         Ok(())
+    }
+
+    /// Tells every reader of the folder, now and after a restart, that a file is damaged. The note has the reason.
+    pub(super) fn note_damage(&mut self, path: &Path, error: BackupError) -> Result<(), BackupError> {
+        let BackupError::Damaged { .. } = error else { return self.set_aside(path.into(), error) };
+        log::error!("{error}. It serves no restore any more");
+        let (note, text) = (note_of(path), format!("{error}\n"));
+        let written =
+            self.disk.open(&note, Mode::CreateNew).and_then(|file| file.write_at(text.as_bytes(), 0));
+        if written.and_then(|()| self.disk.sync_directory(&self.path)).is_err() {
+            // This process knows it at least.
+            self.logs.retain(|log| log.path != path);
+            self.set_aside(path.into(), error)?;
+        }
+        self.refresh()
+    }
+
+    /// The files of entries that may still grow. A reader takes damage in one of them for its end (K2).
+    pub fn open_files(&self) -> impl Iterator<Item = &Path> {
+        self.logs.iter().filter(|log| log.offset.is_some()).map(|log| log.path.as_path())
     }
 
     fn read_backup(&self, path: &Path, time: Second, index: u64) -> Result<Backup, BackupError> {
@@ -257,6 +294,12 @@ impl Folder {
         }
         Span::joined(spans)
     }
+}
+
+pub(super) fn note_of(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(DAMAGED);
+    name.into()
 }
 
 fn foreign(path: &Path) -> String {

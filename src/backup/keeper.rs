@@ -12,6 +12,7 @@ use super::error::BackupError;
 use super::folder::{Folder, Reach};
 use super::retention::Retention;
 use super::schedule::{self, patience_for_entries, Schedule, Turn};
+use super::scrub::Scrub;
 use super::writer::{Dump, Writer};
 use crate::log::disk::Disk;
 use crate::log::Entry;
@@ -39,6 +40,8 @@ pub(super) trait Source {
     fn dump(&self, wanted: u64) -> Result<Option<Dump>, BackupError>;
     /// The free bytes in `folder`, if that is on the file system of the log.
     fn free_beside_log(&self, folder: &Path) -> Option<u64>;
+    /// The files that restores have doubted since the last call.
+    fn take_doubted(&self) -> Vec<PathBuf>;
     /// Monotonic.
     fn now(&self) -> Duration;
     fn wall_clock(&self) -> Second;
@@ -93,6 +96,7 @@ struct State {
 
     retention: Retention,
     retention_failure: Option<String>,
+    scrub: Scrub,
 }
 
 impl<S: Source> Keeper<S> {
@@ -120,6 +124,7 @@ impl<S: Source> Keeper<S> {
             let writer = self.writer.insert(writer);
             let is_level = state.read(source, writer)?;
             state.save_entries(source, writer, is_level);
+            state.look_for_damage(source, writer);
             if is_level {
                 state.remove_expired(source, writer);
             }
@@ -291,6 +296,17 @@ impl State {
             }
             self.tell(source, Some(&writer.folder));
         }
+    }
+
+    /// A disk that cannot be read says nothing of its files, which have another turn.
+    fn look_for_damage(&mut self, source: &impl Source, writer: &mut Writer) {
+        let (mut scrub, doubted) = (std::mem::take(&mut self.scrub), source.take_doubted());
+        if let Err(error) =
+            scrub.run(writer, &doubted, source.wall_clock(), &mut |it| self.between(source, it))
+        {
+            log::error!("a backup cannot be verified: {error}");
+        }
+        self.scrub = scrub;
     }
 
     fn remove_expired(&mut self, source: &impl Source, writer: &mut Writer) {

@@ -4,6 +4,7 @@
 //!   <raft.backup-dir>/raft-<cluster id>-<history>/
 //!       backup-20261223T000002Z-81200.rdb           the dataset of entry 81200, taken at that time
 //!       log-00000000000000081201-5f0c22a1.entries   the entries from 81201 on
+//!       <one of these>.damaged                      that file was found damaged later
 //! ```
 //!
 //! A cluster that was restored may have the id of the former one, so the name of a folder also tells their histories
@@ -25,6 +26,7 @@ mod keeper;
 mod names;
 mod retention;
 mod schedule;
+mod scrub;
 #[cfg(test)]
 mod tests;
 mod thread;

@@ -6,6 +6,8 @@ use jiff::tz::Offset;
 use jiff::Timestamp;
 
 const TIME: &str = "%Y%m%dT%H%M%SZ";
+/// Added to the name of a file, for the note that it was found damaged.
+pub(super) const DAMAGED: &str = ".damaged";
 const FOLDER: &str = "raft-";
 
 /// The name of a file in a folder.

@@ -1,7 +1,9 @@
-//! Removes the backups that have expired, the entries before the oldest one that stays, and abandoned partial dumps.
+//! Removes the backups that have expired, the entries before the oldest one that stays, abandoned partial dumps, and
+//! notes of damage whose files are gone.
 
 use super::clock::Second;
 use super::error::BackupError;
+use super::folder::note_of;
 use super::schedule::Schedule;
 use super::writer::Writer;
 use crate::snapshot::{Removal, STEP_PAUSE};
@@ -30,10 +32,7 @@ impl Retention {
         // K5: what replaces the expired backups may have rotted since it was written.
         if !expired.is_empty() && self.verified.as_ref() != Some(&kept[0].path) {
             if let Err(error) = folder.verify(&kept[0], &mut || between(writer)) {
-                if matches!(error, BackupError::Damaged { .. }) {
-                    log::error!("{error}. An older backup is kept in its place: remove this one");
-                }
-                return writer.folder.set_aside(kept[0].path.clone(), error);
+                return writer.folder.note_damage(&kept[0].path, error);
             }
             self.verified = Some(kept[0].path.clone());
         }
@@ -43,7 +42,9 @@ impl Retention {
             folder.partials.iter().filter(|it| it.node == writer.node || it.time < now - ABANDONED);
         // Dumps go first: a crash in between must leave none that seems to lead further than it does.
         let dumps = partials.map(|it| &it.path).chain(expired.iter().map(|it| &it.path));
-        let paths: Vec<&PathBuf> = dumps.chain(logs.map(|it| &it.path)).collect();
+        let orphans = folder.noted.iter().filter(|path| !folder.unusable.contains_key(*path));
+        let notes: Vec<PathBuf> = orphans.map(|path| note_of(path)).collect();
+        let paths: Vec<&PathBuf> = dumps.chain(logs.map(|it| &it.path)).chain(&notes).collect();
         for path in &paths {
             let mut removal = Removal::default();
             match removal.unlink(&*folder.disk, path).map_err(BackupError::io("remove", path)) {

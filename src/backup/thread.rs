@@ -72,6 +72,10 @@ impl Source for LocalNode {
         Some(space.blocks_available() * space.fragment_size())
     }
 
+    fn take_doubted(&self) -> Vec<PathBuf> {
+        self.bridge.doubted_backups.take()
+    }
+
     fn now(&self) -> Duration {
         SystemDisk.now()
     }

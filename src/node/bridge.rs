@@ -390,6 +390,7 @@ pub struct Bridge {
     /// See [`Bridge::take_has_released`].
     has_released: AtomicBool,
     pub touched: Touched,
+    pub doubted_backups: backups::Doubted,
     /// The number of the last follower read that waits for a read index.
     reads_wanted: AtomicU64,
     /// See [`Bridge::lease_until_us`].
@@ -431,6 +432,7 @@ impl Bridge {
             released_epoch: AtomicU64::new(0),
             has_released: AtomicBool::new(false),
             touched: Touched::default(),
+            doubted_backups: backups::Doubted::default(),
             reads_wanted: AtomicU64::new(0),
             lease_until_us: AtomicU64::new(0),
             applied: AtomicU64::new(0),

@@ -10,7 +10,7 @@ use super::leader::Leader;
 use super::moment::{local, Cut, Found, Moment, Search};
 use super::order::Target;
 use super::undo;
-use crate::backup::{self, Catalog, Entries};
+use crate::backup::{self, BackupError, Catalog, Entries, Folder};
 use crate::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use crate::log::Kind;
 use crate::node::bridge::replicas::{Chunk, Reply, Request};
@@ -186,18 +186,18 @@ pub fn write(
     };
     let moment = match target {
         Target::Moment(moment) => moment,
-        Target::Backup(file) if file.is_absolute() || node.home.join(file).exists() => {
-            return of_backup(node, &node.home.join(file), tape)
-        }
         Target::Backup(name) => {
-            let missing = |reason| format!("there is no {name:?} in {}, and {reason}", node.home.display());
-            let catalog = catalog().map_err(missing)?;
-            let found =
-                catalog.backups().filter(|backup| name == Path::new("latest") || backup.path.ends_with(name));
-            let found = found
-                .max_by_key(|backup| backup.time)
-                .ok_or_else(|| missing("no such backup in raft.backup-dir".into()))?;
-            return of_backup(node, &found.path, tape);
+            let path = match node.home.join(name) {
+                path if name.is_absolute() || path.exists() => path,
+                _ => catalog().and_then(|catalog| named(&catalog, name)).map_err(|reason| {
+                    format!("there is no {name:?} in {}, and {reason}", node.home.display())
+                })?,
+            };
+            let past = of_backup(node, &path, tape);
+            if past.is_err() && !backups.is_empty() {
+                node.bridge.doubted_backups.add(&path);
+            }
+            return past;
         }
     };
     if let Moment::BeforeRestore(id) = moment {
@@ -206,9 +206,33 @@ pub fn write(
         }
     }
     of_log(node, moment, tape, check)?.or_else(|Miss { cut, reason }| {
-        let past = catalog().and_then(|catalog| of_catalog(&catalog, moment, cut, tape, check));
+        let past = catalog().and_then(|catalog| {
+            let files = || catalog.folders.iter().flat_map(Folder::open_files);
+            of_catalog(node, &catalog, moment, cut, tape, check)
+                .inspect_err(|_| files().for_each(|file| node.bridge.doubted_backups.add(file)))
+        });
         past.map_err(|other| format!("{reason}; {other}{}", further_back(node, moment, cut)))
     })
+}
+
+/// The path of the backup with this name, or of the `latest`.
+fn named(catalog: &Catalog, name: &Path) -> Result<PathBuf, String> {
+    let found = catalog.backups().filter(|backup| name == Path::new("latest") || backup.path.ends_with(name));
+    found.max_by_key(|backup| backup.time).map(|backup| backup.path.clone()).ok_or_else(|| {
+        let unusable =
+            catalog.folders.iter().flat_map(|folder| &folder.unusable).find(|(path, _)| path.ends_with(name));
+        unusable.map_or("no such backup in raft.backup-dir".into(), |(_, reason)| reason.clone())
+    })
+}
+
+/// Words an error of the backups. The backup thread looks at a file that seems damaged, and then lists it as such.
+fn doubting(node: &Restorer) -> impl Fn(BackupError) -> String + '_ {
+    |error| {
+        if let BackupError::Damaged { file, .. } = &error {
+            node.bridge.doubted_backups.add(file);
+        }
+        error.to_string()
+    }
 }
 
 /// Names the member that reaches back furthest, if that is far enough. Where the moment's entry is unknown, it must reach
@@ -239,6 +263,7 @@ struct Miss {
 
 /// The last place of a moment that is no time and no entry, and the bytes of its entry before it.
 fn search_catalog(
+    node: &Restorer,
     catalog: &Catalog,
     moment: &Moment,
     check: Check,
@@ -247,7 +272,7 @@ fn search_catalog(
     for chain in folder.entries().into_iter().rev() {
         let (mut search, mut head) = (Search::new(moment.clone(), chain.start() + 1), Bytes::new());
         for entry in Entries::new(folder, chain.start() + 1..=*chain.end()) {
-            let entry = check().and(entry.map_err(|error| error.to_string()))?;
+            let entry = check().and(entry.map_err(doubting(node)))?;
             search.take(if entry.kind == Kind::Membership {
                 b"*1\r\n$4\r\nPING\r\n"
             } else {
@@ -266,6 +291,7 @@ fn search_catalog(
 
 /// The backups may be of an earlier cluster with the same id, so nothing of this node's log is mixed with them.
 fn of_catalog(
+    node: &Restorer,
     catalog: &Catalog,
     moment: &Moment,
     known: Option<Cut>,
@@ -277,16 +303,19 @@ fn of_catalog(
         Moment::Entry(index) => (backup::Moment::Entry(*index), None, Bytes::new()),
         _ => {
             // Backups that lag would offer an earlier flush.
-            let found = search_catalog(catalog, moment, check)?
+            let found = search_catalog(node, catalog, moment, check)?
                 .filter(|(found, _)| known.is_none_or(|cut| cut == found.cut));
             let (found, head) = found.ok_or("the backups do not have it")?;
             (backup::Moment::Entry(found.cut.index - 1), Some(found), head)
         }
     };
-    let past = catalog.at(wanted).map_err(|error| error.to_string())?;
+    let past = catalog.at(wanted).map_err(doubting(node))?;
+    // A later backup was passed over only if it is damaged.
+    let later = catalog.backups().filter(|it| (past.backup.index + 1..=past.index).contains(&it.index));
+    later.for_each(|backup| node.bridge.doubted_backups.add(&backup.path));
     tape.copy(&past.dump, &past.backup.path)?;
     for entry in past.entries {
-        let entry = check().and(entry.map_err(|error| error.to_string()))?;
+        let entry = check().and(entry.map_err(doubting(node)))?;
         tape.write_commands(if entry.kind == Kind::Normal { &entry.payload } else { &[] })?;
     }
     tape.write_commands(&head)?;

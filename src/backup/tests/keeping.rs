@@ -4,6 +4,7 @@ use super::super::keeper::{Keeper, Source};
 use super::faulty::{Faults, FaultyDisk};
 use super::*;
 use crate::node::bridge::backups::{Place, Report, View};
+use crate::node::status::backups::Listing;
 use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -30,6 +31,7 @@ struct Played {
     report: RefCell<Report>,
     outcomes: RefCell<Vec<Result<String, String>>>,
     forks: Cell<u32>,
+    doubted: RefCell<Vec<PathBuf>>,
 }
 
 impl Source for Rc<Played> {
@@ -64,6 +66,10 @@ impl Source for Rc<Played> {
         Some(1000)
     }
 
+    fn take_doubted(&self) -> Vec<PathBuf> {
+        self.doubted.take()
+    }
+
     fn now(&self) -> Duration {
         Duration::from_secs(self.stage.seconds.get() as u64)
     }
@@ -88,6 +94,10 @@ impl Node {
         change(&mut self.played.view.borrow_mut())
     }
 
+    fn listing(&self) -> Listing {
+        Listing::clone(self.played.report.borrow().listing.as_ref().unwrap())
+    }
+
     fn forks(&self) -> u32 {
         self.played.forks.get()
     }
@@ -105,8 +115,9 @@ impl Stage {
         let place = Place { directory: "backups".into(), cluster_id: CLUSTER.into(), history: 1, node: id };
         let view =
             View { place, interval_secs: 20, retention_secs: 40, rank: id as u32 - 1, ..View::default() };
-        let (report, outcomes, forks) = Default::default();
-        let played = Rc::new(Played { stage: self.clone(), view: view.into(), report, outcomes, forks });
+        let (report, outcomes, forks, doubted) = Default::default();
+        let played =
+            Rc::new(Played { stage: self.clone(), view: view.into(), report, outcomes, forks, doubted });
         let faults = Faults::none();
         let keeper =
             Keeper::new(played.clone(), Arc::new(FaultyDisk(faults.clone())), self.home.path().into());
@@ -328,10 +339,50 @@ fn no_backup_expires_in_favour_of_one_that_has_rotted() {
     let rotted = stage.files(".rdb").remove(1);
     flip(&rotted, 12);
     stage.pass(25, &mut [&mut node]);
-    assert_eq!((stage.backups(), stage.covered()), (vec![1, 20, 40, 60], vec![(2, 70)]));
-    assert_eq!(node.played.report.borrow().listing.as_ref().unwrap().unusable.len(), 1);
+    assert_eq!((stage.backups(), stage.covered()), (vec![1, 40, 60], vec![(2, 70)]));
+    assert_eq!(node.listing().unusable.len(), 1);
     stage.pass(15, &mut [&mut node]);
-    assert_eq!(stage.backups(), [20, 40, 60, 80], "it is left to the operator");
+    assert_eq!(stage.backups(), [40, 60, 80]);
+    assert!(rotted.exists(), "it is left to the operator");
+}
+
+#[test]
+fn a_doubted_backup_that_is_damaged_is_unusable_until_it_is_replaced() {
+    let stage = Stage::new();
+    let mut node = stage.start(1);
+    stage.pass(25, &mut [&mut node]);
+    let dumps = stage.files(".rdb");
+    flip(&dumps[0], 12);
+    node.played.doubted.replace(dumps.clone());
+    stage.pass(1, &mut [&mut node]);
+    let counts = |node: &Node| (node.listing().backups.len(), node.listing().unusable.len());
+    assert_eq!((counts(&node), node.listing().times), ((1, 1), vec![(START + 21, START + 26)]));
+    let mut node = stage.start(1);
+    stage.pass(1, &mut [&mut node]);
+    assert_eq!(counts(&node), (1, 1), "after a restart");
+    flip(&dumps[0], 12);
+    std::fs::remove_file(&stage.files(".damaged")[0]).unwrap();
+    stage.pass(1, &mut [&mut node]);
+    assert_eq!(counts(&node), (2, 0));
+}
+
+#[test]
+fn damage_is_found_within_a_day_and_entries_are_saved_again_if_the_log_has_them() {
+    let stage = Stage::new();
+    let mut node = stage.start(1);
+    stage.pass(25, &mut [&mut node]);
+    node.change(|view| (view.interval_secs, view.retention_secs) = (1 << 20, 1 << 20));
+    let damaged = [stage.files(".rdb").remove(1), stage.files(".entries").remove(0)];
+    flip(&damaged[0], 12);
+    flip(&damaged[1], 500);
+    for hour in 0..48 {
+        stage.clock_error.set(hour * 3600);
+        stage.pass(1, &mut [&mut node]);
+    }
+    assert_eq!((node.listing().unusable.len(), stage.covered()), (2, vec![(2, 73)]));
+    damaged.iter().for_each(|file| std::fs::remove_file(file).unwrap());
+    stage.pass(1, &mut [&mut node]);
+    assert_eq!((node.listing().unusable.len(), stage.files(".damaged").len()), (0, 0));
 }
 
 #[test]

@@ -6,8 +6,9 @@ use crate::consensus::{Index, NodeId};
 use crate::log::Entry;
 use crate::node::status::backups::Listing;
 use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// Without a node, or without `raft.backup-dir`, the sender is dropped.
 #[derive(Debug)]
@@ -18,6 +19,20 @@ pub enum Request {
     Entries(RangeInclusive<Index>, Sender<Vec<Entry>>),
     /// The newest snapshot, if it holds this entry. Otherwise one is made.
     Snapshot(Index, Sender<Base>),
+}
+
+/// The files that a restore could not use. The backup thread verifies them in its next round.
+#[derive(Default)]
+pub struct Doubted(Mutex<Vec<PathBuf>>);
+
+impl Doubted {
+    pub fn add(&self, file: &Path) {
+        self.0.lock().expect("no holder of this lock can panic").push(file.into());
+    }
+
+    pub fn take(&self) -> Vec<PathBuf> {
+        std::mem::take(&mut self.0.lock().expect("no holder of this lock can panic"))
+    }
 }
 
 /// Whose backups go where. When this changes, the backup thread begins anew.
