@@ -4,7 +4,9 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use redisraft::log::disk::{Disk, FileHandle, Mode, SystemDisk};
-use redisraft::restore::replay::{Replay, MAGIC_BYTES};
+use redisraft::machine::existing_data::shared_config;
+use redisraft::node::shared::Change;
+use redisraft::restore::replay::Replay;
 use redisraft::snapshot::Label;
 
 use crate::failure::Failure;
@@ -19,6 +21,8 @@ pub struct Base {
     pub path: PathBuf,
     /// The last entry that the dump holds.
     pub index: u64,
+    /// The shared users and settings of the log's own snapshot. A backup has them in its first field.
+    pub shared: Option<Change>,
 }
 
 impl Base {
@@ -43,6 +47,8 @@ impl Base {
             path: path.clone(),
             source,
         })?;
+        let about = source.snapshots.newest.as_ref().filter(|_| snapshot.is_some());
+        let shared = about.and_then(|about| Change::behind_members(&about.members));
         let index = match (
             Label::read(&file, &path).map_err(|error| Failure::Snapshot(Box::new(error)))?,
             snapshot,
@@ -60,20 +66,35 @@ impl Base {
                 ))
             }
         };
-        Ok(Base { file, path, index })
+        Ok(Base { file, path, index, shared })
+    }
+
+    pub fn shared(&self) -> Option<Change> {
+        self.shared.clone().or_else(|| shared_config(&self.path))
     }
 
     /// Returns what rewrites the commands after this dump.
     pub fn write(&self, output: &mut dyn Write) -> Result<Replay, Failure> {
-        let unreadable = |source| Failure::File { verb: "read", path: self.path.clone(), source };
-        let length = self.file.length().map_err(unreadable)?;
-        let (mut magic, mut piece) = ([0; MAGIC_BYTES], Vec::new());
-        self.file.read_at(&mut magic, 0).map_err(unreadable)?;
-        for offset in (0..length).step_by(PIECE_BYTES as usize) {
-            piece.resize(PIECE_BYTES.min(length - offset) as usize, 0);
-            self.file.read_at(&mut piece, offset).map_err(unreadable)?;
-            output.write_all(&piece)?;
-        }
-        Ok(Replay::after(&magic))
+        let mut replay = None;
+        each_piece(&self.file, &self.path, |piece| {
+            replay.get_or_insert_with(|| Replay::after(piece));
+            Ok(output.write_all(piece)?)
+        })?;
+        Ok(replay.unwrap_or_default())
     }
+}
+
+pub fn each_piece(
+    file: &FileHandle,
+    path: &Path,
+    mut visit: impl FnMut(&[u8]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let unreadable = |source| Failure::File { verb: "read", path: path.into(), source };
+    let (length, mut piece) = (file.length().map_err(unreadable)?, Vec::new());
+    for offset in (0..length).step_by(PIECE_BYTES as usize) {
+        piece.resize(PIECE_BYTES.min(length - offset) as usize, 0);
+        file.read_at(&mut piece, offset).map_err(unreadable)?;
+        visit(&piece)?;
+    }
+    Ok(())
 }

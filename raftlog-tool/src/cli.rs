@@ -285,6 +285,7 @@ Examples:
   raftlog-tool export --until 2026-12-23T14:05 --base backup.rdb raftlog > data/appendonly.aof
   raftlog-tool export --until 2026-12-23T14:05 /var/backups/redis > data/appendonly.aof
   redis-server --port 7000 --appendonly yes --dir data
+  raftlog-tool export --until 2026-12-23T14:05 --add-users-to data/dump.rdb /var/backups/redis > backup.rdb
 
 You must give --to or --until, because the log does not record which entries are committed: ask a running node for raft_commit_index in \
 INFO raft, or find the entry with `find` or `dump`. --all takes the log to its end, with entries at the end that the \
@@ -317,6 +318,9 @@ pub struct ExportArguments {
     /// Up to the last entry of the log, committed or not
     #[arg(long)]
     pub all: bool,
+    /// Print no commands, but this dump of a plain server with the shared users and settings of that moment
+    #[arg(long, value_name = "DUMP", conflicts_with = "from")]
+    pub add_users_to: Option<PathBuf>,
     /// Output format: resp is the only one
     #[arg(long, value_name = "FORMAT", default_value = "resp")]
     pub format: ExportFormat,

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use redisraft::backup::{Catalog, Moment, Past};
 use redisraft::log::record::RecordType;
 use redisraft::log::Kind;
-use redisraft::restore::replay::Replay;
+use redisraft::node::shared::Change;
 
 use crate::backups;
 use crate::base::Base;
@@ -20,6 +20,7 @@ use crate::resp_stream::RespStream;
 use crate::source::{Source, HOLE_ADVICE};
 use crate::text::{grouped, Output};
 use crate::time::{self, Crossings};
+use crate::users::Users;
 
 /// How far the leader's clock may be ahead of this machine's without being taken for wrong.
 const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(10);
@@ -28,22 +29,40 @@ const MAX_CHOICES: usize = 8;
 
 pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failure> {
     arguments.until.inspect(|until| time::say(until, "--until"));
-    if let Some(catalog) = backups::instead_of_log(&arguments.directory)? {
-        return of_backups(&catalog, arguments, output);
+    let export = |output: &mut Output| match backups::instead_of_log(&arguments.directory)? {
+        Some(catalog) => of_backups(&catalog, arguments, output),
+        None => of_log(arguments, output),
+    };
+    match &arguments.add_users_to {
+        Some(dump) => {
+            export(&mut Output { writer: &mut std::io::sink(), colour: false })?.users.add_to(dump, output)?
+        }
+        None => export(output)?.note(),
     }
+    Ok(CLEAN)
+}
+
+fn of_log(arguments: &ExportArguments, output: &mut Output) -> Result<Export, Failure> {
     let mut source = Source::open(&arguments.directory, Progress::beside_data(&arguments.directory))?;
     let base = arguments.base.as_ref().map(|path| Base::open(path, &source)).transpose()?;
     let to =
         arguments.until.map(|until| last_before(until.second, &mut source)).transpose()?.or(arguments.to);
     let from = base.as_ref().map(|base| first_after(base, to, &source)).transpose()?.or(arguments.from);
     let (from, to) = range(from, to, &source)?;
-    let replay = base.map(|base| base.write(output)).transpose()?.unwrap_or_default();
     source.outline.narrow(&(from..=to));
-    let mut export = Export::new(replay);
+    let mut export = Export::begin(base, output)?;
     let read = source.read_entries("exporting", &mut |read| {
         let header = &read.record.header;
         let next = if header.index < to { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
-        if !(from..=to).contains(&header.index) || read.record.record_type != RecordType::Normal {
+        if read.record.record_type == RecordType::Membership && (from..=to).contains(&header.index) {
+            export.users.take(Change::behind_members(read.record.payload));
+        }
+        let is_needed = match read.record.record_type {
+            RecordType::Normal => true,
+            RecordType::Membership => read.hole.is_some() && arguments.add_users_to.is_some(),
+            _ => false,
+        };
+        if !(from..=to).contains(&header.index) || !is_needed {
             return Ok(next);
         }
         if let Some(hole) = read.hole {
@@ -57,7 +76,11 @@ pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failu
 }
 
 /// Exports a moment of a backup directory: the dump before it, and the entries up to it.
-fn of_backups(catalog: &Catalog, arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failure> {
+fn of_backups(
+    catalog: &Catalog,
+    arguments: &ExportArguments,
+    output: &mut Output,
+) -> Result<Export, Failure> {
     let directory = &arguments.directory;
     if arguments.base.is_some() || arguments.from.is_some() {
         let text = "has backups, whose export begins with the right one: leave --base and --from out";
@@ -73,12 +96,16 @@ fn of_backups(catalog: &Catalog, arguments: &ExportArguments, output: &mut Outpu
     };
     let Past { backup, dump, index, mut entries } = catalog.at(moment)?;
     eprintln!("raftlog-tool: the export begins with {}, and ends with entry {index}", backup.path.display());
-    let mut export = Export::new(Base { file: dump, path: backup.path, index: backup.index }.write(output)?);
+    let base = Base { file: dump, path: backup.path, index: backup.index, shared: None };
+    let mut export = Export::begin(Some(base), output)?;
     let read = entries.try_for_each(|entry| match entry? {
         entry if entry.kind == Kind::Normal => {
             export.write(entry.index, &entry.payload, || directory.display().to_string(), output)
         }
-        _ => Ok(()),
+        entry => {
+            export.users.take(Change::behind_members(&entry.payload));
+            Ok(())
+        }
     });
     export.end(read, (backup.index + 1, index), output)
 }
@@ -86,17 +113,22 @@ fn of_backups(catalog: &Catalog, arguments: &ExportArguments, output: &mut Outpu
 /// The commands that have been written.
 struct Export {
     stream: RespStream,
+    users: Users,
+    /// The first and the last entry.
+    range: (u64, u64),
     now_ms: u64,
     entries: u64,
     expired: u64,
 }
 
 impl Export {
-    fn new(replay: Replay) -> Export {
+    fn begin(base: Option<Base>, output: &mut Output) -> Result<Export, Failure> {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64);
         let mut stream = RespStream::default();
-        stream.replay = Some(replay);
-        Export { stream, now_ms, entries: 0, expired: 0 }
+        let mut users = Users::default();
+        users.take(base.as_ref().and_then(Base::shared));
+        stream.replay = Some(base.map(|base| base.write(output)).transpose()?.unwrap_or_default());
+        Ok(Export { stream, users, range: (0, 0), now_ms, entries: 0, expired: 0 })
     }
 
     /// Writes the commands of a normal entry. `place` says where it was read.
@@ -130,12 +162,15 @@ impl Export {
         read: Result<(), Failure>,
         range: (u64, u64),
         output: &mut Output,
-    ) -> Result<u8, Failure> {
+    ) -> Result<Export, Failure> {
         self.stream.end(output)?;
         output.flush()?;
-        read?;
-        note(&self.stream, self.entries, self.expired, range);
-        Ok(CLEAN)
+        read.map(|()| Export { range, ..self })
+    }
+
+    fn note(&self) {
+        note(&self.stream, self.entries, self.expired, self.range);
+        self.users.note();
     }
 }
 

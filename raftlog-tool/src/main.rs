@@ -29,6 +29,7 @@ mod source;
 mod stat;
 mod text;
 mod time;
+mod users;
 mod verify;
 
 use std::io::{self, stdout, BufWriter, Write};

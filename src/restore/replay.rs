@@ -18,8 +18,6 @@ use crate::resp::{encode_command, parse_command, Limits};
 use crate::server::commands::lets_fields_expire;
 use std::ops::{Range, RangeInclusive};
 
-/// The bytes of a dump that name its format.
-pub const MAGIC_BYTES: usize = 9;
 /// The first format of Redis whose fields can expire, and the types of such hashes.
 const FIRST_FORMAT: &[u8] = b"0012";
 const EXPIRING_HASHES: RangeInclusive<u8> = 22..=25;

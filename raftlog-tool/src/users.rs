@@ -1,0 +1,64 @@
+//! `export --add-users-to`: gives the dump of a plain server the shared users and settings, as a backup has them.
+
+use std::io::Write;
+use std::path::Path;
+
+use redisraft::log::disk::{Disk, Mode, SystemDisk};
+use redisraft::machine::existing_data::shared_config;
+use redisraft::node::shared::{Change, State};
+use redisraft::snapshot::{config_field, copy_with_config, Id, Label};
+
+use crate::base;
+use crate::failure::Failure;
+
+/// The shared configuration after the entries that were exported.
+#[derive(Default)]
+pub struct Users(State);
+
+impl Users {
+    /// A dump may be ahead of its entry, and then has the next changes already.
+    pub fn take(&mut self, change: Option<Change>) {
+        if let Some(change) = change.filter(|change| change.version > self.0.version) {
+            self.0.apply(&change);
+        }
+    }
+
+    /// Says what an export of commands lacks.
+    pub fn note(&self) {
+        if self.0.is_on() {
+            eprintln!(
+                "raftlog-tool: a plain server drops the {} shared users, and the shared settings. For a new cluster let \
+                 it SAVE, and repeat this command with --add-users-to its dump",
+                self.0.users.len()
+            );
+        }
+    }
+
+    pub fn add_to(&self, path: &Path, output: &mut dyn Write) -> Result<(), Failure> {
+        if !self.0.is_on() {
+            return Err(Failure::Usage(
+                "the cluster shared no users at that moment: use the dump as it is".into(),
+            ));
+        }
+        let unopened = |source| Failure::File { verb: "open", path: path.into(), source };
+        let file = SystemDisk.open(path, Mode::Read).map_err(unopened)?;
+        let label = Label::read(&file, path).map_err(|error| Failure::Snapshot(Box::new(error)))?;
+        if label.is_some() || shared_config(path).is_some() {
+            let text = "is a backup already: name the dump of the plain server that has loaded the export";
+            return Err(Failure::Usage(format!("{} {text}", path.display())));
+        }
+        let (mut crc, mut bytes) = (crc32fast::Hasher::new(), 0);
+        base::each_piece(&file, path, |piece| {
+            crc.update(piece);
+            bytes += piece.len() as u64;
+            Ok(())
+        })?;
+        let id = Id { index: 0, term: 0, bytes, crc: crc.finalize() };
+        copy_with_config(&file, path, id, (&config_field(&self.0.encode()), &[]), |piece| {
+            output.write_all(piece)
+        })
+        .map_err(|error| Failure::Snapshot(Box::new(error)))?;
+        eprintln!("raftlog-tool: the dump has {} users, and the shared settings", self.0.users.len());
+        Ok(())
+    }
+}
