@@ -48,7 +48,7 @@ impl BackupError {
     }
 
     /// An error of the dump `file`, without the advice that suits only a node's own snapshot.
-    pub(super) fn of_dump(file: &Path, error: SnapshotError) -> Self {
+    pub(crate) fn of_dump(file: &Path, error: SnapshotError) -> Self {
         match error {
             SnapshotError::Io { operation, file, source } => BackupError::Io { operation, file, source },
             SnapshotError::Dump { offset, expected, found, .. }

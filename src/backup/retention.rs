@@ -4,6 +4,7 @@
 use super::clock::Second;
 use super::error::BackupError;
 use super::folder::note_of;
+use super::names::Name;
 use super::schedule::Schedule;
 use super::writer::Writer;
 use crate::snapshot::{Removal, STEP_PAUSE};
@@ -36,8 +37,15 @@ impl Retention {
             }
             self.verified = Some(kept[0].path.clone());
         }
-        let logs =
-            folder.logs.iter().filter(|log| kept.first().is_some_and(|it| log.summary.last < it.index));
+        // A good copy may be put in the place of a damaged dump, and needs its entries while the retention has their time.
+        let is_needed = kept.first().is_some_and(|it| it.time > now - schedule.retention);
+        let damaged =
+            folder.unusable.keys().filter_map(|path| match Name::parse(path.file_name()?.to_str()?)? {
+                Name::Dump { index, .. } if is_needed => Some(index),
+                _ => None,
+            });
+        let oldest = kept.first().map_or(0, |it| damaged.fold(it.index, u64::min));
+        let logs = folder.logs.iter().filter(|log| log.summary.last < oldest);
         let partials =
             folder.partials.iter().filter(|it| it.node == writer.node || it.time < now - ABANDONED);
         // Dumps go first: a crash in between must leave none that seems to lead further than it does.

@@ -140,8 +140,8 @@ impl Dump {
 
     /// Copies the dump if its checksum is right.
     fn write(&self, tape: &mut Tape) -> Result<Option<Label>, String> {
-        let label =
-            Label::read(&self.file, &self.path).map_err(|error| format!("the dump is damaged: {error}"))?;
+        let label = Label::read(&self.file, &self.path)
+            .map_err(|error| BackupError::of_dump(&self.path, error).to_string())?;
         tape.copy(&self.file, &self.path).map(|()| label)
     }
 }

@@ -363,7 +363,7 @@ fn a_doubted_backup_that_is_damaged_is_unusable_until_it_is_replaced() {
     flip(&dumps[0], 12);
     std::fs::remove_file(&stage.files(".damaged")[0]).unwrap();
     stage.pass(1, &mut [&mut node]);
-    assert_eq!(counts(&node), (2, 0));
+    assert_eq!((counts(&node), stage.covered()), ((2, 0), vec![(2, 26)]));
 }
 
 #[test]
