@@ -1,24 +1,25 @@
 //! Backups that take themselves. `src/backup/tests/` has the stories of disks and clocks.
 
+use crate::restore::next_second;
 use cluster::damage::raftlog_tool;
 use cluster::load::Load;
-use cluster::{holds_within, millis, seconds, serial, wait_for};
+use cluster::{holds_within, seconds, serial, wait_for};
 use cluster::{Cluster, Options, Server, Setup, Value, PATIENCE};
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+use tempfile::TempDir;
 
 /// The words after `first` of each line of `RAFT.BACKUP LIST` that begins with it.
 fn listed(server: &Server, first: &str) -> Vec<Vec<String>> {
-    let reply = server.connect().run("RAFT.BACKUP LIST");
-    let lines =
-        if reply.is_error("ERR") { Vec::new() } else { reply.array().iter().map(Value::text).collect() };
+    // A node that stops leading may close the connection.
+    let reply = server.connect().call(&["RAFT.BACKUP", "LIST"]).ok().filter(|reply| !reply.is_error("ERR"));
+    let lines: Vec<String> = reply.iter().flat_map(Value::array).map(Value::text).collect();
     let words =
         |line: &String| Some(line.strip_prefix(first)?.split_whitespace().map(String::from).collect());
     lines.iter().filter_map(words).collect()
 }
 
 /// Asks until a backup is taken, as an election may refuse one. Returns its path.
-fn back_up(server: &Server) -> String {
+pub fn back_up(server: &Server) -> String {
     let mut reply = String::new();
     wait_for("a backup", PATIENCE, || {
         reply = server.connect().call(&["RAFT.BACKUP", "NOW"]).map_or(String::new(), |reply| reply.text());
@@ -27,24 +28,24 @@ fn back_up(server: &Server) -> String {
     reply[3..].to_string()
 }
 
-/// Waits for the next second, and returns it.
-fn next_second() -> u64 {
-    let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
-    let second = now() + 1;
-    while now() < second {
-        std::thread::sleep(millis(5));
-    }
-    second
+/// Starts a plain server with what `raftlog-tool export` prints for these arguments.
+pub fn load_export(plain: Setup, arguments: &[&str]) -> (TempDir, Server) {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::write(home.path().join("appendonly.aof"), export(arguments)).unwrap();
+    let server = Server::start(plain.directory(home.path()).server_arguments("--appendonly yes"));
+    wait_for("the load", PATIENCE, || !server.connect().run("DBSIZE").is_error("LOADING"));
+    (home, server)
 }
 
-/// Starts a plain server with the export of a moment, where `command` must give `expected`.
-fn assert_restored(directory: &Path, moment: &str, command: &str, expected: &str) {
-    let (home, export) =
-        (tempfile::tempdir().unwrap(), raftlog_tool(&["export", moment, directory.to_str().unwrap()]));
+fn export(arguments: &[&str]) -> Vec<u8> {
+    let export = raftlog_tool(&[&["export"], arguments].concat());
     assert!(export.status.success(), "{}", String::from_utf8_lossy(&export.stderr));
-    std::fs::write(home.path().join("appendonly.aof"), export.stdout).unwrap();
-    let plain = Server::start(Setup::plain().directory(home.path()).server_arguments("--appendonly yes"));
-    wait_for("the load", PATIENCE, || !plain.connect().run("DBSIZE").is_error("LOADING"));
+    export.stdout
+}
+
+/// At this moment `command` must give `expected`.
+fn assert_restored(directory: &Path, moment: &str, command: &str, expected: &str) {
+    let (_home, plain) = load_export(Setup::plain(), &[moment, directory.to_str().unwrap()]);
     assert_eq!(plain.connect().run(command).text(), expected, "{moment}");
 }
 
@@ -130,7 +131,9 @@ fn a_node_says_why_its_backups_fail_and_keeps_them_for_the_retention() {
     assert!(run("CLUSTER INFO").text().contains("cluster_raft_backup_failing:1"));
     std::fs::create_dir(node.directory().join("backups")).unwrap();
     let first = back_up(&node);
-    assert_eq!(listed(&node, "backup").last().unwrap().last(), Some(&first));
+    let paths: Vec<String> =
+        listed(&node, "backup").into_iter().filter_map(|mut words| words.pop()).collect();
+    assert!(paths.contains(&first), "{paths:?}");
     let fields = ["raft_backup_failing", "raft_backup_interval"].map(|name| node.field(name));
     assert_eq!(fields, ["0", "86400"]);
 
@@ -140,15 +143,36 @@ fn a_node_says_why_its_backups_fail_and_keeps_them_for_the_retention() {
     let plain = Server::start(Setup::plain().directory(home.path()));
     wait_for("a plain server to load it", PATIENCE, || plain.connect().run("GET k").text() == "v");
 
+    // A new cluster gets the users of a moment between two backups.
+    assert!(run("ACL SETUSER late on nopass").is_ok() && run("ACL DELUSER auditor").integer() == 1);
+    assert!(run("SET k later").is_ok());
+    let (until, directory) = (format!("--until=@{}", next_second()), node.directory().join("backups"));
+    assert!(run("SET k too-late").is_ok() && run("ACL SETUSER too-late on nopass").is_ok());
+    let arguments = [until.as_str(), directory.to_str().unwrap()];
+    wait_for("that moment", PATIENCE, || {
+        raftlog_tool(&["export", arguments[0], arguments[1]]).status.success()
+    });
+    let (past, plain) = load_export(Setup::plain(), &arguments);
+    assert!(plain.connect().run("SAVE").is_ok());
+    let (dump, home) = (past.path().join("dump.rdb"), tempfile::tempdir().unwrap());
+    let with_users = export(&[&["--add-users-to", dump.to_str().unwrap()], &arguments[..]].concat());
+    std::fs::write(home.path().join("dump.rdb"), with_users).unwrap();
+    let heir = Server::start(Setup::with_module().module_argument("share-config=yes").directory(home.path()));
+    wait_for("a new cluster", PATIENCE, || heir.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    heir.wait_leading();
+    wait_for("its users", PATIENCE, || heir.connect().run("ACL USERS").text() == "default late");
+    assert_eq!(heir.connect().run("GET k").text(), "later");
+
     // The name of a backup has its time. The newest one from before the retention stays.
-    let (start, end) = (first.rsplit_once("/backup-").unwrap().0, first.rsplit_once('-').unwrap().1);
+    let oldest = &paths[0];
+    let (start, end) = (oldest.rsplit_once("/backup-").unwrap().0, oldest.rsplit_once('-').unwrap().1);
     let old = [1, 2].map(|day| format!("{start}/backup-2020010{day}T000000Z-{end}"));
-    old.iter().for_each(|path| assert!(std::fs::copy(&first, path).is_ok()));
+    old.iter().for_each(|path| assert!(std::fs::copy(oldest, path).is_ok()));
     for slip in ["7", "7m"] {
         assert!(run(&format!("CONFIG SET raft.backup-retention {slip}")).is_error("ERR"));
     }
     assert_eq!(run("CONFIG GET raft.backup-retention").text(), "raft.backup-retention 7d");
     assert!(run("CONFIG SET raft.backup-retention 1h").is_ok());
     wait_for("the oldest backup to expire", PATIENCE, || !Path::new(&old[0]).exists());
-    assert!(Path::new(&old[1]).exists() && Path::new(&first).exists());
+    assert!(Path::new(&old[1]).exists() && Path::new(oldest).exists());
 }

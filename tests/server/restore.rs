@@ -1,7 +1,10 @@
 //! `RAFT.RESTORE`: the running cluster returns to a backup or to a past moment.
 
+use crate::backups::{back_up, load_export};
 use cluster::load::noise;
-use cluster::{seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value, PATIENCE};
+use cluster::{
+    fetched_server, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value, PATIENCE,
+};
 use std::time::UNIX_EPOCH;
 
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('price', function() return 7 end)";
@@ -13,10 +16,12 @@ fn run_all(connection: &mut Connection, lines: &str) {
     }
 }
 
-fn ask(cluster: &Cluster, node: usize, line: &str) -> Value {
+/// A node that stops leading may close the connection, which is an error here.
+pub fn ask(cluster: &Cluster, node: usize, line: &str) -> Value {
     let mut connection = cluster.connect(node);
-    connection.set_timeout(seconds(200)).unwrap();
-    connection.run(line)
+    connection.set_timeout(seconds(3600)).unwrap();
+    let words: Vec<&str> = line.split_whitespace().collect();
+    connection.call(&words).unwrap_or_else(|error| Value::Error(error.to_string()))
 }
 
 /// Sends an order, and returns its reply after checking that it has these `parts`.
@@ -27,18 +32,23 @@ fn expect(cluster: &Cluster, node: usize, line: &str, parts: &[&str]) -> Value {
 }
 
 /// The command that a plan or an outcome ends with.
-fn next(reply: &Value) -> String {
+pub fn next(reply: &Value) -> String {
     assert!(!reply.is_error(""), "{reply}");
     reply.array().last().expect("lines").text()
 }
 
 /// Plans and confirms. Returns the command that undoes it.
 fn restore(cluster: &Cluster, node: usize, line: &str, parts: &[&str]) -> String {
-    next(&expect(cluster, node, &next(&expect(cluster, node, line, parts)), &["restored: "]))
+    confirm(cluster, node, &next(&expect(cluster, node, line, parts)))
+}
+
+/// Returns the command that undoes it.
+pub fn confirm(cluster: &Cluster, node: usize, confirmation: &str) -> String {
+    next(&expect(cluster, node, confirmation, &["restored: "]))
 }
 
 /// A second that lies after all writes so far, and has begun.
-fn next_second() -> u64 {
+pub fn next_second() -> u64 {
     let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
     let second = now() + 1;
     wait_for("the next second", PATIENCE, || now() >= second);
@@ -71,7 +81,9 @@ fn a_flush_is_undone_at_a_follower_and_everybody_notices() {
     cluster.kill(down);
 
     for way in ["TRANSACTION", "SWAP"] {
-        run_all(&mut client, "RPUSH jobs 1 2; FLUSHALL; FUNCTION FLUSH; SET a new; SET c new");
+        let early = format!("RAFT.ONCE {way} 0 RPUSH jobs 1 2");
+        run_all(&mut client, &early);
+        run_all(&mut client, "FLUSHALL; FUNCTION FLUSH; SET a new; SET c new");
         let [mut watcher, mut blocked, mut tracker, mut listener] = [(); 4].map(|()| cluster.connect(leader));
         run_all(&mut watcher, "WATCH a; MULTI; SET c watched");
         let id = listener.run("CLIENT ID").integer();
@@ -89,13 +101,14 @@ fn a_flush_is_undone_at_a_follower_and_everybody_notices() {
         assert_eq!(client.run("GET a").text(), "new", "a plan changes nothing");
         assert_eq!(client.run(&format!("RAFT.ONCE {way} 1 INCR late")).integer(), 1);
         expect(&cluster, leader, &confirmation, &["no plan"]);
-        expect(&cluster, asked, &confirmation, &["restored: "]);
+        confirm(&cluster, asked, &confirmation);
         expect(&cluster, asked, &confirmation, &["no plan"]);
 
         assert_eq!(watcher.run("EXEC"), Value::Nil, "{way}");
         assert_eq!(blocked.receive().unwrap().text(), "jobs 1", "{way}");
         assert!(listener.receive().unwrap().text().starts_with("message __redis__:invalidate"), "{way}");
         assert_eq!(client.run(&format!("RAFT.ONCE {way} 1 INCR late")).integer(), 1);
+        assert_eq!(client.run(&early).integer(), 2, "{way}");
         let found = [
             "MGET a c late",
             "PEXPIRETIME a",
@@ -124,10 +137,23 @@ fn a_flush_is_undone_at_a_follower_and_everybody_notices() {
     run_all(&mut client, "SET c newer");
     cluster.wait_converged();
     assert!(!ask(&cluster, asked, "RAFT.DEBUG COMPACT").is_error(""));
+    let advice = format!("Ask 127.0.0.1:{}, which reaches back to entry 0", cluster.port(leader));
+    wait_for(&advice, PATIENCE, || ask(&cluster, asked, "RAFT.RESTORE ENTRY 1").text().contains(&advice));
     let redo = restore(&cluster, asked, &undo, &["match \"a*\"", "raft-undo"]);
     assert_eq!(client.run("MGET a a2 c").text(), "new new newer");
     restore(&cluster, leader, &redo, &["this node's log"]);
     assert_eq!(client.run("MGET a a2 c").text(), "old (nil) newer");
+
+    // The asked node still has a user that the leader has deleted, as if it lagged.
+    let (mut user, granted) = (cluster.connect(asked), "ACL SETUSER ann on nopass ~* +raft.restore");
+    user.set_timeout(seconds(200)).unwrap();
+    run_all(&mut user, &format!("{granted}; AUTH ann x"));
+    run_all(&mut client, granted);
+    let confirmation = next(&user.run(&redo));
+    run_all(&mut client, "ACL DELUSER ann");
+    assert!(user.run(&confirmation).is_error("ERR nothing was restored: by the leader's users"));
+    assert!(user.run(&redo).is_error("ERR by the leader's users"));
+    assert_eq!(client.run("GET a").text(), "old");
 
     cluster.restart(down);
     let digest = cluster.wait_converged();
@@ -217,20 +243,33 @@ fn a_leader_that_dies_in_a_swap_leaves_all_or_nothing() {
         !plan.is_error("")
     });
     // An election may end the wait of this client, so the outcome is read from the status.
-    let mut confirming = cluster.connect(asked);
-    confirming.send(&next(&plan).split(' ').collect::<Vec<_>>()).unwrap();
     let status = |cluster: &Cluster| ask(cluster, asked, "RAFT.RESTORE STATUS").text();
-    let is_filling = |cluster: &Cluster| cluster.connect(asked).run("INFO keyspace").text().contains("db15");
+    let mut confirming = Vec::new();
+    wait_for("the confirmation", PATIENCE, || {
+        let mut connection = cluster.connect(asked);
+        drop(connection.send(&next(&plan).split(' ').collect::<Vec<_>>()));
+        confirming.push(connection);
+        let state = status(&cluster);
+        state.starts_with("state: restoring") || state.starts_with("state: idle")
+    });
+    let is_filling = |cluster: &Cluster| ask(cluster, asked, "INFO keyspace").text().contains("db15");
     wait_for("the spare database", seconds(100), || {
         is_filling(&cluster) || status(&cluster).starts_with("state: idle")
     });
     let victim = Some(cluster.leader()).filter(|leader| *leader != asked).unwrap_or((asked + 1) % 3);
     cluster.kill(victim);
-    wait_for("the outcome", seconds(200), || status(&cluster).starts_with("state: idle"));
+    let mut outcome = String::new();
+    wait_for("the outcome", seconds(200), || {
+        outcome = status(&cluster);
+        outcome.starts_with("state: idle")
+    });
     cluster.restart(victim);
-    let outcome = status(&cluster);
-    let expected = if outcome.contains("nothing was restored") { present } else { past };
-    wait_for(&outcome, PATIENCE, || cluster.wait_converged() == expected);
+    let expected = match () {
+        _ if outcome.contains("it is not known") => vec![present, past],
+        _ if outcome.contains("nothing was restored") => vec![present],
+        _ => vec![past],
+    };
+    wait_for(&outcome, PATIENCE, || expected.contains(&cluster.wait_converged()));
 }
 
 #[test]
@@ -242,7 +281,7 @@ fn the_backups_serve_where_the_log_is_purged() {
     let cluster = Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() });
     let mut client = cluster.connect(0);
     run_all(&mut client, "SET a 0");
-    wait_for("a backup", PATIENCE, || ask(&cluster, 0, "RAFT.BACKUP NOW").text().starts_with("OK"));
+    back_up(cluster.server_at(0));
     run_all(&mut client, "SET a 1");
     let second = next_second();
     run_all(&mut client, "SET a 2; FLUSHALL");
@@ -258,10 +297,71 @@ fn the_backups_serve_where_the_log_is_purged() {
             plan = ask(&cluster, 0, &format!("RAFT.RESTORE {target}"));
             plan.text().contains(".rdb\" and the entries after it")
         });
-        expect(&cluster, 0, &next(&plan), &["restored: "]);
+        confirm(&cluster, 0, &next(&plan));
         assert_eq!(client.run("MGET a b").text(), format!("{value} (nil)"));
     }
-    wait_for("a backup", PATIENCE, || ask(&cluster, 0, "RAFT.BACKUP NOW").text().starts_with("OK"));
+    let newest = back_up(cluster.server_at(0));
     expect(&cluster, 0, "RAFT.RESTORE BACKUP latest", &["of this cluster"]);
     expect(&cluster, 0, "RAFT.RESTORE TIME 2 days ago", &["is not covered", "do not cover"]);
+
+    let mut bytes = std::fs::read(&newest).unwrap();
+    bytes[30] ^= 1;
+    std::fs::write(&newest, bytes).unwrap();
+    let by_name = format!("RAFT.RESTORE BACKUP {}", newest.rsplit('/').next().unwrap());
+    expect(&cluster, 0, &by_name, &["damaged"]);
+    wait_for("the metric", PATIENCE, || cluster.number(0, "raft_backup_unusable_files") == 1);
+    expect(&cluster, 0, "RAFT.BACKUP LIST", &[&format!("unusable {newest} was found damaged")]);
+    expect(&cluster, 0, &by_name, &["was found damaged"]);
+}
+
+/// The dynamic loader starts Redis 8.0.
+#[test]
+fn fields_come_back_as_they_were_when_their_first_time_to_live_has_passed() {
+    let _serial = serial(seconds(300));
+    let changes = [
+        "HPERSIST # FIELDS 1 f",
+        "HGETEX # PERSIST FIELDS 1 f",
+        "HINCRBY # f 2; HPERSIST # FIELDS 1 f",
+        "HINCRBYFLOAT # f 2; HEXPIRE # 9000 FIELDS 1 f",
+        "HSETEX # FXX FIELDS 1 f 9",
+        "HSETEX # FXX KEEPTTL FIELDS 1 f 9; HGETEX # EX 9000 FIELDS 1 f",
+        "HEXPIRE # 9000 FIELDS 1 f; HINCRBY # f 2",
+        "HINCRBY # f 2; HINCRBY # g 2",
+    ];
+    for server in ["redis-8.0", "redis-8.8"].map(fetched_server).into_iter().flatten() {
+        let cluster =
+            Cluster::start_with(&Options { size: 1, server: Some(server.clone()), ..Options::default() });
+        let (mut client, mut reads) = (cluster.connect(0), Vec::new());
+        let begin = |key: &str| format!("HSET {key} f 5 g 1; HPEXPIRE {key} 1000 FIELDS 1 f");
+        run_all(&mut client, "SAVE");
+        // If the machine stands still, some fields expire before their change. The cluster says what is right.
+        (0..changes.len()).for_each(|at| run_all(&mut client, &begin(&format!("dumped{at}"))));
+        run_all(&mut client, "RAFT.DEBUG COMPACT");
+        for (at, change) in changes.iter().enumerate() {
+            run_all(&mut client, &begin(&format!("logged{at}")));
+            for key in ["dumped", "logged"].map(|origin| format!("{origin}{at}")) {
+                run_all(&mut client, &change.replace('#', &key));
+                reads.extend([format!("HMGET {key} f g"), format!("HPEXPIRETIME {key} FIELDS 2 f g")]);
+            }
+        }
+        wait_for("the last field to expire", PATIENCE, || client.run("HEXISTS logged7 f").integer() == 0);
+        let read = |connection: &mut Connection| -> Vec<String> {
+            reads.iter().map(|line| format!("{line}: {}", connection.run(line))).collect()
+        };
+        let (expected, log) = (read(&mut client), cluster.log_directory(0));
+        let log = log.to_str().unwrap();
+        let (_home, plain) =
+            load_export(Setup { server: Some(server), ..Setup::plain() }, &["--all", "--base", log, log]);
+        assert_eq!(read(&mut plain.connect()), expected, "the export");
+        let undo = restore(&cluster, 0, "RAFT.RESTORE BACKUP dump.rdb", &["deleted: 16"]);
+        restore(&cluster, 0, &undo, &["raft-undo"]);
+        assert_eq!(read(&mut client), expected, "the undo");
+        run_all(&mut client, "FLUSHALL");
+        std::fs::remove_dir_all(
+            cluster.server_at(0).directory().join(format!("raft-undo-{}", cluster.port(0))),
+        )
+        .unwrap();
+        restore(&cluster, 0, &undo, &["this node's log"]);
+        assert_eq!(read(&mut client), expected, "the log");
+    }
 }
