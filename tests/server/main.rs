@@ -52,6 +52,7 @@ mod removed;
 mod replacing;
 mod replicas;
 mod restore;
+mod restore_speed;
 mod rights;
 mod rotation;
 mod seeds;
