@@ -40,7 +40,9 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
             let read = || read_fields(ctx, key, &names, writes_values);
             let (before, reply, after) = (read(), unreplicated(), read());
             for ((name, before), after) in names.iter().zip(&before).zip(&after) {
-                field_effects(key, name, before, after).iter().for_each(|effect| replicate(ctx, effect));
+                for effect in field_effects(key, name, before, after) {
+                    replicate(ctx, &effect.iter().map(Vec::as_slice).collect::<Vec<_>>());
+                }
             }
             reply
         }
@@ -85,8 +87,8 @@ pub(super) fn integer(ctx: &Ctx, words: &[&[u8]]) -> i64 {
     }
 }
 
-pub(super) fn replicate<W: AsRef<[u8]>>(ctx: &Ctx, words: &[W]) {
-    let name = CString::new(words[0].as_ref()).expect("the module's own word");
+pub(super) fn replicate(ctx: &Ctx, words: &[&[u8]]) {
+    let name = CString::new(words[0]).expect("the module's own word");
     OwnedStr::with(&words[1..], |args| ctx.replicate(&name, args));
 }
 

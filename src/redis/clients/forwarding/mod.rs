@@ -152,7 +152,7 @@ impl Host<Real> for Server<'_> {
             Effect::Track(id, key) => tracking::remember(state, id, key),
             Effect::Invalidate(id, key) => internals::tracking::invalidate(id, key),
             // The command that names a script gets the error for one that does not compile.
-            Effect::LoadScript(body) => drop(ctx.call_words(How::PLAIN, &[b"SCRIPT", &b"LOAD"[..], body])),
+            Effect::LoadScript(body) => drop(ctx.call_words(How::PLAIN, &[&b"SCRIPT"[..], b"LOAD", body])),
             Effect::FlushScripts => drop(ctx.call_words(How::PLAIN, &["SCRIPT", "FLUSH"])),
             Effect::Doom(id) => state.clients.change(id, |client| client.is_closing = true),
             Effect::CutOff(id) => output::cut_off(id),
@@ -205,7 +205,7 @@ impl Host<Real> for Server<'_> {
         let question: &[u8] = if is_sharded { b"SHARDNUMSUB" } else { b"NUMSUB" };
         let by_name = match self
             .ctx
-            .call_words(How::PLAIN, &[b"PUBSUB", question, channel])
+            .call_words(How::PLAIN, &[&b"PUBSUB"[..], question, channel])
             .map(|reply| reply.tree())
         {
             Some(Tree::Array(pair)) => match pair[..] {
