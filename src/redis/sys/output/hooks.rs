@@ -32,7 +32,7 @@ const TLS: usize = 1;
 static OWN: [OnceLock<Own>; 2] = [OnceLock::new(), OnceLock::new()];
 
 fn own<const KIND: usize>() -> &'static Own {
-    OWN[KIND].get().expect("saved before a hook is installed")
+    super::saved(&OWN[KIND])
 }
 
 /// Returns the socket of a client whose output passes the gate from now on, or why it cannot. A table is hooked when

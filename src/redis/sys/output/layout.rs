@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
 use std::mem::transmute;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::OnceLock;
 
 /// The bytes of `server` that are searched for the replication id. It lies in the first 6 KiB of every known server.
@@ -206,10 +207,12 @@ impl Table {
         (self.0 as *const usize).add(slot).read_volatile()
     }
 
+    /// A thread that finds `function` there gets all that was saved before, if it asks by [`super::saved`].
+    ///
     /// # Safety
     /// The table has this slot, and `function` is of its type.
     pub unsafe fn set(self, slot: usize, function: usize) {
-        (self.0 as *mut usize).add(slot).write_volatile(function);
+        AtomicUsize::from_ptr((self.0 as *mut usize).add(slot)).store(function, Ordering::Release);
     }
 }
 

@@ -22,6 +22,7 @@ pub use layout::{find, is_yielding, sharing_pauses, stream_offset, Client};
 pub use sockets::System;
 
 use crate::server::gate::{Gate, Moment, Outlet, Socket, Written};
+use std::sync::atomic::{fence, Ordering};
 use std::sync::OnceLock;
 
 static OUTLET: OnceLock<Outlet<System>> = OnceLock::new();
@@ -45,6 +46,13 @@ pub fn note_room() {
     let sockets = sockets::with_room();
     with_gate(|gate| sockets.into_iter().for_each(|socket| gate.has_room(socket)));
     outlet().send_all();
+}
+
+/// What the main thread has saved for a hook, which it installs while I/O threads run. The server finds the hook by a plain
+/// load. Without the fence, an arm64 processor may read `cell` before that load, and find it empty.
+fn saved<T>(cell: &OnceLock<T>) -> &T {
+    fence(Ordering::Acquire);
+    cell.get().expect("saved before a hook is installed")
 }
 
 /// What a hook tells the server of a write.

@@ -92,7 +92,7 @@ pub fn prepare(connection: Connection) -> Result<(), String> {
 }
 
 fn openssl() -> &'static OpenSsl {
-    OPENSSL.get().expect("prepared before TLS is hooked")
+    super::saved(&OPENSSL)
 }
 
 /// Makes the connection write through the gate. Returns `false` if there is no memory for that. The caller is the thread
