@@ -90,3 +90,32 @@ fn both_ways_of_writing_make_the_same_log() {
         assert_eq!(contents(&log), before);
     }
 }
+
+/// The bytes that this thread has had fetched from a disk. 0 if the kernel does not count them.
+fn fetched_bytes() -> u64 {
+    let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+    counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0)
+}
+
+/// The kernel keeps a page or a folio in which a range begins. One large write makes large folios, where there are any.
+#[test]
+fn forgotten_bytes_come_from_the_disk_wherever_they_begin() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("tempdir");
+    let file = SystemDisk.open(&directory.path().join("file"), Mode::CreateNew).expect("created");
+    // A page that the kernel is moving at that moment stays, so there are several tries.
+    let comes_from_disk = |offset: u64| {
+        (0..5).any(|_| {
+            file.write_durable_at(&vec![1; 4 << 20], 0).expect("written");
+            file.forget_cached(offset).expect("forgotten");
+            let before = fetched_bytes();
+            file.read_at(&mut [0], offset).expect("read");
+            fetched_bytes() > before
+        })
+    };
+    if !comes_from_disk(0) {
+        return eprintln!("not tested: this file system has no disk, or its reads are not counted");
+    }
+    for offset in [(3 << 20) + 4096, 4096, 100] {
+        assert!(comes_from_disk(offset), "the byte at {offset} has stayed in the page cache");
+    }
+}

@@ -21,6 +21,9 @@ use map::Mapping;
 /// Unit of writing: a batch is padded to a multiple of this.
 pub const BLOCK_BYTES: usize = 4096;
 
+/// The largest unit of the page cache: a huge page, which has 512 MiB on an arm64 kernel with pages of 64 KiB.
+const LARGEST_FOLIO_BYTES: u64 = if cfg!(target_arch = "x86_64") { 2 << 20 } else { 512 << 20 };
+
 /// A lock, held until dropped.
 pub type Guard = Box<dyn Send + Sync>;
 /// An open file.
@@ -101,7 +104,8 @@ pub trait DiskFile: Send + Sync {
     /// fsync: the file's metadata too.
     fn sync_all(&self) -> io::Result<()>;
     fn length(&self) -> io::Result<u64>;
-    /// Drops the clean pages from `offset` on from the page cache, so that they are read from the disk.
+    /// Drops the clean pages from `offset` on from the page cache, so that they are read from the disk. Earlier pages
+    /// may be dropped too.
     fn forget_cached(&self, _offset: u64) -> io::Result<()> {
         Ok(())
     }
@@ -138,6 +142,15 @@ impl SystemFile {
         let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
         file.read_exact_at(buffer.get_mut(start..start + BLOCK_BYTES)?, 0).ok()?;
         Some(file)
+    }
+
+    /// Drops these bytes from the page cache; `length` 0 means up to the end. The kernel keeps a page or folio that a range
+    /// covers only in part, so the range is widened.
+    fn drop_cached(&self, offset: u64, length: u64) -> io::Result<()> {
+        let start = offset - offset % LARGEST_FOLIO_BYTES;
+        let end = if length == 0 { start } else { (offset + length).next_multiple_of(LARGEST_FOLIO_BYTES) };
+        let advice = PosixFadviseAdvice::POSIX_FADV_DONTNEED;
+        Ok(posix_fadvise(&self.file, start as i64, (end - start) as i64, advice)?)
     }
 }
 
@@ -227,8 +240,7 @@ impl DiskFile for SystemFile {
         if let Some(direct) = &self.direct {
             return direct.read_exact_at(bytes, offset);
         }
-        let (at, length) = (offset as i64, bytes.len() as i64);
-        posix_fadvise(&self.file, at, length, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+        self.drop_cached(offset, bytes.len() as u64)?;
         self.file.read_exact_at(bytes, offset)
     }
 
@@ -266,7 +278,7 @@ impl DiskFile for SystemFile {
     }
 
     fn forget_cached(&self, offset: u64) -> io::Result<()> {
-        Ok(posix_fadvise(&self.file, offset as i64, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
+        self.drop_cached(offset, 0)
     }
 
     fn give_back(&self, length: u64) -> io::Result<()> {
