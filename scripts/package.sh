@@ -1,17 +1,36 @@
 #!/usr/bin/env bash
 # Builds into target/packages/: a .deb, its debug symbols, a tarball for other systems, and the two crates.
 # Run it on Debian 12: the binaries of a newer system need a newer glibc, and are refused.
+#   scripts/package.sh arm64    on an amd64 machine: the same for arm64, into target/packages-arm64/
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
 # docs/install.md states this version.
-glibc=2.34
-out=target/packages
-binaries=(target/release/libredisraft.so target/release/raftlog-tool)
+glibc="$(sed -n 's/^depends = "libc6 (>= \(.*\))"$/\1/p' Cargo.toml)"
+out=target/packages built=target/release machine="$(uname -m)" target=() emulator=()
 
-need dpkg-shlibdeps:dpkg-dev objcopy:binutils
+need objcopy:binutils
+own="$(dpkg --print-architecture)"
+case "$own to ${*:-$own}" in
+"$own to $own") ;;
+"amd64 to arm64")
+    triple=aarch64-unknown-linux-gnu
+    out=target/packages-arm64 built="target/$triple/release" machine=aarch64 target=(--target "$triple")
+    emulator=(qemu-aarch64 -L /usr/aarch64-linux-gnu)
+    need aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu qemu-aarch64:qemu-user
+    [ -e /usr/aarch64-linux-gnu/include/stdio.h ] || install_packages libc6-dev-arm64-cross
+    [ -d "$(rustc --print target-libdir "${target[@]}")" ] || rustup target add "$triple"
+    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+    ;;
+*)
+    echo "cannot build for '$*' on $own: give no argument for this machine, or arm64 on amd64" >&2
+    exit 2
+    ;;
+esac
+binaries=("$built/libredisraft.so" "$built/raftlog-tool")
+
 [ -x target/tools/bin/cargo-deb ] || cargo install --quiet --debug --locked --root target/tools cargo-deb@3.8.0
-cargo build --locked --release --package redisraft --package raftlog-tool
+cargo build --locked --release "${target[@]}" --package redisraft --package raftlog-tool
 
 needed="$(objdump -T "${binaries[@]}" | sed -n 's/.*GLIBC_\([0-9.]*\).*/\1/p' | sort -V | tail -1)"
 if ! printf '%s\n' "$needed" "$glibc" | sort --check=quiet -V; then
@@ -19,18 +38,18 @@ if ! printf '%s\n' "$needed" "$glibc" | sort --check=quiet -V; then
     exit 1
 fi
 
-tool=target/release/raftlog-tool generated=target/release/generated
+tool=("${emulator[@]}" "$built/raftlog-tool") generated="$built/generated"
 rm -rf "$out" "$generated"
 mkdir -p "$out" "$generated"
-"$tool" man >"$generated/raftlog-tool.1"
-for command in $("$tool" -h | sed -n '/^Commands:/,/^$/s/^  \([a-z-]\+\) .*/\1/p' | grep -vx help); do
-    "$tool" man "$command" >"$generated/raftlog-tool-$command.1"
+"${tool[@]}" man >"$generated/raftlog-tool.1"
+for command in $("${tool[@]}" -h | sed -n '/^Commands:/,/^$/s/^  \([a-z-]\+\) .*/\1/p' | grep -vx help); do
+    "${tool[@]}" man "$command" >"$generated/raftlog-tool-$command.1"
 done
 gzip -9 --no-name "$generated"/*.1
-for shell in bash zsh fish; do "$tool" completions "$shell" >"$generated/$shell"; done
-target/tools/bin/cargo-deb --package redisraft --no-build --dbgsym --output "$out/"
+for shell in bash zsh fish; do "${tool[@]}" completions "$shell" >"$generated/$shell"; done
+target/tools/bin/cargo-deb --package redisraft "${target[@]}" --no-build --dbgsym --output "$out/"
 
-name="redis-raft-$("$tool" --version | cut -d ' ' -f 2)-$(uname -m)-linux"
+name="redis-raft-$("${tool[@]}" --version | cut -d ' ' -f 2)-$machine-linux"
 dpkg-deb --extract "$out"/redis-raft_*.deb "$generated/tree"
 tar --create --gzip --file "$out/$name.tar.gz" --owner 0 --group 0 --sort name --exclude systemd \
     --directory "$generated/tree" --transform "s,^usr,$name," usr
