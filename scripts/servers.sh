@@ -3,10 +3,12 @@
 # from Debian's own archives; the others come from conda-forge if micromamba is installed. Use the wrapper
 # target/servers/<name>/redis-server as REDIS_SERVER. Servers that were fetched before are kept.
 #   scripts/servers.sh [NAME ..]    such as redis-8.0; without one, all
+# EMULATED=arm64 fetches Debian's arm64 servers into target/servers-arm64/ instead. Their wrappers run them in qemu-user.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-servers="$PWD/target/servers"
+emulated="${EMULATED:-}"
+servers="$PWD/target/servers${emulated:+-$emulated}"
 # Servers of the next Debian release run with the loader and the libraries of that release, not with this machine's.
 libraries=(libc6 libssl3t64 libsystemd0 libjemalloc2 liblzf1 libatomic1 libgcc-s1 libstdc++6 libcap2 libzstd1 zlib1g)
 
@@ -34,7 +36,8 @@ private_apt() {
     shift
     apt-get -qq -o Dir::Etc::SourceList="$root/sources.list" -o Dir::Etc::SourceParts="$root/none" \
         -o Dir::Etc::Preferences=/dev/null -o Dir::Etc::PreferencesParts="$root/none" -o Dir::State="$root" \
-        -o Dir::State::status="$root/status" -o Dir::Cache="$root/cache" -o APT::Sandbox::User="$(id -un)" "$@"
+        -o Dir::State::status="$root/status" -o Dir::Cache="$root/cache" -o APT::Sandbox::User="$(id -un)" \
+        ${emulated:+-o APT::Architecture="$emulated" -o APT::Architectures="$emulated,amd64"} "$@"
 }
 
 prepare_suite() {
@@ -55,7 +58,8 @@ wrap() {
         echo '#!/bin/sh'
         printf 'exec'
         printf ' %q' "${@:2}"
-        echo ' "$@"'
+        # On arm64 a server looks for a defect of old kernels in /proc, and takes the emulator's answer for that defect.
+        echo " \"\$@\"${emulated:+ --ignore-warnings ARM64-COW-BUG}"
     } >"$home/redis-server.new"
     chmod +x "$home/redis-server.new"
     "$home/redis-server.new" --version >/dev/null || fail "$1 does not run on this machine"
@@ -63,7 +67,7 @@ wrap() {
 }
 
 tell() {
-    echo "target/servers/$1/redis-server: $("$servers/$1/redis-server" --version | cut -d ' ' -f 1-3)"
+    echo "${servers#"$PWD/"}/$1/redis-server: $("$servers/$1/redis-server" --version | cut -d ' ' -f 1-3)"
 }
 
 # fetch NAME SUITE PROGRAM PACKAGE..: from Debian, with the packages that the program needs.
@@ -79,13 +83,30 @@ fetch() {
         (cd "$home/packages" && private_apt "$suite" download "${packages[@]}")
         for package in "$home"/packages/*.deb; do dpkg -x "$package" "$home/tree"; done
         rm -r "$home/packages"
-        if compgen -G "$home/tree/usr/lib/*/ld-linux-*" >/dev/null; then
+        if [ -n "$emulated" ]; then
+            # Debian 13 has its loader in /usr/lib only. The chosen processor has no pointer authentication, which is slow here.
+            [ -e "$home/tree/lib" ] || ln -s usr/lib "$home/tree/lib"
+            loader=("$servers/qemu-aarch64" -cpu neoverse-n1 -L "$home/tree")
+        elif compgen -G "$home/tree/usr/lib/*/ld-linux-*" >/dev/null; then
             local found=("$home"/tree/usr/lib/*/ld-linux-*)
             loader=("${found[0]}" --library-path "$(dirname "${found[0]}")" --argv0 "$program")
         fi
         wrap "$name" ${loader[@]+"${loader[@]}"} "$home/tree/usr/bin/$program"
     fi
     tell "$name"
+}
+
+# From Debian 13, where it is linked statically. That of Debian 12 aborts when a forked child starts a thread, as that of a
+# snapshot does.
+fetch_emulator() {
+    local home="$servers/.qemu"
+    [ ! -x "$servers/qemu-aarch64" ] || return 0
+    prepare_suite trixie
+    rm -rf "$home"
+    mkdir -p "$home"
+    (cd "$home" && private_apt trixie download qemu-user:amd64 && dpkg -x qemu-user_*.deb .)
+    mv "$home/usr/bin/qemu-aarch64" "$servers/"
+    rm -r "$home"
 }
 
 # fetch_from_conda PROGRAM VERSION: the versions that Debian does not have.
@@ -126,15 +147,23 @@ archive="$(archive)"
 [ -n "$archive" ] || fail "the sources of apt have no Debian release of this machine: cannot tell where to fetch from"
 mkdir -p "$servers"
 
-fetch valkey-8.0 bookworm-backports valkey-server valkey-server valkey-tools
+case "$emulated" in
+"") fetch valkey-8.0 bookworm-backports valkey-server valkey-server valkey-tools ;;
+arm64)
+    fetch_emulator
+    fetch redis-7.0 bookworm redis-server redis-server redis-tools "${libraries[@]/%t64/}" liblzma5 liblz4-1 libgcrypt20 \
+        libgpg-error0
+    ;;
+*) fail "EMULATED=$emulated: only arm64 is known" ;;
+esac
 fetch redis-8.0 trixie redis-server redis-server redis-tools "${libraries[@]}"
 fetch valkey-8.1 trixie valkey-server valkey-server valkey-tools "${libraries[@]}"
 
-if command -v micromamba >/dev/null; then
+if [ -z "$emulated" ] && command -v micromamba >/dev/null; then
     for version in 7.2 7.4 8.6 8.8; do fetch_from_conda redis-server "$version"; done
     for version in 9.0 9.1; do fetch_from_conda valkey-server "$version"; done
     make_unchecked
-elif [ "${#wanted[@]}" -eq 0 ]; then
+elif [ -z "$emulated" ] && [ "${#wanted[@]}" -eq 0 ]; then
     echo "Redis 7.2, 7.4, 8.6, 8.8 and Valkey 9.0, 9.1 are fetched where micromamba is installed (conda-forge)"
 fi
 for name in "$@"; do

@@ -5,6 +5,7 @@
 mod certificates;
 mod raw_replies;
 
+mod architectures;
 mod backups;
 mod blocked;
 mod clients;

@@ -9,7 +9,7 @@ use super::client::Client;
 use super::load::{Load, Report};
 use super::ports::peer_port;
 use super::proxy::{Fault, Proxy};
-use super::server::{Server, Setup};
+use super::server::{mixed_in, Server, Setup};
 use super::wire::{encode, Connection, Value};
 use super::{holds_within, wait_for, PATIENCE};
 
@@ -131,7 +131,8 @@ impl Cluster {
     /// When a server does not start.
     pub fn start_apart(options: &Options) -> Self {
         let proxy = options.proxied.then(Proxy::default);
-        let nodes = (0..options.size).map(|_| Server::spawn(node_setup(options, proxy.as_ref()))).collect();
+        let nodes =
+            (0..options.size).map(|node| Server::spawn(node_setup(options, node, proxy.as_ref()))).collect();
         let mut cluster = Self { options: options.clone(), nodes, proxy };
         cluster.nodes.iter_mut().for_each(Server::wait_ready);
         cluster
@@ -142,7 +143,7 @@ impl Cluster {
     /// # Panics
     /// When it does not start.
     pub fn grow(&mut self) -> usize {
-        self.nodes.push(Server::start(node_setup(&self.options, self.proxy.as_ref())));
+        self.nodes.push(Server::start(node_setup(&self.options, self.nodes.len(), self.proxy.as_ref())));
         self.nodes.len() - 1
     }
 
@@ -545,13 +546,14 @@ impl Cluster {
     }
 }
 
-fn node_setup(options: &Options, proxy: Option<&Proxy>) -> Setup {
+fn node_setup(options: &Options, node: usize, proxy: Option<&Proxy>) -> Setup {
+    let (server, library) = if node % 2 == 1 { mixed_in() } else { (None, None) };
     let mut setup = Setup {
         disk_mb: options.disk_mb,
         limits_files: options.limits_files,
         environment: options.environment.clone(),
-        library: options.library.clone(),
-        server: options.server.clone(),
+        library: options.library.clone().or(library),
+        server: options.server.clone().or(server),
         ..Setup::with_module()
     };
     setup.io_threads = options.io_threads.or(setup.io_threads);

@@ -38,7 +38,7 @@ pub use group::{parse_info, Cluster, Info, Options, CALM};
 pub use hang::Hung;
 pub use ports::{free_port, peer_port};
 pub use proxy::{Fault, Proxy};
-pub use server::{can_mount, fetched_server, module_library, redis_server, Account, Server, Setup};
+pub use server::{can_mount, fetched_server, mixed_in, module_library, redis_server, Account, Server, Setup};
 pub use watchdog::{serial, Serial};
 pub use wire::{encode, Connection, Value};
 

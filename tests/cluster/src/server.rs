@@ -23,6 +23,12 @@ pub fn redis_server() -> String {
     std::env::var("REDIS_SERVER").unwrap_or_else(|_| "redis-server".to_owned())
 }
 
+/// The server and the module of every second node of a cluster: `MIXED_SERVER` and `MIXED_SO`, or else the usual ones.
+pub fn mixed_in() -> (Option<PathBuf>, Option<PathBuf>) {
+    let path = |variable| std::env::var_os(variable).map(PathBuf::from);
+    (path("MIXED_SERVER"), path("MIXED_SO"))
+}
+
 fn io_threads() -> Option<u32> {
     std::env::var("IO_THREADS").ok().map(|threads| threads.parse().expect("IO_THREADS is a number"))
 }
