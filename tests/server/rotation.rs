@@ -27,6 +27,17 @@ fn rotate(cluster: &Cluster, node: usize) {
     wait_for("a rotation", 2 * PATIENCE, || ask(cluster, node) == "OK");
 }
 
+/// Waits until all nodes have one secret that is not `former`.
+fn wait_for_new_secret(cluster: &Cluster, former: [u8; 32]) -> [u8; 32] {
+    let mut new = former;
+    wait_for("one new secret on all nodes", PATIENCE, || {
+        new = secret(cluster, 0);
+        let is_settled = |node: usize| !cluster.log_directory(node).join("ROTATION").exists();
+        new != former && (0..3).all(|node| is_settled(node) && secret(cluster, node) == new)
+    });
+    new
+}
+
 /// Connects as a node that forwards for the default user. Returns whether `secret` was accepted.
 fn forward(cluster: &Cluster, node: usize, secret: [u8; 32]) -> (Connection, bool) {
     let (cluster_id, node_id) = (cluster.field(node, "raft_dbid"), cluster.id(node));
@@ -90,16 +101,19 @@ fn no_client_notices_a_rotation_and_the_former_secret_is_worthless() {
 }
 
 #[test]
-fn a_rotation_names_a_member_that_is_down_and_outlasts_its_leader() {
+fn a_rotation_waits_for_a_member_that_is_down_and_outlasts_its_leader() {
     let _serial = serial(seconds(400));
     let mut cluster = proxying();
     let load = Load::start(&cluster.ports(), 2);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let (first, id) = (secret(&cluster, leader), cluster.id(follower));
     cluster.kill(follower);
-    wait_for("the reason", 2 * PATIENCE, || ask(&cluster, leader).contains(&format!("node {id} at ")));
+    wait_for("the reason", 2 * PATIENCE, || {
+        ask(&cluster, 3 - leader - follower).contains(&format!("node {id} at "))
+    });
     assert_eq!(secret(&cluster, leader), first);
     cluster.restart(follower);
+    let second = wait_for_new_secret(&cluster, first);
 
     // A blocked client of each node holds the rotation for a moment, with both secrets in force.
     cluster.wait_voting(3);
@@ -118,11 +132,7 @@ fn a_rotation_names_a_member_that_is_down_and_outlasts_its_leader() {
     load.wait_for_more(20);
     cluster.restart(leader);
     rotate(&cluster, leader);
-    wait_for("one new secret on all nodes", PATIENCE, || {
-        let is_settled = |node: usize| !cluster.log_directory(node).join("ROTATION").exists();
-        (0..3).all(|node| is_settled(node) && secret(&cluster, node) == secret(&cluster, 0))
-    });
-    assert_ne!(secret(&cluster, 0), first);
+    wait_for_new_secret(&cluster, second);
     let joiner = cluster.grow();
     wait_for("a new node", 2 * PATIENCE, || cluster.join(joiner, leader).is_ok());
     cluster.wait_voting(4);

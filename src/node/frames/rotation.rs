@@ -24,7 +24,7 @@ pub struct Sealed {
 pub enum RotationFrame {
     /// Asks the leader for a rotation. It is repeated until `Rotated` comes.
     Rotate { number: u64 },
-    /// The result of request `number`. `refusal` is empty if it has succeeded.
+    /// The result of request `number`. `refusal` is empty if it has succeeded, and begins with `PENDING` if it will.
     Rotated { number: u64, refusal: String },
     /// The leader asks for `Held`.
     Ask { term: Term },

@@ -14,6 +14,8 @@ pub(super) const PATIENCE_US: u64 = 5_000_000;
 const REQUEST_US: u64 = 30_000_000;
 /// How long forwarded transactions may keep a member from reporting that it has switched.
 pub(super) const GRACE_US: u64 = 1_000_000;
+/// How the reply begins if a rotation has begun, and waits for a member.
+const PENDING: &str = "PENDING";
 /// How many results a leader keeps for requests that are repeated.
 const MAX_RESULTS: usize = 64;
 
@@ -233,7 +235,11 @@ impl Rotation {
 
     fn conclude(&mut self, number: u64, refusal: String) {
         if let Some((ticket, _)) = self.requests.remove(&number) {
-            let answer = if refusal.is_empty() { Answer::Ok } else { Answer::Refused(refusal) };
+            let answer = match refusal {
+                _ if refusal.is_empty() => Answer::Ok,
+                _ if refusal.starts_with(PENDING) => Answer::Text(refusal),
+                _ => Answer::Refused(refusal),
+            };
             self.effects.push(Effect::Answer(ticket, answer));
         }
     }
@@ -287,8 +293,6 @@ impl Rotation {
             return self.tell(view, id, result.clone());
         }
         if self.leading.wishes.is_empty() {
-            // Only fresh reports show that all members are up.
-            self.leading.held.clear();
             self.repeat_us = view.now_us;
         }
         self.leading.wishes.entry(id).or_insert(Wish { since_us: view.now_us, is_served: false });
@@ -323,6 +327,10 @@ impl Rotation {
         if self.storing.is_some() || has_followed(own, held) {
             return;
         }
+        if matches!((own, held), (Secrets::One(used), Secrets::Prepared { old, .. }) if old == used) {
+            // An earlier leader has begun a rotation without this node, and may have promised its end.
+            return self.begin(keyring, view);
+        }
         let sealed = match self.secrets {
             Secrets::Prepared { new, .. } => keyring.key_share().and_then(|share| seal(&new, share, key)),
             _ => None,
@@ -338,24 +346,37 @@ impl Rotation {
         if self.storing.is_none() && awaited.is_empty() {
             return self.take_step(keyring, view);
         }
+        let wishes = &self.leading.wishes;
+        if !self.is_under_way() && !wishes.is_empty() && wishes.values().all(|wish| !wish.is_served) {
+            self.begin(keyring, view);
+        }
         if !is_due || awaited.is_empty() {
             return;
         }
         awaited.iter().for_each(|id| self.send(*id, RotationFrame::Ask { term: view.term }));
         let nodes: Vec<_> = awaited.iter().map(|id| format!("node {id} at {}", view.others[id])).collect();
         let nodes = nodes.join(", ");
-        let has_begun = self.is_under_way() || self.leading.wishes.values().any(|wish| wish.is_served);
-        let refusal = match has_begun {
-            true => format!(
-                "the rotation waits for {nodes}, and the former secret may still count. It goes on by itself when that node \
-                 is back or removed; repeat the command then"
-            ),
-            false => format!(
-                "no answer from {nodes}: every member must be up and have the log to get a new secret. Start that node or \
-                 remove it; nothing has changed"
-            ),
-        };
-        self.answer_wishes(view, &refusal, |wish| view.now_us >= wish.since_us + PATIENCE_US);
+        let is_late = |wish: &Wish| view.now_us >= wish.since_us + PATIENCE_US;
+        let pending = format!(
+            "{PENDING} the rotation has begun, and waits for {nodes}. It ends by itself when that node is back or \
+             removed; until then the former secret counts, and no node can be added"
+        );
+        self.answer_wishes(view, &pending, |wish| is_late(wish) && wish.is_served);
+        // The secret of that rotation may be known to a node that was removed since.
+        let refusal = format!(
+            "an earlier rotation waits for {nodes}, and the former secret may still count. It goes on by itself when \
+             that node is back or removed; repeat the command then"
+        );
+        self.answer_wishes(view, &refusal, is_late);
+    }
+
+    /// This leader holds one secret, and makes another.
+    fn begin(&mut self, keyring: &mut dyn Keyring, view: &View) {
+        let served = || Wish { since_us: view.now_us, is_served: true };
+        self.leading.wishes.values_mut().for_each(|wish| *wish = served());
+        let old = self.secrets.used();
+        let new = origin::successor(&old, keyring.random());
+        self.store(keyring, Secrets::Prepared { old, new });
     }
 
     /// All members have followed this leader.
@@ -363,14 +384,12 @@ impl Rotation {
         let next = match self.secrets {
             Secrets::Prepared { old, new } => Secrets::Switched { old, new },
             Secrets::Switched { new, .. } => Secrets::One(new),
-            Secrets::One(old) => {
+            Secrets::One(_) => {
                 self.answer_wishes(view, "", |wish| wish.is_served);
-                if self.leading.wishes.is_empty() {
-                    return;
+                if !self.leading.wishes.is_empty() {
+                    self.begin(keyring, view);
                 }
-                let served = || Wish { since_us: view.now_us, is_served: true };
-                self.leading.wishes.values_mut().for_each(|wish| *wish = served());
-                Secrets::Prepared { old, new: origin::successor(&old, keyring.random()) }
+                return;
             }
         };
         self.store(keyring, next);

@@ -1,8 +1,9 @@
 //! Replaces the cluster's secret while the cluster serves: `RAFT.ROTATE_SECRET`.
 //!
-//! Each node goes through the stages of [`Secrets`]: `One`, `Prepared`, `Switched`, and `One` again. The leader takes a
-//! step when every member has reported the one before from its disk. It then orders the members to follow. Its own stage
-//! is all that a leader needs, so the next one finishes what a crash has interrupted. The log has no part in this.
+//! Each node goes through the stages of [`Secrets`]: `One`, `Prepared`, `Switched`, and `One` again. The leader takes the
+//! first step at once, and each later one when every member has reported the one before from its disk. It then orders the
+//! members to follow. The next leader finishes what a crash has interrupted, or begins anew if only others are prepared.
+//! The log has no part in this.
 //!
 //! * N21 Every member accepts the secret that any member uses.
 //! * N22 A request is answered with success only when all members hold nothing but a secret that was made after it.
@@ -19,10 +20,10 @@
 //! 4. "All members" includes learners, and a node whose removal is not committed. The leader has committed an entry of
 //!    its term, so it knows them all. It adds no member while it holds two secrets.
 //!
-//! # Why every member must be up
+//! # Why every member must come back
 //!
 //! A member that is down knows only what a former member knows. If it could come back with that, so could the former
-//! member. So a rotation begins only when all members answer, and waits for one that fails in the middle.
+//! member. So a rotation ends only when each member has answered at its own address, or is removed.
 
 mod keyring;
 mod machine;

@@ -322,17 +322,30 @@ fn an_order_of_a_former_term_or_for_another_stage_has_no_effect() {
 }
 
 #[test]
-fn a_rotation_does_not_begin_without_a_member_and_waits_for_one_that_fails_in_it() {
-    let mut cluster = Cluster::new();
-    let ticket = cluster.request(1);
-    cluster.run(&[0, 1], PATIENCE_US + 1_000_000);
-    cluster.assert_refused(ticket, "no answer from node 2 at h:1");
-    assert_eq!(cluster.seen.len(), 1);
+fn a_rotation_begins_without_a_member_and_ends_when_it_is_back_whoever_leads() {
+    for leader in NODES {
+        let mut cluster = Cluster::new();
+        let ticket = cluster.request(1);
+        cluster.run(&[0, 1], PATIENCE_US + 1_000_000);
+        let answer = &cluster.answers[&ticket];
+        let pending = "PENDING the rotation has begun, and waits for node 2 at h:1";
+        assert!(matches!(answer, Answer::Text(text) if text.starts_with(pending)), "{answer:?}");
+        NODES.into_iter().for_each(|node| cluster.restart(node));
+        cluster.elect(leader);
+        cluster.run(&NODES, 1_000_000);
+        cluster.assert_settled();
+        assert_ne!(cluster.held()[0].used(), FIRST);
+    }
+}
 
+#[test]
+fn a_rotation_that_waits_is_not_promised_to_a_later_request() {
+    let mut cluster = Cluster::new();
+    cluster.request(1);
+    cluster.run(&[0, 1], 1_000_000);
     let ticket = cluster.request(1);
-    cluster.run_until(&NODES, 1_000_000, |cluster| cluster.seen.len() > 1);
     cluster.run(&[0, 1], PATIENCE_US + 1_000_000);
-    cluster.assert_refused(ticket, "the rotation waits for node 2 at h:1");
+    cluster.assert_refused(ticket, "an earlier rotation waits for node 2 at h:1");
     cluster.run(&NODES, 1_000_000);
     cluster.assert_settled();
     let new = cluster.held()[2].used();
