@@ -314,6 +314,8 @@ pub enum Answer {
     NoLeader,
     /// The request was not carried out, for this reason.
     Refused(String),
+    /// The change was not made, as its user has other rights than were checked. The server has those now.
+    Outdated,
     /// Leadership was lost while node `id` was being added or removed, so the outcome is unknown.
     Unknown {
         id: NodeId,

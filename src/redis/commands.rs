@@ -2,7 +2,8 @@
 
 use crate::node::bridge::ToNode;
 use crate::redis::acl;
-use crate::redis::admin::{self, debug, denied, membership, restore, restoring, shutdown, tickets};
+use crate::redis::admin::tickets::{Form, LONG_MS};
+use crate::redis::admin::{self, debug, denied, membership, restore, restoring, rights, shutdown};
 use crate::redis::clients::wait::Patience;
 use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test};
 use crate::redis::config::server_settings;
@@ -32,7 +33,9 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
         membership::transfer_command(ctx, get().admin, words)
     })?;
     administrative(ctx, c"RAFT.ROTATE_SECRET", |ctx, words| match words {
-        [_] => tickets::ask(ctx, get().admin, |ticket| ToNode::RotateSecret { ticket }),
+        [_] => {
+            rights::issue(ctx, get().admin, Form::Status, LONG_MS, |ticket| ToNode::RotateSecret { ticket })
+        }
         _ => ctx.wrong_arity(),
     })?;
     administrative(ctx, c"RAFT.DEBUG", |ctx, words| debug::debug_command(ctx, get().admin, words))?;

@@ -121,7 +121,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
                 || state.admin.seeds.answer(ctx, state.admin, ticket, &answer)
                 || state.admin.founding.answer(ctx, state.admin, &mut host, ticket, &answer);
             if !is_taken {
-                tickets::answer(state.admin, ticket, Some(answer));
+                tickets::receive(ctx, state.admin, ticket, answer);
             }
         }
     }

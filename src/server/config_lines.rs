@@ -45,9 +45,13 @@ impl Line {
         Setting::find(self.name.strip_prefix("raft.")?)
     }
 
+    pub fn words(&self) -> Vec<String> {
+        words(&self.value)
+    }
+
     /// The value as the server hands it to the module.
     pub fn joined(&self) -> String {
-        words(&self.value).join(" ")
+        self.words().join(" ")
     }
 }
 

@@ -2,13 +2,14 @@
 
 use cluster::damage::raftlog_tool;
 use cluster::{
-    fetched_server, is_native, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value,
+    fetched_server, is_native, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup,
+    Value,
 };
 use cluster::{CALM, PATIENCE};
 use std::process::Command;
 
 fn arguments(further: &[&str]) -> Vec<String> {
-    CALM.iter().chain(further).map(|argument| argument.to_string()).collect()
+    CALM.iter().chain(&["leader-wait-ms=20000"]).chain(further).map(|argument| argument.to_string()).collect()
 }
 
 fn start(size: usize, further: &[&str]) -> Cluster {
@@ -91,6 +92,7 @@ fn users_and_settings_hold_on_all_nodes_through_failures_snapshots_and_joins() {
     cluster.wait_voting(4);
     ok(&mut admin, "FLUSHALL");
     ok(&mut admin, "ACL SETUSER app -del");
+    cluster.wait_converged();
     for node in 0..4 {
         let (server, mut own) = (cluster.server_at(node), cluster.connect(node));
         wait_for("the last change", PATIENCE, || {
@@ -101,6 +103,48 @@ fn users_and_settings_hold_on_all_nodes_through_failures_snapshots_and_joins() {
         ok(&mut log_in(server, "app new").unwrap(), "SET app:k v");
         wait_field(&cluster, node, "raft_differing_nodes", "0");
     }
+}
+
+#[test]
+fn a_deleted_user_gets_nothing_done_at_a_follower_that_lags() {
+    let _serial = serial(seconds(180));
+    let options = Options { proxied: true, module_arguments: arguments(&[]), ..Options::default() };
+    let mut cluster = Cluster::start_with(&options);
+    cluster.transfer(0);
+    let (mut admin, mut at_follower) = (cluster.connect(0), cluster.connect(2));
+    ok(&mut admin, "CONFIG SET raft.share-config yes");
+    ok(&mut admin, "ACL SETUSER gone on >secret ~* +@all");
+    ok(&mut admin, "ACL SETUSER kept on >secret ~* +@all");
+    wait_for("the users", PATIENCE, || users(&mut at_follower).len() == 3);
+    let mut open = [
+        ("gone", "ACL SETUSER gone on >secret ~* +@all"),
+        ("gone", "CONFIG SET maxmemory 1gb"),
+        ("gone", "RAFT.ROTATE_SECRET"),
+        ("kept", "CONFIG SET maxmemory 2gb"),
+        ("kept", "ACL SETUSER further"),
+    ]
+    .map(|(user, line)| (log_in(cluster.server_at(2), &format!("{user} secret")).unwrap(), line));
+
+    // Node 2 hears nothing from the leader, and can still ask it.
+    cluster.proxy().set(cluster.id(0), cluster.id(2), Fault::Cut);
+    assert_eq!(admin.run("ACL DELUSER gone").integer(), 1);
+    ok(&mut admin, "ACL SETUSER kept -config");
+    open.iter_mut()
+        .for_each(|(connection, line)| connection.send(&line.split(' ').collect::<Vec<_>>()).unwrap());
+    wait_for("the requests", PATIENCE, || {
+        at_follower.run("INFO clients").text().contains("blocked_clients:5")
+    });
+    cluster.proxy().heal_all();
+    let [.., (lost, _), (kept, _)] = &mut open;
+    assert!(lost.receive().unwrap().is_error("NOPERM") && kept.receive().unwrap().is_ok());
+    // The requests of a node are decided in their order.
+    assert_eq!(at_follower.run("ACL DELUSER further").integer(), 1);
+    assert_eq!(
+        (users(&mut admin), setting(&mut admin, "maxmemory")),
+        (vec!["default".into(), "kept".into()], "0".into())
+    );
+    assert!(!cluster.server_at(0).log_text().contains("accepts a new secret"));
+    wait_for("a rotation", PATIENCE, || at_follower.run("RAFT.ROTATE_SECRET").is_ok());
 }
 
 #[test]
@@ -118,6 +162,10 @@ fn bad_input_changes_nothing_and_passwords_are_shown_nowhere() {
         ("ACL SETUSER app end-of-trial", "Syntax error"),
         ("ACL SETUSER app <other", "does not exist"),
         ("ACL SETUSER app ~more", "after the * pattern"),
+        ("ACL SETUSER a'b on", "cannot save a user named"),
+        ("ACL SETUSER app &a\"b", "cannot list or save the rule"),
+        ("ACL SETUSER app +select|'", "cannot list or save the rule"),
+        ("ACL SETUSER app (+get ~a))", "cannot list or save the rule"),
         ("ACL DELUSER app default", "cannot be removed"),
         ("ACL LOAD", "no aclfile"),
         ("CONFIG SET maxmemory 1gb maxmemory-policy nonsense", "maxmemory-policy"),
@@ -174,7 +222,11 @@ fn users_outlive_a_backup_and_a_recovery_and_there_is_a_way_back_in() {
     let home = tempfile::tempdir().unwrap();
     let (file, backup) = (home.path().join("users.acl"), home.path().join("restored"));
     std::fs::write(&file, "user default on nopass ~* &* +@all\nuser rescue on >own ~* +@all\n").unwrap();
-    let setup = || Setup::with_module().module_argument("share-config=yes");
+    let setup = || {
+        arguments(&["share-config=yes"])
+            .iter()
+            .fold(Setup::with_module(), |it, word| it.module_argument(word))
+    };
     let mut server = Server::start(
         setup().with_replication_port().server_arguments(&format!("--aclfile {}", file.display())),
     );
@@ -194,6 +246,7 @@ fn users_outlive_a_backup_and_a_recovery_and_there_is_a_way_back_in() {
     drop(plain);
     let restored = Server::start(setup().directory(&backup));
     assert!(restored.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    restored.wait_leading();
     let mut app = log_in(&restored, "app secret").expect("the backup's user");
     assert_eq!(
         (app.run("GET k").text(), setting(&mut app, "maxmemory")),
@@ -249,7 +302,11 @@ fn a_node_that_differs_is_shown_and_does_not_lead() {
     let _serial = serial(seconds(180));
     let mut cluster = start(3, &[]);
     cluster.transfer(0);
-    (0..2).for_each(|node| ok(&mut cluster.connect(node), "ACL SETUSER app on >secret +get +set"));
+    // More users than are read at once.
+    for (node, mut admin) in (0..3).map(|node| (node, cluster.connect(node))) {
+        let count = if node == 2 { 30 } else { 31 };
+        (0..count).for_each(|user| ok(&mut admin, &format!("ACL SETUSER app{user} on >secret +get +set")));
+    }
     let mut odd = cluster.connect(2);
     ok(&mut odd, "CONFIG SET maxmemory 1 maxmemory-policy allkeys-random");
     (0..100).for_each(|key| ok(&mut cluster.connect(0), &format!("SET key{key} v")));

@@ -5,8 +5,11 @@ use super::kinds::{CONFIG_ASK, CONFIG_CHECK, CONFIG_CHECKED, CONFIG_OUTCOME, CON
 use super::{Encoded, WireError};
 use crate::consensus::Term;
 use crate::node::shared::profile::Profile;
-use crate::node::shared::{Edit, Items, RequestId, Scope};
+use crate::node::shared::{Edit, Items, RequestId, Scope, Warrant};
 use bytes::Bytes;
+
+/// In place of the number of deleted users.
+const OUTDATED: u64 = u64::MAX;
 
 /// A request that was carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +17,16 @@ pub struct Made {
     /// A server that has this version shows the result.
     pub version: u64,
     pub deleted_users: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Made(Made),
+    /// The request's warrant does not hold in this version, and nothing was done.
+    Outdated {
+        version: u64,
+    },
+    Refused(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +39,7 @@ pub enum SharingFrame {
     },
     Outcome {
         request: RequestId,
-        result: Result<Made, String>,
+        result: Outcome,
     },
     Check {
         term: Term,
@@ -41,11 +54,15 @@ pub enum SharingFrame {
     Profile(Profile),
 }
 
-/// The header is a checksum, four numbers, and either items or a text.
+/// The header is a checksum, four numbers, and either items or a text. A request has its warrant before the items.
 pub(super) fn encode(frame: &SharingFrame) -> Encoded {
     let mut rest = Vec::new();
     let (kind, numbers) = match frame {
         SharingFrame::Ask { term, request, edit } => {
+            rest.push(edit.warrant.is_some().into());
+            if let Some(Warrant { user, rights }) = &edit.warrant {
+                rest.extend([&rights.to_le_bytes()[..], &(user.len() as u32).to_le_bytes(), user].concat());
+            }
             edit.items.encode(&mut rest);
             let scope = match edit.scope {
                 Scope::Amend => 0,
@@ -55,8 +72,14 @@ pub(super) fn encode(frame: &SharingFrame) -> Encoded {
             (CONFIG_ASK, [*term, request.nonce, request.number, scope])
         }
         SharingFrame::Outcome { request, result } => {
-            rest.extend(result.as_ref().err().map_or(&[][..], String::as_bytes));
-            let made = result.as_ref().map_or([0, 0], |made| [made.version, made.deleted_users]);
+            let made = match result {
+                Outcome::Made(made) => [made.version, made.deleted_users],
+                Outcome::Outdated { version } => [*version, OUTDATED],
+                Outcome::Refused(reason) => {
+                    rest.extend(reason.as_bytes());
+                    [0, 0]
+                }
+            };
             (CONFIG_OUTCOME, [request.nonce, request.number, made[0], made[1]])
         }
         SharingFrame::Check { term, number, items } => {
@@ -90,6 +113,13 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Sharing
         return Err(malformed());
     }
     let numbers = [fields.u64()?, fields.u64()?, fields.u64()?, fields.u64()?];
+    let warrant = match kind == CONFIG_ASK && fields.bool()? {
+        true => {
+            let (rights, length) = (fields.u64()?, fields.u32()?);
+            Some(Warrant { user: fields.take(length as usize)?.to_vec(), rights })
+        }
+        false => None,
+    };
     let rest = fields.rest();
     let items = || Items::decode(rest).ok_or_else(malformed);
     let text = || String::from_utf8(rest.to_vec()).map_err(|_| malformed());
@@ -103,11 +133,15 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Sharing
             SharingFrame::Ask {
                 term,
                 request: RequestId { nonce, number },
-                edit: Edit { scope, items: items()? },
+                edit: Edit { scope, items: items()?, warrant },
             }
         }
         (CONFIG_OUTCOME, [nonce, number, version, deleted_users]) => {
-            let result = if rest.is_empty() { Ok(Made { version, deleted_users }) } else { Err(text()?) };
+            let result = match deleted_users {
+                _ if !rest.is_empty() => Outcome::Refused(text()?),
+                OUTDATED => Outcome::Outdated { version },
+                _ => Outcome::Made(Made { version, deleted_users }),
+            };
             SharingFrame::Outcome { request: RequestId { nonce, number }, result }
         }
         (CONFIG_CHECK, [term, number, ..]) => SharingFrame::Check { term, number, items: items()? },
@@ -132,13 +166,15 @@ mod tests {
         let request = RequestId { nonce: u64::MAX, number: 3 };
         let users = [(b"a".to_vec(), Some(vec![b"on".to_vec()])), (b"b".to_vec(), None)];
         let edit = |scope| Edit::of_users(scope, users.clone());
+        let warrant = Some(Warrant { user: b"a".to_vec(), rights: 5 });
         let values = [("maxmemory".to_string(), "0".to_string())].into();
         for frame in [
             SharingFrame::Ask { term: 2, request, edit: edit(Scope::Amend) },
-            SharingFrame::Ask { term: 2, request, edit: edit(Scope::AllUsers) },
+            SharingFrame::Ask { term: 2, request, edit: Edit { warrant, ..edit(Scope::AllUsers) } },
             SharingFrame::Ask { term: 2, request, edit: edit(Scope::Begin { after: 0 }) },
-            SharingFrame::Outcome { request, result: Ok(Made { version: 4, deleted_users: 1 }) },
-            SharingFrame::Outcome { request, result: Err("no".into()) },
+            SharingFrame::Outcome { request, result: Outcome::Made(Made { version: 4, deleted_users: 1 }) },
+            SharingFrame::Outcome { request, result: Outcome::Outdated { version: 4 } },
+            SharingFrame::Outcome { request, result: Outcome::Refused("no".into()) },
             SharingFrame::Check { term: 2, number: 5, items: edit(Scope::Amend).items },
             SharingFrame::Checked { term: 2, number: 5, refusal: None },
             SharingFrame::Checked { term: 2, number: 5, refusal: Some("no".into()) },

@@ -1,6 +1,6 @@
 //! What an administrator asks for, and the change that a leader makes of it.
 
-use super::{rules, Change, Items, RequestId, State, User, Word, SWITCH};
+use super::{rules, Change, Items, RequestId, State, User, Warrant, Word, SWITCH};
 use crate::limits::MAX_SHARED_BYTES;
 use std::collections::BTreeMap;
 
@@ -18,6 +18,8 @@ pub enum Scope {
 pub struct Edit {
     pub scope: Scope,
     pub items: Items,
+    /// `None` if no shared user asks.
+    pub warrant: Option<Warrant>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -29,6 +31,11 @@ pub struct Decision {
 }
 
 impl Edit {
+    /// Whether the asking node has checked other rights than its user has in `state` (N14).
+    pub fn is_outdated(&self, state: &State) -> bool {
+        state.is_on() && self.warrant.as_ref().is_some_and(|warrant| !state.honours(warrant))
+    }
+
     /// Returns `None` for a beginning that comes too late. Any other edit is logged, even if it changes nothing: a leader
     /// that has been replaced must not say that there is no such user.
     pub fn decide(&self, state: &State, request: RequestId) -> Result<Option<Decision>, String> {
@@ -52,6 +59,7 @@ impl Edit {
                 change.items.users.extend(before.map(|_| (name.clone(), None)));
                 continue;
             };
+            rules::check(name, &given.rules)?;
             let tried = self.rules_to_try(before, &given.rules);
             let user =
                 User { born: before.map_or(version, |user| user.born), rules: rules::shortest(&tried) };
@@ -77,6 +85,7 @@ impl Edit {
         Edit {
             scope,
             items: Items { users: users.into_iter().map(user).collect(), settings: BTreeMap::new() },
+            warrant: None,
         }
     }
 }
@@ -122,6 +131,31 @@ mod tests {
         assert!(!state.is_on() && state.users.is_empty());
         assert_eq!(make(state, begin(0)), Ok(None), "of a node that has not seen the end");
         assert_eq!(make(state, begin(6)), Ok(Some(0)));
+    }
+
+    #[test]
+    fn a_warrant_holds_until_its_user_has_other_rights() {
+        type Users = &'static [(&'static str, Option<&'static str>)];
+        let changes: [(Users, bool); 5] = [
+            (&[("b", None)], false),
+            (&[("a", Some("off #1"))], false),
+            (&[("a", Some("-acl"))], true),
+            (&[("a", None)], true),
+            (&[("a", None), ("a", Some("on +@all"))], true),
+        ];
+        for (users, is_outdated) in changes {
+            let state = &mut State::default();
+            let of_a = |state: &State| Edit { warrant: state.warrant(b"a"), ..edit(Scope::Amend, &[], None) };
+            let unshared = of_a(state);
+            let first = [("a", Some("on +@all")), ("b", Some("on"))];
+            make(state, edit(Scope::Begin { after: 0 }, &first, Some("yes"))).unwrap();
+            let asked = of_a(state);
+            for user in users {
+                make(state, edit(Scope::Amend, &[*user], None)).unwrap();
+            }
+            assert_eq!(asked.is_outdated(state), is_outdated, "{users:?}");
+            assert!(unshared.is_outdated(state) && !of_a(state).is_outdated(state));
+        }
     }
 
     #[test]

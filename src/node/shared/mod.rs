@@ -13,9 +13,11 @@ mod edit;
 mod messages;
 pub mod profile;
 pub mod rules;
+mod warrant;
 
 pub use edit::{Decision, Edit, Scope};
 pub use messages::{Check, FromServer, ToServer};
+pub use warrant::Warrant;
 
 use crate::resp;
 use std::collections::BTreeMap;

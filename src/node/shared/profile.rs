@@ -20,6 +20,8 @@ pub const USERS: &str = "users";
 pub const AS_SHARED: &str = "(as shared)";
 /// In place of a value: the server has not.
 pub const NOT_AS_SHARED: &str = "(not as shared)";
+/// In place of a value: the server has many users, and has not read them all yet.
+pub const BEING_READ: &str = "(being read)";
 
 /// Values or digests by name. Only nodes that report a name are compared in it. What follows a blank in a name is not shown.
 pub type Values = BTreeMap<String, String>;
@@ -55,7 +57,7 @@ pub struct Difference {
 pub fn differences(party: &Party, all: &[Party]) -> Vec<Difference> {
     let differs = |(name, value): (&String, &String)| {
         let (usual, is_outvoted) = match value.as_str() {
-            AS_SHARED => return None,
+            AS_SHARED | BEING_READ => return None,
             NOT_AS_SHARED => (AS_SHARED, true),
             _ => {
                 let usual = usual(name, all).filter(|usual| usual != value)?;
@@ -83,7 +85,7 @@ pub fn has_majority(party: &Party, all: &[Party], voters: usize) -> bool {
 fn usual<'a>(name: &str, all: &'a [Party]) -> Option<&'a str> {
     let voters = all.iter().filter(|party| party.votes);
     let values = voters.filter_map(|party| Some((party, party.profile.values.get(name)?.as_str())));
-    let own = values.filter(|(_, value)| ![AS_SHARED, NOT_AS_SHARED].contains(value));
+    let own = values.filter(|(_, value)| ![AS_SHARED, NOT_AS_SHARED, BEING_READ].contains(value));
     own.max_by_key(|(party, value)| (support(name, value, all), party.leads, std::cmp::Reverse(party.id)))
         .map(|(_, value)| value)
 }
@@ -105,6 +107,7 @@ mod tests {
             let value = match &node[..1] {
                 "S" => AS_SHARED,
                 "N" => NOT_AS_SHARED,
+                "R" => BEING_READ,
                 value => value,
             };
             Profile {
@@ -139,6 +142,7 @@ mod tests {
             ("a b? b?", "=<<"),
             ("S N N", "=<<"),
             ("S a S", "==="),
+            ("R a R", "==="),
         ] {
             assert_eq!(compared(nodes), expected, "{nodes}");
         }

@@ -41,6 +41,46 @@ pub fn given<'w>(words: impl IntoIterator<Item = &'w [u8]>, all_channels: bool) 
     Ok(rules)
 }
 
+fn is_quote_or_blank(byte: &u8) -> bool {
+    b"\"'\0 \t\n\x0b\x0c\r".contains(byte)
+}
+
+/// The rule itself, or those of a selector.
+fn inner(rule: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let within = rule.strip_prefix(b"(").map(|rest| rest.strip_suffix(b")").unwrap_or(rest));
+    within.unwrap_or(rule).split(move |byte| within.is_some() && *byte == b' ')
+}
+
+/// Whether a server since Redis 7.2 takes this rule, and may crash when it describes the user.
+pub fn breaks_listing(rule: &[u8]) -> bool {
+    inner(rule).any(|rule| {
+        part(rule) == Part::Commands && rule.contains(&b'|') && rule.iter().any(is_quote_or_blank)
+    })
+}
+
+/// Refuses a user that a server would take, but could not list, or save in a file that it can read again.
+pub fn check(name: &[u8], rules: &[Word]) -> Result<(), String> {
+    let shown = |word: &[u8]| word[..word.len().min(64)].escape_ascii().to_string();
+    if name.is_empty() || name.iter().any(is_quote_or_blank) {
+        return Err(format!(
+            "the server cannot save a user named '{}': choose a name without quotes and blanks",
+            shown(name)
+        ));
+    }
+    for rule in rules {
+        let ends_early = |it: &[u8]| part(rule) == Part::Selectors && it.ends_with(b")");
+        if let Some(bad) = inner(rule).find(|it| it.iter().any(is_quote_or_blank) || ends_early(it)) {
+            return Err(format!(
+                "the server cannot list or save the rule '{}' of the user '{}': use no quotes or blanks, and in a \
+                 selector no ')' at the end of a rule. In a pattern ? matches any character",
+                shown(bad),
+                shown(name)
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn hashed(sign: u8, password: &[u8]) -> Word {
     let digits = Sha256::digest(password).into_iter().flat_map(|byte| format!("{byte:02x}").into_bytes());
     [sign].into_iter().chain(digits).collect()
@@ -141,6 +181,31 @@ mod tests {
         );
         assert_eq!(of("()", false).map(joined).unwrap(), "(resetchannels )");
         assert!(of("(+get ~a", false).unwrap_err().starts_with("Unmatched parenthesis"));
+    }
+
+    #[test]
+    fn what_a_server_cannot_list_or_save_is_refused() {
+        for (rule, is_taken, crashes) in [
+            ("~a\\*b)", true, false),
+            ("(+select|1 ~a)b  &(c)", true, false),
+            ("~a\"b", false, false),
+            ("&'", false, false),
+            ("(~a) +get)", false, false),
+            ("(+get ~a))", false, false),
+            ("+select|a b", false, true),
+            ("+select|'", false, true),
+            ("(~a +select|\")", false, true),
+        ] {
+            assert_eq!(
+                (check(b"a", &[rule.into()]).is_ok(), breaks_listing(rule.as_bytes())),
+                (is_taken, crashes),
+                "{rule}"
+            );
+        }
+        assert_eq!(
+            ["a\\b", "", "a'", "\"a\""].map(|name| check(name.as_bytes(), &[]).is_ok()),
+            [true, false, false, false]
+        );
     }
 
     #[test]

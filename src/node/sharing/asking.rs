@@ -6,7 +6,7 @@
 use super::RESEND_US;
 use crate::consensus::Term;
 use crate::node::bridge::{Answer, Bridge, Ticket, ToMain};
-use crate::node::frames::{Made, SharingFrame};
+use crate::node::frames::{Made, Outcome, SharingFrame};
 use crate::node::shared::{Change, Edit, RequestId, ToServer, SWITCH};
 use crate::node::{Node, World};
 use std::collections::VecDeque;
@@ -15,6 +15,8 @@ use std::collections::VecDeque;
 const BEGIN_PAUSE_US: u64 = 5_000_000;
 
 const UNKNOWN: &str = "the leader was lost meanwhile: the change may have been made or not, send it again";
+const LAGS: &str =
+    "the rights of this user have changed, and this node lags: nothing was done, ask another node";
 
 struct Request {
     id: RequestId,
@@ -24,7 +26,7 @@ struct Request {
     /// Since when it has had no leader to wait for.
     idle_since_us: u64,
     sent: Option<Sent>,
-    result: Option<Result<Made, String>>,
+    result: Option<Outcome>,
 }
 
 struct Sent {
@@ -72,7 +74,7 @@ impl Asking {
         self.queue.insert(at, Request::new(None, edit, now_us));
     }
 
-    pub(super) fn on_outcome(&mut self, id: RequestId, result: Result<Made, String>) {
+    pub(super) fn on_outcome(&mut self, id: RequestId, result: Outcome) {
         if let Some(request) =
             self.queue.front_mut().filter(|request| request.id == id && request.sent.is_some())
         {
@@ -134,12 +136,17 @@ impl Node {
         let request = self.sharing.asking.queue.front_mut()?;
         let is_over = |sent: &mut Sent| self.raft.term_at(self.committed) > Some(sent.term);
         if let Some(sent) = request.sent.take_if(is_over).filter(|_| request.result.is_none()) {
-            request.result = sent.seen.map(Ok).or(sent.is_blind.then(|| Err(UNKNOWN.into())));
+            request.result =
+                sent.seen.map(Outcome::Made).or(sent.is_blind.then(|| Outcome::Refused(UNKNOWN.into())));
         }
         let is_late = now_us >= request.idle_since_us + 2 * self.settings.server_patience_us();
         match &request.result {
-            Some(Err(reason)) => return Some(Answer::Refused(reason.clone())),
-            Some(Ok(made)) => {
+            Some(Outcome::Refused(reason)) => return Some(Answer::Refused(reason.clone())),
+            Some(Outcome::Outdated { version }) if ledger.applied() >= *version => {
+                return Some(Answer::Outdated)
+            }
+            Some(Outcome::Outdated { .. }) => return is_late.then(|| Answer::Refused(LAGS.into())),
+            Some(Outcome::Made(made)) => {
                 return (ledger.applied() >= made.version || is_late)
                     .then_some(Answer::Count(made.deleted_users))
             }

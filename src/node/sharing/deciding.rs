@@ -6,12 +6,10 @@
 use super::RESEND_US;
 use crate::consensus::{Input, NodeId, Role, Term};
 use crate::log::{Entry, Kind};
-use crate::node::frames::{Made, SharingFrame};
+use crate::node::frames::{Made, Outcome, SharingFrame};
 use crate::node::shared::{Change, Decision, Edit, Items, RequestId};
 use crate::node::{Fatal, Node, World};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-type Outcome = Result<Made, String>;
 
 #[derive(Default)]
 pub(super) struct Deciding {
@@ -89,10 +87,15 @@ impl Node {
             None => {
                 let (from, request, edit) = deciding.queue.pop_front().expect("it is not empty");
                 let state = self.sharing.ledger.committed();
+                if edit.is_outdated(state) {
+                    self.report_outcome(world, from, request, Outcome::Outdated { version: state.version });
+                    return Ok(true);
+                }
                 let Decision { change, trial } = match edit.decide(state, request) {
                     Ok(Some(decision)) => decision,
                     other => {
-                        let result = other.map(|_| Made { version: state.version, deleted_users: 0 });
+                        let made = Made { version: state.version, deleted_users: 0 };
+                        let result = other.map_or_else(Outcome::Refused, |_| Outcome::Made(made));
                         self.report_outcome(world, from, request, result);
                         return Ok(true);
                     }
@@ -106,7 +109,12 @@ impl Node {
             self.sharing.deciding.current = Some(current);
             return Ok(false);
         };
-        self.report_outcome(world, current.from, current.change.request, result);
+        self.report_outcome(
+            world,
+            current.from,
+            current.change.request,
+            result.map_or_else(Outcome::Refused, Outcome::Made),
+        );
         Ok(true)
     }
 
@@ -195,13 +203,7 @@ impl Node {
         Ok(self.refused.take().is_none())
     }
 
-    fn report_outcome<W: World>(
-        &mut self,
-        world: &mut W,
-        to: NodeId,
-        request: RequestId,
-        result: Result<Made, String>,
-    ) {
+    fn report_outcome<W: World>(&mut self, world: &mut W, to: NodeId, request: RequestId, result: Outcome) {
         if let Some(last) =
             self.sharing.deciding.last.get_mut(&(to, request.nonce)).filter(|it| it.0 == request.number)
         {

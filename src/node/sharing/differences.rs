@@ -6,7 +6,7 @@
 
 use crate::consensus::{NodeId, PeerProgress, Term};
 use crate::node::frames::{kinds, Facts, Frame, SharingFrame};
-use crate::node::shared::profile::{self, Difference, Party, Profile, Values, USERS};
+use crate::node::shared::profile::{self, Difference, Party, Profile, Values, BEING_READ, USERS};
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
@@ -141,15 +141,12 @@ impl Node {
     /// Why sharing cannot begin, if a member is not known to be able to follow it.
     pub(super) fn unable_to_share<W: World>(&self, world: &W) -> Option<String> {
         let differences = &self.sharing.differences;
-        let is_known = |id: &NodeId| {
-            if *id == self.id {
-                differences.own.is_some()
-            } else {
-                differences.of_peers.contains_key(id)
-            }
-        };
-        let id = *self.members().0.keys().find(|id| !is_known(id))?;
+        let profile =
+            |id: NodeId| if id == self.id { differences.own.as_ref() } else { differences.of_peers.get(&id) };
+        let is_reading = |profile: &Profile| profile.values.get(USERS).is_some_and(|it| it == BEING_READ);
+        let id = *self.members().0.keys().find(|id| profile(**id).is_none_or(is_reading))?;
         Some(match self.peers.facts_of(id) {
+            _ if profile(id).is_some() => format!("node {id} is still reading its users"),
             Some(Facts { module, .. }) if world.peer_version(id) < kinds::since(kinds::CONFIG_PROFILE) => {
                 format!("node {id} runs release {module}")
             }

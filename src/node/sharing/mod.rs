@@ -14,6 +14,8 @@
 //! * N13 While the local server lacks a committed change, it is not fed, and neither a follower's read nor an external
 //!   replica is served. A leader answers only when its own server has the change, and a later one is promoted only then.
 //!   So nobody gets at data with a right whose loss has been answered, whichever node lags.
+//! * N14 A request of a user makes a change only if the rights that its node has checked are those which the user has in
+//!   the version before that change (`shared/warrant.rs`).
 
 mod asking;
 mod deciding;

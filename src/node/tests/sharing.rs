@@ -5,7 +5,7 @@ use super::{effects, members, membership_entry, settings, Driven};
 use crate::consensus::{Body, NodeId};
 use crate::log::{Entry, Kind};
 use crate::node::bridge::{Answer, ToMain, ToNode};
-use crate::node::frames::{Frame, Made, SharingFrame};
+use crate::node::frames::{Frame, Made, Outcome, SharingFrame};
 use crate::node::settings::Settings;
 use crate::node::shared::profile::Profile;
 use crate::node::shared::{Change, Edit, FromServer, RequestId, Scope, ToServer, SWITCH};
@@ -121,8 +121,10 @@ fn a_change_is_made_once_and_answered_when_the_leaders_server_has_it() {
     assert_eq!(leader.sharing_sent(2), []);
     leader.server_says(FromServer::Applied);
     ask(&mut leader);
-    let outcome =
-        SharingFrame::Outcome { request: REQUEST, result: Ok(Made { version: 1, deleted_users: 0 }) };
+    let outcome = SharingFrame::Outcome {
+        request: REQUEST,
+        result: Outcome::Made(Made { version: 1, deleted_users: 0 }),
+    };
     assert_eq!(leader.sharing_sent(2), [outcome.clone(), outcome]);
     assert_eq!(leader.node.raft.last().index, 3);
 }
@@ -131,9 +133,50 @@ fn a_change_is_made_once_and_answered_when_the_leaders_server_has_it() {
 fn a_change_that_one_member_refuses_is_not_logged() {
     let (mut leader, _) = leader_that_is_asked();
     leader.check(Some("Unknown command"));
-    let result = Err("node 3 refuses this: Unknown command".into());
+    let result = Outcome::Refused("node 3 refuses this: Unknown command".into());
     assert_eq!(leader.sharing_sent(2), [SharingFrame::Outcome { request: REQUEST, result }]);
     assert_eq!(leader.node.raft.last().index, 2);
+}
+
+#[test]
+fn a_request_of_a_user_that_was_deleted_is_not_logged() {
+    let (mut leader, _) = leader_that_is_asked();
+    let commit = |leader: &mut Driven, version| {
+        leader.check(None);
+        leader.persist();
+        leader.acknowledge(2);
+        leader.told();
+        leader.server_says(FromServer::Applied);
+        (2..=3).for_each(|id| leader.has_value(id, version, "0"));
+        assert!(matches!(
+            leader.sharing_sent(2)[..],
+            [SharingFrame::Outcome { result: Outcome::Made(_), .. }]
+        ));
+    };
+    commit(&mut leader, 1);
+    let warrant = leader.node.sharing.ledger.committed().warrant(b"a");
+    let ask = |leader: &mut Driven, number, edit| {
+        let (request, edit) = (RequestId { number, ..REQUEST }, Edit { warrant: warrant.clone(), ..edit });
+        leader.deliver(2, Frame::Sharing(SharingFrame::Ask { term: 2, request, edit }));
+        request
+    };
+    ask(&mut leader, 2, Edit::of_users(Scope::Amend, [(b"a".to_vec(), None)]));
+    commit(&mut leader, 2);
+    let request = ask(&mut leader, 3, edit(Scope::Amend, "a"));
+    let result = Outcome::Outdated { version: 2 };
+    assert_eq!(leader.sharing_sent(2), [SharingFrame::Outcome { request, result }]);
+    assert_eq!((leader.told(), leader.node.raft.last().index), (vec![], 4));
+}
+
+#[test]
+fn an_outdated_request_returns_to_the_server_when_that_has_the_new_rights() {
+    let mut follower = Driven::sharing_follower();
+    let (request, result) = (follower.ask_for_change(), Outcome::Outdated { version: 2 });
+    follower.deliver(2, Frame::Sharing(SharingFrame::Outcome { request, result }));
+    assert_eq!(follower.told(), []);
+    follower.append(2, 1, (2, 1), &[entry(3, 1, 2, REQUEST)], 3);
+    follower.server_says(FromServer::Applied);
+    assert!(follower.told().contains(&ToMain::Answer { ticket: 7, answer: Answer::Outdated }));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::node::address::{Addresses, HostPort};
 use crate::node::bridge::{ToNode, ToRaft, ToRuntime};
 use crate::node::shared::{JOINER_IS_TOO_OLD, JOINS_SHARING};
 use crate::node::status::{Role, State, Status};
-use crate::redis::admin::{existing_data, founding, tickets, Admin};
+use crate::redis::admin::{existing_data, founding, rights, tickets, Admin};
 use crate::redis::clients::wait;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, info, Ctx, Done, Str};
@@ -176,7 +176,7 @@ pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         Ok((id, addresses)) => {
             let timeout_ms = module_settings::current().join_timeout_ms;
             let invites = matches!(form, Form::Invitation);
-            let request = |ticket| {
+            let request = move |ticket| {
                 let peer_address = addresses.peers.clone();
                 let request = match in_memory {
                     true => ToNode::AddInMemory { ticket, addresses },
@@ -187,7 +187,7 @@ pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
                     false => ToRaft::Node(request),
                 }
             };
-            tickets::issue(ctx, state, form, timeout_ms, request)
+            rights::issue_to_leader(ctx, state, form, timeout_ms, request)
         }
     }
 }
@@ -209,7 +209,10 @@ fn remove_node(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         Err(error) => ctx.reply_error(&error),
         Ok(id) => {
             let timeout_ms = module_settings::current().join_timeout_ms;
-            tickets::issue(ctx, state, Form::Done, timeout_ms, |ticket| {
+            // A leader has its successor remove it, which works even if it was replaced long ago.
+            let asks_successor = id == status.node_id && state.serving.gate.leads();
+            let issue = if asks_successor { rights::issue } else { rights::issue_to_leader };
+            issue(ctx, state, Form::Done, timeout_ms, move |ticket| {
                 let is_taken = status.role == Role::Leader && status.member(id).is_some();
                 if let Some(Ok(rest)) = is_taken.then(|| Overview::of(&status).after_removal(id)) {
                     log::info!("{rest}");
@@ -274,5 +277,8 @@ pub fn transfer_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Don
     let target = target.filter(|id| *id != 0);
     let settings = module_settings::current();
     let timeout_ms = settings.transfer_timeout_ms + settings.election_timeout_ms + GRACE_MS;
-    tickets::issue(ctx, state, Form::Done, timeout_ms, |ticket| ToNode::Transfer { ticket, target })
+    rights::issue_to_leader(ctx, state, Form::Done, timeout_ms, move |ticket| ToNode::Transfer {
+        ticket,
+        target,
+    })
 }

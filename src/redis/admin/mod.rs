@@ -11,6 +11,7 @@ pub mod membership;
 pub mod reload;
 pub mod restore;
 pub mod restoring;
+pub mod rights;
 pub mod seeds;
 pub mod sharing;
 pub mod shutdown;

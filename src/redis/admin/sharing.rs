@@ -1,32 +1,43 @@
 //! Joins `server/sharing/` to the server and to the raft thread.
 
 use crate::machine::saved_files::GRANTED;
-use crate::node::bridge::ToNode;
-use crate::node::shared::profile::{Values, COMPARED};
-use crate::node::shared::{Change, Edit, FromServer, Scope, ToServer, Word, SETTINGS};
+use crate::node::bridge::{Answer, Ticket, ToNode};
+use crate::node::shared::profile::{Values, BEING_READ, COMPARED, USERS};
+use crate::node::shared::{Change, Edit, FromServer, Scope, ToServer, Warrant, Word, SETTINGS};
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form};
 use crate::redis::admin::Admin;
-use crate::redis::config::module_settings;
-use crate::redis::sys::api::{self, info, Ctx, Done, How, Str};
-use crate::server::sharing::{self, Local, Server};
+use crate::redis::config::{config_file, module_settings};
+use crate::redis::sys::api::users::User;
+use crate::redis::sys::api::{self, info, timers, Ctx, Done, How, OwnedStr, Str};
+use crate::resp::Reply;
+use crate::server::sharing::{self, Census, Local, Server};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::ffi::CStr;
 use std::time::Instant;
 
 /// A client is told after this long that its request goes on.
 const TIMEOUT_MS: u64 = 60_000;
-/// Reading all users takes at most one part in this many of the main thread's time.
-const RESTS: u32 = 20;
+/// Looking at users and settings takes at most one part in this many of the main thread's time.
+const RESTS: u32 = 4;
+/// The users that are read at once: at the start of a census, and later. Redis 7.0 needs 0.4 ms for each.
+const FIRST_SLICE: usize = 128;
+const SLICE: usize = 8;
 
 pub struct Sharing {
     local: RefCell<Local>,
     /// What the log held at the start, until the server has it.
     at_start: RefCell<Option<Option<Change>>>,
+    /// `None` while users are shared.
+    census: RefCell<Option<Census>>,
+    /// The raft thread waits for the server's users.
+    must_describe: Cell<bool>,
     values_of_users: RefCell<Values>,
     values_of_settings: RefCell<Values>,
-    /// The server has changed its users or settings by itself, or is about to.
+    /// The server has changed all users, some users or its settings by itself, or is about to.
     are_users_stale: Cell<bool>,
+    stale_users: RefCell<BTreeSet<Word>>,
     are_settings_stale: Cell<bool>,
     /// Clients with such a change in their transaction.
     queuing: RefCell<Vec<u64>>,
@@ -41,10 +52,25 @@ impl Server for Ctx {
             Some(reply) => Ok(reply.strings()),
         }
     }
+
+    fn user(&self, name: &[u8]) -> Reply {
+        self.call_words(How::PLAIN, &[b"ACL", &b"GETUSER"[..], name])
+            .map_or(Reply::Nil, |reply| reply.bulks())
+    }
 }
 
 fn bytes<'w>(command: &[&'w Str]) -> Vec<&'w [u8]> {
     command.iter().map(|word| word.bytes()).collect()
+}
+
+/// The words behind `user` in the lines of the server's files.
+fn user_lines(ctx: &Ctx) -> Vec<Vec<Word>> {
+    let file = ctx.setting("aclfile").and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
+    let words = |line: &[u8]| line.trim_ascii().split(|byte| *byte == b' ').skip(1).map(Word::from).collect();
+    let configured = config_file::path(ctx).map_or(Vec::new(), |path| config_file::lines(&path));
+    let configured = configured.iter().filter(|line| line.name == "user");
+    let configured = configured.map(|line| line.words().into_iter().map(Word::from).collect());
+    file.split(|byte| *byte == b'\n').map(words).chain(configured).collect()
 }
 
 fn unshared() -> Local {
@@ -56,9 +82,12 @@ impl Sharing {
         Sharing {
             local: RefCell::new(unshared()),
             at_start: RefCell::new(Some(at_start)),
+            census: RefCell::default(),
+            must_describe: Cell::new(false),
             values_of_users: RefCell::default(),
             values_of_settings: RefCell::default(),
             are_users_stale: Cell::new(false),
+            stale_users: RefCell::default(),
             are_settings_stale: Cell::new(false),
             queuing: RefCell::default(),
             rests_until: Cell::new(Instant::now()),
@@ -69,7 +98,7 @@ impl Sharing {
     pub fn begin(&self, ctx: &Ctx, state: &Admin) {
         let Some(at_start) = self.at_start.take() else { return };
         at_start.iter().for_each(|whole| self.local.borrow_mut().apply(ctx, whole));
-        self.read_values(ctx, state, true);
+        self.read_values(ctx, state);
     }
 
     /// The version that has created a shared user; 0 for any other.
@@ -80,6 +109,7 @@ impl Sharing {
     /// This node was removed. Its server keeps the users and settings that it has.
     pub fn leave(&self) {
         self.local.replace(unshared());
+        self.must_describe.set(false);
         self.are_users_stale.set(true);
     }
 
@@ -88,18 +118,30 @@ impl Sharing {
         self.local.borrow().state().version > 0
     }
 
-    /// Whether the cluster carries this command out.
+    pub fn is_on(&self) -> bool {
+        self.local.borrow().state().is_on()
+    }
+
+    pub fn warrant(&self, user: &[u8]) -> Option<Warrant> {
+        self.local.borrow().warrant(user)
+    }
+
+    /// Whether the cluster carries this command out, or it must be refused, as the census would crash the server.
     pub fn takes(&self, state: &Admin, command: &[&Str]) -> bool {
-        let is_on = self.local.borrow().state().is_on();
+        let is_on = self.is_on();
         let is_wished = || module_settings::current().share_config && state.serving.roles.is_member();
-        (is_on || is_wished()) && sharing::is_shared(&bytes(command), is_on)
+        let words = bytes(command);
+        (is_on || is_wished()) && sharing::is_shared(&words, is_on)
+            || api::is_since_7_2() && sharing::breaks_listing(&words)
     }
 
     /// As [`Sharing::takes`], for the filter. Notes a change of users that is left to the server, which has no event for it.
     pub fn sees(&self, state: &Admin, command: &[&Str], client: Option<u64>) -> bool {
         let is_taken = self.takes(state, command);
         if !is_taken && sharing::is_about_users(&bytes(command)) {
-            self.are_users_stale.set(true);
+            let names = if command[1].is("setuser") { &command[2..3] } else { &command[2..] };
+            self.stale_users.borrow_mut().extend(names.iter().map(|name| name.bytes().to_vec()));
+            self.are_users_stale.set(self.are_users_stale.get() || names.is_empty());
             let mut queuing = self.queuing.borrow_mut();
             let is_new = |id: &u64| api::is_in_transaction(*id) && !queuing.contains(id);
             client.filter(is_new).into_iter().for_each(|id| queuing.push(id));
@@ -114,39 +156,76 @@ impl Sharing {
         {
             let is_watched = SETTINGS.contains(&&*name) || COMPARED.contains(&&*name);
             self.are_settings_stale.set(self.are_settings_stale.get() || is_watched);
-            self.are_users_stale.set(self.are_users_stale.get() || name == "requirepass");
+            self.stale_users.borrow_mut().extend((name == "requirepass").then(|| b"default".to_vec()));
         }
     }
 
+    fn is_counting(&self) -> bool {
+        self.census.borrow().as_ref().is_some_and(|census| !census.is_complete())
+    }
+
     /// Called several times a second.
-    pub fn look(&self, ctx: &Ctx, state: &Admin) {
-        let is_stale = self.are_users_stale.get() || self.are_settings_stale.get();
-        if !is_stale
+    pub fn look(&'static self, ctx: &Ctx, state: &'static Admin) {
+        let is_stale = self.are_users_stale.get()
+            || self.are_settings_stale.get()
+            || !self.stale_users.borrow().is_empty();
+        if !is_stale && !self.is_counting()
             || Instant::now() < self.rests_until.get()
             || ctx.is_loading()
             || state.serving.is_in_command()
         {
             return;
         }
-        let (began, with_users) = (Instant::now(), self.are_users_stale.get());
-        self.queuing.borrow_mut().retain(|id| api::is_in_transaction(*id));
-        self.are_users_stale.set(with_users && (api::is_paused() || !self.queuing.borrow().is_empty()));
-        self.are_settings_stale.set(false);
-        if self.local.borrow().state().is_on() {
+        let began = Instant::now();
+        if self.is_on() {
             self.local.borrow_mut().enforce(ctx);
         }
-        self.read_values(ctx, state, with_users);
-        self.rests_until.set(began + began.elapsed() * RESTS);
+        self.are_settings_stale.set(false);
+        self.read_values(ctx, state);
+        let rest = began.elapsed() * (RESTS - 1);
+        self.rests_until.set(Instant::now() + rest);
+        if self.is_counting() {
+            timers::after(ctx, rest, move |ctx| self.look(ctx, state));
+        }
     }
 
-    fn read_values(&self, ctx: &Ctx, state: &Admin, with_users: bool) {
+    /// Reads the settings, and some of the users that may have changed.
+    fn read_values(&self, ctx: &Ctx, state: &Admin) {
+        self.queuing.borrow_mut().retain(|id| api::is_in_transaction(*id));
+        let (are_all_stale, stale) = (self.are_users_stale.take(), self.stale_users.take());
+        if api::is_paused() || !self.queuing.borrow().is_empty() {
+            // The command that changes them may not have run yet.
+            self.are_users_stale.set(are_all_stale);
+            self.stale_users.replace(stale.clone());
+        }
         let local = self.local.borrow();
-        if with_users {
-            let release = (!local.state().is_on()).then(|| info::release(ctx)).flatten();
-            self.values_of_users.replace(local.values_of_users(ctx, release));
+        let census = (!local.state().is_on()).then(|| self.count(ctx, are_all_stale, stale));
+        let is_complete = census.as_ref().is_none_or(Census::is_complete);
+        if is_complete {
+            let own = census.as_ref().map(|census| census.values(info::release(ctx)));
+            self.values_of_users.replace(own.unwrap_or_else(|| local.values_of_shared_users()));
         }
         self.values_of_settings.replace(local.values_of_settings(ctx));
         self.tell_values(state);
+        if is_complete && self.must_describe.take() {
+            let edit = local.describe(ctx, census.as_ref());
+            state.serving.bridge.tell_raft(ToNode::Sharing(FromServer::Begin(edit)));
+        }
+        self.census.replace(census);
+    }
+
+    /// Takes the census one slice further, or begins a new one.
+    fn count(&self, ctx: &Ctx, are_all_stale: bool, stale: BTreeSet<Word>) -> Census {
+        let (mut census, slice) = match self.census.take().filter(|_| !are_all_stale) {
+            Some(census) => (census, SLICE),
+            None => {
+                self.values_of_users.replace([(USERS.into(), BEING_READ.into())].into());
+                (Census::new(ctx, &GRANTED, &user_lines(ctx)), FIRST_SLICE)
+            }
+        };
+        census.doubt(ctx, stale);
+        census.read(ctx, slice);
+        census
     }
 
     /// A node that has just joined or founded a cluster does not know them yet.
@@ -163,14 +242,17 @@ impl Sharing {
                 if change.is_whole || !change.items.users.is_empty() {
                     state.serving.bridge.note_user_change();
                 }
-                self.read_values(ctx, state, true);
+                self.read_values(ctx, state);
                 FromServer::Applied
             }
             ToServer::Check(check, items) => {
                 let result = self.local.borrow().check(ctx, &items, &module_settings::current());
                 FromServer::Checked(check, result.err())
             }
-            ToServer::Describe => FromServer::Begin(self.local.borrow().describe(ctx)),
+            ToServer::Describe => {
+                self.must_describe.set(true);
+                return self.read_values(ctx, state);
+            }
         };
         state.serving.bridge.tell_raft(ToNode::Sharing(reply));
     }
@@ -181,16 +263,20 @@ impl Sharing {
         let edit =
             refusal.map_or_else(|| self.edit(ctx, command).map_err(|reason| format!("ERR {reason}")), Err);
         let form = if command[1].is("deluser") { Form::Count } else { Form::Status };
+        let user = ctx.user_name().map(|name| name.bytes().to_vec());
+        let words = command.iter().map(|word| OwnedStr::new(word.bytes())).collect();
         (3..=command.len()).for_each(|position| ctx.redact(position));
         match edit {
-            Ok(edit) => tickets::issue(ctx, state, form, TIMEOUT_MS, |ticket| ToNode::Edit { ticket, edit }),
+            Ok(edit) => tickets::block(ctx, state, form, TIMEOUT_MS, |ticket| {
+                Request { user, words, edit }.send(state, ticket)
+            }),
             Err(error) => ctx.reply_error(&error),
         }
     }
 
     fn edit(&self, ctx: &Ctx, command: &[&Str]) -> Result<Edit, String> {
         if !command[1].is("load") {
-            let is_new = |name: &[u8]| api::users::User::named(api::OwnedStr::new(name)).is_none();
+            let is_new = |name: &[u8]| User::named(OwnedStr::new(name)).is_none();
             return sharing::edit(&bytes(command), ctx.opens_channels(), is_new);
         }
         let path =
@@ -200,5 +286,29 @@ impl Sharing {
         let users = sharing::users_of_file(text.split(|byte| *byte == b'\n'), ctx.opens_channels());
         let users = users.map_err(|error| format!("{path}:{error}"))?;
         Ok(Edit::of_users(Scope::AllUsers, users.into_iter().map(|(name, rules)| (name, Some(rules)))))
+    }
+}
+
+/// A client's command, kept until it is answered.
+struct Request {
+    user: Option<Word>,
+    words: Vec<OwnedStr>,
+    edit: Edit,
+}
+
+impl Request {
+    /// Sends it again whenever the user has got other rights meanwhile that still suffice.
+    fn send(self, state: &'static Admin, ticket: Ticket) {
+        let warrant = self.user.as_ref().and_then(|user| state.sharing.warrant(user));
+        state.serving.bridge.tell_raft(ToNode::Edit { ticket, edit: Edit { warrant, ..self.edit.clone() } });
+        state.tickets.intercept(ticket, move |ctx, answer| match answer {
+            Answer::Outdated if self.is_allowed(ctx) => self.send(state, ticket),
+            answer => tickets::answer(state, ticket, Some(answer)),
+        });
+    }
+
+    fn is_allowed(&self, ctx: &Ctx) -> bool {
+        let user = self.user.as_ref().and_then(|name| User::named(OwnedStr::new(name)));
+        user.is_some_and(|user| user.may_run(ctx, &OwnedStr::borrow_all(&self.words)))
     }
 }

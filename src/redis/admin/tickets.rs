@@ -37,11 +37,15 @@ pub enum Form {
     Lines,
 }
 
+type Step = Box<dyn FnOnce(&Ctx, Answer)>;
+
 #[derive(Default)]
 pub struct Tickets {
     next: Cell<Ticket>,
     /// A request stays until the server has finished with its client.
     issued: RefCell<HashMap<Ticket, (Blocked, Form)>>,
+    /// The requests whose next answer is not for the client.
+    steps: RefCell<HashMap<Ticket, Step>>,
 }
 
 impl Tickets {
@@ -59,6 +63,11 @@ impl Tickets {
     /// Whether any client is still blocked on a request.
     pub fn are_waiting(&self) -> bool {
         self.issued.borrow().values().any(|(client, _)| client.is_blocked())
+    }
+
+    /// Gives the next answer to `step` and not to the client. If the client waits no longer, the request ends there.
+    pub fn intercept(&self, ticket: Ticket, step: impl FnOnce(&Ctx, Answer) + 'static) {
+        self.steps.borrow_mut().insert(ticket, Box::new(step));
     }
 
     fn forget_finished(&self) {
@@ -98,6 +107,15 @@ pub fn block(
     timers::after(ctx, Duration::from_millis(timeout_ms), move |_| answer(state, ticket, None));
     begin(ticket);
     Done
+}
+
+/// Takes an answer of another thread.
+pub fn receive(ctx: &Ctx, state: &'static Admin, ticket: Ticket, answered: Answer) {
+    let step = state.tickets.steps.borrow_mut().remove(&ticket);
+    match step.filter(|_| state.tickets.is_awaited(ticket)) {
+        Some(step) => step(ctx, answered),
+        None => answer(state, ticket, Some(answered)),
+    }
 }
 
 /// Answers the client, if it still waits. `answer` is `None` if none has come in time.
@@ -153,6 +171,7 @@ fn send(ctx: &Ctx, answer: &Answer, form: Form) -> Done {
         (Answer::Moved { address }, _) => ctx.reply_error(&crate::server::cluster_views::moved(0, address)),
         (Answer::NoLeader, _) => ctx.reply_error(NO_LEADER),
         (Answer::Refused(reason), _) => ctx.reply_error(&format!("ERR {reason}")),
+        (Answer::Outdated, _) => ctx.reply_error("NOPERM this user has lost the right to this command meanwhile"),
         (Answer::Unknown { id }, _) => ctx.reply_error(&format!(
                 "ERR leadership was lost meanwhile: the change of node {id} may have been made or not, see RAFT.INFO"
             )),

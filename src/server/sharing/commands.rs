@@ -21,6 +21,11 @@ pub fn is_about_users(words: &[&[u8]]) -> bool {
         || is(words, "acl", "load") && words.len() == 2
 }
 
+/// Whether the command would give a user a rule that [breaks its listing](rules::breaks_listing).
+pub fn breaks_listing(words: &[&[u8]]) -> bool {
+    is(words, "acl", "setuser") && words.iter().skip(3).any(|rule| rules::breaks_listing(rule))
+}
+
 /// Whether the cluster carries this command out. `is_on` is `false` while sharing is only wished for.
 pub fn is_shared(words: &[&[u8]], is_on: bool) -> bool {
     let names = || words.iter().skip(2).step_by(2).filter_map(|word| shared_name(word));
@@ -43,6 +48,7 @@ pub fn edit(words: &[&[u8]], all_channels: bool, is_new: impl Fn(&[u8]) -> bool)
     let name = check_name(arguments[0])?;
     let first = (all_channels && is_new(name)).then_some(&b"allchannels"[..]);
     let rules = rules::given(first.into_iter().chain(arguments[1..].iter().copied()), all_channels)?;
+    rules::check(name, &rules)?;
     Ok(Edit::of_users(Scope::Amend, [(name.to_vec(), Some(rules))]))
 }
 
@@ -87,7 +93,7 @@ fn settings(arguments: &[&[u8]]) -> Result<Edit, String> {
     Ok(edit)
 }
 
-/// The users of an `aclfile`, or of the lines of `ACL LIST`. An error begins with the number of its line.
+/// The users of an `aclfile`. An error begins with the number of its line.
 pub fn users_of_file<'l>(
     lines: impl Iterator<Item = &'l [u8]>,
     all_channels: bool,

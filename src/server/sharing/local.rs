@@ -2,11 +2,10 @@
 //!
 //! A server that refuses a user's rules gets that user without any right: leaving a rule out might grant too much.
 
-use super::{users_of_file, values, Server};
-use crate::node::server::Server as Release;
+use super::{Census, Server};
 use crate::node::settings::{Setting, Settings};
 use crate::node::shared::profile::{Values, AS_SHARED, COMPARED, NOT_AS_SHARED, USERS};
-use crate::node::shared::{rules, Change, Edit, Items, Scope, State, Word, SETTINGS, SWITCH};
+use crate::node::shared::{rules, Change, Edit, Items, Scope, State, Warrant, Word, SETTINGS, SWITCH};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// No server knows this rule. `ACL SETUSER` changes nothing unless all rules are valid, and names the first that is not.
@@ -35,6 +34,11 @@ impl Local {
 
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// `None` for a user of this node alone.
+    pub fn warrant(&self, user: &[u8]) -> Option<Warrant> {
+        self.state.warrant(user).filter(|_| self.own_user.as_deref() != Some(user))
     }
 
     pub fn apply(&mut self, server: &impl Server, change: &Change) {
@@ -163,26 +167,17 @@ impl Local {
         set(server, before.iter())
     }
 
-    /// The request to share the users and settings of this server.
-    pub fn describe(&self, server: &impl Server) -> Edit {
-        let users = self.users(server).into_iter().map(|(name, rules)| (name, Some(rules)));
+    /// The request to share the users and settings of this server. There is no census if they are shared already, and
+    /// the request then comes too late.
+    pub fn describe(&self, server: &impl Server, census: Option<&Census>) -> Edit {
+        let users = census
+            .into_iter()
+            .flat_map(Census::users)
+            .map(|(name, rules)| (name.clone(), Some(rules.clone())));
         let mut edit = Edit::of_users(Scope::Begin { after: self.state.version }, users);
         edit.items.settings = read(server, SETTINGS.into_iter());
         edit.items.settings.insert(SWITCH.into(), "yes".into());
         edit
-    }
-
-    fn users(&self, server: &impl Server) -> BTreeMap<Word, Vec<Word>> {
-        // Valkey 9.1 says `alldbs` of every user. It is the default there, and other servers refuse it.
-        let is_own =
-            |word: &&[u8]| *word != b"alldbs" && !self.granted.iter().any(|rule| rule.as_bytes() == *word);
-        let line = |line: &Word| {
-            let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
-            let (head, rules) = words.split_at(2);
-            head.iter().copied().chain(rules.iter().copied().filter(is_own)).collect::<Vec<_>>().join(&b' ')
-        };
-        let lines: Vec<Word> = server.call(&[b"ACL", b"LIST"]).unwrap_or_default().iter().map(line).collect();
-        users_of_file(lines.iter().map(Vec::as_slice), false).expect("a selector ends with its parenthesis")
     }
 
     /// The values that are compared with those of other nodes, except those of users.
@@ -195,10 +190,7 @@ impl Local {
         values
     }
 
-    pub fn values_of_users(&self, server: &impl Server, release: Option<Release>) -> Values {
-        if !self.state.is_on() {
-            return values::of_users(&self.users(server), release);
-        }
+    pub fn values_of_shared_users(&self) -> Values {
         let shared = if self.refused_users.is_empty() { AS_SHARED } else { NOT_AS_SHARED };
         // Only the name counts: all nodes may have such a user for their probes, each with its own password.
         let own = format!("'{}'", self.own_user.as_deref().unwrap_or_default().escape_ascii());

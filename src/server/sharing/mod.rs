@@ -1,13 +1,15 @@
 //! The main thread's part of the shared configuration: the commands that change it, and the server that follows it.
 
+mod census;
 mod commands;
 mod local;
-mod values;
 
-pub use commands::{edit, is_about_users, is_shared, users_of_file};
+pub use census::Census;
+pub use commands::{breaks_listing, edit, is_about_users, is_shared, users_of_file};
 pub use local::Local;
 
 use crate::node::shared::Word;
+use crate::resp::Reply;
 
 /// Takes the place of the command's name. `EXEC` could not wait for the cluster.
 pub const IN_TRANSACTION: &str = "shared users and settings cannot be changed in a transaction";
@@ -16,6 +18,9 @@ pub const IN_TRANSACTION: &str = "shared users and settings cannot be changed in
 pub trait Server {
     /// Runs a command with all rights. Returns the strings of an array, or the error without its code.
     fn call(&self, words: &[&[u8]]) -> Result<Vec<Word>, String>;
+
+    /// The reply of `ACL GETUSER`, with all strings as bulks.
+    fn user(&self, name: &[u8]) -> Reply;
 
     fn setting(&self, name: &str) -> Option<String> {
         String::from_utf8(self.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.pop()?).ok()

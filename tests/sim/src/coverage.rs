@@ -8,9 +8,9 @@ thread_local! {
     static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Counts one occurrence. The name must be listed in [`EXPECTED`] or [`RARE`].
+/// Counts one occurrence. The name must be listed in [`EXPECTED`], [`RARE`] or [`KEPT`].
 pub fn mark(name: &'static str) {
-    let listed = EXPECTED.contains(&name) || RARE.contains(&name);
+    let listed = EXPECTED.contains(&name) || RARE.contains(&name) || KEPT.contains(&name);
     debug_assert!(listed, "the mark {name} is not listed");
     MARKS.with_borrow_mut(|marks| *marks.entry(name).or_insert(0) += 1);
 }
@@ -182,6 +182,9 @@ pub const EXPECTED: &[&str] = &[
     "write that no command explains",
     "writes fed as one",
 ];
+
+/// What only the seeds that share users reach. It is expected of a run with the kept seeds.
+pub const KEPT: &[&str] = &["request of a deleted user refused", "user added", "user deleted"];
 
 /// What is too rare to be expected of a few hundred seeds.
 pub const RARE: &[&str] = &[

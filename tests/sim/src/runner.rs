@@ -122,7 +122,7 @@ pub fn run(run: Run) -> io::Result<bool> {
         drivers.into_iter().try_for_each(|driver| driver.join().expect("a driver does not panic"))
     })?;
     let found = found.into_inner().expect("no driver panics");
-    Ok(report(&found, started.elapsed(), jobs, run.table))
+    Ok(report(&found, started.elapsed(), jobs, &run))
 }
 
 struct Worker {
@@ -198,12 +198,14 @@ impl Found {
     }
 }
 
-fn report(found: &Found, duration: Duration, jobs: usize, table: bool) -> bool {
+fn report(found: &Found, duration: Duration, jobs: usize, run: &Run) -> bool {
+    let table = run.table;
     if table {
         println!("| seen | what |\n|---:|---|");
     }
     let mut missing = Vec::new();
-    let expected = coverage::EXPECTED.iter().map(|name| (*name, true));
+    let kept = coverage::KEPT.iter().filter(|_| !run.kept.is_empty());
+    let expected = coverage::EXPECTED.iter().chain(kept).map(|name| (*name, true));
     for (name, is_expected) in expected.chain(coverage::RARE.iter().map(|name| (*name, false))) {
         let count = found.marks.get(name).copied().unwrap_or(0);
         let rare = if is_expected { "" } else { " (rare)" };

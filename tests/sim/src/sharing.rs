@@ -1,5 +1,6 @@
-//! Administrators who add and delete shared users at any node, and the checks of N12 and N13.
+//! Administrators who add and delete shared users at any node, and the checks of N12 to N14.
 
+use crate::coverage::mark;
 use crate::network::Host;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::Index;
@@ -11,6 +12,15 @@ use std::collections::BTreeMap;
 const PERIOD_US: u64 = 150_000;
 /// A rule that the server of the first machine does not know.
 const NEW_RULE: &[u8] = b"+new";
+
+/// The name of a user goes on with `/` and the name of the user that has added it, if there is one.
+fn own_part(name: &[u8]) -> &[u8] {
+    name.split(|byte| *byte == b'/').next().unwrap_or_default()
+}
+
+fn author_of(name: &[u8]) -> Option<&[u8]> {
+    name.split(|byte| *byte == b'/').nth(1)
+}
 
 /// The users of one server.
 #[derive(Default)]
@@ -65,6 +75,11 @@ pub struct Committed {
 impl Committed {
     pub fn take(&mut self, index: Index, change: &Change) {
         assert_eq!(change.version, self.state.version + 1, "N12: entry {index}");
+        for name in change.items.users.keys().filter(|name| !self.sets.contains_key(*name)) {
+            let author =
+                author_of(name).filter(|author| !self.state.users.keys().any(|it| own_part(it) == *author));
+            assert_eq!(author, None, "N14: entry {index} is of a user that was deleted");
+        }
         self.state.apply(change);
         self.versions.insert(index, change.version);
         for (name, _) in change.items.users.iter().filter(|(_, user)| user.is_some()) {
@@ -92,7 +107,6 @@ pub struct Administrators {
     /// The users that were answered as set, and are not being deleted.
     added: Vec<Word>,
     refused: Vec<Word>,
-    pub answered: u64,
 }
 
 impl Simulation {
@@ -106,20 +120,26 @@ impl Simulation {
             return;
         };
         let administrators = &mut self.administrators;
+        // The newest user is the next to be deleted.
+        let known = &process.server.users.state;
+        let author = known.users.iter().max_by_key(|(_, user)| user.born).map(|(name, _)| name);
         let (name, rules) = match administrators.added.pop_if(|_| self.asking.chance(400)) {
             Some(name) => (name, None),
             None => {
                 administrators.users += 1;
                 let rule = if self.asking.chance(100) { NEW_RULE } else { b"on" };
-                (format!("user{}", administrators.users).into_bytes(), Some(vec![rule.to_vec()]))
+                let mut name = format!("user{}", administrators.users).into_bytes();
+                author.into_iter().for_each(|author| name.extend([b"/", own_part(author)].concat()));
+                (name, Some(vec![rule.to_vec()]))
             }
         };
+        let warrant = author.filter(|_| rules.is_some()).and_then(|author| known.warrant(author));
         let ticket = process.server.new_ticket();
         administrators.waiting.insert((host, process.life, ticket), (name.clone(), rules.is_none()));
-        process
-            .world
-            .bridge
-            .tell_raft(ToNode::Edit { ticket, edit: Edit::of_users(Scope::Amend, [(name, rules)]) });
+        process.world.bridge.tell_raft(ToNode::Edit {
+            ticket,
+            edit: Edit { warrant, ..Edit::of_users(Scope::Amend, [(name, rules)]) },
+        });
         self.plan_turns(host);
     }
 
@@ -137,10 +157,14 @@ impl Simulation {
                     (!deletes, deletes.into()),
                     "an answered change is committed, once"
                 );
-                administrators.answered += 1;
+                mark(if deletes { "user deleted" } else { "user added" });
                 administrators.added.extend((!deletes).then_some(name));
             }
             Answer::Refused(reason) if reason.contains("may have been made") => {}
+            Answer::Outdated => {
+                mark("request of a deleted user refused");
+                administrators.refused.push(name);
+            }
             _ => administrators.refused.extend((!deletes).then_some(name)),
         }
     }

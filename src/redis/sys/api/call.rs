@@ -206,6 +206,15 @@ impl CallReply<'_> {
         self.elements(|element| element.bytes().to_vec())
     }
 
+    /// Arrays and strings, without the parser's limits. Anything else is `Nil`.
+    pub fn bulks(&self) -> Reply {
+        match self.kind() {
+            raw::REDISMODULE_REPLY_ARRAY => Reply::Array(self.elements(|it| it.bulks())),
+            raw::REDISMODULE_REPLY_STRING => Reply::Bulk(self.bytes().to_vec()),
+            _ => Reply::Nil,
+        }
+    }
+
     pub fn tree(&self) -> Tree {
         match self.kind() {
             raw::REDISMODULE_REPLY_ARRAY | raw::REDISMODULE_REPLY_SET => {

@@ -1,0 +1,37 @@
+//! The user in whose name a node asks the leader, with the rights that the node has checked.
+//!
+//! A node may lag, so its own check proves nothing. The leader compares those rights with the ones at the end of its log.
+
+use super::rules::{part, Part};
+use super::{State, Word};
+use sha2::{Digest, Sha256};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warrant {
+    pub user: Word,
+    /// A digest, or 0 if the node had its own users.
+    pub rights: u64,
+}
+
+impl State {
+    /// For a request of `user` at a server that has this state. A user that is not the cluster's needs none.
+    pub fn warrant(&self, user: &[u8]) -> Option<Warrant> {
+        let rights = if self.is_on() { self.rights_of(user)? } else { 0 };
+        Some(Warrant { user: user.to_vec(), rights })
+    }
+
+    pub fn honours(&self, warrant: &Warrant) -> bool {
+        self.rights_of(&warrant.user) == Some(warrant.rights)
+    }
+
+    /// Passwords and `off` are left out, as they end no connection.
+    fn rights_of(&self, name: &[u8]) -> Option<u64> {
+        let user = self.users.get(name)?;
+        let mut hash = Sha256::new().chain_update(user.born.to_le_bytes());
+        for rule in user.rules.iter().filter(|rule| !matches!(part(rule), Part::Switch | Part::Passwords)) {
+            hash.update((rule.len() as u64).to_le_bytes());
+            hash.update(rule);
+        }
+        Some(u64::from_le_bytes(hash.finalize()[..8].try_into().expect("eight bytes")).max(1))
+    }
+}
