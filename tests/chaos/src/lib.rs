@@ -25,4 +25,5 @@ pub mod shim;
 pub mod summary;
 pub mod tls;
 pub mod violation;
+pub mod warden;
 pub mod workload;

@@ -286,6 +286,7 @@ impl Plan {
             // Drawn apart, so that older seeds keep the rest of their plan.
             format!("follower-proxy={}", Random::new(seed, 2).pick(&["no", "yes"])),
             format!("read-lease-ms={}", Random::new(seed, 32).pick(&[0, election_timeout_ms / 5])),
+            format!("share-config={}", if seed.is_multiple_of(2) { "yes" } else { "no" }),
         ];
         let clients = random.between(scale.clients / 2 + 1, scale.clients) as usize;
         let think_us = *random.pick(&[2_000, 5_000, 10_000]);
@@ -314,6 +315,10 @@ impl Plan {
             events.sort_by_key(|event| event.at_ms);
         }
         Plan { seed, nodes, clients, think_us, expiring_per_mille, settings, busy_ms, tls: false, rounds }
+    }
+
+    pub fn shares_users(&self) -> bool {
+        self.settings.iter().any(|setting| setting == "share-config=yes")
     }
 
     /// The kinds of faults that it has.

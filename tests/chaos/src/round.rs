@@ -19,6 +19,7 @@ use crate::replica::Replica;
 use crate::session::Session;
 use crate::summary::Summary;
 use crate::violation::{Result, Violation};
+use crate::warden::Warden;
 use crate::workload::{Kind, Workload};
 use cluster::{damage, is_native, Connection};
 
@@ -147,15 +148,24 @@ impl<'a> Run<'a> {
         replica: &Replica,
     ) -> Result<()> {
         let crowd = self.start_clients(number, nemesis.fleet);
+        let random = Random::new(self.plan.seed, 500 + number as u64);
+        let warden =
+            self.plan.shares_users().then(|| Warden::start(nemesis.fleet.roster.clone(), random, number));
         lock(self.record).start_listening();
         let played = nemesis.play(events, &|| crowd.is_over());
         let served = played.and_then(|()| self.serve(nemesis, &crowd));
         // What a client has met explains more than that the cluster does not serve.
-        crowd.stop()?;
+        let (met, deleted) = (crowd.stop(), warden.map(Warden::stop));
+        met?;
+        let deleted = deleted.transpose()?;
         served?;
         nemesis.finish_errands()?;
         self.audit(nemesis.fleet)?;
         self.converge(nemesis, replica)?;
+        if let Some(deleted) = deleted {
+            deleted.judge(nemesis.fleet)?;
+            self.summary.add_deleted_users(deleted.connections());
+        }
         self.summary.add_replica_reads(replica.judge(nemesis.fleet)?);
         lock(self.record).judge()
     }

@@ -53,7 +53,7 @@ const OPERATIONS: [&str; 12] = [
 const READ_ON_REPLICA: &str = "elements read on an external replica";
 
 /// What must have come of the faults of a long run.
-const EFFECTS: [&str; 23] = [
+const EFFECTS: [&str; 24] = [
     READ_ON_REPLICA,
     "connections torn at a byte",
     "connections cut",
@@ -76,10 +76,17 @@ const EFFECTS: [&str; 23] = [
     "slow scripts that have written",
     "reloads that were made",
     "rotations of the secret",
+    DELETED_USERS,
     "commands that followers forwarded",
 ];
 
+const DELETED_USERS: &str = "connections of deleted users that were tried";
+
 impl Summary {
+    pub fn add_deleted_users(&mut self, connections: u64) {
+        *self.effects.entry(DELETED_USERS).or_default() += connections;
+    }
+
     pub fn add_replica_reads(&mut self, count: u64) {
         *self.effects.entry(READ_ON_REPLICA).or_default() += count;
     }

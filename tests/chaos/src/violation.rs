@@ -32,6 +32,8 @@ pub enum Violation {
         "the external replica has shown the list, position and element {seen}, where the cluster has {found}"
     )]
     Uncommitted { seen: String, found: String },
+    #[error("the deletion of {user} was answered, and {what}")]
+    DeletedUser { user: String, what: String },
     #[error("the run proves nothing: {0}")]
     Vacuous(String),
 }
