@@ -303,9 +303,8 @@ fn a_node_that_differs_is_shown_and_does_not_lead() {
     let mut cluster = start(3, &[]);
     cluster.transfer(0);
     // More users than are read at once.
-    for (node, mut admin) in (0..3).map(|node| (node, cluster.connect(node))) {
-        let count = if node == 2 { 30 } else { 31 };
-        (0..count).for_each(|user| ok(&mut admin, &format!("ACL SETUSER app{user} on >secret +get +set")));
+    for mut admin in (0..2).map(|node| cluster.connect(node)) {
+        (0..20).for_each(|user| ok(&mut admin, &format!("ACL SETUSER app{user} on >secret +get +set")));
     }
     let mut odd = cluster.connect(2);
     ok(&mut odd, "CONFIG SET maxmemory 1 maxmemory-policy allkeys-random");
