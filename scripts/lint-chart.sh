@@ -64,6 +64,7 @@ refuses "set that, or config.maxmemory" resources.limits=null
 refuses "config.requirepass cannot be set: use auth" config.requirepass=x
 refuses "the chart forms the cluster" 'config.raft\.bootstrap=3'
 refuses "restore.until needs a directory" restore.until=now
+refuses "need auth.enabled" auth.enabled=false,auth.usersSecret=users
 refuses "tls.authClients needs" tls.authClients=true
 refuses "need metrics.enabled" metrics.serviceMonitor.enabled=true
 

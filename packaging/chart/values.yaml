@@ -48,6 +48,7 @@ tls:
 backups:
   enabled: true
   interval: 1d
+  # In hours or days.
   retention: 7d
   # Each pod with data gets a second volume.
   size: 20Gi

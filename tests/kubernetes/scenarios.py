@@ -9,6 +9,7 @@ import signal
 import socket
 import ssl
 import sys
+import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -40,7 +41,8 @@ class Release:
         """Installs or upgrades, with these values on top of the earlier ones."""
         self.values |= values
         settings = [f"--set-json={name}={json.dumps(value)}" for name, value in self.values.items()]
-        run("helm", "upgrade", "--install", "-n", self.namespace, "redis", CHART, "--timeout=8m", *settings, *options)
+        chart = next(self.work.glob("redis-raft-*.tgz"))
+        run("helm", "upgrade", "--install", "-n", self.namespace, "redis", chart, "--timeout=8m", *settings, *options)
 
     def uninstall(self) -> None:
         run("helm", "uninstall", "-n", self.namespace, "redis")
@@ -139,10 +141,20 @@ class Release:
         self.execute(pod, "/raft/recover", "--apply")
 
     @contextmanager
-    def step(self, name: str, may_fail: bool = False) -> Iterator[None]:
-        """No write is lost. Unless the step `may_fail`, the cluster never lacks a majority or refuses the writer."""
-        began = time.monotonic()
+    def step(self, name: str, may_fail: bool = False, servers: int = 2) -> Iterator[None]:
+        """No write is lost. Unless the step `may_fail`, the writer is never refused, and so many servers always run."""
+        began, counts, is_done = time.monotonic(), set(), threading.Event()
+
+        def count_servers() -> None:
+            while not is_done.wait(0.1):
+                pods = [
+                    it for it in list(self.kubelet.pods.values()) if it.namespace == self.namespace and it.containers
+                ]
+                counts.add(sum(it.containers["redis"].is_running() for it in pods))
+
+        in_background(count_servers)
         yield
+        is_done.set()
         writer, count = self.writer, len(self.writer.answered)
         wait_for("further writes", lambda: len(writer.answered) > count + 5, pause=1)
         wait_for("the list", writer.check)
@@ -154,6 +166,7 @@ class Release:
             flush=True,
         )
         assert may_fail or not errors
+        assert may_fail or min(counts) >= servers, f"only {min(counts)} servers ran"
         writer.longest_pause, writer.errors = 0, []
 
     def scale(self, replicas: int) -> None:
@@ -200,7 +213,7 @@ def life(release: Release) -> None:
         definition = {"metadata": {"name": f"{plural}.monitoring.coreos.com"}, "spec": spec | {"versions": [version]}}
         release.kubelet.plane.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
 
-    with release.step("install"):
+    with release.step("install", servers=0):
         metrics = {"enabled": True} | {part: {"enabled": True} for part in ("serviceMonitor", "rules", "dashboard")}
         release.helm({"image.tag": "redis-7.0", "placement.zones": "required", "metrics": metrics}, "--wait")
         release.start_writer([release.password()])
@@ -222,7 +235,7 @@ def life(release: Release) -> None:
     release.hand_over("redis-4")
     release.scale(3)
     release.scale(5)
-    with release.step("kubectl scale from 5 to 1, and to 3"):
+    with release.step("kubectl scale from 5 to 1, and to 3", servers=1):
         for replicas in (1, 3):
             release.kubectl("scale", "statefulset", "redis", f"--replicas={replicas}")
             release.settle(replicas)
@@ -250,7 +263,7 @@ def life(release: Release) -> None:
 
 
 def disasters(release: Release) -> None:
-    with release.step("install"):
+    with release.step("install", servers=0):
         release.helm({"image.tag": "redis-8.0"}, "--wait")
         release.start_writer([release.password()])
         release.settle(3)
@@ -298,12 +311,14 @@ def disasters(release: Release) -> None:
 
     with release.step("lose all volumes, and restore the backups", may_fail=True):
         release.writer.stop()
+        release.cli("ACL", "SETUSER", "by-hand")
         backed_up()
         cluster = release.status()["cluster_id"]
         release.lose_volumes("redis-0", "redis-1", "redis-2")
         release.wait_for_log("redis-0", "founds no other one")
         assert refused(lambda: release.cli("DBSIZE"), "NOCLUSTER")
         restore(cluster, until="")
+        assert "by-hand" in release.cli("ACL", "USERS")
 
     with release.step("restore the time before a FLUSHALL", may_fail=True):
         release.writer.stop()
@@ -353,9 +368,10 @@ def secrets(release: Release) -> None:
     wait_for("a plain server", lambda: run("redis-cli", "-e", "SET", "from", "a dump"))
     run("redis-cli", "SHUTDOWN", "SAVE")
 
-    with release.step("install from a dump"):
+    with release.step("install from a dump", servers=0):
         values: dict[str, object] = {
             "image.tag": "valkey-8.1",
+            "replicas": 1,
             "nodeSelector": {"kubernetes.io/hostname": "machine-0"},
             "tls": {"existingSecret": "tls", "authClients": True},
             "auth": {"existingSecret": "password", "usersSecret": "users"},
@@ -364,8 +380,15 @@ def secrets(release: Release) -> None:
         small = f"--values={CHART}/one-machine.yaml"
         release.helm(values, small, "--wait")
         release.start_writer(["app", "app"], tls)
-        release.settle(3)
+        release.settle(1)
         assert release.cli("GET", "from") == "a dump" and logs_in('an "odd" $one #1')
+
+    with release.step("kubectl scale to 3, and lose the only seed's volume", may_fail=True):
+        release.kubectl("scale", "statefulset", "redis", "--replicas=3")
+        release.values["replicas"] = 3
+        release.settle(3)
+        release.lose_volumes("redis-0")
+        release.settle(3)
 
     with release.step("change users, password, certificate and a setting, without a restart"):
         pods, closed = set(release.kubelet.pods), len(release.writer.unknown)
@@ -423,6 +446,7 @@ def main() -> None:
     if not set(names) <= set(scenarios):
         sys.exit(f"the scenarios are {', '.join(scenarios)}")
     kubelet = Kubelet(Plane(Path(work)), Path(images))
+    run("helm", "package", CHART, "--destination", work)
     for name in names or scenarios:
         scenarios[name](Release(kubelet, name))
     print("all scenarios passed")

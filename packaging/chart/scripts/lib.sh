@@ -58,7 +58,7 @@ members() {
 password_rules() {
     local file hash
     [ -e /etc/raft-auth ] || { echo nopass && return; }
-    [ -n "$(</etc/raft-auth/password)" ] || { echo "the password in the Secret is empty" >&2 && return 1; }
+    grep -qs . /etc/raft-auth/password || { echo "the Secret has no key 'password', or it is empty" >&2 && return 1; }
     for file in /etc/raft-auth/{password,previous-password}; do
         [ -s "$file" ] || continue
         hash=$(printf %s "$(<"$file")" | sha256sum)

@@ -36,8 +36,8 @@
 
 {{- if and .Values.restore.until (not (hasPrefix "/" .Values.restore.from)) -}}
 {{- fail "restore.until needs a directory of backups as restore.from" -}}
-{{- else if and .Values.auth.existingSecret (not .Values.auth.enabled) -}}
-{{- fail "auth.existingSecret needs auth.enabled" -}}
+{{- else if and (or .Values.auth.existingSecret .Values.auth.usersSecret) (not .Values.auth.enabled) -}}
+{{- fail "auth.existingSecret and auth.usersSecret need auth.enabled" -}}
 {{- else if and .Values.tls.authClients (not .Values.tls.existingSecret) -}}
 {{- fail "tls.authClients needs tls.existingSecret" -}}
 {{- else if and (or .Values.metrics.serviceMonitor.enabled .Values.metrics.dashboard.enabled) (not .Values.metrics.enabled) -}}
