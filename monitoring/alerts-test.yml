@@ -15,6 +15,29 @@ tests:
       - <<: &firing {expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 80m}
         exp_samples:
           - {labels: '{alertname="RaftNodeDown"}', value: 1}
+  - name: a witness whose first snapshot comes in time, and whose second does not
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_snapshot_wanted_secs{job="redis-raft", instance="c"}', values: 0+60x9 0+60x80}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftWitnessLogGrows"}', value: 1}
+  - name: a witness that leads for a moment and then for long, and one that is left alone
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="a"}', values: 1 0 1x38 0x50}
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="c"}', values: 0 1 0x38 1x50}
+      - {series: 'redis_cluster_raft_is_witness{job="redis-raft", instance="c"}', values: 1x90}
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft-2", instance="d"}', values: 1x40}
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft-2", instance="f"}', values: 0x90}
+      - {series: 'redis_cluster_raft_is_witness{job="redis-raft-2", instance="f"}', values: 1x90}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNoLeader"}', value: 2}
   - name: a dead exporter
     interval: 1m
     input_series:

@@ -28,7 +28,8 @@ groups:
           summary: One more failure stops the cluster. RAFT.STATUS says why.
       - alert: RaftNoLeader
         expr: >-
-          sum by (job) (redis_cluster_raft_is_leader) == 0
+          sum by (job) (redis_cluster_raft_is_leader unless redis_cluster_raft_is_witness == 1) == 0
+          or count by (job) (redis_cluster_raft_is_witness == 1) == count by (job) (redis_cluster_raft_is_leader)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -89,6 +90,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Leadership keeps moving. Check network and disks, or raise raft.election-timeout.
+      - alert: RaftWitnessLogGrows
+        expr: >-
+          redis_cluster_raft_snapshot_wanted_secs > 3600
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The witness gets no snapshot, so its log grows. Check its disk and link, and the log of the leader.
       - alert: RaftLogDamaged
         expr: >-
           redis_cluster_raft_corrupt_entries > 0

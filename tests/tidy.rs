@@ -54,11 +54,12 @@ const LOG_COMMON: [&str; 3] = ["HardState", "SharedNotify", "lock"];
 
 /// What the two threads and the peers exchange in `src/node/`. Each may name only those before it, so none names the
 /// node or one of its components.
-const NODE_LAYERS: [&str; 12] = [
+const NODE_LAYERS: [&str; 13] = [
     "limits",
     "address",
     "shared",
     "members",
+    "duty",
     "settings",
     "touched",
     "digest",

@@ -19,6 +19,7 @@
 //! damage 1 3,5         payloads that 1 cannot read          mend 1             it can read all again
 //! truncate 1 5         cuts 5 and all after it off the log of 1, which is down and knows that afterwards
 //! restore 1 5          the same, as an older state of the log has neither; 1 does not know it
+//! witness 3            starts 3 again as a witness
 //! quiet <command>      shows changes of role, commits, reads and refusals only
 //! ```
 
@@ -48,6 +49,7 @@ struct Node {
     holes: Vec<Index>,
     distrusted: bool,
     starts: u64,
+    is_witness: bool,
 }
 
 #[derive(Default)]
@@ -132,7 +134,8 @@ impl Node {
             holes: self.holes.clone(),
             distrusted: self.distrusted.then_some(self.starts),
         };
-        self.raft = Some(Raft::new(settings, restored, now_us));
+        let raft = Raft::new(settings, restored, now_us);
+        self.raft = Some(if self.is_witness { raft.into_witness() } else { raft });
     }
 
     fn write_out(&mut self, write: Write) {
@@ -393,6 +396,11 @@ impl Story {
                 }
             }
             "learner" => self.add(ids[0], Membership::default()),
+            "witness" => {
+                let node = self.nodes.get_mut(&ids[0]).expect("a node");
+                node.is_witness = true;
+                node.start(self.now_us);
+            }
             "tick" => {
                 let raft = self.nodes[&ids[0]].raft.as_ref().expect("a running node");
                 let due_us = raft.next_deadline_us();

@@ -130,7 +130,9 @@ impl Raft {
         let free = asked > core.term || (asked == core.term && core.vote.is_none_or(|given| given == from));
         let is_willing = free && !live_leader && !core.promise.binds(from, core.now_us) && core.may_vote();
         let granted = is_willing && core.is_up_to_date(last);
-        core.blocks_election |= is_willing && !granted && core.membership().is_learner(core.id());
+        let blocks = is_willing && !granted && (core.is_witness || core.membership().is_learner(core.id()));
+        let begins_to_block = blocks && !core.blocks_election;
+        core.blocks_election |= blocks;
         let term = if granted { asked } else { core.term };
         outputs
             .push(Output::Send { to: from, message: Message { term, body: Body::PreVoteReply { granted } } });
@@ -140,6 +142,11 @@ impl Raft {
             core.hurry_after_silence();
         }
         if granted && core.hurry.is_some() {
+            follower.election_deadline_us = core.draw_election_deadline_us();
+        }
+        // The asker cannot win with this witness's vote, so clients may be waiting for the witness to pass its log on.
+        if begins_to_block && core.is_witness {
+            core.hurry = Some(0);
             follower.election_deadline_us = core.draw_election_deadline_us();
         }
     }
@@ -186,7 +193,7 @@ impl Raft {
     /// Any later message of the leader cancels that, and the leader repeats `TimeoutNow` after each heartbeat while the
     /// transfer lasts. So a node that was paused, and reads it after the transfer was abandoned, deposes no leader.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, outputs: &mut Vec<Output>) {
-        let may_stand = self.core.may_stand();
+        let may_stand = self.core.may_stand() && !self.core.is_witness;
         let State::Follower(follower) = &mut self.state else { return };
         if follower.leader != Some(from) {
             return;

@@ -50,8 +50,10 @@ pub(super) struct Core {
     pub random: Random,
     /// Peers whose process is said to be gone, and that were not heard since.
     pub unreachable: BTreeSet<NodeId>,
-    /// This learner has refused a pre-vote only because its own log is newer, and has known no leader since.
+    /// This learner or witness has refused a pre-vote only because its own log is newer, and has known no leader since.
     pub blocks_election: bool,
+    /// See [`Raft::into_witness`].
+    pub is_witness: bool,
     /// Must not stand for election: see [`Input::Abstain`].
     abstains: bool,
     /// Set while the leader is gone or has been silent for an election timeout. Counts the quick attempts to replace
@@ -74,6 +76,8 @@ const HURRY_JITTER_US: u64 = 10_000;
 const SILENCE_ATTEMPT: u32 = 2;
 /// Followers notice within this part of the election timeout that their leader is silent, each at another moment.
 const SILENCE_JITTER_PART: u64 = 10;
+/// A witness that blocks no election waits this many election timeouts longer than other nodes before it stands.
+const WITNESS_TIMEOUTS: u64 = 2;
 
 impl Core {
     pub fn id(&self) -> NodeId {
@@ -302,6 +306,7 @@ impl Raft {
             random,
             unreachable: BTreeSet::new(),
             blocks_election: false,
+            is_witness: false,
             abstains: false,
             hurry: None,
         };
@@ -309,6 +314,16 @@ impl Raft {
         let deadline_us = if alone { core.promise.until_us } else { core.draw_election_deadline_us() };
         let state = State::Follower(Follower::new(None, now_us, deadline_us));
         Raft { reported: (Role::Follower, term, None), core, state }
+    }
+
+    /// Makes a new node a witness, which leads only if no other node can: its driver has no state machine.
+    ///
+    /// A witness votes and stores entries like any node. It declines a transfer, and stands for election when it has had
+    /// to refuse a pre-vote for its own newer log. It also stands after three election timeouts without a leader, because
+    /// the others may not know yet that they vote, and would never ask.
+    pub fn into_witness(mut self) -> Raft {
+        self.core.is_witness = true;
+        self
     }
 
     /// Processes one input at the time `now_us`, and appends the resulting actions to `outputs`.
@@ -355,6 +370,9 @@ impl Raft {
         match &self.state {
             State::Leader(leader) => leader.deadline_us(),
             _ if !self.core.may_stand() => u64::MAX,
+            State::Follower(follower) if self.core.is_witness && !self.core.blocks_election => {
+                follower.election_deadline_us + WITNESS_TIMEOUTS * self.core.settings.election_timeout_us
+            }
             State::Follower(follower) => follower.election_deadline_us,
             State::PreCandidate(candidate) => candidate.deadline_us,
             State::Candidate(candidate) => candidate.deadline_us,

@@ -76,9 +76,14 @@ fn elect(own: &Standing, bootstrap: usize, fresh: &[(&String, &Standing)]) -> Re
     }
     let supports = |standing: &Standing| standing.pledge.as_ref().and_then(standing_of).is_some_and(is_own);
     let (supporters, present) = (count(&|standing| is_own(standing) || supports(standing)), count(&|_| true));
-    let (lowest, its_standing) = fresh[0];
+    let Some((lowest, its_standing)) = fresh.iter().copied().find(|(_, standing)| !standing.cannot_found)
+    else {
+        return Err(
+            "no seed that is up can found the cluster: each is a witness, or has raft.voter no".into()
+        );
+    };
     match () {
-        _ if supporters >= bootstrap => Ok(Step::Found),
+        _ if supporters >= bootstrap && !own.cannot_found => Ok(Step::Found),
         _ if present < bootstrap => {
             Err(format!("{present} of the {bootstrap} seeds that raft.bootstrap asks for are up"))
         }
@@ -119,6 +124,19 @@ mod tests {
         }
         histories[node].push(own);
         step == Step::Found
+    }
+
+    #[test]
+    fn a_seed_that_cannot_found_supports_one_that_can() {
+        for (unable, founders) in [(2, vec![2]), (SEEDS, vec![])] {
+            let standing = |node| vec![Standing { cannot_found: node < unable, ..fresh(node) }];
+            let mut histories: Vec<_> = (0..SEEDS).map(standing).collect();
+            let turns = (0..SEEDS).cycle().take(4 * SEEDS);
+            assert_eq!(
+                turns.filter(|node| act(&mut histories, *node, &[Some(0); SEEDS])).collect::<Vec<_>>(),
+                founders
+            );
+        }
     }
 
     proptest! {

@@ -1,8 +1,8 @@
 //! Lets nodes form or join a cluster by themselves, from `raft.seeds` and `raft.bootstrap`.
 //!
 //! A node outside any cluster repeatedly asks all seeds for their [`Standing`], and joins if one is a member. Otherwise
-//! the fresh seeds elect a founder: each *pledges* itself to the lowest seed that it sees, and a seed with enough
-//! pledges runs `INIT`.
+//! the fresh seeds elect a founder: each *pledges* itself to the lowest seed that it sees and that can found, and a
+//! seed with enough pledges runs `INIT`.
 //!
 //! * F1 A pledge is durable before any other node is shown it.
 //! * F2 A seed that has pledged itself to another one never founds.

@@ -28,6 +28,8 @@ pub struct Standing {
     /// The seed that this one supports as the founder.
     pub pledge: Option<String>,
     pub stage: Stage,
+    /// The node is a witness, or declines a vote. It supports a founder, but cannot be one.
+    pub cannot_found: bool,
 }
 
 impl Standing {
@@ -40,7 +42,8 @@ impl Standing {
         };
         let (Standing { process, terms, .. }, pledge) = (self, self.pledge.as_deref().unwrap_or_default());
         let name = self.name.as_ref().map_or(String::new(), |name| format!("name:{name}\n"));
-        format!("{name}process:{process}\nterms:{terms}\npledge:{pledge}\nstage:{stage}\ndetail:{detail}\n")
+        let founds = if self.cannot_found { "founds:no\n" } else { "" };
+        format!("{name}{founds}process:{process}\nterms:{terms}\npledge:{pledge}\nstage:{stage}\ndetail:{detail}\n")
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Standing> {
@@ -59,6 +62,7 @@ impl Standing {
             name: field("name"),
             pledge: optional("pledge")?,
             stage,
+            cannot_found: field("founds").is_some_and(|founds| founds == "no"),
         })
     }
 }
@@ -75,7 +79,7 @@ mod tests {
             name in proptest::option::of("[!-~]{0,5}"),
         ) {
             let stage = [Stage::Fresh, Stage::Member(Some(detail.clone())), Stage::Busy(detail.clone()), Stage::Former(detail)][kind].clone();
-            let standing = Standing { process: "p".into(), terms: "a:1,b:1/2".into(), name, pledge, stage };
+            let standing = Standing { process: "p".into(), terms: "a:1,b:1/2".into(), name, pledge, stage, cannot_found: cut % 2 == 0 };
             let text = standing.encode() + "later:field\n";
             prop_assert_eq!(Standing::decode(text.as_bytes()), Some(standing));
             prop_assert_eq!(Standing::decode(&text.as_bytes()[..cut]), None);

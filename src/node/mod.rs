@@ -28,7 +28,8 @@
 //! `bridge.rs`, `frames/` and the plain types that they carry lie below all of these, and name none of them.
 //!
 //! These invariants are asserted where they are cited. `snapshots/mod.rs`, `timeline/replicas.rs`,
-//! `membership/identity.rs`, `membership/replacement.rs`, `sharing/mod.rs` and `rotation/mod.rs` have more.
+//! `membership/identity.rs`, `membership/replacement.rs`, `sharing/mod.rs`, `rotation/mod.rs` and `server/witness.rs`
+//! have more.
 //! * N1 The local server is fed only committed entries.
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
 //! * N3 A mark is released only after all earlier marks, after its effects are committed, and after a majority has
@@ -44,6 +45,7 @@ pub mod bridge;
 pub mod capabilities;
 pub mod clock;
 pub mod digest;
+pub mod duty;
 mod fatal;
 pub mod frames;
 mod leadership;
@@ -174,6 +176,7 @@ impl Node {
         let core = core_settings(start.id, &start.settings, start.seed);
         let mut membership = ClusterMembership::new(start.id, start.addresses, start.members, world.now_us());
         membership.announce_later(world.now_us(), &start.settings);
+        let (raft, is_witness) = (Raft::new(core, restored, world.now_us()), start.settings.witness);
         let mut node = Node {
             id: start.id,
             cluster_id: start.cluster_id,
@@ -182,10 +185,10 @@ impl Node {
             )),
             secret: start.secret,
             settings: start.settings,
-            raft: Raft::new(core, restored, world.now_us()),
+            raft: if is_witness { raft.into_witness() } else { raft },
             membership,
             peers: Peers::default(),
-            server: LocalServer::new(start.feed_token, start.seed),
+            server: LocalServer::new(start.feed_token, start.seed, is_witness),
             leadership: Leadership::default(),
             snapshots,
             repair: Repair::default(),
@@ -370,6 +373,7 @@ impl Node {
         self.pump_failure_detector(world);
 
         // In the order of the feed: a snapshot, the entries after it, then the reads that wait for those entries (N6).
+        self.server.pump_idle(world);
         self.pump_load(world);
         self.pump_feed(world)?;
         self.pump_follower_reads(world)?;

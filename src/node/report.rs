@@ -204,12 +204,13 @@ impl Reports {
 }
 
 impl Node {
-    /// Last entry whose effects the local server holds.
+    /// Last entry whose effects the local server holds. A witness has nothing left to do for a committed entry.
     pub(super) fn applied_index<W: World>(&self, world: &W) -> Index {
         match self.server.epoch() {
             // A leader's server executes before logging, so it holds all committed entries, and more that clients may
             // not see yet.
             Some(_) => self.raft.commit(),
+            None if self.settings.witness => self.raft.commit(),
             None => world.bridge().applied().min(self.raft.commit()),
         }
     }
@@ -238,9 +239,11 @@ impl Node {
         world.bridge().publish(Arc::new(status));
     }
 
-    /// Whether the local server matches the Raft role: promoted on a leader, fed on a follower.
+    /// Whether the local server matches the Raft role: promoted on a leader, fed on a follower, idle on a witness.
     pub(super) fn is_serving(&self) -> bool {
-        self.server.epoch().is_some() || (self.server.is_fed() && self.raft.role() != Role::Leader)
+        self.server.epoch().is_some()
+            || self.server.is_idle()
+            || (self.server.is_fed() && self.raft.role() != Role::Leader)
     }
 
     fn status<W: World>(&self, world: &mut W) -> Status {
@@ -251,6 +254,7 @@ impl Node {
             role: self.raft.role().into(),
             cluster_id: self.cluster_id.clone(),
             node_id: self.id,
+            duty: self.settings.duty(),
             trouble: self.server.trouble.clone(),
             duplicate: self.membership.duplicates.report(self.id),
             is_copy: self.membership.duplicates.is_copy(),
@@ -259,11 +263,11 @@ impl Node {
             vote: self.raft.vote(),
             leader_id: leader,
             leader_is_silent: self.peers.failures.leader_is_silent(),
-            leader_addr: leader.and_then(|id| self.members().0.get(&id)).map(|m| m.address.clone()),
+            leader_addr: self.address_of_leader(),
             members: self.member_statuses(world),
             former_voters: self.former_voters(),
             log: self.log_status(world),
-            snapshot: self.snapshots.status(),
+            snapshot: self.snapshots.status(world.now_us()),
             backup: self.backups.status(world),
             comparison: self.repair.datasets.status(),
             shares_config: self.sharing.ledger.committed().is_on(),
@@ -345,6 +349,7 @@ impl Node {
                 addr: member.address.clone(),
                 peer_addr: member.peer_address.clone(),
                 voting: member.voting,
+                duty: self.duty_of(*id),
                 connection,
                 failed: self.peers.failures.has_failed(*id),
                 is_one_way: self.is_one_way(*id, world.now_us()),

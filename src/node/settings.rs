@@ -10,6 +10,7 @@ pub use setting::{before_comment, shortened, Kind, Setting, Syntax, Value, COMME
 pub use units::Unit;
 
 use super::address;
+use super::duty::Duty;
 use super::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
 use field::{Choices, Field};
 use std::fmt;
@@ -63,6 +64,8 @@ pub enum SettingsError {
     TooFewSeeds { bootstrap: u64, seeds: u64 },
     #[error("bootstrap {bootstrap} would let the {seeds} seeds form two clusters: it must be at least {least}, or 0")]
     BootstrapTooSmall { bootstrap: u64, seeds: u64, least: u64 },
+    #[error("{duty} and {other} exclude each other: {why}")]
+    AgainstDuty { duty: &'static str, other: &'static str, why: &'static str },
 }
 
 impl Settings {
@@ -139,6 +142,36 @@ impl Settings {
         SETTINGS.iter().filter_map(describe).collect()
     }
 
+    /// Whether this node forwards data commands. A witness never does, as `raft.follower-proxy` may be shared.
+    pub fn forwards(&self) -> bool {
+        self.follower_proxy && !self.witness
+    }
+
+    pub fn duty(&self) -> Duty {
+        Duty { is_witness: self.witness, declines_vote: !self.voter, priority: self.priority }
+    }
+
+    /// Refuses what a witness, or a node without a vote, cannot do.
+    fn validate_duty(&self) -> Result<(), SettingsError> {
+        const NO_DATASET: &str = "a witness has no dataset; set that on the other nodes only";
+        const NEVER_LEADS: &str = "such a node never stays the leader; leave priority at 0";
+        let (other, why) = match self.duty() {
+            Duty { is_witness: false, declines_vote: false, .. } => return Ok(()),
+            Duty { priority: 1.., .. } => ("priority", NEVER_LEADS),
+            Duty { is_witness: false, .. } => return Ok(()),
+            _ if !self.persist => ("persist no", "a witness is there for its disk; leave persist at yes"),
+            _ if !self.voter => ("voter no", "a witness is there for its vote; leave voter at yes"),
+            _ if self.replication_port != 0 => ("replication-port", NO_DATASET),
+            _ if !self.backup_dir.is_empty() => ("backup-dir", NO_DATASET),
+            _ => return Ok(()),
+        };
+        Err(SettingsError::AgainstDuty {
+            duty: if self.witness { "witness yes" } else { "voter no" },
+            other,
+            why,
+        })
+    }
+
     /// Checks that the values are valid together.
     pub fn validate(&self) -> Result<(), SettingsError> {
         for setting in SETTINGS {
@@ -150,6 +183,7 @@ impl Settings {
         if !self.persist && self.id != 0 {
             return Err(SettingsError::IdInMemory { id: self.id });
         }
+        self.validate_duty()?;
         if self.election_timeout_ms <= self.request_timeout_ms.saturating_mul(2) {
             return Err(SettingsError::ElectionTimeoutTooShort {
                 election_timeout_ms: self.election_timeout_ms,
@@ -330,6 +364,12 @@ settings! {
     bootstrap: u64, "bootstrap", number(0, 0, MAX_SEEDS as u64);
     /// `true` = as the leader, this node lets an empty node replace the member whose address it has.
     replace_lost_nodes: bool, "replace-lost-nodes", switch(false);
+    /// `true` = this node votes and keeps the log, but no dataset.
+    witness: bool, "witness", switch(false), immutable;
+    /// `false` = this node stays without a vote.
+    voter: bool, "voter", switch(true);
+    /// Leadership moves to the voter with the highest priority that is fit for it.
+    priority: u64, "priority", number(0, 0, 1000);
     /// A port on which servers outside the cluster replicate its committed data; 0 = none.
     replication_port: u64, "replication-port", number(0, 0, 65535), immutable;
     /// Directory of the log, relative to the server's `dir`.

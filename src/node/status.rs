@@ -3,8 +3,10 @@
 //! A fact that cannot be known is `None`; it is shown as `-1`, never guessed.
 
 pub mod backups;
+
 pub mod vitals;
 
+use super::duty::Duty;
 use super::version::Server;
 pub use crate::consensus::NodeId;
 use crate::consensus::{self, Index, Term};
@@ -103,6 +105,8 @@ pub struct MemberStatus {
     pub peer_addr: String,
     /// `false` = learner.
     pub voting: bool,
+    /// What the member has last said that it is for.
+    pub duty: Duty,
     pub connection: Connection,
     /// The member has not answered for an election timeout, even if its connection is open.
     pub failed: bool,
@@ -133,6 +137,13 @@ pub struct MemberStatus {
     /// The member's problem as its leader sees it; empty if none is known.
     pub trouble: String,
     pub told: vitals::Told,
+}
+
+impl MemberStatus {
+    /// Whether the member has a vote or wants none, so that it is not merely catching up.
+    pub fn has_arrived(&self) -> bool {
+        self.voting || self.duty.declines_vote
+    }
 }
 
 /// The log on disk.
@@ -177,6 +188,8 @@ pub struct SnapshotStatus {
     pub created: u64,
     pub received: u64,
     pub in_progress: bool,
+    /// For how long a witness has waited for the leader's snapshot; 0 while it needs none.
+    pub wanted_secs: u64,
 }
 
 /// The last comparison of the datasets of all nodes.
@@ -239,6 +252,7 @@ pub struct Status {
     pub cluster_id: String,
     /// 0 before the node has an id.
     pub node_id: NodeId,
+    pub duty: Duty,
     /// Why this node's server cannot hold the dataset of the log; empty if there is no problem.
     pub trouble: String,
     /// One line about two processes that have one id; empty while none are known.
@@ -252,7 +266,7 @@ pub struct Status {
     pub leader_id: Option<NodeId>,
     /// The leader has missed more than two heartbeats, so clients are not redirected to it.
     pub leader_is_silent: bool,
-    /// The leader's `host:port` for clients.
+    /// The leader's `host:port` for clients, unless the leader is a witness (V4).
     pub leader_addr: Option<String>,
     /// In the order of their ids, this node included.
     pub members: Vec<MemberStatus>,
@@ -277,9 +291,19 @@ impl Status {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// The leader, if it is a member and not silent.
+    /// The leader as clients are told of it: a member that is not silent, and no witness (V4).
     pub fn leader(&self) -> Option<&MemberStatus> {
+        self.heard_leader().filter(|leader| !leader.duty.is_witness)
+    }
+
+    /// The leader, if it is a member and not silent.
+    pub fn heard_leader(&self) -> Option<&MemberStatus> {
         self.leader_id.filter(|_| !self.leader_is_silent).and_then(|id| self.member(id))
+    }
+
+    /// Whether this node leads, and clients belong here (V4).
+    pub fn is_master(&self) -> bool {
+        self.role == Role::Leader && !self.duty.is_witness
     }
 
     /// Whether this node is a voter.

@@ -5,7 +5,7 @@
 use super::tree::Tree;
 use super::views::{
     bulk, echo, endpoint, error, followers, help, is_healthy, node_name, offset, shard_name,
-    unknown_subcommand, with_leader, wrong_arguments, Answer, NOT_SUPPORTED, NO_CLUSTER,
+    unknown_subcommand, with_dataset, with_leader, wrong_arguments, Answer, NOT_SUPPORTED, NO_CLUSTER,
 };
 use crate::node::address::HostPort;
 use crate::node::server::{Kind, Server};
@@ -117,12 +117,12 @@ fn leader_first<'a>(status: &'a Status, leader: &'a MemberStatus) -> impl Iterat
     std::iter::once(leader).chain(followers(status, leader))
 }
 
-/// `[0, 16383, [ip, port, id, {}], ..]`: the leader, then the voters that are connected.
+/// `[0, 16383, [ip, port, id, {}], ..]`: the leader, then the replicas that are connected and have caught up.
 fn slots(status: &Status, leader: &MemberStatus) -> Tree {
     let mut range = vec![Tree::Integer(0), Tree::Integer(LAST_SLOT)];
     for member in leader_first(status, leader) {
         let is_leader = member.id == leader.id;
-        if is_leader || (member.voting && is_healthy(status, member)) {
+        if is_leader || (member.has_arrived() && is_healthy(status, member)) {
             let (host, port) = endpoint(&member.addr);
             range.push(Tree::Array(vec![
                 bulk(host),
@@ -151,7 +151,7 @@ fn shard_node(status: &Status, leader: &MemberStatus, member: &MemberStatus, is_
     let (host, port) = endpoint(&member.addr);
     let health = if !is_healthy(status, member) {
         "fail"
-    } else if member.voting || member.id == leader.id {
+    } else if member.has_arrived() || member.id == leader.id {
         "online"
     } else {
         "loading"
@@ -235,7 +235,7 @@ fn info(status: &Status) -> Tree {
         ("slots_ok", u64::from(served)),
         ("slots_pfail", 0),
         ("slots_fail", u64::from(assigned - served)),
-        ("known_nodes", status.members.len() as u64),
+        ("known_nodes", with_dataset(status).count() as u64),
         ("size", u64::from(in_cluster)),
         ("current_epoch", status.term),
         ("my_epoch", status.term),

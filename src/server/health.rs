@@ -44,7 +44,7 @@ pub fn ready(status: &Status) -> Result<(), String> {
         State::Loading => "the server is loading its dataset or changing its role",
         _ if status.comparison.differs => "the dataset differs from that of the majority",
         _ if status.handover.stalled => "the disk or the main thread is stalled",
-        _ if !status.is_voting() => "this node is a learner",
+        _ if !status.is_voting() && !status.duty.declines_vote => "this node is a learner",
         _ if status.log.distrusted || !status.log.first_hole.is_empty() => "the log is being repaired",
         _ if status.log.lag_ms.is_none_or(|lag_ms| lag_ms > MAX_LAG_MS) => {
             "the server is catching up with the leader"
@@ -63,6 +63,9 @@ fn unreached(status: &Status) -> Option<&MemberStatus> {
 
 pub fn leader(status: &Status) -> Result<(), String> {
     match (status.role, status.leader()) {
+        (Role::Leader, _) if status.duty.is_witness => {
+            Err("this node is a witness, and leads only to pass its log on".into())
+        }
         (Role::Leader, _) => Ok(()),
         (_, Some(leader)) => Err(format!("{} leads", leader.addr)),
         (_, None) => Err("no leader is heard".into()),

@@ -59,6 +59,7 @@ impl Library {
             && settings.sentinel_clients != SentinelClients::None
             && status.state == State::Up
             && status.role != Role::Leader
+            && !status.duty.is_witness
     }
 
     pub fn is_closed_at_election(self, settings: &Settings) -> bool {

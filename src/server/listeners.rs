@@ -3,6 +3,7 @@
 //! They send no command that could be redirected, and cannot tell a quiet cluster from a node that is no longer part of
 //! it. Such a node therefore disconnects them, and their libraries subscribe elsewhere or drop their caches.
 
+use super::glob::Glob;
 use crate::node::status::{Role, State, Status};
 
 /// A node keeps its listeners for this many election timeouts without news. It delivers the messages of a shorter gap
@@ -54,6 +55,21 @@ fn is_cut_off(status: &Status) -> bool {
         State::Loading | State::Up => {
             status.leader().is_none() || status.handover.stalled && status.role != Role::Leader
         }
+    }
+}
+
+/// Whether the command subscribes to messages of the log only. A witness has none, but publishes the events of a Sentinel.
+pub fn needs_the_log<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
+    let is = |wanted: &str| word(0).is_some_and(|name| name.eq_ignore_ascii_case(wanted.as_bytes()));
+    let mut names = (1..).map_while(&word);
+    // Libraries also subscribe to events that only a real Sentinel sends.
+    let is_event = |name: &[u8]| matches!(name.first(), Some(b'+' | b'-'));
+    match () {
+        _ if is("subscribe") => !names.any(is_event),
+        _ if is("psubscribe") => {
+            !names.any(|name| is_event(name) || Glob::new(name).matches(b"+switch-master"))
+        }
+        _ => is("ssubscribe"),
     }
 }
 

@@ -39,10 +39,7 @@ pub enum OptionError {
 fn suggestion(similar: &Option<&'static str>) -> String {
     match similar {
         Some(name) => format!(", did you mean '{name}'?"),
-        None => {
-            let names: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
-            format!(": allowed are {}", names.join(", "))
-        }
+        None => ": docs/reference.md lists the settings".into(),
     }
 }
 
@@ -217,7 +214,7 @@ mod tests {
             let message = check_name(name).unwrap_err();
             assert_eq!(message, format!("unknown setting '{name}', did you mean '{nearest}'?"));
         }
-        assert!(check_name("raft.bogus").unwrap_err().contains("allowed are id, addr,"));
+        assert!(check_name("raft.bogus").unwrap_err().contains("docs/reference.md lists"));
         for name in ["raft.addr", "RAFT.Election-Timeout", "raft.sharding"] {
             assert_eq!(check_name(name), Ok(()), "{name}");
         }
@@ -269,7 +266,7 @@ mod tests {
         }
         assert!(parse("bogus=1")
             .unwrap_err()
-            .starts_with("unknown module argument 'bogus': allowed are id, addr,"));
+            .starts_with("unknown module argument 'bogus': docs/reference.md lists"));
         assert!(parse("addr=localhost").unwrap_err().contains("must be host:port"));
     }
 

@@ -1,7 +1,7 @@
 //! The commands that the module refuses for every user, and why.
 
 use super::commands::Class;
-use super::listeners::begins_to_listen;
+use super::listeners::{begins_to_listen, needs_the_log};
 use super::scripts;
 use super::views::{NOT_SUPPORTED, REMOVED};
 
@@ -44,6 +44,8 @@ const DEBUG_ALLOWED: &[&[u8]] = &[
 pub enum Fact {
     /// This node was removed, so that no message of the cluster reaches it.
     IsRemoved,
+    /// This node is a witness, whose server executes no message of the cluster.
+    IsWitness,
     /// On a follower a pause would stop the feed, and Redis 7.0 would filter the postponed commands twice.
     CanPause,
     /// The server tracks keys by the client that reads them. On Redis 7.0 that is the module's.
@@ -61,6 +63,7 @@ pub fn is_refused<'w>(
         Class::Replication => true,
         Class::Debug => word(1).is_some() && !DEBUG_ALLOWED.iter().any(|allowed| has(1, allowed)),
         Class::Local if begins_to_listen(word) && is(Fact::IsRemoved) => true,
+        Class::Local if begins_to_listen(word) && is(Fact::IsWitness) && needs_the_log(word) => true,
         Class::Local if has(0, b"client") && has(1, b"pause") => !is(Fact::CanPause),
         Class::Local if has(0, b"client") && has(1, b"tracking") => {
             tracks_keys(word) && !is(Fact::CanTrackKeys)

@@ -5,7 +5,7 @@
 
 use super::tree::Tree;
 use super::views::{bulk, endpoint, followers, is_healthy, offset, shard_name};
-use crate::node::status::{MemberStatus, Role, State, Status};
+use crate::node::status::{MemberStatus, State, Status};
 
 /// Beginnings of the lines of `INFO replication` that describe the server's own link.
 const REPLACED: [&str; 9] = [
@@ -34,7 +34,7 @@ pub fn role(status: &Status) -> Option<Tree> {
         return None;
     }
     let own_offset = Tree::Integer(i64::try_from(status.log.applied_index).unwrap_or(i64::MAX));
-    if status.role == Role::Leader {
+    if status.is_master() {
         let replicas = connected_replicas(status).map(|member| {
             let (host, port) = endpoint(&member.addr);
             Tree::Array(vec![bulk(host), bulk(port), bulk(offset(status, member))])
@@ -62,7 +62,7 @@ pub fn info(text: &str, status: &Status, cluster_enabled: bool, stands_in: bool)
                 lines.push(format!("cluster_enabled:{}", u8::from(cluster_enabled)))
             }
             ("Replication", name) if is_in_cluster(status) => match name {
-                "role" if status.role == Role::Leader => lines.extend(master_lines(status)),
+                "role" if status.is_master() => lines.extend(master_lines(status)),
                 "role" if stands_in => lines.extend(["role:master", "connected_slaves:0"].map(str::to_owned)),
                 "role" => lines.extend(replica_lines(status)),
                 "master_replid" => lines.push(format!("{name}:{}", shard_name(&status.cluster_id))),
@@ -98,7 +98,7 @@ fn master_lines(status: &Status) -> Vec<String> {
     let mut lines = vec!["role:master".to_owned(), format!("connected_slaves:{count}")];
     lines.extend(connected_replicas(status).enumerate().map(|(position, member)| {
         let (host, port) = endpoint(&member.addr);
-        let state = if member.voting { "online" } else { "send_bulk" };
+        let state = if member.has_arrived() { "online" } else { "send_bulk" };
         let (offset, lag) = (offset(status, member), member.last_conn_secs.unwrap_or(0));
         format!("slave{position}:ip={host},port={port},state={state},offset={offset},lag={lag}")
     }));
@@ -128,6 +128,7 @@ fn replica_lines(status: &Status) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::status::Role;
     use crate::server::views::sample::status;
 
     const OWN: &str = "# Replication\r\nrole:master\r\nconnected_slaves:1\r\nslave0:ip=127.0.0.1,port=0\r\n\

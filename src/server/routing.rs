@@ -31,6 +31,7 @@ pub enum ReadsHere {
 
 /// `can_wait`: the command has not waited yet and may block.
 pub fn elsewhere(status: &Status, can_wait: bool, reads_here: ReadsHere) -> Elsewhere<'_> {
+    let reads_here = if status.duty.is_witness { ReadsHere::No } else { reads_here }; // V3
     match (status.state, leader_elsewhere(status)) {
         (State::Uninitialized | State::Joining, _) => Elsewhere::NoCluster,
         (State::Removed, _) => Elsewhere::Removed,
@@ -42,7 +43,7 @@ pub fn elsewhere(status: &Status, can_wait: bool, reads_here: ReadsHere) -> Else
     }
 }
 
-/// The leader's address, if the leader is another node, and heard.
+/// The leader's address, if the leader is another node, heard, and no witness.
 pub fn leader_elsewhere(status: &Status) -> Option<&str> {
     status.leader_id.filter(|id| *id != status.node_id && !status.leader_is_silent)?;
     status.leader_addr.as_deref()

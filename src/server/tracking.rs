@@ -21,6 +21,7 @@ const REPEAT_US: u64 = 1_000_000;
 /// Whether the server of a node that does not lead executes the cluster's writes soon after their commit.
 pub fn keeps_up(status: &Status) -> bool {
     status.leader().is_some()
+        && !status.duty.is_witness
         && status.trouble.is_empty()
         && status.log.lag_ms.is_some_and(|lag_ms| lag_ms <= MAX_LAG_MS)
 }

@@ -12,6 +12,7 @@ pub const NO_CLUSTER: &str =
     "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
 pub const REMOVED: &str = "NOCLUSTER This node was removed from its cluster";
 pub const NO_LEADER: &str = "CLUSTERDOWN No raft leader";
+pub const WITNESS: &str = "ERR this node is a witness, and has no dataset: ask another node";
 /// The server's own text for this error.
 pub const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 pub const NOT_SUPPORTED: &str = "ERR not supported: replication is managed by raft";
@@ -59,12 +60,17 @@ pub fn is_healthy(status: &Status, member: &MemberStatus) -> bool {
     answers || member.id == status.node_id || status.leader().is_some_and(|leader| leader.id == member.id)
 }
 
-/// The members other than `leader`, in the order of their ids.
+/// The members with a dataset other than `leader`, in the order of their ids.
 pub(super) fn followers<'a>(
     status: &'a Status,
     leader: &'a MemberStatus,
 ) -> impl Iterator<Item = &'a MemberStatus> {
-    status.members.iter().filter(|member| member.id != leader.id)
+    with_dataset(status).filter(|member| member.id != leader.id)
+}
+
+/// The members that clients are told of (V4).
+pub(super) fn with_dataset(status: &Status) -> impl Iterator<Item = &MemberStatus> {
+    status.members.iter().filter(|member| !member.duty.is_witness)
 }
 
 /// A member's replication offset, which is an index of the log. A follower knows only its own, and shows 0 for the others.

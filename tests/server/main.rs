@@ -59,6 +59,7 @@ mod rotation;
 mod seeds;
 mod sentinel;
 mod sharing;
+mod sites;
 mod snapshot;
 mod space;
 mod start;

@@ -306,3 +306,40 @@ fn the_pods_of_the_stateful_set_keep_their_data_when_all_addresses_change() {
         }
     });
 }
+
+#[test]
+#[ignore = "repeats much of the test of kubernetes.yaml"]
+fn two_pods_and_a_witness_survive_the_loss_of_the_first() {
+    let _serial = serial(seconds(180));
+    in_private_network("two_pods_and_a_witness_survive_the_loss_of_the_first", || {
+        let image = include_str!("../../packaging/Containerfile");
+        let manifest = include_str!("../../packaging/kubernetes-witness.yaml");
+        let (data, witness) = manifest.split_once("name: redis-raft-witness\n").expect("two stateful sets");
+        let pods = [(data, "redis-raft-0"), (data, "redis-raft-1"), (witness, "redis-raft-witness-0")];
+        let machines = [1, 2, 3].map(Machine::new);
+        name_machines(
+            &[0, 1, 2]
+                .map(|pod| (machines[pod], format!("{0}.redis-raft {0}.redis-raft.shop.svc", pods[pod].1))),
+        );
+        let mut servers = [0, 1, 2].map(|pod| {
+            let set = pods[pod].0.replace("$(POD)", pods[pod].1);
+            let arguments = [&words(image, "ENTRYPOINT", pod)[1..], &words(&set, "args:", pod)].concat();
+            Server::spawn(Setup { arguments, machine: Some(machines[pod]), ..Setup::plain() })
+        });
+        let says = |pod: usize, line: &str, part: &str| {
+            let command: Vec<&str> = ["redis-cli", "-e"].into_iter().chain(line.split(' ')).collect();
+            wait_for(line, PATIENCE, || {
+                exec(machines[pod], &command).is_some_and(|said| said.contains(part))
+            });
+        };
+        says(0, "RAFT.CLUSTER INIT", "OK");
+        wait_for("readiness", PATIENCE, || {
+            (0..3).all(|pod| exec(machines[pod], &words(pods[pod].0, "readinessProbe", pod)).is_some())
+        });
+        says(0, "RAFT.STATUS", " witness ");
+        says(0, "RAFT.HEALTH CLUSTER", "healthy");
+        says(1, "SET key value", "OK");
+        servers[0].kill();
+        says(1, "GET key", "value");
+    });
+}

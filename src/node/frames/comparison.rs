@@ -17,7 +17,7 @@ pub enum ComparisonFrame {
     Values { at: Position, values: ModuleValues },
     /// The leader tells a node that its dataset differs from the majority's.
     Differs { at: Position },
-    /// A node with a wrong dataset asks the leader for a snapshot of entry `through` or a later one.
+    /// A witness, or a node with a wrong dataset, asks the leader for a snapshot of entry `through` or a later one.
     Renew { through: Index },
 }
 

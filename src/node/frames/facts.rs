@@ -3,6 +3,7 @@
 //! The text has one `key=value` per line. Unknown keys are ignored, so a new fact needs no new protocol version.
 
 use crate::consensus::Index;
+use crate::node::duty::Duty;
 use crate::node::status::backups::BackupFacts;
 use crate::node::version::Server;
 
@@ -29,6 +30,7 @@ pub struct Facts {
     pub backup: BackupFacts,
     /// See `restore/door.rs`; empty if the node runs no restore.
     pub restore_voucher: String,
+    pub duty: Duty,
 }
 
 impl Facts {
@@ -36,7 +38,9 @@ impl Facts {
         let server = self.server.map_or(String::new(), |server| server.to_string());
         let trouble = shortened(&self.trouble).replace(char::is_control, " ");
         let abstains = if self.abstains { "yes" } else { "no" };
-        let Facts { module, applied, .. } = self;
+        let Facts { module, duty, .. } = self;
+        // A leader of release 0.2 knows no duties, but gives no vote to a learner that has executed nothing.
+        let applied = if duty.declines_vote { 0 } else { self.applied };
         let mut text = format!(
             "server={server}\nmodule={module}\napplied={applied}\ntrouble={trouble}\nabstains={abstains}"
         );
@@ -48,6 +52,15 @@ impl Facts {
         }
         if !self.restore_voucher.is_empty() {
             text += &format!("\nrestore_voucher={}", self.restore_voucher);
+        }
+        if duty.is_witness {
+            text += "\nwitness=yes";
+        }
+        if duty.declines_vote {
+            text += &format!("\nvoter=no\nexecuted={}", self.applied);
+        }
+        if duty.priority != 0 {
+            text += &format!("\npriority={}", duty.priority);
         }
         let BackupFacts { interval_secs, last_time, failure, is_busy } = &self.backup;
         if *interval_secs != 0 {
@@ -69,7 +82,10 @@ impl Facts {
             match key {
                 "server" => facts.server = value.parse().ok(),
                 "module" => facts.module = value.to_string(),
-                "applied" => facts.applied = value.parse().ok()?,
+                "applied" | "executed" => facts.applied = value.parse().ok()?,
+                "witness" => facts.duty.is_witness = value == "yes",
+                "voter" => facts.duty.declines_vote = value == "no",
+                "priority" => facts.duty.priority = value.parse().ok()?,
                 "trouble" => facts.trouble = shortened(value).to_string(),
                 "abstains" => facts.abstains = value == "yes",
                 "sentinel_port" => facts.sentinel_port = value.parse().ok()?,
@@ -110,12 +126,23 @@ mod tests {
             has_sentinel_clients: true,
             backup: BackupFacts { interval_secs: 60, last_time: 7, failure: "no room".into(), is_busy: true },
             restore_voucher: "5f".into(),
+            duty: Duty { is_witness: true, declines_vote: true, priority: 7 },
         };
         assert_eq!(Facts::from_text(&facts.to_text()), Some(facts.clone()));
         assert_eq!(Facts::from_text(&Facts::default().to_text()), Some(Facts::default()));
         let long = Facts { trouble: "é\n".repeat(MAX_TROUBLE_BYTES), ..facts };
         let read = Facts::from_text(&long.to_text()).expect("one line, of a limited length");
         assert!(read.trouble.starts_with("é é ") && read.trouble.len() <= MAX_TROUBLE_BYTES);
+    }
+
+    #[test]
+    fn release_0_2_finds_that_a_node_which_declines_a_vote_has_executed_nothing() {
+        let facts =
+            Facts { applied: 9, duty: Duty { declines_vote: true, ..Duty::default() }, ..Facts::default() };
+        assert_eq!(
+            facts.to_text().lines().filter(|line| line.starts_with("applied=")).collect::<Vec<_>>(),
+            ["applied=0"]
+        );
     }
 
     #[test]

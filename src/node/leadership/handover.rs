@@ -1,5 +1,6 @@
 //! The hand-over of leadership. It starts on request, at shutdown, when the disk or main thread stalls (`watchdog`),
-//! when the server does not become ready (`not_ready`), or when servers differ in version (`mixed_versions`).
+//! when the server does not become ready (`not_ready`), when servers differ in version (`mixed_versions`), or for the
+//! nodes' duties (`placement`).
 //!
 //! The server executes a command before the log holds it, so a leader must stop executing before it stops proposing:
 //!
@@ -168,7 +169,13 @@ impl Node {
         let now_us = world.now_us();
         let chosen = match target {
             Some(id) => self.check_target(id, now_us).map(|()| id)?,
-            None => self.best_target(now_us).ok_or(format!("no other voter is reachable{LEADS_ON}"))?,
+            None => self.best_target(now_us).ok_or_else(|| {
+                let has_witness = self.members().0.keys().any(|id| self.duty_of(*id).is_witness);
+                format!(
+                    "no other voter {}is reachable{LEADS_ON}",
+                    if has_witness { "with a dataset " } else { "" }
+                )
+            })?,
         };
         self.hand_over_to(chosen, target.is_none(), now_us);
         Ok(())
@@ -203,6 +210,9 @@ impl Node {
         if !member.voting {
             return Err(format!("node {id} is a learner: it cannot lead before it votes"));
         }
+        if self.duty_of(id).is_witness {
+            return Err(format!("node {id} is a witness: it has no dataset, and cannot serve clients"));
+        }
         let progress = self.raft.progress().find(|(peer, _)| *peer == id);
         match progress.is_some_and(|(_, progress)| self.is_reachable(&progress, now_us)) {
             true => Ok(()),
@@ -210,15 +220,23 @@ impl Node {
         }
     }
 
-    /// The reachable voter with the longest log, of those that do not differ. The target that failed last is chosen only if there is no other.
+    /// The reachable voter with the highest rank and then the longest log, of those that do not differ. The target that
+    /// failed last is chosen only if there is no other.
     fn best_target(&self, now_us: u64) -> Option<NodeId> {
         let failed = self.leadership.handover.failed_target;
-        let voters =
-            self.raft.progress().filter(|(_, peer)| !peer.learner && self.is_reachable(peer, now_us));
+        let voters = self.raft.progress().filter(|(id, peer)| self.may_succeed(*id, peer, now_us));
         let agrees =
             |id, peer: &PeerProgress| !peer.needs_snapshot && !self.sharing.differences.is_outvoted(id);
         voters
-            .max_by_key(|(id, peer)| (Some(*id) != failed, agrees(*id, peer), peer.matched, peer.heard_us))
+            .max_by_key(|(id, peer)| {
+                (
+                    Some(*id) != failed,
+                    agrees(*id, peer),
+                    self.rank_of(*id, peer, now_us),
+                    peer.matched,
+                    peer.heard_us,
+                )
+            })
             .map(|(id, _)| id)
     }
 
@@ -272,7 +290,8 @@ impl Node {
             || (disk && !self.server.outage.refuses_writes())
             || self.repair.datasets.differs()
             || is_stuck;
-        let offers = leads && should_go && self.leadership.handover.current.is_none();
+        let offers =
+            leads && should_go && !self.settings.witness && self.leadership.handover.current.is_none();
         if offers && now_us >= self.leadership.handover.next_offer_us {
             self.leadership.handover.next_offer_us = now_us + RETRY_US;
             if let Some(successor) = replacement {
@@ -283,7 +302,8 @@ impl Node {
             }
         }
         if self.leadership.handover.current.is_none() {
-            if let Some(successor) = self.more_compatible_successor(world) {
+            let successor = self.more_compatible_successor(world);
+            if let Some(successor) = successor.or_else(|| self.better_placed_successor(world)) {
                 self.hand_over_to(successor, true, now_us);
             }
         }

@@ -55,10 +55,12 @@ impl Node {
         }
     }
 
-    /// The voters whose servers may be unable to follow the server of `leader`. Unknown servers are left out.
-    fn left_behind<W: World>(&self, world: &W, leader: NodeId) -> Vec<(NodeId, Server)> {
+    /// The voters whose servers may be unable to follow the server of `leader`. Unknown servers are left out,
+    /// and so are those of witnesses, which execute nothing.
+    pub(super) fn left_behind<W: World>(&self, world: &W, leader: NodeId) -> Vec<(NodeId, Server)> {
         let Some(leading) = self.server_of(world, leader) else { return Vec::new() };
-        let voters = self.members().0.iter().filter(|(_, member)| member.voting);
+        let voters =
+            self.members().0.iter().filter(|(id, member)| member.voting && !self.duty_of(**id).is_witness);
         let known = voters.filter_map(|(id, _)| Some((*id, self.server_of(world, *id)?)));
         known.filter(|(_, server)| !can_follow(*server, leading)).collect()
     }
@@ -108,7 +110,7 @@ impl Node {
         let now_us = world.now_us();
         let may_lead = |facts: &Facts| !facts.abstains && facts.trouble.is_empty() && facts.server.is_some();
         let voters = self.raft.progress().filter(|(id, peer)| {
-            !peer.learner && self.is_reachable(peer, now_us) && self.peers.facts_of(*id).is_some_and(may_lead)
+            self.may_succeed(*id, peer, now_us) && self.peers.facts_of(*id).is_some_and(may_lead)
         });
         let ranked = voters.map(|(id, peer)| {
             let has_failed = self.leadership.handover.failed_target == Some(id);

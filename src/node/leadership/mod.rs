@@ -37,14 +37,16 @@ mod backoff;
 mod handover;
 pub(super) mod mixed_versions;
 mod not_ready;
+mod placement;
 mod watchdog;
 
 use handover::Handover;
 use mixed_versions::MixedVersions;
 use not_ready::NotReady;
+use placement::Placement;
 use watchdog::Watchdog;
 
-/// The hand-over in progress, and the three observers that can start one.
+/// The hand-over in progress, and the four observers that can start one.
 #[derive(Default)]
 pub(super) struct Leadership {
     pub handover: Handover,
@@ -53,6 +55,7 @@ pub(super) struct Leadership {
     pub is_unfit: bool,
     not_ready: NotReady,
     mixed_versions: MixedVersions,
+    placement: Placement,
 }
 
 impl Leadership {

@@ -47,9 +47,8 @@ impl Node {
             return None;
         }
         let last = self.raft.last().index;
-        let may_lead =
-            |peer: &PeerProgress| !peer.learner && peer.matched == last && self.is_reachable(peer, now_us);
-        let voters = self.raft.progress().filter(|(_, peer)| may_lead(peer));
+        let may_lead = |id, peer: &PeerProgress| peer.matched == last && self.may_succeed(id, peer, now_us);
+        let voters = self.raft.progress().filter(|(id, peer)| may_lead(*id, peer));
         let rank = |id: NodeId, heard_us: u64| {
             let is_new = |former: Option<NodeId>| former != Some(id);
             (

@@ -1,6 +1,6 @@
 //! Changes of the membership: one at a time, queued while another is under way (dissertation 4.1).
 //!
-//! Each entry adds, promotes, moves or removes one node, so any majority before it overlaps any majority after it.
+//! Each entry adds, promotes, demotes, moves or removes one node, so any majority before it overlaps any after it.
 //! The core accepts a change only when the previous one and an entry of the leader's own term are committed.
 
 use super::moves::Move;
@@ -29,6 +29,10 @@ pub(crate) enum Change {
     Promote {
         id: NodeId,
     },
+    /// Takes the vote of a member that declines it.
+    Demote {
+        id: NodeId,
+    },
     Remove(Removal),
     /// Moves one member, or several that have taken each other's addresses.
     Move(Vec<Move>),
@@ -42,6 +46,7 @@ impl fmt::Display for Change {
                 write!(f, "node {id} joins: {address}, for the other nodes {peer_address}")
             }
             Change::Promote { id } => write!(f, "node {id} has caught up, and votes"),
+            Change::Demote { id } => write!(f, "node {id} has raft.voter no, and gives up its vote"),
             Change::Remove(Removal { id, asked_by: AskedBy::Successor(_), .. }) => {
                 write!(f, "node {id} is removed: an empty node has its address, and replaces it")
             }
@@ -221,8 +226,7 @@ impl Node {
     }
 
     pub(crate) fn not_leader(&self) -> Answer {
-        let leader = self.raft.leader().and_then(|id| self.members().0.get(&id));
-        leader.map_or(Answer::NoLeader, |leader| Answer::Moved { address: leader.address.clone() })
+        self.address_of_leader().map_or(Answer::NoLeader, |address| Answer::Moved { address })
     }
 
     /// Proposes the next change once the one before is committed.
@@ -233,11 +237,8 @@ impl Node {
         if waits || !self.raft.own_term_committed() {
             return Ok(());
         }
-        let Some(mut change) =
-            self.membership.changes.queue.pop_front().or_else(|| self.membership.next_move())
-        else {
-            return Ok(());
-        };
+        let change = self.membership.changes.queue.pop_front().or_else(|| self.membership.next_move());
+        let Some(mut change) = change.or_else(|| self.next_demotion(world.now_us())) else { return Ok(()) };
         if let Change::Add { id: id @ 0, member, .. } = &mut change {
             *id = self.invited_before(0, member).unwrap_or_else(|| self.membership.unused_id(world));
         }
@@ -311,6 +312,11 @@ impl Node {
                 Some(member) => member.voting = true,
                 None => return Next::Done, // votes already, or is gone
             },
+            Change::Demote { id } => match members.0.get_mut(id).filter(|member| member.voting) {
+                // It may have waited in the queue. `next_demotion` finds it again.
+                Some(member) if self.check_removal(*id, world.now_us()).is_ok() => member.voting = false,
+                _ => return Next::Done,
+            },
             Change::Remove(removal) => {
                 if !members.0.contains_key(&removal.id) {
                     return Next::Done;
@@ -346,7 +352,9 @@ impl Node {
                     Change::Remove(Removal { id, asked_by: AskedBy::Administrator(ticket), .. }) => {
                         (*id, Some((*ticket, false)))
                     }
-                    Change::Promote { id } | Change::Remove(Removal { id, .. }) => (*id, None),
+                    Change::Promote { id } | Change::Demote { id } | Change::Remove(Removal { id, .. }) => {
+                        (*id, None)
+                    }
                     Change::Move(moves) => (moves[0].id, None),
                 };
                 log::info!("{change} (entry {})", self.raft.last().index);
@@ -374,7 +382,9 @@ impl Node {
                 }
                 AskedBy::Itself => self.refuse_removal(world, *id, reason),
             },
-            Change::Promote { .. } | Change::Move(_) => log::info!("postponed: {change}: {reason}"),
+            Change::Promote { .. } | Change::Demote { .. } | Change::Move(_) => {
+                log::info!("postponed: {change}: {reason}")
+            }
         }
     }
 
@@ -410,7 +420,7 @@ impl Node {
                 | Change::Remove(Removal { asked_by: AskedBy::Administrator(ticket), .. }) => {
                     world.bridge().answer(ticket, elsewhere.clone());
                 }
-                Change::Remove(_) | Change::Promote { .. } | Change::Move(_) => {}
+                Change::Remove(_) | Change::Promote { .. } | Change::Demote { .. } | Change::Move(_) => {}
             }
         }
         let lost = self.membership.changes.in_flight.take();

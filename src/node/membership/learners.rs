@@ -2,6 +2,8 @@
 //!
 //! A complete log is not enough. A server that cannot load the snapshot or execute a logged command serves no
 //! clients, and a voter that keeps restarting endangers the majority. A learner has no effect on the majority.
+//!
+//! A member with `raft.voter no` stays a learner. If it has a vote, it loses that under the conditions of a removal.
 
 use super::changes::Change;
 use crate::consensus::{Index, NodeId};
@@ -25,9 +27,20 @@ impl Learners {
 impl Node {
     /// The core reports that a learner's log has caught up. It repeats this until the learner votes.
     pub(crate) fn learner_ready<W: World>(&mut self, world: &W, id: NodeId) {
-        if self.membership.changes.may_promote(id) && self.has_executed(world, id) {
+        if !self.duty_of(id).declines_vote
+            && self.membership.changes.may_promote(id)
+            && self.has_executed(world, id)
+        {
             self.membership.changes.push(Change::Promote { id });
         }
+    }
+
+    /// The next voter that declines its vote, and can do without. A leader that declines hands over instead.
+    pub(super) fn next_demotion(&self, now_us: u64) -> Option<Change> {
+        let mut voters = self.raft.membership().voters.iter().copied().filter(|id| *id != self.id);
+        let id =
+            voters.find(|id| self.duty_of(*id).declines_vote && self.check_removal(*id, now_us).is_ok())?;
+        Some(Change::Demote { id })
     }
 
     /// Whether the learner's server has reached its goal. A peer without [`kinds::FACTS`] cannot report that, so its

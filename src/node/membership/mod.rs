@@ -90,6 +90,11 @@ impl ClusterMembership {
         }
     }
 
+    /// Whether no change waits or is under way, whose request a hand-over would disturb.
+    pub fn is_at_rest(&self) -> bool {
+        self.changes.are_idle() && self.leaving.is_none()
+    }
+
     /// Schedules the next repeated announcement one election timeout from now.
     pub fn announce_later(&mut self, now_us: u64, settings: &Settings) {
         self.announce_at_us = now_us + settings.election_timeout_ms * 1000;

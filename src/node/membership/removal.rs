@@ -110,7 +110,7 @@ impl Node {
         now_us + self.settings.server_patience_us()
     }
 
-    /// Checks that a majority of the voters is up, both with and without `id`.
+    /// Checks that a majority of the voters is up, both with and without `id`, and one that is no witness (V5).
     pub(super) fn check_removal(&self, id: NodeId, now_us: u64) -> Result<(), Obstacle> {
         let voters: Vec<NodeId> = self.members().membership().voters.into_iter().collect();
         let left: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != id).collect();
@@ -121,8 +121,11 @@ impl Node {
         let count =
             |of: &[NodeId], is: Health| of.iter().filter(|voter| self.health(**voter, now_us) >= is).count();
         let suffices = |is| count(&left, is) > left.len() / 2 && count(&voters, is) > voters.len() / 2;
-        if left.len() == voters.len() || suffices(Health::Up) {
+        if left.len() == voters.len() {
             return Ok(());
+        }
+        if suffices(Health::Up) {
+            return self.check_dataset_remains(id, &left, now_us);
         }
         let is_down = |voter: &&NodeId| self.health(**voter, now_us) < Health::Up;
         let down: Vec<String> = left.iter().filter(is_down).map(NodeId::to_string).collect();
@@ -137,6 +140,24 @@ impl Node {
         Err(Obstacle { reason, lasting: !suffices(Health::Behind) })
     }
 
+    fn check_dataset_remains(&self, id: NodeId, left: &[NodeId], now_us: u64) -> Result<(), Obstacle> {
+        let with_dataset = left.iter().filter(|voter| !self.duty_of(**voter).is_witness);
+        let best = with_dataset.map(|voter| self.health(*voter, now_us)).max();
+        let reason = match best {
+  Some(Health::Up) => return Ok(()),
+  Some(_) => format!("without node {id} only witnesses are up and hold the log: start another node first, or let it catch up"),
+  None => format!("node {id} is the last voter with a dataset: witnesses alone serve no client. Add another node first"),
+ };
+        Err(Obstacle { reason, lasting: best != Some(Health::Behind) })
+    }
+
+    /// Whether the peer has lately shown that its log is recent. The limit is one election timeout: a slower commit would
+    /// delay clients more than the loss of a leader does.
+    pub(crate) fn is_current(&self, peer: &PeerProgress, now_us: u64) -> bool {
+        let since_us = now_us.saturating_sub(self.settings.election_timeout_ms * 1000);
+        peer.current_us.is_some_and(|at| at >= since_us)
+    }
+
     /// Whether a node was heard recently and its process has not ended since. Right after an election, a node that
     /// has had no time to answer counts too.
     pub(crate) fn may_be_up(&self, id: NodeId, now_us: u64) -> bool {
@@ -145,13 +166,12 @@ impl Node {
 
     fn health(&self, voter: NodeId, now_us: u64) -> Health {
         let progress = self.raft.progress().find(|(peer, _)| *peer == voter).map(|(_, progress)| progress);
-        // The limit is one election timeout: a slower commit would delay clients more than the loss of a leader does.
-        let current_since_us = now_us.saturating_sub(self.settings.election_timeout_ms * 1000);
-        let is_current =
-            |progress: &PeerProgress| progress.current_us.is_some_and(|at| at >= current_since_us);
+
         match progress {
             _ if voter == self.id => Health::Up,
-            Some(progress) if self.is_reachable(&progress, now_us) && is_current(&progress) => Health::Up,
+            Some(progress) if self.is_reachable(&progress, now_us) && self.is_current(&progress, now_us) => {
+                Health::Up
+            }
             Some(progress) if progress.reachable => Health::Behind,
             _ => Health::Gone,
         }

@@ -4,9 +4,12 @@
 //! `applied`, which changes constantly. Only a learner reports its changes, and only to the leader, which needs them
 //! for the promotion. The learner repeats the report, as frames can be lost. Peers of protocol version 1 are sent no
 //! facts.
+//!
+//! A node with a [`Duty`] also repeats its facts to all peers. A peer drops them until its log names that node.
 
 use super::Peers;
 use crate::consensus::{Index, NodeId};
+use crate::node::duty::Duty;
 use crate::node::frames::{Facts, MembershipFrame};
 use crate::node::status::backups::BackupFacts;
 use crate::node::{Node, World};
@@ -26,6 +29,8 @@ pub(crate) struct PeerFacts {
     told_sentinel_clients: bool,
     told_backup: BackupFacts,
     restore_voucher: String,
+    /// The duty that all peers were last told, and when they are told again.
+    told_duty: (Duty, u64),
     /// A learner's last progress report: the leader and the index, then its time and the time of the next one.
     told_progress: Option<(NodeId, Index)>,
     told_us: u64,
@@ -57,6 +62,15 @@ impl Node {
             has_sentinel_clients: world.bridge().has_sentinel_clients(),
             backup: self.backups.facts.clone(),
             restore_voucher: self.peers.facts.restore_voucher.clone(),
+            duty: self.settings.duty(),
+        }
+    }
+
+    /// The duty of a member. One that has told none counts as an ordinary node.
+    pub(crate) fn duty_of(&self, id: NodeId) -> Duty {
+        match id == self.id {
+            true => self.settings.duty(),
+            false => self.peers.facts_of(id).map_or(Duty::default(), |facts| facts.duty),
         }
     }
 
@@ -107,7 +121,10 @@ impl Node {
                 .into_keys()
                 .for_each(|peer| self.send_facts(world, peer));
         }
-        if self.peers.facts.told_backup != self.backups.facts {
+        let (duty, (told_duty, again_us)) = (self.settings.duty(), self.peers.facts.told_duty);
+        let is_duty_due = duty != told_duty || duty != Duty::default() && world.now_us() >= again_us;
+        if is_duty_due || self.peers.facts.told_backup != self.backups.facts {
+            self.peers.facts.told_duty = (duty, world.now_us() + REPEAT_US);
             self.peers.facts.told_backup = self.backups.facts.clone();
             let peers = self.membership.peer_addresses(self.committed);
             peers.into_keys().for_each(|peer| self.send_facts(world, peer));

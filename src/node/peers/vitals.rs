@@ -1,4 +1,4 @@
-//! This node's own [`Vitals`], and those that its peers have sent. Only reports to operators depend on them.
+//! This node's own [`Vitals`], and those that its peers have sent. No guarantee depends on them.
 
 use super::presences::SILENCE_US;
 use crate::consensus::{NodeId, Role};
@@ -54,7 +54,11 @@ impl Node {
             Flaw::Trouble => !self.server.trouble.is_empty(),
             Flaw::DiskStalled => self.leadership.watchdog.stalls.disk,
             Flaw::DiskFull => disk_free_bytes.is_some_and(|free| free < segment_bytes),
-            Flaw::Repairing => !self.raft.is_trusted() || !self.repair.entries.first_hole().is_empty(),
+            Flaw::Repairing => {
+                !self.raft.is_trusted()
+                    || !self.repair.entries.first_hole().is_empty()
+                    || self.is_witness_without_snapshot()
+            }
             Flaw::NoLeader => self.raft.role() != Role::Leader && !self.hears_other_leader(now_us),
             Flaw::MainStalled => self.leadership.watchdog.stalls.main,
             Flaw::DatasetDiffers => self.repair.datasets.differs(),

@@ -17,6 +17,8 @@
 //!
 //! Only servers of the same release are compared, because different releases may compute different digests of one
 //! dataset. The values of other modules have a second digest, which counts only if all nodes read them alike.
+//!
+//! Witnesses have no dataset, and do not count. Two nodes beside one thus find a difference, but cannot tell who is right.
 
 use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::node::bridge::{Answer, Ticket, ToMain};
@@ -379,6 +381,7 @@ impl Node {
             .members()
             .0
             .iter()
+            .filter(|(id, _)| !self.duty_of(**id).is_witness)
             .map(|(id, member)| Known {
                 id: *id,
                 voting: member.voting,

@@ -99,6 +99,9 @@ pub fn find_log(setup: &Setup, links: &Links) -> Result<Option<Found>, String> {
         let OnDisk { log, snapshot, .. } = &on_disk;
         start::check(&setup.log_directory, log, snapshot.as_ref(), &log.holes())
             .map_err(|error| error.to_string())?;
+        if setup.settings.witness {
+            start::check_witness(log, snapshot.as_ref())?;
+        }
         return Ok(Some(Found(on_disk)));
     }
     drop(log);
@@ -137,11 +140,13 @@ impl Runtime {
             true => State::Removed,
             false => State::Uninitialized,
         };
-        let none = || Status { state: without_cluster, ..Status::default() };
+        let duty = setup.settings.duty();
+        let none = || Status { state: without_cluster, duty, ..Status::default() };
         let status = found.as_ref().map_or_else(none, |Found(OnDisk { log, .. })| Status {
             state: State::Loading,
             cluster_id: log.identity().cluster_id.clone(),
             node_id: log.identity().node_id,
+            duty,
             log: LogStatus { distrusted: !log.is_trusted(), ..LogStatus::default() },
             ..Status::default()
         });
@@ -363,7 +368,11 @@ impl Runtime {
 
     /// Publishes that there is no node yet.
     fn publish(&self, state: State) {
-        self.world.bridge.publish(Arc::new(Status { state, ..Status::default() }));
+        self.world.bridge.publish(Arc::new(Status {
+            state,
+            duty: self.setup.settings.duty(),
+            ..Status::default()
+        }));
         self.world.bridge.tell_main(ToMain::LeaderChanged);
     }
 }

@@ -71,8 +71,14 @@ impl Runtime {
             ),
         }
         self.without_cluster = State::Removed;
-        let status =
-            Status { state: State::Removed, cluster_id, node_id: id, leader_addr, ..Status::default() };
+        let status = Status {
+            state: State::Removed,
+            cluster_id,
+            node_id: id,
+            leader_addr,
+            duty: self.setup.settings.duty(),
+            ..Status::default()
+        };
         self.world.bridge.publish(Arc::new(status));
         self.world.bridge.tell_main(ToMain::Retire);
     }

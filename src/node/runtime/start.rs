@@ -373,6 +373,7 @@ impl Runtime {
             return self.world.bridge.answer(ticket, Answer::Refused(text));
         }
         let settings = self.setup.settings.clone();
+        let capabilities = capabilities.filter(|_| !settings.witness); // its server executes nothing
         let credentials = match settings.credentials() {
             Ok(credentials) => credentials,
             Err(reason) => return self.world.bridge.answer(ticket, Answer::Refused(reason)),
@@ -459,6 +460,20 @@ pub fn check(directory: &Path, log: &Log, snapshot: Option<&About>, holes: &[Hol
         Some(first) => refuse(first, "there is no other voter that could have a copy of it"),
         None => Err(Fatal::CutAlone { directory: directory.to_path_buf() }),
     }
+}
+
+/// Refuses to make a witness of the only voter.
+pub(super) fn check_witness(log: &Log, snapshot: Option<&About>) -> Result<(), String> {
+    let is_membership = |index: &u64| log.info(*index).is_some_and(|info| info.kind == Kind::Membership);
+    let entry = (log.first_index()..=log.last_index()).rev().find(is_membership).map(|index| log.read(index));
+    let entry = entry.transpose().map_err(|error| error.to_string())?;
+    let members = entry.as_ref().map(|entry| &entry.payload).or(snapshot.map(|about| &about.members));
+    match members.and_then(|members| Members::decode(members).ok()) {
+  Some(members) if !has_another_voter(&members, log.identity().node_id) => Err(
+   "raft.witness is yes, and this node is the only voter of its cluster, which would have no dataset. Start it with \
+             raft.witness no, and let other nodes join first".into()),
+  _ => Ok(()),
+ }
 }
 
 fn has_another_voter(members: &Members, own: NodeId) -> bool {

@@ -27,6 +27,8 @@ const COPIED_BYTES: usize = 4096;
 /// An RDB without a key: header, end-of-file opcode, no checksum. Accepted by all supported servers.
 pub const EMPTY_RDB: &[u8] = b"REDIS0009\xff\0\0\0\0\0\0\0\0";
 
+pub const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
+
 struct Chunk {
     /// Offset of the byte before the chunk's first.
     start: u64,
@@ -180,7 +182,7 @@ impl Feed {
     pub fn ping(&mut self) -> Bytes {
         assert!(self.is_between_chunks(), "a PING inside a chunk could become part of a transaction");
         let last = self.next;
-        self.push(Bytes::from_static(b"*1\r\n$4\r\nPING\r\n"), last)
+        self.push(Bytes::from_static(PING), last)
     }
 
     /// The command that makes the server execute its waiting reads up to `through`, after all entries before `next`.

@@ -1,7 +1,7 @@
 //! Following: the local server is fed committed entries, and nothing else (N1).
 
 use super::feed::{Feed, CHUNK_BYTES, WINDOW_BYTES};
-use super::role::{DatasetPosition, Following, ServerRole};
+use super::role::{DatasetPosition, Following, Idle, ServerRole};
 use crate::consensus::Role;
 use crate::log::{Kind, LogError};
 use crate::node::{Fatal, Node, World};
@@ -15,12 +15,15 @@ const TURN_BYTES: usize = 4 << 20;
 /// and a follower's dataset need not be fresher than this.
 const CHUNK_PERIOD_US: u64 = 3_000;
 /// The local server drops a master that is silent for `repl-timeout`, 60 s by default, 1 s at least.
-const PING_PERIOD_US: u64 = 500_000;
+pub(super) const PING_PERIOD_US: u64 = 500_000;
 
 impl Node {
     /// The local server asks to continue at byte `offset` of stream `replid`. It sends `?` and -1 if it has no
     /// stream.
     pub fn on_feed_psync<W: World>(&mut self, world: &mut W, replid: &str, offset: i64) {
+        if self.server.empties_idle(world) {
+            return;
+        }
         let ServerRole::Following(following) = &mut self.server.role else {
             world.feed_close(); // the server is being promoted, or the request predates that
             return;
@@ -69,8 +72,10 @@ impl Node {
     }
 
     pub fn on_feed_lost(&mut self) {
-        if let ServerRole::Following(following) = &mut self.server.role {
-            following.connected = false;
+        match &mut self.server.role {
+            ServerRole::Following(following) => following.connected = false,
+            ServerRole::Idle(idle) => *idle = Idle::Unconnected,
+            _ => {}
         }
     }
 
@@ -170,7 +175,10 @@ impl Node {
             ServerRole::Leading(leading) | ServerRole::Draining(leading) if leading.executed >= from => {
                 leading.dirty = true;
             }
-            ServerRole::Leading(_) | ServerRole::Draining(_) | ServerRole::Promoting { .. } => {}
+            ServerRole::Leading(_)
+            | ServerRole::Draining(_)
+            | ServerRole::Promoting { .. }
+            | ServerRole::Idle(_) => {}
         }
     }
 
@@ -190,7 +198,7 @@ impl Node {
                 }
             }
             ServerRole::Leading(leading) | ServerRole::Draining(leading) => leading.dirty = true,
-            ServerRole::Promoting { .. } => {}
+            ServerRole::Promoting { .. } | ServerRole::Idle(_) => {}
         }
     }
 
@@ -198,6 +206,7 @@ impl Node {
     pub(crate) fn delivered_index<W: World>(&self, world: &W) -> u64 {
         let executed = match &self.server.role {
             ServerRole::Leading(leading) => leading.executed,
+            ServerRole::Idle(_) => self.raft.commit(),
             _ => world.bridge().applied(),
         };
         self.raft.progress().map(|(_, peer)| peer.matched).fold(executed, u64::min)

@@ -140,7 +140,7 @@ impl Node {
                 leading.dirty = true;
                 self.follow_again(world);
             }
-            ServerRole::Following(_) | ServerRole::Promoting { .. } => {}
+            ServerRole::Following(_) | ServerRole::Promoting { .. } | ServerRole::Idle(_) => {}
         }
     }
 

@@ -188,6 +188,7 @@ impl Node {
     /// Answers the `PSYNC` with the newest snapshot or an empty dump. `RAFT.APPLIED` later confirms the load.
     pub fn on_emptied<W: World>(&mut self, world: &mut W, load: u64) {
         match &self.server.role {
+            ServerRole::Idle(_) => return self.server.idle_emptied(world, load),
             ServerRole::Following(Following { connected: true, feed: None, .. })
                 if load == self.server.loads => {}
             _ => return, // the link was lost meanwhile, and the server will ask again

@@ -12,12 +12,13 @@ mod questions;
 mod role;
 pub mod stream_options;
 mod translator;
+mod witness;
 
 use crate::consensus::Index;
 pub(crate) use batches::Held;
 use follower_reads::FollowerReads;
 use outage::Outage;
-use role::ServerRole;
+use role::{Idle, ServerRole};
 
 pub use super::capabilities;
 pub use super::digest::{Digest, DIGEST_BYTES};
@@ -45,9 +46,9 @@ pub(super) struct LocalServer {
 
 impl LocalServer {
     /// `nonce` tells this process's read requests from those of an earlier one.
-    pub fn new(feed_token: Vec<u8>, nonce: u64) -> LocalServer {
+    pub fn new(feed_token: Vec<u8>, nonce: u64, is_witness: bool) -> LocalServer {
         LocalServer {
-            role: ServerRole::fresh(),
+            role: if is_witness { ServerRole::Idle(Idle::Unconnected) } else { ServerRole::fresh() },
             trouble: String::new(),
             feed_token,
             epochs: 0,

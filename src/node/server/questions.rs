@@ -1,7 +1,7 @@
 //! What the other components ask of the local server. Only this folder knows the roles behind the answers.
 
 use super::feed::Feed;
-use super::role::{Following, ServerRole};
+use super::role::{Following, Idle, ServerRole};
 use super::LocalServer;
 use crate::consensus::Index;
 use crate::node::bridge::Epoch;
@@ -23,12 +23,12 @@ impl LocalServer {
 
     /// Whether the server is a replica of this node, or has been told to become one.
     pub fn follows(&self) -> bool {
-        matches!(self.role, ServerRole::Following(_))
+        matches!(self.role, ServerRole::Following(_) | ServerRole::Idle(_))
     }
 
     /// Whether the server runs no client's command, and has not been told to begin.
     pub fn is_shut(&self) -> bool {
-        matches!(self.role, ServerRole::Following(_) | ServerRole::Draining(_))
+        matches!(self.role, ServerRole::Following(_) | ServerRole::Draining(_) | ServerRole::Idle(_))
     }
 
     /// Whether a snapshot is on its way to the server.
@@ -83,7 +83,7 @@ impl LocalServer {
     pub fn dataset_holds(&self, index: Index) -> bool {
         match &self.role {
             ServerRole::Following(Following { feed: Some(feed), loading: None, .. }) => feed.next() > index,
-            ServerRole::Following(_) => false,
+            ServerRole::Following(_) | ServerRole::Idle(_) => false,
             ServerRole::Promoting { .. } | ServerRole::Leading(_) | ServerRole::Draining(_) => true,
         }
     }
@@ -96,6 +96,7 @@ impl LocalServer {
             ServerRole::Promoting { lost, .. } => *lost,
             ServerRole::Leading(_) => false,
             ServerRole::Draining(_) => true,
+            ServerRole::Idle(idle) => *idle == Idle::Unconnected,
         }
     }
 

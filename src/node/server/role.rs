@@ -7,6 +7,8 @@
 //!      |      last mark read, REPLICAOF                  v     v
 //!      `------------------------------------------------ Draining
 //! ```
+//!
+//! The server of a witness is `Idle` from start to end.
 
 use super::batches::Batches;
 use super::capture::Capture;
@@ -86,6 +88,17 @@ pub struct Leading {
     pub timestamp: Option<(Index, Timestamp)>,
 }
 
+/// Redis is a replica of a witness, and is given no entry (V3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Idle {
+    Unconnected,
+    /// The server has asked for a dataset, and is dropping the one that it has.
+    Emptying,
+    Empty {
+        ping_at_us: u64,
+    },
+}
+
 pub enum ServerRole {
     Following(Following),
     /// `Promote` was sent. `lost` is set if leadership ended before the reply.
@@ -96,6 +109,7 @@ pub enum ServerRole {
     Leading(Leading),
     /// Leadership is lost; the stream is read up to the last mark.
     Draining(Leading),
+    Idle(Idle),
 }
 
 impl ServerRole {
@@ -127,6 +141,7 @@ impl ServerRole {
             ServerRole::Leading(leading) | ServerRole::Draining(leading) => {
                 leading.acknowledge_at_us.min(leading.reopen_at_us.unwrap_or(u64::MAX))
             }
+            ServerRole::Idle(Idle::Empty { ping_at_us }) => *ping_at_us,
             _ => u64::MAX,
         }
     }

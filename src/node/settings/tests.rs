@@ -243,3 +243,19 @@ fn a_lowered_count_bounds_its_window_exactly_and_the_default_leaves_it_to_the_by
     assert_eq!([windows(1, 1), windows(7, 31)], [(1, 1), (7, 31)]);
     assert_eq!([windows(8, 32), windows(1024, 1024)], [(1024, 256), (1024, 1024)]);
 }
+
+#[test]
+fn a_duty_refuses_what_such_a_node_cannot_do() {
+    let witness = Settings { witness: true, ..Settings::default() };
+    assert_eq!(witness.validate(), Ok(()));
+    for (settings, start) in [
+        (Settings { persist: false, ..witness.clone() }, "witness yes and persist no"),
+        (Settings { voter: false, ..witness.clone() }, "witness yes and voter no"),
+        (Settings { priority: 1, ..witness.clone() }, "witness yes and priority"),
+        (Settings { replication_port: 1, ..witness.clone() }, "witness yes and replication-port"),
+        (Settings { backup_dir: "b".into(), ..witness.clone() }, "witness yes and backup-dir"),
+        (Settings { voter: false, priority: 1, ..Settings::default() }, "voter no and priority"),
+    ] {
+        assert!(settings.validate().is_err_and(|error| error.to_string().starts_with(start)), "{start}");
+    }
+}

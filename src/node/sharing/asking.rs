@@ -211,6 +211,11 @@ impl Node {
     }
 
     fn obstacle_to_sharing<W: World>(&self, world: &W) -> Option<String> {
+        if self.settings.witness {
+            return Some(format!(
+                "a witness does not give the cluster its settings: set {SWITCH} on another node"
+            ));
+        }
         let differs = || {
             let names = Some(self.sharing.differences.names_of(self.id)).filter(|names| !names.is_empty())?;
             Some(format!("this node differs from the others in {names}: set {SWITCH} on one of those"))

@@ -169,8 +169,7 @@ impl Node {
         }
         let is_fit = |facts: &Facts| !facts.abstains && facts.trouble.is_empty();
         let may_lead = |(id, peer): &(NodeId, PeerProgress)| {
-            !peer.learner
-                && self.is_reachable(peer, now_us)
+            self.may_succeed(*id, peer, now_us)
                 && differences.of_peers.contains_key(id)
                 && !differences.is_outvoted(*id)
                 && self.peers.facts_of(*id).is_none_or(is_fit)

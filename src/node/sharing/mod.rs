@@ -26,6 +26,7 @@ pub use ledger::Ledger;
 
 use super::bridge::ToMain;
 use super::frames::{Frame, SharingFrame};
+use super::shared::profile::COMPARED;
 use super::shared::{Check, FromServer, ToServer};
 use super::{Fatal, Node, World};
 use crate::consensus::NodeId;
@@ -97,7 +98,11 @@ impl Node {
                 self.send_sharing(world, leader, SharingFrame::Checked { term, number, refusal })
             }
             FromServer::Begin(edit) => self.sharing.asking.on_described(edit, world.now_us()),
-            FromServer::Values(values) => self.sharing.differences.on_own_values(values),
+            FromServer::Values(mut values) => {
+                // These settings decide about a dataset, so a witness may have its own.
+                values.retain(|name, _| !(self.settings.witness && COMPARED.contains(&name.as_str())));
+                self.sharing.differences.on_own_values(values)
+            }
         }
     }
 

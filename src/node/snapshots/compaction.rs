@@ -13,6 +13,8 @@ const KEPT_PART: u64 = 8;
 const KEPT_FOR_PEERS: u64 = 2;
 /// The limit on entries in the log, each of which takes 30 bytes of memory.
 const MOST_ENTRIES: u64 = 16_000_000;
+/// The most entries that a witness keeps although its snapshot covers them.
+const KEPT_BY_WITNESS: u64 = super::fetching::MOST_ENTRIES / KEPT_PART;
 
 impl Node {
     /// Whether the log has grown enough for another snapshot. The limit is higher in two cases. A peer that is
@@ -36,7 +38,8 @@ impl Node {
         let kept_bytes =
             (self.settings.log_max_file_bytes / KEPT_PART).min(id.bytes).max(self.settings.log_keep_bytes);
         let settled = self.committed.min(self.raft.durable());
-        let tail = self.raft.leaving(id.index, kept_bytes).max(id.index.saturating_sub(MOST_ENTRIES));
+        let kept_entries = if self.settings.witness { KEPT_BY_WITNESS } else { MOST_ENTRIES };
+        let tail = self.raft.leaving(id.index, kept_bytes).max(id.index.saturating_sub(kept_entries));
         // The offsets of external replicas, and the times of backups, continue from the last timestamp.
         let timestamp = if self.needs_timestamps() { self.timestamp_up_to(world, settled)? } else { None };
         let tail = timestamp.map_or(tail, |(index, _)| tail.min(index - 1));

@@ -147,11 +147,13 @@ impl Node {
         self.raft.last().index > 0 || self.snapshots.transfers.offered
     }
 
-    /// Whether the snapshot of entry `index` would repair a damaged log or a wrong dataset, even though the log holds
-    /// that entry.
+    /// Whether the snapshot of entry `index` would repair a damaged log or a wrong dataset, or shorten a witness's log,
+    /// even though the log holds that entry.
     fn is_repaired_by(&self, index: Index) -> bool {
         let is_follower = self.raft.role() != Role::Leader;
-        self.replaces_lost_entry(index) || (is_follower && self.repair.datasets.wants_snapshot(index))
+        self.replaces_lost_entry(index)
+            || (is_follower
+                && (self.repair.datasets.wants_snapshot(index) || self.snapshots.is_fetched(index)))
     }
 
     /// Periodically offers the newest snapshot to each peer that needs one.
@@ -259,16 +261,15 @@ impl Node {
     }
 
     /// Has the store verify the snapshot that is being sent. Skipped while the local server loads it: the load would
-    /// be delayed, and verifies the file anyway.
-    fn check_newest<W: World>(&mut self, world: &mut W, id: Id) {
-        if self.server.is_loading() {
-            return;
-        }
-        if world.now_us() >= self.snapshots.transfers.check_at_us {
+    /// be delayed, and verifies the file anyway. Returns whether the check has begun.
+    pub(super) fn check_newest<W: World>(&mut self, world: &mut W, id: Id) -> bool {
+        let begins = !self.server.is_loading() && world.now_us() >= self.snapshots.transfers.check_at_us;
+        if begins {
             (self.snapshots.transfers.check_at_us, self.snapshots.transfers.check_began_us) =
                 (u64::MAX, world.now_us());
             world.snapshot(Job::Check { id });
         }
+        begins
     }
 
     fn on_offer<W: World>(&mut self, world: &mut W, from: NodeId, about: Box<About>) {

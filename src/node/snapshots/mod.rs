@@ -21,6 +21,7 @@
 
 mod compaction;
 mod exchange;
+mod fetching;
 mod window;
 
 use super::bridge::{Answer, Ticket, ToMain};
@@ -30,6 +31,7 @@ use crate::consensus::{Index, NodeId, PeerProgress, Position, Role};
 use crate::snapshot::{About, Done, Draft, Id, Job, SnapshotError};
 use bytes::Bytes;
 use exchange::SnapshotTransfers;
+use fetching::Fetching;
 use std::path::{Path, PathBuf};
 
 /// No snapshot starts while an entry of this size is being fed or committed, or for `LONG_REST_US` afterwards,
@@ -71,6 +73,7 @@ pub(super) struct Snapshots {
     /// The newest snapshot that is durable, together with its sidecar.
     pub newest: Option<About>,
     pub transfers: SnapshotTransfers,
+    fetching: Fetching,
     making: Option<Making>,
     /// The number of forks requested in this process, for dumps and digests.
     attempts: u64,
@@ -106,6 +109,7 @@ impl Snapshots {
         Snapshots {
             newest,
             transfers: SnapshotTransfers::default(),
+            fetching: Fetching::default(),
             making: None,
             attempts: 0,
             retry_at_us: 0,
@@ -200,7 +204,7 @@ impl Snapshots {
         retry_at_us.min(self.purge_again_us.unwrap_or(u64::MAX)).min(self.transfers.deadline_us())
     }
 
-    pub fn status(&self) -> SnapshotStatus {
+    pub fn status(&self, now_us: u64) -> SnapshotStatus {
         let newest = self.newest.as_ref();
         SnapshotStatus {
             filename: newest.map_or(String::new(), About::file_name),
@@ -211,6 +215,7 @@ impl Snapshots {
             created: self.created,
             received: self.received,
             in_progress: self.making.is_some(),
+            wanted_secs: self.fetching.wanted_secs(now_us),
         }
     }
 
@@ -250,7 +255,7 @@ impl Snapshots {
         let is_newest = self.newest.as_ref().is_some_and(|about| about.id == id);
         if let Err(error) = result {
             if is_newest {
-                log::error!("{error}. It is no longer sent to peers: this node makes another one");
+                log::error!("{error}. It is no longer sent to peers: this node replaces it");
                 self.is_damaged = true;
             }
         }
@@ -282,15 +287,18 @@ impl Node {
         if self.snapshots.purge_again_us.is_some_and(|at| world.now_us() >= at) {
             self.compact_log(world)?;
         }
+        if self.settings.witness {
+            self.note_standstill(world.now_us());
+            self.pump_fetching(world);
+            return Ok(());
+        }
         // The snapshot in progress may be enough, so the need is assessed only after it.
         if self.snapshots.making.is_none() {
             self.snapshots.asked |= self.is_snapshot_due(world.now_us());
         }
         self.make_room_for_another(world)?;
         self.snapshots.put_off = false;
-        if self.committed != self.snapshots.standstill.0 || self.raft.role() != Role::Leader {
-            self.snapshots.standstill = (self.committed, world.now_us());
-        }
+        self.note_standstill(world.now_us());
         // The snapshot being received may be complete on disk already, and an older dump must not replace it.
         if self.snapshots.transfers.is_installing() {
             return Ok(());
@@ -305,6 +313,12 @@ impl Node {
             }
         }
         Ok(())
+    }
+
+    fn note_standstill(&mut self, now_us: u64) {
+        if self.committed != self.snapshots.standstill.0 || self.raft.role() != Role::Leader {
+            self.snapshots.standstill = (self.committed, now_us);
+        }
     }
 
     /// Whether a long entry postpones the snapshot. A fork blocks all threads for about 0.1 s per gigabyte, a server
@@ -481,6 +495,10 @@ impl Node {
             Done::Read { reader, id, offset, result } => self.on_part_read(world, reader, id, offset, result),
             Done::Checked { id, result } => {
                 self.snapshots.transfers.check_done(world.now_us());
+                if self.settings.witness && result.is_ok() && id.index == self.snapshots.newest_index() {
+                    world.snapshot(Job::Proven); // as a load proves it on other nodes
+                    self.snapshots.proven();
+                }
                 self.snapshots.snapshot_checked(id, result);
                 Ok(())
             }

@@ -57,6 +57,18 @@ impl Driven {
 }
 
 #[test]
+fn two_datasets_beside_a_witness_agree_or_have_no_majority() {
+    for (digest, verdict) in [(RIGHT, "2 of 2 nodes agree"), (WRONG, "no majority has the same")] {
+        let mut driven = Driven::comparing_leader(RIGHT);
+        driven.hear_duty(3, super::duties::WITNESS);
+        driven.compare(3, ComparisonFrame::Digest { at: AT, digest: None });
+        driven.compare(2, ComparisonFrame::Digest { at: AT, digest: Some(digest) });
+        let answers = format!("{:?}", driven.answers());
+        assert!(answers.contains(verdict) && driven.compared(2).is_empty(), "{answers}");
+    }
+}
+
+#[test]
 fn nodes_with_one_dataset_agree() {
     let mut driven = Driven::comparing_leader(RIGHT);
     driven.compare(2, ComparisonFrame::Digest { at: Position { index: 2, term: 2 }, digest: Some(WRONG) });

@@ -8,7 +8,7 @@ use crate::node::limits::MAX_SNAPSHOT_PARTS;
 use crate::snapshot::{About, Done, Id, Job};
 
 /// Serves the parts that the node requests from `from` until it stops. Returns their number.
-fn serve(driven: &mut Driven, from: NodeId, rdb: &[u8]) -> usize {
+pub(super) fn serve(driven: &mut Driven, from: NodeId, rdb: &[u8]) -> usize {
     let mut given = 0;
     loop {
         let wants = driven.transferred(from);

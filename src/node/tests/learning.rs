@@ -3,6 +3,7 @@
 use super::changing::notice;
 use super::{Driven, Fed};
 use crate::node::address::Addresses;
+use crate::node::duty::Duty;
 use crate::node::frames::{Facts, MembershipFrame};
 
 const LEARNER: u64 = 9;
@@ -44,6 +45,17 @@ fn a_learner_votes_when_its_server_has_executed_the_log() {
     assert!(!votes(&mut leader));
     tell(&mut leader, end, "");
     assert!(votes(&mut leader));
+}
+
+#[test]
+fn a_learner_that_declines_a_vote_gets_none_until_it_wants_one() {
+    let mut leader = with_learner();
+    for declines_vote in [true, true, false] {
+        let facts =
+            Facts { applied: 99, duty: Duty { declines_vote, ..Duty::default() }, ..Facts::default() };
+        notice(&mut leader, LEARNER, &MembershipFrame::Facts(facts));
+        assert_eq!(votes(&mut leader), !declines_vote);
+    }
 }
 
 #[test]

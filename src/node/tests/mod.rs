@@ -7,6 +7,7 @@ mod changing;
 mod comparing;
 mod copies;
 mod dialects;
+mod duties;
 mod following;
 mod handing_over;
 mod healing;
@@ -99,12 +100,16 @@ impl Driven {
         Driven::start_among(world, members(voters), trusted)
     }
 
-    fn start_among(mut world: PaperWorld, all: Members, trusted: bool) -> Driven {
+    fn start_among(world: PaperWorld, all: Members, trusted: bool) -> Driven {
+        Driven::start_with(world, all, trusted, settings())
+    }
+
+    fn start_with(mut world: PaperWorld, all: Members, trusted: bool, settings: Settings) -> Driven {
         let start = Start {
             id: OWN,
             cluster_id: "c".repeat(32),
             secret: vec![7; 32],
-            settings: Arc::new(settings()),
+            settings: Arc::new(settings),
             seed: 1,
             hard_state: HardState { term: 1, vote: None },
             promise_us: 0,

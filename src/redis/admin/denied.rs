@@ -4,9 +4,9 @@ use crate::redis::admin::{import, reload, Admin};
 use crate::redis::clients::{listeners, redirect};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
-use crate::server::listeners::begins_to_listen;
+use crate::server::listeners::{begins_to_listen, needs_the_log};
 use crate::server::refusals::denial;
-use crate::server::views::NOT_SUPPORTED;
+use crate::server::views::{NOT_SUPPORTED, WITNESS};
 
 pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let command = words.get(1..).unwrap_or_default();
@@ -20,6 +20,9 @@ pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
     if is_removed && begins_to_listen(|at| command.get(at).map(|word| word.bytes())) {
         return listeners::refuse(ctx, state.serving);
     }
+    if module_settings::current().witness && needs_the_log(|at| command.get(at).map(|word| word.bytes())) {
+        return ctx.reply_error(WITNESS);
+    }
     if import::takes(ctx, state, command) {
         return state.import.replicaof(ctx, state, command);
     }
@@ -28,6 +31,9 @@ pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
         .is_some_and(|name| [&b"sync"[..], b"psync"].contains(&&name.bytes().to_ascii_lowercase()[..]))
     {
         let advice = match module_settings::current().replication_port {
+            _ if module_settings::current().witness => {
+                "this node is a witness, and has no dataset".to_string()
+            }
             0 => "set raft.replication-port for replicas and redis-cli --rdb".to_string(),
             port => format!("replicas and redis-cli --rdb connect to port {port} of this host"),
         };

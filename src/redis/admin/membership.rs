@@ -34,6 +34,11 @@ fn shown(word: &Str) -> String {
 }
 
 fn init_cluster(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    if let Some(obstacle) = module_settings::current().duty().obstacle_to_founding() {
+        return ctx.reply_error(&format!(
+            "ERR this node {obstacle}: run RAFT.CLUSTER INIT on another node, and JOIN here"
+        ));
+    }
     let [force, takeover] = ["force", "takeover"].map(|name| words.last().is_some_and(|word| word.is(name)));
     let id = match &words[..words.len() - usize::from(force || takeover)] {
         [] => None,

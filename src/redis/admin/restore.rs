@@ -9,7 +9,7 @@ use crate::redis::sys::internals::symbols;
 use crate::restore::door::Operator;
 use crate::restore::{Local, Order, Recipe, COPIED_SETTINGS};
 use crate::server::tree::Tree;
-use crate::server::views::NO_CLUSTER;
+use crate::server::views::{NO_CLUSTER, WITNESS};
 
 pub fn restore_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     run(ctx, state, words).unwrap_or_else(|reason| ctx.reply_error(&format!("ERR {reason}")))
@@ -24,6 +24,10 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
     };
     if !state.serving.roles.is_member() {
         return Ok(ctx.reply_error(NO_CLUSTER));
+    }
+    // A plan would load the whole dataset on this machine.
+    if module_settings::current().witness {
+        return Ok(ctx.reply_error(WITNESS));
     }
     let restorer = state.restorer;
     Ok(match order {

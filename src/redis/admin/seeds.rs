@@ -100,7 +100,8 @@ impl Seeds {
             State::Uninitialized | State::Joining => Stage::Busy("is founding or joining a cluster".into()),
         };
         let pledge = self.pledge.borrow().clone().filter(|(then, _)| *then == terms).map(|(_, seed)| seed);
-        Standing { process: self.process.clone(), terms, name, pledge, stage }
+        let cannot_found = settings.duty().obstacle_to_founding().is_some();
+        Standing { process: self.process.clone(), terms, name, pledge, stage, cannot_found }
     }
 
     /// Returns whether the answer was to this node's own `INIT` or `JOIN`.
@@ -145,7 +146,7 @@ impl Seeds {
             return None;
         }
         let own = self.standing(ctx, state);
-        let voters = status.members.iter().filter(|member| member.voting).count() as u64;
+        let voters = status.members.iter().filter(|member| member.has_arrived()).count() as u64;
         let reason = match &own.stage {
             Stage::Member(_) if self.traces.is_some() && !self.has_left_traces.get() => {
                 match self.leave_traces(&settings) {

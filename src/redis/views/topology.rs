@@ -89,7 +89,7 @@ fn announces_tls(ctx: &Ctx, status: &Status) -> bool {
 /// The published status with the newest applied index, which a follower learns on this thread.
 pub fn current_status(bridge: &Bridge) -> Status {
     let mut status = (*bridge.status()).clone();
-    if status.leader_id != Some(status.node_id) {
+    if status.leader_id != Some(status.node_id) && !status.duty.is_witness {
         status.log.applied_index = bridge.applied();
     }
     status

@@ -134,6 +134,7 @@ fn add_cluster(fields: &mut Fields, status: &Status) {
     fields.add("state", status.state.name());
     fields.add("role", status.role.name());
     fields.add_flag("is_voting", status.is_voting());
+    fields.add_flag("is_witness", status.duty.is_witness);
     fields.add_known("voted_for", status.vote);
     fields.add_known("leader_id", status.leader_id);
     fields.add("current_term", status.term);
@@ -169,7 +170,7 @@ fn member_line(member: &MemberStatus) -> String {
     };
     format!(
         "id={},state={},voting={},addr={host},port={port},last_conn_secs={},conn_errors={},conn_oks={},\
-         match_idx={},lag_entries={},rtt_us={},failed={},server={},executed_idx={}",
+         match_idx={},lag_entries={},rtt_us={},failed={},server={},executed_idx={},witness={},wants_vote={},priority={}",
         member.id,
         member.connection.name(),
         if member.voting { "yes" } else { "no" },
@@ -181,7 +182,7 @@ fn member_line(member: &MemberStatus) -> String {
         known(member.rtt_us),
         if member.failed { "yes" } else { "no" },
         known(member.server),
-        known(member.executed_index),
+        known(member.executed_index), if member.duty.is_witness { "yes" } else { "no" }, if member.duty.declines_vote { "no" } else { "yes" }, member.duty.priority,
     )
 }
 
@@ -210,6 +211,7 @@ fn add_snapshot(fields: &mut Fields, status: &Status) {
     fields.add("snapshots_created", snapshot.created);
     fields.add("snapshots_received", snapshot.received);
     fields.add_flag("snapshot_in_progress", snapshot.in_progress);
+    fields.add("snapshot_wanted_secs", snapshot.wanted_secs);
 }
 
 fn add_backups(fields: &mut Fields, status: &Status) {
@@ -239,11 +241,11 @@ mod tests {
     use crate::node::status::{Connection, LogStatus, Role, State};
 
     /// The fields in the order in which they were released.
-    const DOCUMENTED: &str = "version git_sha1 dbid node_id state role is_voting voted_for leader_id current_term \
+    const DOCUMENTED: &str = "version git_sha1 dbid node_id state role is_voting is_witness voted_for leader_id current_term \
         num_nodes num_voting_nodes node0 node1 secret_rotating duplicate_id trouble node1_trouble log_entries current_index commit_index last_applied_index lag_ms file_size \
         cache_memory_size cache_entries fsync_count fsync_max_microseconds fsync_avg_microseconds snapshot_filename \
         snapshot_last_idx snapshot_last_term snapshot_size snapshot_time_secs snapshots_created snapshots_received \
-        snapshot_in_progress proxy_reqs proxy_failed_reqs proxy_outstanding_reqs leader_changes transfers failed_transfers \
+        snapshot_in_progress snapshot_wanted_secs proxy_reqs proxy_failed_reqs proxy_outstanding_reqs leader_changes transfers failed_transfers \
         stalled disk_stalls main_stalls held_clients held_bytes \
         released_batches failed_clients immediate_batches follower_reads lease_ms_left corrupt_entries repaired_entries first_hole trusted \
         log_prepare_failures log_prepare_last_error \
@@ -322,12 +324,12 @@ mod tests {
             (
                 "node0",
                 "id=7,state=self,voting=yes,addr=localhost,port=5001,last_conn_secs=-1,conn_errors=0,conn_oks=0,\
-                 match_idx=12,lag_entries=-1,rtt_us=-1,failed=no,server=redis 8.0.2,executed_idx=-1",
+                 match_idx=12,lag_entries=-1,rtt_us=-1,failed=no,server=redis 8.0.2,executed_idx=-1,witness=no,wants_vote=yes,priority=0",
             ),
             (
                 "node1",
                 "id=9,state=disconnected,voting=no,addr=::1,port=5002,last_conn_secs=-1,conn_errors=0,conn_oks=0,\
-                 match_idx=-1,lag_entries=-1,rtt_us=-1,failed=no,server=-1,executed_idx=-1",
+                 match_idx=-1,lag_entries=-1,rtt_us=-1,failed=no,server=-1,executed_idx=-1,witness=no,wants_vote=yes,priority=0",
             ),
             ("trouble", ""),
             ("node1_trouble", "node 9 is down"),

@@ -30,6 +30,7 @@ fn member(overview: &Overview, seen: &Seen) -> Tree {
         ("peer_addr", bulk(&member.peer_addr)),
         ("role", bulk(overview.role(member))),
         ("state", bulk(seen.condition.word())),
+        ("priority", number(Some(member.duty.priority))),
         ("differs", Tree::Array(member.differs.split_terminator(',').map(bulk).collect())),
         ("lag_ms", number(overview.lag_ms(seen))),
         ("module", text(member.told.module.as_ref())),

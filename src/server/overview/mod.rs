@@ -35,6 +35,10 @@ impl Seen<'_> {
         self.member.told.vitals.as_ref().filter(|_| self.condition != Condition::Down)
     }
 
+    fn worth(&self) -> Worth {
+        self.condition.worth().min(if self.member.duty.is_witness { Worth::Votes } else { Worth::Leads })
+    }
+
     fn sentence(&self) -> String {
         let MemberStatus { addr, told, .. } = self.member;
         match told.trouble.as_str() {
@@ -63,7 +67,8 @@ impl<'s> Overview<'s> {
         self.margin(&[]).unwrap_or(0)
     }
 
-    /// The verdict of `RAFT.HEALTH CLUSTER`: there is a leader, and all members vote, are ready and hear each other.
+    /// The verdict of `RAFT.HEALTH CLUSTER`: there is a leader, and all members have the vote that they want,
+    /// are ready and hear each other.
     /// `own` is this node's verdict on itself, which also knows of a shutdown and of a cluster that is being formed.
     pub fn health(&self, own: &Result<(), String>) -> Result<(), String> {
         match self.reasons(own) {
@@ -123,7 +128,7 @@ impl<'s> Overview<'s> {
     fn margin_among(&self, voters: &[NodeId], stopped: &[NodeId]) -> Option<usize> {
         let voter = |id: &NodeId| match self.members.iter().find(|seen| seen.member.id == *id) {
             Some(seen) if !stopped.contains(id) => {
-                Voter { id: *id, worth: seen.condition.worth(), unheard: seen.unheard() }
+                Voter { id: *id, worth: seen.worth(), unheard: seen.unheard() }
             }
             _ => Voter { id: *id, worth: Worth::Nothing, unheard: &[] },
         };
@@ -140,19 +145,33 @@ impl<'s> Overview<'s> {
         if working < needed && self.status.leader().is_some() {
             reasons.insert(0, format!("it needs {needed} of {all}, and would have {working}"));
         }
+        let is_left = |seen: &&Seen| !stopped.contains(&seen.member.id);
+        let mut left = self.named(voters).filter(is_left).peekable();
+        if left.peek().is_some() && left.all(|seen| seen.member.duty.is_witness) {
+            reasons.insert(0, "only witnesses would be left".into());
+        }
         format!("the cluster does not serve: {}", reasons.join("; "))
     }
 
     /// All that keeps the cluster from being healthy, in sentences.
     fn problems(&self) -> Vec<String> {
         let has_leader = self.status.leader().is_some();
-        let mut problems: Vec<String> = (!has_leader).then(|| NO_LEADER.to_owned()).into_iter().collect();
+        let no_leader = || match self.status.heard_leader() {
+            Some(witness) => {
+                format!("the witness {} leads until a node with a dataset has its log", witness.addr)
+            }
+            None => NO_LEADER.to_owned(),
+        };
+        let mut problems: Vec<String> = (!has_leader).then(no_leader).into_iter().collect();
         let is_there = |seen: &&Seen| !matches!(seen.condition, Condition::Down | Condition::OneWay);
         for seen in &self.members {
             let addr = &seen.member.addr;
             match seen.condition {
                 Condition::Flawed(Flaw::NoLeader) if !has_leader => {}
-                Condition::Ready | Condition::Unknown if seen.member.voting => {}
+                Condition::Ready if seen.member.voting && seen.member.duty.declines_vote => {
+                    problems.push(format!("{addr} has raft.voter no, and still votes"))
+                }
+                Condition::Ready | Condition::Unknown if seen.member.has_arrived() => {}
                 Condition::Ready | Condition::Unknown => problems.push(format!("{addr} has no vote yet")),
                 _ => problems.push(seen.sentence()),
             }
@@ -168,7 +187,9 @@ impl<'s> Overview<'s> {
     fn role(&self, member: &MemberStatus) -> &'static str {
         match self.status.leader() {
             Some(leader) if leader.id == member.id => "leader",
+            _ if member.voting && member.duty.is_witness => "witness",
             _ if member.voting => "follower",
+            _ if member.duty.declines_vote => "non-voter",
             _ => "learner",
         }
     }

@@ -232,3 +232,28 @@ fn times_and_sizes_are_short() {
     );
     assert_eq!([0, (10 << 30) - 1, 10 << 30, 12 << 40].map(size).join(","), "0 KiB,10239 MiB,10 GiB,12 TiB");
 }
+
+#[test]
+fn a_witness_counts_as_a_voter_that_cannot_lead() {
+    let mut status = sound(3);
+    status.members[2].duty.is_witness = true;
+    assert_eq!(verdict(&status), (1, Ok(())));
+    assert!(text(&status).contains(" witness "));
+    status.members[0].duty.is_witness = true;
+    assert_eq!(verdict(&status), (0, Ok(())), "nobody could take the place of the leader");
+    assert!(Overview::of(&status)
+        .after_removal(2)
+        .is_err_and(|it| it.contains("only witnesses would be left")));
+    status.leader_id = Some(3);
+    assert!(verdict(&status).1.is_err_and(|it| it.starts_with("the witness host-3:6379 leads until")));
+}
+
+#[test]
+fn a_member_that_declines_a_vote_is_healthy_without_one() {
+    let mut status = sound(4);
+    status.members[3].duty.declines_vote = true;
+    assert_eq!(verdict(&status), (1, Err("host-4:6379 has raft.voter no, and still votes".into())));
+    status.members[3].voting = false;
+    assert_eq!(verdict(&status), (1, Ok(())));
+    assert!(text(&status).contains(" non-voter "));
+}

@@ -24,7 +24,7 @@ impl Observer {
     pub fn observe(&mut self, status: &Status, name: &str) -> Vec<Event> {
         let Some(leader) = status.leader() else { return Vec::new() };
         let replicas = followers(status, leader)
-            .map(|member| (member.addr.clone(), member.voting && is_healthy(status, member)));
+            .map(|member| (member.addr.clone(), member.has_arrived() && is_healthy(status, member)));
         let mut known = std::mem::replace(&mut self.replicas, replicas.collect());
         let Some(former) = self.master.replace(leader.addr.clone()) else { return Vec::new() };
         let master = host_and_port(&leader.addr);

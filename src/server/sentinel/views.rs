@@ -5,7 +5,7 @@ use crate::node::status::{MemberStatus, Status};
 use crate::server::tree::Tree;
 use crate::server::views::{
     bulk, echo, endpoint, error, followers, help, is_healthy, node_name, offset, unknown_subcommand,
-    with_leader, wrong_arguments, Answer, NOT_SUPPORTED, NO_CLUSTER,
+    with_dataset, with_leader, wrong_arguments, Answer, NOT_SUPPORTED, NO_CLUSTER,
 };
 
 const HELP: &[&str] = &[
@@ -110,7 +110,7 @@ impl View<'_> {
             self.settings.sentinel_port,
             self.settings.sentinel_name,
             if self.status.leader().is_some() { "ok" } else { "odown" },
-            self.status.members.len().saturating_sub(1),
+            with_dataset(self.status).count().saturating_sub(1),
             self.others().count() + 1,
         ))
     }
@@ -148,7 +148,7 @@ impl View<'_> {
         let flags = match is_healthy(self.status, member) {
             false => format!("s_down,{kind},disconnected"),
             // A learner is still catching up, and reads would wait for it.
-            true if kind == "slave" && !member.voting => format!("s_down,{kind}"),
+            true if kind == "slave" && !member.has_arrived() => format!("s_down,{kind}"),
             true => kind.to_owned(),
         };
         let mut fields = vec![

@@ -1,10 +1,11 @@
 //! The servers of a run: each a process of its own with the shim before its disk and clock, and a proxy between all.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::plan::Plan;
+use crate::plan::{Plan, NO_VOTE, WITNESS};
 use crate::session::{ask, Roster};
 use crate::shim::{self, Control, Sync, Write};
 use crate::tls::Tls;
@@ -63,6 +64,7 @@ pub struct Fleet {
     directory: PathBuf,
     shim: PathBuf,
     settings: Vec<String>,
+    duties: BTreeMap<usize, &'static str>,
     busy_ms: u64,
     pub proxy: Proxy,
     pub nodes: Vec<Node>,
@@ -99,6 +101,7 @@ impl Fleet {
             directory,
             shim,
             settings: plan.settings.clone(),
+            duties: plan.duties.clone(),
             busy_ms: plan.busy_ms,
             proxy: Proxy::default(),
             nodes: Vec::new(),
@@ -119,7 +122,7 @@ impl Fleet {
             }
         }
         let deadline = Instant::now() + FOUNDING;
-        while !fleet.all_vote(plan.nodes) {
+        while !fleet.all_vote((0..plan.nodes).filter(|node| !fleet.has_duty(*node, NO_VOTE)).count()) {
             if Instant::now() > deadline {
                 let states = fleet.describe();
                 return Err(Violation::NotAlive { what: "cluster", seconds: FOUNDING.as_secs(), states });
@@ -139,7 +142,15 @@ impl Fleet {
         fs::create_dir_all(&home).map_err(setup_failed("the directory of a node"))?;
         let control = Control::create(&self.directory.join(format!("control-{number}")));
         let control = control.map_err(setup_failed("the control file of a node"))?;
-        let mut setup = Setup::with_module().with_replication_port().directory(&home);
+        let mut setup = self
+            .duties
+            .get(&number)
+            .copied()
+            .into_iter()
+            .fold(Setup::with_module().directory(&home), Setup::module_argument);
+        if !self.has_duty(number, WITNESS) {
+            setup = setup.with_replication_port();
+        }
         let listen = peer_port(setup.port);
         let front = self.proxy.front(listen);
         setup = setup
@@ -202,6 +213,15 @@ impl Fleet {
         (0..self.nodes.len()).filter(|node| !self.nodes[*node].gone).collect()
     }
 
+    fn has_duty(&self, node: usize, duty: &str) -> bool {
+        self.duties.get(&node) == Some(&duty)
+    }
+
+    /// Those of them that are no witnesses.
+    pub fn with_dataset(&self) -> Vec<usize> {
+        self.present().into_iter().filter(|node| !self.has_duty(*node, WITNESS)).collect()
+    }
+
     /// Ends the process of a node that was taken out.
     pub fn retire(&mut self, node: usize) {
         let node = &mut self.nodes[node];
@@ -262,20 +282,20 @@ impl Fleet {
         let (Some(id), Some(end)) = (leader.get("raft_node_id"), leader.get("raft_current_index")) else {
             return false;
         };
-        let follows = |info: &Info| {
+        let follows = |(node, info): (usize, &Info)| {
             is(info, "raft_state", "up")
                 && is(info, "raft_leader_id", id)
-                && is(info, "raft_is_voting", "yes")
+                && is(info, "raft_is_voting", if self.has_duty(node, NO_VOTE) { "no" } else { "yes" })
                 && ["raft_current_index", "raft_commit_index", "raft_last_applied_index"]
                     .iter()
                     .all(|field| is(info, field, end))
         };
-        infos.iter().all(follows) && self.datasets_agree()
+        self.present().into_iter().zip(&infos).all(follows) && self.datasets_agree()
     }
 
     fn datasets_agree(&self) -> bool {
         let digest = |node| ask(self.port(node), "DEBUG DIGEST", INFO_PATIENCE).map(|reply| reply.text());
-        let digests: Vec<Option<String>> = self.present().into_iter().map(digest).collect();
+        let digests: Vec<Option<String>> = self.with_dataset().into_iter().map(digest).collect();
         digests[0].is_some() && digests.iter().all(|digest| *digest == digests[0])
     }
 

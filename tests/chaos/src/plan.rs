@@ -3,6 +3,7 @@
 //! Swarm testing (Groce et al. 2012): each run first draws which faults exist at all. What the servers and the scheduler
 //! make of a plan differs from run to run: who leads when a fault begins is seen only then.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use redisraft_sim::random::Random;
@@ -263,6 +264,8 @@ pub struct Plan {
     pub expiring_per_mille: u64,
     /// Arguments of the module on every node.
     pub settings: Vec<String>,
+    /// One more argument of the module for some nodes, by their number: a witness, a priority, no vote.
+    pub duties: BTreeMap<usize, &'static str>,
     /// `busy-reply-threshold`: from then on a script lets its server read from other clients and write to them.
     pub busy_ms: u64,
     /// Clients, nodes and the replica talk TLS. No seed draws that.
@@ -314,7 +317,19 @@ impl Plan {
             events.extend(round(&KINDS[ROTATION..=ROTATION], &[800, 3_000], nodes, scale, random));
             events.sort_by_key(|event| event.at_ms);
         }
-        Plan { seed, nodes, clients, think_us, expiring_per_mille, settings, busy_ms, tls: false, rounds }
+        let duties = duties(seed, nodes);
+        Plan {
+            seed,
+            nodes,
+            clients,
+            think_us,
+            expiring_per_mille,
+            settings,
+            duties,
+            busy_ms,
+            tls: false,
+            rounds,
+        }
     }
 
     pub fn shares_users(&self) -> bool {
@@ -326,6 +341,17 @@ impl Plan {
         let has = |kind: &&str| self.rounds.iter().flatten().any(|event| event.fault.kind() == *kind);
         KINDS.into_iter().filter(has).collect()
     }
+}
+
+pub const WITNESS: &str = "witness=yes";
+pub const NO_VOTE: &str = "voter=no";
+
+/// Every third seed has duties. Node 0 founds the cluster, and node `nodes` is the first to join later.
+fn duties(seed: u64, nodes: usize) -> BTreeMap<usize, &'static str> {
+    let random = &mut Random::new(seed, 90);
+    let all = [(1, WITNESS, 800), (2, "priority=1", 600), (3, NO_VOTE, 600), (nodes + 1, NO_VOTE, 500)];
+    let drawn = all.into_iter().filter(|(.., per_mille)| seed % 3 == 2 && random.chance(*per_mille));
+    drawn.map(|(node, duty, _)| (node, duty)).collect()
 }
 
 /// New nodes in one round; each is a process more on the machine.
@@ -370,6 +396,7 @@ impl fmt::Display for Plan {
             self.settings.join(" "),
             if self.tls { ", over TLS" } else { "" }
         )?;
+        self.duties.iter().try_for_each(|(node, duty)| writeln!(formatter, "node {node}: {duty}"))?;
         for (number, events) in self.rounds.iter().enumerate() {
             writeln!(formatter, "round {number}")?;
             for event in events {

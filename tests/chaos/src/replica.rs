@@ -42,8 +42,11 @@ impl Replica {
                 if turn % READS_AT_EACH_NODE == 0 {
                     let ports = roster.ports();
                     let node = ports[turn / READS_AT_EACH_NODE % ports.len()];
-                    if let Some(Value::Array(pair)) = ask(node, "CONFIG GET raft.replication-port", PERIOD) {
-                        ask(port, &format!("REPLICAOF 127.0.0.1 {}", pair[1]), INFO_PATIENCE);
+                    match ask(node, "CONFIG GET raft.replication-port", PERIOD) {
+                        Some(Value::Array(pair)) if pair[1].text() != "0" => {
+                            drop(ask(port, &format!("REPLICAOF 127.0.0.1 {}", pair[1]), INFO_PATIENCE))
+                        }
+                        _ => {} // it is down, or a witness
                     }
                 }
                 if let Some(Value::Array(ends)) = ask_words(port, &["EVAL_RO", READ, "0"], INFO_PATIENCE) {
@@ -59,7 +62,7 @@ impl Replica {
 
     pub fn has_dataset_of(&self, fleet: &Fleet) -> bool {
         let digest = |port| ask(port, "DEBUG DIGEST", INFO_PATIENCE).filter(|reply| !reply.is_error(""));
-        digest(self.server.port()).is_some_and(|own| Some(own) == digest(fleet.port(fleet.present()[0])))
+        digest(self.server.port()).is_some_and(|own| Some(own) == digest(fleet.port(fleet.with_dataset()[0])))
     }
 
     /// Checks what the replica has shown against a converged cluster. Returns the number of elements.
@@ -67,7 +70,7 @@ impl Replica {
     /// # Errors
     /// When it has shown one that the cluster does not have.
     pub fn judge(&self, fleet: &Fleet) -> Result<u64> {
-        let mut node = fleet.nodes[fleet.present()[0]].server.connect();
+        let mut node = fleet.nodes[fleet.with_dataset()[0]].server.connect();
         self.seen.try_iter().try_fold(0, |count, seen| {
             let (place, element) = seen.rsplit_once(' ').expect("as the script writes it");
             let found = node.run(&format!("RAFT.DEBUG EXEC LINDEX {place}")).text();

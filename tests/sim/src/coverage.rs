@@ -8,9 +8,9 @@ thread_local! {
     static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Counts one occurrence. The name must be listed in [`EXPECTED`], [`RARE`] or [`KEPT`].
+/// Counts one occurrence. The name must be listed in [`EXPECTED`], [`RARE`], [`KEPT`] or [`OF_DUTIES`].
 pub fn mark(name: &'static str) {
-    let listed = EXPECTED.contains(&name) || RARE.contains(&name) || KEPT.contains(&name);
+    let listed = [EXPECTED, RARE, KEPT, OF_DUTIES].iter().any(|list| list.contains(&name));
     debug_assert!(listed, "the mark {name} is not listed");
     MARKS.with_borrow_mut(|marks| *marks.entry(name).or_insert(0) += 1);
 }
@@ -199,4 +199,18 @@ pub const RARE: &[&str] = &[
     "part of a snapshot refused",
     "regrouped while members change",
     "stale segment put back",
+];
+
+pub const SEED_WITH_DUTIES: &str = "seed with duties";
+
+/// What such a run must have seen too, if it has seeds with duties. Those of `seeds.txt` reach all of it.
+pub const OF_DUTIES: &[&str] = &[
+    SEED_WITH_DUTIES,
+    "handed over to a higher priority",
+    "node converted to a witness",
+    "vote given up",
+    "witness asks for another snapshot",
+    "witness converted to a node",
+    "witness leads",
+    "witness sent a part of a snapshot",
 ];

@@ -190,6 +190,10 @@ impl Judge {
             Change::behind_members(&entry.payload)
                 .iter()
                 .for_each(|change| self.shared.take(entry.index, change));
+            let before = self.members.values().next_back().map(Members::membership).unwrap_or_default();
+            if members.membership().learners.iter().any(|id| before.voters.contains(id)) {
+                coverage::mark("vote given up");
+            }
             self.members.insert(entry.index, members);
         }
         self.digests.push(self.reference.digest());

@@ -26,6 +26,7 @@ pub mod crashing;
 pub mod cutting;
 pub mod disk;
 pub mod durable;
+pub mod duties;
 pub mod faults;
 pub mod forwarder;
 pub mod history;

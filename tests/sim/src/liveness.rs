@@ -124,7 +124,8 @@ impl Simulation {
             return Some("not all is committed".into());
         }
         let mut learners = leading.membership().learners.iter();
-        if let Some(learner) = learners.find(|id| !self.is_nobody(leader, **id)) {
+        if let Some(learner) = learners.find(|id| !self.is_nobody(leader, **id) && !self.declines_vote(**id))
+        {
             return Some(format!("node {learner} has no vote yet"));
         }
         for host in 0..self.machines.len() {
@@ -156,13 +157,14 @@ impl Simulation {
             if is_member && (raft.term() != leading.term() || raft.commit() != last) {
                 return Some(format!("machine {host} has committed {} of {last}", raft.commit()));
             }
-            if is_member && host != leader && applied != last {
+            let held = if process.settings.witness { 0 } else { last };
+            if is_member && host != leader && applied != held {
                 return Some(format!("the server of machine {host} holds {applied} of {last}"));
             }
             if let Some(missing) = is_member.then(|| self.lacks_users(host)).flatten() {
                 return Some(missing);
             }
-            if is_member && process.server.dataset.digest() != self.judge.digest(last) {
+            if is_member && process.server.dataset.digest() != self.judge.digest(held) {
                 return Some(format!("the server of machine {host} holds another dataset"));
             }
         }

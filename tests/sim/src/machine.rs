@@ -123,7 +123,11 @@ impl Machine {
             wall_skew_ms: random.below(2_000),
             life: 0,
             process: None,
-            settings: Arc::new(Settings { persist: !plan.in_memory.contains(&host), ..settings(plan, id) }),
+            settings: Arc::new(Settings {
+                persist: !plan.in_memory.contains(&host),
+                witness: plan.duties.witnesses.contains(&host),
+                ..settings(plan, id)
+            }),
             raft_at_us: u64::MAX,
             main_at_us: u64::MAX,
             join_at_us: u64::MAX,
@@ -236,6 +240,9 @@ impl Machine {
         let mut world = SimWorld::new(random, store, plan.feed_kernel_bytes);
         let bridge = world.bridge.clone();
         let mut server = Server::new(local_us, feed_token.clone(), plan, &mut self.random, stale, bridge);
+        if self.settings.witness {
+            server.never_forward();
+        }
         server.inability = plan.unable.filter(|_| plan.is_unable(self.host)).map(|(_, what)| what);
         world.incarnation = crate::copies::incarnation(self.host, self.life);
         world.max_unwritten_bytes = plan.max_unwritten_bytes;
@@ -351,6 +358,7 @@ impl Simulation {
         }
         crate::trace::set_machine(host);
         self.move_by_chance(host);
+        self.convert_by_chance(host);
         let machine = &mut self.machines[host];
         let may_be_deceived = machine.disk.shows_what_was_not_synced();
         let opened = match Store::exists(&machine.disk) {

@@ -1,6 +1,7 @@
 //! Swarm testing (Groce et al. 2012): each seed first draws which faults exist at all, and how often. A run in which
 //! everything fails a little finds less than many runs that each overdo a few things.
 
+use crate::duties::{DutyPlan, DUTY_SEEDS};
 use crate::network::Host;
 use crate::random::Random;
 use redisraft::node::settings::Settings;
@@ -200,6 +201,7 @@ pub struct Plan {
     pub former_lives: BTreeMap<Host, u64>,
     /// Machines whose first processes have an older server than the others, and how many. Empty: all servers are the same.
     pub old_servers: BTreeMap<Host, u64>,
+    pub duties: DutyPlan,
 }
 
 // Each of these has a stream of its own, so that seeds which do not have it go on as they did before it was there.
@@ -233,6 +235,7 @@ const LEASE: u64 = 61;
 const LEASE_SWITCHES: u64 = 70;
 const HABITS: u64 = 62;
 const LOST_DISKS: u64 = 80;
+const DUTIES: u64 = 90;
 
 /// These seeds share their users. Others do not, as each change is a membership entry, which shifts their worst moments.
 pub const SHARING_SEEDS: std::ops::Range<u64> = 1_000_000..2_000_000;
@@ -292,7 +295,9 @@ impl Plan {
             read_lease: random.chance(300),
             read_lease_ms: *Random::new(seed, LEASE).pick(&LEASES_MS),
             lease_switch_per_mille: 0,
-            shares_users: SHARING_SEEDS.contains(&seed),
+            shares_users: SHARING_SEEDS.contains(&seed)
+                || DUTY_SEEDS.contains(&seed) && seed.is_multiple_of(5),
+            duties: DutyPlan::default(),
             in_memory: BTreeSet::new(),
             loses_disks_from_us: None,
             former_lives: BTreeMap::new(),
@@ -303,6 +308,10 @@ impl Plan {
             plan.weights.remove = 0;
         }
         plan.draw_former(&mut Random::new(seed, FORMER));
+        if DUTY_SEEDS.contains(&seed) {
+            plan.former_lives.clear(); // that release has no duties, and learns of none
+            plan.joiners = plan.joiners.max(Random::new(seed, DUTIES + 1).index(2));
+        }
         plan.draw_readers(&mut Random::new(seed, READERS));
         plan.draw_in_memory(&mut Random::new(seed, IN_MEMORY));
         if !calm {
@@ -341,6 +350,9 @@ impl Plan {
         plan.draw_copies(&mut Random::new(seed, COPIES));
         plan.draw_habits(calm, &mut Random::new(seed, HABITS));
         plan.draw_lost_disks(&mut Random::new(seed, LOST_DISKS));
+        if DUTY_SEEDS.contains(&seed) {
+            plan.duties = DutyPlan::draw(&plan, &mut Random::new(seed, DUTIES));
+        }
         plan
     }
 

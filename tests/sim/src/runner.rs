@@ -205,7 +205,9 @@ fn report(found: &Found, duration: Duration, jobs: usize, run: &Run) -> bool {
     }
     let mut missing = Vec::new();
     let kept = coverage::KEPT.iter().filter(|_| !run.kept.is_empty());
-    let expected = coverage::EXPECTED.iter().chain(kept).map(|name| (*name, true));
+    let of_duties =
+        coverage::OF_DUTIES.iter().filter(|_| found.marks.contains_key(coverage::SEED_WITH_DUTIES));
+    let expected = coverage::EXPECTED.iter().chain(kept).chain(of_duties).map(|name| (*name, true));
     for (name, is_expected) in expected.chain(coverage::RARE.iter().map(|name| (*name, false))) {
         let count = found.marks.get(name).copied().unwrap_or(0);
         let rare = if is_expected { "" } else { " (rare)" };

@@ -185,6 +185,7 @@ pub struct Simulation {
     pub asking: Random,
     pub reading: Random,
     pub losing: Random,
+    pub assigning: Random,
     pub worst: Worst,
     pub administrators: crate::sharing::Administrators,
     /// The rolling restart under way.
@@ -224,6 +225,7 @@ impl Simulation {
             asking: Random::new(seed, 5),
             reading: Random::new(seed, 30),
             losing: Random::new(seed, 81),
+            assigning: Random::new(seed, 92),
             worst: Worst::new(seed),
             rolling: None,
             healed: false,
@@ -236,6 +238,9 @@ impl Simulation {
             plan,
         };
         simulation.found_cluster();
+        if crate::duties::DUTY_SEEDS.contains(&seed) {
+            coverage::mark(coverage::SEED_WITH_DUTIES);
+        }
         for host in 0..simulation.machines.len() {
             simulation.queue.at(0, Event::Start { host });
         }
@@ -485,6 +490,7 @@ impl Simulation {
     fn observe(&mut self, host: Host) {
         self.check_unable(host);
         self.check_leases(host);
+        self.note_witness(host);
         let machine = &mut self.machines[host];
         let process = machine.process.as_mut().expect("it had a turn");
         process.note_marks(machine.settings.messages_in_flight());
@@ -592,9 +598,13 @@ impl Simulation {
         if let Some(target) =
             told.and_then(|id| self.machines.iter().position(|machine| machine.node_id() == Some(id)))
         {
+            self.note_successor(host, target);
             self.tell_too_late(host, target);
         }
         if sends_snapshot {
+            if self.machines[host].settings.witness {
+                coverage::mark("witness sent a part of a snapshot");
+            }
             self.rot_while_sending(host);
         }
     }
@@ -626,6 +636,7 @@ impl Simulation {
             process.server.check_held(local_us);
         }
         let node = process.node.as_ref().map_or(0, |node| node.id());
+        self.check_witness(host, !outcome.applied.is_empty());
         for applied in outcome.applied {
             self.judge.applied(node, applied);
             self.judge.shared.check_fed(applied.index, version);

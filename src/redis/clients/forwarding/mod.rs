@@ -124,7 +124,7 @@ impl Host<Real> for Server<'_> {
         match fact {
             Fact::IsMember => state.roles.is_member(),
             Fact::IsRemoved => listeners::is_removed(state),
-            Fact::Proxies => module_settings::current().follower_proxy,
+            Fact::Proxies => module_settings::current().forwards(),
             Fact::AwaitsDataset => state.roles.awaits_dataset(),
             Fact::IsBusy => state.is_in_command(),
             Fact::ShowsSenders => sender::are_shown(),

@@ -272,6 +272,11 @@ impl Server {
         self.tickets
     }
 
+    /// As on a witness.
+    pub fn never_forward(&mut self) {
+        self.habits.proxies = false;
+    }
+
     pub fn gate_is_open(&self) -> bool {
         self.gate.is_open()
     }

@@ -1,0 +1,177 @@
+# Two pods and a witness, in place of kubernetes.yaml. Create the cluster once, when the pods run:
+# kubectl exec redis-raft-0 -- redis-cli RAFT.CLUSTER INIT
+# See docs/sites.md; tests/server/seeds.rs runs the arguments and probes below.
+apiVersion: v1
+kind: Service
+metadata:
+  name: redis-raft
+spec:
+  clusterIP: None
+  # Nodes must find each other in order to become ready.
+  publishNotReadyAddresses: true
+  selector: {app: redis-raft}
+  ports:
+    - {name: redis, port: 6379}
+    - {name: replication, port: 6380}
+    - {name: peers, port: 16379}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: redis
+spec:
+  # A witness forwards no command.
+  selector: {app: redis-raft, role: data}
+  ports:
+    - {name: redis, port: 6379}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: redis-raft
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: redis-raft}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: redis-raft
+spec:
+  serviceName: redis-raft
+  replicas: 2
+  # After a stop of all pods, none becomes ready alone.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app: redis-raft, role: data}
+  template:
+    metadata:
+      labels: {app: redis-raft, role: data}
+    spec:
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: redis-raft}
+      containers:
+        - name: redis
+          image: redis-raft:0.3.0
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          env:
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: REDISCLI_AUTH
+              valueFrom: {secretKeyRef: {name: redis-raft, key: password}}
+          args: [
+            "--requirepass", "$(REDISCLI_AUTH)",
+            "--raft.cluster-password", "$(REDISCLI_AUTH)",
+            "--raft.addr", "$(POD).redis-raft.$(NAMESPACE).svc:6379",
+            "--raft.seeds",
+            "redis-raft-0.redis-raft:6379,redis-raft-1.redis-raft:6379,redis-raft-witness-0.redis-raft:6379",
+            "--raft.cluster-name", "redis-raft.$(NAMESPACE)",
+            "--raft.replace-lost-nodes", "yes",
+            "--raft.share-config", "yes",
+            "--raft.follower-proxy", "yes",
+            "--raft.replication-port", "6380",
+            "--raft.election-timeout", "1000"]
+          # A node answers once it has checked its log.
+          startupProbe:
+            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "LIVE"]}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 900
+          livenessProbe:
+            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "LIVE"]}
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "READY"]}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          volumeMounts:
+            - {name: data, mountPath: /data}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: redis-raft-witness
+spec:
+  serviceName: redis-raft
+  replicas: 1
+  selector:
+    matchLabels: {app: redis-raft, role: witness}
+  template:
+    metadata:
+      labels: {app: redis-raft, role: witness}
+    spec:
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: redis-raft}
+      containers:
+        - name: redis
+          image: redis-raft:0.3.0
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          env:
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: REDISCLI_AUTH
+              valueFrom: {secretKeyRef: {name: redis-raft, key: password}}
+          args: [
+            "--requirepass", "$(REDISCLI_AUTH)",
+            "--raft.cluster-password", "$(REDISCLI_AUTH)",
+            "--raft.addr", "$(POD).redis-raft.$(NAMESPACE).svc:6379",
+            "--raft.seeds",
+            "redis-raft-0.redis-raft:6379,redis-raft-1.redis-raft:6379,redis-raft-witness-0.redis-raft:6379",
+            "--raft.cluster-name", "redis-raft.$(NAMESPACE)",
+            "--raft.replace-lost-nodes", "yes",
+            "--raft.witness", "yes",
+            "--raft.election-timeout", "1000"]
+          # A node answers once it has checked its log.
+          startupProbe:
+            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "LIVE"]}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 900
+          livenessProbe:
+            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "LIVE"]}
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "READY"]}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          volumeMounts:
+            - {name: data, mountPath: /data}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}

@@ -1,0 +1,28 @@
+//! What a node is for, as its own settings say. It is a fact that the node reports, and no part of the membership.
+
+/// The default is an ordinary node, as are all nodes of releases that report no duty.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Duty {
+    /// `raft.witness yes`: it keeps the log, but no dataset.
+    pub is_witness: bool,
+    /// `raft.voter no`.
+    pub declines_vote: bool,
+    /// `raft.priority`.
+    pub priority: u64,
+}
+
+impl Duty {
+    /// Leadership belongs with the node whose rank is highest.
+    pub fn rank(self) -> (bool, u64) {
+        (!self.declines_vote, self.priority)
+    }
+
+    /// Why such a node cannot begin a cluster. The text follows "this node".
+    pub fn obstacle_to_founding(self) -> Option<&'static str> {
+        match self {
+            Duty { is_witness: true, .. } => Some("is a witness (raft.witness yes), and has no dataset"),
+            Duty { declines_vote: true, .. } => Some("has raft.voter no, and a cluster begins with a voter"),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The server of a witness, which is a voter whose server is never fed.
+//!
+//! * V1 A witness votes and acknowledges like any voter, and stores every payload.
+//! * V2 It purges only entries that a durable snapshot on its own disk covers (`snapshots/fetching.rs`).
+//! * V3 Its server is given no entry and no snapshot, so its gate never opens (N2) and it answers no read.
+//! * V4 It leads only to pass its log on. No node hands leadership to it, or names it to clients
+//!   (`leadership/placement.rs`).
+//! * V5 A removal leaves a voter that is up and no witness (`membership/removal.rs`).
+//!
+//! By V1 and V2 its disk is that of any other node, so every promise of durability holds as it is.
+//!
+//! The server still becomes a replica of the module, and is given an empty dataset. It thus drops what it has loaded from
+//! a dump of its own, takes no writes, and can finish its self-test.
+
+use super::feed::{EMPTY_RDB, PING};
+use super::following::PING_PERIOD_US;
+use super::role::{Idle, ServerRole};
+use super::LocalServer;
+use crate::node::bridge::ToMain;
+use crate::node::World;
+use bytes::Bytes;
+
+impl LocalServer {
+    /// Takes the server's `PSYNC` if this node is a witness, and returns whether it is.
+    pub(super) fn empties_idle<W: World>(&mut self, world: &W) -> bool {
+        let ServerRole::Idle(idle) = &mut self.role else { return false };
+        *idle = Idle::Emptying;
+        self.loads += 1;
+        world.bridge().tell_main(ToMain::Empty { load: self.loads, is_long: false });
+        true
+    }
+
+    /// Answers that `PSYNC`, once the server has dropped its dataset.
+    pub(super) fn idle_emptied<W: World>(&mut self, world: &mut W, load: u64) {
+        if matches!(self.role, ServerRole::Idle(Idle::Emptying)) && load == self.loads {
+            let replid = world.fresh_replid();
+            world.feed_full_resync(&replid, 0, EMPTY_RDB.len() as u64);
+            world.feed_write(Bytes::from_static(EMPTY_RDB));
+            self.role = ServerRole::Idle(Idle::Empty { ping_at_us: world.now_us() + PING_PERIOD_US });
+        }
+    }
+
+    /// Keeps the link from timing out.
+    pub fn pump_idle<W: World>(&mut self, world: &mut W) {
+        let ServerRole::Idle(Idle::Empty { ping_at_us }) = &mut self.role else { return };
+        if world.now_us() >= *ping_at_us {
+            *ping_at_us = world.now_us() + PING_PERIOD_US;
+            world.feed_write(Bytes::from_static(PING));
+        }
+    }
+
+    /// Whether the server of a witness has been given its empty dataset.
+    pub fn is_idle(&self) -> bool {
+        matches!(self.role, ServerRole::Idle(Idle::Empty { .. }))
+    }
+}
