@@ -47,6 +47,7 @@ takes "maxmemory 1000000" --set resources=null,config.maxmemory=1000000
 takes 'lazyfree-lazy-expire "yes"' --set config.lazyfree-lazy-expire=true
 takes 'maxclients "2000000"' --set-json config.maxclients=2000000
 takes "protected-mode no" --set replicas=1,auth.enabled=false,networkPolicy.enabled=false,autoInit=false
+takes "redis-witness-0.redis-headless" --set replicas=2,witness.enabled=true,placement.zones=required
 takes "tls-auth-clients yes" --set tls.existingSecret=tls,tls.authClients=true,auth.existingSecret=a,auth.usersSecret=b
 takes 'redis_up{job="redis-raft/default/redis"} == 0 or up{job=' \
     --set metrics.enabled=true,metrics.serviceMonitor.enabled=true,metrics.rules.enabled=true,metrics.dashboard.enabled=true
@@ -56,6 +57,8 @@ takes "name: copier" --set-json 'sidecars=[{"name":"copier"}],extraVolumes=[{"na
 refuses "there is no majority" replicas=0
 refuses "two replicas have no majority" replicas=2
 refuses "4 voters have no majority when they split in halves" replicas=4
+refuses "set replicas to 2 or 4" replicas=3,witness.enabled=true
+refuses "one replica and a witness have no majority" replicas=1,witness.enabled=true
 refuses "replicaCount" replicaCount=3
 refuses "needs 192Mi at least" resources.limits.memory=128Mi
 refuses "must stay 128Mi below" config.maxmemory=1gb

@@ -1,6 +1,6 @@
 # docs/kubernetes.md explains the tasks. values.schema.json refuses names that are not here.
 
-# The pods with data. Their number must be odd: 3 survive one failure, 5 two, and 1 none.
+# The pods with data. With the witness their number must be odd: 3 survive one failure, 5 two, and 1 none.
 replicas: 3
 
 # Built by packaging/Containerfile, which chooses the server and its version.
@@ -31,6 +31,17 @@ persistence:
   size: 10Gi
   # Empty: the default class.
   storageClass: ""
+
+# A pod that votes and keeps the log, but loads no data. It goes with 2 or 4 replicas.
+witness:
+  enabled: false
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 256Mi}
+  # Where it runs. The keys of the same names below are for the pods with data.
+  nodeSelector: {}
+  tolerations: []
+  nodeAffinity: {}
 
 auth:
   enabled: true

@@ -427,6 +427,33 @@ def secrets(release: Release) -> None:
     release.uninstall()
 
 
+def witness(release: Release) -> None:
+    with release.step("install two pods and a witness", servers=0):
+        release.helm({"image.tag": "redis-8.0", "replicas": 2, "witness.enabled": True}, "--wait")
+        release.start_writer([release.password()])
+        release.settle(2, witness=True)
+        assert len(release.writer.addresses()) == 2
+    with release.step("restart both StatefulSets at once"):
+        release.helm({"config.maxclients": 5000}, "--wait")
+        release.settle(2, witness=True)
+    for pod in (release.leader(), "redis-witness-0"):
+        with release.step(f"lose {pod} and its volume", may_fail=True):
+            release.lose_volumes(pod)
+            release.settle(2, witness=True)
+    release.drain_leader(2, witness=True)
+    with release.step("lose both other volumes, and recover from the witness", may_fail=True):
+        release.pause_writer("redis-witness-0")
+        release.lose_volumes("redis-0", "redis-1")
+        release.recover("redis-witness-0")
+        release.settle(2, witness=True)
+    for replicas in (3, 2):
+        with release.step(f"change to {replicas} pods with data"):
+            release.helm({"replicas": replicas, "witness.enabled": replicas == 2})
+            release.settle(replicas, witness=replicas == 2)
+    release.writer.stop()
+    release.uninstall()
+
+
 def manifest(release: Release) -> None:
     with release.step("apply packaging/kubernetes.yaml, and restart it", may_fail=True):
         release.secret("redis-raft", {"password": "secret"})
@@ -441,7 +468,7 @@ def manifest(release: Release) -> None:
 
 
 def main() -> None:
-    scenarios = {scenario.__name__: scenario for scenario in (life, disasters, secrets, manifest)}
+    scenarios = {scenario.__name__: scenario for scenario in (life, disasters, secrets, witness, manifest)}
     work, images, *names = sys.argv[1:]
     if not set(names) <= set(scenarios):
         sys.exit(f"the scenarios are {', '.join(scenarios)}")

@@ -41,6 +41,10 @@ read_info() {
     [ -n "${info[state]:-}" ]
 }
 
+is_witness_pod() {
+    [ "$POD" = "$NAME-witness-0" ]
+}
+
 has_leader() {
     [ "${info[leader_id]:-0}" -gt 0 ]
 }

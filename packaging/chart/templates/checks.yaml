@@ -1,10 +1,12 @@
 {{- /* Refuses values that values.schema.json cannot judge. It renders nothing. */ -}}
 {{- $replicas := int .Values.replicas -}}
-{{- $voters := $replicas -}}
+{{- $voters := add $replicas (ternary 1 0 .Values.witness.enabled) -}}
 {{- if lt $replicas 1 -}}
 {{- fail "replicas is 0, so there is no majority. To stop all pods for a while, use kubectl scale" -}}
+{{- else if and .Values.witness.enabled (eq $replicas 1) -}}
+{{- fail "one replica and a witness have no majority after any failure: set replicas to 2" -}}
 {{- else if eq $voters 2 -}}
-{{- fail "two replicas have no majority after any failure or restart: set replicas to 3" -}}
+{{- fail "two replicas have no majority after any failure or restart: set replicas to 3, or witness.enabled to true" -}}
 {{- else if eq (mod $voters 2) 0 -}}
 {{- fail (printf "%d voters have no majority when they split in halves, and survive no more failures than %d: set replicas to %d or %d" $voters (sub $voters 1) (sub $replicas 1) (add1 $replicas)) -}}
 {{- end -}}
@@ -22,6 +24,7 @@
   "^(requirepass|aclfile|user|raft\\.(cluster-(user|password.*)|local-user))$" "use auth"
   "^(tls-(port|auth-clients|(cert|key|ca-cert)-file)|raft\\.tls-enabled)$" "use tls"
   "^raft\\.backup-" "use backups"
+  "^raft\\.witness$" "use witness.enabled"
   "^raft\\.(voter|priority)$" "all pods would have the same value"
   "^loadmodule$" "use modules"
   "^(appendonly|save|cluster-enabled|replicaof|slaveof|raft\\.persist)$" "the log on the volume keeps the data"

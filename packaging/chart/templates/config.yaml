@@ -2,6 +2,9 @@
 {{- range until (int .Values.replicas) -}}
 {{- $seeds = append $seeds (printf "%s-%d.%s:6379" (include "raft.name" $) . (include "raft.domain" $)) -}}
 {{- end -}}
+{{- if .Values.witness.enabled -}}
+{{- $seeds = append $seeds (printf "%s-witness-0.%s:6379" (include "raft.name" .) (include "raft.domain" .)) -}}
+{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 {{ include "raft.metadata" (list . "-config") }}

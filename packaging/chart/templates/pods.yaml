@@ -55,9 +55,9 @@ spec:
   selector:
     matchLabels: {{- include "raft.selector" . | nindent 6 }}
 
-{{- range $component := list "data" }}
+{{- range $component := ternary (list "data" "witness") (list "data") $values.witness.enabled }}
 {{- $hasData := eq $component "data" }}
-{{- $own := $values }}
+{{- $own := ternary $values $values.witness $hasData }}
 {{- $hasBackups := and $hasData $values.backups.enabled }}
 ---
 apiVersion: apps/v1
