@@ -54,7 +54,7 @@ impl Server for Ctx {
     }
 
     fn user(&self, name: &[u8]) -> Reply {
-        self.call_words(How::PLAIN, &[b"ACL", &b"GETUSER"[..], name])
+        self.call_words(How::PLAIN, &[&b"ACL"[..], b"GETUSER", name])
             .map_or(Reply::Nil, |reply| reply.bulks())
     }
 }
