@@ -203,7 +203,7 @@ pub const RARE: &[&str] = &[
 
 pub const SEED_WITH_DUTIES: &str = "seed with duties";
 
-/// What such a run must have seen too, if it has seeds with duties. .
+/// What such a run must have seen too, if it has seeds with duties.
 pub const OF_DUTIES: &[&str] = &[
     SEED_WITH_DUTIES,
     "handed over to a higher priority",
