@@ -44,7 +44,7 @@ const DEBUG_ALLOWED: &[&[u8]] = &[
 pub enum Fact {
     /// This node was removed, so that no message of the cluster reaches it.
     IsRemoved,
-    /// This node is a witness, whose server executes no message of the cluster.
+    /// This node is a witness, whose server has no dataset and executes no message of the cluster.
     IsWitness,
     /// On a follower a pause would stop the feed, and Redis 7.0 would filter the postponed commands twice.
     CanPause,
@@ -63,7 +63,7 @@ pub fn is_refused<'w>(
         Class::Replication => true,
         Class::Debug => word(1).is_some() && !DEBUG_ALLOWED.iter().any(|allowed| has(1, allowed)),
         Class::Local if begins_to_listen(word) && is(Fact::IsRemoved) => true,
-        Class::Local if begins_to_listen(word) && is(Fact::IsWitness) && needs_the_log(word) => true,
+        Class::Local if is_beyond_witness(word) && is(Fact::IsWitness) => true,
         Class::Local if has(0, b"client") && has(1, b"pause") => !is(Fact::CanPause),
         Class::Local if has(0, b"client") && has(1, b"tracking") => {
             tracks_keys(word) && !is(Fact::CanTrackKeys)
@@ -71,6 +71,12 @@ pub fn is_refused<'w>(
         Class::Local if has(0, b"script") => scripts::hides_writes(word) || scripts::begins_debugging(word),
         _ => false,
     }
+}
+
+/// Whether a witness would seem to carry the command out: with a subscription that stays silent, or an empty dump.
+pub fn is_beyond_witness<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> bool {
+    let is = |wanted: &[u8]| word(0).is_some_and(|name| name.eq_ignore_ascii_case(wanted));
+    is(b"save") || is(b"bgsave") || needs_the_log(word)
 }
 
 /// Whether a `CLIENT TRACKING` says `on`, without `BCAST`.

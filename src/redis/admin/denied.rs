@@ -4,8 +4,8 @@ use crate::redis::admin::{import, reload, Admin};
 use crate::redis::clients::{listeners, redirect};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
-use crate::server::listeners::{begins_to_listen, needs_the_log};
-use crate::server::refusals::denial;
+use crate::server::listeners::begins_to_listen;
+use crate::server::refusals::{denial, is_beyond_witness};
 use crate::server::views::{NOT_SUPPORTED, WITNESS};
 
 pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
@@ -20,7 +20,8 @@ pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
     if is_removed && begins_to_listen(|at| command.get(at).map(|word| word.bytes())) {
         return listeners::refuse(ctx, state.serving);
     }
-    if module_settings::current().witness && needs_the_log(|at| command.get(at).map(|word| word.bytes())) {
+    if module_settings::current().witness && is_beyond_witness(|at| command.get(at).map(|word| word.bytes()))
+    {
         return ctx.reply_error(WITNESS);
     }
     if import::takes(ctx, state, command) {

@@ -251,9 +251,11 @@ fn data_at_stake(ctx: &Ctx, state: &'static Admin) -> Option<String> {
         return Some("is loading data".into());
     }
     if state.import.is_on() || existing_data::has_none(ctx).is_err() {
-        return Some(
-            "holds data: run RAFT.CLUSTER INIT there to begin with it, or JOIN with FORCE to drop it".into(),
-        );
+        return Some(match module_settings::current().duty().obstacle_to_founding() {
+            Some(_) => "holds data: run RAFT.CLUSTER JOIN there with FORCE to drop it".into(),
+            None => "holds data: run RAFT.CLUSTER INIT there to begin with it, or JOIN with FORCE to drop it"
+                .into(),
+        });
     }
     existing_data::is_all_loaded(ctx, false)
         .err()

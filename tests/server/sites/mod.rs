@@ -140,6 +140,8 @@ fn a_witness_serves_no_data_is_named_to_no_client_and_can_be_converted() {
         "RAFT.RESTORE BEFORE-FLUSH",
         "RAFT.BACKUP NOW",
         "SYNC",
+        "SAVE",
+        "BGSAVE",
     ] {
         let reply = witness.run(line);
         assert!(reply.is_error("ERR") && reply.text().contains("is a witness"), "{line}: {reply}");
