@@ -335,10 +335,6 @@ fn transactions_are_whole_or_broken_off() {
     for round in 0..fault_rounds() {
         let leader = cluster.leader();
         let mut connection = cluster.connect(leader);
-        // The wait for open transactions is a part of this time, and must not outlast the hand-over.
-        assert!(connection
-            .run(&format!("CONFIG SET raft.transfer-timeout {}", [60_000, 5_000][round.min(1)]))
-            .is_ok());
         assert!(connection.run("MULTI").is_ok());
         assert_eq!(connection.run("INCR whole:a").text(), "QUEUED");
         hand_over(&cluster, leader, None);

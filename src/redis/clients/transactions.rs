@@ -28,8 +28,6 @@ use std::time::{Duration, Instant};
 
 /// A hand-over waits for open transactions for `transfer-timeout` divided by this.
 const PART_OF_TRANSFER: u32 = 20;
-/// The raft thread gives a hand-over up if the server is not sealed within 1.5 s, however long that timeout is.
-const MAX_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Transactions {
@@ -46,8 +44,8 @@ impl Transactions {
             return false;
         }
         if self.awaited.get().is_none_or(|(of, _)| of != attempt) {
-            let timeout = Duration::from_millis(module_settings::current().transfer_timeout_ms);
-            let wait = MAX_WAIT.min(timeout / PART_OF_TRANSFER);
+            let wait =
+                Duration::from_millis(module_settings::current().transfer_timeout_ms) / PART_OF_TRANSFER;
             self.awaited.set(Some((attempt, Instant::now() + wait)));
             timers::after(ctx, wait, |_| timers::turn_again());
         }
