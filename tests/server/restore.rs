@@ -133,12 +133,15 @@ fn a_flush_is_undone_at_a_follower_and_everybody_notices() {
         &["deleted: 1", "unchanged: 0"],
     );
     assert_eq!(client.run("MGET a a2 c").text(), "old (nil) new");
-    (0..4).for_each(|seed| assert!(client.call(&["SET", "c", &noise(seed, 60_000)]).unwrap().is_ok()));
-    run_all(&mut client, "SET c newer");
-    cluster.wait_converged();
-    assert!(!ask(&cluster, asked, "RAFT.DEBUG COMPACT").is_error(""));
     let advice = format!("Ask 127.0.0.1:{}, which reaches back to entry 0", cluster.port(leader));
-    wait_for(&advice, PATIENCE, || ask(&cluster, asked, "RAFT.RESTORE ENTRY 1").text().contains(&advice));
+    // The log keeps its last timestamp, so the first segment stays until a later second has begun.
+    wait_for(&advice, PATIENCE, || {
+        (0..2).for_each(|seed| assert!(client.call(&["SET", "c", &noise(seed, 60_000)]).unwrap().is_ok()));
+        run_all(&mut client, "SET c newer");
+        cluster.wait_converged();
+        assert!(!ask(&cluster, asked, "RAFT.DEBUG COMPACT").is_error(""));
+        ask(&cluster, asked, "RAFT.RESTORE ENTRY 1").text().contains(&advice)
+    });
     let redo = restore(&cluster, asked, &undo, &["match \"a*\"", "raft-undo"]);
     assert_eq!(client.run("MGET a a2 c").text(), "new new newer");
     restore(&cluster, leader, &redo, &["this node's log"]);
