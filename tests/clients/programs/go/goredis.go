@@ -7,8 +7,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-func withGoRedis(kind string, isMulti bool) (push, error) {
-	var client redis.Cmdable
+func withGoRedis(kind string, isMulti bool) (push, closer, error) {
+	var client redis.UniversalClient
 	switch kind {
 	case "cluster":
 		client = redis.NewClusterClient(&redis.ClusterOptions{
@@ -32,5 +32,5 @@ func withGoRedis(kind string, isMulti bool) (push, error) {
 		transaction.LLen(ctx, key)
 		_, err := transaction.Exec(ctx)
 		return err
-	}, nil
+	}, func() { _ = client.Close() }, nil
 }

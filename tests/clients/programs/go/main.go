@@ -3,8 +3,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
+	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -14,12 +16,15 @@ import (
 // push is one operation, whose effect is `RPUSH key number`.
 type push func(ctx context.Context, key, number string) error
 
+// closer ends a client.
+type closer func()
+
 var (
 	nodes     = strings.Split(os.Getenv("NODES"), ",")
 	sentinels = strings.Split(os.Getenv("SENTINELS"), ",")
 	period    = milliseconds("PERIOD_MS")
 	timeout   = milliseconds("TIMEOUT_MS")
-	libraries = map[string]func(kind string, isMulti bool) (push, error){"go-redis": withGoRedis, "rueidis": withRueidis}
+	libraries = map[string]func(kind string, isMulti bool) (push, closer, error){"go-redis": withGoRedis, "rueidis": withRueidis}
 )
 
 func milliseconds(variable string) time.Duration {
@@ -33,13 +38,20 @@ func milliseconds(variable string) time.Duration {
 func work(row string) {
 	library, mode, _ := strings.Cut(row, "/")
 	var operation push
+	var end closer
 	for number := 1; ; number++ {
 		var err error
 		if operation == nil {
-			operation, err = libraries[library](strings.CutSuffix(mode, "-multi"))
+			operation, end, err = libraries[library](strings.CutSuffix(mode, "-multi"))
 		}
 		if err == nil {
 			err = operation(context.Background(), "{"+row+"}", strconv.Itoa(number))
+			// A Sentinel client may go on asking a Sentinel whose host has vanished.
+			var netError net.Error
+			if strings.HasPrefix(mode, "sentinel") && errors.As(err, &netError) && netError.Timeout() {
+				go end()
+				operation = nil
+			}
 		}
 		if err == nil {
 			fmt.Println("ok", row, number)

@@ -9,7 +9,7 @@ import (
 	"github.com/redis/rueidis"
 )
 
-func withRueidis(kind string, isMulti bool) (push, error) {
+func withRueidis(kind string, isMulti bool) (push, closer, error) {
 	dialer := net.Dialer{Timeout: timeout}
 	options := rueidis.ClientOption{InitAddress: nodes, Dialer: dialer, ConnWriteTimeout: timeout}
 	switch kind {
@@ -29,7 +29,7 @@ func withRueidis(kind string, isMulti bool) (push, error) {
 		client, err = rueidis.NewClient(options)
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	return func(ctx context.Context, key, number string) error {
 		rpush := client.B().Rpush().Key(key).Element(number).Build()
@@ -38,5 +38,5 @@ func withRueidis(kind string, isMulti bool) (push, error) {
 		}
 		multi, exec := client.B().Multi().Build(), client.B().Exec().Build()
 		return client.DoMulti(ctx, multi, rpush, client.B().Llen().Key(key).Build(), exec)[3].Error()
-	}, nil
+	}, client.Close, nil
 }

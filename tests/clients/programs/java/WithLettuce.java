@@ -1,5 +1,6 @@
 import io.lettuce.core.ClientOptions;
 import io.lettuce.core.RedisClient;
+import io.lettuce.core.RedisCommandTimeoutException;
 import io.lettuce.core.RedisURI;
 import io.lettuce.core.SocketOptions;
 import io.lettuce.core.cluster.ClusterClientOptions;
@@ -7,6 +8,7 @@ import io.lettuce.core.cluster.ClusterTopologyRefreshOptions;
 import io.lettuce.core.cluster.RedisClusterClient;
 import io.lettuce.core.cluster.models.partitions.RedisClusterNode.NodeFlag;
 import java.time.Duration;
+import java.util.concurrent.atomic.AtomicReference;
 
 /** Lettuce. The mode {@code cluster-scan} also sends commands without keys. */
 final class WithLettuce {
@@ -32,6 +34,7 @@ final class WithLettuce {
                 .enableAllAdaptiveRefreshTriggers()
                 .adaptiveRefreshTriggersTimeout(Duration.ofMillis(100))
                 .refreshTriggersReconnectAttempts(1)
+                .enablePeriodicRefresh(Duration.ofSeconds(1)) // A timeout is no trigger.
                 .build();
     }
 
@@ -55,7 +58,15 @@ final class WithLettuce {
         String sentinels = "redis-sentinel://" + System.getenv("SENTINELS") + "#mymaster";
         var client = RedisClient.create(uri(mode.startsWith("sentinel") ? sentinels : "redis://" + Rows.addresses("NODES").get(0)));
         client.setOptions(ClientOptions.builder().socketOptions(SOCKET).build());
-        var commands = client.connect().sync();
-        return commands::rpush;
+        var connection = new AtomicReference<>(client.connect());
+        return (key, number) -> {
+            try {
+                connection.get().sync().rpush(key, number);
+            } catch (RedisCommandTimeoutException error) {
+                // The library keeps a connection that has fallen silent.
+                connection.getAndSet(client.connect()).closeAsync();
+                throw error;
+            }
+        };
     }
 }
