@@ -44,9 +44,13 @@ OF_NODE_REDIS = NO_RESEND + ["proxy/sentinel/*/doubled"]
 # The library sends nothing again, and each try fails until it knows the next leader.
 FAILS_UNTIL_ELECTION = ["*/sentinel*/kill/errors", "*/sentinel*/cable/errors"]
 # A node that has just started redirects a command without keys until it has its dataset.
-OF_LETTUCE = ["*/cluster-scan/restart/errors", "*/cluster-scan/kill/errors", "*/cluster-scan/cable/errors"]
+OF_LETTUCE = ["*/cluster-scan/restart/errors", "*/cluster-scan/kill/errors"]
+# It fails the command of a connection that is reset, or whose node it drops from the topology.
+OF_LETTUCE += ["*/cluster/restart/errors", "*/cluster*/cable/errors", "sentinel/sentinel/transfers/errors", "data-port/sentinel/transfers/errors"]
+# More commands than one time out before the library leaves a host that has vanished.
+SLOW_TO_LEAVE = ["*/cable/errors"]
 # The library closes its connections to a former master, also under a command.
-OF_REDISSON = ["*/cluster*/transfers/errors", "*/sentinel*/transfers/errors", "*/restart/errors"]
+OF_REDISSON = ["*/cluster*/transfers/errors", "*/sentinel*/transfers/errors", "*/restart/errors", *SLOW_TO_LEAVE]
 # It resends no transaction. At an event it drops its connection, as node-redis does.
 OF_GO_REDIS = [*NO_MULTI_RESEND, "sentinel/sentinel-multi/transfers/errors", "proxy/sentinel/*/doubled"]
 
@@ -69,7 +73,7 @@ PROGRAMS = [
     Program("redisson", ["WithRedisson"], REDISSON, maven="org.redisson:redisson:4.8.0", known=OF_REDISSON),
     Program("go-redis", [TARGET / "go"], modes(), build=GO, known=SLOW_TO_DROP + OF_GO_REDIS),
     Program("rueidis", [TARGET / "go"], modes(), build=GO, known=NO_RESEND + SLOW_TO_DROP + FAILS_UNTIL_ELECTION),
-    Program("valkey-glide", ["python3", "valkey_glide.py"], GLIDE, pip=["valkey-glide==2.6.2"], known=NO_RESEND),
+    Program("valkey-glide", ["python3", "valkey_glide.py"], GLIDE, pip=["valkey-glide==2.6.2"], known=NO_RESEND + SLOW_TO_LEAVE),
 ]
 
 # Faults that no library can avoid.
