@@ -44,9 +44,9 @@ OF_NODE_REDIS = NO_RESEND + ["proxy/sentinel/*/doubled"]
 # The library sends nothing again, and each try fails until it knows the next leader.
 FAILS_UNTIL_ELECTION = ["*/sentinel*/kill/errors", "*/sentinel*/cable/errors"]
 # A node that has just started redirects a command without keys until it has its dataset.
-OF_LETTUCE = ["*/cluster-scan/restart/errors", "*/cluster-scan/kill/errors"]
+OF_LETTUCE = ["*/cluster-scan/kill/errors"]
 # It fails the command of a connection that is reset, or whose node it drops from the topology.
-OF_LETTUCE += ["*/cluster/restart/errors", "*/cluster*/cable/errors", "sentinel/sentinel/transfers/errors", "data-port/sentinel/transfers/errors"]
+OF_LETTUCE += [*NO_RESEND, "*/cluster*/cable/errors"]
 # More commands than one time out before the library leaves a host that has vanished.
 SLOW_TO_LEAVE = ["*/cable/errors"]
 # The library closes its connections to a former master, also under a command.
