@@ -70,7 +70,8 @@ fn configuration(bytes: &[u8]) {
 }
 
 fn one_short_line(text: &str) {
-    assert!(text.len() < 1000 && !text.contains(['\r', '\n']), "{text:?}");
+    let before_list = text.rfind(": allowed are id, ").unwrap_or(text.len());
+    assert!(before_list < 1000 && !text.contains(['\r', '\n']), "{text:?}");
 }
 
 fn arguments(bytes: &[u8]) {

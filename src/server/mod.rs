@@ -19,6 +19,7 @@ pub mod import;
 pub mod info;
 pub mod library;
 pub mod listeners;
+pub mod log_lines;
 pub mod modules;
 pub mod once;
 pub mod options;

@@ -39,7 +39,10 @@ pub enum OptionError {
 fn suggestion(similar: &Option<&'static str>) -> String {
     match similar {
         Some(name) => format!(", did you mean '{name}'?"),
-        None => ": docs/reference.md lists the settings".into(),
+        None => {
+            let names: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
+            format!(": allowed are {}", names.join(", "))
+        }
     }
 }
 
@@ -214,7 +217,7 @@ mod tests {
             let message = check_name(name).unwrap_err();
             assert_eq!(message, format!("unknown setting '{name}', did you mean '{nearest}'?"));
         }
-        assert!(check_name("raft.bogus").unwrap_err().contains("docs/reference.md lists"));
+        assert!(check_name("raft.bogus").unwrap_err().contains("allowed are id, addr,"));
         for name in ["raft.addr", "RAFT.Election-Timeout", "raft.sharding"] {
             assert_eq!(check_name(name), Ok(()), "{name}");
         }
@@ -266,14 +269,14 @@ mod tests {
         }
         assert!(parse("bogus=1")
             .unwrap_err()
-            .starts_with("unknown module argument 'bogus': docs/reference.md lists"));
+            .starts_with("unknown module argument 'bogus': allowed are id, addr,"));
         assert!(parse("addr=localhost").unwrap_err().contains("must be host:port"));
     }
 
     #[test]
     fn hostile_arguments_give_one_short_line() {
         let long = "x".repeat(1 << 20);
-        assert!(parse(&long).unwrap_err().len() < 1000);
+        assert!(parse(&long).unwrap_err().len() < suggestion(&None).len() + 200);
         assert_eq!(
             Arguments::parse(&[&b"id=1"[..], b"\xff\xfe"]).unwrap_err(),
             OptionError::NotText { position: 2 }

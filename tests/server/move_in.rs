@@ -240,6 +240,12 @@ fn a_misspelt_setting_is_named_with_the_nearest_one() {
     assert_ne!(server.wait_exit(), Some(0));
     let expected = "redis.conf:5: unknown setting 'raft.adr', did you mean 'raft.addr'?";
     assert!(server.log_text().contains(expected), "{}", server.log_tail(20));
+
+    let mut server = Server::spawn(Setup::with_module().module_argument("bogus=1"));
+    assert_ne!(server.wait_exit(), Some(0));
+    let log = server.log_text();
+    assert!(log.contains("unknown module argument 'bogus': allowed are id, addr,"), "{log}");
+    assert!(SETTINGS.iter().all(|setting| log.contains(&format!(" {}", setting.name))), "{log}");
 }
 
 /// The server alone knows its command line, and Redis 7 does not say what it means.

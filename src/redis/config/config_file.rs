@@ -68,16 +68,11 @@ pub fn all_settings_are_known() {
 }
 
 extern "C" fn explain() {
-    const NAMES_IN_A_LINE: usize = 24;
     if STARTING.load(Ordering::Relaxed) == std::process::id() {
         let names: Vec<_> = SETTINGS.iter().map(|setting| format!("raft.{}", setting.name)).collect();
         let text = "the server is exiting during startup. If `Module Configuration detected` is the reason, a setting of its \
                     command line is misspelt; there are";
-        // The server cuts a line at 1,024 bytes.
-        for (number, part) in names.chunks(NAMES_IN_A_LINE).enumerate() {
-            let start = if number == 0 { text } else { "and" };
-            logger::log_line(c"warning", &format!("{start} {}", part.join(", ")));
-        }
+        logger::log_line(c"warning", &format!("{text} {}", names.join(", ")));
     }
 }
 

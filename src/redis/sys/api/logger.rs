@@ -1,6 +1,7 @@
 //! Writes the messages of the `log` crate to the server's log.
 
 use crate::node::settings::{LogLevel, Settings, Trace};
+use crate::server::log_lines;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
@@ -48,10 +49,11 @@ pub fn configure(settings: &Settings) {
     });
 }
 
-/// Writes a line to the server's log. May be called from any thread.
+/// Writes a message to the server's log. May be called from any thread.
 pub fn log_line(level: &CStr, message: &str) {
-    let message: String = message.chars().map(|c| if c == '\0' { ' ' } else { c }).collect();
-    let message = CString::new(message).expect("zeros were replaced");
-    // SAFETY: a null context is allowed; the format takes exactly one C string.
-    unsafe { api!(RedisModule_Log)(null_mut(), level.as_ptr(), c"<raft> %s".as_ptr(), message.as_ptr()) };
+    for line in log_lines::of(message) {
+        let line = CString::new(line.replace('\0', " ")).expect("zeros were replaced");
+        // SAFETY: a null context is allowed; the format takes exactly one C string.
+        unsafe { api!(RedisModule_Log)(null_mut(), level.as_ptr(), c"<raft> %s".as_ptr(), line.as_ptr()) };
+    }
 }
