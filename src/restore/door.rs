@@ -16,6 +16,7 @@
 use super::records::{number, shown};
 use crate::limits::Secret;
 use crate::link::{challenge, proven_secret, Guise, PeerIdentity};
+use crate::node::shared::Warrant;
 use crate::node::status::Status;
 use crate::resp::encode_command;
 use sha2::{Digest, Sha256};
@@ -28,38 +29,28 @@ pub fn guise() -> Guise {
     Guise { user: b"raft restorer".to_vec(), ..Guise::publisher() }
 }
 
-/// A user that has the right to restore.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Operator {
-    pub name: Vec<u8>,
-    /// Tells a shared user from a deleted one of the same name; 0 for another user.
-    pub born: u64,
-}
-
-impl Operator {
-    /// It needs all keys, as a plan names them too. No pattern short of `*` matches both of these.
-    pub const KEYS: [&str; 2] = ["", "\u{1}any key\u{2}"];
-}
+/// A user needs all keys, as a plan names them too. No pattern short of `*` matches both of these.
+pub const ALL_KEYS: [&str; 2] = ["", "\u{1}any key\u{2}"];
 
 #[derive(Clone)]
 pub struct Claim {
     pub id: String,
-    pub operator: Operator,
+    pub warrant: Warrant,
     pub is_confirmed: bool,
     pub token: u128,
 }
 
 impl Claim {
     pub fn words(&self) -> [Vec<u8>; 5] {
-        let Claim { id, operator: Operator { name, born }, is_confirmed, token } = self;
-        let [born, is_confirmed, token] = [born.to_string(), is_confirmed.to_string(), token.to_string()];
-        [id.clone().into(), name.clone(), born.into(), is_confirmed.into(), token.into()]
+        let Claim { id, warrant: Warrant { user, rights }, is_confirmed, token } = self;
+        let [rights, is_confirmed, token] = [rights.to_string(), is_confirmed.to_string(), token.to_string()];
+        [id.clone().into(), user.clone(), rights.into(), is_confirmed.into(), token.into()]
     }
 
     fn parse(words: &[&[u8]]) -> Option<Claim> {
-        let [id, name, born, is_confirmed, token] = words else { return None };
-        let operator = Operator { name: name.to_vec(), born: number(born)? };
-        Some(Claim { id: number(id)?, operator, is_confirmed: number(is_confirmed)?, token: number(token)? })
+        let [id, name, rights, is_confirmed, token] = words else { return None };
+        let warrant = Warrant { user: name.to_vec(), rights: number(rights)? };
+        Some(Claim { id: number(id)?, warrant, is_confirmed: number(is_confirmed)?, token: number(token)? })
     }
 
     pub fn voucher(&self) -> String {
@@ -83,8 +74,8 @@ pub struct Situation<'s> {
     pub status: &'s Status,
     /// It leads, and its gate is open for writes.
     pub can_write: bool,
-    /// The user of this name, if it has the right to restore.
-    pub operator: &'s dyn Fn(&[u8]) -> Option<Operator>,
+    /// The warrant of the user of this name, if it has the right to restore.
+    pub warrant: &'s dyn Fn(&[u8]) -> Option<Warrant>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -142,7 +133,7 @@ impl Door {
 }
 
 fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String> {
-    let (voucher, Operator { name, .. }) = (claim.voucher(), &claim.operator);
+    let (voucher, Warrant { user: name, .. }) = (claim.voucher(), &claim.warrant);
     let is_of_job = match words {
         [b"FACTS" | b"FUNCTIONS" | b"COMPARE" | b"LIST", ..] => true,
         [b"BEGIN" | b"END", id, ..] => claim.is_confirmed && *id == claim.id.as_bytes(),
@@ -150,7 +141,7 @@ fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String>
     };
     // A restore whose user has lost the right must still be abandoned.
     let has_right =
-        || matches!(words, [b"END", ..]) || (node.operator)(name).as_ref() == Some(&claim.operator);
+        || matches!(words, [b"END", ..]) || (node.warrant)(name).as_ref() == Some(&claim.warrant);
     Err(match () {
         _ if !node.can_write => "TRYAGAIN this node does not lead, or cannot write now".into(),
         _ if node.status.members.iter().all(|member| member.restore_voucher != voucher) => {
@@ -158,8 +149,8 @@ fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String>
         }
         _ if !is_of_job => "ERR this step needs a restore that is confirmed".into(),
         _ if !has_right() => format!(
-            "ERR by the leader's users, {} has no right to RAFT.RESTORE and to all keys: grant it there, or let the node \
-             that was asked lead",
+            "ERR by the leader's users, {} has no right to RAFT.RESTORE and to all keys, or other rights than at the plan: \
+             grant it there, or let the node that was asked lead, and plan again",
             shown(name)
         ),
         _ => return Ok(()),
@@ -176,20 +167,20 @@ mod tests {
         PeerIdentity { cluster_id: String::new(), node_id: 1, secret: [7; 32], other_secret: None };
 
     fn claim(is_confirmed: bool) -> Claim {
-        Claim { id: "7".into(), operator: Operator { name: b"ann".into(), born: 3 }, is_confirmed, token: 99 }
+        Claim { id: "7".into(), warrant: Warrant { user: b"ann".into(), rights: 3 }, is_confirmed, token: 99 }
     }
 
-    /// Proves the secret, names `claimed`, and sends `line`. A member vouches for `vouched`. `born` is the leader's user.
+    /// Proves the secret, names `claimed`, and sends `line`. A member vouches for `vouched`. `rights` are the leader's.
     fn step(
         claimed: Option<Claim>,
         vouched: &Claim,
-        born: Option<u64>,
+        rights: Option<u64>,
         line: &str,
     ) -> Result<Verdict, String> {
         let members = vec![MemberStatus { restore_voucher: vouched.voucher(), ..MemberStatus::default() }];
         let (status, mut door) = (Status { members, ..Status::default() }, Door::default());
-        let operator = |name: &[u8]| Some(Operator { name: name.into(), born: born? });
-        let node = Situation { identity: &IDENTITY, status: &status, can_write: true, operator: &operator };
+        let warrant = |name: &[u8]| Some(Warrant { user: name.into(), rights: rights? });
+        let node = Situation { identity: &IDENTITY, status: &status, can_write: true, warrant: &warrant };
         let Verdict::Reply(nonce) = door.judge(1, &[b"HELLO"], &node)? else { panic!("no nonce") };
         door.judge(1, &[b"PROOF", proof(&IDENTITY, 1, &nonce, &guise()).as_bytes()], &node)?;
         if let Some(words) = claimed.map(|claim| claim.words()) {
@@ -217,8 +208,8 @@ mod tests {
 
     #[test]
     fn a_user_that_the_leader_has_deleted_can_only_abandon() {
-        for born in [None, Some(4)] {
-            let step = |line| step(Some(claim(true)), &claim(true), born, line);
+        for rights in [None, Some(4)] {
+            let step = |line| step(Some(claim(true)), &claim(true), rights, line);
             for line in ["LIST 0 0 all", "BEGIN 7 all", "COMMIT 0 x"] {
                 assert!(step(line).is_err_and(|error| error.contains("has no right")), "{line}");
             }

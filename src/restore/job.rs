@@ -1,7 +1,7 @@
 //! The thread that makes a plan, waits for its confirmation, and carries it out.
 
 use super::desk::Desk;
-use super::door::{Claim, Operator};
+use super::door::Claim;
 use super::files::{Scratch, Tape};
 use super::history::{self, Check, PERIOD};
 use super::leader::{Failure, Leader};
@@ -16,6 +16,7 @@ use crate::log::disk::Disk;
 use crate::node::bridge::{Answer, Bridge, Ticket, ToNode};
 use crate::node::runtime::Setup;
 use crate::node::server::{can_follow, Server};
+use crate::node::shared::Warrant;
 use std::collections::HashSet;
 use std::fs::File;
 use std::net::SocketAddr;
@@ -52,7 +53,7 @@ pub struct Restorer {
 
 /// What the main thread knows when a plan is asked for.
 pub struct Local {
-    pub user: Operator,
+    pub warrant: Warrant,
     pub recipe: Recipe,
     /// `raft.backup-dir`, which may be empty.
     pub backups: String,
@@ -93,7 +94,7 @@ impl Restorer {
             let id = format!("{:08x}", random()? as u32);
             let token = u128::from(random()?) << 64 | u128::from(random()?);
             self.desk().begin(&id)?;
-            let claim = Claim { id: id.clone(), operator: local.user.clone(), is_confirmed: false, token };
+            let claim = Claim { id: id.clone(), warrant: local.warrant.clone(), is_confirmed: false, token };
             let job = Job { node: self, claim };
             let started = std::thread::Builder::new()
                 .name("raft-restore".into())
@@ -157,7 +158,7 @@ impl Job {
             VALIDITY.as_secs() / 60,
             self.claim.id
         );
-        if !self.node.desk().offer(&self.claim.id, local.user.name.clone(), worker, &text) {
+        if !self.node.desk().offer(&self.claim.id, local.warrant.user.clone(), worker, &text) {
             return self.end(ticket, Err(CANCELLED.into()));
         }
         self.node.bridge.answer(ticket, Answer::Text(text));
@@ -169,7 +170,7 @@ impl Job {
         log::warn!(
             "restore {} is confirmed by user {}: {}",
             self.claim.id,
-            shown(&local.user.name),
+            shown(&local.warrant.user),
             prepared.lines[..3].join("; ")
         );
         self.claim.is_confirmed = true;

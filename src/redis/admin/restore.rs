@@ -1,12 +1,13 @@
 //! `RAFT.RESTORE`: checks the caller, and hands the order to `src/restore/`.
 
+use crate::node::shared::Warrant;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
 use crate::redis::admin::Admin;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
-use crate::restore::door::Operator;
+use crate::restore::door::ALL_KEYS;
 use crate::restore::{Local, Order, Recipe, COPIED_SETTINGS};
 use crate::server::tree::Tree;
 use crate::server::views::{NO_CLUSTER, WITNESS};
@@ -17,7 +18,7 @@ pub fn restore_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 
 fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String> {
     let order = Order::parse(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>())?;
-    let Some(user) = ctx.user_name().and_then(|name| operator(ctx, state, name.bytes())) else {
+    let Some(warrant) = ctx.user_name().and_then(|name| warrant(ctx, state, name.bytes())) else {
         return Ok(
             ctx.reply_error("NOPERM RAFT.RESTORE needs a user with the right to read and write all keys")
         );
@@ -34,22 +35,22 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
         Order::Status => tickets::reply_lines(ctx, &restorer.status()),
         Order::Cancel => restorer.cancel().map(|()| ctx.reply_status("OK"))?,
         Order::Confirm(id) => tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| {
-            restorer.confirm(&id, &user.name, ticket)
+            restorer.confirm(&id, &warrant.user, ticket)
         }),
         Order::Plan(wish) => {
             let settings = ctx.call(&[&["CONFIG", "GET"][..], &COPIED_SETTINGS].concat())?.strings();
             let modules = ctx.call(&["MODULE", "LIST"]).map_or(Tree::Nil, |reply| reply.tree());
             let recipe = Recipe::new(&settings, &modules, symbols::code_address());
-            let local = Local { user, recipe, backups: module_settings::current().backup_dir.clone() };
+            let local = Local { warrant, recipe, backups: module_settings::current().backup_dir.clone() };
             tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| restorer.plan(wish, local, ticket))
         }
     })
 }
 
-/// The user of this name, if it has the right to restore.
-pub fn operator(ctx: &Ctx, state: &Admin, name: &[u8]) -> Option<Operator> {
+/// The warrant of the user of this name, if it has the right to restore.
+pub fn warrant(ctx: &Ctx, state: &Admin, name: &[u8]) -> Option<Warrant> {
     let user = User::named(OwnedStr::new(name))?;
     let has_right = OwnedStr::with(&["RAFT.RESTORE", "STATUS"], |command| user.may_run(ctx, command))
-        && Operator::KEYS.iter().all(|key| user.may_use(&OwnedStr::new(key)));
-    has_right.then(|| Operator { name: name.into(), born: state.sharing.born(name) })
+        && ALL_KEYS.iter().all(|key| user.may_use(&OwnedStr::new(key)));
+    has_right.then(|| state.sharing.warrant(name).unwrap_or(Warrant { user: name.into(), rights: 0 }))
 }

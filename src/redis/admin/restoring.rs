@@ -44,7 +44,7 @@ fn step(ctx: &Ctx, state: &'static Admin, words: &[&[u8]]) -> Result<Vec<u8>, St
         identity: &serving.bridge.identity().filter(|_| ctx.can_block()).ok_or(OWN)?,
         status: &serving.bridge.status(),
         can_write: can_write(serving),
-        operator: &|name| restore::operator(ctx, state, name),
+        warrant: &|name| restore::warrant(ctx, state, name),
     };
     let verdict = door.borrow_mut().judge(client, words, &node)?;
     match verdict {

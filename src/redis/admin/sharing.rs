@@ -101,11 +101,6 @@ impl Sharing {
         self.read_values(ctx, state);
     }
 
-    /// The version that has created a shared user; 0 for any other.
-    pub fn born(&self, user: &[u8]) -> u64 {
-        self.local.borrow().state().users.get(user).map_or(0, |user| user.born)
-    }
-
     /// This node was removed. Its server keeps the users and settings that it has.
     pub fn leave(&self) {
         self.local.replace(unshared());
