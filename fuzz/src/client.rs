@@ -52,7 +52,17 @@ pub fn check(data: &[u8]) {
         hidden_writes(&words);
         views(&words);
         once(&words);
+        members(&words);
     });
+}
+
+fn members(words: &[&[u8]]) {
+    use redisraft::server::membership::{Addition, Init, Invitation, Join};
+    let words: Vec<String> = words.iter().take(8).map(|word| String::from_utf8_lossy(word).into()).collect();
+    assert!(!Init::parse(&words).is_ok_and(|init| init.force && init.takeover));
+    assert!(!Join::parse(&words).is_ok_and(|join| join.addresses.is_empty()));
+    assert!(Addition::parse(&words, Some(Invitation { lacks_tls: true, ..Invitation::default() })).is_err());
+    assert!(Addition::parse(&words, None).is_err() || words.len() >= 2);
 }
 
 /// Clients can write anything into the table of `RAFT.ONCE`. The words: client, sequence, a stored value, the command.

@@ -15,6 +15,7 @@ use crate::redis::sys::internals::sender;
 use crate::redis::views::{fields, health, sentinel, topology};
 use crate::server::info::to_text;
 use crate::server::self_test::Step;
+use crate::server::sharing::rights::Act;
 use crate::server::{guests, help};
 use std::ffi::CStr;
 
@@ -33,9 +34,9 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
         membership::transfer_command(ctx, get().admin, words)
     })?;
     administrative(ctx, c"RAFT.ROTATE_SECRET", |ctx, words| match words {
-        [_] => {
-            rights::issue(ctx, get().admin, Form::Status, LONG_MS, |ticket| ToNode::RotateSecret { ticket })
-        }
+        [_] => rights::issue(ctx, get().admin, Act::OnCluster, Form::Status, LONG_MS, |ticket| {
+            ToNode::RotateSecret { ticket }
+        }),
         _ => ctx.wrong_arity(),
     })?;
     administrative(ctx, c"RAFT.DEBUG", |ctx, words| debug::debug_command(ctx, get().admin, words))?;

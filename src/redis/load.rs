@@ -14,7 +14,7 @@ use crate::node::runtime::{find_log, Found, Runtime, Setup};
 use crate::node::server::Server;
 use crate::node::settings::{foreign_is_ignored, Settings};
 use crate::redis::admin::{
-    existing_data, founding::Founding, import::Import, membership, seeds::Seeds, sharing::Sharing, Admin,
+    existing_data, founding::Founding, import::Import, seeds::Seeds, sharing::Sharing, Admin,
 };
 use crate::redis::clients::{guests, quirks, self_test, Serving};
 use crate::redis::config::{
@@ -39,6 +39,7 @@ use crate::server::config_lines;
 use crate::server::feed_errors::FeedErrors;
 use crate::server::gate::{self, Limits};
 use crate::server::info::Field;
+use crate::server::membership;
 use crate::server::options::Arguments;
 use crate::server::self_test::Tester;
 use crate::server::sentinel::port::SentinelPort;

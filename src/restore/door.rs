@@ -140,8 +140,7 @@ fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String>
         _ => claim.is_confirmed,
     };
     // A restore whose user has lost the right must still be abandoned.
-    let has_right =
-        || matches!(words, [b"END", ..]) || (node.warrant)(name).as_ref() == Some(&claim.warrant);
+    let has_right = || matches!(words, [b"END", ..]) || (node.warrant)(name).as_ref() == Some(&claim.warrant);
     Err(match () {
         _ if !node.can_write => "TRYAGAIN this node does not lead, or cannot write now".into(),
         _ if node.status.members.iter().all(|member| member.restore_voucher != voucher) => {

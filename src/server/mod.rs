@@ -20,6 +20,7 @@ pub mod info;
 pub mod library;
 pub mod listeners;
 pub mod log_lines;
+pub mod membership;
 pub mod modules;
 pub mod once;
 pub mod options;

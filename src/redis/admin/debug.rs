@@ -1,7 +1,7 @@
 //! `RAFT.DEBUG`.
 
 use crate::node::bridge::ToNode;
-use crate::redis::admin::{tickets, Admin};
+use crate::redis::admin::{rights, tickets, Admin};
 use crate::redis::clients::{calls, data};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::symbols;
@@ -24,7 +24,10 @@ pub fn debug_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
             return ctx.reply_error(text);
         }
     }
-    let command = &words[2..];
+    rights::show_data(ctx, state, words, |ctx, words| read_here(ctx, state, &words[2..]))
+}
+
+fn read_here(ctx: &Ctx, state: &'static Admin, command: &[&Str]) -> Done {
     let class = state.serving.look_up(command).class;
     match class {
         _ if state.serving.bridge.status().duty.is_witness => ctx.reply_error(WITNESS),

@@ -1,70 +1,59 @@
-//! Lets the cluster confirm an administrator's rights before a command acts on the whole cluster (N14).
-//!
-//! The server has checked the caller against its own users, and may lag. So an empty change goes through the log with
-//! the caller's warrant, and the command begins when that is committed.
+//! Carries out the verdicts of `server/sharing/rights.rs`.
 
 use crate::node::bridge::{Answer, Ticket, ToNode, ToRaft};
-use crate::node::shared::{Edit, Scope, Warrant};
+use crate::redis::admin::sharing::TIMEOUT_MS;
 use crate::redis::admin::tickets::{self, Form};
 use crate::redis::admin::Admin;
-use crate::redis::sys::api::{Ctx, Done};
-use crate::server::routing::leader_elsewhere;
+use crate::redis::sys::api::{Ctx, Done, Str};
+use crate::server::sharing::rights::{self, Act, Verdict, CHANGED};
 
-const CHANGED: &str =
-    "the rights of this user have changed meanwhile, and nothing was done: send the command again";
-
-/// As [`tickets::block`]. While users are shared, `begin` is called only when the cluster has confirmed the rights.
-pub fn block(
-    ctx: &Ctx,
-    state: &'static Admin,
-    form: Form,
-    timeout_ms: u64,
-    begin: impl FnOnce(Ticket) + 'static,
-) -> Done {
-    let Some(warrant) = warrant(ctx, state) else {
-        return tickets::block(ctx, state, form, timeout_ms, begin);
-    };
-    tickets::issue(ctx, state, form, timeout_ms, |ticket| {
-        state.tickets.intercept(ticket, move |_, answer| match answer {
-            Answer::Count(_) => begin(ticket),
-            Answer::Outdated => tickets::answer(state, ticket, Some(Answer::Refused(CHANGED.into()))),
-            refusal => tickets::answer(state, ticket, Some(refusal)),
-        });
-        ToNode::Edit { ticket, edit: Edit { warrant: Some(warrant), ..Edit::of_users(Scope::Amend, []) } }
-    })
-}
-
-/// As [`tickets::issue`], by way of [`block`].
+/// As [`tickets::issue`], once the caller's rights are confirmed.
 pub fn issue<M: Into<ToRaft>>(
     ctx: &Ctx,
     state: &'static Admin,
+    act: Act,
     form: Form,
     timeout_ms: u64,
     request: impl FnOnce(Ticket) -> M + 'static,
 ) -> Done {
-    block(ctx, state, form, timeout_ms, |ticket| state.serving.bridge.tell_raft(request(ticket)))
+    let verdict = judge(ctx, state, act);
+    tickets::block(ctx, state, form, timeout_ms, |ticket| {
+        carry_out(state, verdict, ticket, move || state.serving.bridge.tell_raft(request(ticket)))
+    })
 }
 
-/// For a request that has no effect unless this node leads. A server that leads has every answered change (N13), and
-/// needs no confirmation.
-pub fn issue_to_leader<M: Into<ToRaft>>(
+/// Calls `show` with the command's words, once the caller's rights are confirmed.
+pub fn show_data(
     ctx: &Ctx,
     state: &'static Admin,
-    form: Form,
-    timeout_ms: u64,
-    request: impl FnOnce(Ticket) -> M + 'static,
+    words: &[&Str],
+    show: impl FnOnce(&Ctx, &[&Str]) -> Done + 'static,
 ) -> Done {
-    if state.serving.gate.leads() || warrant(ctx, state).is_none() {
-        return tickets::issue(ctx, state, form, timeout_ms, request);
-    }
-    match leader_elsewhere(&state.serving.bridge.status()).map(String::from) {
-        Some(address) => tickets::block(ctx, state, form, timeout_ms, |ticket| {
-            state.serving.bridge.answer(ticket, Answer::Moved { address })
+    match judge(ctx, state, Act::ShowsData) {
+        Verdict::Begins => show(ctx, words),
+        verdict => tickets::block(ctx, state, Form::Status, TIMEOUT_MS, |ticket| {
+            carry_out(state, verdict, ticket, move || state.tickets.resume(ticket, show))
         }),
-        None => issue(ctx, state, form, timeout_ms, request),
     }
 }
 
-fn warrant(ctx: &Ctx, state: &Admin) -> Option<Warrant> {
-    state.sharing.warrant(ctx.user_name().filter(|_| state.sharing.is_on())?.bytes())
+fn judge(ctx: &Ctx, state: &Admin, act: Act) -> Verdict {
+    let user = state.sharing.is_on().then(|| ctx.user_name()).flatten();
+    let warrant = user.and_then(|name| state.sharing.warrant(name.bytes()));
+    rights::judge(act, warrant, state.serving.gate.leads(), &state.serving.bridge.status())
+}
+
+fn carry_out(state: &'static Admin, verdict: Verdict, ticket: Ticket, begin: impl FnOnce() + 'static) {
+    match verdict {
+        Verdict::Begins => begin(),
+        Verdict::Redirected(address) => state.serving.bridge.answer(ticket, Answer::Moved { address }),
+        Verdict::Awaits(edit) => {
+            state.tickets.intercept(ticket, move |_, answer| match answer {
+                Answer::Count(_) => begin(),
+                Answer::Outdated => tickets::answer(state, ticket, Some(Answer::Refused(CHANGED.into()))),
+                refusal => tickets::answer(state, ticket, Some(refusal)),
+            });
+            state.serving.bridge.tell_raft(ToNode::Edit { ticket, edit });
+        }
+    }
 }

@@ -2,8 +2,9 @@
 
 use crate::machine::saved_files::GRANTED;
 use crate::node::bridge::{Answer, Ticket, ToNode};
-use crate::node::shared::profile::{Values, BEING_READ, COMPARED, USERS};
-use crate::node::shared::{Change, Edit, FromServer, Scope, ToServer, Warrant, Word, SETTINGS};
+use crate::node::clock;
+use crate::node::server::Server as Release;
+use crate::node::shared::{Change, Edit, FromServer, Scope, ToServer, Warrant, Word};
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form};
 use crate::redis::admin::Admin;
@@ -11,37 +12,19 @@ use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, info, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::resp::Reply;
-use crate::server::sharing::{self, Census, Local, Server};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use crate::server::sharing::{self, Census, Circumstances, Local, Server, Survey};
+use std::cell::RefCell;
 use std::ffi::CStr;
-use std::time::Instant;
+use std::time::Duration;
 
 /// A client is told after this long that its request goes on.
-const TIMEOUT_MS: u64 = 60_000;
-/// Looking at users and settings takes at most one part in this many of the main thread's time.
-const RESTS: u32 = 4;
-/// The users that are read at once: at the start of a census, and later. Redis 7.0 needs 0.4 ms for each.
-const FIRST_SLICE: usize = 128;
-const SLICE: usize = 8;
+pub const TIMEOUT_MS: u64 = 60_000;
 
 pub struct Sharing {
     local: RefCell<Local>,
     /// What the log held at the start, until the server has it.
     at_start: RefCell<Option<Option<Change>>>,
-    /// `None` while users are shared.
-    census: RefCell<Option<Census>>,
-    /// The raft thread waits for the server's users.
-    must_describe: Cell<bool>,
-    values_of_users: RefCell<Values>,
-    values_of_settings: RefCell<Values>,
-    /// The server has changed all users, some users or its settings by itself, or is about to.
-    are_users_stale: Cell<bool>,
-    stale_users: RefCell<BTreeSet<Word>>,
-    are_settings_stale: Cell<bool>,
-    /// Clients with such a change in their transaction.
-    queuing: RefCell<Vec<u64>>,
-    rests_until: Cell<Instant>,
+    survey: RefCell<Survey>,
 }
 
 impl Server for Ctx {
@@ -56,6 +39,24 @@ impl Server for Ctx {
     fn user(&self, name: &[u8]) -> Reply {
         self.call_words(How::PLAIN, &[&b"ACL"[..], b"GETUSER", name])
             .map_or(Reply::Nil, |reply| reply.bulks())
+    }
+}
+
+impl Circumstances for Ctx {
+    fn is_paused(&self) -> bool {
+        api::is_paused()
+    }
+
+    fn is_in_transaction(&self, client: u64) -> bool {
+        api::is_in_transaction(client)
+    }
+
+    fn release(&self) -> Option<Release> {
+        info::release(self)
+    }
+
+    fn new_census(&self) -> Census {
+        Census::new(self, &GRANTED, &user_lines(self))
     }
 }
 
@@ -82,15 +83,7 @@ impl Sharing {
         Sharing {
             local: RefCell::new(unshared()),
             at_start: RefCell::new(Some(at_start)),
-            census: RefCell::default(),
-            must_describe: Cell::new(false),
-            values_of_users: RefCell::default(),
-            values_of_settings: RefCell::default(),
-            are_users_stale: Cell::new(false),
-            stale_users: RefCell::default(),
-            are_settings_stale: Cell::new(false),
-            queuing: RefCell::default(),
-            rests_until: Cell::new(Instant::now()),
+            survey: RefCell::default(),
         }
     }
 
@@ -104,8 +97,7 @@ impl Sharing {
     /// This node was removed. Its server keeps the users and settings that it has.
     pub fn leave(&self) {
         self.local.replace(unshared());
-        self.must_describe.set(false);
-        self.are_users_stale.set(true);
+        self.survey.borrow_mut().start_over();
     }
 
     /// Whether the log holds entries that earlier releases cannot read.
@@ -134,100 +126,45 @@ impl Sharing {
     pub fn sees(&self, state: &Admin, command: &[&Str], client: Option<u64>) -> bool {
         let is_taken = self.takes(state, command);
         if !is_taken && sharing::is_about_users(&bytes(command)) {
-            let names = if command[1].is("setuser") { &command[2..3] } else { &command[2..] };
-            self.stale_users.borrow_mut().extend(names.iter().map(|name| name.bytes().to_vec()));
-            self.are_users_stale.set(self.are_users_stale.get() || names.is_empty());
-            let mut queuing = self.queuing.borrow_mut();
-            let is_new = |id: &u64| api::is_in_transaction(*id) && !queuing.contains(id);
-            client.filter(is_new).into_iter().for_each(|id| queuing.push(id));
+            let queuing = client.filter(|id| api::is_in_transaction(*id));
+            self.survey.borrow_mut().note_command(&bytes(command), queuing);
         }
         is_taken
     }
 
     pub fn settings_changed(&self, names: &[&CStr]) {
         // The state is borrowed while the module itself changes settings.
-        for name in
-            names.iter().filter(|_| self.local.try_borrow_mut().is_ok()).map(|name| name.to_string_lossy())
-        {
-            let is_watched = SETTINGS.contains(&&*name) || COMPARED.contains(&&*name);
-            self.are_settings_stale.set(self.are_settings_stale.get() || is_watched);
-            self.stale_users.borrow_mut().extend((name == "requirepass").then(|| b"default".to_vec()));
+        if self.local.try_borrow_mut().is_ok() {
+            names.iter().for_each(|name| self.survey.borrow_mut().note_setting(&name.to_string_lossy()));
         }
-    }
-
-    fn is_counting(&self) -> bool {
-        self.census.borrow().as_ref().is_some_and(|census| !census.is_complete())
     }
 
     /// Called several times a second.
     pub fn look(&'static self, ctx: &Ctx, state: &'static Admin) {
-        let is_stale = self.are_users_stale.get()
-            || self.are_settings_stale.get()
-            || !self.stale_users.borrow().is_empty();
-        if !is_stale && !self.is_counting()
-            || Instant::now() < self.rests_until.get()
-            || ctx.is_loading()
-            || state.serving.is_in_command()
-        {
+        let began_us = clock::now_us();
+        if !self.survey.borrow().is_due(began_us) || ctx.is_loading() || state.serving.is_in_command() {
             return;
         }
-        let began = Instant::now();
         if self.is_on() {
             self.local.borrow_mut().enforce(ctx);
         }
-        self.are_settings_stale.set(false);
         self.read_values(ctx, state);
-        let rest = began.elapsed() * (RESTS - 1);
-        self.rests_until.set(Instant::now() + rest);
-        if self.is_counting() {
-            timers::after(ctx, rest, move |ctx| self.look(ctx, state));
+        if let Some(rest_us) = self.survey.borrow_mut().rest(began_us, clock::now_us()) {
+            timers::after(ctx, Duration::from_micros(rest_us), move |ctx| self.look(ctx, state));
         }
     }
 
-    /// Reads the settings, and some of the users that may have changed.
     fn read_values(&self, ctx: &Ctx, state: &Admin) {
-        self.queuing.borrow_mut().retain(|id| api::is_in_transaction(*id));
-        let (are_all_stale, stale) = (self.are_users_stale.take(), self.stale_users.take());
-        if api::is_paused() || !self.queuing.borrow().is_empty() {
-            // The command that changes them may not have run yet.
-            self.are_users_stale.set(are_all_stale);
-            self.stale_users.replace(stale.clone());
-        }
-        let local = self.local.borrow();
-        let census = (!local.state().is_on()).then(|| self.count(ctx, are_all_stale, stale));
-        let is_complete = census.as_ref().is_none_or(Census::is_complete);
-        if is_complete {
-            let own = census.as_ref().map(|census| census.values(info::release(ctx)));
-            self.values_of_users.replace(own.unwrap_or_else(|| local.values_of_shared_users()));
-        }
-        self.values_of_settings.replace(local.values_of_settings(ctx));
+        let described = self.survey.borrow_mut().read(ctx, &self.local.borrow());
         self.tell_values(state);
-        if is_complete && self.must_describe.take() {
-            let edit = local.describe(ctx, census.as_ref());
+        if let Some(edit) = described {
             state.serving.bridge.tell_raft(ToNode::Sharing(FromServer::Begin(edit)));
         }
-        self.census.replace(census);
-    }
-
-    /// Takes the census one slice further, or begins a new one.
-    fn count(&self, ctx: &Ctx, are_all_stale: bool, stale: BTreeSet<Word>) -> Census {
-        let (mut census, slice) = match self.census.take().filter(|_| !are_all_stale) {
-            Some(census) => (census, SLICE),
-            None => {
-                self.values_of_users.replace([(USERS.into(), BEING_READ.into())].into());
-                (Census::new(ctx, &GRANTED, &user_lines(ctx)), FIRST_SLICE)
-            }
-        };
-        census.doubt(ctx, stale);
-        census.read(ctx, slice);
-        census
     }
 
     /// A node that has just joined or founded a cluster does not know them yet.
     pub fn tell_values(&self, state: &Admin) {
-        let mut values = self.values_of_users.borrow().clone();
-        values.extend(self.values_of_settings.borrow().clone());
-        state.serving.bridge.tell_raft(ToNode::Sharing(FromServer::Values(values)));
+        state.serving.bridge.tell_raft(ToNode::Sharing(FromServer::Values(self.survey.borrow().values())));
     }
 
     pub fn handle(&self, ctx: &Ctx, state: &Admin, message: ToServer) {
@@ -245,7 +182,7 @@ impl Sharing {
                 FromServer::Checked(check, result.err())
             }
             ToServer::Describe => {
-                self.must_describe.set(true);
+                self.survey.borrow_mut().must_describe = true;
                 return self.read_values(ctx, state);
             }
         };

@@ -4,7 +4,7 @@ use crate::node::bridge::{Answer, Bridge, Ticket, ToNode, ToRaft};
 use crate::redis::admin::Admin;
 use crate::redis::clients::wait;
 use crate::redis::sys::api::blocked::Blocked;
-use crate::redis::sys::api::{timers, Ctx, Done};
+use crate::redis::sys::api::{timers, Ctx, Done, Str};
 use crate::resp::Part;
 use crate::server::tree::Tree;
 use crate::server::views::{LOADING, NO_LEADER};
@@ -68,6 +68,12 @@ impl Tickets {
     /// Gives the next answer to `step` and not to the client. If the client waits no longer, the request ends there.
     pub fn intercept(&self, ticket: Ticket, step: impl FnOnce(&Ctx, Answer) + 'static) {
         self.steps.borrow_mut().insert(ticket, Box::new(step));
+    }
+
+    /// Lets `reply` answer the client, with the words of its command.
+    pub fn resume(&self, ticket: Ticket, reply: impl FnOnce(&Ctx, &[&Str]) -> Done + 'static) {
+        let Some((client, _)) = self.issued.borrow().get(&ticket).copied() else { return };
+        client.wake(reply);
     }
 
     fn forget_finished(&self) {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// It sets the password of the default user.
 const REQUIREPASS: &str = "requirepass";
-const DEFAULT: &[u8] = b"default";
+pub(super) const DEFAULT: &[u8] = b"default";
 
 fn is(words: &[&[u8]], name: &str, subcommand: &str) -> bool {
     matches!(words, [first, second, ..] if first.eq_ignore_ascii_case(name.as_bytes()) && second.eq_ignore_ascii_case(subcommand.as_bytes()))

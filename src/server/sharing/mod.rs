@@ -3,10 +3,13 @@
 mod census;
 mod commands;
 mod local;
+pub mod rights;
+mod survey;
 
 pub use census::Census;
 pub use commands::{breaks_listing, edit, is_about_users, is_shared, users_of_file};
 pub use local::Local;
+pub use survey::{Circumstances, Survey};
 
 use crate::node::shared::Word;
 use crate::resp::Reply;
