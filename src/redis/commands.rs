@@ -136,7 +136,9 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         ctx.reply_error("ERR RAFT.MARK is part of the replication stream")
     })?;
     let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading allow-busy deny-script";
-    create(ctx, c"RAFT.FORWARD", flags, |ctx, words| forwarding::forward_command(ctx, get().serving, words))?;
+    create(ctx, c"RAFT.FORWARD", flags, |ctx, words| {
+        forwarding::forward_command(ctx, get().serving, words, get().admin.sharing.is_in_the_log())
+    })?;
     let flags = c"no-auth may-replicate no-monitor no-slowlog allow-stale deny-script";
     create(ctx, c"RAFT.RESTORING", flags, |ctx, words| restoring::step_command(ctx, get().admin, words))?;
     let flags = c"admin no-auth no-monitor no-slowlog allow-stale allow-loading deny-script";

@@ -82,8 +82,13 @@ impl<'p> Session<'p> {
 
     /// Has the local server check the password, `protected-mode` and the right to `PSYNC`. The error is the reply.
     pub fn check_rights(&self) -> Result<(), String> {
+        self.ask_for_rights("-1")
+    }
+
+    /// With `confirm` the server asks the cluster as well, because it may not know yet that the user is deleted (N14).
+    fn ask_for_rights(&self, how: &str) -> Result<(), String> {
         let origin = if self.remote.ip().to_canonical().is_loopback() { "local" } else { "remote" };
-        match self.user.ask(&self.port.server.to_string(), &["RAFT.ACL", "PSYNC", origin, "-1"]) {
+        match self.user.ask(&self.port.server.to_string(), &["RAFT.ACL", "PSYNC", origin, how]) {
             Ok(resp::Reply::Status(_)) => Ok(()),
             Ok(resp::Reply::Error(error))
                 if ["NOAUTH", "NOPERM", "WRONGPASS", "DENIED"].iter().any(|code| error.starts_with(code)) =>
@@ -130,6 +135,9 @@ impl<'p> Session<'p> {
     }
 
     fn synchronize(&mut self, wish: &Wish) -> io::Result<Cursor> {
+        if let Err(error) = self.ask_for_rights("confirm") {
+            return self.send(format!("-{error}\r\n").as_bytes()).and(Err(io::Error::other(error)));
+        }
         // A replica takes empty lines as signs of life while it waits for the answer.
         match self.ask(Request::Start(wish.position.clone()), b"\n") {
             Ok(Reply::Continue(cursor)) => {

@@ -41,6 +41,11 @@ impl<W> Desk<W> {
         matches!(&self.phase, Phase::Planning(id) | Phase::Planned { id, .. } | Phase::Restoring(id) if id == wanted)
     }
 
+    /// Whether the status is a plan, which names keys.
+    pub fn has_plan(&self) -> bool {
+        matches!(self.phase, Phase::Planned { .. })
+    }
+
     pub fn is_idle(&self) -> bool {
         matches!(self.phase, Phase::Idle)
     }
@@ -95,7 +100,7 @@ impl<W> Desk<W> {
 
     /// Discards plan `id` unless it is confirmed.
     pub fn expire(&mut self, id: &str) {
-        if matches!(self.phase, Phase::Planned { .. }) {
+        if self.has_plan() {
             self.end(id, "The plan has expired.");
         }
     }

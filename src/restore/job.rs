@@ -79,8 +79,10 @@ impl Restorer {
         self.desk.lock().expect("no holder of this lock can panic")
     }
 
-    pub fn status(&self) -> String {
-        self.desk().status()
+    /// The text, and whether it names keys.
+    pub fn status(&self) -> (String, bool) {
+        let desk = self.desk();
+        (desk.status(), desk.has_plan())
     }
 
     pub fn cancel(&self) -> Result<(), String> {

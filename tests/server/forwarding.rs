@@ -518,22 +518,26 @@ fn the_secret_gives_only_the_right_to_publish_with_default_settings() {
         secret,
         other_secret: None,
     };
-    assert!(cluster.connect(0).run("CONFIG SET requirepass secret").is_ok());
+    let mut admin = cluster.connect(0);
+    assert!(admin.run("CONFIG SET requirepass secret").is_ok());
     let mut node = cluster.connect(0);
     let nonce = node.run("RAFT.FORWARD PIPELINE").text();
-    let mut admit = |guise: Guise| {
+    let admit = |node: &mut Connection, guise: Guise| {
         let proof = proof(&identity, identity.node_id, nonce.as_bytes(), &guise);
         node.call(&[b"RAFT.FORWARD", &guise.user[..], b"0", proof.as_bytes()]).unwrap()
     };
-    assert!(
-        admit(Guise { user: b"default".to_vec(), ..Guise::publisher() }).is_error("ERR this node takes no")
-    );
-    assert!(admit(Guise::publisher()).is_ok());
-    assert_eq!(node.run("PUBLISH c x").integer(), 0);
-    for line in
-        ["GET k", "SET k v", "RAFT SET k v", "RAFT MULTI", "EVAL return 0", "SUBSCRIBE c", "CONFIG GET *"]
-    {
-        assert!(node.run(line).is_error("NOPERM"), "{line}");
+    let user = Guise { user: b"default".to_vec(), ..Guise::publisher() };
+    assert!(admit(&mut node, user).is_error("ERR this node takes no"));
+    for guise in [Guise::publisher(), Guise::publisher_for(b"default")] {
+        assert!(admit(&mut node, guise).is_ok());
+        assert_eq!(node.run("PUBLISH c x").integer(), 0);
+        for line in ["GET k", "SET k v", "RAFT SET k v", "RAFT MULTI", "EVAL return 0", "SCRIPT FLUSH"] {
+            assert!(node.run(line).is_error("NOPERM"), "{line}");
+        }
+        assert!(["SUBSCRIBE c", "CONFIG GET *"].iter().all(|line| node.run(line).is_error("")));
+        assert!(
+            admin.run("CONFIG SET raft.share-config yes").is_ok() && admin.run("ACL SETUSER shared").is_ok()
+        );
     }
 }
 

@@ -148,6 +148,83 @@ fn a_deleted_user_gets_nothing_done_at_a_follower_that_lags() {
 }
 
 #[test]
+fn a_deleted_user_gets_no_data_and_no_message_through_a_follower_that_lags() {
+    let _serial = serial(seconds(180));
+    let module_arguments = arguments(&["share-config=yes"]);
+    let mut cluster = Cluster::start_with(&Options {
+        proxied: true,
+        replication: true,
+        module_arguments,
+        ..Options::default()
+    });
+    cluster.transfer(0);
+    let (mut admin, mut at_follower) = (cluster.connect(0), cluster.connect(2));
+    ok(&mut admin, "ACL SETUSER gone on >secret ~* &* +@all");
+    ok(&mut admin, "ACL SETUSER kept on >secret ~* &* +@all");
+    ok(&mut admin, "SET k old");
+    let moment = cluster.number(0, "raft_commit_index");
+    ok(&mut admin, "SET k new");
+    cluster.wait_converged();
+    let user = |name: &str| log_in(cluster.server_at(2), &format!("{name} secret")).unwrap();
+    let (mut gone, mut kept, mut subscriber, mut listener) =
+        (user("gone"), user("kept"), user("gone"), user("kept"));
+    assert_eq!(
+        (gone.run("RAFT.DEBUG EXEC GET k").text(), gone.run("PUBLISH c x").integer()),
+        ("new".into(), 0)
+    );
+    ok(&mut gone, "CONFIG SET raft.ignored-commands dbsize");
+    assert_eq!(gone.run("DBSIZE").integer(), 1);
+    let confirmation = crate::restore::next(&gone.run(&format!("RAFT.RESTORE ENTRY {moment}")));
+    assert_eq!(crate::restore::next(&gone.run("RAFT.RESTORE STATUS")), confirmation);
+    let mut replica = Connection::open(cluster.server_at(2).replication_port()).unwrap();
+    ok(&mut replica, "AUTH gone secret");
+    assert_eq!(subscriber.run("SUBSCRIBE news"), listener.run("SUBSCRIBE news"));
+
+    // Node 2 hears nothing from the leader, misses no heartbeat, and can still ask it.
+    ok(&mut at_follower, "CONFIG SET raft.election-timeout 60000 raft.request-timeout 20000");
+    cluster.proxy().set(cluster.id(0), cluster.id(2), Fault::Cut);
+    assert_eq!(admin.run("ACL DELUSER gone").integer(), 1);
+    ok(&mut admin, "ACL SETUSER kept resetchannels &news");
+    refused(&mut gone, "PUBLISH news forged", "NOPERM");
+    refused(&mut kept, "PUBLISH c forged", "NOPERM");
+    assert_eq!(kept.run("PUBLISH news later").integer(), 0);
+    let mut waiting = vec![subscriber];
+    for line in [
+        "RAFT.DEBUG EXEC GET k",
+        "CONFIG SET raft.ignored-commands get",
+        "RAFT.RESTORE STATUS",
+        &confirmation,
+    ] {
+        let mut connection = user("gone");
+        connection.send(&line.split(' ').collect::<Vec<_>>()).unwrap();
+        cluster.wait_blocked(2, waiting.len());
+        waiting.push(connection);
+    }
+    replica.send(&["SYNC"]).unwrap();
+    cluster.wait_blocked(2, waiting.len());
+    assert_eq!(
+        (users(&mut at_follower).len(), at_follower.run("RAFT.DEBUG EXEC GET k").text()),
+        (3, "new".into())
+    );
+    let log = cluster.log_directory(0);
+    wait_for("the leader to abandon the restore", PATIENCE, || {
+        String::from_utf8_lossy(&raftlog_tool(&["dump", log.to_str().unwrap()]).stdout).contains("abandoned")
+    });
+
+    cluster.proxy().heal_all();
+    ok(&mut admin, "CONFIG SET raft.request-timeout 100");
+    assert_eq!(listener.receive().unwrap().array()[2].text(), "later");
+    for mut connection in waiting.into_iter().chain([replica]) {
+        assert_eq!(connection.receive().ok().filter(|reply| !reply.is_error("")), None);
+    }
+    wait_for("the restore's end", PATIENCE, || {
+        at_follower.run("RAFT.RESTORE STATUS").text().contains("has no right")
+    });
+    assert_eq!(admin.run("GET k").text(), "new");
+    assert_eq!(setting(&mut at_follower, "raft.ignored-commands"), "dbsize");
+}
+
+#[test]
 fn bad_input_changes_nothing_and_passwords_are_shown_nowhere() {
     let _serial = serial(seconds(120));
     let mut cluster = start(1, &["share-config=yes"]);

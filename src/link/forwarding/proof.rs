@@ -35,8 +35,18 @@ impl Guise {
         Guise { user: PUBLISHER.to_vec(), database: 0, resp3: false, leaves_untouched: false }
     }
 
+    /// The guise that may only publish, and only what `user` may by the leader's users.
+    pub fn publisher_for(user: &[u8]) -> Guise {
+        Guise { user: [PUBLISHER, b" ", user].concat(), ..Guise::publisher() }
+    }
+
     pub fn is_publisher(&self) -> bool {
-        self.user == PUBLISHER
+        self.user.starts_with(PUBLISHER)
+    }
+
+    /// The ACL user whose rights count. `None` for [`Guise::publisher`].
+    pub fn acl_user(&self) -> Option<&[u8]> {
+        self.user.strip_prefix(PUBLISHER).map_or(Some(&self.user), |rest| rest.strip_prefix(b" "))
     }
 }
 

@@ -2,11 +2,12 @@
 //! users are shared.
 
 use crate::redis::acl;
-use crate::redis::admin::Admin;
+use crate::redis::admin::{rights, Admin};
 use crate::redis::config::{protected_mode, saved_files};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, How, Str};
 use crate::redis::sys::internals::symbols;
+use crate::server::sharing::OPENS_DATA;
 
 /// `RAFT.ACL <command>`: the filter's wrapper for `ACL LOAD`, `ACL SAVE` and `CONFIG REWRITE`, and for what changes
 /// shared users and settings.
@@ -16,7 +17,10 @@ pub fn acl_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         command.get(position).is_some_and(|word| word.bytes().eq_ignore_ascii_case(name.as_bytes()))
     };
     if command.len() == 3 && is(0, "psync") {
-        return check_replica(ctx, command, is(1, "local"));
+        return check_replica(ctx, state, command, is(1, "local"));
+    }
+    if state.sharing.guards(command) {
+        return set_guarded(ctx, state, words);
     }
     if state.sharing.takes(state, command) {
         return state.sharing.run(ctx, state, command);
@@ -54,13 +58,34 @@ pub fn acl_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     })
 }
 
-/// `RAFT.ACL PSYNC local|remote -1`: `raft.replication-port` asks as a replica's user whether that may replicate.
-fn check_replica(ctx: &Ctx, command: &[&Str], is_local: bool) -> Done {
+/// A further setting might be one that the server protects from this client, and not from a module.
+fn set_guarded(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    (3..words.len()).for_each(|position| ctx.redact(position));
+    match acl::refusal(ctx, &words[1..]) {
+        Some(refusal) => ctx.reply_error(&refusal),
+        None if words.len() != 5 || !words[3].is(OPENS_DATA) => {
+            ctx.reply_error(&format!("ERR set {OPENS_DATA} separately"))
+        }
+        None => {
+            let value = words[4].lossy();
+            rights::show_data(ctx, state, words, move |ctx, _| {
+                let reply = ctx.call_words(How::PLAIN, &["CONFIG", "SET", OPENS_DATA, &value]);
+                ctx.reply_result(reply.ok_or_else(|| format!("ERR {}", std::io::Error::last_os_error())))
+            })
+        }
+    }
+}
+
+/// `RAFT.ACL PSYNC local|remote -1|confirm`: `raft.replication-port` asks as a replica's user whether that may replicate.
+fn check_replica(ctx: &Ctx, state: &'static Admin, command: &[&Str], is_local: bool) -> Done {
     match acl::refusal(ctx, command) {
         _ if !is_local && protected_mode::is_protected(ctx) => {
             ctx.reply_error("DENIED protected-mode refuses other machines: set a password (requirepass)")
         }
         Some(refusal) => ctx.reply_error(&refusal),
+        None if command[2].is("confirm") => {
+            rights::show_data(ctx, state, command, |ctx, _| ctx.reply_status("OK"))
+        }
         None => ctx.reply_status("OK"),
     }
 }

@@ -24,7 +24,7 @@ pub fn debug_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
             return ctx.reply_error(text);
         }
     }
-    rights::show_data(ctx, state, words, |ctx, words| read_here(ctx, state, &words[2..]))
+    rights::show_data(ctx, state, words, move |ctx, words| read_here(ctx, state, &words[2..]))
 }
 
 fn read_here(ctx: &Ctx, state: &'static Admin, command: &[&Str]) -> Done {

@@ -2,7 +2,7 @@
 
 use crate::node::shared::Warrant;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
-use crate::redis::admin::Admin;
+use crate::redis::admin::{rights, Admin};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
@@ -32,7 +32,12 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
     }
     let restorer = state.restorer;
     Ok(match order {
-        Order::Status => tickets::reply_lines(ctx, &restorer.status()),
+        Order::Status => match restorer.status() {
+            (plan, true) => {
+                rights::show_data(ctx, state, words, move |ctx, _| tickets::reply_lines(ctx, &plan))
+            }
+            (text, false) => tickets::reply_lines(ctx, &text),
+        },
         Order::Cancel => restorer.cancel().map(|()| ctx.reply_status("OK"))?,
         Order::Confirm(id) => tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| {
             restorer.confirm(&id, &warrant.user, ticket)

@@ -122,9 +122,14 @@ impl Sharing {
             || api::is_since_7_2() && sharing::breaks_listing(&words)
     }
 
-    /// As [`Sharing::takes`], for the filter. Notes a change of users that is left to the server, which has no event for it.
+    /// Whether the cluster must confirm the rights to this `CONFIG SET`.
+    pub fn guards(&self, command: &[&Str]) -> bool {
+        self.is_on() && sharing::opens_data(&bytes(command))
+    }
+
+    /// Whether the filter wraps the command. Notes a change of users that is left to the server, which has no event for it.
     pub fn sees(&self, state: &Admin, command: &[&Str], client: Option<u64>) -> bool {
-        let is_taken = self.takes(state, command);
+        let is_taken = self.takes(state, command) || self.guards(command);
         if !is_taken && sharing::is_about_users(&bytes(command)) {
             let queuing = client.filter(|id| api::is_in_transaction(*id));
             self.survey.borrow_mut().note_command(&bytes(command), queuing);

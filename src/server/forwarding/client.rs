@@ -51,6 +51,11 @@ pub struct Client<H: Handles> {
     pub attempts: Attempts,
 }
 
+/// The guise of a message. The leader checks the rights of a shared user again, as this node may lag.
+fn publisher<H: Handles>(host: &impl Host<H>, user: impl FnOnce() -> Vec<u8>) -> Rc<Guise> {
+    Rc::new(if host.status().shares_config { Guise::publisher_for(&user()) } else { Guise::publisher() })
+}
+
 impl<H: Handles> Client<H> {
     pub fn new(host: &impl Host<H>, id: u64) -> Self {
         Client {
@@ -95,7 +100,8 @@ impl<H: Handles> Client<H> {
         let (words, class) = (call.words(), call.class);
         let is_only_message =
             class == Class::Publish && !self.pipeline.transaction.is_open() && !super::is_on(host);
-        let guise = if is_only_message { Rc::new(Guise::publisher()) } else { self.share(host.guise()) };
+        let guise =
+            if is_only_message { publisher(host, || host.guise().user) } else { self.share(host.guise()) };
         // The leader words the error for an unknown command.
         let authorized = if class == Class::Unknown { Ok(None) } else { host.authorize() };
         if authorized.is_err() {
@@ -258,7 +264,7 @@ impl<H: Handles> Client<H> {
             return self.refuse(host, &Refusal::Moved(address.to_string()));
         }
         if !first.guise.is_publisher() {
-            first.guise = Rc::new(Guise::publisher());
+            first.guise = publisher(host, || first.guise.user.clone());
             return Ok(());
         }
         // The leader is of a release that takes no messages: only the subscribers of this node get it.

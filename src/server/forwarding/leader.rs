@@ -106,7 +106,8 @@ impl Nodes {
         }
         let leads = admits().leads() && !connection.is_outdated;
         connection.is_fenced |= connection.is_pipelined && !leads;
-        (connection.is_fenced || !leads).then_some(Word::Raft)
+        let exceeds = connection.is_publisher && class != Class::Publish;
+        (connection.is_fenced || !leads || exceeds).then_some(Word::Raft)
     }
 
     /// A forwarded command is never forwarded again.

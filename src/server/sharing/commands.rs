@@ -26,6 +26,15 @@ pub fn breaks_listing(words: &[&[u8]]) -> bool {
     is(words, "acl", "setuser") && words.iter().skip(3).any(|rule| rules::breaks_listing(rule))
 }
 
+/// A setting of each node, by which a client can read there without the leader.
+pub const OPENS_DATA: &str = "raft.ignored-commands";
+
+/// Whether the command sets [`OPENS_DATA`]. The server reads a name up to a zero byte.
+pub fn opens_data(words: &[&[u8]]) -> bool {
+    let mut names = words.iter().skip(2).step_by(2).filter_map(|word| word.get(..OPENS_DATA.len()));
+    is(words, "config", "set") && names.any(|name| name.eq_ignore_ascii_case(OPENS_DATA.as_bytes()))
+}
+
 /// Whether the cluster carries this command out. `is_on` is `false` while sharing is only wished for.
 pub fn is_shared(words: &[&[u8]], is_on: bool) -> bool {
     let names = || words.iter().skip(2).step_by(2).filter_map(|word| shared_name(word));

@@ -7,7 +7,7 @@ pub mod rights;
 mod survey;
 
 pub use census::Census;
-pub use commands::{breaks_listing, edit, is_about_users, is_shared, users_of_file};
+pub use commands::{breaks_listing, edit, is_about_users, is_shared, opens_data, users_of_file, OPENS_DATA};
 pub use local::Local;
 pub use survey::{Circumstances, Survey};
 

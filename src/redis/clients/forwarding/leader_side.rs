@@ -28,6 +28,7 @@ fn admit(
     user: &[u8],
     database: Option<i32>,
     proof: &[u8],
+    has_shared: bool,
 ) -> Result<Done, String> {
     let nodes = &state.forwarding.nodes;
     let (client, identity) = (ctx.client_id(), state.bridge.identity());
@@ -44,9 +45,9 @@ fn admit(
     if !ctx.select_database(database) {
         return Err(format!("ERR DB index is out of range: the leader has no database {database}"));
     }
-    let is_known = if guise.is_publisher() { become_publisher(ctx) } else { ctx.become_user(user, || {}) };
-    if !is_known {
-        let user = String::from_utf8_lossy(user);
+    let acl_user = guise.acl_user().filter(|_| has_shared || !guise.is_publisher());
+    if !acl_user.map_or_else(|| become_publisher(ctx), |name| ctx.become_user(name, || {})) {
+        let user = String::from_utf8_lossy(acl_user.unwrap_or(user));
         return Err(format!("NOPERM the leader does not know the user '{user}', or has it disabled"));
     }
     nodes.admit(client, secret, guise.is_publisher());
@@ -85,7 +86,8 @@ fn run_errand(ctx: &Ctx, state: &'static Serving, verb: &Str, argument: &[u8]) -
     Ok(ctx.reply_status("OK"))
 }
 
-pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
+/// `has_shared`: the log holds users, so a node may publish in the name of one.
+pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str], has_shared: bool) -> Done {
     let nodes = &state.forwarding.nodes;
     let result = match *words {
         [_] if !module_settings::current().follower_proxy => Err(DECLINED.into()),
@@ -95,7 +97,7 @@ pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Do
             run_errand(ctx, state, verb, argument.bytes())
         }
         [_, user, database, proof] => {
-            admit(ctx, state, user.bytes(), database.lossy().parse().ok(), proof.bytes())
+            admit(ctx, state, user.bytes(), database.lossy().parse().ok(), proof.bytes(), has_shared)
         }
         _ => Ok(ctx.wrong_arity()),
     };
