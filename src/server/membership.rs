@@ -211,7 +211,8 @@ mod tests {
 
     #[test]
     fn a_follower_leaves_a_name_to_the_leader() {
-        assert_eq!(for_leader(&sample::status(), "9"), Ok(9));
-        assert!(for_leader(&sample::status(), "unknown:1").is_err_and(|error| error.starts_with("MOVED 0 ")));
+        let status = Status { leader_addr: Some("a:1".into()), ..sample::status() };
+        assert_eq!(for_leader(&status, "9"), Ok(9));
+        assert!(for_leader(&status, "unknown:1").is_err_and(|error| error.starts_with("MOVED 0 ")));
     }
 }
