@@ -2,7 +2,7 @@
 
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::node::members::Members;
+use redisraft::node::members::{needs_groups, Members};
 use redisraft::resp::encode_command;
 
 /// The payload of a membership entry.
@@ -14,7 +14,9 @@ pub fn check(bytes: &[u8]) {
             let membership = members.membership();
             assert!(membership.voters.is_disjoint(&membership.learners));
             assert_eq!(membership.voters.len() + membership.learners.len(), members.0.len());
-            assert_eq!(Members::decode(&members.encode()), Ok(members), "what is encoded comes back");
+            let encoded = members.encode_with(needs_groups(bytes));
+            assert_eq!(needs_groups(&encoded), needs_groups(bytes));
+            assert_eq!(Members::decode(&encoded), Ok(members), "what is encoded comes back");
         }
         Err(error) => assert!(error.to_string().len() < 200),
     }

@@ -95,6 +95,10 @@ pub enum ToNode {
         ticket: Ticket,
         id: NodeId,
     },
+    /// Commit that all members must know groups, unless that is so already. For the leader.
+    NeedGroups {
+        ticket: Ticket,
+    },
     /// Replace the secret of the cluster.
     RotateSecret {
         ticket: Ticket,

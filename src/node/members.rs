@@ -2,7 +2,8 @@
 //!
 //! The payload of a membership entry has one RESP command per member, so any tool that prints the log can show it:
 //! `MEMBER <id> voter|learner <client host:port> <peer host:port> [memory]`.
-//! A change of the shared configuration may follow them: see `shared/mod.rs`.
+//! The line `NEEDS groups` may follow them (`membership/needs.rs`), and then a change of the shared configuration
+//! (`shared/mod.rs`).
 
 use super::address::Addresses;
 use super::shared::{self, Change};
@@ -13,6 +14,7 @@ use thiserror::Error;
 
 /// The last word for a member whose log is in memory.
 const IN_MEMORY: &[u8] = b"memory";
+const NEEDS_GROUPS: &[u8] = b"*2\r\n$5\r\nNEEDS\r\n$6\r\ngroups\r\n";
 
 /// One node, as the cluster knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +74,12 @@ impl Members {
         out
     }
 
-    /// Reads what [`Members::encode`] wrote; the bytes come from a peer or from the disk.
+    /// As [`Members::encode`], with the line that earlier releases refuse if the cluster `needs_groups`.
+    pub fn encode_with(&self, needs_groups: bool) -> Vec<u8> {
+        [&self.encode()[..], if needs_groups { NEEDS_GROUPS } else { &[] }].concat()
+    }
+
+    /// Reads what [`Members::encode_with`] wrote; the bytes come from a peer or from the disk.
     pub fn decode(bytes: &[u8]) -> Result<Members, MembersError> {
         let mut members = BTreeMap::new();
         let (mut at, mut args) = (0, Vec::new());
@@ -80,6 +87,10 @@ impl Members {
             let malformed = MembersError::Malformed { offset: at, length: bytes.len() };
             if bytes[at..].starts_with(shared::START) {
                 return Change::decode(&bytes[at..]).map(|_| Members(members)).ok_or(malformed);
+            }
+            if !members.is_empty() && bytes[at..].starts_with(NEEDS_GROUPS) {
+                at += NEEDS_GROUPS.len();
+                continue;
             }
             let Ok(Some(used)) = resp::parse_command(&bytes[at..], &resp::Limits::PEER, &mut args) else {
                 return Err(malformed);
@@ -92,6 +103,17 @@ impl Members {
         }
         Ok(Members(members))
     }
+}
+
+/// Whether the members of an entry or a snapshot have the line `NEEDS groups`.
+pub fn needs_groups(mut payload: &[u8]) -> bool {
+    while !payload.starts_with(NEEDS_GROUPS) {
+        match resp::parse_command(payload, &resp::Limits::PEER, &mut Vec::new()) {
+            Ok(Some(used)) if !payload.starts_with(shared::START) => payload = &payload[used..],
+            _ => return false,
+        }
+    }
+    true
 }
 
 fn decode_member(bytes: &[u8], args: &[std::ops::Range<usize>]) -> Option<(NodeId, Member)> {
@@ -137,6 +159,16 @@ mod tests {
         let bytes = three().encode();
         let whole: Vec<usize> = (0..=bytes.len()).filter(|n| Members::decode(&bytes[..*n]).is_ok()).collect();
         assert_eq!(whole.len(), 4, "none, one, two or three members");
+    }
+
+    #[test]
+    fn the_need_for_groups_is_read_and_an_unknown_need_is_refused() {
+        let (without, with) = (three().encode_with(false), three().encode_with(true));
+        assert_eq!(without, three().encode());
+        assert!(needs_groups(&with) && !needs_groups(&without));
+        assert_eq!(Members::decode(&with), Ok(three()));
+        let unknown = String::from_utf8(with).unwrap().replace("groups", "shards");
+        assert!(Members::decode(unknown.as_bytes()).is_err());
     }
 
     #[test]

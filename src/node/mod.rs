@@ -83,7 +83,7 @@ use address::Addresses;
 use frames::{Frame, MembershipFrame, Payload};
 use leadership::Leadership;
 use members::Members;
-use membership::ClusterMembership;
+use membership::{ClusterMembership, Needs};
 use peers::Peers;
 use repair::Repair;
 use rotation::Rotation;
@@ -159,7 +159,9 @@ impl Node {
         let memberships = (start.base.index + 1..).zip(&start.entries);
         let memberships = memberships.filter(|(_, meta)| matches!(meta.kind, EntryKind::Membership(_)));
         let read = |(index, _)| world.read(index).expect("its members were read a moment ago");
-        let mut ledger = Ledger::new(start.snapshot.as_ref(), memberships.map(read));
+        let mut needs = Needs::default();
+        let memberships = memberships.map(read).inspect(|entry| needs.saw(entry.index, &entry.payload));
+        let mut ledger = Ledger::new(start.snapshot.as_ref(), memberships);
         ledger.start(world.bridge());
         let snapshots = Snapshots::new(start.snapshot);
         let restored = Restored {
@@ -175,6 +177,7 @@ impl Node {
         };
         let core = core_settings(start.id, &start.settings, start.seed);
         let mut membership = ClusterMembership::new(start.id, start.addresses, start.members, world.now_us());
+        membership.needs = needs;
         membership.announce_later(world.now_us(), &start.settings);
         let (raft, is_witness) = (Raft::new(core, restored, world.now_us()), start.settings.witness);
         let mut node = Node {

@@ -90,6 +90,7 @@ impl Node {
         }
         let entries = write.append.map_or(Vec::new(), |append| to_write(&append, input));
         for entry in entries.iter().filter(|entry| entry.kind == Kind::Membership) {
+            self.membership.needs.saw(entry.index, &entry.payload);
             if self.sharing.ledger.appended(entry) {
                 continue;
             }
@@ -124,6 +125,7 @@ impl Node {
     fn truncated<W: World>(&mut self, world: &mut W, from: u64) {
         // A second line of defence that no test can reach, because the core never asks for this.
         assert!(from > self.committed, "entry {from} is committed and cannot be truncated");
+        self.membership.needs.truncated(from);
         self.membership.history.truncated(from);
         self.sharing.ledger.truncated(world.bridge(), from);
         self.repair.entries.look_again();

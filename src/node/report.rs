@@ -271,6 +271,7 @@ impl Node {
             backup: self.backups.status(world),
             comparison: self.repair.datasets.status(),
             shares_config: self.sharing.ledger.committed().is_on(),
+            needs_groups: self.membership.needs.groups_at(self.committed),
             leader_changes: self.reports.leader_changes,
             handover: self.handover_status(),
             rejected_links: self.rejections(world),

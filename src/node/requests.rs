@@ -14,6 +14,7 @@ impl Node {
             ToNode::RemoveNode { ticket, id } => self.on_remove_node(world, ticket, id),
             ToNode::Edit { ticket, edit } => self.sharing.asking.on_edit(ticket, edit, world.now_us()),
             ToNode::Sharing(message) => self.on_sharing_server(world, message),
+            ToNode::NeedGroups { ticket } => self.on_need_groups(world, ticket),
             ToNode::RotateSecret { ticket } => self.on_rotate(world, ticket),
             ToNode::Transfer { ticket, target } => self.on_transfer(world, ticket, target),
             ToNode::Sealed { attempt, offset } => self.on_sealed(attempt, offset),
@@ -48,6 +49,7 @@ pub fn without_node(bridge: &Bridge, request: &ToNode) {
     | ToNode::AddInMemory { ticket, .. }
     | ToNode::RemoveNode { ticket, .. }
     | ToNode::Edit { ticket, .. }
+    | ToNode::NeedGroups { ticket }
     | ToNode::RotateSecret { ticket }
     | ToNode::Transfer { ticket, .. }
     | ToNode::Compare { ticket }

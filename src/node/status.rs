@@ -278,6 +278,8 @@ pub struct Status {
     pub comparison: ComparisonStatus,
     /// The users and the listed settings belong to the cluster.
     pub shares_config: bool,
+    /// A committed membership has the line `NEEDS groups`.
+    pub needs_groups: bool,
     pub leader_changes: u64,
     pub handover: HandoverStatus,
     /// Refused connections by reason; the reasons are words joined by `_`.

@@ -6,7 +6,7 @@ use crate::log::disk::{Disk, Mode};
 use crate::log::{
     Entry, HardState, Identity, InlineWriter, Kind, Log, LogError, Options, ReadRecord, Reader, WriteRequest,
 };
-use crate::node::members::Members;
+use crate::node::members::{needs_groups, Members};
 use crate::snapshot::{About, Done, Job, SnapshotError, Store};
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -38,6 +38,8 @@ struct LogCopy {
     requests: u64,
     batch: Vec<Entry>,
     batch_bytes: usize,
+    /// The snapshot or a copied entry has the line `NEEDS groups`.
+    needs_groups: bool,
 }
 
 /// Writes directory `to` for one member, from the data that `examine` found in `from`. Everything is durable on return.
@@ -55,7 +57,8 @@ pub fn build(
     assert!(members.0.contains_key(&identity.node_id), "a directory is made for a member");
     let options = Options { wait_for_space: false, ..options.clone() };
     let (log, writer) = Log::create_behind(disk.clone(), to, identity.clone(), found.base, options)?;
-    let mut copy = LogCopy { log, writer, requests: 0, batch: Vec::new(), batch_bytes: 0 };
+    let needs_groups = found.snapshot.as_ref().is_some_and(|about| needs_groups(&about.members));
+    let mut copy = LogCopy { log, writer, requests: 0, batch: Vec::new(), batch_bytes: 0, needs_groups };
     let reader = Reader::open_on(disk.clone(), from)?;
     let mut failure = None;
     let scan = reader.scan(&mut |read| match copy.take(found, &read) {
@@ -69,7 +72,8 @@ pub fn build(
     failure.map_or(Ok(()), Err)?;
     copy.write(None)?;
     assert!(copy.log.last_index() == found.last.0, "what was found is what is copied");
-    let last = Entry::new(found.last.0 + 1, *term, Kind::Membership, Bytes::from(members.encode()));
+    let members = members.encode_with(copy.needs_groups);
+    let last = Entry::new(found.last.0 + 1, *term, Kind::Membership, Bytes::from(members));
     copy.batch.push(last);
     copy.write(Some(HardState { term: *term, vote: None }))?;
     copy.close();
@@ -87,6 +91,7 @@ impl LogCopy {
         if !found.is_live(place, record.header.index) {
             return Ok(());
         }
+        self.needs_groups |= kind == Kind::Membership && needs_groups(record.payload);
         // The checksum that was read is kept, so a payload that changes in memory is not written.
         self.batch.push(Entry {
             index: record.header.index,

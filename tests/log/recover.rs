@@ -196,6 +196,26 @@ fn one_node_goes_on_with_all_that_it_has() {
 }
 
 #[test]
+fn the_need_for_groups_is_kept_unless_it_was_truncated() {
+    for is_kept in [true, false] {
+        let root = fast_directory();
+        let path = root.path().join("log");
+        let mut node = Node::create(&path);
+        node.put_members(1, &[7, 8]);
+        let index = node.put(1, Kind::Membership, members(&[7, 8]).encode_with(true));
+        if !is_kept {
+            node.truncate(index);
+        }
+        node.close();
+        recover_on(&system(), &path, &[7]).expect("recover");
+        assert_eq!(
+            entries(&open(&path).log).pop().expect("the membership").3,
+            members(&[7]).encode_with(is_kept)
+        );
+    }
+}
+
+#[test]
 fn every_member_gets_the_same_log() {
     let root = fast_directory();
     let path = root.path().join("log");

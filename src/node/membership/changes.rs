@@ -36,6 +36,11 @@ pub(crate) enum Change {
     Remove(Removal),
     /// Moves one member, or several that have taken each other's addresses.
     Move(Vec<Move>),
+    /// Logs `NEEDS groups`, and stays queued until that is committed. It waits until `wait_until_us` to hear all members.
+    NeedGroups {
+        ticket: Ticket,
+        wait_until_us: u64,
+    },
 }
 
 /// One line for the server's log.
@@ -51,6 +56,7 @@ impl fmt::Display for Change {
                 write!(f, "node {id} is removed: an empty node has its address, and replaces it")
             }
             Change::Remove(Removal { id, .. }) => write!(f, "node {id} is removed"),
+            Change::NeedGroups { .. } => f.write_str("all members need release 0.3 from now on, for groups"),
             Change::Move(moves) => {
                 let lines = moves.iter().map(|Move { id, addresses: Addresses { clients, peers } }| {
                     format!("node {id} moves to {clients}, for the other nodes {peers}")
@@ -207,6 +213,17 @@ impl Node {
         }
     }
 
+    pub(crate) fn on_need_groups<W: World>(&mut self, world: &mut W, ticket: Ticket) {
+        let wait_until_us = self.wait_until_us(world.now_us());
+        match () {
+            _ if self.raft.role() != Role::Leader => world.bridge().answer(ticket, self.not_leader()),
+            _ if !self.membership.changes.have_room() => {
+                world.bridge().answer(ticket, Answer::Refused(too_many()))
+            }
+            _ => self.membership.changes.push(Change::NeedGroups { ticket, wait_until_us }),
+        }
+    }
+
     /// The learner at exactly these addresses that never acknowledged an entry, because its invitation was lost.
     fn invited_before(&self, id: NodeId, joiner: &Member) -> Option<NodeId> {
         // A restarted in-memory node is a new node.
@@ -222,7 +239,7 @@ impl Node {
 
     fn added(&self, id: NodeId) -> Answer {
         let (cluster_id, secret) = (self.cluster_id.clone(), self.secret.clone());
-        Answer::Added { id, cluster_id, secret, members: self.members().encode() }
+        Answer::Added { id, cluster_id, secret, members: self.encode_members(self.members()) }
     }
 
     pub(crate) fn not_leader(&self) -> Answer {
@@ -261,6 +278,9 @@ impl Node {
             }
             Next::Done => {
                 if let Change::Remove(Removal { asked_by: AskedBy::Administrator(ticket), .. }) = change {
+                    world.bridge().answer(ticket, Answer::Ok);
+                } else if let Change::NeedGroups { ticket, .. } = change {
+                    self.report_now(world); // the status must show it before the answer
                     world.bridge().answer(ticket, Answer::Ok);
                 }
             }
@@ -327,6 +347,14 @@ impl Node {
                 }
                 members.0.remove(&removal.id);
             }
+            Change::NeedGroups { .. } if self.membership.needs.groups_at(self.committed) => {
+                return Next::Done
+            }
+            Change::NeedGroups { wait_until_us, .. } => {
+                if let Some(reason) = self.obstacle_to_groups(world) {
+                    return if world.now_us() < *wait_until_us { Next::Wait } else { Next::Refuse(reason) };
+                }
+            }
             Change::Move(moves) => {
                 for Move { id, addresses } in moves {
                     let Some(member) = members.0.get_mut(id) else { return Next::Done };
@@ -344,7 +372,10 @@ impl Node {
         change: Change,
         members: &Members,
     ) -> Result<(), Fatal> {
-        self.propose_members(world, members)?;
+        match change {
+            Change::NeedGroups { .. } => self.propose_payload(world, members, members.encode_with(true))?,
+            _ => self.propose_members(world, members)?,
+        }
         match self.refused.take() {
             None => {
                 let (id, waiting) = match &change {
@@ -356,10 +387,14 @@ impl Node {
                         (*id, None)
                     }
                     Change::Move(moves) => (moves[0].id, None),
+                    Change::NeedGroups { .. } => (self.id, None),
                 };
                 log::info!("{change} (entry {})", self.raft.last().index);
                 self.membership.changes.in_flight =
                     Some(InFlight { index: self.raft.last().index, id, waiting });
+                if matches!(change, Change::NeedGroups { .. }) {
+                    self.membership.changes.queue.push_front(change);
+                }
             }
             Some(Refusal::ChangeInProgress | Refusal::TermNotCommitted) => {
                 self.membership.changes.queue.push_front(change)
@@ -371,7 +406,9 @@ impl Node {
 
     fn refuse_change<W: World>(&mut self, world: &mut W, change: &Change, reason: String) {
         match change {
-            Change::Add { ticket, .. } => world.bridge().answer(*ticket, Answer::Refused(reason)),
+            Change::Add { ticket, .. } | Change::NeedGroups { ticket, .. } => {
+                world.bridge().answer(*ticket, Answer::Refused(reason))
+            }
             Change::Remove(Removal { id, asked_by, .. }) => match asked_by {
                 AskedBy::Administrator(ticket) => world.bridge().answer(*ticket, Answer::Refused(reason)),
                 AskedBy::Successor(ticket) => {
@@ -393,7 +430,16 @@ impl Node {
         world: &mut W,
         members: &Members,
     ) -> Result<(), Fatal> {
-        let entry = Entry::new(0, 0, Kind::Membership, Bytes::from(members.encode()));
+        self.propose_payload(world, members, self.encode_members(members))
+    }
+
+    fn propose_payload<W: World>(
+        &mut self,
+        world: &mut W,
+        members: &Members,
+        payload: Vec<u8>,
+    ) -> Result<(), Fatal> {
+        let entry = Entry::new(0, 0, Kind::Membership, Bytes::from(payload));
         let (membership, bytes) = (members.membership(), entry.payload.len() as u32);
         self.refused = None;
         self.step(world, Input::ProposeMembership { membership, bytes }, &[entry])
@@ -417,6 +463,7 @@ impl Node {
         for change in self.membership.changes.queue.drain(..) {
             match change {
                 Change::Add { ticket, .. }
+                | Change::NeedGroups { ticket, .. }
                 | Change::Remove(Removal { asked_by: AskedBy::Administrator(ticket), .. }) => {
                     world.bridge().answer(ticket, elsewhere.clone());
                 }

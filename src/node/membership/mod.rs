@@ -26,6 +26,7 @@ mod history;
 mod identity;
 mod learners;
 mod moves;
+mod needs;
 mod removal;
 mod removed;
 mod replacement;
@@ -44,6 +45,7 @@ use duplicates::Duplicates;
 use history::History;
 use identity::EarlyNotices;
 use learners::Learners;
+pub(super) use needs::Needs;
 use removal::Leaving;
 use removed::RemovedNodes;
 use std::collections::BTreeMap;
@@ -54,6 +56,7 @@ pub(super) struct ClusterMembership {
     /// The addresses that this node announces. The leader writes them to the log if it holds others.
     pub own_addresses: Addresses,
     pub history: History,
+    pub needs: Needs,
     pub address_book: AddressBook,
     pub claims: Claims,
     pub duplicates: Duplicates,
@@ -81,6 +84,7 @@ impl ClusterMembership {
             early_notices: EarlyNotices::default(),
             own_addresses,
             history,
+            needs: Needs::default(),
             address_book: AddressBook::default(),
             announce_at_us: 0,
             removed: RemovedNodes::default(),

@@ -56,7 +56,7 @@ pub const SETTINGS: [&str; 21] = [
 /// The word with which a joiner says that it can read such a log, and the refusal of one that does not.
 pub const JOINS_SHARING: &str = "SHARING";
 pub const JOINER_IS_TOO_OLD: &str =
-    "ERR this cluster's log holds users and settings (raft.share-config): only release 0.3 or later can join it";
+    "ERR this cluster's log holds users and settings (raft.share-config), or it is a group: only release 0.3 or later can join it";
 
 /// How a change begins, whatever its numbers.
 pub const START: &[u8] = b"*5\r\n$6\r\nSHARED\r\n";

@@ -195,8 +195,8 @@ impl Node {
         if self.leadership.handover.holds_clients() || self.raft.membership_index() > self.committed {
             return Ok(false);
         }
-        let entry =
-            Entry::new(0, 0, Kind::Membership, [self.members().encode(), change.encode()].concat().into());
+        let payload = [self.encode_members(self.members()), change.encode()].concat();
+        let entry = Entry::new(0, 0, Kind::Membership, payload.into());
         let (membership, bytes) = (self.members().membership(), entry.payload.len() as u32);
         self.refused = None;
         self.step(world, Input::ProposeMembership { membership, bytes }, &[entry])?;

@@ -411,6 +411,7 @@ impl Node {
             self.load_anew(world);
             world.replace_log(position)?;
             self.sharing.ledger.truncated(world.bridge(), 0);
+            self.membership.needs.truncated(0);
             self.membership.history.replaced(self.committed, position.index, members);
             self.repair.entries.look_again();
             self.adopt_snapshot(*about);

@@ -478,7 +478,8 @@ impl Node {
             "N7: the committed entry at {position:?} has another term"
         );
         making.keeping = true;
-        let members = self.membership.history.at(position.index).encode();
+        let needs_groups = self.membership.needs.groups_at(position.index);
+        let members = self.membership.history.at(position.index).encode_with(needs_groups);
         let draft = Draft {
             index: position.index,
             term: position.term,
@@ -540,6 +541,7 @@ impl Node {
     pub(super) fn adopt_snapshot(&mut self, about: About) {
         let index = about.id.index;
         self.membership.history.snapshot_kept(&about);
+        self.membership.needs.saw(index, &about.members);
         self.snapshots.newest = Some(about);
         self.snapshots.is_damaged = false;
         let entries = self.raft.last().index.saturating_sub(index);

@@ -1,0 +1,57 @@
+//! Keeps releases without groups away from a cluster that has a map of slots. They would ignore it, and serve every slot.
+//!
+//! Before the map is written, a membership with the line `NEEDS groups` is committed. Those releases cannot decode it, so
+//! they take no such entry, snapshot or invitation, and do not start on one. Every later membership repeats the line.
+
+use crate::consensus::Index;
+use crate::node::members::{needs_groups, Members};
+use crate::node::{Node, World};
+
+/// The version of the peer protocol of the first release that has groups.
+const GROUPS_VERSION: u32 = 3;
+
+/// The first entry or snapshot that is known to have the line.
+#[derive(Default)]
+pub(crate) struct Needs(Option<Index>);
+
+impl Needs {
+    /// Takes the members of the entry or snapshot at `index`.
+    pub fn saw(&mut self, index: Index, members: &[u8]) {
+        if !self.groups_at(index) && needs_groups(members) {
+            self.0 = Some(index);
+        }
+    }
+
+    /// The log has lost entry `from` and all later ones.
+    pub fn truncated(&mut self, from: Index) {
+        self.0.take_if(|first| *first >= from);
+    }
+
+    pub fn groups_at(&self, index: Index) -> bool {
+        self.0.is_some_and(|first| first <= index)
+    }
+}
+
+impl Node {
+    /// Encodes `members` for the end of the log.
+    pub(crate) fn encode_members(&self, members: &Members) -> Vec<u8> {
+        members.encode_with(self.membership.needs.groups_at(Index::MAX))
+    }
+
+    /// Names a member that this leader does not know to understand the line.
+    pub(super) fn obstacle_to_groups<W: World>(&self, world: &W) -> Option<String> {
+        self.members().0.iter().filter(|(id, _)| **id != self.id).find_map(|(id, member)| {
+            let is_older = world.peer_version(*id) < GROUPS_VERSION;
+            let trouble = match self.peers.facts_of(*id) {
+                _ if !self.may_be_up(*id, world.now_us()) => "is not heard: start or remove it".into(),
+                Some(facts) if is_older => format!("runs release {}: upgrade it", facts.module),
+                None if is_older => "is not heard, or runs an earlier release".into(),
+                _ => return None,
+            };
+            Some(format!(
+                "groups need release 0.3 on all members, and node {id} ({}) {trouble}",
+                member.address
+            ))
+        })
+    }
+}
