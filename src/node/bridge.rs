@@ -2,6 +2,7 @@
 //! the few numbers that change with every batch are atomics. Neither thread ever waits for the other.
 
 pub mod backups;
+pub mod changes;
 pub mod replicas;
 pub mod takeover;
 
@@ -111,6 +112,12 @@ pub enum ToNode {
     /// Take a backup, and answer when it is verified.
     BackUp {
         ticket: Ticket,
+    },
+    /// `RAFT.CHANGES`. The reply has the same name.
+    Changes(changes::Call, changes::Question),
+    /// A client that has called `RAFT.CHANGES` has disconnected.
+    ReaderGone {
+        client: u64,
     },
     /// Tell the peers the voucher of this node's restore; empty if it has none.
     Vouch(String),
@@ -284,6 +291,7 @@ pub enum ToMain {
         ticket: Ticket,
         answer: Answer,
     },
+    Changes(changes::Call, changes::Outcome),
     /// The outcome of a forwarded command.
     Forwarded(Forwarded),
 }

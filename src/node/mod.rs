@@ -21,7 +21,7 @@
 //! | `repair/` | `Repair` | damaged entries, and datasets that differ |
 //! | `rotation/` | `Rotation` | the change of the cluster's secret |
 //! | `sharing/` | `Sharing` | the users and settings of the cluster, and nodes that differ in them |
-//! | `timeline/` | | the time and offset of entries, and what external replicas and backups are given |
+//! | `timeline/` | | the time and offset of entries, and what external replicas, backups and readers of changes are given |
 //! | `frames/` | | the messages between nodes |
 //! | `runtime/` | | the raft thread and the real [`World`] |
 //!
@@ -145,6 +145,7 @@ pub struct Node {
     repair: Repair,
     sharing: Sharing,
     backups: timeline::backups::Backups,
+    readers: timeline::changes::Readers,
     reports: Reports,
     /// Why the core refused the last proposal, if it did.
     refused: Option<Refusal>,
@@ -197,6 +198,7 @@ impl Node {
             repair: Repair::default(),
             sharing: Sharing::new(ledger, start.seed),
             backups: Default::default(),
+            readers: Default::default(),
             reports: Reports::default(),
             refused: None,
             committed: 0,
@@ -380,6 +382,8 @@ impl Node {
         self.pump_load(world);
         self.pump_feed(world)?;
         self.pump_follower_reads(world)?;
+        // After the read indexes, which readers wait for (E2).
+        self.pump_readers(world)?;
 
         // No snapshot is made while one is being received, so a finished or useless reception ends first. The server forks
         // for one thing at a time, and a snapshot takes precedence over a digest.
@@ -410,6 +414,7 @@ impl Node {
             self.leadership.deadline_us(),
             self.snapshots.deadline_us(),
             self.repair.deadline_us(),
+            self.readers.deadline_us(),
             self.reports.deadline_us(),
         ];
         deadlines.into_iter().fold(self.raft.next_deadline_us(), u64::min)

@@ -1,6 +1,6 @@
 //! Dispatches the main thread's messages to the node, for both the runtime and the simulator.
 
-use super::bridge::{Answer, Bridge, ToNode};
+use super::bridge::{changes, Answer, Bridge, ToMain, ToNode};
 use super::{Fatal, Node, World};
 use crate::snapshot::Job;
 
@@ -25,6 +25,8 @@ impl Node {
             ToNode::Emptied { load } => self.on_emptied(world, load),
             ToNode::Compact { ticket, wait } => self.on_compact(world, ticket, wait),
             ToNode::BackUp { ticket } => self.on_back_up(world, ticket),
+            ToNode::Changes(call, question) => self.on_reader(world, call, question),
+            ToNode::ReaderGone { client } => self.readers.forget(client),
             ToNode::Vouch(voucher) => self.on_vouch(world, voucher),
             ToNode::Reload { epoch } => self.server.on_reload(epoch),
             ToNode::Compare { ticket } => self.on_compare(world, ticket),
@@ -45,6 +47,9 @@ impl Node {
 /// Handles a message while there is no node. Administrators get a refusal. Other messages were for a removed node,
 /// and are dropped.
 pub fn without_node(bridge: &Bridge, request: &ToNode) {
+    if let ToNode::Changes(call, _) = request {
+        bridge.tell_main(ToMain::Changes(*call, changes::Outcome::NoNode));
+    }
     if let ToNode::AddNode { ticket, .. }
     | ToNode::AddInMemory { ticket, .. }
     | ToNode::RemoveNode { ticket, .. }

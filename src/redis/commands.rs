@@ -44,6 +44,9 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
     administrative(ctx, c"RAFT.BACKUP", |ctx, words| {
         admin::backups::backup_command(ctx, get().admin, words)
     })?;
+    administrative(ctx, c"RAFT.CHANGES", |ctx, words| {
+        admin::changes::changes_command(ctx, get().admin, words)
+    })?;
     administrative(ctx, c"RAFT.INFO", |ctx, _| {
         ctx.reply_bulk(to_text(&fields::all(&get().views)).as_bytes())
     })?;

@@ -34,7 +34,10 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             state.admin.sharing.look(ctx, state.admin);
             restoring::look(ctx, state.admin);
         }
-        Event::Disconnected(client) => state.serving.forget(client),
+        Event::Disconnected(client) => {
+            state.serving.forget(client);
+            state.admin.readers.forget(&state.serving.bridge, client);
+        }
         Event::ModulesChanged => {
             // With the old table the new module's commands would pass as unknown ones.
             let table = command_table::read(ctx, &module_settings::current())
@@ -113,6 +116,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
                 state.serving.bridge.identity().iter().flat_map(|it| it.accepted()).collect();
             state.serving.forwarding.accept_only(&mut forwarding::host(state.serving), &secrets)
         }
+        ToMain::Changes(call, outcome) => state.admin.readers.receive(call, outcome),
         ToMain::Forwarded(forwarded) => {
             state.serving.forwarding.follower.answered(&mut forwarding::host(state.serving), forwarded)
         }
@@ -144,6 +148,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     sender::learn_from_silence();
     forwarding::mirror::end_turn(ctx, serving);
     handle_messages(ctx, state);
+    state.admin.readers.end_turn(&serving.roles);
     serving.roles.end_turn(&mut Host { ctx, state });
     timers::turn(ctx);
     serving.forwarding.follower.end_turn(&mut forwarding::host(serving));

@@ -58,6 +58,7 @@ impl roles::Host for Host<'_> {
     fn end_waits(&mut self) -> bool {
         let state = self.state;
         state.serving.waiters.wake_all();
+        state.admin.readers.end_waits();
         state.serving.follower_reads.wake_all(state.serving);
         state.serving.forwarding.follower.end_waits(&mut forwarding::host(state.serving));
         state.serving.foreign.end_waits(self.ctx, state.serving) || blocked::are_waking()
@@ -141,6 +142,7 @@ impl roles::Host for Host<'_> {
     fn leave_cluster(&mut self) {
         let Host { ctx, state } = *self;
         state.digester.forget();
+        state.admin.readers.end_waits();
         state.admin.reload.end();
         state.serving.follower_reads.stops_following(state.serving);
         if let Err(error) = ctx.call(&["REPLICAOF", "NO", "ONE"]) {

@@ -218,6 +218,7 @@ fn start(
         serving,
         saver: Box::leak(Box::new(Saver::new(bridge.clone()))),
         tickets: Default::default(),
+        readers: Default::default(),
         seeds,
         sharing: Sharing::new(found.as_ref().map_or(Ok(None), Found::shared_config)?),
         import: Import::new(&serving.is_importing),

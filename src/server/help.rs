@@ -32,6 +32,11 @@ pub const COMMANDS: &[(&str, &str)] = &[
         "RAFT.ONCE client sequence command ..",
         "Execute the command once, and answer a retry with the first reply.",
     ),
+    (
+        "RAFT.CHANGES [index] [COUNT n] [BLOCK ms] [HISTORY name]",
+        "Show the next index, and the committed writes from this one on.",
+    ),
+    ("RAFT.CHANGES HISTORY", "Name the history that these indexes belong to."),
     ("RAFT.BACKUP NOW", "Take a backup into raft.backup-dir."),
     ("RAFT.BACKUP LIST", "List the backups, and the times that they cover."),
     ("RAFT.DEBUG COMPACT [ASYNC 0|1]", "Make a snapshot now, and purge the log."),

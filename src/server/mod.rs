@@ -2,6 +2,7 @@
 //! changes its role. This code never calls the server: `redis` carries the decisions out, and so does the simulator.
 
 pub mod backups;
+pub mod changes;
 pub mod clients;
 pub mod cluster_views;
 pub mod commands;

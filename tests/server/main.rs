@@ -8,6 +8,7 @@ mod raw_replies;
 mod architectures;
 mod backups;
 mod blocked;
+mod changes;
 mod clients;
 mod clock;
 mod commands;

@@ -12,6 +12,8 @@
 //! arrived therefore names an index that covers those writes. A command in the feed executes the read at one
 //! committed position at or after that index (N6). Only one request is in flight, and reads that arrive meanwhile
 //! share the next one. An index stays valid under any later leader, for the reads that are older than its request.
+//!
+//! Readers of `RAFT.CHANGES` share these requests, and need only the index. For them a leader asks itself.
 
 use super::role::{Following, ServerRole};
 use super::LocalServer;
@@ -55,6 +57,10 @@ pub(crate) struct FollowerReads {
     due: Option<Grant>,
     /// The last grant that was put into the feed.
     given: Option<Grant>,
+    /// The number of the last request that is wanted for its index alone.
+    wanted: u64,
+    /// The number and the index of the last request that was answered.
+    latest: (u64, Index),
     /// As the leader: the newest request of each node, and the answers that are ready.
     askers: BTreeMap<NodeId, Asker>,
     ready: Vec<(NodeId, ReadRequest, Index)>,
@@ -74,9 +80,21 @@ impl FollowerReads {
             answered: 0,
             due: None,
             given: None,
+            wanted: 0,
+            latest: (0, 0),
             askers: BTreeMap::new(),
             ready: Vec::new(),
         }
+    }
+
+    /// Has a new request sent, and returns its number for [`Self::index_for`].
+    pub fn want_index(&mut self) -> u64 {
+        self.wanted = self.requests + 1;
+        self.wanted
+    }
+
+    pub fn index_for(&self, request: u64) -> Option<Index> {
+        (self.latest.0 >= request).then_some(self.latest.1)
     }
 
     /// Whether reads are waiting for committed entries to be fed.
@@ -116,6 +134,10 @@ impl FollowerReads {
             self.asked.filter(|asked| request == ReadRequest { nonce: self.nonce, number: asked.number });
         let Some(Asked { through, .. }) = asked else { return };
         self.asked = None;
+        self.latest = (request.number, index);
+        if through <= self.answered {
+            return;
+        }
         self.answered = through;
         let index = self.due.map_or(index, |due| due.index.max(index));
         self.due = Some(Grant { through, index });
@@ -169,31 +191,49 @@ impl Node {
     }
 
     pub(crate) fn pump_follower_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        for (to, request, index) in std::mem::take(&mut self.server.follower_reads.ready) {
-            world.send(to, Frame::Read(ReadFrame::Index { request, index }));
-            self.step(world, Input::Inform { peer: to }, &[])?;
-        }
+        self.send_read_indexes(world)?;
         if self.repair.datasets.differs() {
             return Ok(()); // reads wait for a correct dataset
         }
-        self.ask_leader(world);
+        match self.next_request(world) {
+            Some((leader, ask)) if leader == self.id => {
+                self.on_read_frame(world, leader, ask)?;
+                self.send_read_indexes(world)?; // with a lease, or alone, it needs no round
+            }
+            Some((leader, ask)) => world.send(leader, Frame::Read(ask)),
+            None => {}
+        }
         if self.sharing.ledger.is_applied() {
             self.server.grant(world, self.raft.commit()); // N13
         }
         Ok(())
     }
 
-    fn ask_leader<W: World>(&mut self, world: &mut W) {
-        let through = world.bridge().reads_wanted();
+    fn send_read_indexes<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+        for (to, request, index) in std::mem::take(&mut self.server.follower_reads.ready) {
+            if to == self.id {
+                self.server.follower_reads.answered(request, index);
+                continue;
+            }
+            world.send(to, Frame::Read(ReadFrame::Index { request, index }));
+            self.step(world, Input::Inform { peer: to }, &[])?;
+        }
+        Ok(())
+    }
+
+    /// The request that is due, with the leader that it is for.
+    fn next_request<W: World>(&mut self, world: &W) -> Option<(NodeId, ReadFrame)> {
+        // The reads of a server that is about to lead start over there.
+        let through = if self.raft.role() == Role::Leader { 0 } else { world.bridge().reads_wanted() };
         let reads = &mut self.server.follower_reads;
-        let leader = self.raft.leader().filter(|leader| *leader != self.id && through > reads.answered);
+        let leader = self.raft.leader().filter(|_| through > reads.answered || reads.wanted > reads.latest.0);
         let Some(leader) = leader else {
             reads.asked = None;
-            return;
+            return None;
         };
         let now_us = world.now_us();
         if reads.asked.is_some_and(|asked| asked.leader == leader && now_us < asked.again_at_us) {
-            return;
+            return None;
         }
         // Repeat the request unchanged, so that a late reply still counts. Newer reads wait for the next one.
         let (number, through) = match reads.asked {
@@ -203,7 +243,7 @@ impl Node {
         reads.requests = number;
         let again_at_us = now_us + self.settings.request_timeout_ms * 1000;
         reads.asked = Some(Asked { leader, number, through, again_at_us });
-        world.send(leader, Frame::Read(ReadFrame::Ask(ReadRequest { nonce: reads.nonce, number })));
+        Some((leader, ReadFrame::Ask(ReadRequest { nonce: reads.nonce, number })))
     }
 }
 

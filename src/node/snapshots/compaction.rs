@@ -84,6 +84,7 @@ impl Node {
             .sent_to_replicas
             .iter()
             .chain(&saved)
+            .chain(self.readers.passed())
             .filter(|sent| **sent >= self.raft.base().index);
         let matched = following.map(|(_, peer)| peer.matched).chain(replicas.copied());
         let within_reach = matched.filter(|matched| self.raft.bytes_after(*matched) <= most_bytes);

@@ -270,3 +270,14 @@ fn a_leader_that_comes_to_differ_stays_and_prefers_a_successor_that_does_not() {
         assert!(leader.node.leadership.handover.target().is_some_and(|target| target != odd));
     }
 }
+
+#[test]
+fn a_reader_of_changes_waits_until_the_server_has_the_committed_users() {
+    let mut follower = Driven::fed_follower();
+    follower.ask_changes(7, 4, u64::MAX);
+    follower.name_read_index(3);
+    follower.append(2, 2, (3, 2), &[entry(4, 2, 1, RequestId::default()), effects(5, 2, "SET c 1")], 5);
+    assert_eq!(follower.outcomes(), []);
+    follower.server_says(FromServer::Applied);
+    assert_eq!(follower.outcomes().len(), 1);
+}

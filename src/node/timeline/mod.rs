@@ -8,6 +8,7 @@
 //! timestamp starts a new stream. So does the first leader after a recovery (`origin.rs`).
 
 pub(super) mod backups;
+pub(super) mod changes;
 pub mod origin;
 pub mod replicas;
 mod timestamp;

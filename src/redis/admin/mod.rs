@@ -2,6 +2,7 @@
 
 pub mod acl;
 pub mod backups;
+pub mod changes;
 pub mod debug;
 pub mod denied;
 pub mod existing_data;
@@ -27,6 +28,7 @@ pub struct Admin {
     pub serving: &'static Serving,
     pub saver: &'static Saver,
     pub tickets: tickets::Tickets,
+    pub readers: changes::Readers,
     pub seeds: seeds::Seeds,
     pub sharing: sharing::Sharing,
     pub import: import::Import,

@@ -13,7 +13,7 @@ use std::collections::HashSet;
 /// The server's own words, which clients compare.
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 /// A connection whose last command is one of these belongs to an administrator or to the module, or asks for the next master.
-const KEPT_COMMANDS: [&str; 13] = [
+const KEPT_COMMANDS: &[&str] = &[
     "sentinel",
     "raft.acl",
     "raft.transfer_leader",
@@ -24,6 +24,7 @@ const KEPT_COMMANDS: [&str; 13] = [
     "raft.debug",
     "raft.backup",
     "raft.capture",
+    "raft.changes",
     "raft.forward",
     "raft.restore",
     "raft.restoring",

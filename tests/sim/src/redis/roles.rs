@@ -48,6 +48,7 @@ impl Server {
             ToMain::Forwarded(report) => {
                 self.forwarding(turn, |all, host| all.follower.answered(host, report))
             }
+            ToMain::Changes(..) => unreachable!("no simulated client reads changes"),
             ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
             ToMain::LeaderChanged => {
                 self.users.tell_values(turn.bridge);

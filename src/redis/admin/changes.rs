@@ -1,0 +1,80 @@
+//! `RAFT.CHANGES`: blocks each reader until the raft thread has its entries.
+//!
+//! Readers have no tickets, because a change of role waits for those, and `BLOCK` may last for ever.
+
+use crate::node::bridge::changes::{Call, Outcome};
+use crate::node::bridge::{Bridge, ToNode};
+use crate::redis::acl;
+use crate::redis::admin::{tickets, Admin};
+use crate::redis::clients::wait;
+use crate::redis::sys::api::blocked::Blocked;
+use crate::redis::sys::api::{Ctx, Done, Str};
+use crate::redis::sys::internals::placeholder;
+use crate::server::changes;
+use crate::server::roles::Roles;
+use crate::server::views::LOADING;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+#[derive(Default)]
+pub struct Readers {
+    /// The last call of each connection that has made one.
+    calls: RefCell<BTreeMap<u64, (Call, Blocked)>>,
+    answered: RefCell<Vec<(Blocked, Outcome)>>,
+}
+
+impl Readers {
+    pub fn receive(&self, call: Call, outcome: Outcome) {
+        if let Some((_, blocked)) = self.calls.borrow().get(&call.client).filter(|(last, _)| *last == call) {
+            self.answered.borrow_mut().push((*blocked, outcome));
+        }
+    }
+
+    /// A hand-over needs a turn in which no client is woken. Busy readers would leave it none.
+    pub fn end_turn(&self, roles: &Roles) {
+        if roles.due_hand_over().is_none() {
+            for (blocked, outcome) in self.answered.take() {
+                blocked.wake(move |ctx, words| send(ctx, words, &outcome));
+            }
+        }
+    }
+
+    pub fn end_waits(&self) {
+        for (_, blocked) in self.calls.borrow().values() {
+            blocked.wake(|ctx, _| ctx.reply_error(changes::CHANGES_ROLE));
+        }
+    }
+
+    /// The client has disconnected.
+    pub fn forget(&self, bridge: &Bridge, client: u64) {
+        if self.calls.borrow_mut().remove(&client).is_some() {
+            bridge.tell_raft(ToNode::ReaderGone { client });
+        }
+    }
+}
+
+pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    let question = match changes::parse(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>()) {
+        Err(error) => return ctx.reply_error(&error),
+        Ok(_) if !ctx.can_block() => {
+            return ctx.reply_error("ERR not allowed inside a transaction or a script")
+        }
+        Ok(_) if wait::is_loading(ctx, &state.serving.roles) => return ctx.reply_error(LOADING),
+        Ok(question) => question,
+    };
+    let Some(blocked) = Blocked::new(ctx) else {
+        return ctx.reply_error(&format!("ERR {}", tickets::SUBSCRIBED));
+    };
+    let call = Call { client: ctx.client_id(), number: state.tickets.number() };
+    state.readers.calls.borrow_mut().insert(call.client, (call, blocked));
+    state.serving.bridge.tell_raft(ToNode::Changes(call, question));
+    Done
+}
+
+/// The user may have lost its right while it waited (E2).
+fn send(ctx: &Ctx, words: &[&Str], outcome: &Outcome) -> Done {
+    acl::refusal_of_known(ctx, words)
+        .or_else(|| acl::refusal_of_administrative(ctx, words))
+        .or_else(|| changes::reply(outcome, |piece| placeholder::append_reply(ctx.client_id(), piece)).err())
+        .map_or(Done, |error| ctx.reply_error(&error))
+}
