@@ -82,8 +82,8 @@ impl Join {
 /// What a joiner is checked against.
 #[derive(Clone, Copy, Default)]
 pub struct Invitation {
-    /// The log holds users and settings, which earlier releases cannot read.
-    pub needs_sharing: bool,
+    /// The log holds users and settings, or is that of a group, which earlier releases cannot read.
+    pub needs_release_0_3: bool,
     /// The links are encrypted, and the joiner's connection is not.
     pub lacks_tls: bool,
 }
@@ -101,7 +101,7 @@ impl Addition {
     /// `invitation` is `None` for `ADD`.
     pub fn parse(mut words: &[String], invitation: Option<Invitation>) -> Result<Addition, Refusal> {
         let (invites, checked) = (invitation.is_some(), invitation.unwrap_or_default());
-        if !take_last(&mut words, 3, JOINS_SHARING) && checked.needs_sharing {
+        if !take_last(&mut words, 3, JOINS_SHARING) && checked.needs_release_0_3 {
             return Err(Refusal::Error(JOINER_IS_TOO_OLD.into()));
         }
         let in_memory = invites && take_last(&mut words, 3, "memory");
@@ -202,7 +202,7 @@ mod tests {
             (add("0 a:60000", None), "beyond 65535"),
             (add("0 a:1 a:2 memory", None), "Arity"),
             (add("7 a:1 a:2 memory", Some(open)), "it must be 0"),
-            (add("0 a:1 a:2", Some(Invitation { needs_sharing: true, ..open })), "0.3 or later"),
+            (add("0 a:1 a:2", Some(Invitation { needs_release_0_3: true, ..open })), "0.3 or later"),
             (add("0 a:1 a:2", Some(Invitation { lacks_tls: true, ..open })), "TLS only"),
         ] {
             assert!(format!("{refusal:?}").contains(reason), "{refusal:?} lacks {reason}");

@@ -32,7 +32,7 @@ fits() {
 # The invariants in the headers of src/, the steps of "Order of writes" (W), and the checks of the handshake (H).
 promises() {
     {
-        grep -rh '^//!' "$root/src" | grep -Eow '[BCDFGIKNPRV][0-9]+'
+        grep -rh '^//!' "$root/src" | grep -Eow '[BCDFGIKNPRVE][0-9]+'
         sed -n '/^## Order of writes/,/^## /s/^\([0-9]\+\)\. .*/W\1/p' "$root/docs/internals/log-format.md"
         grep -Eow 'H[0-9]+' "$root/docs/internals/architecture.md"
     } | sort -u

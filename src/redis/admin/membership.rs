@@ -117,7 +117,7 @@ pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 
 fn add_node(ctx: &Ctx, state: &'static Admin, form: Form, arguments: &[String]) -> Outcome {
     let invitation = matches!(form, Form::Invitation).then(|| Invitation {
-        needs_sharing: (state.sharing.is_in_the_log() || state.serving.bridge.status().needs_groups),
+        needs_release_0_3: state.sharing.is_in_the_log() || state.serving.bridge.status().needs_groups,
         lacks_tls: state.tls_enabled.get() && !api::talks_tls(ctx.client_id()),
     });
     let addition = Addition::parse(arguments, invitation)?;
