@@ -1,11 +1,13 @@
 //! A queue of locations, one per entry, that grows and shrinks in chunks: a million entries are never copied at once.
+//!
+//! Neighbours differ little, so a chunk is packed once it is written. A location then takes 3 to 8 bytes instead of 24.
 
 use std::collections::VecDeque;
 
 use super::entry::Kind;
 
-/// Where an entry is. 24 bytes: a million entries are 24 MB.
-#[derive(Clone, Copy, Debug)]
+/// Where an entry is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
     pub term: u64,
     /// The offset in the segment; 0 until the entry is written.
@@ -19,12 +21,79 @@ const _: () = assert!(size_of::<Location>() == 24);
 /// Locations in a chunk.
 const CHUNK: usize = 4096;
 
+/// One field of a chunk's locations. Each value is stored as its excess over the least one, in `width` bytes.
+struct Column {
+    least: u64,
+    width: usize,
+    /// Ends with 8 spare bytes, so that each value is read and written as one word.
+    bytes: Box<[u8]>,
+}
+
+impl Column {
+    fn of(locations: &[Location], field: impl Fn(&Location) -> u64) -> Column {
+        let values = || locations.iter().map(&field);
+        let (least, most) = values().fold((u64::MAX, 0), |(least, most), it| (it.min(least), it.max(most)));
+        let width = 8 - (most - least).leading_zeros() as usize / 8;
+        let mut bytes = vec![0; locations.len() * width + 8].into_boxed_slice();
+        if width > 0 {
+            for (at, value) in values().enumerate() {
+                bytes[at * width..][..8].copy_from_slice(&(value - least).to_le_bytes());
+            }
+        }
+        Column { least, width, bytes }
+    }
+
+    fn get(&self, at: usize) -> u64 {
+        let word = *self.bytes[at * self.width..].first_chunk().expect("there are spare bytes");
+        let mask = ((1u128 << (8 * self.width)) - 1) as u64;
+        self.least + (u64::from_le_bytes(word) & mask)
+    }
+}
+
+enum Chunk {
+    Plain(Vec<Location>),
+    /// `CHUNK` locations, with a column for each field in their order.
+    Packed(Box<[Column; 5]>),
+}
+
+impl Chunk {
+    fn get(&self, at: usize) -> Option<Location> {
+        let [term, offset, length, segment, kind] = match self {
+            Chunk::Plain(locations) => return locations.get(at).copied(),
+            Chunk::Packed(columns) => columns.each_ref().map(|column| column.get(at)),
+        };
+        let kind = [Kind::Normal, Kind::NoOp, Kind::Membership][kind as usize - 1];
+        Some(Location { term, offset: offset as u32, length: length as u32, segment: segment as u32, kind })
+    }
+
+    fn pack_if_written(&mut self) {
+        let Chunk::Plain(locations) = self else { return };
+        if locations[CHUNK - 1].offset > 0 {
+            *self = Chunk::Packed(Box::new([
+                Column::of(locations, |it| it.term),
+                Column::of(locations, |it| it.offset.into()),
+                Column::of(locations, |it| it.length.into()),
+                Column::of(locations, |it| it.segment.into()),
+                Column::of(locations, |it| it.kind as u64),
+            ]));
+        }
+    }
+
+    fn unpack(&mut self) -> &mut Vec<Location> {
+        if let Chunk::Packed(_) = self {
+            *self = Chunk::Plain((0..CHUNK).filter_map(|at| self.get(at)).collect());
+        }
+        let Chunk::Plain(locations) = self else { unreachable!("just seen to") };
+        locations
+    }
+}
+
 /// Locations by position, from 0.
 ///
 /// Invariant: every chunk but the last holds `CHUNK` locations; the first `skipped` of the first one count no more.
 #[derive(Default)]
 pub struct Locations {
-    chunks: VecDeque<Vec<Location>>,
+    chunks: VecDeque<Chunk>,
     skipped: usize,
     length: usize,
 }
@@ -34,21 +103,23 @@ impl Locations {
         self.length
     }
 
-    pub fn get(&self, position: usize) -> Option<&Location> {
+    pub fn get(&self, position: usize) -> Option<Location> {
         let at = position.checked_add(self.skipped)?;
         self.chunks.get(at / CHUNK)?.get(at % CHUNK)
     }
 
     pub fn get_mut(&mut self, position: usize) -> Option<&mut Location> {
         let at = position.checked_add(self.skipped)?;
-        self.chunks.get_mut(at / CHUNK)?.get_mut(at % CHUNK)
+        self.chunks.get_mut(at / CHUNK)?.unpack().get_mut(at % CHUNK)
     }
 
     pub fn push(&mut self, location: Location) {
-        if self.chunks.back().is_none_or(|chunk| chunk.len() == CHUNK) {
-            self.chunks.push_back(Vec::with_capacity(CHUNK));
+        if (self.skipped + self.length).is_multiple_of(CHUNK) {
+            let recent = self.chunks.iter_mut().rev().take_while(|chunk| matches!(chunk, Chunk::Plain(_)));
+            recent.for_each(Chunk::pack_if_written);
+            self.chunks.push_back(Chunk::Plain(Vec::with_capacity(CHUNK)));
         }
-        self.chunks.back_mut().expect("just seen to").push(location);
+        self.chunks.back_mut().expect("just seen to").unpack().push(location);
         self.length += 1;
     }
 
@@ -59,7 +130,7 @@ impl Locations {
         let end = self.skipped + length;
         self.chunks.truncate(end.div_ceil(CHUNK));
         if let Some(last) = self.chunks.back_mut() {
-            last.truncate((end - 1) % CHUNK + 1);
+            last.unpack().truncate((end - 1) % CHUNK + 1);
         }
         if end == 0 {
             self.chunks.clear();
@@ -84,8 +155,26 @@ mod tests {
 
     use super::*;
 
-    fn location(term: u64) -> Location {
-        Location { term, offset: 8, length: 0, segment: 1, kind: Kind::Normal }
+    /// Fields of up to `bits` bits, which follow from `number`.
+    fn location(number: u64, bits: usize) -> Location {
+        let term = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - bits);
+        let kind = [Kind::Normal, Kind::NoOp, Kind::Membership][(term % 3) as usize];
+        Location { term, offset: term as u32, length: !term as u32, segment: (term >> 32) as u32, kind }
+    }
+
+    #[test]
+    fn short_entries_take_four_bytes_each_once_they_are_written() {
+        let mut locations = Locations::default();
+        for at in 0..20 * CHUNK {
+            locations.push(Location { length: 30 + at as u32 % 100, ..location(0, 1) });
+            if let Some(written) = at.checked_sub(CHUNK + 10) {
+                locations.get_mut(written).unwrap().offset = 4096 + 168 * written as u32;
+            }
+        }
+        for chunk in locations.chunks.range(..17) {
+            let Chunk::Packed(columns) = chunk else { panic!("a written chunk is not packed") };
+            assert_eq!(columns.iter().map(|column| column.width).sum::<usize>(), 4);
+        }
     }
 
     proptest! {
@@ -96,9 +185,9 @@ mod tests {
             let (mut locations, mut model) = (Locations::default(), VecDeque::new());
             for (action, count) in actions {
                 match action {
-                    0 => (0..count as u64).for_each(|term| {
-                        locations.push(location(term));
-                        model.push_back(term);
+                    0 => (0..count as u64).for_each(|number| {
+                        locations.push(location(number, 1 + count % 64));
+                        model.push_back(location(number, 1 + count % 64));
                     }),
                     1 => {
                         let kept = model.len().saturating_sub(count);
@@ -113,10 +202,10 @@ mod tests {
                 }
                 prop_assert_eq!(locations.len(), model.len());
                 prop_assert!(locations.get(model.len()).is_none() && locations.get(usize::MAX).is_none());
-                for (position, term) in model.iter().enumerate().step_by(97) {
-                    prop_assert_eq!(locations.get(position).map(|location| location.term), Some(*term));
+                for (position, location) in model.iter().enumerate().step_by(97) {
+                    prop_assert_eq!(locations.get(position), Some(*location));
                 }
-                prop_assert_eq!(locations.get_mut(0).map(|location| location.term), model.front().copied());
+                prop_assert_eq!(locations.get_mut(0).copied(), model.front().copied());
             }
         }
     }

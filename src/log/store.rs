@@ -405,7 +405,7 @@ impl Log {
         if let Some(known) = self.holes.known(index, self.disk.now()) {
             return known;
         }
-        match self.files.read(view, index, location)? {
+        match self.files.read(view, index, &location)? {
             Ok(entry) => Ok(entry),
             Err(texts) => self.read_damaged(index, view, texts),
         }
@@ -426,7 +426,7 @@ impl Log {
         if let Some(known) = self.holes.known(index, now) {
             return known.map(Some);
         }
-        match long_reads.take(view, (index, location), now)? {
+        match long_reads.take(view, (index, &location), now)? {
             None => Ok(None),
             Some(Ok(entry)) => Ok(Some(entry)),
             Some(Err(texts)) => self.read_damaged(index, view, texts).map(Some),
@@ -434,7 +434,7 @@ impl Log {
     }
 
     /// Finds the segment and location of a written entry.
-    fn locate(&self, index: u64) -> Result<(&Arc<SegmentView>, &Location), LogError> {
+    fn locate(&self, index: u64) -> Result<(&Arc<SegmentView>, Location), LogError> {
         let Some(location) = self.table.location(index) else {
             let (first, last) = (self.first_index(), self.last_index());
             return Err(LogError::OutOfRange { directory: self.directory.clone(), index, first, last });

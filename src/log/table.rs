@@ -72,7 +72,7 @@ impl Table {
         self.first_index + self.locations.len() as u64 - 1
     }
 
-    pub fn location(&self, index: u64) -> Option<&Location> {
+    pub fn location(&self, index: u64) -> Option<Location> {
         self.locations.get(usize::try_from(index.checked_sub(self.first_index)?).ok()?)
     }
 

@@ -11,7 +11,7 @@ const PURGE_PAUSE_US: u64 = 1_000_000;
 const KEPT_PART: u64 = 8;
 /// For a slow peer the log may grow to this many times `raft.log-max-file-size`, plus the size of a snapshot.
 const KEPT_FOR_PEERS: u64 = 2;
-/// The limit on entries in the log, each of which takes 30 bytes of memory.
+/// The limit on entries in the log, each of which takes about 12 bytes of memory.
 const MOST_ENTRIES: u64 = 16_000_000;
 /// The most entries that a witness keeps although its snapshot covers them.
 const KEPT_BY_WITNESS: u64 = super::fetching::MOST_ENTRIES / KEPT_PART;
