@@ -49,6 +49,14 @@ pub fn leader_elsewhere(status: &Status) -> Option<&str> {
     status.leader_addr.as_deref()
 }
 
+/// Where a client is sent whose command cannot wait. A removed node knows no leader, but still names a member.
+pub fn redirection(status: &Status) -> Option<&str> {
+    match status.state {
+        State::Removed => status.leader_addr.as_deref(),
+        _ => leader_elsewhere(status),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

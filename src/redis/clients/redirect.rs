@@ -35,13 +35,13 @@ pub fn redirect(ctx: &Ctx, state: &'static Serving, command: &[&Str], status: &S
 /// The error for a command of this slot that cannot wait for a leader.
 pub fn not_leader(bridge: &Bridge, slot: u16) -> String {
     let status = bridge.status();
-    routing::leader_elsewhere(&status).map_or_else(|| NO_LEADER.to_owned(), |address| moved(slot, address))
+    routing::redirection(&status).map_or_else(|| NO_LEADER.to_owned(), |address| moved(slot, address))
 }
 
 /// Answers an `EXEC` whose transaction the filter has discarded because it may not run now.
 pub fn deny_transaction(ctx: &Ctx, state: &'static Serving) -> Done {
     let status = state.bridge.status();
-    match routing::leader_elsewhere(&status) {
+    match routing::redirection(&status) {
         Some(address) => ctx.reply_error(&moved(0, address)),
         None if state.gate.admits() == Admits::Reads => ctx.reply_error(NO_MAJORITY_WRITES),
         None => ctx.reply_error(NO_LEADER),

@@ -21,7 +21,7 @@ use crate::node::bridge::ToLinks;
 use crate::node::status::Status;
 use crate::server::commands::Class;
 use crate::server::guests::REFUSAL as FULL;
-use crate::server::routing::leader_elsewhere;
+use crate::server::routing::{leader_elsewhere, redirection};
 use crate::server::tracking::keeps_up;
 use crate::server::views::NO_LEADER;
 use rustc_hash::FxHashMap;
@@ -82,8 +82,10 @@ fn leader<'s, H: Handles>(host: &impl Host<H>, status: &'s Status) -> Option<(u6
 }
 
 /// The answer to a command that could not be forwarded. The client may be able to reach the leader itself.
-fn refusal(leader: Option<(u64, &str)>) -> Refusal {
-    leader.map_or_else(|| Refusal::Error(NO_LEADER.into()), |(_, address)| Refusal::Moved(address.into()))
+fn refusal<H: Handles>(host: &impl Host<H>) -> Refusal {
+    let status = host.status();
+    let address = leader(host, &status).map(|(_, address)| address).or(redirection(&status));
+    address.map_or_else(|| Refusal::Error(NO_LEADER.into()), |address| Refusal::Moved(address.into()))
 }
 
 impl<H: Handles> Default for Follower<H> {
@@ -351,8 +353,12 @@ impl<H: Handles> Follower<H> {
             match (client.pipeline.aborted().cloned(), leader) {
                 (Some(refusal), _) => client.refuse(host, &refusal)?,
                 (_, Some((node, address))) if declines(node) => client.fall_back(host, address)?,
-                _ if client.attempts.is_over(self.note_leader(leader, now), now) => {
-                    client.refuse(host, &refusal(leader))?
+                // A removed node will hear of no leader.
+                _ if client.attempts.is_over(self.note_leader(leader, now), now)
+                    || leader.is_none() && host.is(Fact::IsRemoved) =>
+                {
+                    let refusal = refusal(host);
+                    client.refuse(host, &refusal)?
                 }
                 (_, Some(leader)) if client.attempts.may_send(now) => {
                     self.send(host, client, leader, term);
@@ -484,7 +490,7 @@ impl<H: Handles> Follower<H> {
                 match client.pipeline.resolve_ids(&stream_ids) {
                     true => Ok(()),
                     false => {
-                        let refusal = refusal(leader(host, &host.status()));
+                        let refusal = refusal(host);
                         client.refuse(host, &refusal)
                     }
                 }

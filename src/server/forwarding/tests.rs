@@ -26,6 +26,7 @@ struct Server {
     ended: Vec<u64>,
     is_cut_off: bool,
     is_busy: bool,
+    is_removed: bool,
     tracks: bool,
     has_sentinel_clients: bool,
     has_hung_up: bool,
@@ -58,6 +59,9 @@ impl Host<Server> for Server {
         let mut status =
             Status { state: State::Up, node_id: 1, leader_id, leader_addr, members, ..Status::default() };
         (status.term, status.log.lag_ms) = (self.leader.unwrap_or(0), Some(0));
+        if self.is_removed {
+            (status.state, status.leader_id) = (State::Removed, None);
+        }
         Arc::new(status)
     }
 
@@ -69,6 +73,7 @@ impl Host<Server> for Server {
         use Fact::{CanWait, IsConnected, IsMember, KnowsSenders, Proxies, ShowsSenders};
         matches!(fact, IsMember | Proxies | ShowsSenders | KnowsSenders | CanWait | IsConnected(_))
             || fact == Fact::IsBusy && self.is_busy
+            || fact == Fact::IsRemoved && self.is_removed
             || fact == Fact::HasSentinelClients && self.has_sentinel_clients
             || fact == Fact::HasHungUp(CLIENT) && self.has_hung_up
             || matches!(fact, Fact::Tracks(_) | Fact::Caches(_) | Fact::HasTrackers) && self.tracks
@@ -148,6 +153,7 @@ impl Server {
             ended: Vec::new(),
             is_cut_off: false,
             is_busy: false,
+            is_removed: false,
             tracks: false,
             has_sentinel_clients: false,
             has_hung_up: false,
@@ -242,6 +248,14 @@ fn a_command_at_a_leader_is_not_refused_however_long_it_takes() {
     server.report(redirected());
     server.pass(WAIT);
     assert_eq!(server.output(), "-CLUSTERDOWN No raft leader\r\n");
+}
+
+#[test]
+fn a_node_that_is_removed_sends_its_waiting_commands_on_at_once() {
+    let mut server = Server::after(&["INCR a", "INCR b"]);
+    server.is_removed = true;
+    server.report(redirected());
+    assert_eq!((server.sent(), server.output()), (vec![2], "-MOVED 5 host:2\r\n".repeat(2)));
 }
 
 #[test]
