@@ -3,7 +3,8 @@
 use super::commands::Class;
 use super::listeners::{begins_to_listen, needs_the_log};
 use super::scripts;
-use super::views::{NOT_SUPPORTED, REMOVED};
+use super::views::{NOT_SUPPORTED, REMOVED, WITNESS};
+use crate::node::status::Status;
 
 /// `DEBUG` subcommands that change neither the dataset nor the replication stream. Their replies describe this node's
 /// own dataset and are not linearizable.
@@ -74,7 +75,7 @@ pub fn is_refused<'w>(
 }
 
 /// Whether a witness would seem to carry the command out: with a subscription that stays silent, or an empty dump.
-pub fn is_beyond_witness<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> bool {
+fn is_beyond_witness<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> bool {
     let is = |wanted: &[u8]| word(0).is_some_and(|name| name.eq_ignore_ascii_case(wanted));
     is(b"save") || is(b"bgsave") || needs_the_log(word)
 }
@@ -85,8 +86,24 @@ fn tracks_keys<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
         && !(3..).map_while(word).any(|word| word.eq_ignore_ascii_case(b"bcast"))
 }
 
+/// The error for an administrator's command that reads this node's dataset, or loads one on its machine.
+pub fn lack_of_dataset(status: &Status) -> Option<&'static str> {
+    status.duty.is_witness.then_some(WITNESS)
+}
+
+/// The error for `SYNC` and `PSYNC`, which says where a replica should connect.
+pub fn denial_of_sync(name: &[u8], status: &Status, replication_port: u64) -> Option<String> {
+    let advice = || match replication_port {
+        _ if status.duty.is_witness => "this node is a witness, and has no dataset".to_string(),
+        0 => "set raft.replication-port for replicas and redis-cli --rdb".to_string(),
+        port => format!("replicas and redis-cli --rdb connect to port {port} of this host"),
+    };
+    let is_sync = name.eq_ignore_ascii_case(b"sync") || name.eq_ignore_ascii_case(b"psync");
+    is_sync.then(|| format!("{NOT_SUPPORTED}; {}", advice()))
+}
+
 /// The error for a command that is refused whoever sends it.
-pub fn denial(command: &[&[u8]], is_removed: bool) -> &'static str {
+pub fn denial(command: &[&[u8]], is_removed: bool, status: &Status) -> &'static str {
     let name = command.first().map_or(Vec::new(), |word| word.to_ascii_lowercase());
     let is_second = |wanted: &[u8]| command.get(1).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
     match name.as_slice() {
@@ -94,6 +111,7 @@ pub fn denial(command: &[&[u8]], is_removed: bool) -> &'static str {
             "ERR not supported: a zero byte in the name of a command"
         }
         _ if is_removed && begins_to_listen(|at| command.get(at).copied()) => REMOVED,
+        _ if status.duty.is_witness && is_beyond_witness(|at| command.get(at).copied()) => WITNESS,
         b"debug" => {
             "ERR not supported: this DEBUG subcommand would change one node's dataset behind raft's back"
         }

@@ -6,7 +6,7 @@ use crate::redis::clients::{calls, data};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::symbols;
 use crate::server::commands::Class;
-use crate::server::views::WITNESS;
+use crate::server::refusals::lack_of_dataset;
 
 /// `RAFT.DEBUG EXEC <command ..>`: a read of this node's own dataset, without Raft. `RAFT.DEBUG COMPACT`: a snapshot now.
 /// `RAFT.DEBUG DIGEST`: compares the datasets of all nodes.
@@ -28,9 +28,11 @@ pub fn debug_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 }
 
 fn read_here(ctx: &Ctx, state: &'static Admin, command: &[&Str]) -> Done {
+    if let Some(error) = lack_of_dataset(&state.serving.bridge.status()) {
+        return ctx.reply_error(error);
+    }
     let class = state.serving.look_up(command).class;
     match class {
-        _ if state.serving.bridge.status().duty.is_witness => ctx.reply_error(WITNESS),
         Class::Read => {
             symbols::shield(ctx.client_id(), || ctx.reply_result(calls::call(ctx, state.serving, command)))
         }

@@ -5,8 +5,7 @@ use crate::redis::clients::{listeners, redirect};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::server::listeners::begins_to_listen;
-use crate::server::refusals::{denial, is_beyond_witness};
-use crate::server::views::{NOT_SUPPORTED, WITNESS};
+use crate::server::refusals::{denial, denial_of_sync};
 
 pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let command = words.get(1..).unwrap_or_default();
@@ -20,25 +19,11 @@ pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
     if is_removed && begins_to_listen(|at| command.get(at).map(|word| word.bytes())) {
         return listeners::refuse(ctx, state.serving);
     }
-    if module_settings::current().witness && is_beyond_witness(|at| command.get(at).map(|word| word.bytes()))
-    {
-        return ctx.reply_error(WITNESS);
-    }
     if import::takes(ctx, state, command) {
         return state.import.replicaof(ctx, state, command);
     }
-    if command
-        .first()
-        .is_some_and(|name| [&b"sync"[..], b"psync"].contains(&&name.bytes().to_ascii_lowercase()[..]))
-    {
-        let advice = match module_settings::current().replication_port {
-            _ if module_settings::current().witness => {
-                "this node is a witness, and has no dataset".to_string()
-            }
-            0 => "set raft.replication-port for replicas and redis-cli --rdb".to_string(),
-            port => format!("replicas and redis-cli --rdb connect to port {port} of this host"),
-        };
-        return ctx.reply_error(&format!("{NOT_SUPPORTED}; {advice}"));
-    }
-    ctx.reply_error(denial(&command.iter().map(|word| word.bytes()).collect::<Vec<_>>(), is_removed))
+    let command: Vec<_> = command.iter().map(|word| word.bytes()).collect();
+    let (status, port) = (state.serving.bridge.status(), module_settings::current().replication_port);
+    let of_sync = command.first().and_then(|name| denial_of_sync(name, &status, port));
+    ctx.reply_error(of_sync.as_deref().unwrap_or(denial(&command, is_removed, &status)))
 }

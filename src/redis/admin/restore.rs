@@ -9,8 +9,9 @@ use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
 use crate::restore::door::ALL_KEYS;
 use crate::restore::{Local, Order, Recipe, COPIED_SETTINGS};
+use crate::server::refusals::lack_of_dataset;
 use crate::server::tree::Tree;
-use crate::server::views::{NO_CLUSTER, WITNESS};
+use crate::server::views::NO_CLUSTER;
 
 pub fn restore_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     run(ctx, state, words).unwrap_or_else(|reason| ctx.reply_error(&format!("ERR {reason}")))
@@ -26,9 +27,8 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
     if !state.serving.roles.is_member() {
         return Ok(ctx.reply_error(NO_CLUSTER));
     }
-    // A plan would load the whole dataset on this machine.
-    if module_settings::current().witness {
-        return Ok(ctx.reply_error(WITNESS));
+    if let Some(error) = lack_of_dataset(&state.serving.bridge.status()) {
+        return Ok(ctx.reply_error(error));
     }
     let restorer = state.restorer;
     Ok(match order {

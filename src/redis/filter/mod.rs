@@ -287,7 +287,8 @@ fn refuse(state: &'static Serving, command: &Filtered) {
     let words: Vec<&[u8]> = (0..).map_while(|at| command.word(at)).collect();
     let name =
         match command.sender().is_some_and(|client| state.clients.get(client.id()).transaction.is_some()) {
-            true => denial(&words, listeners::is_removed(state)).trim_start_matches("ERR "),
+            true => denial(&words, listeners::is_removed(state), &state.bridge.status())
+                .trim_start_matches("ERR "),
             false => "RAFT.DENIED",
         };
     command.insert(0, &OwnedStr::new(name));
