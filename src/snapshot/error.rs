@@ -4,6 +4,10 @@ use crate::log::medium::is_unreadable;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// What to do about a damaged file that the node cannot do without.
+const ADVICE: &str =
+    "; restore the file, or remove the node from its cluster, move its log directory away, and let it join anew";
+
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error("cannot {operation} {}: {source}", .file.display())]
@@ -13,11 +17,7 @@ pub enum SnapshotError {
         file: PathBuf,
         source: io::Error,
     },
-    #[error(
-        "{} at offset {offset}: damaged: expected {expected}, found {found}; restore the file, or remove the \
-         node from its cluster, move its log directory away, and let it join anew",
-        .file.display()
-    )]
+    #[error("{} at offset {offset}: damaged: expected {expected}, found {found}{ADVICE}", .file.display())]
     Damaged { file: PathBuf, offset: u64, expected: String, found: String },
     #[error(
         "the server's dump {} is damaged at offset {offset}: expected {expected}, found {found}; it is not kept: if the \
@@ -42,6 +42,11 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
+    /// The message of a node that copes with the damage by itself.
+    pub(crate) fn finding(&self) -> String {
+        self.to_string().replace(ADVICE, "; check the disk")
+    }
+
     /// For `map_err`: the operation that failed, and on which file.
     pub(super) fn io<'a>(
         operation: &'static str,

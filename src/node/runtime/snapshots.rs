@@ -132,7 +132,7 @@ fn beside_read(
         return match (base.0, first(opened.damaged)) {
             (0, None) => Ok((store, None)),
             (0, Some(error)) => {
-                log::error!("{error}. It is not needed: the log holds all entries");
+                log::error!("{}. It is not needed: the log holds all entries", error.finding());
                 Ok((store, None))
             }
             (index, Some(error)) => {
@@ -147,7 +147,7 @@ fn beside_read(
         };
     };
     for error in &opened.damaged {
-        log::error!("{error}. The snapshot of entry {} is used instead", about.id.index);
+        log::error!("{}. The snapshot of entry {} is used instead", error.finding(), about.id.index);
     }
     if about.id.index < base.0 {
         let reason = first(opened.damaged).map_or(String::new(), |error| format!("{error}. "));

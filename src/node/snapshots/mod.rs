@@ -255,7 +255,7 @@ impl Snapshots {
         let is_newest = self.newest.as_ref().is_some_and(|about| about.id == id);
         if let Err(error) = result {
             if is_newest {
-                log::error!("{error}. It is no longer sent to peers: this node replaces it");
+                log::error!("{}. It is no longer sent to peers: this node replaces it", error.finding());
                 self.is_damaged = true;
             }
         }
