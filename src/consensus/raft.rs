@@ -277,11 +277,21 @@ impl Raft {
     /// # Panics
     /// When `restored` breaks point 9 of the caller's contract.
     pub fn new(settings: Settings, restored: Restored, now_us: u64) -> Raft {
+        Raft::with_entries(settings, restored, [], now_us)
+    }
+
+    /// Like [`Raft::new`] for a log that continues with `further`, which need not be in memory all at once.
+    pub(crate) fn with_entries(
+        settings: Settings,
+        restored: Restored,
+        further: impl IntoIterator<Item = EntryMeta>,
+        now_us: u64,
+    ) -> Raft {
         let Restored { term, vote, promise_us, base, membership, entries, committed, holes, distrusted } =
             restored;
         let mut log = LogView::new(base, membership);
-        for entry in &entries {
-            log.append(entry);
+        for entry in entries.into_iter().chain(further) {
+            log.append(&entry);
         }
         assert!(log.last().term <= term, "the log ends at {:?}, but the restored term is {term}", log.last());
         assert!(

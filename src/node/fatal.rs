@@ -42,4 +42,9 @@ pub enum Fatal {
         .directory.display()
     )]
     CutAlone { directory: PathBuf },
+    #[error(
+        "raft.witness is yes here and on all other voters, so no node would have a dataset. The data on the disk is \
+         unchanged: start this node or another one with raft.witness no"
+    )]
+    OnlyWitnesses,
 }

@@ -65,6 +65,7 @@ pub mod shared;
 mod sharing;
 mod snapshots;
 pub mod status;
+mod stored_entries;
 #[cfg(test)]
 mod tests;
 pub mod timeline;
@@ -73,7 +74,7 @@ mod version;
 mod world;
 
 use crate::consensus::{
-    Body, EntryKind, EntryMeta, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, WriteId,
+    Body, EntryKind, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, WriteId,
 };
 use crate::link::Caller;
 use crate::log::{Entry, HardState, Secrets};
@@ -93,6 +94,7 @@ use snapshots::Snapshots;
 
 pub use fatal::Fatal;
 use report::Reports;
+pub use stored_entries::StoredEntries;
 pub use world::{Damage, World};
 
 use settings::Settings;
@@ -113,7 +115,7 @@ pub struct Start {
     /// The entry before the first one of the log.
     pub base: Position,
     /// All entries of the log, in order.
-    pub entries: Vec<EntryMeta>,
+    pub entries: StoredEntries,
     /// The newest snapshot. Its index is at least that of `base`.
     pub snapshot: Option<About>,
     /// The memberships of the log by index. The first one applies before the log, and comes from the snapshot or an
@@ -157,7 +159,7 @@ pub struct Node {
 impl Node {
     /// The main thread must have been told to `Follow`.
     pub fn new<W: World>(start: Start, world: &mut W) -> Node {
-        let memberships = (start.base.index + 1..).zip(&start.entries);
+        let memberships = (start.base.index + 1..).zip(start.entries.iter());
         let memberships = memberships.filter(|(_, meta)| matches!(meta.kind, EntryKind::Membership(_)));
         let read = |(index, _)| world.read(index).expect("its members were read a moment ago");
         let mut needs = Needs::default();
@@ -171,7 +173,7 @@ impl Node {
             promise_us: start.promise_us,
             base: start.base,
             membership: start.members[0].1.membership(),
-            entries: start.entries,
+            entries: Vec::new(),
             committed: snapshots.newest_index(),
             holes: world.holes().iter().map(|hole| hole.index).collect(),
             distrusted: (!start.trusted).then_some(start.seed),
@@ -180,7 +182,8 @@ impl Node {
         let mut membership = ClusterMembership::new(start.id, start.addresses, start.members, world.now_us());
         membership.needs = needs;
         membership.announce_later(world.now_us(), &start.settings);
-        let (raft, is_witness) = (Raft::new(core, restored, world.now_us()), start.settings.witness);
+        let raft = Raft::with_entries(core, restored, start.entries.iter(), world.now_us());
+        let is_witness = start.settings.witness;
         let mut node = Node {
             id: start.id,
             cluster_id: start.cluster_id,
@@ -350,6 +353,7 @@ impl Node {
         if world.now_us() >= self.raft.next_deadline_us() {
             self.step(world, Input::Tick, &[])?;
         }
+        self.refuse_last_conversion()?;
         self.watch(world)?;
         // The core must know of new holes, and entries still in memory are put back, before the log is read below.
         self.pump_repair(world)?;

@@ -142,6 +142,16 @@ impl Settings {
         SETTINGS.iter().filter_map(describe).collect()
     }
 
+    /// The most bytes of written entries that stay in memory. A witness hardly reads any. Each would also keep its whole
+    /// receive buffer alive, with the parts of a snapshot that came in it.
+    pub fn cache_bytes(&self) -> u64 {
+        if self.witness {
+            0
+        } else {
+            self.log_max_cache_bytes
+        }
+    }
+
     /// Whether this node forwards data commands. A witness never does, as `raft.follower-proxy` may be shared.
     pub fn forwards(&self) -> bool {
         self.follower_proxy && !self.witness

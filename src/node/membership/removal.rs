@@ -144,10 +144,16 @@ impl Node {
         let with_dataset = left.iter().filter(|voter| !self.duty_of(**voter).is_witness);
         let best = with_dataset.map(|voter| self.health(*voter, now_us)).max();
         let reason = match best {
-  Some(Health::Up) => return Ok(()),
-  Some(_) => format!("without node {id} only witnesses are up and hold the log: start another node first, or let it catch up"),
-  None => format!("node {id} is the last voter with a dataset: witnesses alone serve no client. Add another node first"),
- };
+            Some(Health::Up) => return Ok(()),
+            Some(_) => format!(
+                "without node {id} only witnesses are up and hold the log: start another node first, or let \
+                 it catch up"
+            ),
+            None => format!(
+                "node {id} is the last voter with a dataset: witnesses alone serve no client. Add another \
+                 node first"
+            ),
+        };
         Err(Obstacle { reason, lasting: best != Some(Health::Behind) })
     }
 

@@ -20,7 +20,7 @@ use crate::node::members::{Member, Members};
 use crate::node::membership::random_id;
 use crate::node::snapshots::dump_name;
 use crate::node::status::State;
-use crate::node::{shared, Fatal, Node, Start, World};
+use crate::node::{shared, Fatal, Node, Start, StoredEntries, World};
 use crate::snapshot::{About, Done, Draft, Job, Store};
 use bytes::Bytes;
 use mio::Waker;
@@ -468,12 +468,15 @@ pub(super) fn check_witness(log: &Log, snapshot: Option<&About>) -> Result<(), S
     let entry = (log.first_index()..=log.last_index()).rev().find(is_membership).map(|index| log.read(index));
     let entry = entry.transpose().map_err(|error| error.to_string())?;
     let members = entry.as_ref().map(|entry| &entry.payload).or(snapshot.map(|about| &about.members));
-    match members.and_then(|members| Members::decode(members).ok()) {
-  Some(members) if !has_another_voter(&members, log.identity().node_id) => Err(
-   "raft.witness is yes, and this node is the only voter of its cluster, which would have no dataset. Start it with \
-             raft.witness no, and let other nodes join first".into()),
-  _ => Ok(()),
- }
+    let members = members.and_then(|members| Members::decode(members).ok());
+    if members.is_some_and(|members| !has_another_voter(&members, log.identity().node_id)) {
+        return Err(
+            "raft.witness is yes, and this node is the only voter of its cluster, which would have no \
+                    dataset. Start it with raft.witness no, and let other nodes join first"
+                .into(),
+        );
+    }
+    Ok(())
 }
 
 fn has_another_voter(members: &Members, own: NodeId) -> bool {
@@ -481,10 +484,10 @@ fn has_another_voter(members: &Members, own: NodeId) -> bool {
 }
 
 /// The metadata of every entry, and the memberships by index.
-pub type ReadBack = (Vec<EntryMeta>, Vec<(u64, Members)>);
+pub type ReadBack = (StoredEntries, Vec<(u64, Members)>);
 
 pub fn read_back(log: &Log, snapshot: Option<&About>) -> Result<ReadBack, Fatal> {
-    let mut entries = Vec::with_capacity((log.last_index() + 1 - log.first_index()) as usize);
+    let mut entries = StoredEntries::default();
     // The snapshot's members stand in for those at the base. Only committed changes lie in between, and those are not
     // looked up.
     let known = snapshot.map_or(Ok(Members::default()), |about| Members::decode(&about.members));

@@ -95,7 +95,7 @@ impl RealWorld {
         let settings = &self.settings;
         if let Some(log) = &mut self.log {
             log.set_fsync(settings.log_fsync);
-            log.set_cache_bytes(settings.log_max_cache_bytes);
+            log.set_cache_bytes(settings.cache_bytes());
             // A log in memory needs no scrubbing.
             let rate = if settings.persist { settings.log_scrub_bytes_per_s } else { 0 };
             if let Err(error) = log.set_scrub_rate(rate) {

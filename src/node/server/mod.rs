@@ -42,6 +42,8 @@ pub(super) struct LocalServer {
     confirmed_read: u64,
     pub follower_reads: FollowerReads,
     pub outage: Outage,
+    /// This process is a witness, and has not yet heard of a voter with a dataset.
+    may_be_last: bool,
 }
 
 impl LocalServer {
@@ -57,6 +59,7 @@ impl LocalServer {
             confirmed_read: 0,
             follower_reads: FollowerReads::new(nonce),
             outage: Outage::default(),
+            may_be_last: is_witness,
         }
     }
 

@@ -5,7 +5,8 @@
 //! * V3 Its server is given no entry and no snapshot, so its gate never opens (N2) and it answers no read.
 //! * V4 It leads only to pass its log on. No node hands leadership to it, or names it to clients
 //!   (`leadership/placement.rs`).
-//! * V5 A removal leaves a voter that is up and no witness (`membership/removal.rs`).
+//! * V5 A removal leaves a voter that is up and no witness (`membership/removal.rs`). The last voter with a dataset
+//!   stops if it is started as a witness.
 //!
 //! By V1 and V2 its disk is that of any other node, so every promise of durability holds as it is.
 //!
@@ -17,8 +18,32 @@ use super::following::PING_PERIOD_US;
 use super::role::{Idle, ServerRole};
 use super::LocalServer;
 use crate::node::bridge::ToMain;
-use crate::node::World;
+use crate::node::{Fatal, Node, World};
 use bytes::Bytes;
+
+impl Node {
+    /// V5. Duties are in no log, so only the peers can tell that this node had the last dataset. The earlier witnesses
+    /// have heard of that dataset, and keep running.
+    pub(crate) fn refuse_last_conversion(&mut self) -> Result<(), Fatal> {
+        if !self.server.may_be_last {
+            return Ok(());
+        }
+        let others = self.members().0.iter().filter(|(id, _)| **id != self.id);
+        let may_serve = others.map(|(id, member)| {
+            let duty = self.peers.facts_of(*id)?.duty;
+            Some(!duty.is_witness && (member.voting || !duty.declines_vote))
+        });
+        // An older log may not name the nodes that have a dataset today.
+        let knows_members = self.raft.leader().is_some()
+            && self.raft.term_at(self.committed) == Some(self.raft.term())
+            && self.committed >= self.reports.lag.leader_commit;
+        if knows_members && may_serve.clone().all(|it| it == Some(false)) {
+            return Err(Fatal::OnlyWitnesses);
+        }
+        self.server.may_be_last = !may_serve.flatten().any(|it| it);
+        Ok(())
+    }
+}
 
 impl LocalServer {
     /// Takes the server's `PSYNC` if this node is a witness, and returns whether it is.

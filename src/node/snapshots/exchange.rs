@@ -35,6 +35,8 @@ const CHECK_PAUSE_FACTOR: u64 = 10;
 const LONGEST_CHECK_PAUSE_US: u64 = 10_000_000;
 /// No parts are requested while this many received bytes wait for the disk.
 const UNWRITTEN_BYTES: u64 = 16 << 20;
+/// A witness requests no parts while this many bytes are under way or wait for the disk.
+const WITNESS_AHEAD_BYTES: u64 = 8 << 20;
 
 /// A snapshot that is on its way to a peer.
 struct Outgoing {
@@ -123,6 +125,7 @@ impl SnapshotTransfers {
         while incoming.asked < id.bytes
             && incoming.asked - incoming.got < window
             && incoming.got - incoming.written < UNWRITTEN_BYTES
+            && (!settings.witness || incoming.asked - incoming.written < WITNESS_AHEAD_BYTES)
         {
             let (offset, bytes) = (incoming.asked, part_bytes.min(id.bytes - incoming.asked));
             world.send(
@@ -254,7 +257,7 @@ impl Node {
                 self.offer(world, to);
             }
             Err(error) => {
-                log::error!("cannot send a snapshot to node {to}: {error}");
+                log::error!("cannot send a snapshot to node {to}: {}", error.finding());
                 self.check_newest(world, id);
             }
         }

@@ -10,6 +10,7 @@ use crate::node::duty::Duty;
 use crate::node::frames::{ComparisonFrame, Facts, MembershipFrame, Presence, PresenceFrame, SnapshotFrame};
 use crate::node::server::feed::{EMPTY_RDB, PING};
 use crate::node::status::vitals::{Flaw, Vitals};
+use crate::node::Fatal;
 use crate::snapshot::{Done, Job, SnapshotError};
 
 pub(super) const WITNESS: Duty = Duty { is_witness: true, declines_vote: false, priority: 0 };
@@ -122,6 +123,23 @@ fn a_witness_verifies_its_snapshot_each_day_and_replaces_a_damaged_one() {
 }
 
 #[test]
+fn a_witness_asks_for_only_8_mb_of_a_snapshot_while_its_disk_stands_still() {
+    let mut witness = Driven::witness();
+    witness.grow(20);
+    witness.hand(2, SnapshotFrame::Offer(Box::new(about(21, 2, &vec![7; 10 << 20]))));
+    let (mut wants, mut asked) = (witness.transferred(2), 0);
+    while !wants.is_empty() {
+        for want in wants {
+            let SnapshotFrame::Want { id, offset, bytes } = want else { panic!("{want:?}") };
+            witness.hand(2, SnapshotFrame::Part { id, offset, bytes: vec![7; bytes as usize].into() });
+            asked += bytes;
+        }
+        wants = witness.transferred(2);
+    }
+    assert_eq!(asked, 8 << 20);
+}
+
+#[test]
 fn a_witness_that_is_asked_to_compact_answers_when_the_snapshot_is_there() {
     let mut witness = Driven::witness();
     witness.grow(2);
@@ -149,6 +167,21 @@ fn an_elected_witness_names_no_leader_and_hands_over_when_a_node_has_its_log() {
     witness.acknowledge_only(3, 4);
     assert!(witness.sent(3).iter().any(|message| message.body == Body::TimeoutNow));
     assert_eq!(witness.told(), [], "its server stays a replica");
+}
+
+#[test]
+fn a_new_witness_stops_only_when_it_knows_that_no_voter_has_a_dataset() {
+    let stops = |earlier: &[(NodeId, Duty)], has_caught_up: bool| {
+        let mut witness = Driven::witness();
+        witness.grow(has_caught_up.into());
+        earlier.iter().for_each(|(id, duty)| witness.hear_duty(*id, *duty));
+        witness.node.on_facts(3, Facts { duty: WITNESS, ..Facts::default() });
+        matches!(witness.node.turn(&mut witness.world), Err(Fatal::OnlyWitnesses))
+    };
+    assert!(stops(&[(2, WITNESS)], true));
+    assert!(!stops(&[], true), "node 2 may have one");
+    assert!(!stops(&[(2, WITNESS)], false), "there may be further members");
+    assert!(!stops(&[(2, WITNESS), (3, Duty::default())], true), "node 3 was the last, and stops");
 }
 
 #[test]

@@ -1,12 +1,15 @@
 //! The figures of a witness in docs/performance.md. They are printed, and only what holds at any speed is asserted.
 //!
-//! `MEGABYTES` is the size of the dataset, `WRITES` the number of small writes, and `ROUNDS` that of failovers.
+//! `MEGABYTES` is the size of the dataset, `ENTRIES` the number of short entries after it, `WRITES` that of timed
+//! writes, and `ROUNDS` that of failovers.
 
 use super::{apart, form, with_witness, WITNESS};
 use cluster::load::noise;
 use cluster::{encode, millis, number_of, seconds, serial, wait_for, Cluster, PATIENCE};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::Arc;
 use std::time::Instant;
 
 const MB: u64 = 1_000_000;
@@ -33,22 +36,42 @@ fn print_machine() {
     );
 }
 
-/// The largest memory and disk of a node so far. Its memory is what no file backs.
+/// The largest memory and disk of the witness. Its memory is what no file backs.
 #[derive(Default)]
 struct Peak {
-    memory: u64,
-    disk: u64,
+    memory: AtomicU64,
+    disk: AtomicU64,
 }
 
 impl Peak {
-    fn look(&mut self, cluster: &Cluster, node: usize) {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", cluster.server_at(node).pid().unwrap()))
-                .unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-        self.memory = self.memory.max(1024 * line.trim().trim_end_matches(" kB").parse::<u64>().unwrap());
-        let files = std::fs::read_dir(cluster.log_directory(node)).unwrap().flatten();
-        self.disk = self.disk.max(files.filter_map(|file| Some(512 * file.metadata().ok()?.blocks())).sum());
+    /// Looks each 20 ms, until the witness's process ends.
+    fn watch(cluster: &Cluster) -> Arc<Peak> {
+        let status = format!("/proc/{}/status", cluster.server_at(WITNESS).pid().unwrap());
+        let (directory, peak) = (cluster.log_directory(WITNESS), Arc::new(Peak::default()));
+        let seen = peak.clone();
+        std::thread::spawn(move || -> Option<()> {
+            loop {
+                let status = std::fs::read_to_string(&status).ok()?;
+                let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+                seen.memory
+                    .fetch_max(1024 * line.trim().trim_end_matches(" kB").parse::<u64>().ok()?, Relaxed);
+                let files = std::fs::read_dir(&directory).ok()?.flatten();
+                seen.disk.fetch_max(
+                    files.filter_map(|file| Some(512 * file.metadata().ok()?.blocks())).sum(),
+                    Relaxed,
+                );
+                std::thread::sleep(millis(20));
+            }
+        });
+        peak
+    }
+
+    /// Prints a row, and begins the next one.
+    fn show(&self, cluster: &Cluster, what: &str) {
+        let [memory, disk] = [&self.memory, &self.disk].map(|bytes| bytes.swap(0, Relaxed) / MB);
+        let [entries, snapshot] =
+            ["raft_log_entries", "raft_snapshot_size"].map(|name| cluster.number(WITNESS, name));
+        println!("| {what} | {memory} | {disk} | {entries} | {} |", snapshot / MB as i64);
     }
 }
 
@@ -62,47 +85,45 @@ fn benchmark(port: u16, clients: u64, writes: u64) -> Command {
 #[ignore = "a measurement"]
 fn memory_and_disk() {
     let _serial = serial(seconds(7200));
-    let (megabytes, writes) = (number_of("MEGABYTES", 1000), number_of("WRITES", 4_000_000));
-    let mut cluster = with_witness(&[&format!("log-max-file-size={}", (megabytes * MB / 8).min(128 * MB))]);
-    cluster.calm();
-    let leader = cluster.leader();
-    let mut peaks = [Peak::default(), Peak::default()];
-    let mut look = |what: Option<String>| {
-        peaks.iter_mut().zip([leader, WITNESS]).for_each(|(peak, node)| peak.look(&cluster, node));
-        let Some(what) = what else { return };
-        let [leader, witness] =
-            peaks.each_ref().map(|peak| format!("{} | {}", peak.memory / MB, peak.disk / MB));
-        println!(
-            "| {what} | {leader} | {witness} | {} |",
-            cluster.number(WITNESS, "raft_snapshots_received")
-        );
+    let (megabytes, entries) = (number_of("MEGABYTES", 1000), number_of("ENTRIES", 1_450_000));
+    let mut cluster =
+        with_witness(&[&cluster::CALM[..], &["log-segment-size=64mb", "leader-wait-ms=60000"]].concat());
+    // One machine must hold it all, so only the leader has the dataset, and it makes snapshots only for the witness.
+    cluster.kill(1);
+    let (mut leader, values) = (cluster.connect(0), noise(1, 2 * MB as usize));
+    assert!(leader.run(&format!("CONFIG SET raft.log-max-file-size {megabytes}mb")).is_ok());
+    let mut peak = Peak::watch(&cluster);
+    println!("| while | most memory, MB | most disk | entries at the end | snapshot, MB |");
+    for written in 1..=megabytes {
+        let set = |at: usize| encode(&["SET", &format!("{written}:{at}"), &values[at * 10_000..][..10_000]]);
+        leader.send_raw(&(0..100).flat_map(set).collect::<Vec<_>>()).unwrap();
+        (0..100).for_each(|_| assert!(leader.receive().unwrap().is_ok()));
+        if written % megabytes.div_ceil(10) == 0 {
+            peak.show(&cluster, &format!("the dataset grows to {written} MB"));
+        }
+    }
+    // One client makes an entry of each write.
+    let mut write_short = |cluster: &Cluster, count: u64| {
+        for node in [0, WITNESS] {
+            assert!(cluster.connect(node).run("CONFIG SET raft.log-fsync no").is_ok());
+        }
+        (0..count).for_each(|at| assert!(leader.run(&format!("SET short {at}")).is_ok()));
     };
-    println!("| after | leader: most memory, MB | most disk | witness: most memory | most disk | snapshots fetched |");
-    let (mut connection, values) = (cluster.connect(leader), noise(1, 2 * MB as usize));
-    // Each key is written three times, so that the dataset grows in the first pass only.
-    for written in 1..=3 * megabytes {
-        let set = |at: u64| {
-            encode(&[
-                "SET",
-                &format!("{}:{at}", written % megabytes),
-                &values[at as usize * 10_000..][..10_000],
-            ])
-        };
-        connection.send_raw(&(0..100).flat_map(set).collect::<Vec<_>>()).unwrap();
-        (0..100).for_each(|_| assert!(connection.receive().unwrap().is_ok()));
-        let is_shown = written % if written <= megabytes { megabytes.div_ceil(4) } else { megabytes } == 0;
-        look(is_shown.then(|| format!("{written} MB written, {} MB of data", written.min(megabytes))));
+    write_short(&cluster, entries);
+    peak.show(&cluster, &format!("{entries} short entries are added"));
+    cluster.kill(WITNESS);
+    cluster.server(WITNESS).relaunch();
+    peak = Peak::watch(&cluster);
+    cluster.server(WITNESS).wait_ready();
+    super::until(&cluster, WITNESS, "RAFT.HEALTH", "ready");
+    peak.show(&cluster, "it starts again");
+    let (before, mut added) = (cluster.number(WITNESS, "raft_commit_index"), 0);
+    assert!(cluster.connect(WITNESS).run("RAFT.DEBUG COMPACT ASYNC 1").is_ok());
+    while cluster.number(WITNESS, "raft_snapshots_received") == 0 {
+        write_short(&cluster, 1000);
+        added = cluster.number(WITNESS, "raft_commit_index") - before;
     }
-    // Short entries cost the witness the most memory, and one client makes an entry of each write.
-    (0..3).for_each(|node| assert!(cluster.connect(node).run("CONFIG SET raft.log-fsync no").is_ok()));
-    let mut small =
-        benchmark(cluster.port(leader), 1, writes).stdout(std::process::Stdio::null()).spawn().unwrap();
-    while small.try_wait().unwrap().is_none() {
-        look(None);
-        std::thread::sleep(millis(100));
-    }
-    look(Some(format!("{writes} entries of one short write")));
-    assert!(cluster.number(WITNESS, "raft_snapshots_received") > 0);
+    peak.show(&cluster, &format!("it fetches a snapshot beside {added} more"));
     print_machine();
 }
 

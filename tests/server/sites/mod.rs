@@ -83,10 +83,31 @@ fn lose_the_only_dataset(cluster: &mut Cluster) -> cluster::load::Report {
     report
 }
 
+fn replace_a_damaged_snapshot(cluster: &mut Cluster) {
+    let mut client = cluster.client();
+    wait_for("the witness to purge", PATIENCE, || {
+        client.repeat(&["SET", "filler", &"x".repeat(20_000)]);
+        first_index(cluster, WITNESS) > 1
+    });
+    until(cluster, WITNESS, "RAFT.DEBUG COMPACT", "OK");
+    cluster.kill(WITNESS);
+    let files = std::fs::read_dir(cluster.log_directory(WITNESS)).unwrap().map(|file| file.unwrap().path());
+    for file in files.filter(|file| file.extension().is_some_and(|it| it == "rdb")) {
+        let mut bytes = std::fs::read(&file).unwrap();
+        bytes.iter_mut().rev().skip(20).take(1).for_each(|byte| *byte ^= 1);
+        std::fs::write(&file, bytes).unwrap();
+    }
+    cluster.restart(WITNESS);
+    until(cluster, WITNESS, "INFO raft", "raft_snapshots_received:1");
+    let log = cluster.server_at(WITNESS).log_text();
+    assert!(log.contains("this node replaces it") && !log.contains("join anew"), "{log}");
+}
+
 #[test]
 fn a_witness_brings_back_every_answered_write_to_a_node_that_was_away_and_even_alone() {
     let _serial = serial(seconds(300));
     let mut cluster = with_witness(&SHORT_LOG);
+    replace_a_damaged_snapshot(&mut cluster);
     let report = lose_the_only_dataset(&mut cluster);
     assert!(cluster.number(1, "raft_snapshots_received") > 0);
     assert!(!cluster.connect(WITNESS).run("INFO keyspace").text().contains("keys="));
@@ -158,6 +179,7 @@ fn a_witness_serves_no_data_is_named_to_no_client_and_can_be_converted() {
     (0..3).for_each(|node| drop(until(&cluster, node, "ACL USERS", "reader")));
     until(&cluster, WITNESS, "RAFT.ROTATE_SECRET", "OK");
     assert!(witness.run("RAFT.DEBUG COMPACT").is_ok());
+    until(&cluster, WITNESS, "INFO raft", "raft_cache_entries:0");
 
     restart_as(&mut cluster, WITNESS, "witness=no");
     until(&cluster, WITNESS, "RAFT.DEBUG EXEC GET key", "value");
@@ -166,6 +188,16 @@ fn a_witness_serves_no_data_is_named_to_no_client_and_can_be_converted() {
     until(&cluster, leader, "INFO replication", "connected_slaves:1");
     until(&cluster, 1 - leader, "RAFT.HEALTH CLUSTER", "healthy");
     assert!(!cluster.connect(1 - leader).run("INFO keyspace").text().contains("keys="));
+
+    until(&cluster, leader, "CONFIG SET raft.election-timeout 1000", "OK");
+    restart_as(&mut cluster, WITNESS, "witness=yes");
+    until(&cluster, WITNESS, "RAFT.HEALTH", "ready");
+    relaunch_as(&mut cluster, leader, "witness=yes");
+    assert_eq!(cluster.server(leader).wait_exit(), Some(1));
+    assert!(cluster.server_at(leader).log_text().contains("no node would have a dataset"));
+    restart_as(&mut cluster, leader, "witness=no");
+    until(&cluster, leader, "GET key", "value");
+    assert_eq!(cluster.running().len(), 3);
 }
 
 #[test]

@@ -661,7 +661,7 @@ impl Simulation {
             Fatal::Snapshot(_) | Fatal::SnapshotDamaged { .. } | Fatal::Log(_) => machine.may_be_damaged,
             Fatal::Promotion(_) => true,
             Fatal::Unhealable { .. } | Fatal::CutAlone { .. } => machine.may_be_damaged,
-            Fatal::Capture(_) | Fatal::Entry(_) | Fatal::Start(_) => false,
+            Fatal::Capture(_) | Fatal::Entry(_) | Fatal::Start(_) | Fatal::OnlyWitnesses => false,
         };
         assert!(expected, "machine {host} stops without a fault: {fatal}");
         assert!(!machine.in_memory, "machine {host} stops, and nothing has failed there: {fatal}");

@@ -1,0 +1,48 @@
+//! The entries of a log on their way to the core at a start, in 4 bytes each. An [`EntryMeta`] has 32.
+
+use crate::consensus::EntryMeta;
+
+#[derive(Default)]
+pub struct StoredEntries {
+    sizes: Vec<u32>,
+    /// The first entry of each run of one term and kind, and the length of that run. Invariant: the lengths add up to
+    /// that of `sizes`.
+    runs: Vec<(EntryMeta, usize)>,
+}
+
+impl StoredEntries {
+    pub fn push(&mut self, entry: EntryMeta) {
+        self.sizes.push(entry.bytes);
+        match self.runs.last_mut() {
+            Some((first, count)) if (first.term, &first.kind) == (entry.term, &entry.kind) => *count += 1,
+            _ => self.runs.push((entry, 1)),
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = EntryMeta> + '_ {
+        let firsts = self.runs.iter().flat_map(|(first, count)| std::iter::repeat_n(first, *count));
+        firsts.zip(&self.sizes).map(|(first, bytes)| EntryMeta { bytes: *bytes, ..first.clone() })
+    }
+}
+
+impl FromIterator<EntryMeta> for StoredEntries {
+    fn from_iter<I: IntoIterator<Item = EntryMeta>>(entries: I) -> StoredEntries {
+        let mut stored = StoredEntries::default();
+        entries.into_iter().for_each(|entry| stored.push(entry));
+        stored
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::EntryKind::{NoOp, Normal};
+
+    #[test]
+    fn entries_of_one_term_and_kind_share_a_run_and_keep_their_sizes() {
+        let entries = [(1, NoOp, 0), (1, Normal, 7), (1, Normal, 9), (2, Normal, 9)]
+            .map(|(term, kind, bytes)| EntryMeta { term, kind, bytes });
+        let stored: StoredEntries = entries.iter().cloned().collect();
+        assert_eq!((stored.iter().collect::<Vec<_>>(), stored.runs.len()), (entries.to_vec(), 3));
+    }
+}
