@@ -213,3 +213,29 @@ fn a_key_that_a_paused_leader_shows_as_expired_is_gone_on_all_nodes() {
     assert!(writers[0].receive().expect("a reply").is_ok());
     cluster.wait_converged();
 }
+
+#[test]
+fn a_priority_takes_blocked_and_postponed_clients_along() {
+    let _serial = serial(seconds(180));
+    let Some(server) = cluster::fetched_server("redis-8.0") else { return };
+    let arguments = cluster::CALM.iter().chain(&["follower-proxy=yes", "leader-wait-ms=30000"]);
+    let module_arguments = arguments.map(|argument| argument.to_string()).collect();
+    let mut cluster =
+        Cluster::start_with(&Options { server: Some(server), module_arguments, ..Options::default() });
+    let (leader, preferred) = (cluster.serving_leader(), cluster.follower());
+    let mut blocked = [0, 1, 2].map(|node| cluster.connect(node));
+    blocked.iter_mut().for_each(|client| client.send(&["BLPOP", "jobs", "0"]).expect("sent"));
+    let (mut administrator, mut postponed) = (cluster.connect(leader), cluster.connect(leader));
+    wait_for_blocked(&mut administrator, 3);
+    assert!(administrator.run("CLIENT PAUSE 600000 WRITE").is_ok());
+    postponed.send(&["RPUSH", "jobs", "job", "job", "job", "left"]).expect("sent");
+    wait_for_blocked(&mut administrator, 4);
+
+    assert!(cluster.connect(preferred).run("CONFIG SET raft.priority 1").is_ok());
+    wait_for("the preferred node to lead", 2 * PATIENCE, || cluster.find_leader() == Some(preferred));
+    assert_eq!(postponed.receive().expect("a reply").integer(), 4);
+    for client in &mut blocked {
+        assert_eq!(client.receive().expect("a reply").array()[1].text(), "job");
+    }
+    assert_eq!(administrator.run("LLEN jobs").integer(), 1);
+}

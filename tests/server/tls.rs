@@ -290,3 +290,31 @@ fn an_authority_is_not_trusted_beyond_its_trust_settings() {
         }
     }
 }
+
+#[test]
+fn a_witness_passes_its_snapshot_on_by_tls_among_valkey_with_io_threads() {
+    let _serial = serial(LIMIT);
+    let Some(valkey) = cluster::fetched_server("valkey-8.1") else { return };
+    let authority = Authority::new();
+    let mut nodes = [("first", "no"), ("second", "no"), ("witness", "yes")].map(|(name, witness)| {
+        let short = "log-segment-size=64kb log-max-file-size=64kb election-timeout=1000";
+        let port = free_port();
+        let setup =
+            setup(&authority.issue(name), port, &format!("tls-enabled=yes witness={witness} {short}"));
+        (Server::start(Setup { server: Some(valkey.clone()), io_threads: Some(2), ..setup }), port)
+    });
+    found(&nodes[0].0);
+    join(&nodes, nodes[0].1);
+    assert_links_need_tls(&nodes[2].0);
+    nodes[1].0.kill();
+    (0..10).for_each(|_| write(&nodes[..1], "filler", &"x".repeat(40_000)));
+    assert!(nodes[2].0.connect().run("RAFT.DEBUG COMPACT").is_ok());
+    write(&nodes[..1], "key", "value");
+    nodes[0].0.kill();
+    nodes[1].0.restart();
+    write(&nodes[1..2], "later", "value");
+    wait_for_all(&nodes[1..2], "key", "value");
+    assert_eq!(nodes[1].0.field("raft_snapshots_received"), "1");
+    let moved = format!(" 127.0.0.1:{}", nodes[1].1);
+    wait_for("a redirection", PATIENCE, || nodes[2].0.connect().run("GET key").text().ends_with(&moved));
+}
