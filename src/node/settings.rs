@@ -60,6 +60,8 @@ pub enum SettingsError {
     IdInMemory { id: u64 },
     #[error("cluster-password and cluster-password-file exclude each other: set one of them to \"\"")]
     TwoPasswords,
+    #[error("group-seeds needs group-name: set it to the name that this cluster is to have as a group")]
+    NoGroupName,
     #[error("bootstrap is {bootstrap}, but seeds names {seeds} nodes: list all nodes that are to form the cluster in seeds")]
     TooFewSeeds { bootstrap: u64, seeds: u64 },
     #[error("bootstrap {bootstrap} would let the {seeds} seeds form two clusters: it must be at least {least}, or 0")]
@@ -189,6 +191,9 @@ impl Settings {
         }
         if !self.cluster_password.is_empty() && !self.cluster_password_file.is_empty() {
             return Err(SettingsError::TwoPasswords);
+        }
+        if !self.group_seeds.is_empty() && self.group_name.is_empty() {
+            return Err(SettingsError::NoGroupName);
         }
         if !self.persist && self.id != 0 {
             return Err(SettingsError::IdInMemory { id: self.id });
@@ -372,6 +377,12 @@ settings! {
     seeds: String, "seeds", text("", Syntax::Addresses);
     /// How many of the seeds must agree to form a new cluster; 0 = they never do.
     bootstrap: u64, "bootstrap", number(0, 0, MAX_SEEDS as u64);
+    /// The name under which this cluster joins the deployment of `group_seeds`.
+    group_name: String, "group-name", text("", Syntax::OptionalWord);
+    /// Nodes of other groups, through which this cluster becomes a group by itself. It serves no key before.
+    group_seeds: String, "group-seeds", text("", Syntax::Addresses);
+    /// For how long a move may make the clients of its slots wait.
+    move_pause_ms: u64, "move-pause", millis(500, 1, HOUR_MS);
     /// `true` = as the leader, this node lets an empty node replace the member whose address it has.
     replace_lost_nodes: bool, "replace-lost-nodes", switch(false);
     /// `true` = this node votes and keeps the log, but no dataset.

@@ -39,6 +39,7 @@ pub mod scripts;
 pub mod self_test;
 pub mod sentinel;
 pub mod sharing;
+pub mod slots;
 pub mod staged_settings;
 pub mod takeover;
 pub mod tracking;
