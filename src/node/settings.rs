@@ -40,6 +40,15 @@ pub enum SentinelClients {
     All,
 }
 
+/// What a cluster does with a command that several groups would refuse.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SlotRules {
+    #[default]
+    Off,
+    Count,
+    Enforce,
+}
+
 /// Why a value, or all values together, cannot be used. Each reads as one line for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
@@ -249,6 +258,10 @@ impl Choices for LogLevel {
         &[LogLevel::Debug, LogLevel::Verbose, LogLevel::Notice, LogLevel::Warning];
 }
 
+impl Choices for SlotRules {
+    const VARIANTS: &'static [Self] = &[Self::Off, Self::Count, Self::Enforce];
+}
+
 impl Choices for Trace {
     const VARIANTS: &'static [Self] = &[Trace::Off, Trace::On];
 }
@@ -451,6 +464,8 @@ settings! {
     once_retention_ms: u64, "once-retention-ms", millis(600_000, 1, 24 * HOUR_MS);
     /// `RAFT.ONCE` refuses new commands while the records of one such period, in one database, take this much.
     once_max_bytes: u64, "once-max-size", bytes(64 * MIB, KIB, 64 * GIB);
+    /// Whether the commands that several groups would refuse are counted, or refused.
+    slot_rules: SlotRules, "slot-rules", choice(0, &["off", "count", "enforce"], &[("no", 0)]);
     /// The name under which Sentinel clients ask for the leader.
     sentinel_name: String, "sentinel-name", text("mymaster", Syntax::Word);
     /// A port on which this node answers as a Sentinel only; 0 = none.

@@ -5,7 +5,7 @@ use crate::redis::acl;
 use crate::redis::admin::tickets::{Form, LONG_MS};
 use crate::redis::admin::{self, debug, denied, membership, restore, restoring, rights, shutdown};
 use crate::redis::clients::wait::Patience;
-use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test};
+use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test, slots};
 use crate::redis::config::server_settings;
 use crate::redis::main_thread::get;
 use crate::redis::sys::api::{script, Ctx, Done, Str};
@@ -94,6 +94,10 @@ fn wrappers(ctx: &Ctx) -> Result<(), String> {
     let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading allow-busy deny-script";
     create(ctx, c"RAFT.FULL", flags, |ctx, _| ctx.reply_error(guests::REFUSAL))?;
     create(ctx, c"RAFT.GUARDED", c"allow-stale allow-loading", |ctx, _| script::guarded_command(ctx))?;
+    let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading";
+    create(ctx, slots::inside::NAME, flags, |ctx, words| {
+        slots::inside::checked_command(ctx, get().serving, words)
+    })?;
     let of_script = |ctx: &Ctx, words: &[&Str]| effect::script_command(ctx, get().serving, words);
     create_in(ctx, [effect::NAME, c"WRITE"], c"write no-monitor no-slowlog", of_script)?;
     create_in(ctx, [effect::NAME, c"DENYOOM"], c"write deny-oom no-monitor no-slowlog", of_script)
@@ -111,6 +115,7 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         let state = get();
         sender::learn(ctx.client_id());
         state.serving.roles.has_dataset();
+        slots::read_if_stale(state.serving);
         if state.feed_errors.check(ctx, || state.serving.bridge.status().is_voting()) {
             state.serving.bridge.tell_raft(crate::node::bridge::ToNode::NotExecuted { through: index });
         } else if !state.feed_errors.are_met() {

@@ -5,7 +5,7 @@ use crate::node::bridge::{ToLinks, ToMain, ToRuntime};
 use crate::node::settings::Settings;
 use crate::redis::acl;
 use crate::redis::admin::{restoring, tickets};
-use crate::redis::clients::{forwarding, guests, listeners, send_away};
+use crate::redis::clients::{forwarding, guests, listeners, send_away, slots};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
 };
@@ -38,6 +38,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             state.serving.forget(client);
             state.admin.readers.forget(&state.serving.bridge, client);
         }
+        Event::Loading => slots::doubt(state.serving),
         Event::ModulesChanged => {
             // With the old table the new module's commands would pass as unknown ones.
             let table = command_table::read(ctx, &module_settings::current())
@@ -47,6 +48,9 @@ pub fn on_event(ctx: &Ctx, event: Event) {
         }
         Event::ConfigChanged(names) => {
             state.admin.sharing.settings_changed(names);
+            if names.contains(&c"maxmemory-policy") {
+                slots::keep_policy(state.serving);
+            }
             if names.iter().any(|name| name.to_bytes().starts_with(b"tls-")) {
                 tls::reload(ctx, &state.serving.bridge);
             }
@@ -184,6 +188,7 @@ pub fn on_settings(settings: &Settings) -> Result<(), String> {
         false => Some(tls::encryption(state.serving.context, settings)?),
     };
     logger::configure(settings);
+    slots::configure(state.serving, settings);
     match command_table::read(state.serving.context, settings) {
         Ok(table) => *state.serving.table.borrow_mut() = table,
         Err(error) => log::error!("cannot read the server's commands again: {error}"),

@@ -3,7 +3,7 @@
 use crate::node::bridge::{Epoch, ToNode};
 use crate::node::clock;
 use crate::redis::admin::tickets;
-use crate::redis::clients::{blocking, forwarding, send_away, transactions};
+use crate::redis::clients::{blocking, forwarding, send_away, slots, transactions};
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::main_thread::MainThread;
 use crate::redis::sys::api::{self, blocked, client_list, info, timers, Ctx};
@@ -106,6 +106,7 @@ impl roles::Host for Host<'_> {
 
     fn lead(&mut self, epoch: Epoch) -> Result<(String, u64), String> {
         let Host { ctx, state } = *self;
+        slots::read_again(state.serving);
         ctx.call(&["REPLICAOF", "NO", "ONE"])?;
         let (replid, offset) = info::replication_position(ctx)?;
         server_settings::size_backlog(ctx, true);
@@ -150,6 +151,7 @@ impl roles::Host for Host<'_> {
         }
         state.admin.saver.abandon();
         api::reset_dataset();
+        slots::read_again(state.serving);
         if let Err(error) = ctx.call(&["FUNCTION", "FLUSH"]) {
             log::error!("cannot drop the functions: {error}");
         }

@@ -16,7 +16,7 @@ use crate::node::settings::{foreign_is_ignored, Settings};
 use crate::redis::admin::{
     existing_data, founding::Founding, import::Import, seeds::Seeds, sharing::Sharing, Admin,
 };
-use crate::redis::clients::{guests, quirks, self_test, Serving};
+use crate::redis::clients::{guests, quirks, self_test, slots, Serving};
 use crate::redis::config::{
     command_table, config_file, mistakes, module_settings, removed, server_settings, tls,
 };
@@ -203,6 +203,7 @@ fn start(
     let room_fd = output::start(gate::Gate::new(bridge.clone(), Limits::USUAL), Box::new(wake_main))?;
     bridge.touched.add_foreign(table.foreign_names());
     let serving = Serving::new(ctx, bridge.clone(), table, setup.server_release);
+    slots::configure(serving, &setup.settings);
     let is_checked = serving.gate.is_checked;
     if !is_checked {
         log::warn!(

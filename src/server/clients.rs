@@ -6,6 +6,8 @@
 use super::commands::{Class, Step};
 use super::gate::Shows;
 use super::library::Library;
+use super::slots::check::Stop;
+use super::slots::span::Span;
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 
@@ -22,6 +24,11 @@ pub struct Transaction {
     pub shows: Shows,
     /// A command was redirected. The server has discarded the transaction, and the module answers up to its `EXEC`.
     pub is_aborted: bool,
+    /// The slots of its commands, wrapped or not. Noted only while slots are checked.
+    pub span: Span,
+    pub flushes: bool,
+    /// A group has refused one of its commands whatever the slot, or might have.
+    pub is_unfit: bool,
 }
 
 impl Transaction {
@@ -48,6 +55,11 @@ pub struct Client {
     pub lone_multi: Option<LoneMulti>,
     /// This server may watch keys for the client, unknown to any other node.
     pub watches: bool,
+    /// The slots of these keys, and whether one of them has ceased to be served.
+    pub watched: Span,
+    pub has_lost_watch: bool,
+    /// Why its `EXEC` was discarded, until the wrapper answers that.
+    pub stopped_exec: Option<Stop>,
     /// Its `MULTI` or `WATCH` was refused. The commands after it must not run without it, so the client is disconnected
     /// when this node becomes the leader.
     pub is_refused: bool,
@@ -62,8 +74,8 @@ pub struct Client {
     pub library: Library,
     /// The server will report when its user changes.
     pub is_user_watched: bool,
-    /// The server may have blocked its last command on keys, of which the first has this slot.
-    pub blocked_on: Option<u16>,
+    /// The server may have blocked its last command on keys: the slot of the first, and those of all.
+    pub blocked_on: Option<(u16, Span)>,
 }
 
 impl Client {
@@ -76,7 +88,12 @@ impl Client {
     }
 
     pub fn abort_transaction(&mut self) {
-        self.transaction = Some(Transaction { is_aborted: true, ..Transaction::default() });
+        let Transaction { span, is_unfit, .. } = self.transaction.unwrap_or_default();
+        self.transaction = Some(Transaction { is_aborted: true, span, is_unfit, ..Transaction::default() });
+    }
+
+    pub fn end_watch(&mut self) {
+        (self.watches, self.watched, self.has_lost_watch) = (false, Span::Empty, false);
     }
 
     /// Changes the transaction, if there is one.
@@ -105,9 +122,12 @@ impl Client {
             Step::Multi => self.begin_transaction(),
             Step::Watch => self.watches = true,
             // `UNWATCH` is only queued inside of a transaction, and `DISCARD` does nothing outside of one.
-            Step::Unwatch if !is_queuing => self.watches = false,
-            Step::Discard if is_queuing => (self.transaction, self.watches) = (None, false),
-            Step::Reset => (self.transaction, self.watches) = (None, false),
+            Step::Unwatch if !is_queuing => self.end_watch(),
+            Step::Discard if !is_queuing => {}
+            Step::Discard | Step::Reset => {
+                self.transaction = None;
+                self.end_watch();
+            }
             _ => {}
         }
     }

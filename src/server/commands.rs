@@ -8,6 +8,7 @@
 use super::gate::Shows;
 use super::modules::{Care, Fed};
 use super::proofs;
+use super::slots::rules::Rule;
 pub use super::tree::Tree;
 use super::{results, scripts};
 use rustc_hash::FxHashMap;
@@ -133,6 +134,10 @@ pub struct Known {
     /// The positions of the first and last key (from the end, if negative), and the step between keys. `None` if the
     /// command has no keys, or their positions depend on its options.
     pub keys: Option<(usize, i64, usize)>,
+    /// The positions of its keys depend on its options.
+    pub has_movable_keys: bool,
+    /// What a group checks besides its keys.
+    pub rule: Option<Rule>,
 }
 
 impl Known {
@@ -149,6 +154,8 @@ impl Known {
         care: Care::NONE,
         denies_scripts: false,
         keys: None,
+        has_movable_keys: false,
+        rule: None,
     };
 
     /// The positions of the keys among `count` words, including the name. Returns `None` if the table does not give
@@ -446,7 +453,10 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
         (class, shows) = (Class::Local, Shows::Nothing);
     }
     let subcommands = (!subcommands.is_empty()).then_some(subcommands);
-    let keys = if has_flag("movablekeys") { None } else { parts.get(3..6).and_then(key_positions) };
+    // The table gives the channels of `SPUBLISH` and `SSUBSCRIBE` as keys.
+    let are_channels = has_flag("pubsub") && !has_flag("module");
+    let keys =
+        if has_flag("movablekeys") || are_channels { None } else { parts.get(3..6).and_then(key_positions) };
     let container = name.split('|').next().unwrap_or(&name);
     let is_plain =
         matches!(class, Class::Read | Class::Write) && !has_flag("module") && !is_looked_for(container);
@@ -462,6 +472,8 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
         care: if has_flag("module") && class.writes() { Care::of(&name) } else { Care::NONE },
         denies_scripts: has_flag("noscript"),
         keys,
+        has_movable_keys: has_flag("movablekeys"),
+        rule: Rule::of(&name),
     };
     Some((name, Entry { arity: *arity, known, subcommands }))
 }

@@ -61,6 +61,7 @@ mod seeds;
 mod sentinel;
 mod sharing;
 mod sites;
+mod slots;
 mod snapshot;
 mod space;
 mod start;

@@ -12,6 +12,9 @@ use crate::redis::sys::api::{self, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
 use crate::resp::Part;
 use crate::server::clients::Clients;
+use crate::server::cluster_views::moved;
+use crate::server::slots::errors;
+use crate::server::slots::span::Span;
 use crate::server::tree::Tree;
 use redis_module::raw::KeyType;
 use std::cell::{Cell, RefCell};
@@ -27,6 +30,7 @@ struct Attempt {
     state: &'static Serving,
     words: Vec<OwnedStr>,
     client: u64,
+    span: Span,
     /// Identifies this wait, because the server may free it after the client has blocked again.
     number: u64,
 }
@@ -43,6 +47,7 @@ struct Streams {
 struct Waiting {
     number: u64,
     streams: Streams,
+    span: Span,
     /// The client has its reply, and the server will unblock it at the end of the turn.
     served: bool,
 }
@@ -210,12 +215,13 @@ fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64) ->
     let number = state.blocking.last.get() + 1;
     state.blocking.last.set(number);
     let words = texts.iter().map(|word| OwnedStr::new(word.bytes())).collect();
-    if !blocked::on_keys(ctx, &keys, timeout_ms, Attempt { state, words, client, number }) {
+    let span = Span::of(bytes_of(&keys));
+    if !blocked::on_keys(ctx, &keys, timeout_ms, Attempt { state, words, client, span, number }) {
         // Valkey 8.1 does not block a subscribed client. Answer at once, as in a transaction.
         try_now(ctx, state, texts, OnNothing::Answer);
         return Done;
     }
-    state.blocking.clients.borrow_mut().insert(client, Waiting { number, streams, served: false });
+    state.blocking.clients.borrow_mut().insert(client, Waiting { number, streams, span, served: false });
     if reads_for_group {
         state.blocking.look_later(ctx, state);
     }
@@ -225,7 +231,7 @@ fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64) ->
 impl WaitsForKeys for Attempt {
     fn ready(&self, ctx: &Ctx, key: &Str) -> bool {
         let state = self.state;
-        if !state.gate.is_open() {
+        if !state.gate.is_open() || !state.slots.checker.serves(self.span) {
             return false;
         }
         if api::is_paused() {
@@ -247,14 +253,14 @@ impl WaitsForKeys for Attempt {
     /// Also called when [`end_wait`] ends the wait.
     fn timed_out(&self, ctx: &Ctx) -> Done {
         let (state, texts) = (self.state, OwnedStr::borrow_all(&self.words));
-        if state.gate.is_open() {
+        if state.gate.is_open() && state.slots.checker.serves(self.span) {
             // The last try of a group reader may give an error. An empty result is a null array for every command.
             let is_empty =
                 api::is_paused() || matches!(try_now(ctx, state, &texts, OnNothing::Block), Tried::Empty);
             return if is_empty { ctx.reply_part(Part::NullArray) } else { Done };
         }
         if state.gate.leads() {
-            return redirect::send_here(ctx, state, &texts); // leadership is being handed over: nothing may be tried now
+            return redirect::send_here(ctx, state, &texts); // the leadership or the slot is being handed over
         }
         data::again(state)(ctx, &[&[&*OwnedStr::new("RAFT")], &texts[..]].concat())
     }
@@ -325,9 +331,28 @@ fn last_id(ctx: &Ctx, key: &Str) -> String {
     }
 }
 
+/// Makes the clients send their commands again that wait for keys which are served no longer. Such a key may be ready
+/// already, and the server would serve its client after the running command.
+pub fn end_unserved(state: &'static Serving) {
+    let is_lost = |span| !state.slots.checker.serves(span);
+    let status = state.bridge.status();
+    for (client, (slot, _)) in
+        state.clients.change_all(|client| client.blocked_on.take_if(|(_, span)| is_lost(*span)))
+    {
+        symbols::unblock_with_error(client, || {
+            status.leader_addr.as_ref().map_or_else(|| errors::fenced(slot), |own| moved(slot, own))
+        });
+    }
+    let lost: Vec<u64> = (state.blocking.clients.borrow().iter())
+        .filter(|(_, it)| !it.served && is_lost(it.span))
+        .map(|(client, _)| *client)
+        .collect();
+    lost.into_iter().for_each(|client| end_wait(state.context, client));
+}
+
 /// Redirects the clients that the server itself has blocked on keys, because the leadership is over.
 pub fn refuse_native(clients: &Clients, bridge: &Bridge) {
-    for (client, slot) in clients.change_all(|client| client.blocked_on.take()) {
+    for (client, (slot, _)) in clients.change_all(|client| client.blocked_on.take()) {
         symbols::unblock_with_error(client, || redirect::not_leader(bridge, slot));
     }
 }

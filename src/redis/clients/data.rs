@@ -8,7 +8,7 @@ use crate::node::status::Status;
 use crate::node::touched::name_of;
 use crate::redis::acl;
 use crate::redis::clients::{
-    blocking, calls, foreign, forwarding, once, redirect, tracking, transactions, wait, Serving,
+    blocking, calls, foreign, forwarding, once, redirect, slots, tracking, transactions, wait, Serving,
 };
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, Ctx, Done, Str};
@@ -73,7 +73,7 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], patience: wait::P
         | Class::Blocking { .. }
         | Class::Wait
         | Class::Transaction => execute(ctx, state, command, class, patience),
-        _ => refuse_local(ctx),
+        _ => slots::answer_local(ctx, state, command).unwrap_or_else(|| refuse_local(ctx)),
     }
 }
 
@@ -94,6 +94,11 @@ pub fn execute(
     patience: wait::Patience,
 ) -> Done {
     let known = state.look_up(command);
+    if state.slots.checker.is_on() && state.gate.is_open() {
+        if let Some(result) = slots::answer_wrapped(ctx, state, &known, command, patience) {
+            return result;
+        }
+    }
     let shows = match dispatch::wrapped(&known, state.gate.admits()) {
         Turn::Executes(shows) => shows,
         Turn::IsRefused => {
@@ -126,7 +131,7 @@ pub fn execute(
             return execute_wait(ctx, state, command);
         }
         // The client waited for a leader, and this node was elected.
-        Class::Transaction => return transactions::begin(ctx, &state.clients, command),
+        Class::Transaction => return transactions::begin(ctx, state, command),
         _ => {}
     }
     match shows {

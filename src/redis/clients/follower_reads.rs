@@ -9,7 +9,7 @@
 
 use crate::node::bridge::Bridge;
 use crate::redis::acl;
-use crate::redis::clients::{calls, data, send_away, wait, Serving};
+use crate::redis::clients::{calls, data, send_away, slots, wait, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
@@ -147,9 +147,16 @@ impl FollowerReads {
 pub fn execute_through(ctx: &Ctx, state: &'static Serving, through: u64) {
     let reads = &state.follower_reads;
     reads.reached.set(through);
+    slots::read_if_stale(state);
+    let checker = &state.slots.checker;
     // The feed may be closed while a slow script runs, and its client must outlive this command.
     symbols::shield(ctx.client_id(), || {
         while let Some(read) = reads.take_due(|read| read.number <= through) {
+            if checker.is_on() && checker.is_fenced(slots::span_of(state, &OwnedStr::borrow_all(&read.words)))
+            {
+                read.blocked.wake(data::again(state)); // it waits at the leader
+                continue;
+            }
             let is_served = read.blocked.attend(|ctx| execute(ctx, state, &read));
             reads.served.set(reads.served.get() + u64::from(is_served));
         }
@@ -161,13 +168,15 @@ fn execute(ctx: &Ctx, state: &'static Serving, read: &Pending) -> Option<Done> {
     let words = OwnedStr::borrow_all(&read.words);
     // The user's rights may have changed while it waited. Redis 7.0 would crash if the call itself refused the command.
     let call = || {
-        acl::refusal_for(&read.user, ctx, &words).map_or_else(|| calls::call_in_feed(ctx, state, &words), Err)
+        acl::refusal_for(&read.user, ctx, &words).map_or(Ok(()), Err)?;
+        let is_answered = state.slots.checker.is_on() && slots::answer_read(ctx, state, &words).is_some();
+        (!is_answered).then(|| calls::call_in_feed(ctx, state, &words)).transpose()
     };
     match read.user.lend(ctx, call).unwrap_or_else(|| Err("NOPERM this user has been deleted".into())) {
-        Ok(promise) if promise.is_promise() => {
+        Ok(Some(promise)) if promise.is_promise() => {
             state.foreign.wait_for_read(read.blocked, promise);
             None
         }
-        result => Some(ctx.reply_result(result)),
+        result => Some(result.transpose().map_or(Done, |result| ctx.reply_result(result))),
     }
 }

@@ -16,22 +16,30 @@
 
 use crate::node::clock;
 use crate::redis::clients::gate::Gate;
-use crate::redis::clients::{data, module_writes, Serving};
+use crate::redis::clients::{data, module_writes, slots, Serving};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, client_list, script, CallReply, Ctx, Done, How, Str};
 use crate::redis::sys::output;
 use crate::server::modules::{Awaited, MAX_WAIT_US};
+use crate::server::slots::span::Span;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
+
+struct Writer {
+    client: u64,
+    /// A command without keys may write any.
+    span: Span,
+    since_us: u64,
+}
 
 #[derive(Default)]
 pub struct Foreign {
     /// The clients that wait for the reply to a read of another module.
     readers: RefCell<BTreeSet<Blocked>>,
-    /// The same for writes, each with its id.
-    writers: RefCell<BTreeMap<Blocked, u64>>,
+    /// The same for writes.
+    writers: RefCell<BTreeMap<Blocked, Writer>>,
     pub awaited: Awaited,
     /// The clients whose replies were delayed when the leadership ended, and that time.
     delayed: RefCell<Option<(Vec<u64>, u64)>>,
@@ -82,7 +90,9 @@ impl Foreign {
             self.wait_for_read(blocked, promise);
             return Done;
         }
-        self.writers.borrow_mut().insert(blocked, client);
+        let span =
+            Some(slots::span_of(state, command)).filter(|span| *span != Span::Empty).unwrap_or(Span::Any);
+        self.writers.borrow_mut().insert(blocked, Writer { client, span, since_us: clock::now_us() });
         let at_end = module_writes::at_end(ctx, state, command);
         // The command's writes so far are already in the stream.
         promise.then(move |reply| {
@@ -114,7 +124,18 @@ impl Foreign {
 
     fn writers(&self) -> Vec<u64> {
         self.writers.borrow_mut().retain(|blocked, _| blocked.is_waiting());
-        self.writers.borrow().values().copied().collect()
+        self.writers.borrow().values().map(|writer| writer.client).collect()
+    }
+
+    /// Whether no client waits for a write of another module in the slots of a fence. Disconnects those that have waited
+    /// for [`MAX_WAIT_US`], so that a write behind the fence is never answered.
+    pub fn are_done_in(&self, is_fenced: impl Fn(Span) -> bool) -> bool {
+        let writers = self.writers.borrow();
+        let mut awaited =
+            writers.iter().filter(|(blocked, writer)| blocked.is_waiting() && is_fenced(writer.span));
+        let overdue = awaited.clone().filter(|(_, writer)| clock::now_us() >= writer.since_us + MAX_WAIT_US);
+        overdue.for_each(|(_, writer)| output::cut_off(writer.client));
+        awaited.next().is_none()
     }
 
     /// Whether the hand-over `attempt` may proceed because no client waits for a write of another module. Disconnects

@@ -19,6 +19,7 @@ pub mod redirect;
 pub mod results;
 pub mod self_test;
 pub mod send_away;
+pub mod slots;
 pub mod tracking;
 pub mod transactions;
 pub mod wait;
@@ -58,6 +59,7 @@ pub struct Serving {
     pub foreign: foreign::Foreign,
     pub module_writes: module_writes::ModuleWrites,
     pub tracking: tracking::Tracking,
+    pub slots: slots::Group,
     /// The server is a plain replica of another one: see `admin/import.rs`.
     pub is_importing: Cell<bool>,
     /// A data command is running inside the module. If it is a slow script, the server serves other clients meanwhile.
@@ -103,6 +105,7 @@ impl Serving {
             foreign: Default::default(),
             module_writes: Default::default(),
             tracking: Default::default(),
+            slots: Default::default(),
             is_importing: Default::default(),
             executing: Default::default(),
             in_plain_call: Default::default(),

@@ -31,6 +31,8 @@ pub struct Quirks {
     pub digests_by_clock: bool,
     /// valkey-search indexes a write on a thread, and only a leader waits for that.
     indexes_late: bool,
+    /// Valkey since 9.0 forgets the rest of a pipeline if it reads the end of a command while an earlier one waits.
+    pub forgets_pipelines: bool,
 }
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -60,6 +62,7 @@ impl Quirks {
             hides_changed_vectors: has(Kind::Redis, [8, 0, 0], LATER),
             digests_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
             indexes_late: has(Kind::Valkey, [0, 0, 0], LATER),
+            forgets_pipelines: has(Kind::Valkey, [9, 0, 0], LATER),
         }
     }
 

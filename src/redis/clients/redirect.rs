@@ -2,7 +2,7 @@
 
 use crate::node::bridge::Bridge;
 use crate::node::status::Status;
-use crate::redis::clients::{forwarding, send_away, Serving};
+use crate::redis::clients::{forwarding, send_away, slots, Serving};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::resp::key_slot;
 use crate::server::cluster_views::moved;
@@ -40,6 +40,9 @@ pub fn not_leader(bridge: &Bridge, slot: u16) -> String {
 
 /// Answers an `EXEC` whose transaction the filter has discarded because it may not run now.
 pub fn deny_transaction(ctx: &Ctx, state: &'static Serving) -> Done {
+    if let Some(result) = slots::answer_exec(ctx, state) {
+        return result;
+    }
     let status = state.bridge.status();
     match routing::redirection(&status) {
         Some(address) => ctx.reply_error(&moved(0, address)),

@@ -13,7 +13,7 @@
 use crate::node::status::State;
 use crate::redis::acl;
 use crate::redis::clients::wait::{self, Patience};
-use crate::redis::clients::{data, lone_multi, redirect, Serving};
+use crate::redis::clients::{data, lone_multi, redirect, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
 use crate::redis::sys::internals::{sender, symbols};
@@ -73,8 +73,8 @@ pub fn close_refused(clients: &Clients) {
 }
 
 /// Executes a wrapped `MULTI` or `WATCH` for the calling client.
-pub fn begin(ctx: &Ctx, clients: &Clients, command: &[&Str]) -> Done {
-    let client = ctx.client_id();
+pub fn begin(ctx: &Ctx, state: &Serving, command: &[&Str]) -> Done {
+    let (clients, client) = (&state.clients, ctx.client_id());
     // A user has written `RAFT MULTI` in a transaction or a script: the commands behind it must not run without it.
     if !ctx.can_block() {
         output::cut_off(client);
@@ -91,6 +91,7 @@ pub fn begin(ctx: &Ctx, clients: &Clients, command: &[&Str]) -> Done {
         return Done;
     }
     command[1..].iter().for_each(|key| symbols::watch(client, key));
+    slots::note_watch(state, client, &command[1..]);
     ctx.reply_status("OK")
 }
 
@@ -120,7 +121,7 @@ pub fn begin_on_follower(
     let leader = state.bridge.status().leader_addr.clone();
     Some(match leader.filter(|_| acl::refusal(ctx, command).is_none()) {
         Some(address) => lone_multi::answer(ctx, state, moved(0, &address)),
-        None => begin(ctx, &state.clients, command),
+        None => begin(ctx, state, command),
     })
 }
 
@@ -139,6 +140,11 @@ pub fn answer_aborted(
     let name = command[0].bytes().to_ascii_lowercase();
     if matches!(name.as_slice(), b"exec" | b"discard") {
         state.clients.change(client, |client| (client.transaction, client.is_refused) = (None, false));
+    }
+    if state.slots.checker.is_on() && name != b"multi" {
+        if let Some(result) = slots::answer_aborted(ctx, state, command, class, patience) {
+            return Some(result);
+        }
     }
     Some(match name.as_slice() {
         b"exec" => ctx.reply_error("EXECABORT Transaction discarded because of previous errors."),

@@ -1,11 +1,13 @@
-//! Clients that wait for a leader: a failover is a short pause to them, not an error.
+//! Clients that wait for a leader, or at a fence: a failover or a move is a short pause to them, not an error.
 
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{timers, Ctx, Done, Str};
+use crate::redis::sys::output::Pinned;
 use crate::server::clients::Clients;
 use crate::server::roles::Roles;
+use crate::server::slots::errors;
 use crate::server::views::{Answer, LOADING, NO_LEADER};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,13 +24,20 @@ pub enum Patience {
 /// Runs a command again from the start, with all its words.
 type Again = Box<dyn FnOnce(&Ctx, &[&Str]) -> Done>;
 
+/// Those that wait at a fence have their slot.
 #[derive(Default)]
-pub struct Waiters(RefCell<BTreeMap<Blocked, Again>>);
+pub struct Waiters(RefCell<BTreeMap<Blocked, (Again, Option<u16>)>>);
 
 impl Waiters {
     /// A leader is known, or this node leads on: all waiting commands run again.
     pub fn wake_all(&self) {
-        self.0.take().into_iter().for_each(|(blocked, again)| blocked.wake(again));
+        self.0.take().into_iter().for_each(|(blocked, (again, _))| blocked.wake(again));
+    }
+
+    pub fn wake_at_fences(&self, is_over: impl Fn(u16) -> bool) {
+        let (due, others) = self.0.take().into_iter().partition(|(_, (_, slot))| slot.is_some_and(&is_over));
+        self.0.replace(others);
+        Waiters(RefCell::new(due)).wake_all();
     }
 }
 
@@ -50,14 +59,49 @@ pub fn begin(
     if is_loading(ctx, &state.roles) {
         return Err(LOADING);
     }
+    block(ctx, state, Box::new(again), None).ok_or(NO_LEADER)
+}
+
+/// Blocks the client for `leader-wait-ms`, and calls `again` when the fence around `slot` or the leadership has ended.
+pub fn at_fence(
+    ctx: &Ctx,
+    state: &'static Serving,
+    slot: u16,
+    again: impl FnOnce(&Ctx, &[&Str]) -> Done + 'static,
+) -> Done {
+    let unread = state.quirks.forgets_pipelines.then(|| Unread(Some(Pinned::new(ctx.client_id()))));
+    let again = move |ctx: &Ctx, words: &[&Str]| {
+        drop(unread);
+        again(ctx, words)
+    };
+    match block(ctx, state, Box::new(again), Some(slot)) {
+        Some(()) => Done,
+        None => ctx.reply_error(&errors::fenced(slot)),
+    }
+}
+
+/// Leaves a waiting client's input in its socket, until the server is about to go on with what it has parsed.
+struct Unread(Option<Pinned>);
+
+impl Drop for Unread {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(Pinned::release);
+        timers::turn_again();
+    }
+}
+
+fn block(ctx: &Ctx, state: &'static Serving, again: Again, slot: Option<u16>) -> Option<()> {
     let timeout_ms = module_settings::current().leader_wait_ms;
-    let blocked = (timeout_ms > 0).then(|| Blocked::new(ctx)).flatten().ok_or(NO_LEADER)?;
-    state.waiters.0.borrow_mut().insert(blocked, Box::new(again));
+    let blocked = (timeout_ms > 0).then(|| Blocked::new(ctx)).flatten()?;
+    state.waiters.0.borrow_mut().insert(blocked, (again, slot));
     timers::after(ctx, Duration::from_millis(timeout_ms), move |_| {
-        state.waiters.0.borrow_mut().remove(&blocked);
-        blocked.wake(|ctx, words| expired(ctx, &state.clients, words));
+        let waiter = state.waiters.0.borrow_mut().remove(&blocked);
+        blocked.wake(move |ctx, words| match waiter.and_then(|(_, slot)| slot) {
+            Some(slot) => ctx.reply_error(&errors::fenced(slot)),
+            None => expired(ctx, &state.clients, words),
+        });
     });
-    Ok(())
+    Some(())
 }
 
 /// Answers a client whose wait has timed out. `words` begins with the wrapper.

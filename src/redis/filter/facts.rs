@@ -9,7 +9,7 @@ use crate::server::commands::Class;
 use crate::server::dispatch::Fact;
 use crate::server::{refusals, scripts};
 
-/// `client` is `None` for a script or a module. Forwarding is asked by the caller.
+/// `client` is `None` for a script or a module. Forwarding and the check of the slot are asked by the caller.
 #[inline(always)]
 pub fn is(
     state: &'static Serving,
@@ -30,7 +30,7 @@ pub fn is(
         Fact::RunsScript => state.context.runs_script(),
         Fact::IsBehind => state.bridge.is_behind(),
         Fact::IsQueuing => client.is_some_and(api::is_in_transaction),
-        Fact::IsForwarded => false,
+        Fact::IsForwarded | Fact::IsStopped | Fact::IsAdapted => false,
         Fact::IsUnsupported => refusals::is_refused(class, word, |fact| match fact {
             refusals::Fact::IsRemoved => listeners::is_removed(state),
             refusals::Fact::IsWitness => state.bridge.status().duty.is_witness,

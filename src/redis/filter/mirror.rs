@@ -1,10 +1,10 @@
 //! Mirrors the state of clients that the module API does not show: transactions, watched keys, tracking and subscriptions.
 
-use crate::redis::clients::{forwarding, Serving};
+use crate::redis::clients::{forwarding, slots, Serving};
 use crate::redis::sys::api::{self, users, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::server::commands::{self, Step};
-use crate::server::dispatch::{self, Exec};
+use crate::server::dispatch::{self, Exec, Fact};
 use crate::server::gate::Hears;
 use crate::server::pause::Ending;
 use crate::server::proofs;
@@ -28,7 +28,14 @@ pub fn note(state: &'static Serving, command: &Filtered) {
         Step::Exec => execute_transaction(state, command, count),
         Step::Watch if command.sender_id().is_none() => state.transactions.has_unseen_watch.set(true),
         // A script has a client of its own, and cannot begin a transaction.
-        step @ (Step::Watch | Step::Multi) => runs(step),
+        Step::Multi => runs(Step::Multi),
+        Step::Watch => {
+            runs(Step::Watch);
+            command
+                .sender()
+                .into_iter()
+                .for_each(|it| slots::note_watch(state, it.id(), &command.words()[1..]));
+        }
         step @ (Step::Unwatch | Step::Discard | Step::Reset) if count == 1 => runs(step),
         _ if is(b"publish") || is(b"spublish") => note_message(state, command),
         _ if is(b"select") && count == 2 => note_database(state, command, word(1)),
@@ -122,15 +129,21 @@ fn note_message(state: &'static Serving, command: &Filtered) {
 fn execute_transaction(state: &'static Serving, command: &Filtered, count: usize) {
     let Some(client) = command.sender() else { return };
     let known = state.table.borrow().look_up(b"exec", || None, count);
-    let is = |fact| super::facts::is(state, command, known.class, Some(client.id()), fact);
-    let verdict = dispatch::exec(&known, count > 1, &state.clients.get(client.id()), state.gate.admits(), is);
+    let record = state.clients.get(client.id());
+    let stop = super::slots::exec(state, command, &record);
+    let is = |fact| match fact {
+        Fact::IsStopped => stop.is_some(),
+        _ => super::facts::is(state, command, known.class, Some(client.id()), fact),
+    };
+    let verdict = dispatch::exec(&known, count > 1, &record, state.gate.admits(), is);
     let keys = state.clients.end_transaction(client.id());
     match verdict {
         Exec::IsLeft => {}
         Exec::IsBusy | Exec::IsDenied => {
             command.discard_transaction();
-            state.clients.change(client.id(), |client| client.watches = false);
+            state.clients.change(client.id(), |client| client.end_watch());
             if verdict == Exec::IsDenied {
+                state.clients.change(client.id(), |client| client.stopped_exec = stop);
                 command.insert(0, &OwnedStr::new("RAFT.DENIED"));
             }
         }

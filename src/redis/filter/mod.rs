@@ -22,6 +22,8 @@
 //! | `CLUSTER`, `READONLY`, `ROLE`, `INFO`, .. | `RAFT.TOPOLOGY CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `server/guests.rs` |
+//! | one that the check of its slot does not let pass | `RAFT <command>`, which waits, redirects or refuses |
+//! | the same in a script or another module | `RAFT.CHECKED ..`, by [`see_all`] |
 //! | a name with a zero byte in it | `RAFT.DENIED ..`, by [`see_all`] |
 //! | in a script: a command that the server replicates wrongly | `RAFT.EFFECT ..`, which corrects that, by [`see_all`] |
 //! | `PUBLISH` on a leader whose disk is far behind | `RAFT PUBLISH ..`, whose reply waits for the disk |
@@ -34,14 +36,17 @@
 
 mod facts;
 mod mirror;
+mod slots;
 
 use crate::machine::saved_files::GRANTED;
+use crate::redis::clients::slots::{doubt, inside};
 use crate::redis::clients::{data, effect, forwarding, listeners, lone_multi, redirect, Serving};
 use crate::redis::config::server_settings;
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::{self, users, OwnedStr, Str};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::output::{self, Client};
+use crate::resp::key_slot;
 use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{dispatch, postponed, while_busy, Fact, Verdict};
 use crate::server::forwarding::Word;
@@ -51,6 +56,7 @@ use crate::server::once;
 use crate::server::refusals::denial;
 use crate::server::replication_views::changes_info;
 use crate::server::sharing::IN_TRANSACTION;
+use crate::server::slots::{check::Pass, span::Span, KEY};
 use std::cell::Cell;
 
 pub struct Filter {
@@ -100,7 +106,12 @@ pub fn run(command: &mut Filtered) {
     let record = id.map(|id| arrives(state, id, name));
     let claim =
         state.forwarding.claim(&mut forwarding::host(state), || id, name, || command.word(1), known.class);
+    let outcome = id
+        .zip(record.as_ref())
+        .map_or(Ok(Pass::AsItIs), |(id, record)| slots::arrives(state, command, &known, id, record));
     let verdict = dispatch(&known, record.as_ref(), admits, |fact| match fact {
+        Fact::IsStopped => outcome.is_err(),
+        Fact::IsAdapted => outcome == Ok(Pass::Adapted),
         Fact::IsForwarded => claim == Some(Word::Raft),
         Fact::IsUnsupported if claim.is_some() => true,
         _ => facts::is(state, command, known.class, id, fact),
@@ -147,6 +158,9 @@ fn refuses_guest(state: &Serving, command: &Filtered) -> bool {
 fn of_feed(module: &MainThread, command: &mut Filtered) {
     let kind = module.serving.table.borrow().fed(command.word(1).unwrap_or_default());
     module.feed_errors.before(module.serving.context, kind);
+    if command.word(2) == Some(KEY) {
+        doubt(module.serving);
+    }
     if module.feed_errors.are_met() {
         ignore(command);
     } else if is_correction(|at| command.word(at + 1)) {
@@ -176,10 +190,12 @@ fn rewrite(module: &MainThread, command: &mut Filtered, class: Class, verdict: V
     match verdict {
         Verdict::Aborts => {
             command.discard_transaction();
-            command
-                .sender()
-                .into_iter()
-                .for_each(|it| state.clients.change(it.id(), |client| client.abort_transaction()));
+            if let Some(sender) = command.sender() {
+                state.clients.change(sender.id(), |client| {
+                    client.abort_transaction();
+                    client.end_watch();
+                });
+            }
             command.insert(0, &module.filter.raft);
         }
         Verdict::Refuses => refuse(state, command),
@@ -214,8 +230,12 @@ fn hold(state: &Serving, command: &Filtered, known: &Known, client: Client, verd
             may_run
         }
         Verdict::Blocks(shows) => {
-            let slot = redirect::slot_of(state.context, &command.words());
-            state.clients.change(client.id(), |client| client.blocked_on = Some(slot));
+            let keys = state.context.keys(&command.words());
+            let slots = (
+                keys.first().map_or(0, |key| key_slot(key.bytes())),
+                Span::of(keys.iter().map(|key| key.bytes())),
+            );
+            state.clients.change(client.id(), |client| client.blocked_on = Some(slots));
             shown(shows, &|shows, keys| state.gate.hold(client, shows, keys))
         }
         Verdict::Queues(shows) => shown(shows, &|shows, keys| {
@@ -325,6 +345,9 @@ pub fn see_all(command: &mut Filtered) {
     if let Some(client) = command.sender().filter(|_| !was_seen && output::is_yielding()) {
         run_while_busy(module, command, client);
     }
+    if state.slots.checker.is_on() && is_inside(state, command, was_seen) && inside::check(state, command) {
+        return;
+    }
     let word = |at| command.word(at).unwrap_or_default();
     lone_multi::goes_on(&state.clients, || command.sender_id(), word(0));
     mirror::note(state, command);
@@ -338,6 +361,15 @@ pub fn see_all(command: &mut Filtered) {
     }
 }
 
+/// Whether a script or another module sends the command, other than in reaction to the log or to this module's own work.
+fn is_inside(state: &Serving, command: &Filtered, was_seen: bool) -> bool {
+    match was_seen {
+        _ if api::take_own_call() => false,
+        true => command.sender().is_none() && state.gate.leads(),
+        false => state.executing.get() && !output::is_yielding(),
+    }
+}
+
 /// Decides on a client's command that [`run`] does not see, because another yields inside the module.
 fn run_while_busy(module: &MainThread, command: &mut Filtered, client: Client) {
     if refuses_guest(module.serving, command) {
@@ -346,7 +378,11 @@ fn run_while_busy(module: &MainThread, command: &mut Filtered, client: Client) {
     let (state, known) = (module.serving, module.serving.look_up(&command.words()));
     state.tracking.trackers.borrow_mut().arrives(client.id(), command.word(0).unwrap_or_default(), || false);
     state.forwarding.follower.came_while_busy(&mut forwarding::host(state), client.id());
-    let verdict = while_busy(&known, |fact| facts::is(state, command, known.class, Some(client.id()), fact));
+    let outcome = slots::arrives(state, command, &known, client.id(), &state.clients.get(client.id()));
+    let verdict = while_busy(&known, |fact| match fact {
+        Fact::IsStopped => outcome.is_err(),
+        _ => facts::is(state, command, known.class, Some(client.id()), fact),
+    });
     if let Verdict::Wraps { .. } = verdict {
         command.insert(0, &module.filter.raft);
     }

@@ -37,6 +37,7 @@ pub fn all(views: &Views) -> Vec<Field> {
         disk_space::current(),
         &views.replicas,
     ));
+    fields.extend(info::of_slot_rules(&state.slots.checker));
     fields
 }
 

@@ -18,6 +18,7 @@
 //! * D3: A command that is refused, by the module or because the server is busy, is not held.
 //! * D4: A transaction is all or nothing. The module refuses none of its commands later than the server queues it, and
 //!   nothing of an aborted one is executed.
+//! * D5: A command that the check of its slot does not let pass is never left to the server.
 
 use super::clients::Client;
 use super::commands::{Class, Known, Step};
@@ -79,6 +80,10 @@ pub enum Fact {
     Blocks,
     /// Time alone can end that wait, which might be while the gate is sealed.
     IsServedByTime,
+    /// The check of its slot stops the command of a client: see [`super::slots::check`].
+    IsStopped,
+    /// That check lets the command run only inside the module.
+    IsAdapted,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +129,9 @@ pub fn dispatch(
     }
     if !command.is_plain && is(Fact::IsUnsupported) {
         return Verdict::Refuses;
+    }
+    if is(Fact::IsStopped) {
+        return if queues.is_some() && is(Fact::IsQueuing) { Verdict::Aborts } else { WRAPS };
     }
     if client.is_none() && runs_inside(command, admits, &is) {
         return Verdict::Native(command.shows);
@@ -210,6 +218,7 @@ fn data(command: &Known, admits: Admits, is: impl Fn(Fact) -> bool) -> Verdict {
     let would_be_postponed = || writes && !command.is_script && is(Fact::IsPaused);
     if !admits.is_open()
         || command.is_foreign
+        || is(Fact::IsAdapted)
         || !is(Fact::ShowsSenders)
         || is(Fact::IsBusy)
         || would_be_postponed()
@@ -235,6 +244,7 @@ pub fn while_busy(command: &Known, is: impl Fn(Fact) -> bool) -> Verdict {
     match command.class.is_data() && command.class != Class::Transaction {
         true if is(Fact::ShowsSenders) => WRAPS,
         true => Verdict::Native(Shows::Nothing),
+        false if is(Fact::IsStopped) => WRAPS,
         false => Verdict::Native(command.shows),
     }
 }
@@ -301,6 +311,9 @@ pub fn exec(
     if transaction.has_data
         && !matches!(execution(transaction.shows, transaction.writes, admits), Turn::Executes(_))
     {
+        return Exec::IsDenied;
+    }
+    if is(Fact::IsStopped) {
         return Exec::IsDenied;
     }
     let may_be_postponed = may_be_postponed(admits, is);

@@ -110,7 +110,9 @@ fn check_arrival(
     let shows = match verdict {
         Verdict::Native(shows) | Verdict::Blocks(shows) | Verdict::Queues(shows) => shows,
         Verdict::Imports => return check(is(Fact::IsImporting), "D2"),
-        Verdict::Aborts => return check(queues && (client.is_aborted() || !admits.leads()), "D4"),
+        Verdict::Aborts => {
+            return check(queues && (client.is_aborted() || !admits.leads() || is(Fact::IsStopped)), "D4")
+        }
         Verdict::Refuses => return Ok(()),
         Verdict::Fails => {
             return check(queues && (known.class == Class::Shutdown || is(Fact::IsDenied)), "D1")
@@ -118,6 +120,7 @@ fn check_arrival(
         Verdict::Wraps { .. } if !queues || !is_data || client.is_aborted() || is(Fact::IsForwarded) => {
             return Ok(())
         }
+        Verdict::Wraps { .. } if is(Fact::IsStopped) => return check(!is(Fact::IsQueuing), "D4"),
         Verdict::Wraps { denies_oom } => {
             check(admits.leads() || !is(Fact::IsQueuing), "D4")?;
             check(denies_oom == (known.denies_oom && known.class.writes() && admits.leads()), "D4")?;
@@ -125,6 +128,7 @@ fn check_arrival(
         }
     };
     check(!client.is_aborted() || !known.class.is_data(), "D4")?;
+    check(!(is(Fact::IsStopped) || is_data && is(Fact::IsAdapted)), "D5")?;
     let is_queuing = queues && known.shows != Shows::Nothing && is(Fact::IsQueuing);
     check(shows >= known.shows && matches!(verdict, Verdict::Queues(_)) == is_queuing, "D1")?;
     if !is_data {
@@ -188,9 +192,13 @@ fn all_combinations_keep_the_invariants_for_exec() {
                     return match verdict {
                         Exec::Runs { shows, .. } => check(shows == Shows::Anything, "D1"),
                         Exec::IsLeft => check(known.class == Class::Unknown || is(Fact::IsImporting), "D1"),
-                        _ => check(verdict == Exec::IsBusy || admits != Admits::All, "D2"),
+                        _ => check(
+                            verdict == Exec::IsBusy || admits != Admits::All || is(Fact::IsStopped),
+                            "D2",
+                        ),
                     };
                 };
+                check(!is(Fact::IsStopped), "D5")?;
                 let is_conditional = client.watches || has_arguments;
                 check(shows >= if is_conditional { Shows::Anything } else { queued.shows }, "D1")?;
                 check(publishes == queued.publishes, "D1")?;

@@ -18,6 +18,9 @@ const MAX_BYTES: usize = 1 << 20;
 const OK: &[u8] = b"+OK\r\n";
 const ABORTED: &[u8] = b"-EXECABORT Transaction discarded because of previous errors.\r\n";
 
+/// The errors of `WATCH` that the commands on its keys will get as well.
+const LASTING: [&[u8]; 3] = [b"-NOPERM", b"-MOVED", b"-CROSSSLOT"];
+
 /// An unanswered command. `slot` is the place of its reply in the client's output.
 pub struct Command<S> {
     pub encoded: Bytes,
@@ -206,7 +209,7 @@ impl<S> Pipeline<S> {
             self.answered = expected;
         } else if expected != self.answered || verb == Verb::Watch && expected == Stage::Watching {
             // The commands behind this one were accepted for another state of the transaction.
-            let is_lasting = reply.starts_with(b"-NOPERM");
+            let is_lasting = LASTING.iter().any(|code| reply.starts_with(code));
             if self.commands.len() > 1 || !is_lasting {
                 return Err(Disconnect);
             }

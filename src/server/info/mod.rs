@@ -6,6 +6,7 @@ use crate::node::address::HostPort;
 use crate::node::bridge::SelfTest;
 use crate::node::status::{GateStats, Latency, MemberStatus, Status};
 use crate::replicas;
+use crate::server::slots::{check::Checker, rules::Breach};
 use std::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -125,6 +126,18 @@ pub fn of_process(
     fields.add("external_full_syncs", replicas.full_syncs.load(Relaxed));
     fields.add("external_partial_syncs", replicas.partial_syncs.load(Relaxed));
     fields.add("external_too_slow", replicas.too_slow.load(Relaxed));
+    fields.0
+}
+
+/// The commands that have broken a rule of several groups.
+pub fn of_slot_rules(checker: &Checker) -> Vec<Field> {
+    let mut fields = Fields::default();
+    fields.add("slot_rules_cross_slot", checker.breaches(Breach::CrossSlot));
+    fields.add("slot_rules_database", checker.breaches(Breach::Database));
+    fields.add("slot_rules_sort_pattern", checker.breaches(Breach::SortPattern));
+    fields.add("slot_rules_undeclared_key", checker.breaches(Breach::UndeclaredKey));
+    fields.add("slot_rules_once_without_keys", checker.breaches(Breach::OnceWithoutKeys));
+    fields.add("slot_rules_eviction", checker.breaches(Breach::Eviction));
     fields.0
 }
 

@@ -17,10 +17,14 @@
 //! The source shows nothing after its fence unless the target can never own the slots (S1, S6). The target begins with
 //! exactly what the source has shown (S5). Redirections end, because versions grow along them.
 
+pub mod check;
+pub mod errors;
 mod map;
 mod owners;
 mod report;
+pub mod rules;
 mod set;
+pub mod span;
 mod text;
 
 pub use map::{Arrival, Ending, Fence, Map, Standing, DATABASE, KEY, MAX_GROUPS};

@@ -8,6 +8,7 @@ use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
 use crate::server::forwarding::Nodes;
 use crate::server::scripts::{hides_writes, HIDES_WRITES};
+use crate::server::slots::rules::Breach;
 use crate::server::tree::Tree;
 use std::ffi::CStr;
 
@@ -41,6 +42,9 @@ fn admit(
     };
     if !guise.is_publisher() && !module_settings::current().follower_proxy {
         return Err(DECLINED.into());
+    }
+    if database != 0 && state.slots.is_group() {
+        return Err(Breach::Database.error().into());
     }
     if !ctx.select_database(database) {
         return Err(format!("ERR DB index is out of range: the leader has no database {database}"));

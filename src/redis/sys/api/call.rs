@@ -7,6 +7,17 @@ use redis_module::raw::{self, RedisModuleCallReply, RedisModuleCtx};
 use std::ffi::{c_char, c_void, CStr, CString};
 use std::marker::PhantomData;
 use std::mem::ManuallyDrop;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// The module has called a command, and no filter has asked about it yet.
+static IS_OWN_CALL: AtomicBool = AtomicBool::new(false);
+
+/// For a filter: whether it sees a call of this module, and not a command that such a call sends in its turn.
+pub fn take_own_call() -> bool {
+    let is_own = IS_OWN_CALL.load(Relaxed);
+    IS_OWN_CALL.store(false, Relaxed);
+    is_own
+}
 
 /// How a command is called. An error of the server always comes as a reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,6 +70,7 @@ impl Ctx {
     /// Runs the command `name`. Returns `None` and sets `errno` if the server refuses the call itself.
     pub fn call_as(&self, how: How, name: &CStr, args: &[&Str]) -> Option<CallReply<'_>> {
         let format = how.format();
+        IS_OWN_CALL.store(true, Relaxed);
         // SAFETY: the format ends with a zero. Its only variadic part is `v`: a pointer to strings and their number as size_t.
         let reply = unsafe {
             api!(RedisModule_Call)(
@@ -71,6 +83,7 @@ impl Ctx {
         };
         // SAFETY: another module's command may have lent the global lock to a thread, but has it again.
         unsafe { lock::enter() };
+        IS_OWN_CALL.store(false, Relaxed);
         // `then_some` would construct a null `CallReply`, and free it on drop.
         (!reply.is_null()).then(|| CallReply(reply, PhantomData))
     }

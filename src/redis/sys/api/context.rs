@@ -221,6 +221,24 @@ impl Ctx {
         (KeyType::Empty as c_int..=KeyType::Stream as c_int).contains(&kind).then(|| KeyType::from(kind))
     }
 
+    /// The value of `key` in `database`, if it is a string. Needs no command, which `rename-command` might have removed.
+    pub fn string_of(&self, database: i32, key: &[u8]) -> Option<Vec<u8>> {
+        if !self.has_database(database) || self.size_of(database) == 0 {
+            return None;
+        }
+        let (key, mode, mut length) = (OwnedStr::new(key), raw::REDISMODULE_READ as c_int, 0);
+        // SAFETY: the bytes of a string are copied before its handle is closed.
+        self.in_database(database, || unsafe {
+            let opened = api!(RedisModule_OpenKey)(self.pointer(), key.pointer(), mode).cast();
+            let value = (api!(RedisModule_KeyType)(opened) == KeyType::String as c_int).then(|| {
+                let start = api!(RedisModule_StringDMA)(opened, &mut length, mode);
+                std::slice::from_raw_parts(start.cast::<u8>(), length).to_vec()
+            });
+            api!(RedisModule_CloseKey)(opened);
+            value
+        })
+    }
+
     /// Puts a command into the replication stream when the callback ends.
     pub fn replicate(&self, name: &CStr, args: &[&Str]) {
         // SAFETY: the format's only variadic part is `v`: a pointer to strings and their number as size_t.

@@ -25,7 +25,7 @@ mod strings;
 pub mod timers;
 pub mod users;
 
-pub use call::{CallReply, How};
+pub use call::{take_own_call, CallReply, How};
 pub use clients::*;
 pub use context::{is_paused, is_since_7_2, reset_dataset, Ctx};
 pub use lock::Locked;

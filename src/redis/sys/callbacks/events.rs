@@ -14,6 +14,8 @@ pub enum Event<'a> {
     AfterSleep,
     Cron,
     Disconnected(u64),
+    /// The server begins or ends loading a dataset.
+    Loading,
     /// Another module was loaded or unloaded.
     ModulesChanged,
     /// `CONFIG SET` has changed these settings, be it the module's own call.
@@ -21,7 +23,8 @@ pub enum Event<'a> {
     Shutdown,
 }
 
-const EVENTS: [u64; 7] = [
+const EVENTS: [u64; 8] = [
+    raw::REDISMODULE_EVENT_LOADING,
     raw::REDISMODULE_EVENT_EVENTLOOP,
     raw::REDISMODULE_EVENT_CRON_LOOP,
     raw::REDISMODULE_EVENT_CLIENT_CHANGE,
@@ -68,6 +71,7 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
             let name = |at| CStr::from_ptr(*change.config_names.add(at));
             tell(Event::ConfigChanged(&(0..change.num_changes as usize).map(name).collect::<Vec<_>>()));
         }
+        (raw::REDISMODULE_EVENT_LOADING, _) => tell(Event::Loading),
         (raw::REDISMODULE_EVENT_SHUTDOWN, _) => tell(Event::Shutdown),
         (raw::REDISMODULE_EVENT_PERSISTENCE, raw::REDISMODULE_SUBEVENT_PERSISTENCE_RDB_START) => {
             child::begins_dump()

@@ -1,0 +1,108 @@
+//! Shows the check a command of the filter or of a wrapper.
+
+use crate::redis::clients::Serving;
+use crate::redis::sys::api::{Ctx, Str};
+use crate::redis::sys::callbacks::filter::Filtered;
+use crate::server::commands::{Known, Step};
+use crate::server::once::INNER;
+use crate::server::slots::check::Command;
+use crate::server::slots::span::Span;
+
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Filter(&'a Filtered<'a>),
+    Words(&'a [&'a Str]),
+}
+
+pub struct Checked<'a> {
+    ctx: &'a Ctx,
+    known: &'a Known,
+    source: Source<'a>,
+    is_once: bool,
+}
+
+#[inline]
+pub fn with_filtered<T>(
+    state: &Serving,
+    known: &Known,
+    command: &Filtered,
+    then: impl FnOnce(&Checked) -> T,
+) -> T {
+    match known.step {
+        Step::Once => with_words(state, &command.words(), then),
+        _ => then(&Checked { ctx: state.context, known, source: Source::Filter(command), is_once: false }),
+    }
+}
+
+/// Of a `RAFT.ONCE` the check sees the inner command. Without a data command there it sees nothing, as that is refused.
+pub fn with_words<T>(state: &Serving, mut words: &[&Str], then: impl FnOnce(&Checked) -> T) -> T {
+    let (mut known, mut is_once) = (state.look_up(words), false);
+    if known.step == Step::Once {
+        words = words.get(INNER..).unwrap_or_default();
+        let inner = words
+            .first()
+            .map(|_| state.look_up(words))
+            .filter(|it| it.class.is_data() && it.step == Step::Other);
+        (known, is_once) = (inner.unwrap_or(Known::UNKNOWN), inner.is_some());
+    }
+    then(&Checked { ctx: state.context, known: &known, source: Source::Words(words), is_once })
+}
+
+pub fn span_of(state: &Serving, words: &[&Str]) -> Span {
+    with_words(state, words, |command| command.span())
+}
+
+impl Checked<'_> {
+    #[inline]
+    fn count(&self) -> usize {
+        match self.source {
+            Source::Filter(command) => command.count(),
+            Source::Words(words) => words.len(),
+        }
+    }
+
+    #[inline]
+    fn get(&self, at: usize) -> Option<&Str> {
+        match self.source {
+            Source::Filter(command) => command.get(at),
+            Source::Words(words) => words.get(at).copied(),
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Str> {
+        (0..).map_while(|at| self.get(at))
+    }
+}
+
+impl Command for Checked<'_> {
+    fn known(&self) -> &Known {
+        self.known
+    }
+
+    fn words(&self) -> Vec<&[u8]> {
+        self.all().map(Str::bytes).collect()
+    }
+
+    #[inline]
+    fn for_each_key(&self, mut visit: impl FnMut(&[u8])) {
+        let visit = |key: &Str| visit(key.bytes());
+        match self.known.keys {
+            Some((first, last, _)) if first as i64 == last => self.get(first).into_iter().for_each(visit),
+            Some(_) => self
+                .known
+                .keys(self.count())
+                .into_iter()
+                .flatten()
+                .filter_map(|at| self.get(at))
+                .for_each(visit),
+            None if self.known.has_movable_keys => {
+                self.ctx.keys(&self.all().collect::<Vec<_>>()).into_iter().for_each(visit)
+            }
+            None => {}
+        }
+    }
+
+    fn is_once(&self) -> bool {
+        self.is_once
+    }
+}

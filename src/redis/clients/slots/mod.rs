@@ -1,0 +1,62 @@
+//! Carries out the check of `server/slots/check/`, and keeps the copy of the map that it decides from.
+
+mod adapted;
+mod answers;
+mod cache;
+mod command;
+pub mod inside;
+
+pub use answers::{answer_aborted, answer_exec, answer_local, answer_read, answer_wrapped};
+pub use cache::{keep_policy, prepare_fence, read_again, read_if_stale, store};
+pub use command::{span_of, with_filtered};
+
+use crate::node::settings::Settings;
+use crate::redis::clients::Serving;
+use crate::redis::sys::api::{OwnedStr, Str};
+use crate::server::slots::check::{Checker, Outcome};
+use crate::server::slots::span::Span;
+use crate::server::slots::{Map, Slots};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+#[derive(Default)]
+pub struct Group {
+    pub checker: Checker,
+    map: RefCell<Option<Rc<Map>>>,
+    /// The feed or a load may have changed the key of the map.
+    is_stale: Cell<bool>,
+    /// The slots of a fence that waits for writes of other modules. No more of them begin meanwhile.
+    closing: RefCell<Option<Rc<Slots>>>,
+    /// See `inside.rs`.
+    replaced: Cell<Option<(OwnedStr, Outcome)>>,
+}
+
+impl Group {
+    /// The map in this server's dataset. On a leader it may not be committed yet.
+    pub fn map(&self) -> Option<Rc<Map>> {
+        self.map.borrow().clone()
+    }
+
+    /// Whether the dataset has a map, be it one that this release cannot read.
+    pub fn is_group(&self) -> bool {
+        self.checker.is_group()
+    }
+}
+
+pub fn configure(state: &Serving, settings: &Settings) {
+    state.slots.checker.configure(&state.clients, settings.slot_rules, !settings.group_seeds.is_empty());
+}
+
+/// The feed is about to write the key of the map, or a dataset has been loaded.
+pub fn doubt(state: &'static Serving) {
+    state.slots.is_stale.set(true);
+    if state.slots.is_group() {
+        state.foreign.restart_reads(state); // their threads would see what follows a fence
+    }
+}
+
+/// The server watches these keys for the client.
+pub fn note_watch(state: &Serving, client: u64, keys: &[&Str]) {
+    let span = Span::of(keys.iter().map(|key| key.bytes()));
+    state.clients.change(client, |client| client.watched = client.watched.with(span));
+}
