@@ -19,6 +19,8 @@ pub fn debug_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         Some(word) if word.bytes().eq_ignore_ascii_case(b"digest") && words.len() == 2 => {
             return tickets::ask(ctx, state, |ticket| ToNode::Compare { ticket });
         }
+        #[cfg(debug_assertions)]
+        Some(word) if word.is("map") && words.len() == 3 => return store_map(ctx, state, words[2].bytes()),
         _ => {
             let text = "ERR RAFT.DEBUG takes EXEC <command ..>, COMPACT [ASYNC 0|1] or DIGEST";
             return ctx.reply_error(text);
@@ -39,6 +41,28 @@ fn read_here(ctx: &Ctx, state: &'static Admin, command: &[&Str]) -> Done {
         Class::Unknown => data::refuse_unknown(ctx, command),
         _ => ctx.reply_error("ERR RAFT.DEBUG EXEC runs commands that only read"),
     }
+}
+
+/// `RAFT.DEBUG MAP <map>` lets a test put up a fence and keep it. It can make two groups serve one slot, so no release
+/// build has it.
+#[cfg(debug_assertions)]
+fn store_map(ctx: &Ctx, state: &'static Admin, text: &[u8]) -> Done {
+    use crate::redis::{clients::slots, sys::api};
+    use crate::server::{gate::Shows, slots::Map};
+    let serving = state.serving;
+    let map = match Map::decode(text) {
+        Ok(map) if serving.gate.is_open() && !api::is_paused() => map,
+        Ok(_) => return ctx.reply_error("ERR this node cannot write now"),
+        Err(error) => return ctx.reply_error(&format!("ERR {error}")),
+    };
+    if let Some(Err(reason)) =
+        map.fence.as_ref().map(|fence| slots::prepare_fence(serving, ctx, &fence.slots))
+    {
+        return ctx.reply_error(&format!("TRYAGAIN {reason}"));
+    }
+    serving.gate.hold_caller(ctx, Shows::Anything, &[]);
+    slots::store(serving, ctx, map);
+    ctx.reply_status("OK")
 }
 
 /// `RAFT.DEBUG COMPACT [[ASYNC] 0|1]`.

@@ -1,6 +1,9 @@
 //! The check of the slot: what a client's command meets with `raft.slot-rules`, and on a group.
 
+mod fences;
+mod map;
 mod rules;
+mod stage;
 
 use cluster::{encode, Connection};
 
