@@ -271,3 +271,22 @@ tests:
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="RaftBackupOld"}', value: 1}
+  - name: a group with many short fences and short troubles, and then with lasting ones
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="a"}', values: 1x90}
+      - {series: 'redis_cluster_raft_slots_fenced{job="redis-raft", instance="a"}', values: 100x90}
+      - {series: 'redis_cluster_raft_fences{job="redis-raft", instance="a"}', values: 1+1x45 47x45}
+      - {series: 'redis_cluster_raft_group_suspended{job="redis-raft", instance="a"}', values: 0 1 0x40 1x50}
+      - {series: 'redis_cluster_raft_groups_silent{job="redis-raft", instance="a"}', values: 0 1 0x40 1x50}
+      - {series: 'redis_cluster_raft_slots_stranded{job="redis-raft", instance="a"}', values: 0 1 0x40 1x50}
+      - {series: 'redis_cluster_raft_moves_failed{job="redis-raft", instance="a"}', values: 2x45 3x45}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftSlotsFenced"}', value: 1}
+          - {labels: '{alertname="RaftGroupSuspended"}', value: 1}
+          - {labels: '{alertname="RaftGroupSilent"}', value: 1}
+          - {labels: '{alertname="RaftSlotsStranded"}', value: 1}
+          - {labels: '{alertname="RaftMoveFailed"}', value: 1}

@@ -147,3 +147,37 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The nodes of this job belong to different clusters. Compare raft_dbid.
+      # Only a leader's map is certain to be current. The count of fences tells one long fence from several short ones.
+      - alert: RaftSlotsFenced
+        expr: >-
+          redis_cluster_raft_slots_fenced > 0 and redis_cluster_raft_is_leader == 1
+          and redis_cluster_raft_fences == redis_cluster_raft_fences offset 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Slots are not served, as the target of their move does not answer. RAFT.STATUS names that group.
+      - alert: RaftGroupSuspended
+        expr: redis_cluster_raft_group_suspended == 1 and redis_cluster_raft_is_leader == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The group was restored or replaced, and nobody serves its slots. See RAFT.GROUP RESUME.
+      - alert: RaftGroupSilent
+        expr: redis_cluster_raft_groups_silent > 0 and redis_cluster_raft_is_leader == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The leader does not reach another group. RAFT.STATUS says why.
+      - alert: RaftSlotsStranded
+        expr: redis_cluster_raft_slots_stranded > 0 and redis_cluster_raft_is_leader == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The group has lost slots without a move, and still has their keys. See RAFT.GROUP LIST.
+      - alert: RaftMoveFailed
+        expr: >-
+          max by (job) (redis_cluster_raft_moves_failed)
+          > min_over_time(max by (job) (redis_cluster_raft_moves_failed)[1h:])
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A move of slots to this group has failed. RAFT.SLOTS MOVES says why.

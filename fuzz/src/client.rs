@@ -164,7 +164,7 @@ fn follower() -> Status {
 /// `CLUSTER <words ..>`, asked of nodes that know a leader, know none, and belong to no cluster.
 fn views(words: &[&[u8]]) {
     let mut status = follower();
-    let ask = |status: &Status| cluster_views::answer(status, words, false);
+    let ask = |status: &Status| cluster_views::answer(status, None, words, false);
     let led = ask(&status);
     assert_ne!(led, Answer::Wait, "a leader is known");
     status.leader_id = None;

@@ -1,22 +1,24 @@
 //! The replies of `CLUSTER`, in the shapes that this node's server gives them in a Redis Cluster.
 //!
-//! To cluster clients the nodes are one shard that owns all slots.
+//! To cluster clients each group is one shard. A cluster without a map owns all slots.
 
+use super::slots::{Group, Map, Node, Slots};
 use super::tree::Tree;
 use super::views::{
-    bulk, echo, endpoint, error, followers, help, is_healthy, node_name, offset, shard_name,
-    unknown_subcommand, with_dataset, with_leader, wrong_arguments, Answer, NOT_SUPPORTED, NO_CLUSTER,
+    bulk, echo, endpoint, error, help, node_name, offset, shard_name, unknown_subcommand, with_dataset,
+    with_leader, wrong_arguments, Answer, LOADING, NOT_SUPPORTED, NO_CLUSTER, WITNESS,
 };
 use crate::node::address::HostPort;
 use crate::node::server::{Kind, Server};
 use crate::node::status::{MemberStatus, State, Status};
 use crate::resp::key_slot;
+use std::collections::BTreeMap;
 
 /// Slots of a Redis Cluster.
 pub const SLOTS: u16 = 16384;
-const LAST_SLOT: i64 = SLOTS as i64 - 1;
 
 const NO_SLOT_INDEX: &str = "ERR not supported: keys are not indexed by slot, use SCAN";
+const NO_SETSLOT: &str = "ERR not supported: move slots by RAFT.SLOTS MOVE or BALANCE, or by valkey-cli with --cluster-use-atomic-slot-migration";
 
 const HELP: &[&str] = &[
     "CLUSTER <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -33,28 +35,26 @@ const HELP: &[&str] = &[
     "REPLICAS <node-id>",
     "    Return the replicas of the leader <node-id>.",
     "SHARDS",
-    "    Return the one shard and its nodes.",
+    "    Return the shards and their nodes.",
     "SLOTS",
-    "    Return the one range of slots and its nodes, the leader first.",
+    "    Return the ranges of slots and their nodes, the leader first.",
     "HELP",
     "    Print this help.",
 ];
 
 /// Answers `CLUSTER <arguments ..>` from this node's status. `is_tls`: the members' addresses name TLS ports.
-pub fn answer<A: AsRef<[u8]>>(status: &Status, arguments: &[A], is_tls: bool) -> Answer {
+pub fn answer<A: AsRef<[u8]>>(status: &Status, map: Option<&Map>, arguments: &[A], is_tls: bool) -> Answer {
     let Some((subcommand, rest)) = arguments.split_first() else {
         return wrong_arguments("cluster");
     };
     let subcommand = subcommand.as_ref().to_ascii_lowercase();
-    // Every answer below that says who leads goes through `with_leader`.
+    // Every answer below that says who leads goes through `with_shards`.
     let answer = match (subcommand.as_slice(), rest) {
-        (b"slots", []) => with_leader(status, slots),
-        (b"shards", []) => with_leader(status, |status, leader| shards(status, leader, is_tls)),
-        (b"nodes", []) => with_leader(status, |status, leader| Tree::Verbatim(nodes(status, leader))),
-        (b"replicas" | b"slaves", [id]) => {
-            with_leader(status, |status, leader| replicas(status, leader, id.as_ref()))
-        }
-        (b"info", []) => Answer::Now(info(status)),
+        (b"slots", []) => with_shards(status, map, slots),
+        (b"shards", []) => with_shards(status, map, |all| shards(all, own_server(status), is_tls)),
+        (b"nodes", []) => with_shards(status, map, nodes),
+        (b"replicas" | b"slaves", [id]) => with_shards(status, map, |all| replicas(status, all, id.as_ref())),
+        (b"info", []) => Answer::Now(info(status, map)),
         (b"myshardid", _) if own_server(status).is_some_and(|server| server.version < [7, 2, 0]) => {
             unknown_subcommand("CLUSTER", arguments[0].as_ref())
         }
@@ -62,7 +62,9 @@ pub fn answer<A: AsRef<[u8]>>(status: &Status, arguments: &[A], is_tls: bool) ->
         (b"myshardid", []) => Answer::Now(Tree::Text(shard_name(&status.cluster_id))),
         (b"myid", []) => Answer::Now(Tree::Text(node_name(&status.cluster_id, status.node_id))),
         (b"keyslot", [key]) => Answer::Now(Tree::Integer(i64::from(key_slot(key.as_ref())))),
-        (b"countkeysinslot", [_]) | (b"getkeysinslot", [_, _]) => error(NO_SLOT_INDEX),
+        (b"countkeysinslot", [slot]) => keys_in_slot(map, slot.as_ref(), Tree::Integer(0)),
+        (b"getkeysinslot", [slot, _]) => keys_in_slot(map, slot.as_ref(), Tree::Array(Vec::new())),
+        (b"setslot", _) if map.is_some() => error(NO_SETSLOT),
         (b"help", []) => help(HELP),
         (
             b"slots" | b"shards" | b"nodes" | b"replicas" | b"slaves" | b"info" | b"myid" | b"myshardid"
@@ -112,64 +114,121 @@ fn is_managed_by_raft(subcommand: &[u8]) -> bool {
     NAMES.contains(&subcommand)
 }
 
-/// The leader, then the other members in the order of their ids.
-fn leader_first<'a>(status: &'a Status, leader: &'a MemberStatus) -> impl Iterator<Item = &'a MemberStatus> {
-    std::iter::once(leader).chain(followers(status, leader))
+/// One group as clients see it.
+struct Shard<'a> {
+    cluster_id: &'a str,
+    /// The leader first.
+    nodes: Vec<Node>,
+    slots: Slots,
+    epoch: u64,
+    /// For the group of this node, which knows more of it than the map does.
+    status: Option<&'a Status>,
 }
 
-/// `[0, 16383, [ip, port, id, {}], ..]`: the leader, then the replicas that are connected and have caught up.
-fn slots(status: &Status, leader: &MemberStatus) -> Tree {
-    let mut range = vec![Tree::Integer(0), Tree::Integer(LAST_SLOT)];
-    for member in leader_first(status, leader) {
-        let is_leader = member.id == leader.id;
-        if is_leader || (member.has_arrived() && is_healthy(status, member)) {
-            let (host, port) = endpoint(&member.addr);
-            range.push(Tree::Array(vec![
+impl<'a> Shard<'a> {
+    /// In the order of the groups' names. A group that has left is shown only by its own nodes, as tools look for `myself`.
+    fn all(status: &'a Status, leader: &MemberStatus, map: Option<&'a Map>) -> Vec<Shard<'a>> {
+        let own = |slots, epoch| Shard {
+            cluster_id: &status.cluster_id,
+            nodes: Node::all(status, leader),
+            slots,
+            epoch,
+            status: Some(status),
+        };
+        let Some(map) = map else { return vec![own(Slots::all(), status.term)] };
+        let shard = |(name, group): (&String, &'a Group)| {
+            let slots = map.owners.slots_of(name);
+            let epoch = map.owners.highest_version(&slots);
+            if *name == map.name {
+                return Some(own(slots, epoch));
+            }
+            let mut nodes = group.nodes.clone();
+            nodes.first_mut()?.is_healthy = !group.is_silent();
+            let is_shown = !group.has_left || !slots.is_empty();
+            is_shown.then_some(Shard { cluster_id: &group.cluster_id, nodes, slots, epoch, status: None })
+        };
+        map.groups.iter().filter_map(shard).collect()
+    }
+
+    fn name(&self, node: &Node) -> String {
+        node_name(self.cluster_id, node.id)
+    }
+
+    fn is_led_by(&self, node: &Node) -> bool {
+        node.id == self.nodes[0].id
+    }
+}
+
+/// A node of a group that lacks the map would claim all slots for it.
+fn with_shards(status: &Status, map: Option<&Map>, view: impl FnOnce(&[Shard]) -> Tree) -> Answer {
+    match status.needs_groups && map.is_none() {
+        true if status.duty.is_witness => error(WITNESS),
+        true if status.state == State::Loading => error(LOADING),
+        _ => with_leader(status, |status, leader| view(&Shard::all(status, leader, map))),
+    }
+}
+
+fn bounds((first, last): (u16, u16)) -> [Tree; 2] {
+    [first, last].map(|slot| Tree::Integer(slot.into()))
+}
+
+/// For each range `[first, last, [ip, port, id, {}], ..]`: the leader, then the replicas that are connected and have caught
+/// up.
+fn slots(shards: &[Shard]) -> Tree {
+    let mut ranges = BTreeMap::new();
+    for shard in shards {
+        let describe = |node: &Node| {
+            let (host, port) = endpoint(&node.addr);
+            Tree::Array(vec![
                 bulk(host),
-                Tree::Integer(i64::from(port)),
-                bulk(node_name(&status.cluster_id, member.id)),
+                Tree::Integer(port.into()),
+                bulk(shard.name(node)),
                 Tree::Map(Vec::new()),
-            ]));
+            ])
+        };
+        let serves = |node: &&Node| shard.is_led_by(node) || node.has_arrived && node.is_healthy;
+        let nodes: Vec<Tree> = shard.nodes.iter().filter(serves).map(describe).collect();
+        ranges.extend(shard.slots.runs().map(|run| (run, Tree::Array([&bounds(run)[..], &nodes].concat()))));
+    }
+    Tree::Array(ranges.into_values().collect())
+}
+
+fn shards(shards: &[Shard], server: Option<Server>, is_tls: bool) -> Tree {
+    let describe = |shard: &Shard| {
+        let nodes = shard.nodes.iter().map(|node| shard_node(shard, node, is_tls)).collect();
+        let slots = shard.slots.runs().flat_map(bounds).collect();
+        let mut fields = vec![(bulk("slots"), Tree::Array(slots)), (bulk("nodes"), Tree::Array(nodes))];
+        // Strict parsers for other servers refuse a key that they do not know.
+        if server.is_some_and(|server| server.kind == Kind::Valkey && server.version >= [9, 1, 0]) {
+            fields.push((bulk("id"), bulk(shard_name(shard.cluster_id))));
         }
-    }
-    Tree::Array(vec![Tree::Array(range)])
+        Tree::Map(fields)
+    };
+    Tree::Array(shards.iter().map(describe).collect())
 }
 
-fn shards(status: &Status, leader: &MemberStatus, is_tls: bool) -> Tree {
-    let nodes =
-        leader_first(status, leader).map(|member| shard_node(status, leader, member, is_tls)).collect();
-    let slots = Tree::Array(vec![Tree::Integer(0), Tree::Integer(LAST_SLOT)]);
-    let mut shard = vec![(bulk("slots"), slots), (bulk("nodes"), Tree::Array(nodes))];
-    // Strict parsers for other servers refuse a key that they do not know.
-    if own_server(status).is_some_and(|server| server.kind == Kind::Valkey && server.version >= [9, 1, 0]) {
-        shard.push((bulk("id"), bulk(shard_name(&status.cluster_id))));
-    }
-    Tree::Array(vec![Tree::Map(shard)])
-}
-
-fn shard_node(status: &Status, leader: &MemberStatus, member: &MemberStatus, is_tls: bool) -> Tree {
-    let (host, port) = endpoint(&member.addr);
-    let health = if !is_healthy(status, member) {
+fn shard_node(shard: &Shard, node: &Node, is_tls: bool) -> Tree {
+    let (host, port) = endpoint(&node.addr);
+    let health = if !node.is_healthy {
         "fail"
-    } else if member.has_arrived() || member.id == leader.id {
+    } else if node.has_arrived || shard.is_led_by(node) {
         "online"
     } else {
         "loading"
     };
-    let mut fields = vec![
-        (bulk("id"), bulk(node_name(&status.cluster_id, member.id))),
-        (bulk("port"), Tree::Integer(i64::from(port))),
-    ];
+    let mut fields =
+        vec![(bulk("id"), bulk(shard.name(node))), (bulk("port"), Tree::Integer(i64::from(port)))];
     if is_tls {
         fields.push((bulk("tls-port"), Tree::Integer(i64::from(port))));
     }
     fields.extend([(bulk("ip"), bulk(host)), (bulk("endpoint"), bulk(host))]);
-    if is_name(&member.addr) {
+    if is_name(&node.addr) {
         fields.push((bulk("hostname"), bulk(host)));
     }
+    let offset = shard.status.and_then(|status| Some(offset(status, status.member(node.id)?)));
     fields.extend([
-        (bulk("role"), bulk(if member.id == leader.id { "master" } else { "replica" })),
-        (bulk("replication-offset"), Tree::Integer(offset(status, member))),
+        (bulk("role"), bulk(if shard.is_led_by(node) { "master" } else { "replica" })),
+        (bulk("replication-offset"), Tree::Integer(offset.unwrap_or(0))),
         (bulk("health"), bulk(health)),
     ]);
     Tree::Map(fields)
@@ -179,71 +238,97 @@ fn is_name(addr: &str) -> bool {
     HostPort::parse(addr).is_ok_and(|address| address.is_name())
 }
 
-fn nodes(status: &Status, leader: &MemberStatus) -> String {
-    let lines = leader_first(status, leader).map(|member| node_line(status, leader, member) + "\n");
-    lines.collect()
+fn each_node<'a>(shards: &'a [Shard]) -> impl Iterator<Item = (&'a Shard<'a>, &'a Node)> {
+    shards.iter().flat_map(|shard| shard.nodes.iter().map(move |node| (shard, node)))
+}
+
+fn nodes(shards: &[Shard]) -> Tree {
+    Tree::Verbatim(each_node(shards).map(|(shard, node)| node_line(shard, node) + "\n").collect())
 }
 
 /// `<id> <ip:port@cport[,hostname]> <flags> <master> <ping-sent> <pong-recv> <config-epoch> <link-state> [slots]`.
-fn node_line(status: &Status, leader: &MemberStatus, member: &MemberStatus) -> String {
-    let (host, port) = endpoint(&member.addr);
-    let (_, peer_port) = endpoint(&member.peer_addr);
-    let hostname = if is_name(&member.addr) { format!(",{host}") } else { String::new() };
-    let is_leader = member.id == leader.id;
-    let is_healthy = is_healthy(status, member);
+fn node_line(shard: &Shard, node: &Node) -> String {
+    let (host, port) = endpoint(&node.addr);
+    let (_, peer_port) = endpoint(&node.peer_addr);
+    let hostname = if is_name(&node.addr) { format!(",{host}") } else { String::new() };
+    let is_leader = shard.is_led_by(node);
     let flags = [
-        (member.id == status.node_id).then_some("myself"),
+        shard.status.is_some_and(|status| status.node_id == node.id).then_some("myself"),
         Some(if is_leader { "master" } else { "slave" }),
-        (!is_healthy).then_some("fail"),
+        (!node.is_healthy).then_some("fail"),
     ];
     let flags: Vec<&str> = flags.into_iter().flatten().collect();
+    let has_slots = is_leader && !shard.slots.is_empty();
     format!(
         "{} {host}:{port}@{peer_port}{hostname} {} {} 0 0 {} {}{}",
-        node_name(&status.cluster_id, member.id),
+        shard.name(node),
         flags.join(","),
-        if is_leader { "-".to_owned() } else { node_name(&status.cluster_id, leader.id) },
-        status.term,
-        if is_healthy { "connected" } else { "disconnected" },
-        if is_leader { format!(" 0-{LAST_SLOT}") } else { String::new() },
+        if is_leader { "-".to_owned() } else { shard.name(&shard.nodes[0]) },
+        shard.epoch,
+        if node.is_healthy { "connected" } else { "disconnected" },
+        if has_slots { format!(" {}", shard.slots).replace(',', " ") } else { String::new() },
     )
 }
 
-fn replicas(status: &Status, leader: &MemberStatus, id: &[u8]) -> Tree {
-    let asked = status
-        .members
-        .iter()
-        .find(|member| node_name(&status.cluster_id, member.id).as_bytes().eq_ignore_ascii_case(id));
-    match asked {
-        None => Tree::Error(format!("ERR Unknown node {}", echo(id))),
-        Some(member) if member.id != leader.id => {
-            Tree::Error("ERR The specified node is not a master".to_owned())
+fn replicas(status: &Status, shards: &[Shard], id: &[u8]) -> Tree {
+    let is_asked = |name: String| name.as_bytes().eq_ignore_ascii_case(id);
+    match each_node(shards).find(|(shard, node)| is_asked(shard.name(node))) {
+        Some((shard, node)) if shard.is_led_by(node) => {
+            Tree::Array(shard.nodes[1..].iter().map(|node| bulk(node_line(shard, node))).collect())
         }
-        Some(_) => {
-            let others = followers(status, leader);
-            Tree::Array(others.map(|member| bulk(node_line(status, leader, member))).collect())
+        None if !status.members.iter().any(|member| is_asked(node_name(&status.cluster_id, member.id))) => {
+            Tree::Error(format!("ERR Unknown node {}", echo(id)))
         }
+        _ => Tree::Error("ERR The specified node is not a master".to_owned()),
     }
 }
 
-/// `CLUSTER INFO` does not wait for a leader: it reports `cluster_state:fail`.
-fn info(status: &Status) -> Tree {
+/// Answers `none` if the map proves that this group has no key in the slot. Tools ask that to find a second owner.
+fn keys_in_slot(map: Option<&Map>, slot: &[u8], none: Tree) -> Answer {
+    let Some(map) = map else { return error(NO_SLOT_INDEX) };
+    let Some(slot) = echo(slot).parse().ok().filter(|slot| *slot < SLOTS) else {
+        return error("ERR Invalid slot");
+    };
+    let is_here = [&map.owned(), &map.unswept, &map.stranded].iter().any(|slots| slots.contains(slot));
+    match is_here || map.arriving.as_ref().is_some_and(|it| it.slots.contains(slot)) {
+        true => error(NO_SLOT_INDEX),
+        false => Answer::Now(none),
+    }
+}
+
+/// `CLUSTER INFO` does not wait for a leader: it reports `cluster_state:fail`. The state is that of this group alone, as
+/// with `cluster-require-full-coverage no`.
+fn info(status: &Status, map: Option<&Map>) -> Tree {
     let in_cluster = !matches!(status.state, State::Uninitialized | State::Removed);
-    let assigned = if in_cluster { SLOTS } else { 0 };
-    let served = if in_cluster && status.leader().is_some() { SLOTS } else { 0 };
+    let assigned = if in_cluster { usize::from(SLOTS) } else { 0 };
+    let map = map.filter(|_| in_cluster);
+    let serves = in_cluster
+        && status.leader().is_some()
+        && !map.is_some_and(|map| map.is_suspended(&status.cluster_id));
+    let owned = map.map_or(assigned, |map| map.owned().len());
+    let (mut served, mut nodes, mut size) =
+        (if serves { owned } else { 0 }, with_dataset(status).count(), u64::from(owned > 0));
+    for (slots, group) in
+        map.iter().flat_map(|map| map.others().map(|(name, group)| (map.owners.slots_of(name), group)))
+    {
+        served += if group.is_silent() { 0 } else { slots.len() };
+        nodes += group.nodes.len();
+        size += u64::from(!slots.is_empty());
+    }
     let fields = [
-        ("slots_assigned", u64::from(assigned)),
-        ("slots_ok", u64::from(served)),
+        ("slots_assigned", assigned as u64),
+        ("slots_ok", served as u64),
         ("slots_pfail", 0),
-        ("slots_fail", u64::from(assigned - served)),
-        ("known_nodes", with_dataset(status).count() as u64),
-        ("size", u64::from(in_cluster)),
-        ("current_epoch", status.term),
-        ("my_epoch", status.term),
+        ("slots_fail", (assigned - served) as u64),
+        ("known_nodes", nodes as u64),
+        ("size", size),
+        ("current_epoch", map.map_or(status.term, |map| map.owners.highest_version(&Slots::all()))),
+        ("my_epoch", map.map_or(status.term, |map| map.owners.highest_version(&map.owned()))),
         // Nodes of a raft cluster do not gossip.
         ("stats_messages_sent", 0),
         ("stats_messages_received", 0),
     ];
-    let mut text = format!("cluster_state:{}\r\n", if served > 0 { "ok" } else { "fail" });
+    let mut text = format!("cluster_state:{}\r\n", if serves { "ok" } else { "fail" });
     for (name, value) in fields {
         text.push_str(&format!("cluster_{name}:{value}\r\n"));
     }
@@ -254,11 +339,11 @@ fn info(status: &Status) -> Tree {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::views::sample::{status, CLUSTER_ID};
+    use crate::server::views::sample::{map, status, CLUSTER_ID};
 
     fn ask(status: &Status, line: &str) -> Answer {
         let words: Vec<&str> = line.split_whitespace().collect();
-        answer(status, &words, false)
+        answer(status, None, &words, false)
     }
 
     fn reply(status: &Status, line: &str) -> Tree {
@@ -352,7 +437,10 @@ mod tests {
     fn shards_name_the_port_of_a_tls_cluster_as_its_tls_port() {
         let field = format!("{:?}", (bulk("tls-port"), Tree::Integer(5003)));
         for is_tls in [false, true] {
-            assert_eq!(format!("{:?}", answer(&status(), &["shards"], is_tls)).contains(&field), is_tls);
+            assert_eq!(
+                format!("{:?}", answer(&status(), None, &["shards"], is_tls)).contains(&field),
+                is_tls
+            );
         }
     }
 
@@ -434,10 +522,63 @@ mod tests {
             "ERR wrong number of arguments for 'cluster|slots' command"
         );
         assert_eq!(text(reply(&status, "Foo")), "ERR unknown subcommand 'Foo'. Try CLUSTER HELP.");
-        let Answer::Now(Tree::Error(error)) = answer(&status, &[&b"a\r\n\xff"[..]], false) else { panic!() };
+        let Answer::Now(Tree::Error(error)) = answer(&status, None, &[&b"a\r\n\xff"[..]], false) else {
+            panic!()
+        };
         assert_eq!(error, "ERR unknown subcommand 'a  \u{fffd}'. Try CLUSTER HELP.");
         let long = "x".repeat(1 << 16);
         assert!(text(reply(&status, &long)).len() < 200);
+    }
+
+    fn in_group(map: &Map, line: &str) -> Tree {
+        let Answer::Now(reply) = answer(&status(), Some(map), &line.split(' ').collect::<Vec<_>>(), false)
+        else {
+            panic!("{line} waits")
+        };
+        reply
+    }
+
+    #[test]
+    fn a_silent_group_keeps_its_slots_and_one_that_has_left_is_not_shown() {
+        let (mut map, [b, c]) = (map(), ["b", "c"].map(|id| node_name(id, 2)));
+        map.groups.get_mut("b").unwrap().silence = "refused".into();
+        let nodes = text(in_group(&map, "nodes"));
+        assert!(nodes.contains(" master - 0 0 1 connected 0-99 200-299 301-16383\n"), "{nodes}");
+        let others = format!("{b} b:1@2,b master,fail - 0 0 2 disconnected 100-199 300\n{c} c:1@2,c master - 0 0 0 connected\n");
+        assert!(nodes.ends_with(&others), "{nodes}");
+        let Tree::Array(ranges) = in_group(&map, "slots") else { panic!() };
+        let leader = Tree::Array(vec![bulk("b"), Tree::Integer(1), bulk(&b), Tree::Map(Vec::new())]);
+        assert_eq!(
+            (ranges.len(), &ranges[1]),
+            (5, &Tree::Array([&bounds((100, 199))[..], &[leader]].concat()))
+        );
+        assert_eq!(in_group(&map, &format!("replicas {b}")), Tree::Array(Vec::new()));
+        let info = text(in_group(&map, "info"));
+        for line in ["state:ok", "slots_fail:101", "known_nodes:6", "size:2", "current_epoch:2", "my_epoch:1"]
+        {
+            assert!(info.contains(&format!("cluster_{line}\r\n")), "{line} in {info}");
+        }
+        map.groups.get_mut("c").unwrap().has_left = true;
+        assert!(matches!(in_group(&map, "shards"), Tree::Array(shards) if shards.len() == 2));
+        map.cluster_id = None;
+        assert!(text(in_group(&map, "info")).starts_with("cluster_state:fail"));
+    }
+
+    #[test]
+    fn only_a_slot_that_cannot_have_keys_here_counts_as_empty() {
+        let map = Map { unswept: Slots::of([(300, 300)]), ..map() };
+        assert_eq!(in_group(&map, "countkeysinslot 100"), Tree::Integer(0));
+        for (slot, error) in [(99, NO_SLOT_INDEX), (300, NO_SLOT_INDEX), (16384, "ERR Invalid slot")] {
+            assert_eq!(text(in_group(&map, &format!("getkeysinslot {slot} 1"))), error);
+        }
+    }
+
+    #[test]
+    fn a_node_of_a_group_that_lacks_the_map_claims_no_slots() {
+        let mut status = Status { needs_groups: true, state: State::Loading, ..status() };
+        assert_eq!(text(reply(&status, "slots")), LOADING);
+        status.duty.is_witness = true;
+        assert_eq!(text(reply(&status, "slots")), WITNESS);
     }
 
     #[test]

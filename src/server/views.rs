@@ -44,7 +44,7 @@ pub(super) fn node_name(cluster_id: &str, node_id: u64) -> String {
     digest[..20].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The name of the one shard. No node has the id 0.
+/// The name of a group's shard. No node has the id 0.
 pub(super) fn shard_name(cluster_id: &str) -> String {
     node_name(cluster_id, 0)
 }
@@ -111,6 +111,7 @@ pub(super) fn echo(word: &[u8]) -> String {
 pub(super) mod sample {
     use super::*;
     use crate::node::status::{LogStatus, Role};
+    use crate::server::slots::{Group, Map, Node, Slots};
 
     pub const CLUSTER_ID: &str = "0123456789abcdef0123456789abcdef";
 
@@ -120,6 +121,18 @@ pub(super) mod sample {
             Err(_) => String::new(),
         };
         MemberStatus { id, addr: addr.to_owned(), peer_addr, voting, connection, ..MemberStatus::default() }
+    }
+
+    /// Group `a` is that of [`status`]. Group `b` has the slots 100-199 and 300, and `c` has none.
+    pub fn map() -> Map {
+        let mut map = Map::new("d", "a", CLUSTER_ID, Node::all(&status(), &status().members[2]));
+        for name in ["b", "c"] {
+            let (addr, peer_addr) = (format!("{name}:1"), format!("{name}:2"));
+            let nodes = vec![Node { id: 2, addr, peer_addr, has_arrived: true, is_healthy: true }];
+            map.groups.insert(name.into(), Group { cluster_id: name.into(), nodes, ..Group::default() });
+        }
+        map.owners = map.owners.with(&Slots::of([(100, 199), (300, 300)]), "b", 2);
+        map
     }
 
     /// Seen from node 2, a follower: 3 leads, 1 is cut off, 4 is a learner.

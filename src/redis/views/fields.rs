@@ -38,6 +38,7 @@ pub fn all(views: &Views) -> Vec<Field> {
         &views.replicas,
     ));
     fields.extend(info::of_slot_rules(&state.slots.checker));
+    fields.extend(state.slots.map().iter().flat_map(|map| info::of_group(map, &status)));
     fields
 }
 

@@ -7,7 +7,7 @@ use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::views::Views;
 use crate::server::health;
 use crate::server::overview::names::Name;
-use crate::server::overview::{map, table, Overview};
+use crate::server::overview::{groups, map, table, Overview};
 
 pub fn health_command(ctx: &Ctx, state: &Admin, words: &[&Str]) -> Done {
     let status = state.serving.bridge.status();
@@ -59,12 +59,15 @@ pub fn status_command(ctx: &Ctx, state: &Admin, words: &[&Str]) -> Done {
         _ => return ctx.reply_error("ERR RAFT.STATUS takes MAP, or nothing"),
     };
     let status = state.serving.bridge.status();
-    ctx.reply_tree(&reply(&Overview::of(&status), &own_verdict(state, &status)))
+    let mut reply = reply(&Overview::of(&status), &own_verdict(state, &status));
+    state.serving.slots.map().inspect(|map| groups::add_to(&mut reply, map));
+    ctx.reply_tree(&reply)
 }
 
 /// What this node adds to a verdict on the cluster.
 fn own_verdict(state: &Admin, status: &Status) -> Result<(), String> {
-    health::recent(status, clock::now_us()).and_then(|()| ready(state, status))
+    health::recent(status, clock::now_us()).and_then(|()| ready(state, status))?;
+    state.serving.slots.map().map_or(Ok(()), |map| groups::verdict(&map, status))
 }
 
 pub fn ready(state: &Admin, status: &Status) -> Result<(), String> {

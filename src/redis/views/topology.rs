@@ -45,7 +45,9 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], patience: Patience)
     match name.as_slice() {
         b"cluster" => {
             let arguments: Vec<&[u8]> = arguments.iter().map(|word| word.bytes()).collect();
-            let mut answer = cluster_views::answer(&status, &arguments, announces_tls(ctx, &status));
+            let map = state.slots.map();
+            let mut answer =
+                cluster_views::answer(&status, map.as_deref(), &arguments, announces_tls(ctx, &status));
             if let (Answer::Now(Tree::Verbatim(text)), [subcommand]) = (&mut answer, &arguments[..]) {
                 if subcommand.eq_ignore_ascii_case(b"info") {
                     text.push_str(&metrics::lines(&fields::all(views), &status));

@@ -9,7 +9,7 @@ use crate::server::views::is_healthy;
 const TROUBLES: [&str; 5] =
     ["backup_failure", "trouble", "duplicate_id", "first_hole", "log_prepare_last_error"];
 /// Names, which may consist of digits by chance.
-const NAMES: [&str; 4] = ["git_sha1", "dbid", "snapshot_filename", "addr"];
+const NAMES: [&str; 5] = ["git_sha1", "dbid", "group", "snapshot_filename", "addr"];
 const STATES: [State; 5] = [State::Uninitialized, State::Joining, State::Loading, State::Up, State::Removed];
 const ROLES: [Role; 5] = [Role::None, Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader];
 

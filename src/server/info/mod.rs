@@ -7,6 +7,7 @@ use crate::node::bridge::SelfTest;
 use crate::node::status::{GateStats, Latency, MemberStatus, Status};
 use crate::replicas;
 use crate::server::slots::{check::Checker, rules::Breach};
+use crate::server::slots::{Map, MoveState};
 use std::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -138,6 +139,28 @@ pub fn of_slot_rules(checker: &Checker) -> Vec<Field> {
     fields.add("slot_rules_undeclared_key", checker.breaches(Breach::UndeclaredKey));
     fields.add("slot_rules_once_without_keys", checker.breaches(Breach::OnceWithoutKeys));
     fields.add("slot_rules_eviction", checker.breaches(Breach::Eviction));
+    fields.0
+}
+
+/// The fields that only a node with a map of slots has.
+pub fn of_group(map: &Map, status: &Status) -> Vec<Field> {
+    let (mut fields, moves) = (Fields::default(), &map.own().moves);
+    let last = |state| moves.iter().rfind(|it| it.state == state);
+    fields.add("group", &map.name);
+    fields.add_flag("group_suspended", map.is_suspended(&status.cluster_id));
+    fields.add("groups", map.members().count());
+    fields.add("groups_silent", map.others().filter(|(_, group)| group.is_silent()).count());
+    fields.add("slots_owned", map.owned().len());
+    fields.add("slots_fenced", map.fenced().len());
+    fields.add("slots_arriving", map.arriving.as_ref().map_or(0, |it| it.slots.len()));
+    fields.add("slots_unswept", map.unswept.len());
+    fields.add("slots_stranded", map.stranded.len());
+    fields.add("slots_epoch", map.owners.epoch());
+    fields.add("fences", map.fences);
+    fields.add("moves_open", moves.iter().filter(|it| it.state.is_open()).count());
+    fields.add("moves_failed", map.failed_moves);
+    fields.add("move_keys", last(MoveState::Copying).or(last(MoveState::Done)).map_or(0, |it| it.keys));
+    fields.add_known("move_last_pause_ms", last(MoveState::Done).map(|it| it.pause_ms));
     fields.0
 }
 

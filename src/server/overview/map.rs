@@ -42,7 +42,7 @@ fn member(overview: &Overview, seen: &Seen) -> Tree {
     ])
 }
 
-fn map<const N: usize>(pairs: [(&str, Tree); N]) -> Tree {
+pub(super) fn map<const N: usize>(pairs: [(&str, Tree); N]) -> Tree {
     Tree::Map(pairs.into_iter().map(|(name, value)| (bulk(name), value)).collect())
 }
 
@@ -50,10 +50,10 @@ fn flag(value: bool) -> Tree {
     Tree::Integer(value.into())
 }
 
-fn number(value: Option<u64>) -> Tree {
+pub(super) fn number(value: Option<u64>) -> Tree {
     value.map_or(Tree::Nil, |value| Tree::Integer(i64::try_from(value).unwrap_or(i64::MAX)))
 }
 
-fn text(value: Option<impl ToString>) -> Tree {
+pub(super) fn text(value: Option<impl ToString>) -> Tree {
     value.map_or(Tree::Nil, bulk)
 }

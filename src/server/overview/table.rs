@@ -106,7 +106,7 @@ fn grid(overview: &Overview) -> Vec<String> {
 }
 
 /// Breaks a text at blanks, and indents what follows the first line. A status line must not hold a line end.
-fn wrapped(text: &str) -> Vec<String> {
+pub(super) fn wrapped(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(|char: char| char == ' ' || char.is_control()).filter(|word| !word.is_empty()) {
         match lines.last_mut() {

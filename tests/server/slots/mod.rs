@@ -4,6 +4,7 @@ mod fences;
 mod map;
 mod rules;
 mod stage;
+mod views;
 
 use cluster::{encode, Connection};
 
