@@ -2,7 +2,16 @@
 
 /// CRC16/XMODEM: polynomial 0x1021, initial value 0, not reflected.
 pub fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, &byte| (crc << 8) ^ TABLE[usize::from((crc >> 8) as u8 ^ byte)])
+    // The lookups for one chunk do not wait for each other.
+    let (chunks, rest) = bytes.as_chunks();
+    let crc = chunks.iter().fold(0u16, |crc, &[a, b, c, d]| {
+        let [high, low] = crc.to_be_bytes();
+        TABLES[3][usize::from(a ^ high)]
+            ^ TABLES[2][usize::from(b ^ low)]
+            ^ TABLES[1][usize::from(c)]
+            ^ TABLES[0][usize::from(d)]
+    });
+    rest.iter().fold(crc, |crc, &byte| (crc << 8) ^ TABLES[0][usize::from((crc >> 8) as u8 ^ byte)])
 }
 
 /// The slot, 0..16384, of `key`. When the key holds a `{` and a later `}` with something between the first
@@ -17,15 +26,16 @@ fn hashtag(key: &[u8]) -> Option<&[u8]> {
     (length > 0).then(|| &key[start..start + length])
 }
 
-static TABLE: [u16; 256] = table();
+static TABLES: [[u16; 256]; 4] = [table(0), table(1), table(2), table(3)];
 
-const fn table() -> [u16; 256] {
+/// The checksum of each byte with this many zero bytes behind it.
+const fn table(zeros: usize) -> [u16; 256] {
     let mut table = [0u16; 256];
     let mut byte = 0;
     while byte < 256 {
         let mut crc = (byte as u16) << 8;
         let mut bit = 0;
-        while bit < 8 {
+        while bit < 8 * (1 + zeros) {
             crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
             bit += 1;
         }
