@@ -1,7 +1,7 @@
 //! Runs a data command inside the module, with the workarounds that it needs.
 
 use crate::redis::acl;
-use crate::redis::clients::{forwarding, module_writes, Serving};
+use crate::redis::clients::{forwarding, module_writes, slots, Serving};
 use crate::redis::sys::api::{CallReply, Ctx, How, Str};
 use crate::server::vector_sets::unthreaded;
 use crate::server::{once, scripts};
@@ -68,6 +68,9 @@ fn call_as<'c>(
     let name = command[0].c_str().ok_or("ERR unknown command")?;
     let known = state.look_up(command);
     let care = known.care.with(command.iter().skip(2).map(|word| word.bytes()))?;
+    if known.is_script || known.is_foreign {
+        slots::begins(ctx, state, command);
+    }
     let elsewhere_since = (!state.gate.is_open()).then(Instant::now);
     let outer = state.executing.replace(true);
     let outer_plain = state.in_plain_call.replace(!scripts::is_writing(name.to_bytes()));

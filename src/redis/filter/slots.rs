@@ -24,7 +24,11 @@ pub fn arrives(state: &Serving, command: &Filtered, known: &Known, id: u64, reco
 fn check(state: &Serving, command: &Filtered, known: &Known, id: u64, record: &Client) -> Outcome {
     let checker = &state.slots.checker;
     let is_queuing = record.transaction.is_some_and(|it| it.is_aborted || api::is_in_transaction(id));
-    if !is_checked_on_arrival(known, state.gate.leads(), is_queuing) {
+    // The source of an import selects databases like a client.
+    if !state.roles.is_member()
+        || state.is_importing.get()
+        || !is_checked_on_arrival(known, state.gate.leads(), is_queuing)
+    {
         return Ok(Pass::AsItIs);
     }
     slots::with_filtered(state, known, command, |checked| {

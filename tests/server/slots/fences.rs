@@ -188,7 +188,7 @@ fn followers_read_and_forward_by_the_map() {
         send(&mut client, "GET p; GET other");
         send(&mut reader, "GET p");
         send(&mut queuing, "EXEC");
-        stage.cluster.wait_blocked(leader, 6); // the leader's own client waits for a connection that forwards
+        stage.cluster.wait_blocked(leader, 5);
         stage.end_fence(has_moved);
         let there = stage.there("p");
         let or_moved = |reply| if has_moved { there.as_str() } else { reply };
@@ -221,7 +221,14 @@ fn a_fence_waits_for_commands_that_have_passed_the_check() {
         let mut writer = blocked(&stage, leader, "OTHER.BLOCKSET k old");
         let mut reader = blocked(&stage, leader, "OTHER.BLOCKGET k");
         stage.cluster.wait_blocked(leader, 2);
-        assert!(stage.try_store().is_error("TRYAGAIN"), "a fence before a module's write");
+        let mut late = stage.cluster.connect(leader);
+        late.send_raw(&[encode(&stage.storing()), encode(&["OTHER.SET", "k", "late"])].concat())
+            .expect("sent");
+        expect(
+            &mut late,
+            &format!("TRYAGAIN; {}", stage.here("k")),
+            "a fence before a module's write, and a further write",
+        );
         wait_for("the fence", PATIENCE, || stage.try_store().is_ok());
         assert!(writer.receive().is_err(), "a write behind the fence is answered");
         expect(&mut reader, &stage.here("k"), "a module's read");

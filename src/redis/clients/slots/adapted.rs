@@ -1,7 +1,7 @@
 //! The commands over all keys, which on a group must leave out the map and the keys of other groups.
 
 use crate::redis::acl;
-use crate::redis::clients::{calls, Serving};
+use crate::redis::clients::Serving;
 use crate::redis::sys::api::{Ctx, Done, How, OwnedStr, Str};
 use crate::resp::{Part, Reply};
 
@@ -9,13 +9,22 @@ use crate::resp::{Part, Reply};
 const MAX_DRAWS: usize = 1000;
 
 pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
-    if command[0].is("flushall") {
+    if command[0].is("flushall") || command[0].is("flushdb") {
         return flush(ctx, command);
     }
+    if let Some(refusal) = acl::refusal_of_known(ctx, command) {
+        return ctx.reply_error(&refusal);
+    }
+    // Another module may call without a user.
+    let how = How { as_user: ctx.user_name().is_some(), replicates: true, ..How::PLAIN };
+    let name = command[0].c_str().expect("the table has this name");
     for _ in 0..MAX_DRAWS {
-        let reply = match calls::call_in_script(ctx, state, command) {
-            Ok(reply) if !reply.is_error() => reply.bulks(),
-            failure => return ctx.reply_result(failure),
+        let reply = match ctx.call_as(how, name, &command[1..]) {
+            Some(reply) if !reply.is_error() => reply.bulks(),
+            failure => {
+                return ctx
+                    .reply_result(failure.ok_or_else(|| format!("ERR {}", std::io::Error::last_os_error())))
+            }
         };
         match &reply {
             Reply::Bulk(key) if state.slots.checker.lists(key) => return ctx.reply_bulk(key),

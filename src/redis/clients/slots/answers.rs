@@ -28,7 +28,7 @@ pub fn answer_wrapped(
     let checker = &state.slots.checker;
     let outcome = with_words(state, command, |checked| match ctx.runs_transaction() {
         true => checker.in_exec(checked),
-        false => checker.runs(checked, None).inspect(|_| checker.begins(checked)),
+        false => checker.runs(checked, None),
     });
     let is_of_module = known.is_foreign && known.step != Step::Once;
     let closing = || match (&*state.slots.closing.borrow(), span_of(state, command)) {
@@ -72,9 +72,7 @@ pub fn answer_local(ctx: &Ctx, state: &Serving, command: &[&Str]) -> Option<Done
 /// Checks a read on a follower at its position of the log. Returns `None` if it runs as usual.
 pub fn answer_read(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Option<Done> {
     let checker = &state.slots.checker;
-    match with_words(state, command, |checked| {
-        checker.arrives(checked, None).inspect(|_| checker.begins(checked))
-    }) {
+    match with_words(state, command, |checked| checker.arrives(checked, None)) {
         Ok(Pass::AsItIs) => None,
         Ok(Pass::Adapted) => Some(adapted::run(ctx, state, command)),
         Err(stop) => Some(refuse(ctx, state, stop)),

@@ -12,7 +12,7 @@ pub use command::{span_of, with_filtered};
 
 use crate::node::settings::Settings;
 use crate::redis::clients::Serving;
-use crate::redis::sys::api::{OwnedStr, Str};
+use crate::redis::sys::api::{Ctx, OwnedStr, Str};
 use crate::server::slots::check::{Checker, Outcome};
 use crate::server::slots::span::Span;
 use crate::server::slots::{Map, Slots};
@@ -52,6 +52,13 @@ pub fn doubt(state: &'static Serving) {
     state.slots.is_stale.set(true);
     if state.slots.is_group() {
         state.foreign.restart_reads(state); // their threads would see what follows a fence
+    }
+}
+
+/// The module is about to run a script or a command of another module.
+pub fn begins(ctx: &Ctx, state: &Serving, words: &[&Str]) {
+    if state.slots.checker.is_on() && !ctx.runs_transaction() && !ctx.runs_script() {
+        command::with_words(state, words, |checked| state.slots.checker.begins(checked));
     }
 }
 
