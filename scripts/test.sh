@@ -47,7 +47,7 @@ timed_checks() {
     check "client libraries" env REDISRAFT_SO="$module" scripts/clients.sh --short
     check "tests of a client library" env REDIS_SERVER="$newer" REDISRAFT_SO="$module" scripts/client-suites.sh redis-py/scripting
     check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
-    check "native commands" env REDIS_SERVER="$newer" cargo test --workspace --test server -- native:: gate:: pause::
+    check "native commands" env REDIS_SERVER="$newer" cargo test --workspace --test server -- native:: gate:: pause:: slots::fences
     check "tests of Redis itself" env REDIS_SERVER="$newer" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 scripts/redis-suite.sh \
         unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr}
 }

@@ -453,10 +453,11 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
         (class, shows) = (Class::Local, Shows::Nothing);
     }
     let subcommands = (!subcommands.is_empty()).then_some(subcommands);
-    // The table gives the channels of `SPUBLISH` and `SSUBSCRIBE` as keys.
-    let are_channels = has_flag("pubsub") && !has_flag("module");
-    let keys =
-        if has_flag("movablekeys") || are_channels { None } else { parts.get(3..6).and_then(key_positions) };
+    let keys = if has_flag("movablekeys") || parts.get(8).is_some_and(are_no_keys) {
+        None
+    } else {
+        parts.get(3..6).and_then(key_positions)
+    };
     let container = name.split('|').next().unwrap_or(&name);
     let is_plain =
         matches!(class, Class::Read | Class::Write) && !has_flag("module") && !is_looked_for(container);
@@ -476,6 +477,12 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
         rule: Rule::of(&name),
     };
     Some((name, Entry { arity: *arity, known, subcommands }))
+}
+
+/// Whether the key specifications describe only words that route a command, such as the channel of `SPUBLISH`.
+fn are_no_keys(specifications: &Tree) -> bool {
+    let is_no_key = |one: &Tree| matches!(one.field("flags"), Some(Tree::Array(flags)) if flags.contains(&Tree::Text("not_key".into())));
+    matches!(specifications, Tree::Array(all) if !all.is_empty() && all.iter().all(is_no_key))
 }
 
 /// First key, last key, step.

@@ -1,8 +1,13 @@
 //! The check of the slot: what a client's command meets with `raft.slot-rules`, and on a group.
+//!
+//! Only a debug build has `RAFT.DEBUG MAP`, by which `stage.rs` holds a fence.
 
+#[cfg(debug_assertions)]
 mod fences;
+#[cfg(debug_assertions)]
 mod map;
 mod rules;
+#[cfg(debug_assertions)]
 mod stage;
 mod views;
 

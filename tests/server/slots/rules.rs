@@ -1,7 +1,7 @@
 //! `raft.slot-rules` on a cluster that is no group.
 
 use super::{says, send, CALL};
-use cluster::{seconds, serial, Cluster, Value};
+use cluster::{seconds, serial, wait_for, Cluster, Server, Setup, Value, PATIENCE};
 
 #[test]
 fn a_breach_is_counted_once_and_refused_only_on_request() {
@@ -60,6 +60,17 @@ fn a_breach_is_counted_once_and_refused_only_on_request() {
     says(&mut cluster.connect(0), "SELECT 1; GET __raft_slots__", "OK; mine");
 }
 
+#[test]
+fn an_import_keeps_its_databases_whatever_the_rules() {
+    let _serial = serial(seconds(120));
+    let (old, new) =
+        (crate::import::source(), Server::start(Setup::with_module().module_argument("slot-rules=enforce")));
+    let mut node = crate::import::copied(&new, &old);
+    says(&mut old.connect(), "SELECT 3; SET k v", "OK; OK");
+    wait_for("the stream", PATIENCE, || node.run("INFO keyspace").text().contains("keys=1"));
+    assert!(node.run("INFO keyspace").text().contains("db3:"));
+}
+
 /// Forms of all data commands of the server, whose every argument is `2`, and some whose keys follow a keyword.
 fn forms(table: &[Value]) -> Vec<String> {
     let all = table.iter().flat_map(|entry| entry.array()[9].array().iter().chain([entry])).map(Value::array);
@@ -100,6 +111,11 @@ fn the_keys_of_every_command_are_those_of_command_getkeys() {
             let [keys, _, _, reply, _] = [(); 5].map(|()| client.receive().expect("a reply"));
             let is_key = matches!(&keys, Value::Array(keys) if keys.contains(&"x".into()));
             assert_eq!(reply.is_error("CROSSSLOT"), is_key, "{line} has the keys {keys}, and gets {reply}");
+            if is_key && !line.starts_with("RAFT") {
+                // The script has declared no key, so it executes nothing.
+                let reply = client.run(&format!("{CALL} 0 {line}"));
+                assert!(reply.text().contains("hash to the same slot"), "{line} in a script: {reply}");
+            }
             found += usize::from(is_key);
         }
     }

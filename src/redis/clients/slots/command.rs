@@ -69,6 +69,16 @@ impl Checked<'_> {
         }
     }
 
+    /// The module API is quicker, but may overlook keys of a newer command or of another module.
+    fn movable_keys(&self) -> Vec<&Str> {
+        let words: Vec<&Str> = self.all().collect();
+        let keys = if self.known.is_foreign { Vec::new() } else { self.ctx.keys(&words) };
+        match keys.is_empty() && !self.known.is_script {
+            true => self.ctx.keys_by_table(&words),
+            false => keys,
+        }
+    }
+
     fn all(&self) -> impl Iterator<Item = &Str> {
         (0..).map_while(|at| self.get(at))
     }
@@ -95,9 +105,7 @@ impl Command for Checked<'_> {
                 .flatten()
                 .filter_map(|at| self.get(at))
                 .for_each(visit),
-            None if self.known.has_movable_keys => {
-                self.ctx.keys(&self.all().collect::<Vec<_>>()).into_iter().for_each(visit)
-            }
+            None if self.known.has_movable_keys => self.movable_keys().into_iter().for_each(visit),
             None => {}
         }
     }

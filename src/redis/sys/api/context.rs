@@ -1,10 +1,10 @@
 //! The context of a callback: its client, its database, and the state of the server.
 
 use super::{lock, How, Locked, OwnedStr, Str, OK};
-use crate::server::tree::Tree;
 use nix::errno::Errno;
 use redis_module::raw::{self, KeyType, RedisModuleCtx};
 use std::cell::UnsafeCell;
+use std::collections::HashMap;
 use std::ffi::{c_int, CStr};
 use std::marker::PhantomData;
 
@@ -134,26 +134,22 @@ impl Ctx {
         let command = crate::server::once::inner(command, |word| word.bytes()).unwrap_or(command);
         let positions = self.key_positions(command);
         if positions.is_empty()
-            && command.first().is_some_and(|name| name.is("xreadgroup") || name.is("xread"))
+            && command
+                .first()
+                .is_some_and(|name| name.is("xreadgroup") || name.is("xread") || name.is("msetex"))
         {
             return self.keys_by_table(command);
         }
         positions.into_iter().filter_map(|(at, _)| command.get(at as usize).copied()).collect()
     }
 
-    /// Finds the keys of a stream read by `COMMAND GETKEYS`. The module API uses an older parser for these commands, which
-    /// finds no keys after a newer option (Redis 8.4 to 8.8, `XREADGROUP .. CLAIM`).
-    fn keys_by_table<'w>(&self, command: &[&'w Str]) -> Vec<&'w Str> {
+    /// Finds the keys by `COMMAND GETKEYS`. The module API uses older parsers. They find no keys after a newer option (Redis 8.4
+    /// to 8.8, `XREADGROUP .. CLAIM`), nor those that only a key specification describes (`MSETEX`).
+    pub fn keys_by_table<'w>(&self, command: &[&'w Str]) -> Vec<&'w Str> {
         let reply = self.call_as(How::PLAIN, c"COMMAND", &[&[&*OwnedStr::new("GETKEYS")], command].concat());
-        let Some(Tree::Array(names)) = reply.map(|reply| reply.tree()) else { return Vec::new() };
-        let word = |name: &Tree| {
-            command
-                .iter()
-                .skip(1)
-                .find(|word| matches!(name, Tree::Text(name) if *name == word.lossy()))
-                .copied()
-        };
-        names.iter().filter_map(word).collect()
+        let words: HashMap<&[u8], &'w Str> = command.iter().map(|word| (word.bytes(), *word)).collect();
+        let names = reply.map_or(Vec::new(), |reply| reply.strings());
+        names.iter().filter_map(|name| words.get(&name[..]).copied()).collect()
     }
 
     /// Whether the server only asks for the keys of the running command. If so, names those of `inner`, which begins at
