@@ -2,13 +2,14 @@
 //!
 //! Imports between the modules go in one direction:
 //! `redis -> {machine -> server -> replicas, forming} -> node -> {consensus, snapshot -> log, link -> resp}`,
-//! `{backup, recover} -> node`, `redis -> restore -> {server, backup}`.
+//! `{backup, recover} -> node`, `redis -> restore -> {server, backup}`, `redis -> groups -> server`.
 //! See docs/internals/architecture.md.
 #![deny(unsafe_code)]
 
 pub mod backup;
 pub mod consensus;
 pub mod forming;
+pub mod groups;
 pub mod halt;
 pub mod limits;
 pub mod link;

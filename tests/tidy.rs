@@ -26,6 +26,7 @@ const ARROWS: [(&str, &[&str]); 14] = [
     ("server", &["replicas", "node", "link", "resp"]),
     ("machine", &["server", "node", "snapshot"]),
     ("restore", &["server", "backup", "node", "link", "log", "resp", "snapshot"]),
+    ("groups", &["server", "node", "link", "resp"]),
     ("forming", &["node", "link", "log", "resp"]),
     ("replicas", &["node", "link", "log", "resp", "snapshot"]),
     (
@@ -35,6 +36,7 @@ const ARROWS: [(&str, &[&str]); 14] = [
             "restore",
             "server",
             "forming",
+            "groups",
             "replicas",
             "backup",
             "node",

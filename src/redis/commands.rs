@@ -149,6 +149,9 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
     })?;
     let flags = c"no-auth may-replicate no-monitor no-slowlog allow-stale deny-script";
     create(ctx, c"RAFT.RESTORING", flags, |ctx, words| restoring::step_command(ctx, get().admin, words))?;
+    administrative(ctx, c"RAFT.USERS", |ctx, words| {
+        admin::group_users::users_command(ctx, get().admin, words)
+    })?;
     let flags = c"admin no-auth no-monitor no-slowlog allow-stale allow-loading deny-script";
     create(ctx, c"RAFT.CAPTURE", flags, capture_command)
 }

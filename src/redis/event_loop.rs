@@ -4,7 +4,7 @@ use crate::halt;
 use crate::node::bridge::{ToLinks, ToMain, ToRuntime};
 use crate::node::settings::Settings;
 use crate::redis::acl;
-use crate::redis::admin::{restoring, tickets};
+use crate::redis::admin::{group_users, restoring, tickets};
 use crate::redis::clients::{forwarding, guests, listeners, send_away, slots};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
@@ -31,6 +31,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
         Event::Cron => {
             listeners::look(ctx, state.serving);
             health::watch_margin(&state.views);
+            group_users::look(state.admin);
             state.admin.sharing.look(ctx, state.admin);
             restoring::look(ctx, state.admin);
         }

@@ -221,6 +221,7 @@ fn start(
         tickets: Default::default(),
         readers: Default::default(),
         seeds,
+        group_users: Default::default(),
         sharing: Sharing::new(found.as_ref().map_or(Ok(None), Found::shared_config)?),
         import: Import::new(&serving.is_importing),
         founding: Founding::new(links.feed_port()),

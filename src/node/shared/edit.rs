@@ -2,7 +2,6 @@
 
 use super::{rules, Change, Items, RequestId, State, User, Warrant, Word, SWITCH};
 use crate::limits::MAX_SHARED_BYTES;
-use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
@@ -17,6 +16,7 @@ pub enum Scope {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edit {
     pub scope: Scope,
+    /// With a deployment they are a copy from another group (`stamps.rs`).
     pub items: Items,
     /// `None` if no shared user asks.
     pub warrant: Option<Warrant>,
@@ -28,6 +28,16 @@ pub struct Decision {
     /// What the members' servers must accept first. It has the rules as they were given, so that a server finds the
     /// mistakes that it would find in `ACL SETUSER`.
     pub trial: Items,
+}
+
+impl Decision {
+    fn within_limit(state: &State, change: Change, trial: Items) -> Result<Option<Decision>, String> {
+        let before = if change.is_whole { &State::default() } else { state };
+        match before.user_bytes_after(&change.items) > MAX_SHARED_BYTES {
+            true => Err(format!("the shared users would take more than {} MiB", MAX_SHARED_BYTES >> 20)),
+            false => Ok(Some(Decision { change, trial })),
+        }
+    }
 }
 
 impl Edit {
@@ -44,6 +54,11 @@ impl Edit {
         let mut trial = Items { settings: self.items.settings.clone(), ..Items::default() };
         change.items.settings = self.items.settings.clone();
         match self.scope {
+            _ if self.items.deployment.is_some() => {
+                // A copy is not tried: a rule that these servers lack must not keep a deletion out.
+                (change.is_whole, change.items) = state.merge(self.scope, &self.items)?;
+                return Decision::within_limit(state, change, Items::default());
+            }
             Scope::Begin { after } if state.is_on() || after != state.version => return Ok(None),
             Scope::Begin { .. } => change.is_whole = true,
             _ if !state.is_on() => return Err(format!("{SWITCH} was turned off meanwhile")),
@@ -66,10 +81,8 @@ impl Edit {
             trial.users.insert(name.clone(), Some(User { born: 0, rules: tried }));
             change.items.users.insert(name.clone(), Some(user));
         }
-        if state.user_bytes_after(&change.items) > MAX_SHARED_BYTES {
-            return Err(format!("the shared users would take more than {} MiB", MAX_SHARED_BYTES >> 20));
-        }
-        Ok(Some(Decision { change, trial }))
+        state.stamp(&mut change.items);
+        Decision::within_limit(state, change, trial)
     }
 
     fn rules_to_try(&self, before: Option<&User>, given: &[Word]) -> Vec<Word> {
@@ -84,7 +97,7 @@ impl Edit {
             |(name, rules): (Word, Option<Vec<Word>>)| (name, rules.map(|rules| User { born: 0, rules }));
         Edit {
             scope,
-            items: Items { users: users.into_iter().map(user).collect(), settings: BTreeMap::new() },
+            items: Items { users: users.into_iter().map(user).collect(), ..Items::default() },
             warrant: None,
         }
     }

@@ -4,6 +4,7 @@
 //!
 //! ```text
 //!   MEMBER ..   SHARED <version> whole|part <nonce> <number>   USER <name> <born> <rule> ..   DELUSER <name>   SETTING <name> <value>
+//!   in a group (stamps.rs):   DEPLOYMENT <id>   STAMP <name> <life> <revision> <copied>
 //! ```
 //!
 //! These entries are read at every start, reach neither a server nor an external replica, and no client can forge one.
@@ -13,14 +14,16 @@ mod edit;
 mod messages;
 pub mod profile;
 pub mod rules;
+mod stamps;
 mod warrant;
 
 pub use edit::{Decision, Edit, Scope};
 pub use messages::{Check, FromServer, ToServer};
+pub use stamps::Stamp;
 pub use warrant::Warrant;
 
 use crate::resp;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A name or a rule, which need not be UTF-8.
 pub type Word = Vec<u8>;
@@ -75,6 +78,8 @@ pub struct Items {
     /// `None` deletes the user.
     pub users: BTreeMap<Word, Option<User>>,
     pub settings: BTreeMap<String, String>,
+    pub deployment: Option<String>,
+    pub stamps: BTreeMap<Word, Stamp>,
 }
 
 /// Names a request. The nonce differs for each process.
@@ -100,6 +105,12 @@ pub struct State {
     pub version: u64,
     pub users: BTreeMap<Word, User>,
     pub settings: BTreeMap<String, String>,
+    /// The deployment whose groups have these users in common.
+    pub deployment: Option<String>,
+    /// Invariant: with a deployment each user has one, and so has each that was deleted.
+    stamps: BTreeMap<Word, Stamp>,
+    /// Of the stamps and their users. It is equal in groups that agree.
+    pub digest: u64,
     /// The users take at most this much in a snapshot.
     user_bytes: usize,
 }
@@ -115,6 +126,8 @@ impl State {
         }
         self.version = change.version;
         self.user_bytes = self.user_bytes_after(&change.items);
+        let names: BTreeSet<&Word> = change.items.users.keys().chain(change.items.stamps.keys()).collect();
+        self.digest ^= self.digest_of(&names);
         for (name, user) in &change.items.users {
             match user {
                 Some(user) => self.users.insert(name.clone(), user.clone()),
@@ -122,6 +135,9 @@ impl State {
             };
         }
         self.settings.extend(change.items.settings.clone());
+        self.deployment = change.items.deployment.clone().or(self.deployment.take());
+        self.stamps.extend(change.items.stamps.clone());
+        self.digest ^= self.digest_of(&names);
     }
 
     fn user_bytes_after(&self, items: &Items) -> usize {
@@ -134,13 +150,16 @@ impl State {
         let change = |sum, (name, user): (&Word, &Option<User>)| {
             sum + bytes(name, user.as_ref()) - bytes(name, self.users.get(name))
         };
+        let stamped = items.stamps.keys().filter(|name| !self.stamps.contains_key(*name));
         items.users.iter().fold(self.user_bytes, change)
+            + stamped.map(|name| name.len() + 8 * WORD_OVERHEAD).sum::<usize>()
     }
 
     /// The change that leads from any state to this one.
     pub fn whole(&self) -> Change {
         let users = self.users.iter().map(|(name, user)| (name.clone(), Some(user.clone()))).collect();
-        let items = Items { users, settings: self.settings.clone() };
+        let (deployment, stamps) = (self.deployment.clone(), self.stamps.clone());
+        let items = Items { users, settings: self.settings.clone(), deployment, stamps };
         Change { version: self.version, is_whole: true, request: RequestId::default(), items }
     }
 
@@ -222,6 +241,12 @@ impl Items {
         for (name, value) in &self.settings {
             resp::encode_command(out, &[b"SETTING", name.as_bytes(), value.as_bytes()]);
         }
+        self.deployment.iter().for_each(|id| resp::encode_command(out, &[b"DEPLOYMENT", id.as_bytes()]));
+        for (name, stamp) in &self.stamps {
+            let [life, revision, copied] =
+                [stamp.life, stamp.revision, stamp.copied].map(|it| it.to_string().into_bytes());
+            resp::encode_command(out, &[b"STAMP", name, &life, &revision, &copied]);
+        }
     }
 
     pub fn decode(mut bytes: &[u8]) -> Option<Items> {
@@ -236,6 +261,12 @@ impl Items {
                 }
                 [b"DELUSER", name] => items.users.insert(name.to_vec(), None).is_none(),
                 [b"SETTING", name, value] => items.settings.insert(text(name)?, text(value)?).is_none(),
+                [b"DEPLOYMENT", id] => items.deployment.replace(text(id)?).is_none(),
+                [b"STAMP", name, life, revision, copied] => {
+                    let stamp =
+                        Stamp { life: number(life)?, revision: number(revision)?, copied: number(copied)? };
+                    items.stamps.insert(name.to_vec(), stamp).is_none()
+                }
                 _ => false,
             };
             is_new.then_some(())?;
@@ -264,12 +295,14 @@ mod tests {
     fn changes() -> impl Strategy<Value = Change> {
         let user = (any::<u64>(), vec(any::<Word>(), 0..4)).prop_map(|(born, rules)| User { born, rules });
         let users = btree_map(vec(0..3u8, 0..2), proptest::option::of(user), 0..4);
-        (1..u64::MAX, any::<(bool, u64, u64)>(), users, btree_map(".?", ".?", 0..3)).prop_map(
-            |(version, (is_whole, nonce, number), users, settings)| Change {
+        let stamp = any::<[u64; 3]>().prop_map(|[life, revision, copied]| Stamp { life, revision, copied });
+        let of_group = (proptest::option::of(".?"), btree_map(vec(0..3u8, 0..2), stamp, 0..3));
+        (1..u64::MAX, any::<(bool, u64, u64)>(), users, btree_map(".?", ".?", 0..3), of_group).prop_map(
+            |(version, (is_whole, nonce, number), users, settings, (deployment, stamps))| Change {
                 version,
                 is_whole,
                 request: RequestId { nonce, number },
-                items: Items { users, settings },
+                items: Items { users, settings, deployment, stamps },
             },
         )
     }
@@ -292,7 +325,7 @@ mod tests {
             read.apply(&Change::decode(&state.encode()).expect("a change"));
             prop_assert_eq!(&read, &state);
             let mut users = Vec::new();
-            Items { settings: BTreeMap::new(), ..state.whole().items }.encode(&mut users);
+            Items { settings: BTreeMap::new(), deployment: None, ..state.whole().items }.encode(&mut users);
             prop_assert!(users.len() <= state.user_bytes);
         }
     }

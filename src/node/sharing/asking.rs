@@ -17,6 +17,8 @@ const BEGIN_PAUSE_US: u64 = 5_000_000;
 const UNKNOWN: &str = "the leader was lost meanwhile: the change may have been made or not, send it again";
 const LAGS: &str =
     "the rights of this user have changed, and this node lags: nothing was done, ask another node";
+const NOT_PASSED_ON: &str =
+    "this node lags: in other groups the change may have been made or not, send it to another node";
 
 struct Request {
     id: RequestId,
@@ -146,6 +148,12 @@ impl Node {
                 return Some(Answer::Outdated)
             }
             Some(Outcome::Outdated { .. }) => return is_late.then(|| Answer::Refused(LAGS.into())),
+            // The server passes the change on to other groups, so it must have it.
+            Some(Outcome::Made(made))
+                if ledger.applied() < made.version && ledger.committed().deployment.is_some() =>
+            {
+                return is_late.then(|| Answer::Refused(NOT_PASSED_ON.into()))
+            }
             Some(Outcome::Made(made)) => {
                 return (ledger.applied() >= made.version || is_late)
                     .then_some(Answer::Count(made.deleted_users))

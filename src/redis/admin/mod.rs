@@ -7,6 +7,7 @@ pub mod debug;
 pub mod denied;
 pub mod existing_data;
 pub mod founding;
+pub mod group_users;
 pub mod import;
 pub mod membership;
 pub mod reload;
@@ -31,6 +32,7 @@ pub struct Admin {
     pub readers: changes::Readers,
     pub seeds: seeds::Seeds,
     pub sharing: sharing::Sharing,
+    pub group_users: group_users::GroupUsers,
     pub import: import::Import,
     pub founding: founding::Founding,
     pub reload: reload::Reload,

@@ -7,13 +7,13 @@ use crate::node::server::Server as Release;
 use crate::node::shared::{Change, Edit, FromServer, Scope, ToServer, Warrant, Word};
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form};
-use crate::redis::admin::Admin;
+use crate::redis::admin::{group_users, Admin};
 use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, info, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::resp::Reply;
-use crate::server::sharing::{self, Census, Circumstances, Local, Server, Survey};
-use std::cell::RefCell;
+use crate::server::sharing::{self, spreading, Census, Circumstances, Local, Server, Survey};
+use std::cell::{Ref, RefCell};
 use std::ffi::CStr;
 use std::time::Duration;
 
@@ -103,6 +103,10 @@ impl Sharing {
     /// Whether the log holds entries that earlier releases cannot read.
     pub fn is_in_the_log(&self) -> bool {
         self.local.borrow().state().version > 0
+    }
+
+    pub fn local(&self) -> Ref<'_, Local> {
+        self.local.borrow()
     }
 
     pub fn is_on(&self) -> bool {
@@ -205,7 +209,8 @@ impl Sharing {
         (3..=command.len()).for_each(|position| ctx.redact(position));
         match edit {
             Ok(edit) => tickets::block(ctx, state, form, TIMEOUT_MS, |ticket| {
-                Request { user, words, edit }.send(state, ticket)
+                let until_us = clock::now_us() + 2 * module_settings::current().server_patience_us();
+                Request { user, words, edit }.begin(ctx, state, ticket, until_us)
             }),
             Err(error) => ctx.reply_error(&error),
         }
@@ -234,11 +239,30 @@ struct Request {
 }
 
 impl Request {
+    /// A group that has just joined waits for the users of the deployment, who may lack the right to this.
+    fn begin(self, ctx: &Ctx, state: &'static Admin, ticket: Ticket, until_us: u64) {
+        if !spreading::is_too_early(
+            &self.edit,
+            state.sharing.local().state(),
+            group_users::map(state).as_deref(),
+        ) {
+            return self.send(state, ticket);
+        }
+        timers::after(ctx, Duration::from_millis(20), move |ctx| match () {
+            _ if !state.tickets.is_awaited(ticket) => {}
+            _ if !self.is_allowed(ctx) => tickets::answer(state, ticket, Some(Answer::Outdated)),
+            _ if clock::now_us() < until_us => self.begin(ctx, state, ticket, until_us),
+            _ => tickets::answer(state, ticket, Some(Answer::Refused(spreading::TOO_EARLY.into()))),
+        });
+    }
+
     /// Sends it again whenever the user has got other rights meanwhile that still suffice.
     fn send(self, state: &'static Admin, ticket: Ticket) {
         let warrant = self.user.as_ref().and_then(|user| state.sharing.warrant(user));
         state.serving.bridge.tell_raft(ToNode::Edit { ticket, edit: Edit { warrant, ..self.edit.clone() } });
+        let since = state.sharing.local().state().version;
         state.tickets.intercept(ticket, move |ctx, answer| match answer {
+            Answer::Count(deleted) => group_users::spread(state, ticket, &self.edit, since, deleted),
             Answer::Outdated if self.is_allowed(ctx) => self.send(state, ticket),
             answer => tickets::answer(state, ticket, Some(answer)),
         });

@@ -46,6 +46,8 @@ pub struct Tickets {
     issued: RefCell<HashMap<Ticket, (Blocked, Form)>>,
     /// The requests whose next answer is not for the client.
     steps: RefCell<HashMap<Ticket, Step>>,
+    /// The requests that have no client.
+    own: RefCell<HashMap<Ticket, Step>>,
 }
 
 impl Tickets {
@@ -68,6 +70,11 @@ impl Tickets {
     /// Gives the next answer to `step` and not to the client. If the client waits no longer, the request ends there.
     pub fn intercept(&self, ticket: Ticket, step: impl FnOnce(&Ctx, Answer) + 'static) {
         self.steps.borrow_mut().insert(ticket, Box::new(step));
+    }
+
+    /// Gives `step` the answer to a request of the module itself.
+    pub fn expect(&self, ticket: Ticket, step: impl FnOnce(&Ctx, Answer) + 'static) {
+        self.own.borrow_mut().insert(ticket, Box::new(step));
     }
 
     /// Lets `reply` answer the client, with the words of its command.
@@ -118,7 +125,8 @@ pub fn block(
 /// Takes an answer of another thread.
 pub fn receive(ctx: &Ctx, state: &'static Admin, ticket: Ticket, answered: Answer) {
     let step = state.tickets.steps.borrow_mut().remove(&ticket);
-    match step.filter(|_| state.tickets.is_awaited(ticket)) {
+    let own = state.tickets.own.borrow_mut().remove(&ticket);
+    match own.or(step.filter(|_| state.tickets.is_awaited(ticket))) {
         Some(step) => step(ctx, answered),
         None => answer(state, ticket, Some(answered)),
     }

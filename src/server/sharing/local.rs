@@ -36,6 +36,11 @@ impl Local {
         &self.state
     }
 
+    /// Whether the user has no rights here, because the server refuses its rules.
+    pub fn refuses(&self, user: &[u8]) -> bool {
+        self.refused_users.contains(user)
+    }
+
     /// `None` for a user of this node alone.
     pub fn warrant(&self, user: &[u8]) -> Option<Warrant> {
         self.state.warrant(user).filter(|_| self.own_user.as_deref() != Some(user))
@@ -45,6 +50,14 @@ impl Local {
         if !change.is_whole {
             self.apply_settings(server, &change.items.settings, false);
             for (name, user) in &change.items.users {
+                // Another group has deleted it, and made one of that name.
+                if user
+                    .as_ref()
+                    .zip(self.state.users.get(name))
+                    .is_some_and(|(new, old)| new.born != old.born)
+                {
+                    self.apply_user(server, name, None);
+                }
                 self.apply_user(server, name, user.as_ref().map(|user| &user.rules[..]));
             }
             return self.state.apply(change);

@@ -2,8 +2,10 @@
 
 mod census;
 mod commands;
+pub mod gossip;
 mod local;
 pub mod rights;
+pub mod spreading;
 mod survey;
 
 pub use census::Census;

@@ -1,0 +1,104 @@
+//! The calls of `RAFT.USERS` at another group (`server/sharing/gossip.rs`). Each blocks a thread of its own.
+
+use crate::limits::MAX_SHARED_BYTES;
+use crate::link::join::{request, JoinClient};
+use crate::node::bridge::{Answer, Bridge, Ticket, ToLinks};
+use crate::node::settings::Settings;
+use crate::node::shared::Items;
+use crate::resp::Reply;
+use crate::server::sharing::gossip::{Callee, Pulled, NEW, OFF, SAME};
+use std::sync::mpsc::{channel, Receiver};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const PAUSE: Duration = Duration::from_millis(100);
+const MALFORMED: &str = "its reply is malformed";
+
+pub struct Caller {
+    client: JoinClient,
+    callee: Callee,
+}
+
+/// Runs `work` on a new thread. `ticket` is answered when the result is there, or when there will be none.
+pub fn spawn<T: Send + 'static>(
+    bridge: &Arc<Bridge>,
+    ticket: Ticket,
+    settings: Settings,
+    callee: Callee,
+    work: impl FnOnce(&Caller) -> Result<T, String> + Send + 'static,
+) -> Receiver<Result<T, String>> {
+    let ((sender, receiver), own) = (channel(), bridge.clone());
+    let run = move || {
+        let _ = sender.send(Caller::new(&own, &settings, callee).and_then(|caller| work(&caller)));
+        own.answer(ticket, Answer::Ok);
+    };
+    if std::thread::Builder::new().name("raft-users".into()).spawn(run).is_err() {
+        bridge.answer(ticket, Answer::Ok);
+    }
+    receiver
+}
+
+impl Caller {
+    fn new(bridge: &Bridge, settings: &Settings, callee: Callee) -> Result<Caller, String> {
+        let (sender, receiver) = channel();
+        bridge.tell_raft(ToLinks::TellEncryption(sender));
+        let tls = receiver.recv().map_err(|_| "this node is stopping")?.required().cloned();
+        // The other leader may wait once for a slow member.
+        let timeout = Duration::from_micros(2 * settings.server_patience_us());
+        Ok(Caller { client: JoinClient { tls, credentials: settings.credentials()?, timeout }, callee })
+    }
+
+    /// Asks each node in turn, and again while one says that it may soon answer.
+    fn ask(&self, call: &[&[u8]]) -> Result<Reply, String> {
+        let (JoinClient { tls, credentials, timeout }, Callee { deployment, name, addresses }) =
+            (&self.client, &self.callee);
+        let words = [&[&b"RAFT.USERS"[..], deployment.as_bytes(), name.as_bytes()], call].concat();
+        let credentials = credentials.as_ref().map(|(user, password)| (user.as_str(), password.as_str()));
+        let since = Instant::now();
+        loop {
+            let mut reasons = Vec::new();
+            for address in addresses {
+                crate::halt::pass();
+                match request(address, tls.as_ref(), credentials, &words, *timeout) {
+                    Ok((_, Reply::Error(error))) => reasons.push(error),
+                    Ok((_, reply)) => return Ok(reply),
+                    Err(error) => reasons.push(error.to_string()),
+                }
+            }
+            if since.elapsed() >= *timeout || !reasons.iter().any(|it| it.starts_with("TRYAGAIN")) {
+                return Err(reasons.into_iter().next().unwrap_or("none of its nodes is known".into()));
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// The pages need not be of one moment, as each record is merged by itself.
+    pub fn pull(&self, digest: u64) -> Result<Pulled, String> {
+        let (mut all, mut bytes) = (Items::default(), 0);
+        while bytes <= MAX_SHARED_BYTES {
+            let last = all.stamps.keys().next_back().map_or(&[][..], Vec::as_slice);
+            let page = match self.ask(&[b"PULL", digest.to_string().as_bytes(), last])? {
+                Reply::Status(word) if word == SAME => return Ok(Pulled::Same(digest)),
+                Reply::Status(word) if word == NEW => return Ok(Pulled::New),
+                Reply::Status(word) if word == OFF => return Ok(Pulled::Off),
+                Reply::Bulk(page) if page.is_empty() => return Ok(Pulled::All(all)),
+                Reply::Bulk(page) => page,
+                _ => break,
+            };
+            let Items { users, stamps, .. } = Items::decode(&page).ok_or(MALFORMED)?;
+            all.users.extend(users);
+            all.stamps.extend(stamps);
+            bytes += page.len();
+        }
+        Err(MALFORMED.into())
+    }
+
+    pub fn push(&self, records: &Items) -> Result<String, String> {
+        let mut bytes = Vec::new();
+        records.encode(&mut bytes);
+        match self.ask(&[b"PUSH", &bytes])? {
+            Reply::Status(word) => Ok(word),
+            _ => Err(MALFORMED.into()),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Joins `server/sharing/gossip.rs` and `spreading.rs` to this group's log, and to the calls of other groups.
+
+use crate::groups::users::{self, Caller};
+use crate::node::bridge::{Answer, Ticket, ToNode};
+use crate::node::clock;
+use crate::node::shared::{Edit, Items};
+use crate::redis::admin::sharing::TIMEOUT_MS;
+use crate::redis::admin::tickets::{self, Form};
+use crate::redis::admin::Admin;
+use crate::redis::config::module_settings;
+use crate::redis::sys::api::{Ctx, Done, Str};
+use crate::server::sharing::gossip::{self, Callee, Gossip, Pulled, Served};
+use crate::server::sharing::spreading::Spreading;
+use crate::server::slots::Map;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+#[derive(Default)]
+pub struct GroupUsers {
+    gossip: RefCell<Gossip>,
+    is_founding: Cell<bool>,
+}
+
+/// The map, unless this group has left its deployment.
+pub fn map(state: &Admin) -> Option<Rc<Map>> {
+    state.serving.slots.map().filter(|map| !map.own().has_left)
+}
+
+fn call<T: Send + 'static>(
+    state: &Admin,
+    callee: Callee,
+    work: impl FnOnce(&Caller) -> Result<T, String> + Send + 'static,
+    then: impl FnOnce(Result<T, String>) + 'static,
+) {
+    let (ticket, settings) = (state.tickets.number(), (*module_settings::current()).clone());
+    let result = users::spawn(&state.serving.bridge, ticket, settings, callee, work);
+    state.tickets.expect(ticket, move |_, _| {
+        then(result.try_recv().unwrap_or(Err("no thread can be started".into())))
+    });
+}
+
+fn make(state: &Admin, edit: Edit, then: impl FnOnce(Answer) + 'static) {
+    let ticket = state.tickets.number();
+    state.tickets.expect(ticket, |_, answer| then(answer));
+    state.serving.bridge.tell_raft(ToNode::Edit { ticket, edit });
+}
+
+/// Called several times a second.
+pub fn look(state: &'static Admin) {
+    let Some(map) = map(state).filter(|_| state.sharing.is_on() && state.serving.gate.is_open()) else {
+        return;
+    };
+    let (GroupUsers { gossip, is_founding }, local) = (&state.group_users, state.sharing.local());
+    if gossip.borrow().founds(local.state(), &map) && !is_founding.replace(true) {
+        make(state, Edit::founding(&map.deployment), |_| is_founding.set(false));
+    }
+    for callee in gossip.borrow_mut().begin(local.state(), &map, clock::now_us()) {
+        let (digest, map, name) = (local.state().digest, map.clone(), callee.name.clone());
+        let then = move |pulled| match pulled {
+            Ok(Pulled::All(theirs)) => exchange(state, &map, name, theirs),
+            other => end(state, &name, Some(other.unwrap_or_else(Pulled::Failed))),
+        };
+        call(state, callee, move |it| it.pull(digest), then);
+    }
+}
+
+fn exchange(state: &'static Admin, map: &Map, name: String, theirs: Items) {
+    let (status, callee) = (state.serving.bridge.status(), Callee::of(map, &name));
+    let (edit, lacking) = gossip::compare(state.sharing.local().state(), map, &status.cluster_id, theirs);
+    let push = move |answer| {
+        let refusal = if let Answer::Refused(reason) = answer { Some(reason) } else { None };
+        let finish =
+            move |failure: Option<String>| end(state, &name, failure.or(refusal).map(Pulled::Failed));
+        match lacking {
+            Some(records) => call(state, callee, move |it| it.push(&records), |reply| finish(reply.err())),
+            None => finish(None),
+        }
+    };
+    match edit {
+        Some(edit) => make(state, edit, push),
+        None => push(Answer::Ok),
+    }
+}
+
+fn end(state: &Admin, name: &str, last: Option<Pulled>) {
+    state.group_users.gossip.borrow_mut().end(name, last, clock::now_us());
+}
+
+/// Answers the client whose edit is made, when the other groups have it, if there are any.
+pub fn spread(state: &'static Admin, ticket: Ticket, edit: &Edit, since: u64, deleted_users: u64) {
+    let status = state.serving.bridge.status();
+    let spreading =
+        Spreading::new(edit, since, state.sharing.local().state(), map(state).as_deref(), &status);
+    let conclude = move |it: &Spreading| {
+        it.answer(deleted_users).into_iter().for_each(|answer| tickets::answer(state, ticket, Some(answer)))
+    };
+    conclude(&spreading);
+    let (callees, spreading) = (spreading.awaited.clone(), Rc::new(RefCell::new(spreading)));
+    for callee in callees {
+        let (name, records, spreading) =
+            (callee.name.clone(), spreading.borrow().records.clone(), spreading.clone());
+        let then = move |reply| {
+            spreading.borrow_mut().hear(&name, reply);
+            conclude(&spreading.borrow());
+        };
+        call(state, callee, move |it| it.push(&records), then);
+    }
+}
+
+pub fn users_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    let (arguments, leads) =
+        (Vec::from_iter(words[1..].iter().map(|word| word.bytes())), state.serving.gate.is_open());
+    let served = gossip::serve(state.sharing.local().state(), map(state).as_deref(), leads, &arguments);
+    (4..words.len()).for_each(|position| ctx.redact(position));
+    match served {
+        Err(error) => ctx.reply_error(&error),
+        Ok(Served::Status(word)) => ctx.reply_status(word),
+        Ok(Served::Page(page)) => ctx.reply_bulk(&page),
+        Ok(Served::Merges(edit)) => {
+            let warrant = ctx.user_name().and_then(|name| state.sharing.warrant(name.bytes()));
+            tickets::block(ctx, state, Form::Status, TIMEOUT_MS, |ticket| {
+                state
+                    .serving
+                    .bridge
+                    .tell_raft(ToNode::Edit { ticket, edit: Edit { warrant, ..edit.clone() } });
+                state.tickets.intercept(ticket, move |_, answer| {
+                    let answer = gossip::merged(&state.sharing.local(), &edit.items, answer);
+                    tickets::answer(state, ticket, Some(answer))
+                });
+            })
+        }
+    }
+}
