@@ -135,7 +135,7 @@ impl Door {
 fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String> {
     let (voucher, Warrant { user: name, .. }) = (claim.voucher(), &claim.warrant);
     let is_of_job = match words {
-        [b"FACTS" | b"FUNCTIONS" | b"COMPARE" | b"LIST", ..] => true,
+        [b"FACTS" | b"SLOTS" | b"FUNCTIONS" | b"COMPARE" | b"LIST", ..] => true,
         [b"BEGIN" | b"END", id, ..] => claim.is_confirmed && *id == claim.id.as_bytes(),
         _ => claim.is_confirmed,
     };

@@ -145,6 +145,8 @@ struct Prepared {
     /// Empty if the functions stay.
     functions: Vec<u8>,
     retries: Vec<Retries>,
+    /// The map of slots of the past; empty if it had none.
+    map: Vec<u8>,
 }
 
 impl Job {
@@ -262,6 +264,8 @@ impl Job {
         let mut records = Tape::create(scratch.0.join("records"), false)?;
         let mut server = PastServer::start(&scratch, &local.recipe, node.tie, check)?;
         drop(scratch);
+        let map = server.map()?.map_or(Vec::new(), |map| map.encode());
+        ask(&[b"SLOTS", &map])?;
 
         self.report("The past is being compared with the present.");
         let mut comparison = Comparison::default();
@@ -294,6 +298,7 @@ impl Job {
             records: records.finish()?,
             functions,
             retries,
+            map,
         })
     }
 
@@ -335,9 +340,9 @@ impl Job {
         has_no_undo: &dyn Fn() -> bool,
         has_committed: &mut bool,
     ) -> Result<String, String> {
-        let Prepared { plan, pattern, records, length, functions, retries, .. } = prepared;
+        let Prepared { plan, pattern, records, length, functions, retries, map, .. } = prepared;
         let mut leader = None;
-        self.insist(&mut leader, &[b"FACTS"])?;
+        self.insist(&mut leader, &[b"SLOTS", map])?;
         let mut leader = leader.expect("it has answered");
         let mut words = vec![
             b"BEGIN".to_vec(),
@@ -370,7 +375,7 @@ impl Job {
         }
         self.report("The leader is executing the transaction.");
         *has_committed = true;
-        let summary = leader.step(&[b"COMMIT", length.to_string().as_bytes(), functions])?;
+        let summary = leader.step(&[b"COMMIT", length.to_string().as_bytes(), functions, map])?;
         Ok(String::from_utf8_lossy(&summary).into())
     }
 }

@@ -18,7 +18,7 @@
 //! * U3 The log gets one receipt that says "done", or one that says "abandoned" and then none that says "done".
 //! * U4 The transaction is sent only while this node records what undoes it.
 //!
-//! `door.rs` says who may take the leader's steps.
+//! `door.rs` says who may take the leader's steps, and `ownership.rs` what they may do in a group.
 
 mod desk;
 pub mod door;
@@ -29,6 +29,7 @@ mod job;
 mod leader;
 mod moment;
 mod order;
+mod ownership;
 mod past;
 mod plan;
 mod program;

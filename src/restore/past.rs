@@ -5,12 +5,14 @@
 
 use super::files::{failed, Scratch};
 use super::history::{Check, PERIOD};
+use super::ownership::{map_in, was_own, MAP_DATABASE};
 use super::program;
 use super::records::{flatten, number, Record};
 use super::retries::Retries;
 use super::stage::{is_kept, seal, SEAL_KEY};
 use crate::resp::encode_command;
 use crate::server::once;
+use crate::server::slots::{self, Map};
 use crate::server::tree::Tree;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
@@ -168,6 +170,24 @@ impl PastServer {
         Ok(self.ask(&[vec![b"FUNCTION", b"DUMP"]])?.concat())
     }
 
+    fn databases(&mut self) -> Result<Vec<u32>, String> {
+        let keyspace = self.ask(&[vec![b"INFO", b"keyspace"]])?.concat();
+        let database = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
+        Ok(String::from_utf8_lossy(&keyspace).lines().filter_map(database).collect())
+    }
+
+    /// Selects the database, and returns the string of this key, or an empty one.
+    fn select(&mut self, database: u32, key: &[u8]) -> Result<Vec<u8>, String> {
+        Ok(self.ask(&[vec![b"SELECT", database.to_string().as_bytes()], vec![b"MGET", key]])?.swap_remove(1))
+    }
+
+    pub fn map(&mut self) -> Result<Option<Map>, String> {
+        match self.databases()?.contains(&MAP_DATABASE) {
+            true => map_in(&self.select(MAP_DATABASE, slots::KEY)?),
+            false => Ok(None),
+        }
+    }
+
     /// Visits the keys of `pattern` in all databases, some at a time, each with the memory that it takes. Returns the
     /// tables of `RAFT.ONCE`, which are not among them.
     pub fn export(
@@ -175,17 +195,10 @@ impl PastServer {
         pattern: &[u8],
         mut visit: impl FnMut(&[(Record, u64)]) -> Result<(), String>,
     ) -> Result<Vec<Retries>, String> {
-        let mut retries = Vec::new();
-        let keyspace =
-            String::from_utf8_lossy(&self.ask(&[vec![b"INFO", b"keyspace"]])?.concat()).into_owned();
-        for database in keyspace
-            .lines()
-            .filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse::<u32>().ok())
-        {
+        let (mut retries, map) = (Vec::new(), self.map()?);
+        for database in self.databases()? {
             // At that moment another restore may have been filling this database.
-            let found =
-                self.ask(&[vec![b"SELECT", database.to_string().as_bytes()], vec![b"MGET", SEAL_KEY]])?;
-            if found[1] == seal(database) {
+            if self.select(database, SEAL_KEY)? == seal(database) {
                 continue;
             }
             for key in once::KEYS {
@@ -195,7 +208,7 @@ impl PastServer {
             while let Some(at) = cursor {
                 let mut keys = self.ask(&[vec![b"SCAN", &at, b"MATCH", pattern, b"COUNT", b"1000"]])?;
                 cursor = Some(keys.remove(0)).filter(|next| next != b"0");
-                keys.retain(|key| !is_kept(key));
+                keys.retain(|key| !is_kept(key) && was_own(map.as_ref(), database, key));
                 self.visit_keys(database, &keys, &mut visit)?;
             }
         }

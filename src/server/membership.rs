@@ -8,6 +8,9 @@ use crate::node::bridge::{Ticket, ToNode, ToRaft, ToRuntime};
 use crate::node::shared::{JOINER_IS_TOO_OLD, JOINS_SHARING};
 use crate::node::status::Status;
 
+/// With a former id the cluster would serve by a map that may be outdated, or pass for the original.
+pub const ID_OF_GROUP: &str =
+    "this dataset is that of a group, whose cluster must get a new id: leave the id out";
 const TLS_ONLY: &str =
     "ERR TLS only: this node has raft.tls-enabled yes, and gives the cluster's secret only on its \
                         tls-port, to a node that has raft.tls-enabled yes as well";

@@ -7,10 +7,11 @@ use crate::redis::admin::{existing_data, founding, rights, tickets, Admin};
 use crate::redis::clients::wait;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, info, Ctx, Done, Str};
-use crate::server::membership::{for_leader, shown, Addition, Init, Invitation, Join, Refusal};
+use crate::server::membership::{for_leader, shown, Addition, Init, Invitation, Join, Refusal, ID_OF_GROUP};
 use crate::server::overview::names::Name;
 use crate::server::overview::Overview;
 use crate::server::sharing::rights::Act;
+use crate::server::slots;
 
 type Outcome = Result<Done, Refusal>;
 
@@ -45,6 +46,11 @@ fn init_cluster(ctx: &Ctx, state: &'static Admin, Init { id, force, takeover }: 
     // A member, a load and a client that cannot wait each have their own error.
     let may_wait = ctx.can_block() && !wait::is_loading(ctx, &state.serving.roles);
     let is_outside = matches!(state.serving.bridge.status().state, State::Uninitialized | State::Removed);
+    let has_map =
+        || ctx.string_of(slots::DATABASE, slots::KEY).is_some_and(|it| it.starts_with(slots::MAGIC));
+    if id.is_some() && may_wait && is_outside && has_map() {
+        return Err(ID_OF_GROUP.into());
+    }
     if takeover && may_wait && is_outside {
         check_unattached(ctx, state)?;
         return Ok(state.import.takeover.begin(ctx, state, id)?);

@@ -110,8 +110,9 @@ impl Server for Local<'_> {
         (0..).take_while(|at| self.ctx.has_database(*at)).map(|at| self.ctx.size_of(at)).collect()
     }
 
-    fn is_string(&self, database: u32, key: &[u8]) -> bool {
-        self.ctx.kind_of(database as i32, &OwnedStr::new(key)) == Some(KeyType::String)
+    fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>> {
+        let is_string = self.ctx.kind_of(database as i32, &OwnedStr::new(key)) == Some(KeyType::String);
+        is_string.then(|| self.ctx.string_of(database as i32, key)).flatten()
     }
 
     fn info(&self, section: &str, field: &str) -> Option<String> {

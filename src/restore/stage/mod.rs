@@ -2,11 +2,11 @@
 //!
 //! | step | does |
 //! |---|---|
-//! | `FACTS`, `COMPARE records`, `LIST database cursor scope`, `FUNCTIONS` | only read, for the plan |
+//! | `FACTS`, `SLOTS map`, `COMPARE records`, `LIST database cursor scope`, `FUNCTIONS` | only read, for the plan |
 //! | `BEGIN id scope [database spare ..]` | binds a restore to this connection and this leadership |
 //! | `ADD bytes` | keeps records in memory, or writes them to the spare databases |
 //! | `REMEMBER database field record ..` | adds to the table of `RAFT.ONCE` (`retries.rs`) |
-//! | `COMMIT length functions` | the one transaction (U2), which ends with the receipt |
+//! | `COMMIT length functions map` | the one transaction (U2), which ends with the receipt |
 //! | `END id` | makes sure that the restore is not committed later, and says so in the log (U3) |
 //!
 //! A spare database holds the key [`SEAL_KEY`] while it is filled. So any later leader can tell it from the data of
@@ -16,11 +16,13 @@ mod server;
 
 pub use server::Server;
 
+use super::ownership::{self, MAP_DATABASE, ONLY_FIRST_DATABASE};
 use super::plan::{Facts, DELETE_BYTES, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RESTORE_BYTES};
 use super::receipt::Receipt;
 use super::records::{fingerprint, hash, is_same, number, Record, SHOWN_BYTES};
 use super::retries::remember;
 use crate::server::once;
+use crate::server::slots::Map;
 use std::collections::{BTreeMap, HashSet};
 
 pub const SEAL_KEY: &[u8] = b"__raft_restore__";
@@ -39,6 +41,8 @@ pub type Value = (Vec<u8>, u64);
 /// The leader's server.
 pub trait Dataset {
     fn facts(&mut self) -> Result<Facts, String>;
+    /// The map of slots, if this is a group. It is an error if the group is suspended.
+    fn map(&mut self) -> Result<Option<Map>, String>;
     fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String>;
     fn field(&mut self, database: u32, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, String>;
     /// One step of `SCAN`: the next cursor, and the keys.
@@ -129,6 +133,7 @@ impl Stage {
             [b"FUNCTIONS"] => Ok(Some(data.functions())
                 .filter(|it| !it.is_empty())
                 .map_or(Vec::new(), |it| fingerprint(&it).to_vec())),
+            [b"SLOTS", past] => check_slots(data, past).map(|()| Vec::new()),
             [b"COMPARE", records] => compare(data, records),
             [b"LIST", database, cursor, scope] => {
                 list(data, parsed(database)? as u32, parsed(cursor)?, scope)
@@ -141,11 +146,17 @@ impl Stage {
             }
             [b"REMEMBER", database, records @ ..] => {
                 let database = parsed(database)? as u32;
-                self.go_on(data, caller, |_, data| remember(data, database, records).map(|()| Vec::new()))
+                self.go_on(data, caller, |_, data| {
+                    check_databases(data, [database])?;
+                    remember(data, database, records).map(|()| Vec::new())
+                })
             }
-            [b"COMMIT", length, functions] => {
+            [b"COMMIT", length, functions, past] => {
                 let length = parsed(length)?;
-                let reply = self.go_on(data, caller, |begun, data| begun.commit(data, length, functions))?;
+                let reply = self.go_on(data, caller, |begun, data| {
+                    check_slots(data, past)?;
+                    begun.commit(data, length, functions)
+                })?;
                 self.begun = None;
                 Ok(reply)
             }
@@ -261,7 +272,21 @@ impl Stage {
     }
 }
 
+/// U7. `past` is the map of the past, or empty.
+fn check_slots(data: &mut impl Dataset, past: &[u8]) -> Result<(), String> {
+    data.map()?.map_or(Ok(()), |present| ownership::check(ownership::map_in(past)?.as_ref(), &present))
+}
+
+fn check_databases(data: &mut impl Dataset, used: impl IntoIterator<Item = u32>) -> Result<(), String> {
+    match used.into_iter().any(|database| database != 0) && data.map()?.is_some() {
+        true => Err(ONLY_FIRST_DATABASE.into()),
+        false => Ok(()),
+    }
+}
+
 fn compare(data: &mut impl Dataset, records: &[u8]) -> Result<Vec<u8>, String> {
+    let (records, _) = Record::decode_all(records)?;
+    check_databases(data, records.iter().map(|record| record.database))?;
     let verdict = |record: &Record| {
         Ok(match data.value(record.database, record.key)? {
             None => MISSING,
@@ -269,14 +294,15 @@ fn compare(data: &mut impl Dataset, records: &[u8]) -> Result<Vec<u8>, String> {
             Some(_) => OTHER,
         })
     };
-    Record::decode_all(records)?.0.iter().map(verdict).collect()
+    records.iter().map(verdict).collect()
 }
 
 /// Records with the start of each name, its length in place of the expiry, and its hash. The next cursor comes first.
 fn list(data: &mut impl Dataset, database: u32, cursor: u64, scope: &[u8]) -> Result<Vec<u8>, String> {
     let (cursor, keys) = data.scan(database, cursor, scope.strip_prefix(b"=").unwrap_or(b"*"))?;
     let mut reply = cursor.to_le_bytes().to_vec();
-    for key in keys.iter().filter(|key| !is_kept(key)) {
+    let has_map = database == MAP_DATABASE && data.map()?.is_some();
+    for key in keys.iter().filter(|key| !is_kept(key) && !has_map) {
         let start = &key[..key.len().min(SHOWN_BYTES + 1)];
         Record { database, key: start, expiry: key.len() as u64, value: &hash(key).to_le_bytes() }
             .encode(&mut reply);
@@ -324,7 +350,14 @@ impl Begun {
         if length != self.received_bytes || whole != self.held.len() {
             return Err(MALFORMED.into());
         }
-        let facts = data.facts()?;
+        check_databases(
+            data,
+            records.iter().map(|record| record.database).chain(self.spares.keys().copied()),
+        )?;
+        let mut facts = data.facts()?;
+        if data.map()?.is_some() {
+            facts.sizes.remove(&MAP_DATABASE); // so it is neither searched for keys to delete, nor flushed
+        }
         let summary = match self.is_swap {
             true => self.swap(data, &facts, functions)?,
             false => rewrite(data, &facts, &records, self.pattern.as_deref(), functions)?,

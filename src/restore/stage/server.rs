@@ -2,8 +2,10 @@
 
 use super::{seal, Dataset, Value, SEAL_KEY};
 use crate::node::status::Status;
+use crate::restore::ownership::{map_in, MAP_DATABASE};
 use crate::restore::plan::Facts;
 use crate::restore::records::{flatten, number};
+use crate::server::slots::{self, Map};
 use std::sync::Arc;
 
 /// What the module can ask of the server that it runs in.
@@ -21,7 +23,7 @@ pub trait Server {
     /// The number of keys of each database.
     fn sizes(&self) -> Vec<u64>;
     /// Unlike a command, this counts no miss and sends no notification.
-    fn is_string(&self, database: u32, key: &[u8]) -> bool;
+    fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>>;
     fn info(&self, section: &str, field: &str) -> Option<String>;
     /// Replicates the `DEL` of a key without executing it.
     fn replicate_deletion(&self, key: &[u8]);
@@ -80,6 +82,15 @@ impl<S: Server> Dataset for S {
         })
     }
 
+    fn map(&mut self) -> Result<Option<Map>, String> {
+        match map_in(&self.string(MAP_DATABASE, slots::KEY).unwrap_or_default())? {
+            Some(map) if map.is_suspended(&self.status().cluster_id) => {
+                Err("this group does not know which slots are its own: run RAFT.GROUP RESUME first".into())
+            }
+            map => Ok(map),
+        }
+    }
+
     fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String> {
         let Some(dump) = read(self, database, &[b"DUMP", key])? else { return Ok(None) };
         let expiry = read(self, database, &[b"PEXPIRETIME", key])?;
@@ -113,10 +124,7 @@ impl<S: Server> Dataset for S {
     }
 
     fn sealed(&mut self) -> Vec<u32> {
-        let is_sealed = |database: &u32| {
-            self.is_string(*database, SEAL_KEY)
-                && read(self, *database, &[b"GET", SEAL_KEY]) == Ok(Some(seal(*database)))
-        };
+        let is_sealed = |database: &u32| self.string(*database, SEAL_KEY) == Some(seal(*database));
         let in_use = (0..).zip(self.sizes()).skip(1).filter(|(_, keys)| *keys > 0);
         in_use.map(|(database, _)| database).filter(is_sealed).collect()
     }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::server::glob::Glob;
+use crate::server::slots::{Fence, Slots, KEY};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
@@ -32,6 +33,10 @@ impl Dataset for Model {
         let mut facts = Facts { databases: 16, can_swap: true, ..Facts::default() };
         self.keys.keys().for_each(|(database, _)| *facts.sizes.entry(*database).or_default() += 1);
         Ok(facts)
+    }
+
+    fn map(&mut self) -> Result<Option<Map>, String> {
+        self.value(MAP_DATABASE, KEY)?.map_or(Ok(None), |(value, _)| ownership::map_in(&value))
     }
 
     fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String> {
@@ -133,7 +138,7 @@ impl Scene {
     }
 
     fn commit(&mut self, caller: Caller, functions: &[u8]) -> Result<String, String> {
-        let words = [b"COMMIT", self.length.to_string().as_bytes(), functions].map(<[u8]>::to_vec);
+        let words = [b"COMMIT", self.length.to_string().as_bytes(), functions, b""].map(<[u8]>::to_vec);
         let reply = self.stage.step(&mut self.data, caller, &words.each_ref().map(Vec::as_slice));
         reply.map(|reply| String::from_utf8(reply).unwrap())
     }
@@ -156,6 +161,27 @@ fn both_ways_lead_to_the_past_and_keep_the_table_of_retries() {
         assert_eq!((&scene.data.keys, &scene.data.functions), (&expected.keys, &dump("then")));
         assert_eq!(scene.data.receipts, [Receipt { id: "7".into(), is_done: true, pattern: None }]);
         assert!(scene.commit(CALLER, b"").is_err());
+    }
+}
+
+#[test]
+fn a_transaction_leaves_the_map_alone_and_does_not_run_behind_a_fence() {
+    let map = Map::new("d", "a", "id", Vec::new());
+    let fence = Some(Fence { attempt: "x".into(), target: "a".into(), slots: Slots::all() });
+    let fenced = Map { fence, ..map.clone() };
+    for (scope, past, map, runs) in [
+        ("all", &PAST[..3], &map, true),
+        ("swap 0 15", &PAST[..3], &map, true),
+        ("all", &PAST[..3], &fenced, false),
+        ("swap 0 15", &PAST[..3], &fenced, false),
+        ("all", &PAST, &map, false),
+        (SWAP, &PAST, &map, false),
+    ] {
+        let (mut scene, key) = (Scene::staged(scope, &model(past)), (MAP_DATABASE, KEY.to_vec()));
+        scene.data.keys.insert(key.clone(), (map.encode(), 0));
+        assert_eq!(scene.commit(CALLER, b"").is_ok(), runs, "{scope} {past:?}");
+        assert_eq!(scene.data.keys.remove(&key), Some((map.encode(), 0)));
+        assert_eq!(scene.data.keys == model(&NOW).keys, !runs);
     }
 }
 

@@ -14,6 +14,8 @@ use super::{check_name, Arrival, Fence, Group, Map, Move, MoveState, Node, Owner
 use crate::server::views::echo;
 use std::str::{FromStr, Split};
 
+/// How a map of any format begins.
+pub const MAGIC: &[u8] = b"slots ";
 const FORMAT: &str = "1";
 /// Far above any real counter, and so low that no sum of them overflows.
 const MAX_COUNTER: u64 = 1 << 48;
