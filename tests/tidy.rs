@@ -14,7 +14,7 @@ const MAX_LINES: usize = 900;
 const MAX_COLUMNS: usize = 120;
 
 /// What each room of `src/` may name of the crate besides itself, `halt`, `limits` and `random`. A room that is not listed is `lib.rs`.
-const ARROWS: [(&str, &[&str]); 14] = [
+const ARROWS: [(&str, &[&str]); 15] = [
     ("consensus", &[]),
     ("resp", &[]),
     ("log", &["resp"]),

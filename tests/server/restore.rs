@@ -25,7 +25,7 @@ pub fn ask(cluster: &Cluster, node: usize, line: &str) -> Value {
 }
 
 /// Sends an order, and returns its reply after checking that it has these `parts`.
-fn expect(cluster: &Cluster, node: usize, line: &str, parts: &[&str]) -> Value {
+pub fn expect(cluster: &Cluster, node: usize, line: &str, parts: &[&str]) -> Value {
     let reply = ask(cluster, node, line);
     parts.iter().for_each(|part| assert!(reply.text().contains(part), "{line}: no '{part}' in {reply}"));
     reply
@@ -38,7 +38,7 @@ pub fn next(reply: &Value) -> String {
 }
 
 /// Plans and confirms. Returns the command that undoes it.
-fn restore(cluster: &Cluster, node: usize, line: &str, parts: &[&str]) -> String {
+pub fn restore(cluster: &Cluster, node: usize, line: &str, parts: &[&str]) -> String {
     confirm(cluster, node, &next(&expect(cluster, node, line, parts)))
 }
 

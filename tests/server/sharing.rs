@@ -36,7 +36,7 @@ fn refused(connection: &mut Connection, line: &str, reason: &str) {
     assert!(reply.is_error("") && reply.text().contains(reason), "{line}: {reply}");
 }
 
-fn log_in(server: &Server, credentials: &str) -> Option<Connection> {
+pub fn log_in(server: &Server, credentials: &str) -> Option<Connection> {
     let mut connection = server.connect();
     connection.run(&format!("AUTH {credentials}")).is_ok().then_some(connection)
 }
@@ -45,7 +45,7 @@ fn setting(connection: &mut Connection, name: &str) -> String {
     connection.run(&format!("CONFIG GET {name}")).array()[1].text()
 }
 
-fn users(connection: &mut Connection) -> Vec<String> {
+pub fn users(connection: &mut Connection) -> Vec<String> {
     connection.run("ACL USERS").array().iter().map(Value::text).collect()
 }
 

@@ -12,7 +12,6 @@ use crate::restore::door::{Door, Situation, Verdict, OWN};
 use crate::restore::stage::{Caller, Server, Stage};
 use crate::server::dispatch::Admits;
 use crate::server::gate::Shows;
-use redis_module::raw::KeyType;
 use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,8 +110,7 @@ impl Server for Local<'_> {
     }
 
     fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>> {
-        let is_string = self.ctx.kind_of(database as i32, &OwnedStr::new(key)) == Some(KeyType::String);
-        is_string.then(|| self.ctx.string_of(database as i32, key)).flatten()
+        self.ctx.string_of(database as i32, key)
     }
 
     fn info(&self, section: &str, field: &str) -> Option<String> {

@@ -217,6 +217,19 @@ pub(super) mod tests {
         assert_eq!(gossip.begin(&state, &map, PAUSE_US), [Callee::of(&map, "a")]);
     }
 
+    proptest::proptest! {
+        #[test]
+        fn a_damaged_push_is_refused_or_merged_and_never_deletes_default(at: usize, byte: u8) {
+            let (mut state, [map, _], mut bytes) = (founded(), maps(), Vec::new());
+            state.copy(state.names_after(b"")).encode(&mut bytes);
+            let at = at % bytes.len();
+            bytes[at] = if byte < 128 { b'0' + byte % 10 } else { byte };
+            if let Ok(Served::Merges(edit)) = serve(&state, Some(&map), true, &[b"d", b"b", b"PUSH", &bytes]) {
+                assert!(state.make(edit).is_err() || state.users.contains_key(&b"default"[..]));
+            }
+        }
+    }
+
     #[test]
     fn only_news_are_exchanged_and_a_suspended_group_tells_none() {
         let (mut own, mut other, [map, _]) = (founded(), founded(), maps());

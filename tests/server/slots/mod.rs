@@ -6,9 +6,11 @@
 mod fences;
 #[cfg(debug_assertions)]
 mod map;
+mod restores;
 mod rules;
 #[cfg(debug_assertions)]
 mod stage;
+mod users;
 mod views;
 
 use cluster::{encode, Connection};

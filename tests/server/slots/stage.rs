@@ -16,7 +16,7 @@ pub struct Stage {
     silent: TcpListener,
 }
 
-fn node(port: u16) -> Vec<Node> {
+pub fn node(port: u16) -> Vec<Node> {
     let addr = format!("127.0.0.1:{port}");
     vec![Node { id: 1, peer_addr: addr.clone(), addr, has_arrived: true, is_healthy: true }]
 }

@@ -1,0 +1,99 @@
+//! Real groups have the same users. The test writes their maps.
+
+use super::says;
+use super::stage::node;
+use crate::backups::back_up;
+use crate::sharing::{log_in, users};
+use cluster::{seconds, serial, wait_for, Cluster, Options, Server, Setup, CALM, PATIENCE};
+use redisraft::server::slots::{Group, Map};
+
+const ARGUMENTS: [&str; 3] = ["share-config=yes", "cluster-user=peer", "cluster-password=first"];
+const PEER: &str = "--user peer on >first +raft.node +raft.info +raft.users";
+
+fn start(size: usize, user: &str) -> Cluster {
+    let module_arguments = CALM.iter().chain(&ARGUMENTS).map(|it| it.to_string()).collect();
+    let server_arguments = Some(PEER.into());
+    let mut cluster =
+        Cluster::start_with(&Options { size, module_arguments, server_arguments, ..Options::default() });
+    cluster.transfer(0);
+    says(&mut cluster.connect(0), &format!("ACL SETUSER {user} on >secret +@all"), "OK");
+    cluster
+}
+
+fn report(cluster: &Cluster) -> Group {
+    let nodes = cluster.ports().into_iter().flat_map(node).collect();
+    Group { cluster_id: cluster.field(0, "raft_dbid"), nodes, ..Group::default() }
+}
+
+fn store(cluster: &Cluster, map: &Map) {
+    assert!(cluster.connect(0).call(&[&b"RAFT.DEBUG"[..], b"MAP", &map.encode()]).unwrap().is_ok());
+}
+
+fn wait_users(server: &Server, names: &str) {
+    wait_for(names, PATIENCE, || users(&mut server.connect()).join(" ") == names);
+}
+
+fn is_pending(server: &Server, line: &str, reason: &str) {
+    let reply = server.connect().run(line).text();
+    assert!(reply.starts_with("PENDING") && reply.contains(reason), "{line}: {reply}");
+}
+
+#[test]
+fn users_hold_in_groups_that_join_were_down_or_are_restored_and_none_comes_back() {
+    let _serial = serial(seconds(300));
+    let (mut a, mut b, c) = (start(1, "ann"), start(1, "own"), start(3, "own"));
+    let mut map = Map::new("d", "a", &report(&a).cluster_id, report(&a).nodes);
+    let mut of_b = map.admit("b", report(&b)).unwrap();
+    store(&a, &map);
+    store(&b, &of_b);
+    says(&mut b.connect(0), "ACL SETUSER bob on >secret +@all", "OK");
+    assert_eq!([&a, &b].map(|it| users(&mut it.connect(0)).join(" ")), ["ann bob default peer"; 2]);
+    let home = tempfile::tempdir().unwrap();
+    says(&mut b.connect(0), &format!("CONFIG SET raft.backup-dir {}", home.path().display()), "OK");
+    std::fs::copy(back_up(b.server_at(0)), home.path().join("dump.rdb")).unwrap();
+
+    // Each changes users while the other is down, and only b can call afterwards.
+    b.kill(0);
+    for line in ["ACL DELUSER ann bob", "ACL SETUSER bob on >new +@all", "ACL SETUSER peer >second"] {
+        is_pending(a.server_at(0), line, "group b: cannot connect");
+    }
+    a.kill(0);
+    b.restart(0);
+    b.server_at(0).wait_leading();
+    let mut former_bob = log_in(b.server_at(0), "bob secret").unwrap();
+    for line in ["ACL SETUSER ann ~k", "ACL SETUSER ann ~l", "ACL SETUSER eve"] {
+        is_pending(b.server_at(0), line, "group a");
+    }
+    let given =
+        a.server_at(0).setup().module.iter().flatten().map(|it| it.replace("=first", "=second")).collect();
+    a.server(0).set_module_arguments(given);
+    a.restart(0);
+    [&a, &b].iter().for_each(|it| wait_users(it.server_at(0), "bob default eve peer"));
+    assert!(former_bob.call(&["PING"]).is_err() && log_in(b.server_at(0), "bob secret").is_none());
+
+    // A late joiner needs several pages. Its follower deletes a user in all groups.
+    says(&mut a.connect(0), &format!("ACL SETUSER eve ~{}", "k".repeat(140_000)), "OK");
+    store(&c, &map.admit("c", report(&c)).unwrap());
+    of_b.merge(&map);
+    store(&a, &map);
+    store(&b, &of_b);
+    wait_users(c.server_at(1), "bob default eve peer");
+    let open = [&a, &b, &c].map(|it| log_in(it.server_at(0), "bob new").unwrap());
+    says(&mut c.connect(1), "ACL DELUSER bob eve nobody", "2");
+    open.into_iter().for_each(|mut connection| assert!(connection.call(&["PING"]).is_err()));
+
+    // A clone of b learns of the deletions, and tells nothing.
+    let setup = ARGUMENTS.iter().fold(Setup::with_module(), |it, word| it.module_argument(word));
+    let clone = Server::start(setup.directory(home.path()));
+    assert!(clone.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    wait_users(&clone, "default peer");
+    is_pending(&clone, "ACL SETUSER tester", "RAFT.GROUP RESUME");
+
+    says(&mut c.connect(2), "CONFIG SET raft.share-config no", "OK");
+    is_pending(a.server_at(0), "ACL SETUSER last", "group c has raft.share-config no");
+    says(&mut c.connect(0), "CONFIG SET raft.share-config yes", "OK");
+    [a.server_at(0), b.server_at(0), c.server_at(2)]
+        .iter()
+        .for_each(|it| wait_users(it, "default last peer"));
+    wait_users(&clone, "default last peer tester");
+}
