@@ -39,6 +39,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("RAFT.CHANGES HISTORY", "Name the history that these indexes belong to."),
     ("RAFT.BACKUP NOW", "Take a backup into raft.backup-dir."),
     ("RAFT.BACKUP LIST", "List the backups, and the times that they cover."),
+    ("RAFT.USERS ..", "Exchange users with another group. Only groups send this."),
     ("RAFT.DEBUG COMPACT [ASYNC 0|1]", "Make a snapshot now, and purge the log."),
     ("RAFT.DEBUG DIGEST", "Compare the datasets of all nodes."),
     ("RAFT.DEBUG EXEC command ..", "Read this node's own dataset, which may be stale."),
