@@ -34,6 +34,7 @@ const ARROWS: [(&str, &[&str]); 15] = [
         &[
             "machine",
             "restore",
+            "groups",
             "server",
             "forming",
             "groups",

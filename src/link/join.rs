@@ -5,7 +5,8 @@
 use super::limits::MAX_REDIRECTS;
 use super::tls::{Session, Tls};
 use super::BlockingStream;
-use crate::resp::{encode_command, parse_reply, Reply, RespError};
+use crate::resp::limits::MAX_LONG_REPLY_BYTES;
+use crate::resp::{encode_command, parse_long_reply, parse_reply, Reply, ReplyEnd, RespError};
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
@@ -138,7 +139,7 @@ pub fn try_port(address: &str, timeout: Duration) -> Result<(), JoinError> {
 }
 
 /// Address in `MOVED <slot> <host>:<port>`; an empty host is the one that answered.
-fn moved_to(error: &str, answered: &str) -> Option<String> {
+pub fn moved_to(error: &str, answered: &str) -> Option<String> {
     let target = error.split(' ').nth(2)?;
     let (host, port) = target.rsplit_once(':')?;
     port.parse::<u16>().ok()?;
@@ -165,12 +166,30 @@ impl Conversation {
         timeout: Duration,
         (period, goes_on): (Duration, &dyn Fn() -> bool),
     ) -> Result<Reply, JoinError> {
-        let since = Instant::now();
-        (self.0.deadline, self.0.timeout) = (since + timeout, timeout);
-        self.0.send(&[words])?;
+        self.send(words, timeout)?;
+        self.receive(timeout, (period, goes_on))
+    }
+
+    /// The first half of [`Conversation::ask`].
+    pub fn send(&mut self, words: &[&[u8]], timeout: Duration) -> Result<(), JoinError> {
+        (self.0.deadline, self.0.timeout) = (Instant::now() + timeout, timeout);
+        self.0.send(&[words])
+    }
+
+    /// The second half. The reply may be long, so it is parsed only when it is whole.
+    pub fn receive(
+        &mut self,
+        timeout: Duration,
+        (period, goes_on): (Duration, &dyn Fn() -> bool),
+    ) -> Result<Reply, JoinError> {
+        let (since, mut end) = (Instant::now(), ReplyEnd::default());
+        let mut parse = |input: &[u8]| match end.find(input)? {
+            None if input.len() < MAX_LONG_REPLY_BYTES => Ok(None),
+            _ => parse_long_reply(input),
+        };
         loop {
             (self.0.deadline, self.0.timeout) = (Instant::now() + period, since.elapsed() + period);
-            match self.0.receive() {
+            match self.0.receive_by(&mut parse) {
                 Err(JoinError::Timeout { .. }) if since.elapsed() < timeout && goes_on() => {}
                 other => return other,
             }
@@ -245,10 +264,17 @@ impl JoinConnection {
     }
 
     fn receive(&mut self) -> Result<Reply, JoinError> {
-        let mut piece = [0; 4096];
+        self.receive_by(parse_reply)
+    }
+
+    fn receive_by(
+        &mut self,
+        mut parse: impl FnMut(&[u8]) -> Result<Option<(Reply, usize)>, RespError>,
+    ) -> Result<Reply, JoinError> {
+        let mut piece = [0; 32 << 10];
         loop {
             let protocol = |source| JoinError::Protocol { address: self.address.clone(), source };
-            if let Some((reply, length)) = parse_reply(&self.input).map_err(protocol)? {
+            if let Some((reply, length)) = parse(&self.input).map_err(protocol)? {
                 self.input.drain(..length);
                 return Ok(reply);
             }

@@ -90,7 +90,8 @@ fn module_names(reply: &Reply) -> Option<BTreeSet<String>> {
     Some(modules.iter().filter_map(from_file).collect())
 }
 
-fn text(reply: &Reply) -> Option<String> {
+/// A bulk string or a status as text.
+pub fn text(reply: &Reply) -> Option<String> {
     match reply {
         Reply::Bulk(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
         Reply::Status(text) => Some(text.clone()),

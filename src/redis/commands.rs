@@ -3,7 +3,7 @@
 use crate::node::bridge::ToNode;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{Form, LONG_MS};
-use crate::redis::admin::{self, debug, denied, membership, restore, restoring, rights, shutdown};
+use crate::redis::admin::{self, debug, denied, groups, membership, restore, restoring, rights, shutdown};
 use crate::redis::clients::wait::Patience;
 use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test, slots};
 use crate::redis::config::server_settings;
@@ -41,6 +41,8 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
     })?;
     administrative(ctx, c"RAFT.DEBUG", |ctx, words| debug::debug_command(ctx, get().admin, words))?;
     administrative(ctx, c"RAFT.RESTORE", |ctx, words| restore::restore_command(ctx, get().admin, words))?;
+    administrative(ctx, c"RAFT.GROUP", |ctx, words| groups::group_command(ctx, get().admin, words))?;
+    administrative(ctx, c"RAFT.SLOTS", |ctx, words| groups::slots_command(ctx, get().admin, words))?;
     administrative(ctx, c"RAFT.BACKUP", |ctx, words| {
         admin::backups::backup_command(ctx, get().admin, words)
     })?;
@@ -152,6 +154,9 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
     administrative(ctx, c"RAFT.USERS", |ctx, words| {
         admin::group_users::users_command(ctx, get().admin, words)
     })?;
+    let flags = c"admin may-replicate no-monitor no-slowlog allow-stale deny-script";
+    create(ctx, c"RAFT.STEP", flags, |ctx, words| groups::step_command(ctx, get().admin, words))?;
+    categorize(ctx, c"RAFT.STEP", c"admin dangerous")?;
     let flags = c"admin no-auth no-monitor no-slowlog allow-stale allow-loading deny-script";
     create(ctx, c"RAFT.CAPTURE", flags, capture_command)
 }

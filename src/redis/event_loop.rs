@@ -158,6 +158,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     timers::turn(ctx);
     serving.forwarding.follower.end_turn(&mut forwarding::host(serving));
     serving.tracking.end_turn(&serving.gate, &serving.roles, &serving.bridge);
+    state.admin.groups.look(serving);
     let epoch = serving.gate.epoch();
     let forked = state.admin.saver.fork_if_due(ctx, epoch).or_else(|| state.digester.fork_if_due(ctx, epoch));
     serving.gate.before_sleep(ctx, &serving.bridge, forked);

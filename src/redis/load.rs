@@ -2,6 +2,7 @@
 
 use crate::backup::LocalNode;
 use crate::forming::{PledgeFile, Traces};
+use crate::groups::desk::Desk;
 use crate::link::{LinkConfig, Links};
 use crate::log::disk::{Disk, SystemDisk};
 use crate::log::memory::MemoryDisk;
@@ -13,6 +14,7 @@ use crate::node::clock;
 use crate::node::runtime::{find_log, Found, Runtime, Setup};
 use crate::node::server::Server;
 use crate::node::settings::{foreign_is_ignored, Settings};
+use crate::redis::admin::groups::{Groups, OWN_USER};
 use crate::redis::admin::{
     existing_data, founding::Founding, import::Import, seeds::Seeds, sharing::Sharing, Admin,
 };
@@ -225,6 +227,7 @@ fn start(
         sharing: Sharing::new(found.as_ref().map_or(Ok(None), Found::shared_config)?),
         import: Import::new(&serving.is_importing),
         founding: Founding::new(links.feed_port()),
+        groups: Groups::new(Desk::new(&setup, bridge.clone(), module_settings::current)),
         reload: Default::default(),
         restorer: Box::leak(Box::new(Restorer::new(
             &setup,
@@ -250,7 +253,7 @@ fn start(
         feed_errors: FeedErrors::new(expects_errors),
         filter: Filter::new(setup.feed_token.clone()),
         capture_secret: setup.capture_secret.clone().into_bytes(),
-        capture_user: ModuleUser::new(c"raft-capture", &[c"on", c"allcommands", c"allkeys", c"allchannels"])?,
+        capture_user: ModuleUser::new(OWN_USER, &[c"on", c"allcommands", c"allkeys", c"allchannels"])?,
         address: setup.addresses.clients.clone(),
         waker,
         woken: Cell::new(true),

@@ -6,6 +6,8 @@ pub const MAX_RESP_HEADER_DIGITS: usize = 10;
 pub const MAX_STREAM_ARGS: usize = 1 << 24;
 /// Longest reply to a request of this node's own (join, handshakes), in bytes.
 pub const MAX_REPLY_BYTES: usize = 1 << 20;
+/// Longest reply that carries keys or entries, in bytes.
+pub const MAX_LONG_REPLY_BYTES: usize = 2 << 30;
 /// Most elements of all arrays of one reply together.
 pub const MAX_REPLY_ELEMENTS: usize = 4096;
 /// Deepest nesting of arrays in a reply.

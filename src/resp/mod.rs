@@ -16,7 +16,7 @@ pub use command::{parse_command, CommandParser, Limits};
 pub use encode::{encode_command, write_array_header, write_bulk, write_bulk_header, CRLF};
 pub use info::info_field;
 pub use part::{parse_part, Part, ReplyEnd};
-pub use reply::{parse_reply, Reply};
+pub use reply::{parse_long_reply, parse_reply, Reply};
 pub use slot::{crc16, key_slot};
 pub use walk::CommandWalk;
 

@@ -1,6 +1,6 @@
 //! Replies, for the few requests that this program makes itself.
 
-use super::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
+use super::limits::{MAX_LONG_REPLY_BYTES, MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
 use super::RespError;
 
 /// One RESP2 reply.
@@ -18,10 +18,29 @@ pub enum Reply {
 /// Parses the reply at the start of `buf`: the reply and its length, or `None` while it is incomplete.
 /// Bounded by `MAX_REPLY_BYTES`, `MAX_REPLY_ELEMENTS` and `MAX_REPLY_DEPTH`.
 pub fn parse_reply(buf: &[u8]) -> Result<Option<(Reply, usize)>, RespError> {
-    let mut reader = ReplyReader { buf, position: 0, elements_left: MAX_REPLY_ELEMENTS };
+    parse_within(buf, Bounds { bytes: MAX_REPLY_BYTES, elements: MAX_REPLY_ELEMENTS, depth: MAX_REPLY_DEPTH })
+}
+
+/// As [`parse_reply`], for a reply that carries data. Bounded by `MAX_LONG_REPLY_BYTES`.
+pub fn parse_long_reply(buf: &[u8]) -> Result<Option<(Reply, usize)>, RespError> {
+    parse_within(
+        buf,
+        Bounds { bytes: MAX_LONG_REPLY_BYTES, elements: MAX_LONG_REPLY_BYTES, depth: 2 * MAX_REPLY_DEPTH },
+    )
+}
+
+#[derive(Clone, Copy)]
+struct Bounds {
+    bytes: usize,
+    elements: usize,
+    depth: usize,
+}
+
+fn parse_within(buf: &[u8], bounds: Bounds) -> Result<Option<(Reply, usize)>, RespError> {
+    let mut reader = ReplyReader { buf, position: 0, elements_left: bounds.elements, bounds };
     let outcome = reader.reply(0)?;
-    if reader.position > MAX_REPLY_BYTES || (outcome.is_none() && buf.len() >= MAX_REPLY_BYTES) {
-        return Err(RespError::TooLong { found: buf.len() as u64, limit: MAX_REPLY_BYTES });
+    if reader.position > bounds.bytes || (outcome.is_none() && buf.len() >= bounds.bytes) {
+        return Err(RespError::TooLong { found: buf.len() as u64, limit: bounds.bytes });
     }
     Ok(outcome.map(|reply| (reply, reader.position)))
 }
@@ -30,10 +49,11 @@ struct ReplyReader<'a> {
     buf: &'a [u8],
     position: usize,
     elements_left: usize,
+    bounds: Bounds,
 }
 
 impl<'a> ReplyReader<'a> {
-    /// Recursion is bounded by `MAX_REPLY_DEPTH`.
+    /// Recursion is bounded by `self.bounds.depth`.
     fn reply(&mut self, depth: usize) -> Result<Option<Reply>, RespError> {
         let offset = self.position;
         let Some(&marker) = self.buf.get(offset) else { return Ok(None) };
@@ -61,8 +81,8 @@ impl<'a> ReplyReader<'a> {
     fn bulk(&mut self, length: i64, offset: usize) -> Result<Option<Reply>, RespError> {
         let length = match length {
             -1 => return Ok(Some(Reply::Nil)),
-            0.. if length as u64 <= MAX_REPLY_BYTES as u64 => length as usize,
-            0.. => return Err(RespError::TooLong { found: length as u64, limit: MAX_REPLY_BYTES }),
+            0.. if length as u64 <= self.bounds.bytes as u64 => length as usize,
+            0.. => return Err(RespError::TooLong { found: length as u64, limit: self.bounds.bytes }),
             _ => return Err(RespError::Number { offset: offset + 1 }),
         };
         let end = self.position + length;
@@ -79,11 +99,11 @@ impl<'a> ReplyReader<'a> {
         let count = match count {
             -1 => return Ok(Some(Reply::Nil)),
             0.. if count as u64 <= self.elements_left as u64 => count as usize,
-            0.. => return Err(RespError::TooMany { found: count as u64, limit: MAX_REPLY_ELEMENTS }),
+            0.. => return Err(RespError::TooMany { found: count as u64, limit: self.bounds.elements }),
             _ => return Err(RespError::Number { offset: offset + 1 }),
         };
-        if depth == MAX_REPLY_DEPTH {
-            return Err(RespError::TooDeep { limit: MAX_REPLY_DEPTH });
+        if depth == self.bounds.depth {
+            return Err(RespError::TooDeep { limit: self.bounds.depth });
         }
         self.elements_left -= count;
         let mut elements = Vec::new();

@@ -102,7 +102,7 @@ pub(super) fn unknown_subcommand(container: &str, name: &[u8]) -> Answer {
 }
 
 /// A user's word, made fit for one line of an error.
-pub(super) fn echo(word: &[u8]) -> String {
+pub fn echo(word: &[u8]) -> String {
     let text = String::from_utf8_lossy(word);
     text.chars().map(|char| if char.is_control() { ' ' } else { char }).take(MAX_ECHO_CHARS).collect()
 }

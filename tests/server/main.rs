@@ -27,6 +27,7 @@ mod failover;
 mod faults;
 mod forwarding;
 mod gate;
+mod groups;
 mod harness;
 mod import;
 mod io_threads;

@@ -8,6 +8,7 @@ pub mod denied;
 pub mod existing_data;
 pub mod founding;
 pub mod group_users;
+pub mod groups;
 pub mod import;
 pub mod membership;
 pub mod reload;
@@ -35,6 +36,7 @@ pub struct Admin {
     pub group_users: group_users::GroupUsers,
     pub import: import::Import,
     pub founding: founding::Founding,
+    pub groups: groups::Groups,
     pub reload: reload::Reload,
     pub restorer: &'static crate::restore::Restorer,
     pub restoring: restoring::Restoring,

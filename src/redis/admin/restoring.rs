@@ -6,11 +6,10 @@ use crate::redis::admin::{restore, Admin};
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::ModuleUser;
-use crate::redis::sys::api::{self, info, timers, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{info, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::symbols::is_connected;
 use crate::restore::door::{Door, Situation, Verdict, OWN};
 use crate::restore::stage::{Caller, Server, Stage};
-use crate::server::dispatch::Admits;
 use crate::server::gate::Shows;
 use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
@@ -22,10 +21,6 @@ pub struct Restoring {
     door: RefCell<Door>,
     /// A client without a user could send no long words. This one has no rights.
     user: OnceCell<Option<ModuleUser>>,
-}
-
-fn can_write(serving: &Serving) -> bool {
-    serving.gate.admits() == Admits::All && !api::is_paused() && !serving.is_in_command()
 }
 
 pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
@@ -42,7 +37,7 @@ fn step(ctx: &Ctx, state: &'static Admin, words: &[&[u8]]) -> Result<Vec<u8>, St
     let node = Situation {
         identity: &serving.bridge.identity().filter(|_| ctx.can_block()).ok_or(OWN)?,
         status: &serving.bridge.status(),
-        can_write: can_write(serving),
+        can_write: serving.can_write(),
         warrant: &|name| restore::warrant(ctx, state, name),
     };
     let verdict = door.borrow_mut().judge(client, words, &node)?;
@@ -69,10 +64,11 @@ pub fn look(ctx: &Ctx, state: &'static Admin) {
     door.borrow_mut().forget_closed(is_connected);
     if !serving.gate.leads() {
         stage.borrow_mut().forget();
-    } else if can_write(serving) && stage.borrow().is_due(serving.gate.epoch(), clock::now_us(), is_connected)
+    } else if serving.can_write()
+        && stage.borrow().is_due(serving.gate.epoch(), clock::now_us(), is_connected)
     {
         timers::after(ctx, Duration::ZERO, move |ctx| {
-            if can_write(serving) {
+            if serving.can_write() {
                 let (mut server, epoch) = (Local { ctx, serving }, serving.gate.epoch());
                 stage.borrow_mut().sweep_if_due(&mut server, epoch, clock::now_us(), is_connected);
             }

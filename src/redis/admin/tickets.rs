@@ -35,6 +35,8 @@ pub enum Form {
     Reloaded,
     /// An array with the lines of the text, for `RAFT.RESTORE`.
     Lines,
+    /// The same, for `RAFT.SLOTS`.
+    Moves,
 }
 
 type Step = Box<dyn FnOnce(&Ctx, Answer)>;
@@ -141,6 +143,9 @@ pub fn answer(state: &'static Admin, ticket: Ticket, answer: Option<Answer>) {
         (None, Form::Lines) => {
             ctx.reply_error("ERR no answer yet; the request goes on, see RAFT.RESTORE STATUS")
         }
+        (None, Form::Moves) => {
+            ctx.reply_error("ERR no answer yet; the request goes on, see RAFT.SLOTS MOVES")
+        }
         (None, _) => ctx.reply_error("ERR no answer yet; the request goes on, see RAFT.INFO"),
     });
 }
@@ -167,7 +172,7 @@ fn send(ctx: &Ctx, answer: &Answer, form: Form) -> Done {
     match (answer, form) {
         (Answer::Count(count), Form::Count) => ctx.reply_part(Part::Integer(*count as i64)),
         (Answer::Ok | Answer::Count(_), _) => ctx.reply_status("OK"),
-        (Answer::Text(text), Form::Lines) => reply_lines(ctx, text),
+        (Answer::Text(text), Form::Lines | Form::Moves) => reply_lines(ctx, text),
         (Answer::Text(text), _) => ctx.reply_status(text),
         (Answer::Created { cluster_id }, _) => ctx.reply_status(&format!("OK {cluster_id}")),
         (Answer::Added { id, cluster_id, secret, members }, Form::Invitation) => {

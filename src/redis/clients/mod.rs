@@ -30,6 +30,7 @@ use crate::redis::sys::api::{self, info, users, Ctx, OwnedStr, Str};
 use crate::redis::sys::output;
 use crate::server::clients::Clients;
 use crate::server::commands::{CommandTable, Known};
+use crate::server::dispatch::Admits;
 use crate::server::forwarding::Forwarding;
 use crate::server::guests::Guests;
 use crate::server::listeners::Watch;
@@ -121,6 +122,11 @@ impl Serving {
             || command.get(1).map(|word| word.bytes()),
             command.len(),
         )
+    }
+
+    /// Whether the module may write to the dataset now.
+    pub fn can_write(&self) -> bool {
+        self.gate.admits() == Admits::All && !api::is_paused() && !self.is_in_command()
     }
 
     /// Whether a command is running, so that another client's command would arrive in the middle of it.

@@ -19,6 +19,8 @@ const KEPT_COMMANDS: &[&str] = &[
     "raft.transfer_leader",
     "raft.rotate_secret",
     "raft.node",
+    "raft.group",
+    "raft.slots",
     "raft.cluster",
     "raft.shutdown",
     "raft.debug",

@@ -137,7 +137,7 @@ impl Client {
 
 /// Errors that say: not here, or not now; nothing was executed.
 fn is_redirection(error: &str) -> bool {
-    ["MOVED ", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "NOCLUSTER", "MISCONF No majority"]
+    ["MOVED ", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "NOCLUSTER", "TRYAGAIN", "MISCONF No majority"]
         .iter()
         .any(|prefix| error.starts_with(prefix))
 }

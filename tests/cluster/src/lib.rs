@@ -2,6 +2,7 @@
 //!
 //! * [`Server`] is one process: started, killed with -9, paused, resumed, restarted in its own directory.
 //! * [`Cluster`] is a group of them, with the questions that tests ask: who leads, have all converged.
+//! * [`Deployment`] is several of those, which share the slots.
 //! * [`Connection`] is one RESP socket under exact control; [`Client`] follows the leader and knows of every
 //!   command whether it was answered, refused, or has an unknown outcome.
 //! * [`strict`] holds clients that take no error, [`Hung`] makes one thread stand still.
@@ -16,6 +17,7 @@
 
 mod client;
 pub mod damage;
+mod deployment;
 mod filler;
 mod group;
 mod hang;
@@ -33,6 +35,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 pub use client::{Client, Failure};
+pub use deployment::Deployment;
 pub use filler::Filler;
 pub use group::{parse_info, Cluster, Info, Options, CALM};
 pub use hang::Hung;

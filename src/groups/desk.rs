@@ -1,0 +1,200 @@
+//! The threads of a group's leader, and what the main thread shows them. A cluster without groups has none.
+
+use super::call::{Action, Machine, To};
+use super::envoy::Envoy;
+use super::line::Line;
+use super::mover::Mover;
+use super::orders::{self, Order};
+use crate::node::bridge::{Answer, Bridge, Ticket};
+use crate::node::runtime::Setup;
+use crate::node::settings::Settings;
+use crate::node::{address, clock};
+use crate::resp::Reply;
+use crate::server::slots::{Map, MoveState};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+const SEEDS_PERIOD: Duration = Duration::from_secs(1);
+
+pub struct Desk {
+    pub(super) bridge: Arc<Bridge>,
+    pub(super) settings: fn() -> Arc<Settings>,
+    pub(super) server: SocketAddr,
+    pub(super) server_in_tls: bool,
+    pub(super) capture_secret: String,
+    view: Mutex<View>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct View {
+    map: Option<Arc<Map>>,
+    /// Counts the calls of [`Desk::show`].
+    version: u64,
+    wanted: BTreeSet<Job>,
+    running: BTreeSet<Job>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Job {
+    Seeds,
+    Mover,
+    Envoy(String),
+}
+
+/// A name that nothing else in a deployment has.
+pub(super) fn random_name() -> Result<String, String> {
+    let number = getrandom::u64().map_err(|error| format!("the system gives no random numbers: {error}"))?;
+    Ok(format!("{number:016x}"))
+}
+
+impl Desk {
+    pub fn new(setup: &Setup, bridge: Arc<Bridge>, settings: fn() -> Arc<Settings>) -> Desk {
+        Desk {
+            bridge,
+            settings,
+            server: setup.server,
+            server_in_tls: setup.server_in_tls,
+            capture_secret: setup.capture_secret.clone(),
+            view: Mutex::default(),
+            changed: Condvar::new(),
+        }
+    }
+
+    fn view(&self) -> MutexGuard<'_, View> {
+        self.view.lock().expect("no holder of this lock can panic")
+    }
+
+    /// The map while this node leads. It may not be committed, so it serves only to find other groups (S2).
+    pub fn map(&self) -> Option<Arc<Map>> {
+        self.view().map.clone()
+    }
+
+    /// Takes the map of a leader, and starts the threads that it needs. Returns `false` if one could not be started.
+    /// `seeks_group`: this node leads a cluster that is to join by its seeds.
+    pub fn show(&'static self, map: Option<&Map>, seeks_group: bool) -> bool {
+        let view = &mut *self.view();
+        view.map.as_deref().zip(map).into_iter().for_each(|(before, after)| log_news(before, after));
+        (view.map, view.version) = (map.cloned().map(Arc::new), view.version + 1);
+        view.wanted = seeks_group.then_some(Job::Seeds).into_iter().collect();
+        if let Some(map) = map.filter(|map| !map.is_suspended(&self.bridge.status().cluster_id)) {
+            // The target of a fence may have left since.
+            let groups =
+                map.others().map(|(name, _)| name).chain(map.fence.iter().map(|fence| &fence.target[..]));
+            view.wanted.extend(groups.map(|name| Job::Envoy(name.into())).chain([Job::Mover]));
+        }
+        for job in &view.wanted - &view.running {
+            let (name, its_job) = (if job == Job::Mover { "raft-mover" } else { "raft-envoy" }, job.clone());
+            if std::thread::Builder::new().name(name.into()).spawn(move || self.work(&its_job)).is_ok() {
+                view.running.insert(job);
+            }
+        }
+        self.changed.notify_all();
+        view.wanted.is_subset(&view.running)
+    }
+
+    /// Carries an order out on a thread of its own, which answers the ticket.
+    pub fn order(&'static self, order: Order, ticket: Ticket) {
+        let work =
+            move || self.bridge.answer(ticket, orders::run(self, order).unwrap_or_else(Answer::Refused));
+        if let Err(error) = std::thread::Builder::new().name("raft-order".into()).spawn(work) {
+            self.bridge.answer(ticket, Answer::Refused(format!("cannot start a thread: {error}")));
+        }
+    }
+
+    /// Whether the thread of this job goes on. It must end after one `false`.
+    fn goes_on(&self, job: &Job) -> bool {
+        let mut view = self.view();
+        view.wanted.contains(job) || !view.running.remove(job)
+    }
+
+    fn work(&'static self, job: &Job) {
+        match job {
+            Job::Seeds => self.join_by_seeds(),
+            Job::Envoy(group) => self.drive(job, Envoy::new(group), Line::new),
+            Job::Mover => {
+                let name = random_name().expect("the system has given random numbers at the load");
+                self.drive(job, Mover::new(&name), Line::patient)
+            }
+        }
+    }
+
+    fn drive(&'static self, job: &Job, mut machine: impl Machine, open: fn(&'static Desk, To) -> Line) {
+        let (mut lines, mut last, mut seen) = (BTreeMap::new(), Ok(Reply::Nil), self.view().version);
+        while self.goes_on(job) {
+            let action = machine.next(last, clock::now_us());
+            let line = |to: &To| open(self, to.clone());
+            last = match &action {
+                Action::Step(to, step) | Action::Send(to, step) => {
+                    let step: Vec<&[u8]> = step.iter().map(Vec::as_slice).collect();
+                    lines
+                        .entry(to.clone())
+                        .or_insert_with_key(line)
+                        .send_step(&step, matches!(action, Action::Step(..)))
+                }
+                Action::Changes(to, index) => {
+                    lines.entry(to.clone()).or_insert_with_key(line).changes(*index)
+                }
+                Action::Rest(time_ms) => {
+                    // A source keeps its log for a reader that is connected.
+                    lines.retain(|to, _| *to == To::Own || *job != Job::Mover);
+                    let time = Duration::from_millis(*time_ms);
+                    let waited =
+                        self.changed.wait_timeout_while(self.view(), time, |view| view.version == seen);
+                    seen = waited.expect("no holder of this lock can panic").0.version;
+                    Ok(Reply::Nil)
+                }
+            };
+        }
+    }
+
+    fn join_by_seeds(&'static self) {
+        let mut logged = String::new();
+        while self.goes_on(&Job::Seeds) {
+            let settings = (self.settings)();
+            let seeds = address::list(&settings.group_seeds).iter().map(ToString::to_string).collect();
+            match orders::run(self, Order::Join { name: settings.group_name.clone(), seeds }) {
+                Ok(_) => log::info!(
+                    "this cluster has joined by raft.group-seeds, as group {}",
+                    settings.group_name
+                ),
+                Err(reason) if reason == logged => {}
+                Err(reason) => {
+                    log::warn!("cannot join by raft.group-seeds yet: {reason}");
+                    logged = reason;
+                }
+            }
+            std::thread::sleep(SEEDS_PERIOD);
+        }
+    }
+}
+
+fn log_news(before: &Map, after: &Map) {
+    for (name, group) in after.others() {
+        match (before.groups.get(name).is_some_and(|it| it.is_silent()), group.is_silent()) {
+            (false, true) => log::warn!("group {name} is silent: {}", group.silence),
+            (true, false) => log::info!("group {name} answers again"),
+            _ => {}
+        }
+    }
+    for it in &after.own().moves {
+        if !before.own().moves.iter().any(|known| known.name == it.name && known.state == it.state) {
+            let level = if it.state == MoveState::Failed { log::Level::Warn } else { log::Level::Info };
+            log::log!(level, "{}", orders::describe(&after.name, it));
+        }
+    }
+    if !after.stranded.difference(&before.stranded).is_empty() {
+        log::error!(
+            "another group owns the slots {}, whose keys are still here: see docs/groups.md",
+            after.stranded
+        );
+    }
+    if before.cluster_id.is_some() && after.cluster_id.is_none() {
+        log::error!(
+            "this group serves no key: the others know of a newer group {}, see docs/groups.md",
+            after.name
+        );
+    }
+}

@@ -1,0 +1,174 @@
+//! A connection to a leader, which finds the next one when that is lost. Blocking.
+
+use super::call::{bulks, text, Failure, Outcome, To, Words};
+use super::desk::Desk;
+use super::steps::recipient;
+use crate::link::join::{moved_to, Conversation, JoinClient};
+use crate::node::bridge::ToLinks;
+use crate::resp::Reply;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+const NAME: &[u8] = b"RAFT.STEP";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const USUAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A step with a large key takes long, and a paused server postpones it.
+const LONG_TIMEOUT: Duration = Duration::from_secs(300);
+/// How often a step that waits looks whether its server still leads.
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
+/// The bounds of what is sent and not answered yet. One step may exceed the bytes.
+const WINDOW_STEPS: usize = 2;
+const WINDOW_BYTES: usize = 4 << 20;
+
+pub struct Line {
+    desk: &'static Desk,
+    to: To,
+    timeout: Duration,
+    open: Option<Open>,
+}
+
+struct Open {
+    conversation: Conversation,
+    address: String,
+    recipient: String,
+    /// The group's leader according to the map, when the connection was made.
+    named_leader: Option<String>,
+    /// The lengths of the commands whose replies are not read yet.
+    unanswered: VecDeque<usize>,
+}
+
+fn passing(reason: impl ToString) -> Failure {
+    Failure::Passing(reason.to_string())
+}
+
+impl Line {
+    pub fn new(desk: &'static Desk, to: To) -> Line {
+        let timeout = if to == To::Own { LONG_TIMEOUT } else { USUAL_TIMEOUT };
+        Line { desk, to, timeout, open: None }
+    }
+
+    /// For steps that carry keys.
+    pub fn patient(desk: &'static Desk, to: To) -> Line {
+        Line { timeout: LONG_TIMEOUT, ..Line::new(desk, to) }
+    }
+
+    pub fn step(&mut self, step: &[&[u8]]) -> Result<Words, Failure> {
+        bulks(self.send_step(step, true)?)
+    }
+
+    pub fn send_step(&mut self, step: &[&[u8]], is_awaited: bool) -> Outcome {
+        let mut open = self.open.take().map_or_else(|| self.connect(), Ok)?;
+        let recipient = open.recipient.clone();
+        let outcome = self.exchange(
+            &mut open,
+            &[&[NAME, recipient.as_bytes()], step].concat(),
+            is_awaited,
+            self.timeout,
+        );
+        outcome.inspect(|_| self.open = Some(open))
+    }
+
+    pub fn changes(&mut self, index: Option<u64>) -> Outcome {
+        let (mut open, index) = (self.open.take().map_or_else(|| self.connect(), Ok)?, index.map(text));
+        let command: Vec<&[u8]> = [&b"RAFT.CHANGES"[..]].into_iter().chain(index.as_deref()).collect();
+        self.exchange(&mut open, &command, true, self.timeout).inspect(|_| self.open = Some(open))
+    }
+
+    /// The connection must be dropped after a failure.
+    fn exchange(&self, open: &mut Open, command: &[&[u8]], is_awaited: bool, timeout: Duration) -> Outcome {
+        open.conversation.send(command, timeout).map_err(passing)?;
+        open.unanswered.push_back(command.iter().map(|word| word.len()).sum());
+        // A leader whose host has vanished closes no connection, but its successor tells of itself.
+        let still_leads = || {
+            let leader = self.addresses().into_iter().next();
+            leader == open.named_leader || leader.as_ref() == Some(&open.address)
+        };
+        let (window, mut last) = (if is_awaited { 0 } else { WINDOW_STEPS }, Reply::Nil);
+        while open.unanswered.len() > window || open.unanswered.iter().sum::<usize>() > WINDOW_BYTES {
+            open.unanswered.pop_front();
+            last = open.conversation.receive(timeout, (LOOK_PERIOD, &still_leads)).map_err(passing)?;
+            if let Reply::Error(error) = &last {
+                return Err(Failure::of(error));
+            }
+        }
+        Ok(if is_awaited { last } else { Reply::Nil })
+    }
+
+    /// Where the leader may be, the likeliest first.
+    fn addresses(&self) -> Vec<String> {
+        match &self.to {
+            To::Own => vec![self.desk.server.to_string()],
+            To::Address(address) => vec![address.clone()],
+            To::Group(name) => {
+                let map = self.desk.map();
+                let group = map.as_ref().and_then(|map| map.groups.get(name));
+                group.iter().flat_map(|group| &group.nodes).map(|node| node.addr.clone()).collect()
+            }
+        }
+    }
+
+    fn connect(&self) -> Result<Open, Failure> {
+        let (mut addresses, mut tried) = (VecDeque::from(self.addresses()), Vec::new());
+        let mut failure = None;
+        while let Some(address) = addresses.pop_front() {
+            if tried.contains(&address) {
+                continue;
+            }
+            match self.greet(&address) {
+                Ok(open) => return Ok(open),
+                Err(Failure::Passing(error)) if error.starts_with("MOVED ") && self.to != To::Own => {
+                    moved_to(&error, &address).into_iter().for_each(|leader| addresses.push_front(leader));
+                }
+                // Another program may have the address of a node by now.
+                Err(Failure::Lasting(reason)) if matches!(self.to, To::Group(_)) => {
+                    failure = Some(passing(format_args!("{address}: {reason}")))
+                }
+                Err(other) => failure = failure.or(Some(other)),
+            }
+            tried.push(address);
+        }
+        Err(failure.unwrap_or_else(|| passing("no leader was found")))
+    }
+
+    fn greet(&self, address: &str) -> Result<Open, Failure> {
+        let (desk, (sender, receiver)) = (self.desk, std::sync::mpsc::channel());
+        desk.bridge.tell_raft(ToLinks::TellEncryption(sender));
+        let encryption = receiver.recv().map_err(|_| passing("the node is stopping"))?;
+        let (tls, login) = match self.to {
+            To::Own => {
+                let login = vec!["RAFT.CAPTURE".into(), desk.capture_secret.clone()];
+                (encryption.tls().filter(|_| desk.server_in_tls), Some(login))
+            }
+            _ => {
+                let login = (desk.settings)()
+                    .credentials()?
+                    .map(|(user, password)| vec!["AUTH".into(), user, password]);
+                (encryption.required(), login)
+            }
+        };
+        let recipient = match &self.to {
+            To::Group(name) => {
+                recipient(desk.map().as_deref().ok_or_else(|| passing("this node does not lead"))?, name)
+            }
+            _ => "*".into(),
+        };
+        let client = JoinClient { tls: tls.cloned(), credentials: None, timeout: CONNECT_TIMEOUT };
+        let mut open = Open {
+            named_leader: self.addresses().into_iter().next(),
+            conversation: client.converse(address).map_err(passing)?,
+            address: address.into(),
+            recipient: recipient.clone(),
+            unanswered: VecDeque::new(),
+        };
+        if let Some(login) = login {
+            self.exchange(
+                &mut open,
+                &login.iter().map(String::as_bytes).collect::<Vec<_>>(),
+                true,
+                USUAL_TIMEOUT,
+            )?;
+        }
+        self.exchange(&mut open, &[NAME, recipient.as_bytes(), b"HELLO"], true, USUAL_TIMEOUT)?;
+        Ok(open)
+    }
+}

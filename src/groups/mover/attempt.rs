@@ -1,0 +1,328 @@
+//! One attempt to bring slots from one source: a scan, rounds, the fence, and a last round.
+
+use super::backlog::Backlog;
+use super::RETRY_MS;
+use crate::groups::call::{bulks, first, map_in, parse, text, words, Action, Failure, Outcome, To};
+use crate::groups::facts::Facts;
+use crate::groups::records::Record;
+use crate::groups::steps::{FIRST_CURSOR, SLICE_KEYS};
+use crate::resp::Reply;
+use crate::server::slots::{Arrival, Ending, Map};
+use crate::server::views::echo;
+
+/// The log is read after so many slices of the scan, so that the source can purge it.
+const SLICES_BETWEEN_READS: u32 = 64;
+/// No further round is worth its time after one that is this short.
+const SHORT_ROUND_US: u64 = 10_000;
+/// The move fails after so many rounds that are too long, and no shorter than earlier ones.
+const MAX_FUTILE_ROUNDS: u32 = 5;
+/// What a `PUT` has beside its records.
+const PUT_BYTES: usize = 1024;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Attempt {
+    /// The committed map in which the attempt has begun (S3).
+    map: Map,
+    arrival: Arrival,
+    /// The target's facts, until they are compared with those of the source.
+    facts: Option<Facts>,
+    word_limit: Option<(usize, String)>,
+    pause_us: u64,
+    awaited: Awaited,
+    backlog: Backlog,
+    /// The next entry of the source's log, and the one before which the present reading ends.
+    index: Option<u64>,
+    until: u64,
+    scan: Option<Scan>,
+    puts: u64,
+    /// When the present round has begun.
+    round_us: Option<u64>,
+    shortest_round_us: u64,
+    futile_rounds: u32,
+    /// The size and the name of the largest key since the last round has begun.
+    largest: (usize, String),
+    /// When the fence was asked for.
+    fenced_us: u64,
+    /// When the clients of the fence have waited for `raft.move-pause`. A failover of the source does not count.
+    deadline_us: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Scan {
+    cursor: Vec<u8>,
+    percent: u64,
+    slices: u32,
+}
+
+impl Scan {
+    fn new() -> Scan {
+        Scan { cursor: FIRST_CURSOR.into(), percent: 0, slices: 0 }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Awaited {
+    // Of the source.
+    Facts,
+    EndOfLog,
+    Changes,
+    Slice,
+    States,
+    Fence,
+    // Of the target.
+    Nothing,
+    EndOfRound,
+    Complaint,
+    Ownership,
+    /// The last request, whose outcome does not matter.
+    Farewell,
+}
+
+impl Attempt {
+    pub fn begin(map: Map, facts: Facts, pause_us: u64) -> Result<(Attempt, Action), Failure> {
+        let mut attempt = Attempt {
+            arrival: map.arriving.clone().ok_or_else(Failure::malformed)?,
+            map,
+            word_limit: facts.word_limit(),
+            facts: Some(facts),
+            pause_us,
+            awaited: Awaited::Nothing,
+            backlog: Backlog::default(),
+            index: None,
+            until: 0,
+            scan: Some(Scan::new()),
+            puts: 0,
+            round_us: None,
+            shortest_round_us: u64::MAX,
+            futile_rounds: 0,
+            largest: Default::default(),
+            fenced_us: 0,
+            deadline_us: None,
+        };
+        let action = attempt.plan(0);
+        Ok((attempt, action))
+    }
+
+    /// Returns `None` when the attempt is over. If it is still open then, the next `NEXT` closes it.
+    pub fn next(&mut self, last: Outcome, now_us: u64) -> Option<Action> {
+        use Awaited::{Complaint, EndOfRound, Farewell, Nothing, Ownership};
+        if self.awaited == Farewell
+            || last.is_err() && matches!(self.awaited, Nothing | EndOfRound | Complaint | Ownership)
+        {
+            return None;
+        }
+        Some(match last.and_then(|reply| self.take(reply, now_us)) {
+            Ok(action) => action,
+            Err(Failure::Lasting(reason)) => self.give_up(Ending::Failure, &reason),
+            Err(Failure::Passing(reason))
+                if reason.starts_with("PURGED") || reason.starts_with("HISTORY") =>
+            {
+                self.give_up(
+                    Ending::Setback,
+                    "the source has purged its log during the copy: raise raft.log-keep-size there",
+                )
+            }
+            Err(Failure::Passing(reason)) => {
+                // A cursor is valid only at the server that has given it.
+                self.scan = self.scan.take().map(|_| Scan::new());
+                (self.round_us, self.deadline_us) = (None, None);
+                self.note(Complaint, &format!("waits for group {}: {reason}", self.arrival.source))
+            }
+        })
+    }
+
+    fn take(&mut self, reply: Reply, now_us: u64) -> Result<Action, Failure> {
+        match std::mem::replace(&mut self.awaited, Awaited::Nothing) {
+            Awaited::Nothing | Awaited::Farewell => {}
+            Awaited::Complaint => return Ok(Action::Rest(RETRY_MS)),
+            Awaited::Facts => {
+                let [source] = first(bulks(reply)?)?;
+                let source = Facts::decode(&source)?;
+                self.facts.take().map_or(Ok(()), |own| own.check_source(&source))?;
+                self.backlog = Backlog::new(&source);
+            }
+            Awaited::EndOfLog => {
+                self.until = self.backlog.read(reply, &self.arrival)?;
+                self.index.get_or_insert(self.until);
+            }
+            Awaited::Changes => self.index = Some(self.backlog.read(reply, &self.arrival)?),
+            Awaited::Slice => {
+                let mut reply = bulks(reply)?;
+                reply.drain(reply.len().min(3)..).for_each(|key| self.backlog.add(key));
+                let [records, cursor, percent] = first(reply)?;
+                let (percent, slices) =
+                    (parse(&percent)?, self.scan.as_ref().map_or(0, |scan| scan.slices + 1));
+                self.scan = (!cursor.is_empty()).then_some(Scan { cursor, percent, slices });
+                self.carry(records)?;
+            }
+            Awaited::States => {
+                let [records] = first(bulks(reply)?)?;
+                let count = self.carry(records)?;
+                self.backlog.remove(count);
+            }
+            Awaited::EndOfRound => return Ok(self.judge_round(now_us)),
+            Awaited::Fence => {
+                if !map_in(bulks(reply)?)?.is_fenced_for(&self.arrival.attempt) {
+                    return Ok(self.give_up(Ending::Retry, "the slots have changed their owner"));
+                }
+                (self.until, self.deadline_us) = (u64::MAX, Some(now_us + self.pause_us));
+            }
+            Awaited::Ownership => {
+                let [map] = first(bulks(reply)?)?;
+                return Ok(self.ask_source(Awaited::Farewell, &[b"SYNC", &map, b"", b"false"]));
+            }
+        }
+        Ok(self.plan(now_us))
+    }
+
+    /// Takes records for the next `PUT`, and returns their number.
+    fn carry(&mut self, records: Vec<u8>) -> Result<usize, Failure> {
+        let decoded = Record::decode_all(&records)?;
+        for record in &decoded {
+            match record {
+                Record::Key { key, dump, .. } if dump.len() > self.largest.0 => {
+                    self.largest = (dump.len(), echo(key))
+                }
+                _ => {}
+            }
+        }
+        if let Some((limit, setting)) =
+            self.word_limit.as_ref().filter(|(limit, _)| records.len() + PUT_BYTES > *limit)
+        {
+            return Err(format!(
+                "the target takes {limit} bytes at once{}: raise its {setting}",
+                self.culprit()
+            )
+            .into());
+        }
+        let count = decoded.len();
+        assert!(
+            std::mem::replace(&mut self.backlog.records, records).is_empty(),
+            "records are put before others are pulled"
+        );
+        Ok(count)
+    }
+
+    fn plan(&mut self, now_us: u64) -> Action {
+        if self.facts.is_some() {
+            return self.ask_source(Awaited::Facts, &[b"FACTS"]);
+        }
+        let Some(index) = self.index else { return self.read_log(None) };
+        if self.backlog.is_void {
+            return self.give_up(Ending::Setback, "the source was flushed or restored during the copy");
+        }
+        if self.deadline_us.is_some_and(|deadline_us| now_us > deadline_us) {
+            return self.give_up(Ending::Setback, &self.too_long(now_us - self.fenced_us));
+        }
+        if !self.backlog.records.is_empty() {
+            let mut step = self.at_target(b"PUT", &[]);
+            step.push(std::mem::take(&mut self.backlog.records));
+            self.puts += 1;
+            return Action::Send(To::Own, step);
+        }
+        let is_reading = index < self.until && self.backlog.fenced_map.is_none();
+        if self.backlog.is_full() || self.backlog.has_keys() && !is_reading && self.scan.is_none() {
+            let step = [b"STATES".to_vec()]
+                .into_iter()
+                .chain(self.backlog.keys().take(SLICE_KEYS).cloned())
+                .collect();
+            self.awaited = Awaited::States;
+            return Action::Step(self.source(), step);
+        }
+        match (&mut self.scan, &self.backlog.fenced_map, self.round_us) {
+            _ if is_reading => self.read_log(Some(index)),
+            (Some(scan), ..) if scan.slices == SLICES_BETWEEN_READS => {
+                scan.slices += 1;
+                self.note(Awaited::Nothing, "")
+            }
+            (Some(scan), ..) if scan.slices > SLICES_BETWEEN_READS => {
+                scan.slices = 0;
+                self.read_log(None)
+            }
+            (Some(scan), ..) => {
+                let cursor = scan.cursor.clone();
+                self.ask_source(Awaited::Slice, &[b"SCAN", &text(&self.arrival.slots), &cursor])
+            }
+            (None, Some(map), _) => {
+                self.awaited = Awaited::Ownership;
+                Action::Step(
+                    To::Own,
+                    self.at_target(b"OWN", &[map, &text((now_us - self.fenced_us).div_ceil(1000))]),
+                )
+            }
+            (None, None, Some(_)) => self.note(Awaited::EndOfRound, ""),
+            (None, None, None) => {
+                (self.round_us, self.largest) = (Some(now_us), Default::default());
+                self.read_log(None)
+            }
+        }
+    }
+
+    /// The round behind the fence takes about as long as the one before it.
+    fn judge_round(&mut self, now_us: u64) -> Action {
+        let took_us = now_us - self.round_us.take().expect("a round has ended");
+        let is_shrinking = took_us < self.shortest_round_us / 10 * 9;
+        self.shortest_round_us = self.shortest_round_us.min(took_us);
+        if took_us <= self.pause_us && (took_us <= SHORT_ROUND_US || !is_shrinking) {
+            self.fenced_us = now_us;
+            return self.ask_source(Awaited::Fence, &[b"FENCE", &self.map.encode()]);
+        }
+        self.futile_rounds += u32::from(!is_shrinking);
+        match self.futile_rounds {
+            MAX_FUTILE_ROUNDS.. => self.give_up(Ending::Failure, &self.too_long(took_us)),
+            _ => self.plan(now_us),
+        }
+    }
+
+    fn too_long(&self, took_us: u64) -> String {
+        format!(
+            "copying the last changes takes {} ms, and raft.move-pause is {}{}: raise it in both groups, or move when less is written",
+            took_us.div_ceil(1000),
+            self.pause_us / 1000,
+            self.culprit()
+        )
+    }
+
+    fn culprit(&self) -> String {
+        match &self.largest {
+            (0, _) => String::new(),
+            (bytes, key) => format!("; the largest key is '{key}' with {bytes} bytes"),
+        }
+    }
+
+    fn source(&self) -> To {
+        To::Group(self.arrival.source.clone())
+    }
+
+    fn ask_source(&mut self, awaited: Awaited, step: &[&[u8]]) -> Action {
+        self.awaited = awaited;
+        Action::Step(self.source(), words(step))
+    }
+
+    fn read_log(&mut self, index: Option<u64>) -> Action {
+        self.awaited = if index.is_some() { Awaited::Changes } else { Awaited::EndOfLog };
+        Action::Changes(self.source(), index)
+    }
+
+    /// A step of the attempt names the number of `PUT`s before it, so that the target notices a gap (S4).
+    fn at_target(&self, name: &[u8], rest: &[&[u8]]) -> Vec<Vec<u8>> {
+        words(&[&[name, self.arrival.attempt.as_bytes(), &text(self.puts)], rest].concat())
+    }
+
+    /// Tells the progress. The reply shows that all `PUT`s are committed, and that the attempt is still open.
+    fn note(&mut self, awaited: Awaited, message: &str) -> Action {
+        self.awaited = awaited;
+        let percent = self.scan.as_ref().map_or(100, |scan| scan.percent);
+        Action::Step(To::Own, self.at_target(b"NOTE", &[&text(percent), message.as_bytes()]))
+    }
+
+    fn give_up(&mut self, ending: Ending, reason: &str) -> Action {
+        self.awaited = Awaited::Farewell;
+        let name: &[u8] = match ending {
+            Ending::Retry => b"RETRY",
+            Ending::Setback => b"SETBACK",
+            Ending::Failure => b"FAIL",
+        };
+        Action::Step(To::Own, self.at_target(name, &[reason.as_bytes()]))
+    }
+}

@@ -1,0 +1,80 @@
+//! The machine of a leader that sweeps foreign keys, and brings the slots of open moves to its group.
+//!
+//! It pulls the *states* of keys, and learns from the source's log which ones to pull again. Replaying the effects would
+//! not do: the target's clock may have expired a key that the source has made persistent later.
+
+mod attempt;
+mod backlog;
+
+use super::call::{bulks, first, text, words, Action, Failure, Machine, Outcome, To};
+use super::facts::Facts;
+use crate::server::slots::Map;
+use attempt::Attempt;
+
+/// Work comes by a change of the map, which ends a rest.
+const IDLE_MS: u64 = 60_000;
+const RETRY_MS: u64 = 50;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Mover {
+    /// Attempts are named by this and their number.
+    name: String,
+    attempts: u64,
+    phase: Phase,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Phase {
+    Resting,
+    AskingForWork,
+    Moving(Box<Attempt>),
+}
+
+impl Mover {
+    /// No other mover of the deployment may ever have this name.
+    pub fn new(name: &str) -> Mover {
+        Mover { name: name.into(), attempts: 0, phase: Phase::Resting }
+    }
+
+    fn ask_for_work(&mut self) -> Action {
+        self.phase = Phase::AskingForWork;
+        Action::Step(To::Own, words(&[b"NEXT", &text(format_args!("{}-{}", self.name, self.attempts))]))
+    }
+
+    fn rest(&mut self, time_ms: u64) -> Action {
+        self.phase = Phase::Resting;
+        Action::Rest(time_ms)
+    }
+
+    /// The name of the last `NEXT` may have been used.
+    fn begin_anew(&mut self) -> Action {
+        self.attempts += 1;
+        self.rest(RETRY_MS)
+    }
+
+    fn take_work(&mut self, last: Outcome) -> Result<Action, Failure> {
+        let work = bulks(last?)?;
+        Ok(match work.first().map(Vec::as_slice) {
+            Some(b"idle") => self.rest(IDLE_MS),
+            Some(b"sweeping") => self.ask_for_work(),
+            _ => {
+                let [_, map, facts, pause_us] = first(work)?;
+                let (map, facts) = (Map::decode(&map)?, Facts::decode(&facts)?);
+                let (attempt, action) = Attempt::begin(map, facts, super::call::parse(&pause_us)?)?;
+                self.phase = Phase::Moving(Box::new(attempt));
+                action
+            }
+        })
+    }
+}
+
+impl Machine for Mover {
+    fn next(&mut self, last: Outcome, now_us: u64) -> Action {
+        let action = match &mut self.phase {
+            Phase::Resting => Some(self.ask_for_work()),
+            Phase::AskingForWork => self.take_work(last).ok(),
+            Phase::Moving(attempt) => attempt.next(last, now_us),
+        };
+        action.unwrap_or_else(|| self.begin_anew())
+    }
+}

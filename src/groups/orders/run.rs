@@ -1,0 +1,315 @@
+//! Carries an order out, as a client of this node and of the other leaders. Blocks.
+//!
+//! An order checks all that it can before its first change.
+
+use super::{balance, describe, Order};
+use crate::groups::call::{first, map_in, text, Failure, To, Words};
+use crate::groups::desk::{random_name, Desk};
+use crate::groups::facts::Facts;
+use crate::groups::line::Line;
+use crate::node::bridge::Answer;
+use crate::node::settings::SentinelClients;
+use crate::server::slots::{Map, MoveState, Slots};
+use std::time::{Duration, Instant};
+
+/// For how long a step is repeated at a group that elects a leader.
+const PATIENCE: Duration = Duration::from_secs(5);
+const PERIOD: Duration = Duration::from_millis(50);
+
+struct Clerk {
+    desk: &'static Desk,
+    own: Line,
+}
+
+pub fn run(desk: &'static Desk, order: Order) -> Result<Answer, String> {
+    let mut clerk = Clerk { desk, own: Line::new(desk, To::Own) };
+    let done = |()| Answer::Ok;
+    let outcome = match order {
+        Order::Init { name, is_forced } => clerk.init(&name, is_forced).map(done),
+        Order::Join { name, seeds } => clerk.join(&name, &seeds).map(done),
+        Order::Resume { addresses, is_forced } => clerk.resume(&addresses, is_forced).map(done),
+        Order::Leave => clerk.leave().map(done),
+        Order::Forget(name) => clerk.announce(&[b"FORGET", name.as_bytes()]).map(done),
+        Order::Take(slots) => clerk.announce(&[b"TAKE", &text(slots)]).map(done),
+        Order::Discard(slots) => clerk.announce(&[b"DISCARD", &text(slots)]).map(done),
+        Order::Cancel(names) => clerk.cancel(&names),
+        Order::Move { slots, target, waits } => clerk.move_slots(slots, target, waits),
+        Order::Balance { weights, is_dry_run, waits } => clerk.exchange().and_then(|map| {
+            let plan = balance::plan(&map, &weights)?;
+            clerk.balance(&map, &plan, is_dry_run, waits).map(|lines| Answer::Text(lines.join("\n")))
+        }),
+    };
+    outcome.map_err(|failure| failure.reason().into())
+}
+
+impl Clerk {
+    /// A step at this node. It is never repeated.
+    fn here(&mut self, step: &[&[u8]]) -> Result<Words, Failure> {
+        self.own.step(step).map_err(|failure| match failure {
+            Failure::Passing(reason) if !reason.contains("RAFT.GROUP RESUME") => Failure::Passing(format!(
+                "this node was interrupted ({reason}), so the change may have been made or not: see RAFT.GROUP LIST and RAFT.SLOTS MOVES"
+            )),
+            other => other,
+        })
+    }
+
+    /// A step that may be repeated, at any group.
+    fn at(&mut self, map: &Map, group: &str, step: &[&[u8]]) -> Result<Words, Failure> {
+        if group == map.name {
+            return self.here(step);
+        }
+        let (mut line, since) = (Line::new(self.desk, To::Group(group.into())), Instant::now());
+        loop {
+            match line.step(step) {
+                Err(Failure::Passing(_)) if since.elapsed() < PATIENCE => std::thread::sleep(PERIOD),
+                Err(Failure::Passing(reason)) => {
+                    return Err(Failure::Passing(format!("group {group} does not answer: {reason}")))
+                }
+                other => return other,
+            }
+        }
+    }
+
+    /// A step at the first of these addresses that takes it.
+    fn at_any<'a>(
+        &self,
+        addresses: impl IntoIterator<Item = &'a String>,
+        step: &[&[u8]],
+    ) -> Result<Words, Failure> {
+        let mut reasons = Vec::new();
+        for address in addresses {
+            match Line::new(self.desk, To::Address(address.clone())).step(step) {
+                Ok(reply) => return Ok(reply),
+                Err(failure) => reasons.push(format!("{address}: {}", failure.reason())),
+            }
+        }
+        Err(if reasons.is_empty() { "no address is given".into() } else { reasons.join("; ") }.into())
+    }
+
+    fn hear(&mut self, reply: Words) -> Result<Map, Failure> {
+        let [map] = first(reply)?;
+        map_in(self.here(&[b"HEAR", &map, b""])?)
+    }
+
+    fn sync(&mut self, map: &Map, group: &str) -> Result<Words, Failure> {
+        self.at(map, group, &[b"SYNC", &map.encode(), b"", b"false"])
+    }
+
+    /// Exchanges maps with the groups that answer, and returns the result. The others learn later from their envoys.
+    fn exchange(&mut self) -> Result<Map, Failure> {
+        let known = map_in(self.here(&[b"TELL", b""])?)?;
+        let mut map = known.clone();
+        for (name, _) in known.others().filter(|(_, group)| !group.is_silent()) {
+            if let Ok(reply) = self.sync(&map, name) {
+                map = self.hear(reply)?;
+            }
+        }
+        Ok(map)
+    }
+
+    /// Changes this group's map, with all that the others know, and tells them.
+    fn announce(&mut self, step: &[&[u8]]) -> Result<(), Failure> {
+        self.exchange()?;
+        self.here(step)?;
+        self.exchange().map(drop)
+    }
+
+    /// Makes the log unreadable for the releases that would ignore a map.
+    fn need_groups(&mut self) -> Result<(), Failure> {
+        self.own.send_step(&[b"NEED"], true).map(drop)
+    }
+
+    fn init(&mut self, name: &str, is_forced: bool) -> Result<(), Failure> {
+        let [map] = first(self.here(&[b"FOUNDER", random_name()?.as_bytes(), name.as_bytes()])?)?;
+        let has_sentinel_clients = match (self.desk.settings)().sentinel_clients {
+            SentinelClients::Auto => self.desk.bridge.has_sentinel_clients(),
+            chosen => chosen != SentinelClients::None,
+        };
+        if has_sentinel_clients && !is_forced {
+            let reason = "this cluster has Sentinel clients, which reach only one group: make them cluster clients, then add FORCE";
+            return Err(Failure::Lasting(reason.into()));
+        }
+        self.need_groups()?;
+        self.here(&[b"CREATE", &map]).map(drop)
+    }
+
+    fn join(&mut self, name: &str, seeds: &[String]) -> Result<(), Failure> {
+        let theirs = map_in(self.at_any(seeds, &[b"MAP"])?)?;
+        let own = map_in(self.here(&[b"NEWCOMER", theirs.deployment.as_bytes(), name.as_bytes()])?)?;
+        theirs.check_newcomer(name, &own.own().cluster_id)?;
+        let nodes = theirs.owner(0).into_iter().flat_map(|group| &group.nodes).map(|node| &node.addr);
+        let registrar: Vec<&String> =
+            seeds.iter().filter(|_| theirs.served().contains(0)).chain(nodes).collect();
+        for dump in self.at_any(registrar.clone(), &[b"FUNCTIONS"])? {
+            self.here(&[b"LIBRARIES", &dump])?;
+        }
+        self.need_groups()?;
+        let [map] = first(self.at_any(registrar, &[b"ADMIT", &own.encode()])?)?;
+        self.here(&[b"CREATE", &map])?;
+        self.exchange().map(drop)
+    }
+
+    /// The nodes may be stopped afterwards, so every group must know, and none may have a fence for this one.
+    fn leave(&mut self) -> Result<(), Failure> {
+        self.exchange()?;
+        let map = map_in(self.here(&[b"LEAVE"])?)?;
+        let again = |reason: &str| {
+            format!("this group has left, but {reason}: send this again before you stop its nodes")
+        };
+        for (name, _) in map.others() {
+            let theirs = self.sync(&map, name).and_then(map_in).map_err(|failure| again(failure.reason()))?;
+            if theirs.fence.is_some_and(|fence| fence.target == map.name) {
+                return Err(again(&format!("group {name} still has a fence for it")).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// `addresses` name the groups that are no longer where the backup has them.
+    fn resume(&mut self, addresses: &[String], is_forced: bool) -> Result<(), Failure> {
+        let (own, cluster_id) =
+            (map_in(self.here(&[b"MAP"])?)?, self.desk.bridge.status().cluster_id.clone());
+        if !own.is_suspended(&cluster_id) {
+            return Err(format!("group {} is not suspended", own.name).into());
+        }
+        let (mut merged, mut maps, mut asked) = (own.clone(), Vec::<Map>::new(), Vec::new());
+        loop {
+            let unheard = merged.members().filter(|(name, _)| maps.iter().all(|map| map.name != *name));
+            let known = unheard
+                .map(|(_, group)| group)
+                .chain([own.own()])
+                .flat_map(|it| &it.nodes)
+                .map(|it| &it.addr);
+            let Some(address) = addresses.iter().chain(known).find(|it| !asked.contains(*it)).cloned() else {
+                break;
+            };
+            asked.push(address.clone());
+            let Ok([map, their_id]) = self.at_any([&address], &[b"MAP"]).and_then(first) else { continue };
+            let map = Map::decode(&map)?;
+            if map.deployment == own.deployment && map.name != own.name {
+                merged.merge(&map);
+                maps.push(map);
+            } else if map.deployment == own.deployment
+                && !map.is_suspended(&String::from_utf8_lossy(&their_id))
+            {
+                return Err(format!(
+                    "group {} still runs at {address}, and this one would replace it: stop it first",
+                    own.name
+                )
+                .into());
+            }
+        }
+        let lost = merged.owned().intersection(&own.owners.differences(&merged.owners));
+        match merged.others().find(|(name, _)| maps.iter().all(|map| map.name != *name)) {
+            _ if is_forced => {}
+            Some((name, _)) => {
+                return Err(format!("group {name} does not answer: add the host:port of one of its nodes, or FORCE if it is lost").into())
+            }
+            None if !lost.is_empty() => {
+                return Err(format!(
+                    "the slots {lost} have come to this group after its backup: restore a later one, or add FORCE to serve them with the keys that are here"
+                )
+                .into())
+            }
+            None => {}
+        }
+        self.need_groups()?;
+        let maps: Words = maps.iter().map(Map::encode).collect();
+        self.here(&[&b"RESUME"[..]].into_iter().chain(maps.iter().map(Vec::as_slice)).collect::<Vec<_>>())
+            .map(drop)
+    }
+
+    fn cancel(&mut self, names: &[String]) -> Result<Answer, Failure> {
+        let map = self.exchange()?;
+        let target = |name: &String| {
+            let found = map.moves().find(|(_, it)| it.name == *name).map(|(target, _)| target);
+            found.ok_or_else(|| format!("there is no move '{name}': see RAFT.SLOTS MOVES"))
+        };
+        for (name, target) in names.iter().zip(names.iter().map(target).collect::<Result<Vec<_>, _>>()?) {
+            let reply = self.at(&map, target, &[b"CANCEL", name.as_bytes()])?;
+            self.hear(reply)?;
+        }
+        Ok(Answer::Count(names.len() as _))
+    }
+
+    fn move_slots(&mut self, slots: Slots, target: String, waits: bool) -> Result<Answer, Failure> {
+        let (map, plan) = (self.exchange()?, [(target, slots)]);
+        self.check(&map, &plan)?;
+        let names = self.begin(&map, &plan)?;
+        Ok(Answer::Text(if waits { self.follow(&names, true)? } else { names }.concat()))
+    }
+
+    fn balance(
+        &mut self,
+        map: &Map,
+        plan: &[(String, Slots)],
+        is_dry_run: bool,
+        waits: bool,
+    ) -> Result<Vec<String>, Failure> {
+        self.check(map, plan)?;
+        if plan.is_empty() {
+            return Ok(vec!["the slots are balanced".into()]);
+        }
+        if is_dry_run {
+            return Ok(plan
+                .iter()
+                .map(|(to, slots)| format!("would move {} slots ({slots}) to {to}", slots.len()))
+                .collect());
+        }
+        let names = self.begin(map, plan)?;
+        self.follow(&names, waits)
+    }
+
+    fn facts(&mut self, map: &Map, group: &str) -> Result<Facts, Failure> {
+        let [facts] = first(self.at(map, group, &[b"FACTS"])?)?;
+        Facts::decode(&facts)
+    }
+
+    /// Checks that each target can take its slots.
+    fn check(&mut self, map: &Map, plan: &[(String, Slots)]) -> Result<(), Failure> {
+        for (target, slots) in plan {
+            map.member(target)?;
+            let (theirs, facts) = (map_in(self.sync(map, target)?)?, self.facts(map, target)?);
+            theirs.check_wish(slots)?;
+            for source in theirs.sources(slots) {
+                let checked = facts.check_source(&self.facts(map, &source)?);
+                checked.map_err(|reason| format!("no slot can move from {source} to {target}: {reason}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the names of the moves, which this group lists by then.
+    fn begin(&mut self, map: &Map, plan: &[(String, Slots)]) -> Result<Vec<String>, Failure> {
+        let mut names = Vec::new();
+        for (target, slots) in plan {
+            let name = random_name()?;
+            let reply = self.at(map, target, &[b"WANT", &map.encode(), name.as_bytes(), &text(slots)]);
+            self.hear(
+                reply.map_err(|it| {
+                    format!("{}; RAFT.SLOTS MOVES shows which moves have begun", it.reason())
+                })?,
+            )?;
+            names.push(name);
+        }
+        Ok(names)
+    }
+
+    /// Describes these moves: at once, or when all have ended. Fails if one has not succeeded.
+    fn follow(&mut self, names: &[String], waits: bool) -> Result<Vec<String>, Failure> {
+        loop {
+            let map = map_in(self.here(&[b"MAP"])?)?;
+            let moves = || map.moves().filter(|(_, it)| names.contains(&it.name));
+            if waits && moves().any(|(_, it)| it.state.is_open()) {
+                std::thread::sleep(PERIOD);
+                continue;
+            }
+            if waits {
+                self.exchange()?;
+            }
+            let lines: Vec<String> = moves().map(|(target, it)| describe(target, it)).collect();
+            let are_well = moves().all(|(_, it)| it.state.is_open() || it.state == MoveState::Done);
+            return if are_well { Ok(lines) } else { Err(lines.join("; ").into()) };
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The steps that need no valid map: those that describe the cluster, make it a group, or resume it.
+
+use super::{of_deployment, Context, Server, NO_GROUP};
+use crate::groups::call::{elements, text, Failure, Words};
+use crate::groups::facts::Facts;
+use crate::node::capabilities::Capabilities;
+use crate::resp::Reply;
+use crate::server::slots::rules::{sparing_policy, POLICY};
+use crate::server::slots::{check_name, Map, DATABASE};
+
+/// The commands by which a group stores its map and moves keys.
+const NEEDS: [&str; 11] =
+    ["set", "del", "scan", "dump", "pexpiretime", "restore", "unlink", "type", "hscan", "hget", "hset"];
+
+/// Returns `None` for any other step.
+pub fn take(server: &mut impl Server, context: &Context, step: &[&[u8]]) -> Result<Option<Words>, Failure> {
+    let (cluster_id, stored) = (&context.status.cluster_id, server.map());
+    let map = || stored.as_deref().ok_or_else(|| NO_GROUP.to_string());
+    Ok(Some(match *step {
+        [b"HELLO"] => Vec::new(),
+        [b"MAP"] => vec![map()?.encode(), text(cluster_id)],
+        [b"FACTS"] => vec![facts(server, context).encode()],
+        [b"FUNCTIONS"] => match (libraries(server).is_empty(), server.read(&[b"FUNCTION", b"DUMP"])) {
+            (false, Ok(Reply::Bulk(dump))) => vec![dump],
+            _ => Vec::new(),
+        },
+        _ if !context.is_own => return Ok(None),
+        // The reply describes this cluster as the only group of `deployment`.
+        [kind @ (b"FOUNDER" | b"NEWCOMER"), deployment, name] => {
+            check_fitness(server, context, kind == b"NEWCOMER")?;
+            vec![Map::new(check_name(deployment)?, check_name(name)?, cluster_id, context.nodes()).encode()]
+        }
+        [b"LIBRARIES", dump] => {
+            let copied = server.write(&[b"FUNCTION", b"RESTORE", dump, b"REPLACE"]);
+            copied.map_err(|error| {
+                format!("this server cannot load the functions of the deployment: {error}")
+            })?;
+            Vec::new()
+        }
+        [b"CREATE", first] => {
+            let first = Map::decode(first)?;
+            check_fitness(server, context, first.owned().is_empty())?;
+            server.store(Map { fences: stored.map_or(0, |former| former.fences), ..first });
+            Vec::new()
+        }
+        [b"RESUME", ref others @ ..] if map()?.is_suspended(cluster_id) => {
+            let mut map = map()?.clone();
+            for other in others {
+                map.merge(&of_deployment(&map, other)?);
+            }
+            map.resume(cluster_id);
+            map.set_nodes(context.nodes());
+            server.store(map);
+            Vec::new()
+        }
+        _ => return Ok(None),
+    }))
+}
+
+/// Checks that this cluster can become a group.
+fn check_fitness(server: &mut impl Server, context: &Context, is_joining: bool) -> Result<(), String> {
+    let former = server.map();
+    if let Some(map) = former.as_ref().filter(|map| !map.own().has_left || !is_joining) {
+        return Err(format!("this cluster is group {} already: see RAFT.GROUP LIST", map.name));
+    }
+    for name in NEEDS {
+        if server.read(&[b"COMMAND", b"INFO", name.as_bytes()])? == Reply::Array(vec![Reply::Nil]) {
+            return Err(format!(
+                "a group needs {}, which rename-command has removed",
+                name.to_ascii_uppercase()
+            ));
+        }
+    }
+    if setting(server, "databases").as_deref() == Some("1") {
+        return Err(format!(
+            "a group keeps its map in database {DATABASE}: start all nodes with databases 2 or more"
+        ));
+    }
+    for member in &context.status.members {
+        if let Some(name) = member.differs.split(',').find(|name| ["databases", POLICY].contains(name)) {
+            return Err(format!(
+                "{} differs from the others in {name}: give all nodes one value",
+                member.addr
+            ));
+        }
+    }
+    let policy = setting(server, POLICY).unwrap_or_default();
+    if let Some(sparing) = sparing_policy(policy.as_bytes()) {
+        return Err(format!("{POLICY} {policy} would evict the map of slots: use {sparing} or noeviction"));
+    }
+    let keyspace = word(&server.read(&[b"INFO", b"keyspace"])?).unwrap_or_default();
+    for (database, counts) in
+        keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(":keys="))
+    {
+        let keys = counts.split(',').next().unwrap_or_default();
+        match database.parse() {
+            Ok(0) if is_joining => {
+                return Err(format!("only an empty cluster can join, and this one has {keys} keys"))
+            }
+            Ok(0) => {}
+            Ok(DATABASE) if former.is_some() => {}
+            _ => {
+                return Err(format!(
+                "database {database} has {keys} keys, and a group has only database 0: move or delete them"
+            ))
+            }
+        }
+    }
+    Ok(())
+}
+
+pub fn facts(server: &mut impl Server, context: &Context) -> Facts {
+    let mut facts = Facts::default();
+    let members = context.status.members.iter().filter(|member| !member.duty.is_witness);
+    members.filter_map(|member| member.server).for_each(|it| facts.add(Facts::SERVER, it));
+    let ask =
+        |words: &[&str]| server.read(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).ok();
+    Capabilities::of(ask).modules.iter().flatten().for_each(|name| facts.add(Facts::MODULE, name));
+    libraries(server).iter().for_each(|name| facts.add(Facts::LIBRARY, name));
+    for name in ["proto-max-bulk-len", "client-query-buffer-limit"] {
+        setting(server, name).inspect(|bytes| facts.add(Facts::LIMIT, format_args!("{name} {bytes}")));
+    }
+    for command in list(server, &[b"COMMAND"]).into_iter().flat_map(elements) {
+        use Reply::{Array, Integer};
+        let [name, _, Array(flags), Integer(first @ 1..), Integer(last), Integer(step), ..] = &command[..]
+        else {
+            continue;
+        };
+        let has = |flag: &str| flags.iter().any(|it| word(it).as_deref() == Some(flag));
+        // A module may declare fewer keys than it writes.
+        if let Some(name) = word(name).filter(|_| has("write") && !has("movablekeys") && !has("module")) {
+            facts.add(Facts::KEYS, format_args!("{name} {first} {last} {step}"));
+        }
+    }
+    facts
+}
+
+fn libraries(server: &mut impl Server) -> Vec<String> {
+    list(server, &[b"FUNCTION", b"LIST"])
+        .iter()
+        .filter_map(|library| word(field(library, "library_name")?))
+        .collect()
+}
+
+fn setting(server: &mut impl Server, name: &str) -> Option<String> {
+    word(list(server, &[b"CONFIG", b"GET", name.as_bytes()]).get(1)?)
+}
+
+/// Empty if the server lacks the command.
+fn list(server: &mut impl Server, command: &[&[u8]]) -> Vec<Reply> {
+    server.read(command).ok().and_then(|reply| elements(reply).ok()).unwrap_or_default()
+}
+
+/// The value of `name` in an array of names and values.
+pub fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
+    let Reply::Array(parts) = reply else { return None };
+    parts.as_chunks().0.iter().find(|[key, _]| word(key).as_deref() == Some(name)).map(|[_, value]| value)
+}
+
+fn word(reply: &Reply) -> Option<String> {
+    crate::node::capabilities::text(reply)
+}

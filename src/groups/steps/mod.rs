@@ -1,0 +1,235 @@
+//! `RAFT.STEP <recipient> <step ..>`: what a leader's main thread does for the movers, envoys and orders of all groups.
+//!
+//! The recipient is `<deployment>/<group>`, or `*` from a caller that does not know it. The reply is an array of words,
+//! and the caller of [`Steps::take`] holds it until all earlier writes are committed (S2).
+//!
+//! | step of any group | reply |
+//! |---|---|
+//! | `HELLO` | nothing; the recipient leads here |
+//! | `MAP`, `FACTS`, `FUNCTIONS` | these. `MAP` adds the id of the cluster |
+//! | `SYNC map attempt is-overdue` | the merged map. An attempt whose fence is overdue is closed first |
+//! | `ADMIT map` | the first map of the group that this one describes |
+//! | `WANT map move slots`, `CANCEL move` | the map |
+//! | `SCAN slots cursor`, `STATES key ..` | records: see `source.rs` |
+//! | `FENCE map` | the map, which has the fence unless the caller's is outdated |
+//! | `PUBLISH command channel message ..` | nothing |
+//!
+//! All other steps are taken only from this process.
+
+mod founding;
+mod source;
+mod target;
+
+pub use source::{FIRST_CURSOR, SLICE_KEYS};
+
+use super::call::{parse, text, Failure, Words};
+use crate::node::status::Status;
+use crate::resp::Reply;
+use crate::server::slots::{check_name, Ending, Map, Node};
+use std::rc::Rc;
+
+/// A source asks the target to close an attempt whose fence has stood for so many times `raft.move-pause`.
+const OVERDUE_PAUSES: u64 = 4;
+
+/// The server of a leader whose gate is open for writes.
+pub trait Server {
+    fn map(&self) -> Option<Rc<Map>>;
+    fn store(&mut self, map: Map);
+    /// Executes a read in database 0.
+    fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String>;
+    /// Executes and replicates a write in database 0, within `maxmemory`.
+    fn write(&mut self, command: &[&[u8]]) -> Result<(), String>;
+    /// Executes and replicates a message of another group, so that it is not passed on again.
+    fn publish(&mut self, command: &[&[u8]]);
+    /// Logs an effect that changes nothing. A leader that was deposed cannot commit it, and so never replies.
+    fn prove_leadership(&mut self);
+    /// Tells why a command that has passed the check might still run behind this fence.
+    fn prepare_fence(&mut self, slots: &crate::server::slots::Slots) -> Result<(), String>;
+}
+
+pub struct Context<'c> {
+    pub client: u64,
+    /// The client is a thread of this process.
+    pub is_own: bool,
+    /// The leadership.
+    pub epoch: u64,
+    pub now_us: u64,
+    /// `raft.move-pause`.
+    pub pause_us: u64,
+    /// A majority confirms each read, and not a lease or nobody.
+    pub confirms_reads: bool,
+    pub status: &'c Status,
+}
+
+impl Context<'_> {
+    fn nodes(&self) -> Vec<Node> {
+        self.status.member(self.status.node_id).map_or(Vec::new(), |own| Node::all(self.status, own))
+    }
+}
+
+/// What a leader remembers between steps. All of it ends with the leadership.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Steps {
+    epoch: u64,
+    target: target::Target,
+    /// The attempt of the last fence, and when this leader has first told of it.
+    fence: Option<(String, u64)>,
+}
+
+/// How a step names the group that it is meant for.
+pub fn recipient(map: &Map, group: &str) -> String {
+    format!("{}/{group}", map.deployment)
+}
+
+pub const NO_GROUP: &str = "this cluster is not a group: make it one by RAFT.GROUP INIT or RAFT.GROUP JOIN";
+
+impl Steps {
+    pub fn take(
+        &mut self,
+        server: &mut impl Server,
+        context: &Context,
+        words: &[&[u8]],
+    ) -> Result<Words, Failure> {
+        if self.epoch != context.epoch {
+            *self = Steps { epoch: context.epoch, ..Steps::default() };
+        }
+        let ([meant, step @ ..], stored) = (words, server.map()) else { return Err(Failure::malformed()) };
+        if *meant != b"*" && stored.as_ref().is_none_or(|map| recipient(map, &map.name).as_bytes() != *meant)
+        {
+            return Err(Failure::Passing("this node belongs to another group, or to none".into()));
+        }
+        if let Some(reply) = founding::take(server, context, step)? {
+            return Ok(reply);
+        }
+        let stored = stored.ok_or_else(|| NO_GROUP.to_string())?;
+        if stored.is_suspended(&context.status.cluster_id) {
+            return Err(Failure::Passing(format!(
+                "group {} was restored, and waits for RAFT.GROUP RESUME",
+                stored.name
+            )));
+        }
+        if let [b"SCAN" | b"STATES", ..] = step {
+            if !context.confirms_reads {
+                server.prove_leadership();
+            }
+            return source::take(server, step);
+        }
+        let mut map = (*stored).clone();
+        map.set_nodes(context.nodes());
+        let reply = self.change(server, context, &mut map, step);
+        if map != *stored {
+            assert_eq!(map.defect(), None, "{map:?}");
+            server.store(map);
+        }
+        reply
+    }
+
+    /// The map is stored afterwards, also after an error.
+    fn change(
+        &mut self,
+        server: &mut impl Server,
+        context: &Context,
+        map: &mut Map,
+        step: &[&[u8]],
+    ) -> Result<Words, Failure> {
+        match *step {
+            [b"SYNC", theirs, attempt, is_overdue] => {
+                hear(map, theirs)?;
+                let attempt: String = parse(attempt)?;
+                if map.is_arriving(&attempt) && parse(is_overdue)? {
+                    map.give_up(Ending::Setback, &self.target.overdue());
+                }
+                if !attempt.is_empty() && !map.is_arriving(&attempt) {
+                    server.prove_leadership(); // S6: a former leader may not know of the attempt
+                }
+            }
+            [b"FENCE", theirs] => {
+                let theirs = hear(map, theirs)?;
+                if let Some(fence) = map.fence_for(&theirs).filter(|fence| !map.is_fenced_for(&fence.attempt))
+                {
+                    if map.fence.is_some() {
+                        return Err(Failure::Passing("it has a fence for another move".into()));
+                    }
+                    server.prepare_fence(&fence.slots).map_err(Failure::Passing)?;
+                    map.put_up(fence);
+                }
+            }
+            [b"ADMIT", _] if !map.served().contains(0) => {
+                return Err(Failure::Passing("slot 0 is moving".into()))
+            }
+            [b"ADMIT", newcomer] => {
+                let newcomer = of_deployment(map, newcomer)?;
+                return Ok(vec![map.admit(&newcomer.name, newcomer.own().clone())?.encode()]);
+            }
+            [b"WANT", theirs, name, slots] => {
+                hear(map, theirs)?;
+                map.want(check_name(name)?, &parse(slots)?)?;
+            }
+            [b"CANCEL", name] => map.cancel(check_name(name)?)?,
+            [b"PUBLISH", ref messages @ ..] => {
+                let is_message = |words: &&[&[u8]; 3]| {
+                    [&b"PUBLISH"[..], b"SPUBLISH"].iter().any(|it| words[0].eq_ignore_ascii_case(it))
+                };
+                messages.as_chunks().0.iter().filter(is_message).for_each(|words| server.publish(words));
+                return Ok(Vec::new());
+            }
+            _ if !context.is_own => return Err(Failure::malformed()),
+            [b"TELL", group] => return Ok(self.tell(context, map, group)),
+            [b"HEAR", theirs, attempt] => {
+                let theirs = of_deployment(map, theirs)?;
+                map.merge_answer(&theirs, &parse::<String>(attempt)?);
+                set_silence(map, &theirs.name, "");
+            }
+            [b"SILENT", group, reason] => {
+                set_silence(map, check_name(group)?, &String::from_utf8_lossy(reason))
+            }
+            [b"LEAVE"] => map.leave()?,
+            [b"FORGET", group] => map.forget(check_name(group)?)?,
+            [b"TAKE", slots] => map.take(&parse(slots)?)?,
+            [b"DISCARD", slots] => map.discard(&parse(slots)?)?,
+            _ => return self.target.take(server, context, map, step),
+        }
+        Ok(vec![map.encode()])
+    }
+
+    /// The arguments of a `SYNC` with this group.
+    fn tell(&mut self, context: &Context, map: &Map, group: &[u8]) -> Words {
+        let Some(fence) = map.fence.as_ref().filter(|fence| fence.target.as_bytes() == group) else {
+            return vec![map.encode(), Vec::new(), text(false)];
+        };
+        self.fence.take_if(|(attempt, _)| *attempt != fence.attempt);
+        let (attempt, since_us) = self.fence.get_or_insert_with(|| (fence.attempt.clone(), context.now_us));
+        vec![
+            map.encode(),
+            text(attempt),
+            text(context.now_us - *since_us >= OVERDUE_PAUSES * context.pause_us),
+        ]
+    }
+}
+
+fn of_deployment(map: &Map, theirs: &[u8]) -> Result<Map, Failure> {
+    let theirs = Map::decode(theirs)?;
+    match theirs.deployment == map.deployment {
+        true => Ok(theirs),
+        false => {
+            Err(format!("the groups {} and {} belong to different deployments", map.name, theirs.name).into())
+        }
+    }
+}
+
+/// Merges another group's map, and returns it. Fails if that shows this group to be outdated.
+fn hear(map: &mut Map, theirs: &[u8]) -> Result<Map, Failure> {
+    let theirs = of_deployment(map, theirs)?;
+    map.merge(&theirs);
+    match map.cluster_id {
+        Some(_) => Ok(theirs),
+        None => Err(Failure::Passing(format!("group {} was replaced, or has lost its past", map.name))),
+    }
+}
+
+/// Only the first reason is kept, so that a silent group causes no stream of writes.
+fn set_silence(map: &mut Map, name: &str, reason: &str) {
+    if let Some(group) = map.groups.get_mut(name).filter(|group| group.is_silent() == reason.is_empty()) {
+        group.silence = reason.into();
+    }
+}

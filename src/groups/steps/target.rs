@@ -1,0 +1,189 @@
+//! The steps of this group's own mover: it asks for work, puts keys, and ends its attempt.
+
+use super::{founding, hear, source, Context, Server, OVERDUE_PAUSES};
+use crate::groups::call::{parse, text, words, Failure, Words};
+use crate::groups::records::Record;
+use crate::resp::{key_slot, Reply};
+use crate::server::once;
+use crate::server::slots::{check_name, Ending, Map, Slots};
+use crate::server::views::echo;
+
+/// How often the progress of a move is written to the map.
+const PROGRESS_PERIOD_US: u64 = 1_000_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Target {
+    session: Session,
+    /// The slots of the present pass of the sweep, the epoch of the map at its start, and its cursor.
+    sweep: (Slots, u64, u64),
+}
+
+/// The attempt that this leader has begun last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Session {
+    attempt: String,
+    client: u64,
+    puts: u64,
+    /// The keys that the map does not count yet.
+    keys: u64,
+    noted_us: u64,
+    /// The size and the name of the largest key since the last `NOTE`.
+    largest: (usize, String),
+}
+
+impl Target {
+    pub fn take(
+        &mut self,
+        server: &mut impl Server,
+        context: &Context,
+        map: &mut Map,
+        step: &[&[u8]],
+    ) -> Result<Words, Failure> {
+        let (name, attempt, puts, rest) = match *step {
+            [b"NEXT", attempt] => return self.next(server, context, map, check_name(attempt)?),
+            [name, attempt, puts, ref rest @ ..] => (name, check_name(attempt)?, parse::<u64>(puts)?, rest),
+            _ => return Err(Failure::malformed()),
+        };
+        let (session, closed) = (&mut self.session, || Failure::Passing("the attempt is closed".into()));
+        let is_its_turn =
+            (&session.attempt[..], session.client, session.puts) == (attempt, context.client, puts);
+        if !is_its_turn || !map.is_arriving(attempt) {
+            return Err(closed()); // S4
+        }
+        match (name, rest) {
+            (b"PUT", [records]) => {
+                let slots = map.arriving.as_ref().expect("the attempt is open").slots.clone();
+                session
+                    .put(server, &slots, records)
+                    .inspect_err(|failure| map.give_up(Ending::Failure, failure.reason()))?;
+            }
+            (b"NOTE", [percent, message]) => {
+                session.largest = Default::default();
+                if context.now_us - session.noted_us >= PROGRESS_PERIOD_US {
+                    session.noted_us = context.now_us;
+                    session.report(map, parse(percent)?, parse(message)?);
+                }
+            }
+            (b"OWN", [fenced, pause_ms]) => {
+                hear(map, fenced)?;
+                if !map.is_arriving(attempt) {
+                    return Err(closed());
+                }
+                session.report(map, 100, String::new());
+                map.own_arrived(parse(pause_ms)?);
+                return Ok(vec![map.encode()]);
+            }
+            (b"RETRY", [reason]) => map.give_up(Ending::Retry, &parse::<String>(reason)?),
+            (b"SETBACK", [reason]) => map.give_up(Ending::Setback, &parse::<String>(reason)?),
+            (b"FAIL", [reason]) => map.give_up(Ending::Failure, &parse::<String>(reason)?),
+            _ => return Err(Failure::malformed()),
+        }
+        Ok(Vec::new())
+    }
+
+    /// Closes an attempt that has lost its mover. Then sweeps a slice, or begins `attempt`, or finds nothing to do.
+    fn next(
+        &mut self,
+        server: &mut impl Server,
+        context: &Context,
+        map: &mut Map,
+        attempt: &str,
+    ) -> Result<Words, Failure> {
+        map.give_up(Ending::Retry, "the target has changed its leader, or was interrupted");
+        if !map.unswept.is_empty() {
+            self.sweep(server, map)?;
+            return Ok(words(&[b"sweeping"]));
+        }
+        map.arrive(attempt);
+        if map.arriving.is_none() {
+            return Ok(words(&[b"idle"]));
+        }
+        self.session = Session {
+            attempt: attempt.into(),
+            client: context.client,
+            noted_us: context.now_us,
+            ..Session::default()
+        };
+        Ok(vec![
+            text("arriving"),
+            map.encode(),
+            founding::facts(server, context).encode(),
+            text(context.pause_us),
+        ])
+    }
+
+    fn sweep(&mut self, server: &mut impl Server, map: &mut Map) -> Result<(), Failure> {
+        let (slots, epoch, cursor) = std::mem::take(&mut self.sweep);
+        let cursor = if slots == map.unswept && epoch == map.owners.epoch() { cursor } else { 0 };
+        let (cursor, keys) = source::scan(server, &map.unswept, cursor)?;
+        if !keys.is_empty() {
+            server.write(
+                &[&b"UNLINK"[..]].into_iter().chain(keys.iter().map(Vec::as_slice)).collect::<Vec<_>>(),
+            )?;
+        }
+        match cursor {
+            0 => map.unswept = Slots::default(),
+            _ => self.sweep = (map.unswept.clone(), map.owners.epoch(), cursor),
+        }
+        Ok(())
+    }
+
+    /// The reason for closing an attempt at the wish of its source.
+    pub fn overdue(&self) -> String {
+        let culprit = match &self.session.largest {
+            (0, _) => String::new(),
+            (bytes, key) => format!("; the largest key was '{key}' with {bytes} bytes"),
+        };
+        format!("clients of the source have waited for {OVERDUE_PAUSES} times its raft.move-pause{culprit}: raise that")
+    }
+}
+
+impl Session {
+    fn put(&mut self, server: &mut impl Server, slots: &Slots, records: &[u8]) -> Result<(), Failure> {
+        for record in Record::decode_all(records)? {
+            match record {
+                Record::Absent(key) | Record::Key { key, .. } if !slots.contains(key_slot(key)) => {
+                    return Err(Failure::malformed())
+                }
+                Record::Absent(key) => server.write(&[b"UNLINK", key])?,
+                Record::Key { key, expiry, dump } => {
+                    server.write(&[b"RESTORE", key, expiry, dump, b"REPLACE", b"ABSTTL"]).map_err(
+                        |error| {
+                            format!(
+                                "the target refuses the key '{}' with {} bytes: {error}",
+                                echo(key),
+                                dump.len()
+                            )
+                        },
+                    )?;
+                    self.keys += 1;
+                    if dump.len() > self.largest.0 {
+                        self.largest = (dump.len(), echo(key));
+                    }
+                }
+                Record::Once { field, record } => remember(server, field, record)
+                    .map_err(|error| format!("the target refuses a record of RAFT.ONCE: {error}"))?,
+            }
+        }
+        self.puts += 1;
+        Ok(())
+    }
+
+    fn report(&mut self, map: &mut Map, percent: u64, message: String) {
+        if let Some(wish) = map.copying() {
+            (wish.keys, wish.percent, wish.message) =
+                (wish.keys + std::mem::take(&mut self.keys), percent, message);
+        }
+    }
+}
+
+/// Keeps the record with the higher sequence. It goes into the present hash, as the previous one may be dropped at once.
+fn remember(server: &mut impl Server, field: &[u8], record: &[u8]) -> Result<(), String> {
+    for hash in once::KEYS {
+        match server.read(&[b"HGET", hash, field])? {
+            Reply::Bulk(known) if once::sequence_of(&known) >= once::sequence_of(record) => return Ok(()),
+            _ => {}
+        }
+    }
+    server.write(&[b"HSET", once::KEYS[0], field, record])
+}

@@ -1,0 +1,170 @@
+//! `RAFT.GROUP`, `RAFT.SLOTS` and `RAFT.STEP`: joins `src/groups/` to the server.
+
+use crate::groups::desk::Desk;
+use crate::groups::orders::{Order, Request};
+use crate::groups::steps::{Context, Server, Steps, NO_GROUP};
+use crate::node::bridge::ToNode;
+use crate::node::clock;
+use crate::redis::acl;
+use crate::redis::admin::tickets::{self, Form, LONG_MS};
+use crate::redis::admin::Admin;
+use crate::redis::clients::{redirect, slots, Serving};
+use crate::redis::config::module_settings;
+use crate::redis::sys::api::users::User;
+use crate::redis::sys::api::{Ctx, Done, How, OwnedStr, Str};
+use crate::resp::{parse_long_reply, Part, Reply};
+use crate::server::gate::Shows;
+use crate::server::slots::{Map, Slots, DATABASE};
+use crate::server::views::NO_CLUSTER;
+use std::cell::RefCell;
+use std::ffi::CStr;
+use std::rc::Rc;
+
+/// The user of the module's connections to its own server.
+pub const OWN_USER: &CStr = c"raft-capture";
+
+pub struct Groups {
+    pub desk: &'static Desk,
+    steps: RefCell<Steps>,
+    /// The arguments of the last [`Desk::show`].
+    shown: RefCell<(Option<Rc<Map>>, bool)>,
+}
+
+impl Groups {
+    pub fn new(desk: Desk) -> Groups {
+        Groups { desk: Box::leak(Box::new(desk)), steps: Default::default(), shown: Default::default() }
+    }
+
+    /// Shows the threads a new map or leadership. Called at the end of each turn.
+    pub fn look(&self, serving: &Serving) {
+        let leads = serving.slots.checker.is_on() && serving.gate.leads();
+        let seeks_group =
+            leads && !serving.slots.is_group() && !module_settings::current().group_seeds.is_empty();
+        let (map, mut shown) = (serving.slots.map().filter(|_| leads), self.shown.borrow_mut());
+        let is_new =
+            (map.as_ref().map(Rc::as_ptr), seeks_group) != (shown.0.as_ref().map(Rc::as_ptr), shown.1);
+        if is_new && self.desk.show(map.as_deref(), seeks_group) {
+            *shown = (map, seeks_group);
+        }
+    }
+}
+
+fn arguments<'w>(words: &[&'w Str]) -> Vec<&'w [u8]> {
+    words[1..].iter().map(|word| word.bytes()).collect()
+}
+
+pub fn group_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    answer(ctx, state, Request::of_group(&arguments(words)), Form::Status)
+}
+
+pub fn slots_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    slots_command_as(ctx, state, &arguments(words), Form::Status)
+}
+
+/// `words` follow `RAFT.SLOTS`.
+pub fn slots_command_as(ctx: &Ctx, state: &'static Admin, words: &[&[u8]], form: Form) -> Done {
+    answer(ctx, state, Request::of_slots(words), form)
+}
+
+fn answer(ctx: &Ctx, state: &'static Admin, request: Result<Request, String>, form: Form) -> Done {
+    let serving = state.serving;
+    match (request, serving.slots.map()) {
+        (Err(reason), _) => ctx.reply_error(&format!("ERR {reason}")),
+        (Ok(Request::List(list)), Some(map)) => {
+            tickets::reply_lines(ctx, &list.text(&map, &serving.bridge.status()))
+        }
+        _ if !serving.gate.leads() => send_on(ctx, serving),
+        (Ok(Request::List(_)), None) => ctx.reply_error(&format!("ERR {NO_GROUP}")),
+        (Ok(Request::Order(order)), _) => {
+            let form = if matches!(order, Order::Balance { .. }) { Form::Moves } else { form };
+            tickets::block(ctx, state, form, 24 * LONG_MS, |ticket| state.groups.desk.order(order, ticket))
+        }
+    }
+}
+
+fn send_on(ctx: &Ctx, serving: &Serving) -> Done {
+    match serving.roles.is_member() {
+        true => ctx.reply_error(&redirect::not_leader(&serving.bridge, 0)),
+        false => ctx.reply_error(NO_CLUSTER),
+    }
+}
+
+pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    let is_own = ctx
+        .user_name()
+        .is_some_and(|name| name.bytes() == OWN_USER.to_bytes() && User::named(name).is_none());
+    if let Some(refusal) = (!is_own).then(|| acl::refusal_of_administrative(ctx, words)).flatten() {
+        return ctx.reply_error(&refusal);
+    }
+    let (serving, words, settings) = (state.serving, arguments(words), module_settings::current());
+    match words[..] {
+        _ if !serving.gate.leads() => return send_on(ctx, serving),
+        _ if !serving.can_write() || !ctx.can_block() => {
+            return ctx.reply_error("TRYAGAIN the leader cannot write now")
+        }
+        [_, b"NEED"] if is_own => return tickets::ask(ctx, state, |ticket| ToNode::NeedGroups { ticket }),
+        _ => serving.gate.hold_caller(ctx, Shows::Anything, &[]),
+    }
+    let context = Context {
+        client: ctx.client_id(),
+        is_own,
+        epoch: serving.gate.epoch(),
+        now_us: clock::now_us(),
+        pause_us: settings.move_pause_ms * 1000,
+        confirms_reads: settings.quorum_reads && !settings.read_lease,
+        status: &serving.bridge.status(),
+    };
+    let taken = state.groups.steps.borrow_mut().take(&mut Local { ctx, serving }, &context, &words);
+    match taken {
+        Ok(reply) => {
+            reply.iter().fold(ctx.reply_part(Part::Array(reply.len() as _)), |_, word| ctx.reply_bulk(word))
+        }
+        Err(failure) => ctx.reply_error(&failure.reply()),
+    }
+}
+
+struct Local<'c> {
+    ctx: &'c Ctx,
+    serving: &'static Serving,
+}
+
+impl Local<'_> {
+    fn call(&self, how: How, command: &[&[u8]]) -> Result<Reply, String> {
+        match self.ctx.call_words(how, command).and_then(|reply| parse_long_reply(reply.encoded()).ok()?) {
+            Some((Reply::Error(error), _)) => Err(error),
+            Some((reply, _)) => Ok(reply),
+            None => Err(format!("the server does not run {}", command[0].escape_ascii())),
+        }
+    }
+}
+
+impl Server for Local<'_> {
+    fn map(&self) -> Option<Rc<Map>> {
+        self.serving.slots.map()
+    }
+
+    fn store(&mut self, map: Map) {
+        slots::store(self.serving, self.ctx, map);
+    }
+
+    fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String> {
+        self.call(How::PLAIN, command)
+    }
+
+    fn write(&mut self, command: &[&[u8]]) -> Result<(), String> {
+        self.call(How { replicates: true, respects_maxmemory: true, ..How::PLAIN }, command).map(drop)
+    }
+
+    fn publish(&mut self, command: &[&[u8]]) {
+        self.ctx
+            .in_database(DATABASE, || self.ctx.call_words(How { replicates: true, ..How::PLAIN }, command));
+    }
+
+    fn prove_leadership(&mut self) {
+        self.ctx.in_database(DATABASE, || self.ctx.replicate(c"DEL", &[&OwnedStr::new("nothing")]));
+    }
+
+    fn prepare_fence(&mut self, slots: &Slots) -> Result<(), String> {
+        slots::prepare_fence(self.serving, self.ctx, slots)
+    }
+}

@@ -1,0 +1,18 @@
+//! Several groups on real servers.
+
+mod chaos;
+mod moves;
+mod orders;
+
+use cluster::{Deployment, Options};
+
+/// Groups of one node each.
+fn small(count: usize) -> Deployment {
+    Deployment::start(count, &Options { size: 1, ..Options::default() })
+}
+
+#[track_caller]
+fn refuses(deployment: &Deployment, group: usize, line: &str, reason: &str) {
+    let reply = deployment.run(group, line);
+    assert!(reply.is_error("ERR") && reply.text().contains(reason), "{line}: {reply}");
+}

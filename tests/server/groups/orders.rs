@@ -1,0 +1,109 @@
+//! `RAFT.GROUP` and `RAFT.SLOTS` as an administrator meets them.
+
+use super::{refuses, small};
+use cluster::{fetched_server, serial, wait_for, Cluster, Deployment, Options, PATIENCE};
+
+const LIBRARY: &str = "#!lua name=tools\nredis.register_function('one', function() return 1 end)";
+
+#[test]
+fn what_cannot_be_sharded_is_refused_before_anything_changes() {
+    let _serial = serial(cluster::PATIENCE);
+    let all = Deployment { groups: vec![Cluster::start(1), Cluster::start(1)] };
+    let join = |name| format!("RAFT.GROUP JOIN {name} 127.0.0.1:{}", all.groups[0].port(0));
+    refuses(&all, 0, "RAFT.SLOTS BALANCE", "this cluster is not a group");
+    refuses(&all, 1, &join("b"), "this cluster is not a group");
+    all.order(0, "SET k v");
+    for (cause, reason, cure) in [
+        ("SWAPDB 0 3", "database 3 has 1 keys", "SWAPDB 0 3"),
+        (
+            "CONFIG SET maxmemory-policy allkeys-lru",
+            "use volatile-lru",
+            "CONFIG SET maxmemory-policy noeviction",
+        ),
+        ("CONFIG SET raft.sentinel-clients some", "add FORCE", "CONFIG SET raft.sentinel-clients auto"),
+    ] {
+        all.order(0, cause);
+        refuses(&all, 0, "RAFT.GROUP INIT a", reason);
+        all.order(0, cure);
+    }
+    all.order(0, "RAFT.GROUP INIT a");
+    refuses(&all, 0, "RAFT.GROUP INIT c", "is group a already");
+    refuses(&all, 1, &join("a"), "has a group 'a' already");
+    all.order(1, "SET k v");
+    refuses(&all, 1, &join("b"), "only an empty cluster can join");
+    all.order(1, "DEL k");
+    all.groups[0].client().repeat(&["FUNCTION", "LOAD", LIBRARY]);
+    all.order(1, &join("b"));
+    assert_eq!(all.order(1, "FCALL one 0"), "1");
+    all.order(1, "FUNCTION FLUSH");
+    for (line, reason) in [
+        ("RAFT.SLOTS MOVE 5 TO b", "the target lacks the library 'tools'"),
+        ("RAFT.SLOTS MOVE 5 TO a", "owns the slots 5 already"),
+        ("RAFT.SLOTS MOVE 5 TO c", "the groups are a, b"),
+        ("RAFT.SLOTS MOVE 5 b", "use RAFT.SLOTS MOVE from-to .. TO name"),
+        ("RAFT.SLOTS CANCEL x", "there is no move 'x'"),
+        ("RAFT.GROUP LEAVE", "owns 16384 slots"),
+        ("RAFT.GROUP RESUME", "not suspended"),
+        ("RAFT.GROUP FORGET b", "group b answers"),
+        ("RAFT.STEP * TAKE 5", "malformed"),
+    ] {
+        refuses(&all, 0, line, reason);
+    }
+    refuses(&all, 1, "RAFT.SLOTS TAKE 5 FORCE", "group a answers");
+    assert_eq!(all.order(1, "RAFT.SLOTS MOVES"), "");
+}
+
+#[test]
+fn a_target_that_cannot_load_the_values_is_refused() {
+    let _serial = serial(cluster::PATIENCE);
+    let [Some(valkey), Some(redis)] = ["valkey-8.1", "redis-8.0"].map(fetched_server) else { return };
+    let start =
+        |server| Cluster::start_with(&Options { size: 1, server: Some(server), ..Options::default() });
+    let deployment = Deployment::of(vec![start(valkey), start(redis)]);
+    refuses(&deployment, 0, "RAFT.SLOTS BALANCE", "may not load the values of valkey 8.1");
+}
+
+#[test]
+fn the_slots_of_a_lost_group_are_taken_and_it_stops_serving_when_it_returns() {
+    let _serial = serial(cluster::PATIENCE);
+    let mut all = small(2);
+    all.order(0, "SET foo old");
+    all.order(0, "RAFT.SLOTS BALANCE WAIT");
+    all.wait_settled();
+    all.groups[1].kill(0);
+    wait_for("b to be silent", PATIENCE, || all.order(0, "RAFT.GROUP LIST").contains("SILENT"));
+    refuses(&all, 0, "RAFT.GROUP FORGET b", "may own the slots 8192-16383");
+    all.order(0, "RAFT.SLOTS TAKE 8192-16383 FORCE");
+    all.order(0, "RAFT.GROUP FORGET b");
+    assert_eq!(all.order(0, "SETNX foo new"), "1");
+
+    all.groups[1].restart(0);
+    wait_for("b to hear of it", PATIENCE, || all.order(1, "RAFT.GROUP LIST").contains("STRANDED"));
+    assert!(all.groups[1].connect(0).run("GET foo").is_error("CLUSTERDOWN"));
+    all.order(1, "RAFT.GROUP RESUME");
+    refuses(&all, 1, "RAFT.SLOTS BALANCE", "RAFT.SLOTS DISCARD 8192-16383");
+    all.order(1, "RAFT.SLOTS DISCARD 8192-16383");
+    all.order(1, "RAFT.SLOTS BALANCE WAIT");
+    assert_eq!(all.order(1, "GET foo"), "new");
+}
+
+#[test]
+fn a_cluster_joins_by_its_seeds_as_a_user_with_the_documented_rights() {
+    let _serial = serial(cluster::PATIENCE);
+    let options = |more: &[String]| {
+        let usual = ["cluster-user=peer", "cluster-password=secret", "move-pause=60000"].map(String::from);
+        Options { size: 1, module_arguments: [&usual, more].concat(), ..Options::default() }
+    };
+    let mut all = Deployment::of(vec![Cluster::start_with(&options(&[]))]);
+    let seeds = format!("group-seeds=127.0.0.1:{}", all.groups[0].port(0));
+    all.groups.push(Cluster::start_with(&options(&["group-name=b".into(), seeds])));
+    wait_for("the reason", PATIENCE, || all.groups[1].server_at(0).log_text().contains("WRONGPASS"));
+    assert!(all.groups[1].connect(0).run("SET foo early").is_error("CLUSTERDOWN"));
+    for group in [1, 0] {
+        all.order(group, "ACL SETUSER peer on >secret +raft.step +raft.changes");
+    }
+    wait_for("b to join", PATIENCE, || !all.run(1, "RAFT.GROUP LIST").is_error(""));
+    all.order(0, "SET foo v");
+    all.order(0, "RAFT.SLOTS BALANCE WAIT");
+    assert_eq!(all.order(1, "GET foo"), "v");
+}
