@@ -302,6 +302,9 @@ pub const FINAL_SEQUENCE: u64 = u64::MAX;
 /// The suffix of every refusal after which this node is still the leader.
 pub const LEADS_ON: &str = "; this node leads on";
 
+/// Takes a committed entry that may hold messages for other groups. The raft thread calls it, so it must not block.
+pub type Relay = Box<dyn Fn(bytes::Bytes) + Send + Sync>;
+
 /// Answer to an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
@@ -404,6 +407,8 @@ pub struct Bridge {
     /// See [`Bridge::take_has_released`].
     has_released: AtomicBool,
     pub touched: Touched,
+    /// Set once this server is in a group.
+    pub relay: OnceLock<Relay>,
     pub doubted_backups: backups::Doubted,
     /// The number of the last follower read that waits for a read index.
     reads_wanted: AtomicU64,
@@ -436,6 +441,7 @@ impl Bridge {
     /// `wake_raft` and `wake_main` are called from the other thread and must not block.
     pub fn new(wake_raft: Wake, wake_main: Wake) -> Bridge {
         Bridge {
+            relay: OnceLock::new(),
             to_raft: Mailbox::new(),
             to_main: Mailbox::new(),
             wake_raft,

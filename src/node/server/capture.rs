@@ -12,6 +12,7 @@
 //! A long command is copied and checksummed piece by piece as it arrives. Doing that at once for a gigabyte would
 //! delay this thread's heartbeats by a second.
 
+use super::messages::is_message;
 use crate::limits::{LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
 use crate::node::bridge::FINAL_SEQUENCE;
 use crate::node::limits::ENTRY_TARGET_BYTES;
@@ -100,6 +101,8 @@ pub struct Capture {
     /// What the effects since the last mark have touched, and those of earlier batches until they are taken.
     words: Words,
     touched: Vec<(u64, Words)>,
+    /// See [`Capture::take_has_message`].
+    has_message: bool,
     args: Vec<Range<usize>>,
 }
 
@@ -129,6 +132,7 @@ impl Capture {
             marks: Vec::new(),
             words: Words::default(),
             touched: Vec::new(),
+            has_message: false,
             args: Vec::new(),
         }
     }
@@ -145,6 +149,12 @@ impl Capture {
     /// Returns the batches whose marks were read since the last call, each with the words of its effects.
     pub fn take_touched(&mut self) -> impl Iterator<Item = (u64, Words)> + '_ {
         self.touched.drain(..)
+    }
+
+    /// Whether the entries since the last call may hold a `PUBLISH` or `SPUBLISH` in database 0.
+    pub fn take_has_message(&mut self) -> bool {
+        let is_open = self.has_message && !self.entry.is_empty();
+        std::mem::replace(&mut self.has_message, is_open)
     }
 
     fn end_batch(&mut self, mark: Mark) {
@@ -210,6 +220,7 @@ impl Capture {
             self.close_entry(pieces); // complete effects need not wait for the long command
         }
         self.words.add(args.iter().map(|range| &rest[range.clone()]), false);
+        self.has_message |= self.stream_db == 0 && is_message(&rest[args[0].clone()]);
         self.append(&rest[..used]);
         self.unfinished = Some(walk);
         Ok(used)
@@ -282,6 +293,7 @@ impl Capture {
             }
             Command::Effect => {
                 self.words.add(args.iter().map(|range| &command[range.clone()]), true);
+                self.has_message |= self.stream_db == 0 && is_message(&command[args[0].clone()]);
                 self.append(command);
             }
         }

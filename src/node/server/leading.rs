@@ -4,7 +4,7 @@ use super::batches::{Batches, Held, Need};
 use super::capture::{Capture, CaptureError, Effects, Mark, Piece};
 use super::role::{DatasetPosition, Following, Leading, ServerRole};
 use super::LocalServer;
-use crate::consensus::{Input, Role};
+use crate::consensus::{Input, Position, Role};
 use crate::limits::MAX_ENTRY_BYTES;
 use crate::log::{Entry, Kind};
 use crate::node::bridge::{Epoch, SelfTest, ToMain, FINAL_SEQUENCE};
@@ -195,8 +195,9 @@ impl Node {
         for (sequence, words) in leading.capture.take_touched() {
             world.bridge().touch(sequence, &words);
         }
+        let passes_on = leading.capture.take_has_message() && world.bridge().relay.get().is_some();
         match &self.server.role {
-            ServerRole::Leading(_) => self.propose(world, pieces),
+            ServerRole::Leading(_) => self.propose(world, pieces, passes_on),
             _ => {
                 self.drain(world, pieces);
                 Ok(())
@@ -205,8 +206,8 @@ impl Node {
     }
 
     /// Proposes all entries at once, then queues the batches. An entry is sent after its batches were executed, so
-    /// its commit also confirms leadership for them.
-    fn propose<W: World>(&mut self, world: &mut W, mut pieces: Vec<Piece>) -> Result<(), Fatal> {
+    /// its commit also confirms leadership for them. With `passes_on` they may hold messages for other groups.
+    fn propose<W: World>(&mut self, world: &mut W, mut pieces: Vec<Piece>, passes_on: bool) -> Result<(), Fatal> {
         if let Some(timestamp) =
             self.due_timestamp(world, pieces.iter().any(|piece| effects(piece).is_some()))?
         {
@@ -251,6 +252,10 @@ impl Node {
         let mut index = last - count;
         for piece in &pieces {
             match piece {
+                Piece::Effects(effects) if passes_on => {
+                    index += 1;
+                    self.server.messages.proposed(Position { index, term: self.raft.term() }, effects.payload.clone());
+                }
                 Piece::Effects(_) => index += 1,
                 Piece::Snapshot { attempt } => self.fork_marked(world, *attempt, index),
                 Piece::Mark(_) => {}
@@ -327,6 +332,9 @@ impl Node {
     pub(crate) fn release<W: World>(&mut self, world: &mut W) {
         let (commit, confirmed) = (self.raft.commit(), self.server.confirmed_read);
         self.reports.read_confirmed(confirmed, world.now_us());
+        while let Some(payload) = self.server.messages.take(commit, |index| self.raft.term_at(index)) {
+            world.bridge().relay.get().expect("it has asked for them")(payload);
+        }
         let Some(leading) = self.server.role.leading() else { return };
         if let Some(sequence) = leading.batches.release(commit, confirmed) {
             world.bridge().release(sequence);

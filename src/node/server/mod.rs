@@ -7,6 +7,7 @@ mod follower_reads;
 mod following;
 mod leading;
 mod load_snapshot;
+pub mod messages;
 mod outage;
 mod questions;
 mod role;
@@ -41,6 +42,7 @@ pub(super) struct LocalServer {
     /// The id of the last read that the core has confirmed.
     confirmed_read: u64,
     pub follower_reads: FollowerReads,
+    pub messages: messages::Messages,
     pub outage: Outage,
     /// This process is a witness, and has not yet heard of a voter with a dataset.
     may_be_last: bool,
@@ -58,6 +60,7 @@ impl LocalServer {
             last_read: 0,
             confirmed_read: 0,
             follower_reads: FollowerReads::new(nonce),
+            messages: Default::default(),
             outage: Outage::default(),
             may_be_last: is_witness,
         }

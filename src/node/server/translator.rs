@@ -271,8 +271,7 @@ fn idempotent(command: &[u8], args: &[Range<usize>]) -> Option<StreamOptions> {
 }
 
 fn is_message(command: &[u8], args: &[Range<usize>]) -> bool {
-    let name = args.first().map_or(&[][..], |name| &command[name.clone()]);
-    name.eq_ignore_ascii_case(b"PUBLISH") || name.eq_ignore_ascii_case(b"SPUBLISH")
+    args.first().is_some_and(|name| super::messages::is_message(&command[name.clone()]))
 }
 
 /// The encoded key and value of a short `SET` without options, or `None` for any other command.
