@@ -80,6 +80,7 @@ impl Desk {
         (view.map, view.version) = (map.cloned().map(Arc::new), view.version + 1);
         view.wanted = seeks_group.then_some(Job::Seeds).into_iter().collect();
         if let Some(map) = map.filter(|map| !map.is_suspended(&self.bridge.status().cluster_id)) {
+            self.bridge.relay.get_or_init(|| super::messages::relay(self));
             // The target of a fence may have left since.
             let groups =
                 map.others().map(|(name, _)| name).chain(map.fence.iter().map(|fence| &fence.target[..]));

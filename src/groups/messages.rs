@@ -50,13 +50,16 @@ struct Queues {
 pub fn relay(desk: &'static Desk) -> Relay {
     let queues = Arc::new(Queues::default());
     Box::new(move |entry| {
-        let is_member = |map: &Arc<Map>| !map.own().has_left && !map.is_suspended(&desk.bridge.status().cluster_id);
+        let is_member =
+            |map: &Arc<Map>| !map.own().has_left && !map.is_suspended(&desk.bridge.status().cluster_id);
         let Some(map) = desk.map().filter(is_member) else { return };
         let mut by_group = queues.lock();
         for (name, _) in map.others() {
             let start = || {
                 let (queues, name) = (queues.clone(), name.to_string());
-                std::thread::Builder::new().name("raft-messages".into()).spawn(move || queues.serve(desk, &name))
+                std::thread::Builder::new()
+                    .name("raft-messages".into())
+                    .spawn(move || queues.serve(desk, &name))
             };
             if by_group.contains_key(name) || start().is_ok() {
                 by_group.entry(name.into()).or_default().push(&entry);
@@ -84,8 +87,11 @@ impl Queues {
         let (mut line, mut was_losing) = (Line::new(desk, To::Group(name.into())), false);
         while let Some(Queue { entries, has_overflowed, .. }) = self.take(name) {
             let words: Vec<&[u8]> = entries.iter().flat_map(|entry| messages_in(entry)).collect();
-            let sent = words.chunks(3 * STEP_MESSAGES).try_for_each(|words| send(|step| line.step(step).map(drop), words));
-            let loss = sent.as_ref().err().map(Failure::reason).or(has_overflowed.then_some("it is too slow"));
+            let sent = words
+                .chunks(3 * STEP_MESSAGES)
+                .try_for_each(|words| send(|step| line.step(step).map(drop), words));
+            let loss =
+                sent.as_ref().err().map(Failure::reason).or(has_overflowed.then_some("it is too slow"));
             if let Some(reason) = loss.filter(|_| !was_losing) {
                 log::warn!("the subscribers of group {name} may miss messages: {reason}");
             }
@@ -96,7 +102,9 @@ impl Queues {
 
 /// Repeats the step only if it was not executed. `HELLO` finds out whether the connection has ended since its last use.
 fn send(mut step: impl FnMut(&[&[u8]]) -> Result<(), Failure>, messages: &[&[u8]]) -> Result<(), Failure> {
-    let is_refusal = |it: &Failure| ["MOVED ", "TRYAGAIN ", "CLUSTERDOWN ", "BUSY "].iter().any(|code| it.reason().starts_with(code));
+    let is_refusal = |it: &Failure| {
+        ["MOVED ", "TRYAGAIN ", "CLUSTERDOWN ", "BUSY "].iter().any(|code| it.reason().starts_with(code))
+    };
     let since = Instant::now();
     loop {
         crate::halt::pass();

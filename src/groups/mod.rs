@@ -21,6 +21,7 @@
 //! | `mover/` | brings slots here, and drives the sweep | no |
 //! | `envoy.rs` | exchanges maps with one other group | no |
 //! | `orders/` | `RAFT.GROUP` and `RAFT.SLOTS` | `run.rs` |
+//! | `messages.rs`, `users.rs` | pass messages and users on to other groups | yes |
 //! | `line.rs`, `desk.rs` | the connections, and the threads that run all this | yes |
 
 pub mod call;
@@ -28,6 +29,7 @@ pub mod desk;
 pub mod envoy;
 mod facts;
 pub mod line;
+mod messages;
 pub mod mover;
 pub mod orders;
 mod records;

@@ -207,7 +207,12 @@ impl Node {
 
     /// Proposes all entries at once, then queues the batches. An entry is sent after its batches were executed, so
     /// its commit also confirms leadership for them. With `passes_on` they may hold messages for other groups.
-    fn propose<W: World>(&mut self, world: &mut W, mut pieces: Vec<Piece>, passes_on: bool) -> Result<(), Fatal> {
+    fn propose<W: World>(
+        &mut self,
+        world: &mut W,
+        mut pieces: Vec<Piece>,
+        passes_on: bool,
+    ) -> Result<(), Fatal> {
         if let Some(timestamp) =
             self.due_timestamp(world, pieces.iter().any(|piece| effects(piece).is_some()))?
         {
@@ -254,7 +259,9 @@ impl Node {
             match piece {
                 Piece::Effects(effects) if passes_on => {
                     index += 1;
-                    self.server.messages.proposed(Position { index, term: self.raft.term() }, effects.payload.clone());
+                    self.server
+                        .messages
+                        .proposed(Position { index, term: self.raft.term() }, effects.payload.clone());
                 }
                 Piece::Effects(_) => index += 1,
                 Piece::Snapshot { attempt } => self.fork_marked(world, *attempt, index),

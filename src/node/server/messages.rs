@@ -39,7 +39,8 @@ mod tests {
         for (index, term, payload) in [(4, 1, "kept"), (9, 1, "replaced"), (6, 3, "later")] {
             messages.proposed(Position { index, term }, payload.into());
         }
-        let taken = [3, 5, 5, 6, 9].map(|commit| messages.take(commit, |index| Some(if index < 5 { 1 } else { 3 })));
+        let taken =
+            [3, 5, 5, 6, 9].map(|commit| messages.take(commit, |index| Some(if index < 5 { 1 } else { 3 })));
         assert_eq!(taken, [None, Some("kept".into()), None, Some("later".into()), None]);
     }
 }

@@ -7,7 +7,7 @@ use crate::node::bridge::ToNode;
 use crate::node::clock;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
-use crate::redis::admin::Admin;
+use crate::redis::admin::{group_users, Admin};
 use crate::redis::clients::{redirect, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
@@ -114,7 +114,11 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         confirms_reads: settings.quorum_reads && !settings.read_lease,
         status: &serving.bridge.status(),
     };
+    let was_group = serving.slots.is_group();
     let taken = state.groups.steps.borrow_mut().take(&mut Local { ctx, serving }, &context, &words);
+    if !was_group {
+        group_users::look(state); // the users of a first group become the deployment's before another can join
+    }
     match taken {
         Ok(reply) => {
             reply.iter().fold(ctx.reply_part(Part::Array(reply.len() as _)), |_, word| ctx.reply_bulk(word))

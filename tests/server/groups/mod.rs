@@ -1,6 +1,8 @@
 //! Several groups on real servers.
 
+mod backups;
 mod chaos;
+mod messages;
 mod moves;
 mod orders;
 
