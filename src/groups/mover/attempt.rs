@@ -156,7 +156,11 @@ impl Attempt {
                 self.carry(records)?;
             }
             Awaited::States => {
-                let [records] = first(bulks(reply)?)?;
+                let [records, generation] = first(bulks(reply)?)?;
+                // A source that was recovered at the same addresses may have lost the fence.
+                if parse::<u64>(&generation)? != self.map.groups[&self.arrival.source].generation {
+                    return Ok(self.give_up(Ending::Retry, "the source was replaced"));
+                }
                 let count = self.carry(records)?;
                 self.backlog.remove(count);
             }

@@ -112,7 +112,7 @@ impl Steps {
             if !context.confirms_reads {
                 server.prove_leadership();
             }
-            return source::take(server, step);
+            return source::take(server, stored.own().generation, step);
         }
         let mut map = (*stored).clone();
         map.set_nodes(context.nodes());

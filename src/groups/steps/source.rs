@@ -19,10 +19,10 @@ const SLICE_CALLS: usize = 16;
 const MODULE_TYPE: u8 = 7;
 
 /// `SCAN` answers with records, the next cursor (empty at the end), the percent that are done, and the keys that have not
-/// fitted. `STATES` answers with a record for each of its first keys.
-pub fn take(server: &mut impl Server, step: &[&[u8]]) -> Result<Words, Failure> {
+/// fitted. `STATES` answers with a record for each of its first keys, and the `generation` of this group.
+pub fn take(server: &mut impl Server, generation: u64, step: &[&[u8]]) -> Result<Words, Failure> {
     match *step {
-        [b"STATES", ref keys @ ..] => Ok(vec![states(server, keys)?.0]),
+        [b"STATES", ref keys @ ..] => Ok(vec![states(server, keys)?.0, text(generation)]),
         [b"SCAN", slots, [b'0', b' ', cursor @ ..]] => {
             let (cursor, mut keys) = scan(server, &parse(slots)?, parse(cursor)?)?;
             let (records, count) = states(server, &keys)?;
