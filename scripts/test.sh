@@ -55,7 +55,7 @@ timed_checks() {
 # These only compute and depend on no clock, so they use the processor time that the timed checks leave.
 idle_checks() {
     renice -n 19 -p "$BASHPID" >/dev/null || true
-    check "other tests" cargo test --workspace --no-fail-fast --lib --bins --test chaos --test log --test tidy --test transcripts --example consensus
+    check "other tests" cargo test --workspace --no-fail-fast --lib --bins --test chaos --test groups --test log --test tidy --test transcripts --example consensus
     check "examples in comments" cargo test --workspace --doc
     check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..200 --kept tests/sim/seeds.txt
     check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..10 --twice

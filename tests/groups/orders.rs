@@ -1,0 +1,80 @@
+//! The words of `RAFT.GROUP` and `RAFT.SLOTS`.
+
+use proptest::prelude::*;
+use redisraft::groups::orders::{List, Order, Request};
+use redisraft::server::slots::Slots;
+
+fn parse(line: &str) -> Result<Request, String> {
+    match &line.split(' ').map(str::as_bytes).collect::<Vec<_>>()[..] {
+        [b"GROUP", words @ ..] => Request::of_group(words),
+        words => Request::of_slots(&words[1..]),
+    }
+}
+
+#[test]
+fn orders_are_read_as_people_type_them() {
+    let slots = || Slots::of([(0, 9), (20, 20)]);
+    let list = |text: &str| text.split_whitespace().map(String::from).collect();
+    let weights = [("a".into(), 0), ("b".into(), 1500), ("c".into(), 1)].into();
+    for (line, order) in [
+        ("GROUP init A", Order::Init { name: "A".into(), is_forced: false }),
+        ("GROUP INIT a force", Order::Init { name: "a".into(), is_forced: true }),
+        ("GROUP JOIN b x:1,y:2 [::1]:3", Order::Join { name: "b".into(), seeds: list("x:1 y:2 [::1]:3") }),
+        ("GROUP LEAVE", Order::Leave),
+        ("GROUP FORGET force", Order::Forget("force".into())),
+        ("GROUP RESUME", Order::Resume { addresses: list(""), is_forced: false }),
+        ("GROUP RESUME x:1 FORCE", Order::Resume { addresses: list("x:1"), is_forced: true }),
+        ("SLOTS move 0-9, 20 to b wait", Order::Move { slots: slots(), target: "b".into(), waits: true }),
+        (
+            "SLOTS MOVE [0-9],[20] TO wait",
+            Order::Move { slots: slots(), target: "wait".into(), waits: false },
+        ),
+        ("SLOTS BALANCE WAIT", Order::Balance { weights: [].into(), is_dry_run: false, waits: true }),
+        (
+            "SLOTS BALANCE a=0,b=1.5 c=0.00001 dryrun",
+            Order::Balance { weights, is_dry_run: true, waits: false },
+        ),
+        ("SLOTS CANCEL m,n o", Order::Cancel(list("m n o"))),
+        ("SLOTS TAKE 0-9 20 FORCE", Order::Take(slots())),
+        ("SLOTS DISCARD 20 0-9", Order::Discard(slots())),
+    ] {
+        assert_eq!(parse(line), Ok(Request::Order(order)), "{line}");
+    }
+    assert_eq!(parse("GROUP list"), Ok(Request::List(List::Groups)));
+    assert_eq!(parse("SLOTS moves"), Ok(Request::List(List::Moves)));
+}
+
+#[test]
+fn a_refusal_names_the_word_or_the_form() {
+    for (line, reason) in [
+        ("GROUP", "RAFT.GROUP LIST"),
+        ("GROUP CREATE a", "unknown subcommand 'CREATE'"),
+        ("GROUP INIT FORCE", "use RAFT.GROUP INIT name"),
+        ("GROUP INIT a/b", "'a/b' is not a name"),
+        ("GROUP JOIN x:1", "use RAFT.GROUP JOIN name host:port"),
+        ("GROUP JOIN b x:70000", "'x:70000'"),
+        ("GROUP LEAVE b", "use RAFT.GROUP LEAVE"),
+        ("SLOTS MOVE 0-9 b", "use RAFT.SLOTS MOVE from-to"),
+        ("SLOTS MOVE TO b", "no slot is named"),
+        ("SLOTS MOVE 0-16384 TO b", "'0-16384' is neither"),
+        ("SLOTS BALANCE a=-1", "'a=-1' is not group=weight"),
+        ("SLOTS BALANCE a=nan", "'a=nan' is not group=weight"),
+        ("SLOTS CANCEL", "use RAFT.SLOTS CANCEL move"),
+        ("SLOTS TAKE 0-9", "use RAFT.SLOTS TAKE from-to .. FORCE"),
+    ] {
+        let error = parse(line).unwrap_err();
+        assert!(error.contains(reason), "{line}: {error}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_words_give_an_order_or_one_line_of_error(
+        command in "GROUP (INIT|JOIN|FORGET|RESUME|)|SLOTS (MOVE|BALANCE|CANCEL|TAKE|DISCARD|)",
+        words in "( (TO|WAIT|FORCE|DRYRUN|a|0-9|[a0-9=:,.\\[\\]\r\né-]{0,6})){0,4}",
+    ) {
+        if let Err(error) = parse(&(command + &words)) {
+            prop_assert!(!error.contains(['\r', '\n']), "{:?}", error);
+        }
+    }
+}
