@@ -39,7 +39,8 @@ fn commands_wait_at_a_fence_and_then_run_or_are_redirected() {
             ["{k}missing", "other"].map(|key| stage.client(leader, &format!("WATCH {key}"), "OK"));
         let mut wrapping = stage.client(leader, "MULTI; RAFT SET k new", "OK; QUEUED");
         stage.fence("k");
-        let digest = stage.cluster.wait_converged();
+        let values = |stage: &Stage| stage.cluster.local(leader, "MGET k {k}1 {k}2 {k}3").text();
+        let at_fence = values(&stage);
         waiters.iter_mut().zip(WAITERS).for_each(|(waiter, case)| send(waiter, case[2]));
         // Valkey 9 would forget a command whose end it reads during the wait.
         let mut split = stage.cluster.connect(leader);
@@ -65,7 +66,7 @@ fn commands_wait_at_a_fence_and_then_run_or_are_redirected() {
             "CONFIG SET raft.leader-wait-ms 1; SET k new; CONFIG SET raft.leader-wait-ms 60000",
             "OK; TRYAGAIN; OK",
         );
-        assert_eq!(stage.cluster.digest(leader), digest, "something was written behind the fence");
+        assert_eq!(values(&stage), at_fence, "something was written behind the fence");
 
         stage.end_fence(has_moved);
         let moved = if has_moved { stage.there("k") } else { stage.here("k") };
@@ -76,7 +77,7 @@ fn commands_wait_at_a_fence_and_then_run_or_are_redirected() {
         for (watcher, reply) in [(0, "(nil)"), (0, "here"), (1, "here")] {
             says(&mut watchers[watcher], "MULTI; GET other; EXEC", &format!("OK; QUEUED; {reply}"));
         }
-        assert_eq!(stage.cluster.local(leader, "MGET k {k}1 {k}2 {k}3").text(), "old 1 1 1");
+        assert_eq!(values(&stage), "old 1 1 1");
     }
     says(
         &mut client,

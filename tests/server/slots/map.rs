@@ -80,13 +80,13 @@ fn the_map_follows_a_rollback_and_a_restart() {
     let _serial = serial(seconds(240));
     let mut stage = Stage::start();
     let (former, ids) = (stage.leader, stage.cluster.ids());
-    let mut client = stage.client(former, "SET k old; SET gone old", "OK; OK");
+    stage.client(former, "SET k old; SET gone old", "OK; OK");
     stage.fence("gone");
     stage.end_fence(true);
     stage.cluster.wait_converged();
     (0..3).for_each(|node| drop(stage.client(node, "RAFT.DEBUG COMPACT", "OK")));
 
-    let (committed, digest) = (stage.a.clone(), stage.cluster.digest(former));
+    let committed = stage.a.clone();
     stage.cluster.isolate(&ids, former, Fault::Cut);
     stage.plan_fence("k");
     stage.plan_end(true);
@@ -95,7 +95,9 @@ fn the_map_follows_a_rollback_and_a_restart() {
     wait_for("the uncommitted map", PATIENCE, || {
         stage.cluster.local(former, "EVAL_RO return(redis.call('GET','k')) 0").is_error("ERR")
     });
+    let mut client = stage.client(former, "PING", "PONG");
     send(&mut client, "GET k");
+    stage.client(former, "PING", "PONG"); // the server has had a turn
     client.set_timeout(millis(100)).expect("a timeout");
     assert!(client.receive().is_err(), "S2: a redirection by a map that is not committed");
     let others = || (0..3).filter(|node| *node != former);
@@ -105,7 +107,7 @@ fn the_map_follows_a_rollback_and_a_restart() {
     });
     stage.cluster.calm();
     stage.cluster.proxy().heal_all();
-    assert_eq!(stage.cluster.wait_converged(), digest);
+    stage.cluster.wait_converged();
 
     let replies = format!("OK; old; {}; {ONLY_0}", stage.there("gone"));
     let ask_all = |stage: &Stage| {

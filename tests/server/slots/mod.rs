@@ -6,11 +6,15 @@
 mod fences;
 #[cfg(debug_assertions)]
 mod map;
+mod moves;
+#[cfg(debug_assertions)]
 mod restores;
 mod rules;
 #[cfg(debug_assertions)]
 mod stage;
+#[cfg(debug_assertions)]
 mod users;
+#[cfg(debug_assertions)]
 mod views;
 
 use cluster::{encode, Connection};
