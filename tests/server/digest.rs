@@ -16,9 +16,11 @@ fn stray_module(directory: &tempfile::TempDir) -> PathBuf {
 }
 
 fn start(directory: &tempfile::TempDir) -> Cluster {
-    let arguments = format!("--loadmodule {}", stray_module(directory).display());
-    let mut cluster =
-        Cluster::start_with(&Options { server_arguments: Some(arguments), ..Options::default() });
+    start_with(Some(format!("--loadmodule {}", stray_module(directory).display())))
+}
+
+fn start_with(server_arguments: Option<String>) -> Cluster {
+    let mut cluster = Cluster::start_with(&Options { server_arguments, ..Options::default() });
     cluster.calm();
     let mut client = cluster.client();
     for command in [
@@ -116,8 +118,7 @@ fn a_leader_with_another_dataset_hands_over_and_takes_that_of_the_others() {
 #[test]
 fn nodes_agree_about_data_that_has_expired_and_about_vector_sets() {
     let _serial = serial(seconds(240));
-    let directory = tempfile::tempdir().expect("a directory");
-    let mut cluster = start(&directory);
+    let mut cluster = start_with(None);
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader);
     assert!(connection.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());

@@ -92,11 +92,12 @@ fn memory_and_disk() {
     cluster.kill(1);
     let (mut leader, values) = (cluster.connect(0), noise(1, 2 * MB as usize));
     assert!(leader.run(&format!("CONFIG SET raft.log-max-file-size {megabytes}mb")).is_ok());
+    assert!(leader.run("CONFIG SET rdbcompression no").is_ok());
     let mut peak = Peak::watch(&cluster);
     println!("| while | most memory, MB | most disk | entries at the end | snapshot, MB |");
     for written in 1..=megabytes {
         let set = |at: usize| encode(&["SET", &format!("{written}:{at}"), &values[at * 10_000..][..10_000]]);
-        leader.send_raw(&(0..100).flat_map(set).collect::<Vec<_>>()).unwrap();
+        leader.send_raw(&(0..100).map(set).collect::<Vec<_>>().concat()).unwrap();
         (0..100).for_each(|_| assert!(leader.receive().unwrap().is_ok()));
         if written % megabytes.div_ceil(10) == 0 {
             peak.show(&cluster, &format!("the dataset grows to {written} MB"));
