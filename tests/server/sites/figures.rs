@@ -6,6 +6,7 @@
 use super::{apart, form, with_witness, WITNESS};
 use cluster::load::noise;
 use cluster::{encode, millis, number_of, seconds, serial, wait_for, Cluster, PATIENCE};
+use redisraft::log::{Entry, Kind, Log, WriteRequest};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -85,7 +86,7 @@ fn benchmark(port: u16, clients: u64, writes: u64) -> Command {
 #[ignore = "a measurement"]
 fn memory_and_disk() {
     let _serial = serial(seconds(7200));
-    let (megabytes, entries) = (number_of("MEGABYTES", 1000), number_of("ENTRIES", 1_450_000));
+    let (megabytes, entries) = (number_of("MEGABYTES", 1000), number_of("ENTRIES", 350_000));
     let mut cluster =
         with_witness(&[&cluster::CALM[..], &["log-segment-size=64mb", "leader-wait-ms=60000"]].concat());
     // One machine must hold it all, so only the leader has the dataset, and it makes snapshots only for the witness.
@@ -93,7 +94,7 @@ fn memory_and_disk() {
     let (mut leader, values) = (cluster.connect(0), noise(1, 2 * MB as usize));
     assert!(leader.run(&format!("CONFIG SET raft.log-max-file-size {megabytes}mb")).is_ok());
     assert!(leader.run("CONFIG SET rdbcompression no").is_ok());
-    let mut peak = Peak::watch(&cluster);
+    let peak = Peak::watch(&cluster);
     println!("| while | most memory, MB | most disk | entries at the end | snapshot, MB |");
     for written in 1..=megabytes {
         let set = |at: usize| encode(&["SET", &format!("{written}:{at}"), &values[at * 10_000..][..10_000]]);
@@ -112,20 +113,45 @@ fn memory_and_disk() {
     };
     write_short(&cluster, entries);
     peak.show(&cluster, &format!("{entries} short entries are added"));
-    cluster.kill(WITNESS);
-    cluster.server(WITNESS).relaunch();
-    peak = Peak::watch(&cluster);
-    cluster.server(WITNESS).wait_ready();
-    super::until(&cluster, WITNESS, "RAFT.HEALTH", "ready");
-    peak.show(&cluster, "it starts again");
+    let received = cluster.number(WITNESS, "raft_snapshots_received");
     let (before, mut added) = (cluster.number(WITNESS, "raft_commit_index"), 0);
     assert!(cluster.connect(WITNESS).run("RAFT.DEBUG COMPACT ASYNC 1").is_ok());
-    while cluster.number(WITNESS, "raft_snapshots_received") == 0 {
+    while cluster.number(WITNESS, "raft_snapshots_received") == received {
         write_short(&cluster, 1000);
         added = cluster.number(WITNESS, "raft_commit_index") - before;
     }
     peak.show(&cluster, &format!("it fetches a snapshot beside {added} more"));
     print_machine();
+}
+
+/// The entries are put into the log of a stopped witness, because a running one would have them purged.
+#[test]
+#[ignore = "a measurement"]
+fn memory_with_a_long_log() {
+    let _serial = serial(seconds(3600));
+    let mut cluster = with_witness(&[]);
+    let directory = cluster.log_directory(WITNESS);
+    (0..3).for_each(|node| cluster.kill(node));
+    for entries in [1_500_000, 5_000_000] {
+        let mut log = Log::open(&directory, Default::default(), Box::new(|| ())).unwrap().0;
+        let (term, mut id) = (log.hard_state().term, 0);
+        let writes = ["1", "a longer value"]
+            .map(|value| Entry::new(0, term, Kind::Normal, encode(&["SET", "short", value]).into()));
+        while log.last_index() < entries {
+            let entry = |index| Entry { index, ..writes[index as usize % 2].clone() };
+            let entries = (log.last_index() + 1..).take(100_000).map(entry).collect();
+            id += 1;
+            log.submit(WriteRequest { id, entries, ..WriteRequest::default() });
+            wait_for("the disk", PATIENCE, || log.durable().unwrap() == id);
+        }
+        drop(log);
+        cluster.server(WITNESS).relaunch();
+        let peak = Peak::watch(&cluster);
+        cluster.server(WITNESS).wait_ready();
+        wait_for("the node", PATIENCE, || cluster.number(WITNESS, "raft_log_entries") >= entries as i64);
+        peak.show(&cluster, "it starts");
+        cluster.kill(WITNESS);
+    }
 }
 
 /// The milliseconds from `kill -9` of the leader to the next answered write, and whether the witness has led.
