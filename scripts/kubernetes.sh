@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the chart by helm against a real control plane, and plays the scenarios of tests/kubernetes/scenarios.py under
 # a writer. Kubelet, DNS and volumes are a stand-in. All runs in namespaces of its own. It needs root and micromamba.
-#   scripts/kubernetes.sh [SCENARIO ..]    life, disasters, secrets, witness, manifest; without one, all
+#   scripts/kubernetes.sh [SCENARIO ..]    life, disasters, secrets, witness, groups, manifest; without one, all
 # Tools and images are kept in target/kubernetes/. REDISRAFT_SO and RAFTLOG_TOOL name other files than the debug build's.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"

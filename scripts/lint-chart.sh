@@ -53,6 +53,9 @@ takes 'redis_up{job="redis-raft/default/redis"} == 0 or up{job=' \
     --set metrics.enabled=true,metrics.serviceMonitor.enabled=true,metrics.rules.enabled=true,metrics.dashboard.enabled=true
 takes "name: copier" --set-json 'sidecars=[{"name":"copier"}],extraVolumes=[{"name":"x"}],extraVolumeMounts=[{"name":"x"}]' \
     --set backups.existingClaim=shared,podLabels.a=b,commonLabels.c=d,podAnnotations.e=f,'image.pullSecrets={g}',nodeSelector.h=i
+group='group.name=b,group.seeds={redis:6379,c.other.svc:6379}'
+takes "raft.group-seeds redis:6379,c.other.svc:6379" --set "$group,auth.existingSecret=redis"
+takes "team: shards" --set 'group.name=a,networkPolicy.groups[0].namespaceSelector.matchLabels.team=shards'
 
 refuses "there is no majority" replicas=0
 refuses "two replicas have no majority" replicas=2
@@ -68,6 +71,11 @@ refuses "config.requirepass cannot be set: use auth" config.requirepass=x
 refuses "the chart forms the cluster" 'config.raft\.bootstrap=3'
 refuses "restore.until needs a directory" restore.until=now
 refuses "need auth.enabled" auth.enabled=false,auth.usersSecret=users
+refuses "group.seeds needs group.name" 'group.seeds={redis:6379}'
+refuses "write each as host:port" 'group.name=b,group.seeds={redis}'
+refuses "all groups have one password" "$group"
+refuses "the users of the first one" "$group,auth.existingSecret=redis,auth.usersSecret=users"
+refuses "would evict a group's map" group.name=a,config.maxmemory-policy=allkeys-lru
 refuses "tls.authClients needs" tls.authClients=true
 refuses "need metrics.enabled" metrics.serviceMonitor.enabled=true
 

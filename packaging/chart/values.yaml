@@ -43,6 +43,13 @@ witness:
   tolerations: []
   nodeAffinity: {}
 
+# Several releases can share the slots, each as one group.
+group:
+  # Empty: this release is a cluster of its own.
+  name: ""
+  # Services of other groups, such as redis:6379, through which this one joins. Empty in the first group.
+  seeds: []
+
 auth:
   enabled: true
   # A Secret with the key `password`, and during a change also `previous-password`. Empty: the chart makes one.
@@ -96,6 +103,9 @@ networkPolicy:
   # Who may reach the ports for clients and replicas. The default is every pod of the namespace.
   clients:
     - podSelector: {}
+  # The pods of the other groups, if group.name is set. The default is this chart's pods in the namespace.
+  groups:
+    - podSelector: {matchLabels: {app.kubernetes.io/name: redis-raft}}
   # Who may reach the exporter.
   monitoring:
     - namespaceSelector: {}

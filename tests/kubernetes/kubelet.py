@@ -325,6 +325,7 @@ class Kubelet:
             # Like kube-proxy, a Service falls back on pods that are being deleted.
             serving = ready or [it for it in part["endpoints"] or [] if it["conditions"]["serving"]]
             services[namespace, service] = [it["addresses"][0] for it in serving]
+            lines += [f"{address} {service}.{namespace}.svc" for address in services[namespace, service][-1:]]
             for it in filter(lambda it: "hostname" in it, ready):
                 name = f"{it['hostname']}.{service}"
                 lines.append(f"{it['addresses'][0]} {name}.{namespace}.svc.cluster.local {name}.{namespace}.svc {name}")

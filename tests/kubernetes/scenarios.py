@@ -454,6 +454,46 @@ def witness(release: Release) -> None:
     release.uninstall()
 
 
+def groups(release: Release) -> None:
+    """The second group is in another namespace. The writer is plain, so it is told when its list has moved."""
+    other = Release(release.kubelet, "groups-b")
+    with release.step("install, and become the first group", servers=0):
+        patient = {"raft.move-pause": "10s", "raft.leader-wait-ms": 20000}
+        release.helm({"image.tag": "redis-8.0", "group.name": "a", "config": patient}, "--wait")
+        release.start_writer([release.password()])
+        release.settle(3)
+        release.hand_over("redis-1")
+        release.cli("RAFT.GROUP", "INIT", "a")
+
+    with release.step("add a group of two pods and a witness"):
+        other.secret("password", {"password": release.password()})
+        values = {"replicas": 2, "witness.enabled": True, "auth.existingSecret": "password"}
+        other.helm(release.values | values | {"group.name": "b", "group.seeds": ["redis.groups.svc:6379"]}, "--wait")
+        other.settle(2, witness=True)
+        wait_for("the group to join", lambda: other.field("raft_groups") == 2)
+        release.cli("ACL", "SETUSER", "by-hand")
+        wait_for("the user", lambda: "by-hand" in other.cli("ACL", "USERS"))
+
+    def balance(slots_of_other: int, *weights: str) -> None:
+        release.cli("RAFT.SLOTS", "BALANCE", *weights, "WAIT")
+        wait_for("the slots", lambda: other.field("raft_slots_owned") == slots_of_other)
+        wait_for("the first group to know", lambda: release.field("raft_slots_owned") == 16384 - slots_of_other)
+
+    with release.step("give it half of the slots, and then all"):
+        balance(8192)
+        balance(16384, "a=0")
+        release.writer.addresses = lambda: release.kubelet.services[other.namespace, "redis"]
+
+    with release.step("take the slots back, and remove the group"):
+        balance(0, "b=0")
+        release.writer.addresses = lambda: release.kubelet.services[release.namespace, "redis"]
+        wait_for("the group to leave", lambda: other.cli("RAFT.GROUP", "LEAVE"))
+        other.uninstall()
+        wait_for("one group", lambda: release.field("raft_groups") == 1)
+    release.writer.stop()
+    release.uninstall()
+
+
 def manifest(release: Release) -> None:
     with release.step("apply packaging/kubernetes.yaml, and restart it", may_fail=True):
         release.secret("redis-raft", {"password": "secret"})
@@ -468,7 +508,7 @@ def manifest(release: Release) -> None:
 
 
 def main() -> None:
-    scenarios = {scenario.__name__: scenario for scenario in (life, disasters, secrets, witness, manifest)}
+    scenarios = {scenario.__name__: scenario for scenario in (life, disasters, secrets, witness, groups, manifest)}
     work, images, *names = sys.argv[1:]
     if not set(names) <= set(scenarios):
         sys.exit(f"the scenarios are {', '.join(scenarios)}")

@@ -22,11 +22,13 @@ cli() {
     REDISCLI_AUTH=$(<$RUN/password) redis-cli -e "${tls[@]}" --user $OWN_USER "$@"
 }
 
+peer_password() {
+    if [ -e /etc/raft-auth/password ]; then cat /etc/raft-auth/password; else echo none; fi
+}
+
 # ask POD COMMAND..
 ask() {
-    local password=none
-    [ ! -e /etc/raft-auth/password ] || password=$(</etc/raft-auth/password)
-    REDISCLI_AUTH=$password timeout 5 redis-cli -e "${tls[@]}" --user $PEER_USER -h "$1.$DOMAIN" "${@:2}"
+    REDISCLI_AUTH=$(peer_password) timeout 5 redis-cli -e "${tls[@]}" --user $PEER_USER -h "$1.$DOMAIN" "${@:2}"
 }
 
 # read_info POD: fills `info` with INFO raft of this pod or another one, without the prefix raft_.
@@ -70,12 +72,18 @@ password_rules() {
     done
 }
 
+# The rights of $PEER_USER, as whom groups also call each other.
+peer_rules() {
+    printf '+raft.node +raft.info'
+    ! grep -q '^raft.group-name ' /etc/raft/node.conf || printf ' +raft.group +raft.slots +raft.step +raft.changes +raft.users'
+}
+
 # acl_file USERS: the chart's users, and these lines, which may define `default`.
 acl_file() {
     local passwords
     passwords=$(password_rules) || return
     grep -Eq '^\s*user default( |$)' <<<"$1" || echo "user default on ${passwords% } ~* &* +@all"
-    echo "user $PEER_USER on ${passwords% } +raft.node +raft.info"
+    echo "user $PEER_USER on ${passwords% } $(peer_rules)"
     echo "user $OWN_USER on >$(<$RUN/password) ~* &* +@all"
     echo "$1"
 }

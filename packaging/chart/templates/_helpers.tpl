@@ -106,6 +106,12 @@ raft.cluster-name {{ include "raft.name" . }}.{{ .Release.Namespace }}
 raft.replace-lost-nodes yes
 raft.share-config yes
 raft.join-timeout 20s
+{{- with .Values.group.name }}
+raft.group-name {{ . }}
+{{- end }}
+{{- with .Values.group.seeds }}
+raft.group-seeds {{ join "," . }}
+{{- end }}
 {{- range .Values.modules }}
 loadmodule {{ . }}
 {{- end }}

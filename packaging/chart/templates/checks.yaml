@@ -26,6 +26,7 @@
   "^raft\\.backup-" "use backups"
   "^raft\\.witness$" "use witness.enabled"
   "^raft\\.(voter|priority)$" "all pods would have the same value"
+  "^raft\\.group-" "use group"
   "^loadmodule$" "use modules"
   "^(appendonly|save|cluster-enabled|replicaof|slaveof|raft\\.persist)$" "the log on the volume keeps the data"
   "^(port|bind|dir|dbfilename|daemonize|include|unixsocket.*)$" "the chart's scripts depend on it"
@@ -47,6 +48,21 @@
 {{- fail "metrics.serviceMonitor and metrics.dashboard need metrics.enabled" -}}
 {{- else if and .Values.metrics.rules.enabled (not .Values.metrics.serviceMonitor.enabled) -}}
 {{- fail "metrics.rules need metrics.serviceMonitor.enabled, which names the job that they look at" -}}
+{{- end -}}
+
+{{- range .Values.group.seeds -}}
+{{- if not (regexMatch "^[^\\s,/]+:[0-9]+$" .) -}}
+{{- fail (printf "group.seeds has %q: write each as host:port, such as redis:6379" .) -}}
+{{- else if not $.Values.group.name -}}
+{{- fail "group.seeds needs group.name" -}}
+{{- else if and $.Values.auth.enabled (not $.Values.auth.existingSecret) -}}
+{{- fail "all groups have one password: set auth.existingSecret to the Secret of the first group" -}}
+{{- else if $.Values.auth.usersSecret -}}
+{{- fail "all groups have the users of the first one: set auth.usersSecret only in the release without group.seeds" -}}
+{{- end -}}
+{{- end -}}
+{{- if and .Values.group.name (get .Values.config "maxmemory-policy" | toString | lower | hasPrefix "allkeys") -}}
+{{- fail "an allkeys policy would evict a group's map of slots: set config.maxmemory-policy to noeviction or a volatile one" -}}
 {{- end -}}
 
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raft.name" .) -}}

@@ -51,6 +51,10 @@ spec:
     - from: {{- toYaml . | nindent 8 }}
       ports: [{port: 6379}, {port: 6380}]
     {{- end }}
+    {{- if and .Values.group.name .Values.networkPolicy.groups }}
+    - from: {{- toYaml .Values.networkPolicy.groups | nindent 8 }}
+      ports: [{port: 6379}]
+    {{- end }}
     {{- if and .Values.metrics.enabled .Values.networkPolicy.monitoring }}
     - from: {{- toYaml .Values.networkPolicy.monitoring | nindent 8 }}
       ports: [{port: 9121}]
