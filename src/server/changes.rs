@@ -46,7 +46,7 @@ fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(&word[..word.len().min(64)]).into_owned()
 }
 
-/// Passes the reply to `send` in pieces of whole words, the same in RESP2 and RESP3. The error is the reply otherwise.
+/// Passes the reply to `send` in pieces, which are the same in RESP2 and RESP3. The error is the reply otherwise.
 pub fn reply(outcome: &Outcome, mut send: impl FnMut(&[u8])) -> Result<(), String> {
     let error = match outcome {
         Outcome::Entries { next, entries } => {

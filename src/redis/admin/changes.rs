@@ -75,15 +75,6 @@ pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 fn send(ctx: &Ctx, words: &[&Str], outcome: &Outcome) -> Done {
     acl::refusal_of_known(ctx, words)
         .or_else(|| acl::refusal_of_administrative(ctx, words))
-        .or_else(|| changes::reply(outcome, |piece| send_piece(ctx, piece)).err())
+        .or_else(|| changes::reply(outcome, |piece| placeholder::append_reply(ctx.client_id(), piece)).err())
         .map_or(Done, |error| ctx.reply_error(&error))
-}
-
-/// The module API takes a reply word by word. One copy into the client's output is faster, but pauses its I/O thread.
-fn send_piece(ctx: &Ctx, piece: &[u8]) {
-    const LONG_BYTES: usize = 16 << 10;
-    match piece.len() < LONG_BYTES {
-        true => _ = ctx.reply_encoded(piece),
-        false => placeholder::append_reply(ctx.client_id(), piece),
-    }
 }
