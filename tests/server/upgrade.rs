@@ -194,3 +194,41 @@ fn nodes_of_the_former_version_elect_nobody_while_a_shortened_lease_lasts() {
     });
     assert!(Instant::now() >= lasts_until, "a write was answered during the lease of the dead leader");
 }
+
+#[test]
+fn the_former_version_is_never_a_member_of_a_group() {
+    let _serial = serial(seconds(400));
+    let Some(former) = former_module() else { return };
+    let (library, module_arguments) = (Some(former.clone()), vec!["election-timeout=3000".into()]);
+    let mut cluster =
+        Cluster::start_with(&Options { size: 2, library, module_arguments, ..Options::default() });
+    cluster.client().repeat(&["SET", "k", "v"]);
+    let [refused, accepted] = [0, 1].map(|node| {
+        upgrade(&mut cluster, node, false);
+        cluster.wait_converged();
+        lead(&mut cluster, 0);
+        cluster.serving_leader();
+        cluster.connect(0).run("RAFT.GROUP INIT a")
+    });
+    assert!(
+        refused.is_error("ERR") && refused.text().contains(&format!("node {}", cluster.id(1))),
+        "{refused}"
+    );
+    assert!(!accepted.is_error(""), "{accepted}");
+    assert_eq!(cluster.client().repeat(&["GET", "k"]).text(), "v");
+
+    let joiner = cluster.grow();
+    let refusal = cluster.join(joiner, 0);
+    assert!(refusal.text().contains("only release 0.3"), "{refusal}");
+    upgrade(&mut cluster, joiner, false);
+    join(&cluster, joiner, 0);
+
+    cluster.server(1).terminate();
+    cluster.server(1).upgrade(None, Some(former));
+    cluster.server(1).relaunch();
+    assert_ne!(cluster.server(1).wait_exit(), Some(0));
+    assert!(cluster.server(1).log_text().contains("membership entry: malformed"));
+    cluster.server(1).upgrade(None, None);
+    cluster.restart(1);
+    wait_field(&cluster, 1, "raft_group", "a");
+}
