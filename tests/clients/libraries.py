@@ -35,7 +35,7 @@ NO_RESEND = ["*/restart/errors", "sentinel/*/transfers/errors", "data-port/*/tra
 # It does so for a transaction only.
 NO_MULTI_RESEND = ["*-multi/restart/errors"]
 SENTINEL_ERRORS = ["*/sentinel*/restart/errors", "sentinel/sentinel*/errors", "data-port/sentinel/*/errors"]
-MULTI_NOT_REDIRECTED = ["default/cluster-multi/*/errors"]
+MULTI_NOT_REDIRECTED = ["default/cluster-multi/*/errors", "groups/cluster-multi/*/errors"]
 # A second command fails while the library drops the dead node.
 SLOW_TO_DROP = ["*/cluster*/kill/errors", "*/cluster*/cable/errors"]
 # At an event node-redis drops its connection to the former master, and resends. A busy machine may make it so late that the

@@ -43,7 +43,7 @@ class Row:
         self.operations[self.last_number] = (scenario, verdict == "ok")
 
     def effects(self, leader):
-        return Counter(map(int, leader.call(f"LRANGE {{{self.name}}} 0 -1")))
+        return Counter(map(int, leader.call_owner(f"LRANGE {{{self.name}}} 0 -1")))
 
     def accepted(self):
         return {number for number, (_, succeeded) in self.operations.items() if succeeded}

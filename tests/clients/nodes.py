@@ -8,6 +8,7 @@ import sys
 import time
 
 PATIENCE_S = 60
+MAX_REDIRECTIONS = 5
 PEER_PORT_DISTANCE = 10000
 INSIDE = "REDISRAFT_PRIVATE_NETWORK"
 # The switch has a hardware address of its own, which would otherwise change when a cable is pulled.
@@ -17,7 +18,7 @@ ip link set lo up
 ip link add switch address 02:00:00:00:00:fe type bridge
 ip address add 10.99.0.254/24 dev switch
 ip link set switch up
-for n in 1 2 3; do
+for n in 1 2 3 4 5 6; do
     ip netns add m$n
     ip link add cable$n type veth peer name eth0 netns m$n
     ip link set cable$n master switch up
@@ -65,6 +66,12 @@ def read_reply(stream):
     if kind == "*":
         return [read_reply(stream) for _ in range(int(rest))]
     return stream.read(int(rest) + 2)[:-2].decode() if kind == "$" else rest
+
+
+def call(address, line):
+    with socket.create_connection(address, timeout=PATIENCE_S) as connection:
+        connection.sendall(line.encode() + b"\r\n")
+        return read_reply(connection.makefile("rb"))
 
 
 def is_free(port):
@@ -115,9 +122,19 @@ class Node:
         subprocess.check_call(["ip", "link", "set", f"cable{self.number}", state])
 
     def call(self, line):
-        with socket.create_connection((self.host, self.port), timeout=PATIENCE_S) as connection:
-            connection.sendall(line.encode() + b"\r\n")
-            return read_reply(connection.makefile("rb"))
+        return call((self.host, self.port), line)
+
+    def call_owner(self, line):
+        """As `call`, but follows redirections."""
+        address = (self.host, self.port)
+        for _ in range(MAX_REDIRECTIONS):
+            try:
+                return call(address, line)
+            except Refused as error:
+                if not str(error).startswith("MOVED "):
+                    raise
+                address = tuple(str(error).split()[2].split(":"))
+        raise Refused(f"{line} is redirected in a circle")
 
     def info(self):
         """The fields of INFO raft, or none if the node does not answer."""
@@ -128,9 +145,9 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, directory, settings):
+    def __init__(self, directory, settings, first=1):
         port = free_ports(6)
-        self.nodes = [Node(at + 1, port + 2 * at, directory / f"node{at + 1}", settings) for at in range(3)]
+        self.nodes = [Node(first + at, port + 2 * at, directory / f"node{first + at}", settings) for at in range(3)]
 
     def form(self):
         first = self.nodes[0]
@@ -155,9 +172,39 @@ class Cluster:
     def hand_over(self):
         """Makes the next node the leader."""
         leader = self.leader()
-        leader.call(f"RAFT.TRANSFER_LEADER {leader.number % 3 + 1}")
+        leader.call(f"RAFT.TRANSFER_LEADER {self.nodes[leader.number % 3].number}")
         self.leader()
 
     def stop(self):
         for node in self.nodes:
             node.kill()
+
+
+class Groups(Cluster):
+    """The cluster that clients are given, which becomes group `a`, and a second one for group `b`."""
+
+    def __init__(self, directory, settings):
+        super().__init__(directory, settings)
+        self.directory, self.settings, self.second = directory, settings, None
+
+    def add_second(self):
+        self.second = Cluster(self.directory, self.settings, first=4)
+        self.second.form()
+        leader = self.leader()
+        leader.call("RAFT.GROUP INIT a")
+        self.second.leader().call(f"RAFT.GROUP JOIN b {leader.host}:{leader.port}")
+
+    def move(self, slots, target):
+        """Waits until all nodes know the new owner, and the former one has deleted its keys."""
+        before = self.leader().info()["raft_slots_epoch"]
+        self.leader().call(f"RAFT.SLOTS MOVE {slots} TO {target} WAIT")
+
+        def is_done(info):
+            return info.get("raft_slots_epoch", before) != before and info["raft_slots_unswept"] == "0"
+
+        wait_for(f"the move of {slots}", lambda: all(is_done(node.info()) for node in self.nodes + self.second.nodes))
+
+    def stop(self):
+        super().stop()
+        if self.second:
+            self.second.stop()

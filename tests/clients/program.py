@@ -51,6 +51,9 @@ class Program:
     def directory(self):
         return TARGET / self.name
 
+    def modes_in(self, setup):
+        return self.modes.get("default" if setup == "groups" else setup)
+
     def missing_packages(self):
         """The Debian packages that must be installed first."""
         missing = [package for package in self.apt if not is_installed(package)]

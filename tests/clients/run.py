@@ -1,7 +1,7 @@
-"""Runs client programs side by side against a cluster whose leader changes. Started by scripts/clients.sh.
+"""Runs client programs side by side against a cluster whose leader changes, or which grows to two groups. Started by scripts/clients.sh.
 
 Each cell of the table is `errors / longest gap in seconds / lost / doubled`. The run fails for a lost effect, a stuck client,
-an error or a doubled effect at a planned hand-over, and more than one of either at a crash, unless the program's entry names
+an error or a doubled effect at a hand-over or a move, and more than one of either at a crash, unless the program's entry names
 the fault as known. Gaps are not judged.
 """
 
@@ -17,13 +17,15 @@ from fnmatch import fnmatch
 import frameworks
 import libraries
 from load import Load
-from nodes import INSIDE, PATIENCE_S, Cluster, enter_private_network
+from nodes import INSIDE, PATIENCE_S, Cluster, Groups, enter_private_network
 from program import TARGET
 
 PROGRAMS = libraries.PROGRAMS + frameworks.PROGRAMS
 SENTINEL_PORT = "sentinel-port={sentinel_port}"
 # The module's settings. `default` has no Sentinel clients, and in `data-port` they ask the data ports.
 SETUPS = {"default": [], "data-port": [], "sentinel": [SENTINEL_PORT], "proxy": [SENTINEL_PORT, "follower-proxy=yes"]}
+# The cluster clients of `default`, with scenarios of its own. A busy machine must not fail a move.
+SETUPS["groups"] = ["move-pause=60000"]
 # With these settings a machine that stands still for seconds causes no election and no error.
 UNHURRIED = ["election-timeout=10000", "leader-wait-ms=60000", "transfer-timeout=30000", "disk-stall-limit=0"]
 # How often a client tries in vain until every node knows the new leader depends on the load of the machine.
@@ -63,6 +65,29 @@ def cable(cluster, load):
     leader.set_cable("up")
 
 
+def grow(groups, load):
+    groups.add_second()
+    load.wait_recovered()
+    groups.move("8192-16383", "b")
+
+
+def swap(groups, load):
+    """The key of every row moves, and the nodes that the clients were given have no slot for a while."""
+    groups.move("0-8191", "b")
+    load.wait_recovered()
+    groups.move("8192-16383", "a")
+
+
+def shrink(groups, load):
+    groups.move("0-8191", "a")
+    load.wait_recovered()
+    groups.second.leader().call("RAFT.GROUP LEAVE")
+    load.wait_recovered()
+    groups.second.stop()
+
+
+# Each of these needs the one before.
+RESIZES = {scenario.__name__: scenario for scenario in [grow, swap, shrink]}
 SCENARIOS = {scenario.__name__: scenario for scenario in [steady, transfers, restart, kill, cable]}
 CRASHES = ["kill", "cable"]
 
@@ -73,7 +98,8 @@ def run(setup, programs, scenarios, options):
     directory = TARGET / "logs" / (f"{setup}-cable" if needs_timeouts else setup)
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
-    cluster = Cluster(directory, SETUPS[setup] + ([] if needs_timeouts else UNHURRIED) + options.set)
+    kind = Groups if setup == "groups" else Cluster
+    cluster = kind(directory, SETUPS[setup] + ([] if needs_timeouts else UNHURRIED) + options.set)
     load = Load(patience_s=PATIENCE_S if options.short else 25)
     has_port = SENTINEL_PORT in SETUPS[setup]
     environment = {
@@ -87,7 +113,7 @@ def run(setup, programs, scenarios, options):
         cleanup.callback(load.stop)
         cluster.form()
         for program in programs:
-            load.start(program, program.modes[setup], environment, directory)
+            load.start(program, program.modes_in(setup), environment, directory)
         load.wait_recovered(3 * PATIENCE_S)
         for scenario in scenarios:
             # Plain clients know only the first node, so another one must crash.
@@ -97,7 +123,7 @@ def run(setup, programs, scenarios, options):
                 load.wait_recovered()
             load.begin(scenario, cluster.leader())
             load.wait_recovered()
-            SCENARIOS[scenario](cluster, load)
+            (SCENARIOS | RESIZES)[scenario](cluster, load)
             cluster.leader()
             load.wait_recovered()
         load.count_effects(cluster.leader())
@@ -111,7 +137,7 @@ def faults(setup, row, scenario):
         "lost": outcome.lost > 0,
         "stuck": outcome.stuck,
         "doubled": outcome.doubled > allowed,
-        "errors": len(outcome.errors) > allowed and scenario in SCENARIOS,
+        "errors": len(outcome.errors) > allowed and scenario in SCENARIOS | RESIZES,
     }
     return [f"{setup}/{row.mode}/{scenario}/{fault}" for fault, is_found in found.items() if is_found]
 
@@ -144,7 +170,7 @@ def parse_options():
     parser = argparse.ArgumentParser(prog="scripts/clients.sh", description=__doc__)
     names = [program.name for program in PROGRAMS]
     parser.add_argument("programs", nargs="*", help=f"some of {', '.join(names)}; by default all")
-    parser.add_argument("--short", action="store_true", help="three libraries; hand-overs and kill -9 only")
+    parser.add_argument("--short", action="store_true", help="three libraries; hand-overs, kill -9 and moves only")
     parser.add_argument("--setup", action="append", choices=SETUPS, help="may be repeated; by default all")
     parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="may be repeated; by default all")
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of the module")
@@ -157,7 +183,12 @@ def parse_options():
         parser.error(f"there is no program {name}: choose from {', '.join(names)}")
     chosen = options.programs or [program.name for program in PROGRAMS if program.short or not options.short]
     options.programs = [program for program in PROGRAMS if program.name in chosen]
+    if options.scenario and "groups" in (options.setup or []):
+        parser.error(f"the setup groups takes no --scenario: it runs {', '.join(RESIZES)}")
+    options.setup = options.setup or [name for name in SETUPS if name != "groups" or not options.scenario]
     options.scenario = options.scenario or (["transfers", "kill"] if options.short else list(SCENARIOS))
+    if options.setup == ["groups"]:
+        options.scenario = []
     return options
 
 
@@ -179,11 +210,12 @@ def main():
         print("the pulled cable is left out: this system makes no network namespaces")
         options.scenario.remove("cable")
     failures = []
-    for setup in options.setup or SETUPS:
-        taking_part = [program for program in programs if setup in program.modes]
+    for setup in options.setup:
+        taking_part = [program for program in programs if program.modes_in(setup)]
+        chosen = RESIZES if setup == "groups" else options.scenario
         # Only the cable needs short timeouts. On a busy machine they would expire in the other scenarios too.
         for is_cable in [False, True]:
-            scenarios = [name for name in options.scenario if (name == "cable") == is_cable]
+            scenarios = [name for name in chosen if (name == "cable") == is_cable]
             if taking_part and scenarios:
                 failures += report(setup, run(setup, taking_part, scenarios, options), scenarios, options)
     if failures:
