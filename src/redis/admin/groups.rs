@@ -7,7 +7,7 @@ use crate::node::bridge::ToNode;
 use crate::node::clock;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
-use crate::redis::admin::{group_users, Admin};
+use crate::redis::admin::{group_users, migrations, Admin};
 use crate::redis::clients::{redirect, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
@@ -58,7 +58,10 @@ pub fn group_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 }
 
 pub fn slots_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
-    slots_command_as(ctx, state, &arguments(words), Form::Status)
+    match state.serving.slots.map().filter(|_| words.get(1).is_some_and(|word| word.is("cluster"))) {
+        Some(map) => migrations::run(ctx, state, &map, &arguments(&words[1..])),
+        None => slots_command_as(ctx, state, &arguments(words), Form::Status),
+    }
 }
 
 /// `words` follow `RAFT.SLOTS`.

@@ -11,6 +11,7 @@ pub mod group_users;
 pub mod groups;
 pub mod import;
 pub mod membership;
+pub mod migrations;
 pub mod reload;
 pub mod restore;
 pub mod restoring;

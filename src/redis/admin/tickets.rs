@@ -23,6 +23,10 @@ pub const SUBSCRIBED: &str = "not allowed here: this connection has subscribed t
 pub enum Form {
     /// `+OK`, `+OK <id>`.
     Status,
+    /// `+OK`, even if the answer has a text.
+    Ok,
+    /// The text as a bulk string.
+    Bulk,
     /// `+OK`, for a request that only the leader can answer.
     Done,
     /// `:<number of users that were deleted>`.
@@ -173,6 +177,8 @@ fn send(ctx: &Ctx, answer: &Answer, form: Form) -> Done {
         (Answer::Count(count), Form::Count) => ctx.reply_part(Part::Integer(*count as i64)),
         (Answer::Ok | Answer::Count(_), _) => ctx.reply_status("OK"),
         (Answer::Text(text), Form::Lines | Form::Moves) => reply_lines(ctx, text),
+(Answer::Text(_), Form::Ok) => ctx.reply_status("OK"),
+(Answer::Text(text), Form::Bulk) => ctx.reply_bulk(text.as_bytes()),
         (Answer::Text(text), _) => ctx.reply_status(text),
         (Answer::Created { cluster_id }, _) => ctx.reply_status(&format!("OK {cluster_id}")),
         (Answer::Added { id, cluster_id, secret, members }, Form::Invitation) => {

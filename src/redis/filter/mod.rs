@@ -20,6 +20,7 @@
 //! | a change of users or settings that are shared | `RAFT.ACL ACL SETUSER ..`, which asks the cluster |
 //! | `ACL SAVE`, `CONFIG REWRITE` | `RAFT.ACL ACL SAVE`, which keeps them out of the file |
 //! | `CLUSTER`, `READONLY`, `ROLE`, `INFO`, .. | `RAFT.TOPOLOGY CLUSTER ..` |
+//! | on a group: `CLUSTER MIGRATESLOTS` and its like | `RAFT.SLOTS CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `server/guests.rs` |
 //! | one that the check of its slot does not let pass | `RAFT <command>`, which waits, redirects or refuses |
@@ -56,6 +57,7 @@ use crate::server::once;
 use crate::server::refusals::denial;
 use crate::server::replication_views::changes_info;
 use crate::server::sharing::IN_TRANSACTION;
+use crate::server::slots::migrations::is_migration;
 use crate::server::slots::{check::Pass, span::Span, KEY};
 use std::cell::Cell;
 
@@ -276,6 +278,14 @@ fn wrapper(module: &MainThread, command: &Filtered, class: Class) -> Option<&'st
         Class::Local if is(0, "config") && is(1, "rewrite") => Some("RAFT.ACL"),
         Class::Shutdown if module.admin.shutdown.takes(module.admin, &arguments().collect::<Vec<_>>()) => {
             Some("RAFT.SHUTDOWN")
+        }
+        Class::Cluster | Class::Unknown
+            if is(0, "cluster")
+                && command.word(1).is_some_and(is_migration)
+                && module.serving.slots.is_group()
+                && !runs_script() =>
+        {
+            Some("RAFT.SLOTS")
         }
         Class::Cluster | Class::ReadonlyMode => Some("RAFT.TOPOLOGY"),
         _ => None,

@@ -20,6 +20,7 @@
 pub mod check;
 pub mod errors;
 mod map;
+pub mod migrations;
 mod owners;
 mod report;
 pub mod rules;

@@ -13,6 +13,8 @@ mod rules;
 #[cfg(debug_assertions)]
 mod stage;
 #[cfg(debug_assertions)]
+mod tools;
+#[cfg(debug_assertions)]
 mod users;
 #[cfg(debug_assertions)]
 mod views;
