@@ -47,10 +47,13 @@ FAILS_UNTIL_ELECTION = ["*/sentinel*/kill/errors", "*/sentinel*/cable/errors"]
 OF_LETTUCE = ["*/cluster-scan/kill/errors"]
 # It fails the command of a connection that is reset, or whose node it drops from the topology.
 OF_LETTUCE += [*NO_RESEND, "*/cluster*/cable/errors"]
+# Its scan still visits a group that has left and is stopped.
+OF_LETTUCE += ["groups/cluster-scan/shrink/errors"]
 # More commands than one time out before the library leaves a host that has vanished.
 SLOW_TO_LEAVE = ["*/cable/errors"]
 # The library closes its connections to a former master, also under a command.
 OF_REDISSON = ["*/cluster*/transfers/errors", "*/sentinel*/transfers/errors", "*/restart/errors", *SLOW_TO_LEAVE]
+OF_REDISSON += ["groups/cluster*/errors"]
 # It resends no transaction. At an event it drops its connection, as node-redis does.
 OF_GO_REDIS = [*NO_MULTI_RESEND, "sentinel/sentinel-multi/transfers/errors", "proxy/sentinel/*/doubled"]
 
