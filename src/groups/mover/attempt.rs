@@ -39,8 +39,9 @@ pub struct Attempt {
     round_us: Option<u64>,
     shortest_round_us: u64,
     futile_rounds: u32,
-    /// The size and the name of the largest key since the last round has begun.
+    /// The size and the name of the largest key of the last round that has had keys, and when that has begun.
     largest: (usize, String),
+    largest_round_us: Option<u64>,
     /// When the fence was asked for.
     fenced_us: u64,
     /// When the clients of the fence have waited for `raft.move-pause`. A failover of the source does not count.
@@ -96,6 +97,7 @@ impl Attempt {
             shortest_round_us: u64::MAX,
             futile_rounds: 0,
             largest: Default::default(),
+            largest_round_us: None,
             fenced_us: 0,
             deadline_us: None,
         };
@@ -182,6 +184,9 @@ impl Attempt {
     /// Takes records for the next `PUT`, and returns their number.
     fn carry(&mut self, records: Vec<u8>) -> Result<usize, Failure> {
         let decoded = Record::decode_all(&records)?;
+        if std::mem::replace(&mut self.largest_round_us, self.round_us) != self.round_us {
+            self.largest = Default::default();
+        }
         for record in &decoded {
             match record {
                 Record::Key { key, dump, .. } if dump.len() > self.largest.0 => {
@@ -256,7 +261,7 @@ impl Attempt {
             }
             (None, None, Some(_)) => self.note(Awaited::EndOfRound, ""),
             (None, None, None) => {
-                (self.round_us, self.largest) = (Some(now_us), Default::default());
+                self.round_us = Some(now_us);
                 self.read_log(None)
             }
         }

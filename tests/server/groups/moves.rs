@@ -1,7 +1,7 @@
 //! What a move carries, and when it fails.
 
-use super::{refuses, small};
-use cluster::{serial, Deployment, Options};
+use super::refuses;
+use cluster::{millis, serial, Cluster, Deployment, Fault, Options};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// A write, and a read that must give the same after a move. A server that lacks the write fails both alike.
@@ -58,22 +58,26 @@ fn a_cluster_grows_to_two_groups_and_shrinks_with_all_its_values() {
 #[test]
 fn a_move_that_cannot_succeed_names_its_key_and_changes_nothing() {
     let _serial = serial(cluster::PATIENCE);
-    let deployment = small(2);
+    let mut source = Cluster::start_proxied(2);
+    source.calm();
+    let deployment = Deployment::of(vec![source, Cluster::start(1)]);
     deployment.order(0, "CONFIG SET rdbcompression no");
-    deployment.order(0, "SETRANGE large 8000000 x");
+    deployment.order(0, "SETRANGE large 1200000 x");
     deployment.order(0, "SET small 1");
     let fails = |reason| {
         refuses(&deployment, 0, "RAFT.SLOTS MOVE 0-16383 TO b WAIT", reason);
         deployment.wait_settled();
         assert_eq!([0, 1].map(|group| deployment.run(group, "DBSIZE").integer()), [2, 0]);
-        assert_eq!(deployment.order(0, "STRLEN large"), "8000001");
+        assert_eq!(deployment.order(0, "STRLEN large"), "1200001");
     };
     deployment.order(1, "CONFIG SET proto-max-bulk-len 1mb");
-    fails("the largest key is 'large' with 8000017 bytes: raise its proto-max-bulk-len");
+    fails("the largest key is 'large' with 1200017 bytes: raise its proto-max-bulk-len");
     deployment.order(1, "CONFIG SET proto-max-bulk-len 512mb maxmemory 1");
     fails("bytes: OOM");
 
     deployment.order(1, "CONFIG SET maxmemory 0 raft.move-pause 1");
+    // No round can be short enough now, even one that misses the writer.
+    deployment.groups[0].isolate(&deployment.groups[0].ids(), 0, Fault::Delay(millis(1)));
     let (is_over, mut client) = (AtomicBool::new(false), deployment.client());
     std::thread::scope(|scope| {
         scope.spawn(|| {
