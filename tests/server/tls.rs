@@ -318,3 +318,26 @@ fn a_witness_passes_its_snapshot_on_by_tls_among_valkey_with_io_threads() {
     let moved = format!(" 127.0.0.1:{}", nodes[1].1);
     wait_for("a redirection", PATIENCE, || nodes[2].0.connect().run("GET key").text().ends_with(&moved));
 }
+
+#[test]
+fn slots_move_between_groups_that_talk_tls() {
+    let _serial = serial(LIMIT);
+    if !knows_tls() {
+        return;
+    }
+    let authority = Authority::new();
+    let [(a, port), (b, _)] =
+        ["a", "b"].map(|name| node(&authority, name, "tls-enabled=yes move-pause=60000"));
+    for server in [&a, &b] {
+        found(server);
+        server.wait_leading();
+    }
+    let join = format!("RAFT.GROUP JOIN b 127.0.0.1:{port}");
+    for (server, line) in
+        [(&a, "SET foo v"), (&a, "RAFT.GROUP INIT a"), (&b, &join), (&b, "RAFT.SLOTS BALANCE WAIT")]
+    {
+        let reply = server.connect().run(line);
+        assert!(!reply.is_error(""), "{line}: {reply}");
+    }
+    assert_eq!(b.connect().run("GET foo").text(), "v");
+}

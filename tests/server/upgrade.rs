@@ -147,6 +147,20 @@ fn nodes_of_both_versions_forward_to_each_other_and_keep_the_table_of_raft_once(
 }
 
 #[test]
+fn the_data_of_the_former_version_grows_to_two_groups() {
+    let _serial = serial(seconds(120));
+    let Some(former) = former_module() else { return };
+    let mut first = Cluster::start_with(&Options { size: 1, library: Some(former), ..Options::default() });
+    for line in ["MSET foo 1 bar 2", "RAFT.DEBUG COMPACT", "APPEND foo 0"] {
+        assert!(!first.client().run(line).is_error(""), "{line}");
+    }
+    upgrade(&mut first, 0, false);
+    let deployment = cluster::Deployment::of(vec![first, Cluster::start_calm(1)]);
+    deployment.order(0, "RAFT.SLOTS BALANCE WAIT");
+    assert_eq!([deployment.order(0, "GET bar"), deployment.order(1, "GET foo")], ["2", "10"]);
+}
+
+#[test]
 fn a_node_goes_back_to_the_former_version_with_what_it_has_stored_meanwhile() {
     let _serial = serial(seconds(400));
     let Some(former) = former_module() else { return };

@@ -15,7 +15,7 @@ use super::wire::Value;
 use super::{wait_for, PATIENCE};
 
 const COUNTER: &str = "load:counter";
-const PAIR: [&str; 2] = ["load:pair:a", "load:pair:b"];
+const PAIR: [&str; 2] = ["load:{pair}:a", "load:{pair}:b"];
 const PAIR_SCRIPT: &str = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])";
 
 /// A command that was answered with a number, and when.

@@ -2,6 +2,7 @@
 
 mod backups;
 mod chaos;
+mod figures;
 mod messages;
 mod moves;
 mod orders;

@@ -1,4 +1,5 @@
-//! A demonstration: clients write to three servers, the leader is killed, and no acknowledged write is lost.
+//! A demonstration: clients write to three servers, the leader is killed, and no acknowledged write is lost. With the
+//! argument `groups`, half of the slots move to a second group instead.
 //!
 //! Run by `scripts/demo.sh`. Everything happens on loopback, in temporary directories, on free ports.
 
@@ -7,7 +8,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use cluster::load::Load;
-use cluster::{module_library, redis_server, seconds, wait_for, Cluster, Options};
+use cluster::{module_library, redis_server, seconds, wait_for, Cluster, Deployment, Options, Value};
 
 fn title(text: &str) {
     if std::io::stdout().is_terminal() {
@@ -26,6 +27,47 @@ fn redis_cli(port: u16, arguments: &str) {
 }
 
 fn main() {
+    match std::env::args().nth(1).as_deref() {
+        None => kill_the_leader(),
+        Some("groups") => grow_to_two_groups(),
+        Some(other) => {
+            eprintln!("there is no demo '{other}': give no argument, or groups");
+            std::process::exit(2);
+        }
+    }
+    title("Done: the servers are stopped and their directories removed");
+}
+
+fn grow_to_two_groups() {
+    let mut deployment = Deployment { groups: vec![start(), start()] };
+    let [a, b] = [0, 1].map(|group| deployment.groups[group].port(0));
+    title("The clusters become the groups of one deployment");
+    redis_cli(a, "-c RAFT.GROUP INIT a");
+    redis_cli(b, &format!("-c RAFT.GROUP JOIN b 127.0.0.1:{a}"));
+
+    title("Four clients write without pause, while half of the slots move");
+    let load = Load::start(&deployment.ports(), 4);
+    load.wait_for_more(2000);
+    redis_cli(a, "-c RAFT.SLOTS BALANCE WAIT");
+    load.wait_for_more(1000);
+    let report = load.stop();
+    deployment.wait_settled();
+    redis_cli(a, "RAFT.GROUP LIST");
+
+    title("Every answered write is in its group");
+    let mut client = deployment.client();
+    report.verify(&mut |command| match command {
+        ["MGET", keys @ ..] => Value::Array(keys.iter().map(|key| client.repeat(&["GET", key])).collect()),
+        _ => client.repeat(command),
+    });
+    println!("all {} answered writes are there, each once", report.answered());
+    for group in &mut deployment.groups {
+        let leader = group.leader();
+        redis_cli(group.port(leader), "DBSIZE");
+    }
+}
+
+fn kill_the_leader() {
     let mut cluster = start();
     title("Four clients write without pause");
     let load = Load::start(&cluster.ports(), 4);
@@ -75,7 +117,6 @@ fn main() {
         println!("port {port}: all {} answered writes are there, digest {digest}", report.answered());
     }
     redis_cli(cluster.port(new_leader), "GET demo");
-    title("Done: the servers are stopped and their directories removed");
 }
 
 /// Starts the servers and forms the cluster, as a user would.

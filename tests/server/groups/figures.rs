@@ -1,0 +1,116 @@
+//! Prints the figures of groups in docs/performance.md. `KEYS` is the number of keys that move.
+
+use super::small;
+use cluster::{fetched_server, millis, number_of, seconds, serial, wait_for};
+use cluster::{Client, Cluster, Connection, Deployment, Options, Server, Setup, PATIENCE};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+const HOUR: Duration = seconds(3600);
+/// A key whose slot moves, and one of slot 0, which stays.
+const PROBES: [&str; 2] = ["moves", "{06S}stays"];
+
+fn fill(mut connection: Connection, keys: u64) {
+    let value = cluster::load::noise(1, 32);
+    for first in (0..keys).step_by(1000) {
+        let set = |key| cluster::encode(&["SET", &format!("key:{key}"), &value]);
+        connection.send_raw(&(first..first + 1000).flat_map(set).collect::<Vec<_>>()).unwrap();
+        (0..1000).for_each(|_| assert!(connection.receive().unwrap().is_ok()));
+    }
+}
+
+/// Prints a row for `work`, during which a client writes each of [`PROBES`]. The first two servers take the writes.
+fn measure(title: &str, servers: &[&Server], work: impl FnOnce()) {
+    let (ports, is_over): (Vec<u16>, _) =
+        (servers.iter().map(|it| it.port()).collect(), AtomicBool::new(false));
+    let cpu_us = || servers.iter().map(|it| it.cpu_us()).sum::<u64>();
+    let (before_us, since) = (cpu_us(), Instant::now());
+    let probe = |key| {
+        let (mut client, mut waits) = (Client::new(ports.clone()), Vec::new());
+        while !is_over.load(Relaxed) && since.elapsed() < HOUR {
+            let sent = Instant::now();
+            client.call(&["INCR", key]).expect("a reply").integer();
+            waits.push(sent.elapsed().as_secs_f64() * 1e3);
+            std::thread::sleep(millis(5));
+        }
+        waits.sort_by(f64::total_cmp);
+        format!("{:.1}, {:.0}", waits[waits.len() * 99 / 100], waits[waits.len() - 1])
+    };
+    let waits = std::thread::scope(|scope| {
+        let threads = PROBES.map(|key| scope.spawn(move || probe(key)));
+        work();
+        is_over.store(true, Relaxed);
+        threads.map(|thread| thread.join().unwrap()).join(" | ")
+    });
+    let (time, cpu) = (since.elapsed().as_secs_f64(), (cpu_us() - before_us) as f64 / 1e6);
+    let [source, target] = [0, 1].map(|at| servers[at].resident_bytes() >> 20);
+    println!("| {title} | {time:.1} s | {cpu:.1} s | {waits} | {source}, {target} |");
+}
+
+#[test]
+#[ignore = "a benchmark"]
+fn a_move_beside_the_atomic_migration_of_valkey() {
+    let _serial = serial(HOUR);
+    let (keys, server) = (number_of("KEYS", 1_000_000), fetched_server("valkey-9.1"));
+    assert!(server.is_some(), "run scripts/servers.sh valkey-9.1");
+    println!(
+        "\n| | time | CPU of all servers | moving slot: p99, max (ms) | other slot | MiB of source, target |"
+    );
+    let deployment = Deployment::start(2, &Options { server: server.clone(), ..Options::default() });
+    let servers: Vec<&Server> = (0..6).map(|at| deployment.groups[at % 2].server_at(at / 2)).collect();
+    fill(servers[0].connect(), keys);
+    measure("redis-raft, no move", &servers, || std::thread::sleep(seconds(3)));
+    measure("redis-raft, move", &servers, || {
+        println!("{}", deployment.order(1, "RAFT.SLOTS MOVE 1-16383 TO b WAIT"))
+    });
+    drop(deployment);
+
+    let arguments = "--cluster-enabled yes --repl-diskless-sync-delay 0";
+    let servers = [(); 6].map(|()| {
+        Server::start(Setup { server: server.clone(), ..Setup::plain() }.server_arguments(arguments))
+    });
+    let run = |at: usize, line: &str| servers[at].connect().run(line).text();
+    run(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    servers[1..].iter().for_each(|it| drop(run(0, &format!("CLUSTER MEET 127.0.0.1 {}", it.port()))));
+    let ids = [0, 1].map(|at| run(at, "CLUSTER MYID"));
+    for at in 2..6 {
+        wait_for("a replica", PATIENCE, || run(at, &format!("CLUSTER REPLICATE {}", ids[at % 2])) == "OK");
+        wait_for("its link", PATIENCE, || run(at, "INFO replication").contains("master_link_status:up"));
+    }
+    wait_for("the cluster", PATIENCE, || (0..2).all(|at| run(at, "CLUSTER INFO").contains("state:ok")));
+    fill(servers[0].connect(), keys);
+    measure("Valkey, no move", &servers.each_ref(), || std::thread::sleep(seconds(3)));
+    measure("Valkey, move", &servers.each_ref(), || {
+        assert_eq!(run(0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 1 16383 NODE {}", ids[1])), "OK");
+        wait_for("the migration", 5 * PATIENCE, || run(1, "CLUSTER GETSLOTMIGRATIONS").contains("success"));
+    });
+}
+
+#[test]
+#[ignore = "a benchmark"]
+fn cpu_of_a_pipelined_get_by_the_number_of_groups() {
+    const GETS: u64 = 200_000;
+    let _serial = serial(HOUR);
+    let all = [Deployment { groups: vec![Cluster::start(1)] }, small(1), small(8)];
+    all[2].order(0, "RAFT.SLOTS MOVE 16000-16383 TO b WAIT");
+    let cost_ns = |deployment: &Deployment| {
+        let server = deployment.groups[0].server_at(0);
+        deployment.order(0, "SET key:000000000001 value");
+        let before_us = server.threads_us()["main"];
+        let arguments =
+            format!("-h 127.0.0.1 -p {} -q -c 8 -P 64 -n {GETS} GET key:000000000001", server.port());
+        assert!(Command::new("redis-benchmark")
+            .args(arguments.split(' '))
+            .output()
+            .unwrap()
+            .status
+            .success());
+        (server.threads_us()["main"] - before_us) * 1000 / GETS
+    };
+    let mut rounds = [(); 15].map(|()| all.each_ref().map(cost_ns));
+    for (at, title) in ["no group", "one group", "eight groups"].into_iter().enumerate() {
+        rounds.sort_by_key(|round| round[at]);
+        println!("| {title} | {} ns |", rounds[rounds.len() / 2][at]);
+    }
+}
