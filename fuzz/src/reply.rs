@@ -4,10 +4,11 @@ use crate::memory::within;
 use crate::Seeds;
 use redisraft::limits::SECRET_BYTES;
 use redisraft::link::is_cluster_id;
-use redisraft::link::join::redirect;
+use redisraft::link::join::moved_to;
 use redisraft::node::runtime::invitation_of;
 use redisraft::resp::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
-use redisraft::resp::{encode_command, parse_part, parse_reply, Reply, ReplyEnd};
+use redisraft::resp::{encode_command, parse_long_reply, parse_part, parse_reply, Reply, ReplyEnd};
+use redisraft::server::slots::Map;
 
 /// Places at which a reply is cut.
 const CUTS: usize = 16;
@@ -18,6 +19,11 @@ pub fn check(bytes: &[u8]) {
     // A `Reply` of 24 bytes for an element of at least 3, in vectors that double.
     let memory = 4096 + 64 * bytes.len();
     let parsed = within(memory, || parse_reply(bytes));
+    let long = within(memory, || parse_long_reply(bytes));
+    assert!(parsed.is_err() || long == parsed, "wider bounds change nothing within the narrow ones");
+    if let Ok(Some((Reply::Bulk(text), _))) = long {
+        Map::decode(&text).into_iter().for_each(|map| assert_eq!(Map::decode(&map.encode()), Ok(map)));
+    }
     let cuts = (0..CUTS).map(|cut| cut * bytes.len() / CUTS);
     match parsed {
         Ok(Some((reply, length))) => {
@@ -70,10 +76,10 @@ fn is_passed_on(bytes: &[u8]) {
 /// The reply to `RAFT.NODE INVITE`: an invitation, or who is to be asked in place of the one that answered.
 fn joins(reply: Reply, memory: usize) {
     if let Reply::Error(error) = &reply {
-        if let Some(address) = within(memory, || redirect(error, "[::1]:5001")) {
+        if let Some(address) = within(memory, || moved_to(error, "[::1]:5001")) {
             let (host, port) = address.rsplit_once(':').expect("a host and a port");
             assert!(!host.is_empty() && port.parse::<u16>().is_ok(), "{address:?}");
-            assert_eq!(redirect(&format!("MOVED 0 {address}"), "other:1"), Some(address));
+            assert_eq!(moved_to(&format!("MOVED 0 {address}"), "other:1"), Some(address));
         }
     }
     if let Some((id, cluster_id, members)) = within(memory, || invitation_of(reply)) {
@@ -133,6 +139,7 @@ pub fn seeds() -> Seeds {
     assert!(invitation_of(invitation.clone()).is_some());
     vec![
         ("invitation", encoded(&invitation)),
+        ("map", encoded(&Reply::Bulk(Map::new("d", "a", "c", Vec::new()).encode()))),
         ("nested", encoded(&nested)),
         ("deep", encoded(&deep)),
         ("resp3", b"%1\r\n+a\r\n~2\r\n,1.5\r\n=6\r\ntxt:ab\r\n".to_vec()),

@@ -149,12 +149,6 @@ pub fn moved_to(error: &str, answered: &str) -> Option<String> {
     Some(if bare_v6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
-/// The entry point for the target `reply` of `fuzz/`.
-#[cfg(fuzzing)]
-pub fn redirect(error: &str, answered: &str) -> Option<String> {
-    moved_to(error, answered)
-}
-
 /// A connection that stays open. It follows no redirection.
 pub struct Conversation(JoinConnection);
 
