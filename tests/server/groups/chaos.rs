@@ -113,6 +113,7 @@ impl Run {
 
     fn move_slots(&self, mut random: Random) {
         let mut client = self.client();
+        client.reply_timeout = PATIENCE;
         for _ in self.turns() {
             let (first, target) = (random.below(6) * 2048, random.below(self.ports.len() as u64 / 3));
             let (slots, target) =
