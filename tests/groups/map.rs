@@ -120,6 +120,14 @@ proptest! {
 }
 
 #[test]
+fn a_repeated_admission_does_not_suspend_the_group() {
+    let [mut a, mut b, _] = three();
+    a.admit("b", b.own().clone()).unwrap();
+    b.merge(&a);
+    assert!(!b.is_suspended(&b.own().cluster_id));
+}
+
+#[test]
 fn a_fence_needs_the_present_version_and_generation() {
     let [mut a, b, _] = fenced();
     assert_eq!(Map { owners: a.owners.with(&slots("9"), "a", 3), ..a.clone() }.fence_for(&b), None);

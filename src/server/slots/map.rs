@@ -263,7 +263,10 @@ impl Map {
         self.check_newcomer(name, &group.cluster_id)?;
         let mut first = Map::new(&self.deployment, name, &group.cluster_id, Vec::new());
         group.generation = self.groups.get(name).map_or(0, |former| former.generation + 1);
-        self.groups.insert(name.into(), group);
+        // A repeated request must not make the first map outdated.
+        if self.member(name).is_err() {
+            self.groups.insert(name.into(), group);
+        }
         (first.owners, first.groups) = (self.owners.clone(), self.groups.clone());
         Ok(first)
     }
