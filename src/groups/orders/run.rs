@@ -205,6 +205,10 @@ impl Clerk {
             Some((name, _)) => {
                 return Err(format!("group {name} does not answer: add the host:port of one of its nodes, or FORCE if it is lost").into())
             }
+            None if maps.is_empty() => {
+                let reason = "groups may have joined after the backup: add the host:port of one that answers, or FORCE if there is none";
+                return Err(Failure::Lasting(reason.into()));
+            }
             None if !lost.is_empty() => {
                 return Err(format!(
                     "the slots {lost} have come to this group after its backup: restore a later one, or add FORCE to serve them with the keys that are here"

@@ -37,6 +37,18 @@ fn assert_all(deployment: &Deployment, value: &str) {
 }
 
 #[test]
+fn a_group_whose_backup_knows_no_other_one_resumes_only_by_force() {
+    let _serial = serial(seconds(120));
+    let (mut deployment, home) = (Deployment::start(1, &options()), tempfile::tempdir().unwrap());
+    set_all(&deployment, "saved");
+    deployment.order(0, &format!("CONFIG SET raft.backup-dir {}", home.path().display()));
+    deployment.groups[0] = from_backup(&back_up(deployment.groups[0].server_at(0)));
+    refuses(&deployment, 0, "RAFT.GROUP RESUME", "groups may have joined after the backup");
+    deployment.order(0, "RAFT.GROUP RESUME FORCE");
+    assert_all(&deployment, "saved");
+}
+
+#[test]
 fn groups_return_to_their_backups_while_they_run_and_when_one_or_all_are_lost() {
     let _serial = serial(seconds(300));
     let (mut deployment, home) = (Deployment::start(2, &options()), tempfile::tempdir().unwrap());
