@@ -10,13 +10,11 @@ use redisraft::server::slots::Slots;
 
 /// The command that returns to the present.
 fn return_here(stage: &Stage) -> String {
-    let mut reader = stage.client(stage.follower, "READONLY", "OK");
-    assert_eq!(reader.run("EXISTS none").integer(), 0);
-    let committed = || stage.cluster.number(stage.leader, "raft_commit_index");
+    let next = stage.cluster.connect(stage.follower).run("RAFT.CHANGES").array()[0].integer();
     wait_for("the status", PATIENCE, || {
-        committed() == stage.cluster.number(stage.leader, "raft_current_index")
+        stage.cluster.number(stage.follower, "raft_commit_index") >= next - 1
     });
-    format!("RAFT.RESTORE ENTRY {}", committed())
+    format!("RAFT.RESTORE ENTRY {}", next - 1)
 }
 
 #[test]
