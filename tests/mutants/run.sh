@@ -3,6 +3,7 @@
 #
 #   run.sh [NAME ..]            run these mutants, or all
 #   run.sh --tests | --seeds    only those that a test finds, or that the simulator finds; JOBS=n: its workers
+#   run.sh --groups [NAME ..]   let the simulator's seeds with groups search instead; SEEDS=n for each mutant
 #   run.sh --chaos [NAME ..]    let a chaos run search instead; MINUTES=n for each mutant, from seed FIRST=n on
 #   run.sh --compile [NAME ..]  only check that they compile
 #   run.sh --check              only check that all patches apply and name a test, and that every numbered promise has one
@@ -32,7 +33,7 @@ fits() {
 # The invariants in the headers of src/, the steps of "Order of writes" (W), and the checks of the handshake (H).
 promises() {
     {
-        grep -rh '^//!' "$root/src" | grep -Eow '[BCDFGIKNPRVE][0-9]+'
+        grep -rh '^//!' "$root/src" | grep -Eow '[BCDFGIKNPRSVE][0-9]+'
         sed -n '/^## Order of writes/,/^## /s/^\([0-9]\+\)\. .*/W\1/p' "$root/docs/internals/log-format.md"
         grep -Eow 'H[0-9]+' "$root/docs/internals/architecture.md"
     } | sort -u
@@ -134,7 +135,7 @@ build_arguments() {
         echo "check --workspace --lib --bins"
     elif [ "$judge" = by_chaos ]; then
         echo "build -p redisraft-chaos -p raftlog-tool"
-    elif [ -n "$(header "$1" Test)" ]; then
+    elif [ "$judge" = by_header ] && [ -n "$(header "$1" Test)" ]; then
         echo "test --no-run $(test_arguments "$1" | sed -E 's/(--lib|--test [^ ]+) .*/\1/')"
     else
         echo "build --profile sim --config profile.sim.incremental=true -p redisraft-sim --bin sim"
@@ -188,17 +189,22 @@ by_test() {
     esac
 }
 
+# by_seeds NAME FIELD FIRST COUNT
 # Tries the seed that found the mutant last. If another one finds it, that is written into the patch.
 by_seeds() {
-    local seeds known seed
-    seeds="$(header "$1" Seeds)" known="$(header "$1" Found)"
+    local field="$2" first="$3" seeds="$4" known seed
+    known="$(header "$1" "$field")"
     if [ -z "$known" ] || run_seeds "$known" "$((known + 1))" >"$log" 2>&1; then
-        run_seeds 0 "$seeds" >"$log" 2>&1 || true
+        run_seeds "$first" "$((first + seeds))" >"$log" 2>&1 || true
     fi
     seed="$(sed -n 's/^seed \([0-9]*\) FAILED.*/\1/p' "$log" | head -1)"
     [ -n "$seed" ] || { echo "SURVIVED $seeds seeds, see $log" && return 1; }
-    [ "$seed" = "$known" ] || sed -i -e "1a Found: $seed" -e '1,/^--- /{/^Found: /d}' "$here/$1.patch"
+    [ "$seed" = "$known" ] || sed -i -e "1a $field: $seed" -e "1,/^--- /{/^$field: /d}" "$here/$1.patch"
     echo "found by seed $seed: $(first_panic)"
+}
+
+by_groups() {
+    by_seeds "$1" Groups 3000000 "${SEEDS:-2000}"
 }
 
 by_chaos() {
@@ -210,7 +216,7 @@ by_chaos() {
 }
 
 by_header() {
-    if [ -n "$(header "$1" Test)" ]; then by_test "$1"; else by_seeds "$1"; fi
+    if [ -n "$(header "$1" Test)" ]; then by_test "$1"; else by_seeds "$1" Found 0 "$(header "$1" Seeds)"; fi
 }
 
 compiles() {
@@ -220,8 +226,11 @@ compiles() {
 # A test or a seed that fails without the defect proves nothing by failing with it. Needs the woven copy.
 passes_unmutated() {
     local test seed log="$scratch/logs/$1.unmutated.log"
-    [ "$judge" = by_header ] || return 0
-    test="$(header "$1" Test)$(header "$1" Server)" seed="$(header "$1" Found)"
+    case "$judge" in
+        by_header) test="$(header "$1" Test)$(header "$1" Server)" seed="$(header "$1" Found)" ;;
+        by_groups) test='' seed="$(header "$1" Groups)" ;;
+        *) return 0 ;;
+    esac
     [ -z "${passed[$test$seed]:-}" ] || return 0
     if [ -n "$test" ]; then run_test "$1"; else run_seeds "$seed" "$((seed + 1))"; fi >"$log" 2>&1 ||
         { echo "$1: NOT COUNTED, as that also fails without the mutant, see $log" && return 1; }
@@ -276,6 +285,7 @@ for argument in "$@"; do
         --check | --refit) action="${argument#--}" ;;
         --tests) field=Test ;;
         --seeds) field=Seeds ;;
+        --groups) judge=by_groups field=Groups ;;
         --chaos) judge=by_chaos ;;
         --compile) judge=compiles ;;
         -h | --help) exec sed -n '/^set /q; 2,$s/^# \?//p' "${BASH_SOURCE[0]}" ;;

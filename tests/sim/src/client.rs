@@ -4,7 +4,7 @@ use crate::coverage;
 use crate::history::History;
 use crate::network::Host;
 use crate::random::Random;
-use crate::redis::{Reply, Request, Step};
+use crate::redis::{Reply, Request, Step, FIRST_TAGGED};
 use linearizability::MAX_OPERATIONS;
 use redisraft::server::commands::Class;
 use std::collections::VecDeque;
@@ -24,12 +24,12 @@ pub struct Workload {
 }
 
 impl Workload {
-    pub fn new(expiring_per_mille: u64) -> Workload {
-        let used = (0..BUNDLES).map(|bundle| (bundle, 0)).collect();
-        Workload { used, bundles: BUNDLES, values: 0, expiring_per_mille }
+    pub fn new(first: u32, expiring_per_mille: u64) -> Workload {
+        let used = (first..first + BUNDLES).map(|bundle| (bundle, 0)).collect();
+        Workload { used, bundles: first + BUNDLES, values: 0, expiring_per_mille }
     }
 
-    /// Bundles that were ever used.
+    /// The end of the bundles that were ever used.
     pub fn bundles(&self) -> u32 {
         self.bundles
     }
@@ -245,7 +245,8 @@ impl Client {
         if let Some(spelled) = self.spelled.as_mut().filter(|_| open.is_part) {
             match reply {
                 Reply::Register(found) => spelled.saw = found,
-                _ if reply.is_refusal() => spelled.rounds.clear(),
+                // A transaction that has begun still needs its end.
+                _ if reply.is_refusal() && spelled.rounds != [[Step::Exec]] => spelled.rounds.clear(),
                 _ => {}
             }
         }
@@ -321,7 +322,11 @@ fn spell(bundle: u32, step: &Step, workload: &mut Workload, random: &mut Random)
         }
         _ => return None,
     };
-    rounds.extend([vec![Step::Multi], vec![queued, Step::Exec]]);
+    // On a group a fence may come between a command and its `EXEC`.
+    match bundle >= FIRST_TAGGED && random.chance(700) {
+        true => rounds.extend([vec![Step::Multi], vec![queued], vec![Step::Exec]]),
+        false => rounds.extend([vec![Step::Multi], vec![queued, Step::Exec]]),
+    }
     Some(Spelled { bundle, whole, rounds: rounds.into(), saw: None })
 }
 

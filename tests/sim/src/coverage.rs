@@ -8,9 +8,10 @@ thread_local! {
     static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Counts one occurrence. The name must be listed in [`EXPECTED`], [`RARE`], [`KEPT`] or [`OF_DUTIES`].
+/// Counts one occurrence. The name must be in one of the lists below.
 pub fn mark(name: &'static str) {
-    let listed = [EXPECTED, RARE, KEPT, OF_DUTIES].iter().any(|list| list.contains(&name));
+    let listed =
+        [EXPECTED, RARE, KEPT, OF_DUTIES, OF_GROUPS, RARE_OF_GROUPS].iter().any(|list| list.contains(&name));
     debug_assert!(listed, "the mark {name} is not listed");
     MARKS.with_borrow_mut(|marks| *marks.entry(name).or_insert(0) += 1);
 }
@@ -214,3 +215,43 @@ pub const OF_DUTIES: &[&str] = &[
     "witness leads",
     "witness sent a part of a snapshot",
 ];
+
+pub const SEED_WITH_GROUPS: &str = "seed with groups";
+/// A run needs as many of these as it has seeds with groups.
+pub const KEYS_MOVED: &str = "slots moved with keys before the faults ended";
+
+/// What a run of 100 seeds with groups or more must have seen.
+pub const OF_GROUPS: &[&str] = &[
+    SEED_WITH_GROUPS,
+    KEYS_MOVED,
+    "attempt given up",
+    "bundle is linearizable",
+    "call arrived after its caller had given up",
+    "client sent to another group",
+    "client waited at a fence",
+    "dataset rolled back",
+    "fence lifted without a move",
+    "forwarded command answered",
+    "key expired on its way",
+    "leader asked to hand over during a move",
+    "leader paused during a move",
+    "read at a follower stopped for its slot",
+    "read under a lease",
+    "slot lost between a command and its EXEC",
+    "snapshot installed",
+    "source cut off at FENCE",
+    "source cut off at OWN",
+    "source killed at FENCE",
+    "source killed at OWN",
+    "source lost during a copy",
+    "target cut off at FENCE",
+    "target cut off at OWN",
+    "target killed at FENCE",
+    "target killed at OWN",
+    "target lost during a copy",
+    "transaction aborted for its slot",
+    "watch lost with its slot",
+    "witness leads",
+];
+
+pub const RARE_OF_GROUPS: &[&str] = &["log purged under a move"];

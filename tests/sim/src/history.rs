@@ -1,7 +1,8 @@
 //! The history of the clients' operations, each with the times of its request and its reply.
 
+use crate::coverage;
 use crate::redis::{Reply, Step};
-use linearizability::{Event, Operation};
+use linearizability::{judge, Event, Operation, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Events by bundle.
@@ -86,6 +87,7 @@ impl History {
     pub fn unknown(&mut self, (bundle, step): (u32, &Step), sent_us: u64, watched: Option<u64>) {
         let operation = match step {
             Step::Get | Step::Watch | Step::ReadAll | Step::WatchOnly | Step::Multi | Step::Exec => return,
+            Step::Call { .. } => unreachable!("only threads make calls"),
             Step::Set { value } | Step::SetExpiring { value, .. } => Operation::SetRegister { value: *value },
             Step::Delete => Operation::DeleteRegister { removed: None },
             Step::Increment => Operation::Increment { count: None },
@@ -104,6 +106,22 @@ impl History {
             all && event.answered_us.is_some() && event.sent_us >= from_us
         };
         self.bundles.get(&bundle).is_none_or(|events| events.iter().any(reads_all))
+    }
+
+    /// Panics unless every bundle is linearizable.
+    pub fn judge(&self) {
+        for (bundle, events) in &self.bundles {
+            let found = match judge(events) {
+                Verdict::Linearizable => {
+                    coverage::mark("bundle is linearizable");
+                    continue;
+                }
+                Verdict::Undecided => "is too hard to judge",
+                Verdict::Impossible => "is not linearizable",
+            };
+            let lines: Vec<String> = events.iter().map(|event| format!("  {event:?}")).collect();
+            panic!("bundle {bundle} {found}:\n{}", lines.join("\n"));
+        }
     }
 
     fn may_expire(&mut self, bundle: u32, step: &Step, sent_us: u64) {

@@ -6,6 +6,7 @@ use crate::redis::dataset::Dataset;
 use crate::redis::Applied;
 use crate::store::Store;
 use redisraft::consensus::{Index, Role, Term};
+use redisraft::groups::call::{self, Words};
 use redisraft::log::{Entry, Kind, LogError, RecordInfo};
 use redisraft::node::members::Members;
 use redisraft::node::shared::Change;
@@ -46,6 +47,8 @@ pub struct Judge {
     members: BTreeMap<Index, Members>,
     pub shared: crate::sharing::Committed,
     pub leader_changes: u64,
+    /// In a deployment: the committed effects that its umpire has not seen yet, each with its database.
+    pub effects: Option<Vec<(u32, Words)>>,
 }
 
 impl Judge {
@@ -176,6 +179,7 @@ impl Judge {
                     b"MULTI" | b"EXEC" | b"PING" => {}
                     _ => {
                         self.reference.apply(db, &words);
+                        self.effects.iter_mut().for_each(|effects| effects.push((db, call::words(&words))));
                     }
                 }
                 at += used;

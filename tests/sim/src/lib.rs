@@ -17,6 +17,7 @@
 //!   (`process.rs`), machines, network, disks and clients.
 //! * A seed has two phases. The first injects faults. In the second the cluster must converge and answer within a
 //!   bound (`liveness.rs`).
+//! * Some seeds have several clusters, which move slots to each other (`groups/`).
 
 pub mod client;
 pub mod clock;
@@ -29,6 +30,7 @@ pub mod durable;
 pub mod duties;
 pub mod faults;
 pub mod forwarder;
+pub mod groups;
 pub mod history;
 pub mod joining;
 pub mod judge;

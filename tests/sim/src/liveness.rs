@@ -5,8 +5,7 @@ use crate::network::Host;
 use crate::plan::{ENOUGH_BACKLOG_BYTES, SHORT_SYNC_US};
 use crate::redis::Step;
 use crate::simulation::{Event, Simulation};
-use crate::{coverage, trace};
-use linearizability::{judge, Verdict};
+use crate::trace;
 use redisraft::consensus::NodeId;
 
 /// From the end of all faults to answers for everything that was ever asked.
@@ -32,10 +31,10 @@ impl Simulation {
         if let Some(missing) = self.unfinished() {
             panic!("no convergence within {CONVERGE_US} us after healing: {missing}\n{}", self.describe());
         }
-        self.judge_history();
+        self.history.judge();
     }
 
-    fn heal(&mut self) {
+    pub fn heal(&mut self) {
         self.healed = true;
         let now_us = self.plan.fault_us;
         self.network.heal();
@@ -110,7 +109,7 @@ impl Simulation {
     }
 
     /// What has not converged yet.
-    fn unfinished(&self) -> Option<String> {
+    pub fn unfinished(&self) -> Option<String> {
         if self.clients.iter().any(Client::is_waiting) {
             return Some("clients wait for answers".into());
         }
@@ -169,21 +168,6 @@ impl Simulation {
             }
         }
         None
-    }
-
-    fn judge_history(&self) {
-        for (bundle, events) in &self.history.bundles {
-            let found = match judge(events) {
-                Verdict::Linearizable => {
-                    coverage::mark("bundle is linearizable");
-                    continue;
-                }
-                Verdict::Undecided => "is too hard to judge",
-                Verdict::Impossible => "is not linearizable",
-            };
-            let lines: Vec<String> = events.iter().map(|event| format!("  {event:?}")).collect();
-            panic!("bundle {bundle} {found}:\n{}", lines.join("\n"));
-        }
     }
 
     /// One line for each machine.

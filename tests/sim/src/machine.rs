@@ -84,9 +84,6 @@ pub struct Machine {
     pub random: Random,
 }
 
-/// Cluster and secret of all simulations.
-pub const CLUSTER_ID: &str = "cccccccccccccccccccccccccccccccc";
-
 fn settings(plan: &Plan, id: NodeId) -> Settings {
     Settings {
         id,
@@ -115,9 +112,13 @@ impl Machine {
         let mut random = Random::new(seed, 100 + host as u64);
         let rate_ppm = 1_000_000 + random.below(2 * plan.drift_ppm + 1) - plan.drift_ppm;
         let id = if host < plan.founders { host as u64 + 1 } else { 0 };
+        let name = plan.group.map_or("n", |group| group.name);
         Machine {
             host,
-            addresses: Addresses { clients: format!("n{host}:5000"), peers: format!("n{host}:15000") },
+            addresses: Addresses {
+                clients: format!("{name}{host}:5000"),
+                peers: format!("{name}{host}:15000"),
+            },
             disk: SimDisk::new(Random::new(seed, 200 + host as u64)),
             clock: Clock::new(random.below(1 << 40), rate_ppm),
             wall_skew_ms: random.below(2_000),
@@ -196,7 +197,8 @@ impl Machine {
 
     /// Makes the log of a node of the cluster; `first`: its first entry, if it is there from the beginning.
     pub fn create_log(&mut self, plan: &Plan, id: NodeId, first: Option<Entry>) -> Result<Store, LogError> {
-        let identity = Identity { cluster_id: CLUSTER_ID.into(), node_id: id, secret: [7; 32] };
+        let cluster_id = plan.group.map_or("c", |group| group.name).repeat(32);
+        let identity = Identity { cluster_id, node_id: id, secret: [7; 32] };
         let mut store = Store::create(&self.disk, identity, Machine::options(plan))?;
         if let Some(first) = first {
             let hard_state = Some(HardState { term: 1, vote: None });

@@ -12,7 +12,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Simulates clusters, one for each seed, and judges them.
 #[derive(Parser)]
 struct Arguments {
-    /// Seeds to run, as FIRST..END (END not included).
+    /// Seeds to run, as FIRST..END (END not included). Those of 3000000..4000000 have several groups that move slots.
     #[arg(long, value_parser = seeds, default_value = "0..200")]
     seeds: std::ops::Range<u64>,
     /// Run this seed alone and print all that happens.

@@ -2,6 +2,7 @@
 //! everything fails a little finds less than many runs that each overdo a few things.
 
 use crate::duties::{DutyPlan, DUTY_SEEDS};
+use crate::groups::plan::GroupPlan;
 use crate::network::Host;
 use crate::random::Random;
 use redisraft::node::settings::Settings;
@@ -202,6 +203,8 @@ pub struct Plan {
     /// Machines whose first processes have an older server than the others, and how many. Empty: all servers are the same.
     pub old_servers: BTreeMap<Host, u64>,
     pub duties: DutyPlan,
+    /// The cluster is one of a deployment.
+    pub group: Option<GroupPlan>,
 }
 
 // Each of these has a stream of its own, so that seeds which do not have it go on as they did before it was there.
@@ -303,6 +306,7 @@ impl Plan {
             former_lives: BTreeMap::new(),
             old_servers: BTreeMap::new(),
             unable: None,
+            group: None,
         };
         if plan.weights.damage > 0 || plan.founders == 1 {
             plan.weights.remove = 0;

@@ -49,6 +49,17 @@ impl<E> Queue<E> {
         self.events[place as usize].take()
     }
 
+    /// The time of the next event.
+    pub fn next_us(&self) -> u64 {
+        self.heap.peek().map_or(u64::MAX, |next| next.0 .0)
+    }
+
+    /// Time passes by the events of another queue.
+    pub fn advance(&mut self, now_us: u64) {
+        assert!((self.now_us..=self.next_us()).contains(&now_us), "time goes back, or skips an event");
+        self.now_us = now_us;
+    }
+
     /// Events scheduled so far.
     pub fn scheduled(&self) -> u64 {
         self.scheduled

@@ -1,5 +1,7 @@
 //! Distributes seeds to worker processes, collects their results, and checks the coverage of the run.
 
+use crate::groups::{Deployment, GROUP_SEEDS};
+use crate::history::History;
 use crate::{coverage, trace, Simulation};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, BufReader, Write};
@@ -11,6 +13,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// A run of fewer seeds may miss a mark by chance.
 const SEEDS_FOR_COVERAGE: u64 = 200;
+const GROUP_SEEDS_FOR_COVERAGE: u64 = 100;
 /// From here on what is rare must have been seen, too.
 const SEEDS_FOR_RARE: u64 = 5_000;
 /// Lines of a failure that are shown.
@@ -42,13 +45,39 @@ pub fn read_seeds(path: &Path) -> Result<Vec<u64>, String> {
     lines.map(seed).collect()
 }
 
+/// What a seed has come to.
+struct Ran {
+    operations: u64,
+    entries: u64,
+    fingerprint: u64,
+    description: String,
+}
+
+fn simulate(seed: u64) -> Ran {
+    let ran = |history: &History, clusters: &[Simulation], description| Ran {
+        operations: history.answered + history.unknown,
+        entries: clusters.iter().map(|cluster| cluster.judge.committed()).sum(),
+        fingerprint: clusters.iter().fold(0, |all, cluster| all ^ cluster.fingerprint),
+        description,
+    };
+    if GROUP_SEEDS.contains(&seed) {
+        let mut deployment = Deployment::new(seed);
+        log::info!("{:#?}", deployment.plan);
+        deployment.groups.iter().for_each(|group| log::info!("{:#?}", group.plan));
+        deployment.run();
+        return ran(&deployment.history, &deployment.groups, deployment.describe());
+    }
+    let mut simulation = Simulation::new(seed);
+    log::info!("{:#?}", simulation.plan);
+    simulation.run();
+    ran(&simulation.history, std::slice::from_ref(&simulation), simulation.describe())
+}
+
 /// Prints everything that happens in one seed.
 pub fn replay(seed: u64) {
     trace::print(log::LevelFilter::Trace);
-    let mut simulation = Simulation::new(seed);
-    eprintln!("{:#?}", simulation.plan);
-    simulation.run();
-    println!("seed {seed}: fingerprint {:016x}\n{}", simulation.fingerprint, simulation.describe());
+    let Ran { fingerprint, description, .. } = simulate(seed);
+    println!("seed {seed}: fingerprint {fingerprint:016x}\n{description}");
 }
 
 /// The life of a worker: a seed on each line that comes in, a result on each that goes out.
@@ -56,18 +85,13 @@ pub fn work(twice: bool) {
     let mut output = io::stdout();
     for line in io::stdin().lines() {
         let seed: u64 = line.expect("a line").trim().parse().expect("a seed");
-        let mut simulation = Simulation::new(seed);
-        simulation.run();
+        let Ran { operations, entries, fingerprint, .. } = simulate(seed);
         let marks: Vec<String> =
             coverage::take().iter().map(|(name, count)| format!("{count} {name}")).collect();
         if twice {
-            let mut again = Simulation::new(seed);
-            again.run();
+            assert_eq!(simulate(seed).fingerprint, fingerprint, "seed {seed} has two histories");
             coverage::take();
-            assert_eq!(again.fingerprint, simulation.fingerprint, "seed {seed} has two histories");
         }
-        let operations = simulation.history.answered + simulation.history.unknown;
-        let entries = simulation.judge.committed();
         writeln!(output, "{operations}\t{entries}\t{}", marks.join("\t")).expect("the parent reads");
         output.flush().expect("the parent reads");
     }
@@ -79,7 +103,8 @@ struct Found {
     seeds: u64,
     operations: u64,
     entries: u64,
-    marks: BTreeMap<String, u64>,
+    /// Of the seeds with one cluster, and of those with groups.
+    marks: [BTreeMap<String, u64>; 2],
     failures: Vec<u64>,
 }
 
@@ -168,7 +193,7 @@ fn drive(source: &Mutex<Source>, found: &Mutex<Found>, run: &Run, started: Insta
         let mut found = found.lock().expect("no driver panics");
         found.seeds += 1;
         match result {
-            Some(line) => found.add(&line),
+            Some(line) => found.add(seed, &line),
             None => {
                 let words = std::mem::replace(&mut worker, Worker::start(run.twice)?).last_words()?;
                 let shown: Vec<&str> = words.lines().take(SHOWN_LINES).collect();
@@ -185,40 +210,58 @@ fn drive(source: &Mutex<Source>, found: &Mutex<Found>, run: &Run, started: Insta
 }
 
 impl Found {
-    fn add(&mut self, line: &str) {
+    fn add(&mut self, seed: u64, line: &str) {
+        let marks = &mut self.marks[usize::from(GROUP_SEEDS.contains(&seed))];
         let mut fields = line.trim_end().split('\t');
         let mut number = || fields.next().and_then(|field| field.parse::<u64>().ok()).unwrap_or(0);
         self.operations += number();
         self.entries += number();
         for field in fields {
             if let Some((count, name)) = field.split_once(' ') {
-                *self.marks.entry(name.to_string()).or_insert(0) += count.parse::<u64>().unwrap_or(0);
+                *marks.entry(name.to_string()).or_insert(0) += count.parse::<u64>().unwrap_or(0);
             }
         }
     }
 }
 
-fn report(found: &Found, duration: Duration, jobs: usize, run: &Run) -> bool {
-    let table = run.table;
-    if table {
+/// Prints the marks, and returns those that so many seeds should have reached more often.
+fn report_marks(found: &Found, run: &Run) -> Vec<&'static str> {
+    if run.table {
         println!("| seen | what |\n|---:|---|");
     }
     let mut missing = Vec::new();
+    let mut show = |marks: &BTreeMap<String, u64>, name: &'static str, note: &str, least: u64| {
+        let count = marks.get(name).copied().unwrap_or(0);
+        match run.table {
+            _ if marks.is_empty() => {}
+            true => println!("| {count} | {name}{note} |"),
+            false => println!("{count:>10}  {name}{note}"),
+        }
+        missing.extend((count < least).then_some(name));
+    };
+    let [alone, in_groups] = &found.marks;
+    let group_seeds = in_groups.get(coverage::SEED_WITH_GROUPS).copied().unwrap_or(0);
+    let seeds = found.seeds - group_seeds;
     let kept = coverage::KEPT.iter().filter(|_| !run.kept.is_empty());
-    let of_duties =
-        coverage::OF_DUTIES.iter().filter(|_| found.marks.contains_key(coverage::SEED_WITH_DUTIES));
-    let expected = coverage::EXPECTED.iter().chain(kept).chain(of_duties).map(|name| (*name, true));
-    for (name, is_expected) in expected.chain(coverage::RARE.iter().map(|name| (*name, false))) {
-        let count = found.marks.get(name).copied().unwrap_or(0);
-        let rare = if is_expected { "" } else { " (rare)" };
-        match table {
-            true => println!("| {count} | {name}{rare} |"),
-            false => println!("{count:>10}  {name}{rare}"),
-        }
-        if count == 0 && (is_expected || found.seeds >= SEEDS_FOR_RARE) {
-            missing.push(name);
-        }
+    let of_duties = coverage::OF_DUTIES.iter().filter(|_| alone.contains_key(coverage::SEED_WITH_DUTIES));
+    for name in coverage::EXPECTED.iter().chain(kept).chain(of_duties) {
+        show(alone, name, "", u64::from(seeds >= SEEDS_FOR_COVERAGE));
     }
+    for name in coverage::RARE {
+        show(alone, name, " (rare)", u64::from(seeds >= SEEDS_FOR_RARE));
+    }
+    for name in coverage::OF_GROUPS {
+        let least = if *name == coverage::KEYS_MOVED { group_seeds } else { 1 };
+        show(in_groups, name, " (groups)", if group_seeds >= GROUP_SEEDS_FOR_COVERAGE { least } else { 0 });
+    }
+    for name in coverage::RARE_OF_GROUPS {
+        show(in_groups, name, " (groups, rare)", u64::from(group_seeds >= SEEDS_FOR_RARE));
+    }
+    missing
+}
+
+fn report(found: &Found, duration: Duration, jobs: usize, run: &Run) -> bool {
+    let missing = report_marks(found, run);
     let per_minute = found.seeds as f64 * 60.0 / duration.as_secs_f64();
     println!(
         "{} seeds, {} failed; {} operations, {} entries; {:.0} s, {per_minute:.0} seeds a minute with {jobs} workers",
@@ -230,10 +273,8 @@ fn report(found: &Found, duration: Duration, jobs: usize, run: &Run) -> bool {
     );
     if !found.failures.is_empty() {
         println!("failed seeds: {:?}", found.failures);
+    } else if !missing.is_empty() {
+        println!("seen too seldom or never: {}: the run proves too little", missing.join(", "));
     }
-    let enough = found.seeds >= SEEDS_FOR_COVERAGE && found.failures.is_empty();
-    if enough && !missing.is_empty() {
-        println!("never seen: {}: the run proves too little", missing.join(", "));
-    }
-    found.failures.is_empty() && (missing.is_empty() || !enough)
+    found.failures.is_empty() && missing.is_empty()
 }

@@ -5,6 +5,7 @@ use crate::copies::Copies;
 use crate::coverage;
 use crate::disk::{was_injected, Crash};
 use crate::forwarder::Forwarders;
+use crate::groups::visitors::{Notice, Visitors};
 use crate::history::History;
 use crate::judge::Judge;
 use crate::machine::{disk_error, Machine};
@@ -179,6 +180,7 @@ pub struct Simulation {
     pub connections: BTreeMap<u64, (Host, u64, usize)>,
     pub connections_made: u64,
     pub forwarders: Forwarders,
+    pub visitors: Visitors,
     /// Chance for events, faults and clients.
     pub random: Random,
     pub faults: Random,
@@ -204,7 +206,10 @@ pub struct Simulation {
 
 impl Simulation {
     pub fn new(seed: u64) -> Simulation {
-        let plan = Plan::draw(seed);
+        Simulation::with_plan(seed, Plan::draw(seed))
+    }
+
+    pub fn with_plan(seed: u64, plan: Plan) -> Simulation {
         let queue = Queue::new();
         let machines =
             (0..plan.founders + plan.joiners).map(|host| Machine::new(seed, host, &plan)).collect();
@@ -216,9 +221,10 @@ impl Simulation {
             judge: Judge::default(),
             history: History::default(),
             clients: clients(&plan),
-            workload: Workload::new(plan.expiring_per_mille),
+            workload: Workload::new(0, plan.expiring_per_mille),
             connections: BTreeMap::new(),
             connections_made: 0,
+            visitors: Visitors::default(),
             forwarders: Forwarders::new(Random::new(seed, 63)),
             random: Random::new(seed, 3),
             faults: Random::new(seed, 4),
@@ -237,6 +243,7 @@ impl Simulation {
             fingerprint: 0,
             plan,
         };
+        simulation.judge.effects = simulation.plan.group.map(|_| Vec::new());
         simulation.found_cluster();
         if crate::duties::DUTY_SEEDS.contains(&seed) {
             coverage::mark(coverage::SEED_WITH_DUTIES);
@@ -642,7 +649,13 @@ impl Simulation {
             self.judge.shared.check_fed(applied.index, version);
             self.note(applied.digest);
         }
-        outcome.executed.into_iter().for_each(|(origin, number)| self.history.executed(origin, number));
+        for (origin, number) in outcome.executed {
+            match self.plan.group {
+                Some(_) => self.visitors.notices.push((host, Notice::Executed { origin, number })),
+                None => self.history.executed(origin, number),
+            }
+        }
+        self.visitors.notices.extend(outcome.notices.into_iter().map(|notice| (host, notice)));
         for delivery in outcome.deliveries {
             self.deliver(host, delivery);
         }

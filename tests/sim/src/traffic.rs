@@ -2,6 +2,7 @@
 
 use crate::client::Next;
 use crate::coverage;
+use crate::groups::visitors::Notice;
 use crate::network::Host;
 use crate::redis::{Delivery, Request};
 use crate::simulation::{Event, Simulation};
@@ -106,6 +107,7 @@ impl Simulation {
     /// All connections to a machine are reset; replies under way may still arrive.
     pub fn connections_broken(&mut self, host: Host) {
         self.forwarders_broken(host);
+        self.visitors.notices.extend(self.plan.group.map(|_| (host, Notice::Ended)));
         let broken: Vec<(u64, usize)> =
             self.connections.iter().filter(|(_, to)| to.0 == host).map(|(id, to)| (*id, to.2)).collect();
         for (connection, client) in broken {
@@ -126,6 +128,8 @@ impl Simulation {
             let at_us = (self.now_us() + delay_us).max(self.clients[client].last_delivery_us + 1);
             self.clients[client].last_delivery_us = at_us;
             self.queue.at(at_us, Event::ToClient { client, delivery });
+        } else if let Some(&link) = self.visitors.links.get(&connection) {
+            self.visitors.notices.push((host, Notice::Sent { link, delivery }));
         } else {
             self.deliver_to_forwarder(connection, delivery, self.now_us() + delay_us);
         }

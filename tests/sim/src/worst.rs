@@ -121,7 +121,7 @@ impl Simulation {
 
     /// The others know at once that the leader cannot be reached, and it does not: they elect while it still answers - as
     /// long as nobody writes to it, since no read overtakes a write that waits.
-    fn isolate(&mut self, leader: Host) {
+    pub fn isolate(&mut self, leader: Host) {
         if self.machines.len() == 1 {
             return;
         }

@@ -5,10 +5,14 @@
 
 use super::dataset::{Dataset, LIST_DB, TEXT_DB};
 use super::stream::Stream;
+use redisraft::groups::call::Words;
 use redisraft::node::touched::name_of;
+use redisraft::resp;
 use redisraft::server::commands::{self, Class, Known};
 use redisraft::server::gate::Shows;
 
+/// The bundles from here on are those of groups. Each lies in database 0, under one hash tag.
+pub const FIRST_TAGGED: u32 = 1_000_000;
 /// The bytes of a request's arguments: its kind, and five numbers.
 const ARGUMENT_BYTES: usize = 48;
 
@@ -54,6 +58,11 @@ pub enum Step {
     WatchOnly,
     Multi,
     Exec,
+    /// `RAFT.STEP` or `RAFT.CHANGES`, by a thread of the server's own process or of another one.
+    Call {
+        words: Words,
+        is_own: bool,
+    },
 }
 
 impl Step {
@@ -76,7 +85,7 @@ impl Step {
         let (class, shows) = match self {
             Step::Get | Step::ReadAll | Step::Watch => (Class::Read, Shows::Keys),
             Step::WatchOnly | Step::Multi => (Class::Transaction, Shows::Nothing),
-            Step::Exec => (Class::Local, Shows::Nothing),
+            Step::Exec | Step::Call { .. } => (Class::Local, Shows::Nothing),
             _ => (Class::Write, Shows::Anything),
         };
         let is_script = matches!(self, Step::WriteAll { .. });
@@ -100,7 +109,7 @@ impl Request {
             Step::WatchOnly => (8, 0, 0),
             Step::Multi => (9, 0, 0),
             Step::Exec => (10, 0, 0),
-            Step::Watch | Step::CompareAndSet { .. } => (u64::MAX, 0, 0),
+            Step::Watch | Step::CompareAndSet { .. } | Step::Call { .. } => (u64::MAX, 0, 0),
         };
         let numbers = [self.origin, self.number, self.bundle.into(), kind, value, ttl_ms];
         numbers.map(u64::to_le_bytes).as_flattened().try_into().expect("six numbers")
@@ -154,6 +163,10 @@ pub enum Reply {
     Queued,
     /// The redirection that a forwarding node gets.
     SentBack,
+    /// Certainly not executed: the error of the check of its slot.
+    Stopped(String),
+    /// To a [`Step::Call`].
+    Called(resp::Reply),
 }
 
 impl Reply {
@@ -172,7 +185,10 @@ impl Reply {
             Reply::All { register, counter, list } => list
                 .iter()
                 .fold(format!("* {} {counter}", text(register)), |line, value| format!("{line} {value}")),
-            Reply::Moved { .. } | Reply::SentBack => panic!("{self:?} is passed on by a forwarding node"),
+            Reply::Stopped(error) => format!("-{error}"),
+            Reply::Moved { .. } | Reply::SentBack | Reply::Called(_) => {
+                panic!("{self:?} is passed on by a forwarding node")
+            }
         };
         line + "\r\n"
     }
@@ -185,7 +201,7 @@ impl Reply {
             ["-EXECABORT", ..] => Reply::Aborted,
             ["-MISCONF"] => Reply::Refused,
             ["-BUSY"] => Reply::Busy,
-            ["-CLUSTERDOWN", ..] => Reply::NoLeader,
+            ["-CLUSTERDOWN" | "-TRYAGAIN", ..] => Reply::NoLeader,
             ["-MOVED", _, address] => Reply::Moved { address: address.to_string() },
             [":", word] => Reply::Number(number(word)),
             ["$", register] => Reply::Register(register.parse().ok()),
@@ -222,17 +238,39 @@ impl Watched {
 }
 
 fn key(kind: char, bundle: u32) -> Vec<u8> {
-    format!("{kind}:{bundle}").into_bytes()
+    match bundle {
+        FIRST_TAGGED.. => format!("{kind}:{{{bundle}}}").into_bytes(),
+        _ => format!("{kind}:{bundle}").into_bytes(),
+    }
+}
+
+fn list_db(bundle: u32) -> u32 {
+    if bundle < FIRST_TAGGED {
+        LIST_DB
+    } else {
+        TEXT_DB
+    }
+}
+
+pub fn slot_of(bundle: u32) -> u16 {
+    resp::key_slot(&key('r', bundle))
+}
+
+pub fn keys_of(bundle: u32, step: &Step) -> Vec<Vec<u8>> {
+    let kinds = match step {
+        Step::Multi | Step::Exec | Step::Call { .. } => "",
+        Step::ReadAll | Step::WriteAll { .. } => "rcl",
+        Step::Increment => "c",
+        Step::Append { .. } => "l",
+        _ => "r",
+    };
+    kinds.chars().map(|kind| key(kind, bundle)).collect()
 }
 
 /// What a step that only reads looks at, by name.
 pub fn keys_read(bundle: u32, step: &Step) -> Option<Vec<u64>> {
-    let kinds: &[char] = match step {
-        Step::Get | Step::Watch => &['r'],
-        Step::ReadAll => &['r', 'c', 'l'],
-        _ => return None,
-    };
-    Some(kinds.iter().map(|kind| name_of(&key(*kind, bundle))).collect())
+    (step.known().class == Class::Read)
+        .then(|| keys_of(bundle, step).iter().map(|key| name_of(key)).collect())
 }
 
 /// What a step that only reads is answered.
@@ -243,7 +281,7 @@ pub fn read(dataset: &Dataset, bundle: u32, step: &Step) -> Option<Reply> {
         Step::ReadAll => Some(Reply::All {
             register: register(),
             counter: dataset.text(TEXT_DB, &key('c', bundle)).unwrap_or(0),
-            list: dataset.list(LIST_DB, &key('l', bundle)),
+            list: dataset.list(list_db(bundle), &key('l', bundle)),
         }),
         _ => None,
     }
@@ -266,9 +304,9 @@ impl Master<'_> {
         !expired.is_empty()
     }
 
-    fn write(&mut self, db: u32, words: &[&[u8]]) -> u64 {
+    pub fn write(&mut self, db: u32, words: &[&[u8]]) -> u64 {
         let reply = self.dataset.apply(db, words);
-        if words[0] != b"DEL" || reply > 0 {
+        if !matches!(words[0], b"DEL" | b"UNLINK") || reply > 0 {
             self.stream.propagate(db, words);
         }
         reply
@@ -284,18 +322,19 @@ impl Master<'_> {
                 read(self.dataset, bundle, step).expect("a step that only reads")
             }
             Step::WatchOnly | Step::Multi | Step::Exec => unreachable!("the server keeps the transaction"),
+            Step::Call { .. } => unreachable!("the module answers a call"),
             Step::Set { value } => self.set(&register, *value, None),
             Step::SetExpiring { value, ttl_ms } => self.set(&register, *value, Some(self.wall_ms + ttl_ms)),
             Step::Delete => Reply::Number(self.write(TEXT_DB, &[b"DEL", &register])),
             Step::Increment => Reply::Number(self.write(TEXT_DB, &[b"INCR", &counter])),
             Step::Append { value } => {
-                Reply::Number(self.write(LIST_DB, &[b"RPUSH", &list, value.to_string().as_bytes()]))
+                Reply::Number(self.write(list_db(bundle), &[b"RPUSH", &list, value.to_string().as_bytes()]))
             }
             Step::WriteAll { value } => {
                 self.stream.begin_transaction();
                 self.set(&register, *value, None);
                 let count = self.write(TEXT_DB, &[b"INCR", &counter]);
-                self.write(LIST_DB, &[b"RPUSH", &list, value.to_string().as_bytes()]);
+                self.write(list_db(bundle), &[b"RPUSH", &list, value.to_string().as_bytes()]);
                 self.stream.end_transaction();
                 Reply::Number(count)
             }

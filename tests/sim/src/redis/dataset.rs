@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 /// Database of the registers and counters; the lists are in another, so that streams must select.
 pub const TEXT_DB: u32 = 0;
 pub const LIST_DB: u32 = 3;
+pub const MAP_DB: u32 = redisraft::server::slots::DATABASE as u32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Value {
@@ -39,7 +40,7 @@ pub struct Dataset {
     cleared: u64,
 }
 
-fn fnv(hash: u64, bytes: &[u8]) -> u64 {
+pub fn fnv(hash: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
@@ -171,6 +172,9 @@ impl Dataset {
             let pairs = words[1..].chunks(2);
             return pairs.map(|pair| self.apply(db, &[b"SET", pair[0], pair[1]])).sum();
         }
+        if words[0] == b"UNLINK" {
+            return words[1..].iter().map(|key| self.apply(db, &[b"DEL", key])).sum();
+        }
         let key = (db, words[1].to_vec());
         let present = self.items.get(&key).map(|item| item.value.clone());
         let text = |text: Vec<u8>| Item { value: Value::Text(text), expires_at_ms: None };
@@ -178,6 +182,18 @@ impl Dataset {
             (b"SET", _) => {
                 let expires_at_ms = words.get(4).map(|word| number(word));
                 self.replace(key, Some(Item { expires_at_ms, ..text(words[2].to_vec()) }));
+                1
+            }
+            (b"RESTORE", _) => {
+                let value = match words[3] {
+                    [TEXT_TAG, text @ ..] => Value::Text(text.to_vec()),
+                    [LIST_TAG, list @ ..] => {
+                        Value::List(list.split(|byte| *byte == b',').map(Vec::from).collect())
+                    }
+                    dump => panic!("{dump:?} is no dump"),
+                };
+                let expires_at_ms = Some(number(words[2])).filter(|at_ms| *at_ms > 0);
+                self.replace(key, Some(Item { value, expires_at_ms }));
                 1
             }
             (b"DEL", _) => u64::from(self.replace(key, None)),
@@ -202,8 +218,12 @@ impl Dataset {
 
     /// The number under a key of text.
     pub fn text(&self, db: u32, key: &[u8]) -> Option<u64> {
+        self.bytes(db, key).map(number)
+    }
+
+    pub fn bytes(&self, db: u32, key: &[u8]) -> Option<&[u8]> {
         match &self.items.get(&(db, key.to_vec()))?.value {
-            Value::Text(text) => Some(number(text)),
+            Value::Text(text) => Some(text),
             Value::List(_) => panic!("a list where a text was expected"),
         }
     }
@@ -211,6 +231,21 @@ impl Dataset {
     pub fn list(&self, db: u32, key: &[u8]) -> Vec<u64> {
         let list = present_list(self.items.get(&(db, key.to_vec())));
         list.map_or(Vec::new(), |list| list.iter().map(|word| number(word)).collect())
+    }
+
+    /// The keys of database 0.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.items.keys().take_while(|(db, _)| *db == 0).map(|(_, key)| &key[..])
+    }
+
+    /// `DUMP` of a key in database 0, and when it expires.
+    pub fn dump_key(&self, key: &[u8]) -> Option<(Vec<u8>, Option<u64>)> {
+        let item = self.items.get(&(0, key.to_vec()))?;
+        let dump = match &item.value {
+            Value::Text(text) => [&[TEXT_TAG], &text[..]].concat(),
+            Value::List(list) => [vec![LIST_TAG], list.join(&b',')].concat(),
+        };
+        Some((dump, item.expires_at_ms))
     }
 
     /// Keys whose time is over; a master deletes them, a replica waits to be told.

@@ -3,12 +3,15 @@
 use super::commands::{keys_read, Master, Reply, Request, Step, Watched};
 use super::output::client;
 use super::server::{Role, Server, Turn, LEADER_WAIT_US};
+use super::slots::Checked;
 use crate::coverage;
+use redisraft::node::bridge::changes::Call;
 use redisraft::server::commands::{Class, Known};
 use redisraft::server::dispatch::{self, dispatch, Exec, Fact, Verdict};
 use redisraft::server::gate::Shows;
 use redisraft::server::pause::Ending;
 use redisraft::server::routing::{elsewhere, Elsewhere, ReadsHere};
+use redisraft::server::slots::check::Command;
 
 /// A request that has passed the filter.
 pub(super) struct Filtered {
@@ -21,7 +24,7 @@ impl Server {
         self.connections.get_mut(&id).expect("it has asked").output.push(number, reply);
     }
 
-    fn hold(&mut self, id: u64, shows: Shows, keys: &[u64]) {
+    pub(super) fn hold(&mut self, id: u64, shows: Shows, keys: &[u64]) {
         self.gate.hold(client(id), shows, keys, || self.connections[&id].output.has_replies());
     }
 
@@ -40,18 +43,28 @@ impl Server {
     pub(super) fn filter(&mut self, id: u64, request: Request, turn: &mut Turn) {
         let known = request.step.known();
         let is_wrapped = match self.script.as_ref().is_some_and(|script| script.is_wrapped) {
-            true => self.filter_while_busy(id, &known, turn),
+            true => self.filter_while_busy(id, &request, &known, turn),
             false => self.filter_as_usual(id, &request, &known, turn),
         };
-        if !is_wrapped && request.step == Step::Exec && !self.admits_exec(id, &known) {
+        let is_exec = !is_wrapped && request.step == Step::Exec;
+        if let Some(Err(reply)) = is_exec.then(|| self.admit_exec(id, &known)) {
             let connection = self.connections.get_mut(&id).expect("it asks");
             (connection.queue, connection.watched) = (None, None);
-            return self.reply(id, request.number, Reply::Aborted);
+            return self.reply(id, request.number, reply);
         }
         if !is_wrapped && known.class == Class::Transaction {
-            self.clients.change(id, |client| client.runs(known.step));
+            self.mirror(id, &request);
         }
         self.process(id, Filtered { request, is_wrapped }, turn);
+    }
+
+    /// Notes a `MULTI` or a `WATCH` in the client's record.
+    fn mirror(&self, id: u64, request: &Request) {
+        let command = Checked::of(request);
+        self.clients.change(id, |client| {
+            client.runs(command.known().step);
+            client.watched = client.watched.with(command.span());
+        });
     }
 
     /// Returns whether the request is wrapped.
@@ -59,7 +72,12 @@ impl Server {
         self.registered.remove(id);
         let is_claimed = self.is_claimed(id, &request.step, known, turn);
         let (record, admits) = (self.clients.get(id), self.gate.admits());
-        let is = |fact| if fact == Fact::IsForwarded { is_claimed } else { self.is(id, fact) };
+        let is_stopped = self.is_stopped(id, request);
+        let is = |fact| match fact {
+            Fact::IsForwarded => is_claimed,
+            Fact::IsStopped => is_stopped,
+            _ => self.is(id, fact),
+        };
         let verdict = dispatch(known, Some(&record), admits, is);
         let ending = dispatch::postponed(known, &record, admits, is, || 0);
         let keys = keys_read(request.bundle, &request.step).unwrap_or_default();
@@ -69,7 +87,10 @@ impl Server {
                 self.clients.queue(id, known.class, shows, &keys);
                 self.hold(id, Shows::Nothing, &[]);
             }
-            Verdict::Wraps { .. } => {
+            Verdict::Wraps { .. } | Verdict::Aborts => {
+                if verdict == Verdict::Aborts {
+                    self.abort_transaction(id);
+                }
                 self.hold(id, Shows::Nothing, &[]);
                 return true;
             }
@@ -80,25 +101,31 @@ impl Server {
     }
 
     /// The same for the second filter, which alone sees a request while the module runs a slow script.
-    fn filter_while_busy(&mut self, id: u64, known: &Known, turn: &mut Turn) -> bool {
+    fn filter_while_busy(&mut self, id: u64, request: &Request, known: &Known, turn: &mut Turn) -> bool {
         coverage::mark("command came during a script inside the module");
         self.forwarding(turn, |all, host| all.follower.came_while_busy(host, id));
-        let verdict = dispatch::while_busy(known, |fact| self.is(id, fact));
+        let is_stopped = self.is_stopped(id, request);
+        let verdict =
+            dispatch::while_busy(known, |fact| fact == Fact::IsStopped && is_stopped || self.is(id, fact));
         self.hold(id, if let Verdict::Native(shows) = verdict { shows } else { Shows::Nothing }, &[]);
         matches!(verdict, Verdict::Wraps { .. })
     }
 
-    /// Holds the client at `EXEC`. Returns `false` if the transaction is discarded.
-    fn admits_exec(&mut self, id: u64, known: &Known) -> bool {
-        let verdict =
-            dispatch::exec(known, false, &self.clients.get(id), self.gate.admits(), |fact| self.is(id, fact));
+    /// Holds the client at `EXEC`. The error is the reply if the transaction is discarded.
+    fn admit_exec(&mut self, id: u64, known: &Known) -> Result<(), Reply> {
+        let stop = self.stop_of_exec(id);
+        let is = |fact| if fact == Fact::IsStopped { stop.is_some() } else { self.is(id, fact) };
+        let verdict = dispatch::exec(known, false, &self.clients.get(id), self.gate.admits(), is);
         let keys = self.clients.end_transaction(id);
-        let Exec::Runs { shows, may_be_postponed, .. } = verdict else { return false };
+        let Exec::Runs { shows, may_be_postponed, .. } = verdict else {
+            let stop = stop.filter(|_| verdict == Exec::IsDenied && self.gate.is_open());
+            return Err(stop.map_or(Reply::Aborted, |stop| self.refuse(id, stop)));
+        };
         if may_be_postponed {
             self.registered.add(id, Ending::Disconnect);
         }
         self.hold(id, shows, &keys);
-        true
+        Ok(())
     }
 
     /// The server refuses, postpones, queues or runs a command.
@@ -134,7 +161,11 @@ impl Server {
 
     /// `is_fresh`: the request has not waited for a leader yet.
     pub(super) fn run_wrapped(&mut self, id: u64, request: Request, is_fresh: bool, turn: &mut Turn) {
-        if self.clients.get(id).is_closing || self.forward(id, &request, is_fresh, turn) {
+        let record = self.clients.get(id);
+        if record.is_closing
+            || !record.is_aborted() && self.forward(id, &request, is_fresh, turn)
+            || self.stops_wrapped(id, &request, is_fresh, turn)
+        {
             return;
         }
         match self.admit_wrapped(id, &request) {
@@ -162,11 +193,14 @@ impl Server {
 
     pub(super) fn execute(&mut self, id: u64, command: Filtered, turn: &mut Turn) {
         let (request, known) = (&command.request, command.request.step.known());
+        if let Step::Call { words, is_own } = &request.step {
+            return self.call(Call { client: id, number: request.number }, words, *is_own, turn);
+        }
         if known.class != Class::Transaction {
             assert!(self.gate.is_open(), "D2: {request:?} runs behind a gate that is not open");
             turn.outcome.executed.push((request.origin, request.number));
         } else if command.is_wrapped {
-            self.clients.change(id, |client| client.runs(known.step));
+            self.mirror(id, request);
         }
         if known.is_script && !command.is_wrapped {
             coverage::mark("command of a script filtered");

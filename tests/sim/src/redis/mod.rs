@@ -5,6 +5,7 @@
 //! at that offset under a new id. The order of a turn and the dumps follow `src/redis/`. All decisions on commands,
 //! replies and roles are the real ones of `src/server/`.
 
+mod calls;
 mod commands;
 pub mod dataset;
 pub mod dump;
@@ -16,9 +17,10 @@ mod reads;
 mod replica;
 mod roles;
 mod server;
+mod slots;
 mod stream;
 
-pub use commands::{Reply, Request, Step};
+pub use commands::{slot_of, Reply, Request, Step, FIRST_TAGGED};
 pub use dataset::Dataset;
 pub use replica::Applied;
 pub use server::{Delivery, Outcome, Server, Turn};

@@ -3,6 +3,7 @@
 
 use super::commands::{self, Reply, Request};
 use super::dataset::Dataset;
+use super::slots::Group;
 use crate::coverage;
 use redisraft::consensus::Index;
 use redisraft::node::bridge::Bridge;
@@ -52,7 +53,7 @@ impl Reads {
     }
 
     /// `RAFT.READ <through>` was run.
-    pub fn run(&mut self, through: u64, dataset: &Dataset, applied: Index) {
+    pub fn run(&mut self, through: u64, dataset: &Dataset, group: &Group, applied: Index) {
         assert!(through <= self.last, "RAFT.READ {through}, and {} were asked for", self.last);
         self.reached = through;
         while let Some(read) = self.take_due(|read| read.number <= through) {
@@ -60,8 +61,10 @@ impl Reads {
             if applied > read.applied {
                 coverage::mark("read at a follower waited for entries");
             }
+            let refusal = group.stops_read(&read.request);
             let Request { number, bundle, step, .. } = read.request;
-            let reply = commands::read(dataset, bundle, &step).expect("only reads are asked for");
+            let reply =
+                refusal.or_else(|| commands::read(dataset, bundle, &step)).expect("only reads are asked for");
             self.answered.push((read.connection, number, reply));
         }
     }

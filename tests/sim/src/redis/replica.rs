@@ -3,6 +3,7 @@
 use super::dataset::{Dataset, RDB_HEAD};
 use super::dump::Saver;
 use super::reads::Reads;
+use super::slots::Group;
 use super::stream::Stream;
 use crate::coverage;
 use crate::links::{FeedItem, FeedLink};
@@ -11,6 +12,7 @@ use crate::random::Random;
 use bytes::{Buf, Bytes, BytesMut};
 use redisraft::node::bridge::{Bridge, ToNode};
 use redisraft::resp;
+use redisraft::server::clients::Clients;
 
 /// Where the link to the master stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +74,8 @@ pub struct Applying<'a> {
     pub applied: &'a mut Vec<Applied>,
     pub saver: &'a mut Saver,
     pub reads: &'a mut Reads,
+    pub group: &'a mut Group,
+    pub clients: &'a Clients,
     pub inability: Option<Inability>,
 }
 
@@ -192,7 +196,8 @@ impl Replica {
         if words[0] == b"RAFT.READ" {
             assert!(self.open.is_none(), "RAFT.READ inside a transaction");
             let through = number(words[1]);
-            on.reads.run(through, on.dataset, on.bridge.applied());
+            on.group.read_if_stale(on.dataset, on.clients, on.bridge);
+            on.reads.run(through, on.dataset, on.group, on.bridge.applied());
             return;
         }
         if words[0] == b"RAFT.SNAPSHOT" {

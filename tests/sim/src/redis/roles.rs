@@ -48,7 +48,7 @@ impl Server {
             ToMain::Forwarded(report) => {
                 self.forwarding(turn, |all, host| all.follower.answered(host, report))
             }
-            ToMain::Changes(..) => unreachable!("no simulated client reads changes"),
+            ToMain::Changes(call, outcome) => self.answer_reader(call, &outcome),
             ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
             ToMain::LeaderChanged => {
                 self.users.tell_values(turn.bridge);
@@ -105,6 +105,7 @@ impl roles::Host for Host<'_, '_> {
     fn end_waits(&mut self) -> bool {
         self.server.wake_waiters();
         self.server.wake_readers();
+        self.server.end_readers_waits();
         self.server.forwarding(self.turn, |all, host| all.follower.end_waits(host));
         self.server.are_waking()
     }
@@ -165,6 +166,7 @@ impl roles::Host for Host<'_, '_> {
         }
         server.role = Role::Master;
         server.has_history = true;
+        server.group.read_if_stale(&server.dataset, &server.clients, turn.bridge);
         if turn.links.open_feed().is_some() {
             turn.outcome.events.push(RaftEvent::FeedLost);
         }

@@ -1,5 +1,6 @@
 //! One server process as its main thread sees it: connections, dataset, stream, gate, and the turns of the event loop.
 
+use super::calls::Calls;
 use super::commands::{Master, Reply, Request, Watched};
 use super::dataset::Dataset;
 use super::dump::{Child, Saver};
@@ -10,8 +11,11 @@ use super::output::{client, Output, TIGHT};
 use super::reads::Reads;
 use super::replica::{Applied, Applying, Link, Replica};
 use super::roles::Host;
+use super::slots::Group;
 use super::stream::Stream;
 use crate::coverage;
+use crate::groups::plan::NAMES;
+use crate::groups::visitors::Notice;
 use crate::links::{CaptureStage, Links};
 use crate::plan::{Habits, Inability, Plan};
 use crate::process::RaftEvent;
@@ -60,6 +64,7 @@ pub struct Outcome {
     pub applied: Vec<Applied>,
     /// The origins and numbers of the requests that were executed.
     pub executed: Vec<(u64, u64)>,
+    pub notices: Vec<Notice>,
     /// The server has forked.
     pub child: Option<Child>,
 }
@@ -94,12 +99,14 @@ pub(super) struct Connection {
     pub forwarded: VecDeque<u64>,
     /// Forwarding has blocked it.
     pub is_forwarding: bool,
-    /// Waits for a leader with this request until this time.
+    /// Waits for a leader, or at a fence, with this request until this time.
     pub waiting: Option<(Request, u64)>,
     /// Has waited with this request, which the server runs again in its next turn.
-    waking: Option<Request>,
+    pub waking: Option<Request>,
     /// Waits for its turn in the feed.
     pub reading: bool,
+    /// The number of the `RAFT.CHANGES` that it waits with.
+    pub reads_changes: Option<u64>,
     closed: bool,
 }
 
@@ -109,6 +116,7 @@ impl Connection {
             || self.waking.is_some()
             || self.postponed.is_some()
             || self.reading
+            || self.reads_changes.is_some()
             || self.is_forwarding
     }
 
@@ -137,6 +145,8 @@ pub struct Server {
     pub(super) reads: Reads,
     pub(super) proxy: Proxy,
     pub(super) clients: Clients,
+    pub(super) group: Group,
+    pub calls: Calls,
     pub(super) habits: Habits,
     /// Draws what [`Habits`] brings.
     pub(super) random: Random,
@@ -168,7 +178,7 @@ pub struct Server {
     /// The next REPLICAOF NO ONE fails.
     pub refuse_promotion: bool,
     pub inability: Option<Inability>,
-    feed_token: Vec<u8>,
+    pub(super) feed_token: Vec<u8>,
     acknowledge_at_us: u64,
     expire_at_us: u64,
     /// `repl-ping-replica-period`.
@@ -196,6 +206,13 @@ impl Server {
         let limits = if random.chance(250) { TIGHT } else { Limits::USUAL };
         let has_history = stale.is_some();
         let (dataset, replid, offset) = stale.unwrap_or_else(|| (Dataset::default(), random.replid(), 0));
+        let (clients, group, mut calls) = (Clients::default(), Group::default(), Calls::default());
+        if let Some(own) = plan.group {
+            // All but the first group have `raft.group-seeds`.
+            group.checker.configure(&clients, Default::default(), own.name != NAMES[0]);
+            (calls.pause_us, calls.buckets, calls.confirms_reads) =
+                (own.pause_us, own.buckets, !plan.read_lease);
+        }
         Server {
             dataset,
             stream: Stream::new(replid, offset, plan.backlog_bytes),
@@ -207,7 +224,9 @@ impl Server {
             users: Default::default(),
             reads: Reads::default(),
             proxy: Proxy::default(),
-            clients: Clients::default(),
+            clients,
+            group,
+            calls,
             habits: plan.habits,
             random: Random::new(random.clone().draw(), 60),
             script: None,
@@ -377,6 +396,7 @@ impl Server {
         }
         self.roles.clone().end_turn(&mut Host { server: self, turn });
         self.send_forwarded(turn);
+        self.show_map(turn);
         let epoch = self.gate.epoch();
         let forked = self.saver.fork_if_due(epoch, &self.dataset, turn.bridge);
         let forked = forked.or_else(|| self.saver.digest_if_due(epoch, &self.dataset, turn.bridge));
@@ -581,6 +601,7 @@ impl Server {
         gone.into_iter().for_each(|id| self.cut_off(id, turn));
         for id in std::mem::take(&mut self.freed) {
             self.clients.forget(id);
+            self.forget_reader(id, turn);
             self.registered.remove(id);
             self.forwarding(turn, |all, host| all.forget(host, id));
         }
@@ -626,6 +647,8 @@ impl Server {
             applied: &mut turn.outcome.applied,
             saver: &mut self.saver,
             reads: &mut self.reads,
+            group: &mut self.group,
+            clients: &self.clients,
             inability: self.inability,
         };
         let (mut alive, mut ends) = (false, false);

@@ -1,0 +1,85 @@
+//! The administrator, who makes the clusters groups and then asks for moves, by the steps of `src/groups/orders/run.rs`.
+
+use super::desk::Job;
+use super::plan::NAMES;
+use super::{Deployment, Event};
+use redisraft::groups::call::{bulks, text, words, Action, Machine, Outcome, To, Words};
+use redisraft::server::slots::{Slots, COUNT};
+use std::collections::VecDeque;
+
+const DEPLOYMENT: &[u8] = b"shop";
+const FOUNDING_PERIOD_US: u64 = 20_000;
+/// Moves begin and end at the bounds of so many parts, so the same slots leave and return.
+const PARTS: u16 = 4;
+
+/// Steps, each of which ends with the reply to the one before. A failure ends the order.
+struct Order(VecDeque<(To, Words)>);
+
+impl Machine for Order {
+    fn next(&mut self, last: Outcome, _: u64) -> Action {
+        match (last, self.0.pop_front()) {
+            (Ok(reply), Some((to, step))) => {
+                Action::Step(to, [step, bulks(reply).unwrap_or_default()].concat())
+            }
+            _ => Action::Rest(0),
+        }
+    }
+}
+
+impl Deployment {
+    pub(super) fn give_order(&mut self) {
+        let group = self.random.index(self.groups.len());
+        let period_us = match (self.umpire.maps().count(), self.umpire.map(group)) {
+            (count, _) if self.healed && count == self.groups.len() => return,
+            (count @ (0 | 1), _) | (count, None) => {
+                self.found(count);
+                FOUNDING_PERIOD_US
+            }
+            (_, Some(map)) => {
+                match map.own().moves.iter().find(|it| it.state.is_open()) {
+                    Some(open) if self.random.chance(100) => {
+                        self.order(group, [(To::Own, words(&[b"CANCEL", open.name.as_bytes()]))])
+                    }
+                    Some(_) => {}
+                    None => {
+                        let [one, other] = [(); 2].map(|()| self.random.below(PARTS.into()) as u16);
+                        let (first, end) = (one.min(other), one.max(other) + 1);
+                        let name = format!("m{}", self.number());
+                        self.want(
+                            group,
+                            &name,
+                            &Slots::of([(COUNT / PARTS * first, COUNT / PARTS * end - 1)]),
+                        );
+                    }
+                }
+                self.plan.order_period_us
+            }
+        };
+        self.queue.after(self.random.below(2 * period_us), Event::Order);
+    }
+
+    /// `RAFT.GROUP INIT` or `RAFT.GROUP JOIN`.
+    fn found(&mut self, group: usize) {
+        let describe = |kind| (To::Own, words(&[kind, DEPLOYMENT, NAMES[group].as_bytes()]));
+        let create = (To::Own, words(&[b"CREATE"]));
+        if group == 0 {
+            self.order(group, [describe(b"FOUNDER"), create]);
+        } else if let Some(registrar) = self.umpire.server_of(0) {
+            let host = self.groups[registrar].leader().unwrap_or(0);
+            let admit = (To::Address(self.address((registrar, host))), words(&[b"ADMIT"]));
+            self.order(group, [describe(b"NEWCOMER"), admit, create]);
+        }
+    }
+
+    /// `RAFT.SLOTS MOVE` at a target that may not have heard of the latest moves.
+    pub(super) fn want(&mut self, target: usize, name: &str, slots: &Slots) {
+        let map = self.umpire.map(target).expect("it is a group").encode();
+        self.order(target, [(To::Own, vec![text("WANT"), map, text(name), text(slots)])]);
+    }
+
+    fn order(&mut self, group: usize, steps: impl Into<VecDeque<(To, Words)>>) {
+        if let Some(host) = self.groups[group].leader() {
+            self.spawn((group, host), Job::Order, Box::new(Order(steps.into())));
+        }
+    }
+}

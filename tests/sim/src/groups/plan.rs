@@ -1,0 +1,105 @@
+//! What a seed with groups draws. Such a seed is short and its elections are quick, so that its time goes into moves.
+
+use crate::duties::DutyPlan;
+use crate::plan::{Habits, NetworkPlan, Plan, Weights, WorstMoments};
+use crate::random::Random;
+
+pub const NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// What a cluster of a deployment has beside its [`Plan`].
+#[derive(Clone, Copy, Debug)]
+pub struct GroupPlan {
+    pub name: &'static str,
+    /// `raft.move-pause`.
+    pub pause_us: u64,
+    /// A whole scan takes so many calls.
+    pub buckets: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct DeploymentPlan {
+    pub groups: usize,
+    pub fault_us: u64,
+    /// Between groups, and between a client and a group.
+    pub delay_us: u64,
+    /// The mean time between two orders of the administrator.
+    pub order_period_us: u64,
+    /// Of a thousand `FENCE` and `OWN`, so many bring a fault of a leader.
+    pub strike_per_mille: u64,
+    /// Of a thousand calls, so many lose their connection, and arrive all the same.
+    pub breaking_per_mille: u64,
+    pub writers: usize,
+    pub readers: usize,
+    pub think_us: u64,
+    pub pipeline: u64,
+    pub expiring_per_mille: u64,
+}
+
+impl DeploymentPlan {
+    pub fn draw(random: &mut Random) -> DeploymentPlan {
+        DeploymentPlan {
+            groups: *random.pick(&[2, 3]),
+            fault_us: random.between(1_000_000, 2_000_000),
+            delay_us: *random.pick(&[100, 300, 1_000]),
+            order_period_us: *random.pick(&[40_000, 150_000]),
+            strike_per_mille: *random.pick(&[0, 200, 400, 700]),
+            breaking_per_mille: *random.pick(&[0, 0, 5, 30]),
+            writers: random.between(2, 5) as usize,
+            readers: random.index(3),
+            think_us: *random.pick(&[2_000, 5_000, 15_000]),
+            pipeline: *random.pick(&[1, 1, 3]),
+            expiring_per_mille: *random.pick(&[0, 100, 400]),
+        }
+    }
+
+    /// The plan of any seed, without the faults that change the members of a cluster or damage what it has stored.
+    pub fn of_group(&self, group: usize, seed: u64) -> Plan {
+        let (any, random) = (Plan::draw(seed), &mut Random::new(seed, 95));
+        let mut plan = Plan {
+            group: Some(GroupPlan {
+                name: NAMES[group],
+                pause_us: *random.pick(&[20_000, 100_000, 500_000]),
+                buckets: *random.pick(&[1, 20, 70]),
+            }),
+            founders: *random.pick(&[1, 3, 3, 3]),
+            joiners: 0,
+            unable: None,
+            fault_us: self.fault_us,
+            network: NetworkPlan {
+                delay_us: any.network.delay_us.min(500),
+                loss_per_mille: any.network.loss_per_mille.min(20),
+                ..any.network
+            },
+            weights: Weights {
+                damage: 0,
+                remove: 0,
+                stale_segment: 0,
+                old_directory: 0,
+                copy: 0,
+                ..any.weights
+            },
+            worst: WorstMoments { receipt_per_mille: any.worst.receipt_per_mille, ..WorstMoments::default() },
+            request_timeout_ms: 20,
+            election_timeout_ms: 20 * random.between(3, 6),
+            segment_bytes: *random.pick(&[8 << 10, 8 << 10, 64 << 10]),
+            log_max_file_bytes: *random.pick(&[4 << 10, 10 << 10, 30 << 10, 1 << 40]),
+            snapshot_part_bytes: any.snapshot_part_bytes.max(1 << 10),
+            dump_us: any.dump_us.min(20_000),
+            sync_us: any.sync_us.min(1_000),
+            scrub_bytes_per_s: 0,
+            ping_period_us: 3_000_000,
+            clients: 0,
+            readers: 0,
+            habits: Habits { spells_transactions: true, ..any.habits },
+            moving_per_mille: 0,
+            shares_users: false,
+            in_memory: Default::default(),
+            loses_disks_from_us: None,
+            former_lives: Default::default(),
+            old_servers: Default::default(),
+            ..any
+        };
+        plan.duties = if random.chance(200) { DutyPlan::draw(&plan, random) } else { DutyPlan::default() };
+        plan
+    }
+}

@@ -1,0 +1,190 @@
+//! Models `src/redis/admin/{groups,changes}.rs`: joins the real `RAFT.STEP` and `RAFT.CHANGES` to the simulated server.
+
+use super::commands::{Master, Reply};
+use super::dataset::{fnv, MAP_DB};
+use super::server::{Server, Turn};
+use crate::coverage;
+use crate::groups::visitors::Notice;
+use redisraft::groups::call::{parse, text, Words};
+use redisraft::groups::steps::{self, Context, Steps};
+use redisraft::node::bridge::changes::{Call, Outcome};
+use redisraft::node::bridge::ToNode;
+use redisraft::random::split_mix;
+use redisraft::resp::{self, parse_long_reply};
+use redisraft::server::dispatch::Admits;
+use redisraft::server::gate::Shows;
+use redisraft::server::slots::{Map, Slots, KEY};
+use redisraft::server::{changes, routing};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+#[derive(Default)]
+pub struct Calls {
+    /// `raft.move-pause`.
+    pub pause_us: u64,
+    pub confirms_reads: bool,
+    /// A whole scan takes so many calls.
+    pub buckets: u64,
+    steps: Steps,
+    /// The map that the threads of this process have.
+    shown: Option<Rc<Map>>,
+    /// The connections that have sent `RAFT.CHANGES`.
+    readers: BTreeSet<u64>,
+}
+
+fn array(words: Words) -> resp::Reply {
+    resp::Reply::Array(words.into_iter().map(resp::Reply::Bulk).collect())
+}
+
+fn error(text: impl Into<String>) -> Reply {
+    Reply::Called(resp::Reply::Error(text.into()))
+}
+
+impl Server {
+    pub(super) fn call(&mut self, call: Call, words: &Words, is_own: bool, turn: &mut Turn) {
+        let (id, words): (u64, Vec<&[u8]>) = (call.client, words.iter().map(Vec::as_slice).collect());
+        if words[0] == b"RAFT.STEP" {
+            let reply = self.step(id, &words[1..], is_own, turn);
+            return self.reply(id, call.number, reply);
+        }
+        self.calls.readers.insert(id);
+        self.connections.get_mut(&id).expect("it asks").reads_changes = Some(call.number);
+        turn.bridge.tell_raft(ToNode::Changes(call, changes::parse(&words[1..]).expect("a question")));
+    }
+
+    fn step(&mut self, id: u64, words: &[&[u8]], is_own: bool, turn: &mut Turn) -> Reply {
+        let status = &turn.bridge.status();
+        if !self.gate.leads() {
+            return routing::redirection(status)
+                .map_or(Reply::NoLeader, |it| Reply::Moved { address: it.to_string() });
+        }
+        if self.gate.admits() != Admits::All || self.is_paused() || self.pause.is_some() {
+            return error("TRYAGAIN the leader cannot write now");
+        }
+        self.hold(id, Shows::Anything, &[]);
+        self.expire(turn.wall_ms);
+        let (Calls { pause_us, confirms_reads, .. }, epoch) = (&self.calls, self.gate.epoch());
+        let (pause_us, confirms_reads, now_us) = (*pause_us, *confirms_reads, turn.now_us);
+        let context = Context { client: id, is_own, epoch, now_us, pause_us, confirms_reads, status };
+        let mut steps = std::mem::take(&mut self.calls.steps);
+        self.stream.begin_transaction();
+        let taken = steps.take(&mut Local { server: self, turn }, &context, words);
+        self.stream.end_transaction();
+        self.calls.steps = steps;
+        if taken.is_ok() {
+            turn.outcome.notices.push(Notice::Took { connection: id, step: words[1].to_vec() });
+        }
+        taken.map_or_else(|failure| error(failure.reply()), |reply| Reply::Called(array(reply)))
+    }
+
+    /// Shows the threads a new map or leadership.
+    pub(super) fn show_map(&mut self, turn: &mut Turn) {
+        let map = self.group.map.as_ref().filter(|_| self.gate.leads());
+        if map.map(Rc::as_ptr) != self.calls.shown.as_ref().map(Rc::as_ptr) {
+            self.calls.shown = map.cloned();
+            turn.outcome.notices.push(Notice::Shown(map.cloned()));
+        }
+    }
+
+    pub(super) fn answer_reader(&mut self, call: Call, outcome: &Outcome) {
+        let Some(connection) = self.connections.get_mut(&call.client) else { return };
+        let Some(number) = connection.reads_changes.take_if(|number| *number == call.number) else { return };
+        if matches!(outcome, Outcome::Purged { .. }) {
+            coverage::mark("log purged under a move");
+        }
+        let mut bytes = Vec::new();
+        let reply = match changes::reply(outcome, |piece| bytes.extend_from_slice(piece)) {
+            Ok(()) => Reply::Called(parse_long_reply(&bytes).ok().flatten().expect("a whole reply").0),
+            Err(text) => error(text),
+        };
+        connection.output.push(number, reply);
+    }
+
+    pub(super) fn end_readers_waits(&mut self) {
+        for connection in self.connections.values_mut() {
+            if let Some(number) = connection.reads_changes.take() {
+                connection.output.push(number, error(changes::CHANGES_ROLE));
+            }
+        }
+    }
+
+    pub(super) fn forget_reader(&mut self, client: u64, turn: &Turn) {
+        if self.calls.readers.remove(&client) {
+            turn.bridge.tell_raft(ToNode::ReaderGone { client });
+        }
+    }
+}
+
+/// The server during a step.
+struct Local<'a, 'b> {
+    server: &'a mut Server,
+    turn: &'a Turn<'b>,
+}
+
+impl Local<'_, '_> {
+    fn master(&mut self) -> Master<'_> {
+        Master {
+            dataset: &mut self.server.dataset,
+            stream: &mut self.server.stream,
+            wall_ms: self.turn.wall_ms,
+        }
+    }
+
+    /// The next cursor, and the keys of one bucket. Each process has an order of its own.
+    fn scan(&self, bucket: u64) -> (u64, Words) {
+        let (order, buckets) = (fnv(0, &self.server.feed_token), self.server.calls.buckets);
+        let keys =
+            self.server.dataset.keys().filter(|key| split_mix(&mut fnv(order, key)) % buckets == bucket);
+        ((bucket + 1) % buckets, keys.map(Vec::from).collect())
+    }
+}
+
+impl steps::Server for Local<'_, '_> {
+    fn map(&self) -> Option<Rc<Map>> {
+        self.server.group.map.clone()
+    }
+
+    fn store(&mut self, map: Map) {
+        self.master().write(MAP_DB, &[b"SET", KEY, &map.encode()]);
+        let Server { group, dataset, clients, .. } = self.server;
+        group.adopt(Some(map), false, dataset, clients, self.turn.bridge);
+        self.server.wake_at_fences();
+    }
+
+    fn read(&mut self, command: &[&[u8]]) -> Result<resp::Reply, String> {
+        use resp::Reply::{Array, Bulk, Integer, Nil};
+        let dataset = &self.server.dataset;
+        let page = |(cursor, found): (u64, Words)| Array(vec![Bulk(text(cursor)), array(found)]);
+        Ok(match *command {
+            [b"SCAN", cursor, ..] => page(self.scan(parse(cursor).expect("a cursor"))),
+            [b"HSCAN", ..] => page((0, Vec::new())),
+            [b"DUMP", key] => dataset.dump_key(key).map_or(Nil, |(dump, _)| Bulk(dump)),
+            [b"PEXPIRETIME", key] => {
+                Integer(dataset.dump_key(key).map_or(-2, |(_, at_ms)| at_ms.map_or(-1, |at_ms| at_ms as i64)))
+            }
+            [b"COMMAND" | b"INFO", ..] => Array(Vec::new()),
+            _ => return Err("ERR unknown command".into()),
+        })
+    }
+
+    fn write(&mut self, command: &[&[u8]]) -> Result<(), String> {
+        self.master().write(0, command);
+        Ok(())
+    }
+
+    fn publish(&mut self, _: &[&[u8]]) {
+        unreachable!("no client publishes")
+    }
+
+    fn prove_leadership(&mut self) {
+        self.server.stream.propagate(MAP_DB, &[b"DEL", b"nothing"]);
+    }
+
+    fn prepare_fence(&mut self, _: &Slots) -> Result<(), String> {
+        let Server { registered, connections, .. } = &*self.server;
+        match registered.is_empty() && connections.values().all(|one| one.postponed.is_none()) {
+            true => Ok(()),
+            false => Err("commands are postponed".into()),
+        }
+    }
+}
