@@ -271,6 +271,30 @@ tests:
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="RaftBackupOld"}', value: 1}
+  - name: a fence of 5 s, and a minute later one of 10 s
+    interval: 5s
+    input_series:
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="a"}', values: 1x500}
+      - {series: 'redis_cluster_raft_slots_fenced{job="redis-raft", instance="a"}', values: 100x500}
+      - {series: 'redis_cluster_raft_fences{job="redis-raft", instance="a"}', values: 0+1x479 479+1x10 489 489}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        eval_time: 41m
+        exp_samples:
+          - {labels: '{alertname="RaftSlotsFenced"}', value: 1}
+  - name: rare scrapes that each see another fence, and then two that see the same
+    interval: 25s
+    input_series:
+      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="a"}', values: 1x500}
+      - {series: 'redis_cluster_raft_slots_fenced{job="redis-raft", instance="a"}', values: 100x500}
+      - {series: 'redis_cluster_raft_fences{job="redis-raft", instance="a"}', values: 0+1x97 97}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        eval_time: 41m
+        exp_samples:
+          - {labels: '{alertname="RaftSlotsFenced"}', value: 1}
   - name: a group with many short fences and short troubles, and then with lasting ones
     interval: 1m
     input_series:

@@ -148,10 +148,12 @@ groups:
         annotations:
           summary: The nodes of this job belong to different clusters. Compare raft_dbid.
       # Only a leader's map is certain to be current. The count of fences tells one long fence from several short ones.
+      # If scrapes are more than 10 s apart, the offset may find the same sample, so the last two are compared as well.
       - alert: RaftSlotsFenced
         expr: >-
           redis_cluster_raft_slots_fenced > 0 and redis_cluster_raft_is_leader == 1
-          and redis_cluster_raft_fences == redis_cluster_raft_fences offset 1m
+          and redis_cluster_raft_fences == redis_cluster_raft_fences offset 10s
+          and idelta(redis_cluster_raft_fences[5m]) == 0
         labels: {severity: critical}
         annotations:
           summary: Slots are not served, as the target of their move does not answer. RAFT.STATUS names that group.
