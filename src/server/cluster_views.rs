@@ -121,31 +121,43 @@ struct Shard<'a> {
     nodes: Vec<Node>,
     slots: Slots,
     epoch: u64,
+    /// The group has left. Only `NODES` of its own nodes shows it, as clients need `myself`, and all as replicas of
+    /// nobody. Lettuce believes the node that knows most others, and sends `KEYS` to each master until it is stopped. If
+    /// the nodes were hidden by `noaddr`, it would close its connections under such a command.
+    is_gone: bool,
     /// For the group of this node, which knows more of it than the map does.
     status: Option<&'a Status>,
 }
 
 impl<'a> Shard<'a> {
-    /// In the order of the groups' names. A group that has left is shown only by its own nodes, as tools look for `myself`.
+    /// In the order of the groups' names.
     fn all(status: &'a Status, leader: &MemberStatus, map: Option<&'a Map>) -> Vec<Shard<'a>> {
-        let own = |slots, epoch| Shard {
+        let own = |slots, epoch, is_gone| Shard {
             cluster_id: &status.cluster_id,
             nodes: Node::all(status, leader),
             slots,
             epoch,
+            is_gone,
             status: Some(status),
         };
-        let Some(map) = map else { return vec![own(Slots::all(), status.term)] };
+        let Some(map) = map else { return vec![own(Slots::all(), status.term, false)] };
         let shard = |(name, group): (&String, &'a Group)| {
             let slots = map.owners.slots_of(name);
             let epoch = map.owners.highest_version(&slots);
+            let is_gone = group.has_left && slots.is_empty();
             if *name == map.name {
-                return Some(own(slots, epoch));
+                return Some(own(slots, epoch, is_gone));
             }
             let mut nodes = group.nodes.clone();
             nodes.first_mut()?.is_healthy = !group.is_silent();
-            let is_shown = !group.has_left || !slots.is_empty();
-            is_shown.then_some(Shard { cluster_id: &group.cluster_id, nodes, slots, epoch, status: None })
+            (!is_gone).then_some(Shard {
+                cluster_id: &group.cluster_id,
+                nodes,
+                slots,
+                epoch,
+                is_gone,
+                status: None,
+            })
         };
         map.groups.iter().filter_map(shard).collect()
     }
@@ -204,7 +216,7 @@ fn shards(shards: &[Shard], server: Option<Server>, is_tls: bool) -> Tree {
         }
         Tree::Map(fields)
     };
-    Tree::Array(shards.iter().map(describe).collect())
+    Tree::Array(shards.iter().filter(|shard| !shard.is_gone).map(describe).collect())
 }
 
 fn shard_node(shard: &Shard, node: &Node, is_tls: bool) -> Tree {
@@ -254,7 +266,7 @@ fn node_line(shard: &Shard, node: &Node) -> String {
     let is_leader = shard.is_led_by(node);
     let flags = [
         shard.status.is_some_and(|status| status.node_id == node.id).then_some("myself"),
-        Some(if is_leader { "master" } else { "slave" }),
+        Some(if is_leader && !shard.is_gone { "master" } else { "slave" }),
         (!node.is_healthy).then_some("fail"),
     ];
     let flags: Vec<&str> = flags.into_iter().flatten().collect();
@@ -263,7 +275,7 @@ fn node_line(shard: &Shard, node: &Node) -> String {
         "{} {host}:{port}@{peer_port}{hostname} {} {} 0 0 {} {}{}",
         shard.name(node),
         flags.join(","),
-        if is_leader { "-".to_owned() } else { shard.name(&shard.nodes[0]) },
+        if is_leader || shard.is_gone { "-".to_owned() } else { shard.name(&shard.nodes[0]) },
         shard.epoch,
         if node.is_healthy { "connected" } else { "disconnected" },
         if has_slots { format!(" {}", shard.slots).replace(',', " ") } else { String::new() },
@@ -273,7 +285,7 @@ fn node_line(shard: &Shard, node: &Node) -> String {
 fn replicas(status: &Status, shards: &[Shard], id: &[u8]) -> Tree {
     let is_asked = |name: String| name.as_bytes().eq_ignore_ascii_case(id);
     match each_node(shards).find(|(shard, node)| is_asked(shard.name(node))) {
-        Some((shard, node)) if shard.is_led_by(node) => {
+        Some((shard, node)) if shard.is_led_by(node) && !shard.is_gone => {
             Tree::Array(shard.nodes[1..].iter().map(|node| bulk(node_line(shard, node))).collect())
         }
         None if !status.members.iter().any(|member| is_asked(node_name(&status.cluster_id, member.id))) => {

@@ -72,8 +72,13 @@ impl Stage {
 
     /// Puts a fence around the slot of `key` into the map, which is yet to be stored.
     pub fn plan_fence(&mut self, key: &str) {
-        let (slot, name) = (key_slot(key.as_bytes()), format!("m{}", self.a.fences));
-        self.b.want(&name, &Slots::of([(slot, slot)])).expect("a slot of a");
+        let slot = key_slot(key.as_bytes());
+        self.plan_fence_around(&Slots::of([(slot, slot)]));
+    }
+
+    pub fn plan_fence_around(&mut self, slots: &Slots) {
+        let name = format!("m{}", self.a.fences);
+        self.b.want(&name, slots).expect("slots of a");
         self.b.arrive(&name);
         self.a.put_up(self.a.fence_for(&self.b).expect("b knows the slot"));
     }

@@ -15,7 +15,7 @@ fn all_nodes_show(stage: &mut Stage, expected: &[(&str, &str)]) {
 }
 
 #[test]
-fn every_node_describes_the_groups_a_fence_and_a_suspension() {
+fn every_node_describes_the_groups_a_fence_a_group_that_has_left_and_a_suspension() {
     let _serial = serial(seconds(120));
     let mut stage = Stage::before_init();
     assert!(!stage.cluster.info(stage.leader).contains_key("raft_group"));
@@ -41,6 +41,17 @@ fn every_node_describes_the_groups_a_fence_and_a_suspension() {
             ("RAFT.STATUS MAP", " slots 1 ranges 12182 "),
         ],
     );
+    let before = stage.a.clone();
+    stage.plan_fence_around(&before.owned());
+    stage.plan_end(true);
+    stage.a.leave().expect("no slots");
+    stage.store();
+    all_nodes_show(&mut stage, &[("CLUSTER NODES", " myself,slave - ")]);
+    for line in ["CLUSTER NODES", "CLUSTER SHARDS"] {
+        let reply = stage.cluster.connect(stage.leader).run(line).text();
+        assert_eq!(reply.matches(" master").count(), 1, "{reply}");
+    }
+    stage.a = before;
     stage.a.cluster_id = None;
     stage.store();
     all_nodes_show(
