@@ -1,4 +1,4 @@
-//! What a connection shows of its client library. Two libraries do not find a new leader by `-MOVED` alone.
+//! What a connection shows of its client library. Three libraries do not find the right node by `-MOVED` alone.
 //!
 //! **StackExchange.Redis** reads the role of a node when it connects and then once a minute, and sends no write to a replica.
 //! So a node that is elected closes its connections. If the library learns of more than one database, it also takes the nodes
@@ -7,6 +7,9 @@
 //!
 //! **Lettuce** sends `SCAN`, `KEYS` and `DBSIZE` to the node that it takes for the master. It neither follows `-MOVED` for them
 //! nor asks for the topology then, because no node of a Redis Cluster redirects them. So a follower answers them.
+//!
+//! **Redisson** reads no reply of a transaction but that of `EXEC`, and does not follow `-EXECABORT`. So a group repeats the
+//! redirection there. The library sends no `lib-name`, and is known only if the application names its connections after it.
 
 use super::sentinel::Policy;
 use crate::node::settings::{SentinelClients, Settings};
@@ -17,6 +20,7 @@ enum Name {
     #[default]
     Other,
     Lettuce,
+    Redisson,
     StackExchange,
 }
 
@@ -36,6 +40,17 @@ impl Library {
             _ if name.starts_with(b"SE.Redis") => Name::StackExchange,
             _ => Name::Other,
         };
+    }
+
+    /// `CLIENT SETNAME`.
+    pub fn names_connection(&mut self, name: &[u8]) {
+        if self.name == Name::Other && name.starts_with(b"redisson") {
+            self.name = Name::Redisson;
+        }
+    }
+
+    pub fn reads_only_exec(self) -> bool {
+        self.name == Name::Redisson
     }
 
     /// `CONFIG GET databases`, on a server with more than one.

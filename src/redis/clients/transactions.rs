@@ -134,7 +134,8 @@ pub fn answer_aborted(
     patience: Patience,
 ) -> Option<Done> {
     let client = ctx.client_id();
-    if !state.clients.get(client).is_aborted() {
+    let record = state.clients.get(client);
+    if !record.is_aborted() {
         return None;
     }
     let name = command[0].bytes().to_ascii_lowercase();
@@ -147,7 +148,10 @@ pub fn answer_aborted(
         }
     }
     Some(match name.as_slice() {
-        b"exec" => ctx.reply_error("EXECABORT Transaction discarded because of previous errors."),
+        b"exec" => match state.slots.checker.aborted_exec(&record).filter(|_| state.gate.is_open()) {
+            Some(stop) => slots::refuse(ctx, state, stop),
+            None => ctx.reply_error("EXECABORT Transaction discarded because of previous errors."),
+        },
         b"discard" => ctx.reply_status("OK"),
         b"multi" => ctx.reply_error("ERR MULTI calls can not be nested"),
         _ if class.is_data() => {

@@ -60,6 +60,10 @@ fn note_library(state: &'static Serving, command: &Filtered) {
     let Some(id) = command.sender().map(|client| client.id()) else { return };
     if command.has(1, "setinfo") && command.has(2, "lib-name") {
         state.clients.change(id, |client| client.library.is_named(command.word(3).unwrap_or_default()));
+    } else if command.has(1, "setname") {
+        state
+            .clients
+            .change(id, |client| client.library.names_connection(command.word(2).unwrap_or_default()));
     } else if command.has(1, "get") && command.has(2, "databases") && state.context.has_database(1) {
         state.clients.change(id, |client| client.library.learns_databases());
     }

@@ -8,7 +8,7 @@ const NOT_LOCAL: &str = "ERR Script attempted to access a non local key";
 
 /// What a client sends before the fence and its replies; what it sends at the fence; the replies if the slot stays, and if
 /// it moves. `@` is the redirection.
-const WAITERS: [[&str; 5]; 10] = [
+const WAITERS: [[&str; 5]; 12] = [
     ["PING", "PONG", "INCR {k}1; GET other", "1; here", "@; here"],
     ["PING", "PONG", "GET k", "old", "@"],
     ["PING", "PONG", "EVAL return(redis.call('INCR',KEYS[1])) 1 {k}2", "1", "@"],
@@ -25,6 +25,20 @@ const WAITERS: [[&str; 5]; 10] = [
     ],
     ["MULTI; SET k new", "OK; QUEUED", "EXEC; GET other", "@; here", "@; here"],
     ["MULTI; SET k new", "OK; QUEUED", "GET k; DISCARD", "@; OK", "@; OK"],
+    [
+        "CLIENT SETNAME redisson-1; MULTI",
+        "OK; OK",
+        "SET k new; EXEC; GET other",
+        "@; TRYAGAIN; here",
+        "@; @; here",
+    ],
+    [
+        "CLIENT SETNAME redisson-1; MULTI",
+        "OK; OK",
+        "SET k new; GET other; EXEC",
+        "@; CROSSSLOT; EXECABORT",
+        "@; CROSSSLOT; EXECABORT",
+    ],
 ];
 
 #[test]

@@ -137,7 +137,7 @@ fn send_again(ctx: &Ctx, state: &Serving, slot: u16) -> Done {
 }
 
 /// The reply waits until the map is committed (S2). A forwarding node passes it on like any other.
-fn refuse(ctx: &Ctx, state: &Serving, stop: Stop) -> Done {
+pub fn refuse(ctx: &Ctx, state: &Serving, stop: Stop) -> Done {
     if state.gate.is_open() && !matches!(stop, Stop::Breaks(_)) {
         state.gate.hold_caller(ctx, Shows::Keys, &[name_of(KEY)]);
     }

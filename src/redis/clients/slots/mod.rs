@@ -6,7 +6,7 @@ mod cache;
 mod command;
 pub mod inside;
 
-pub use answers::{answer_aborted, answer_exec, answer_local, answer_read, answer_wrapped};
+pub use answers::{answer_aborted, answer_exec, answer_local, answer_read, answer_wrapped, refuse};
 pub use cache::{keep_policy, prepare_fence, read_again, read_if_stale, store};
 pub use command::{span_of, with_filtered};
 

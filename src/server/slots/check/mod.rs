@@ -282,6 +282,15 @@ impl Checker {
             _ => self.admit(span),
         }
     }
+
+    /// What the `EXEC` of an aborted transaction says in place of `-EXECABORT`. A slot that has stayed counts as fenced,
+    /// because the library takes a second redirection to the same node for a loop.
+    pub fn aborted_exec(&self, client: &Client) -> Option<Stop> {
+        let transaction = client.transaction.filter(|it| !it.is_unfit)?;
+        let Span::One(slot) = transaction.span else { return None };
+        (self.is_group() && client.library.reads_only_exec())
+            .then(|| self.admit(transaction.span).err().unwrap_or(Stop::Fenced(slot)))
+    }
 }
 
 #[inline]
