@@ -35,7 +35,8 @@ NO_RESEND = ["*/restart/errors", "sentinel/*/transfers/errors", "data-port/*/tra
 # It does so for a transaction only.
 NO_MULTI_RESEND = ["*-multi/restart/errors"]
 SENTINEL_ERRORS = ["*/sentinel*/restart/errors", "sentinel/sentinel*/errors", "data-port/sentinel/*/errors"]
-MULTI_NOT_REDIRECTED = ["default/cluster-multi/*/errors", "groups/cluster-multi/*/errors"]
+# No reply makes the library send a transaction again. It reports the redirection, as it does in the setup `stock`.
+MULTI_NOT_REDIRECTED = ["default/cluster-multi/*/errors", "groups/cluster-multi/*/redirection"]
 # A second command fails while the library drops the dead node.
 SLOW_TO_DROP = ["*/cluster*/kill/errors", "*/cluster*/cable/errors"]
 # At an event node-redis drops its connection to the former master, and resends. A busy machine may make it so late that the
@@ -47,13 +48,10 @@ FAILS_UNTIL_ELECTION = ["*/sentinel*/kill/errors", "*/sentinel*/cable/errors"]
 OF_LETTUCE = ["*/cluster-scan/kill/errors"]
 # It fails the command of a connection that is reset, or whose node it drops from the topology.
 OF_LETTUCE += [*NO_RESEND, "*/cluster*/cable/errors"]
-# Its scan still visits a group that has left and is stopped.
-OF_LETTUCE += ["groups/cluster-scan/shrink/errors"]
 # More commands than one time out before the library leaves a host that has vanished.
 SLOW_TO_LEAVE = ["*/cable/errors"]
 # The library closes its connections to a former master, also under a command.
 OF_REDISSON = ["*/cluster*/transfers/errors", "*/sentinel*/transfers/errors", "*/restart/errors", *SLOW_TO_LEAVE]
-OF_REDISSON += ["groups/cluster*/errors"]
 # It resends no transaction. At an event it drops its connection, as node-redis does.
 OF_GO_REDIS = [*NO_MULTI_RESEND, "sentinel/sentinel-multi/transfers/errors", "proxy/sentinel/*/doubled"]
 
@@ -73,7 +71,7 @@ PROGRAMS = [
     Program("jedis", ["WithJedis"], NO_CLUSTER_MULTI, maven="redis.clients:jedis:8.0.2", known=NO_RESEND + FAILS_UNTIL_ELECTION),
     Program("lettuce-7", ["WithLettuce"], LETTUCE, maven="io.lettuce:lettuce-core:7.9.0.RELEASE", known=OF_LETTUCE),
     Program("lettuce-6", ["WithLettuce"], LETTUCE, maven="io.lettuce:lettuce-core:6.8.2.RELEASE", known=OF_LETTUCE),
-    Program("redisson", ["WithRedisson"], REDISSON, maven="org.redisson:redisson:4.8.0", known=OF_REDISSON),
+    Program("redisson", ["WithRedisson"], REDISSON, maven="org.redisson:redisson:4.8.0", needs_idle_last_slot=True, known=OF_REDISSON),
     Program("go-redis", [TARGET / "go"], modes(), build=GO, known=SLOW_TO_DROP + OF_GO_REDIS),
     Program("rueidis", [TARGET / "go"], modes(), build=GO, known=NO_RESEND + SLOW_TO_DROP + FAILS_UNTIL_ELECTION),
     Program("valkey-glide", ["python3", "valkey_glide.py"], GLIDE, pip=["valkey-glide==2.6.2"], known=NO_RESEND + SLOW_TO_LEAVE),

@@ -136,10 +136,10 @@ class Node:
                 address = tuple(str(error).split()[2].split(":"))
         raise Refused(f"{line} is redirected in a circle")
 
-    def info(self):
-        """The fields of INFO raft, or none if the node does not answer."""
+    def info(self, command="INFO raft"):
+        """The fields of the reply, or none if the node does not answer."""
         try:
-            return dict(line.split(":", 1) for line in self.call("INFO raft").splitlines() if ":" in line)
+            return dict(line.split(":", 1) for line in self.call(command).splitlines() if ":" in line)
         except OSError:
             return {}
 
@@ -193,6 +193,9 @@ class Groups(Cluster):
         leader = self.leader()
         leader.call("RAFT.GROUP INIT a")
         self.second.leader().call(f"RAFT.GROUP JOIN b {leader.host}:{leader.port}")
+
+    def dismiss_second(self):
+        self.second.leader().call("RAFT.GROUP LEAVE")
 
     def move(self, slots, target):
         """Waits until all nodes know the new owner, and the former one has deleted its keys."""

@@ -44,6 +44,8 @@ class Program:
     least_node_version: int = 18
     # Whether it is part of `--short`.
     short: bool = False
+    # Whether a group must give up an idle slot last: the library then closes its connections, also under a command.
+    needs_idle_last_slot: bool = False
     # Faults of the library itself, each named in docs/clients.md: patterns of `setup/mode/scenario/fault`.
     known: list = field(default_factory=list)
 
@@ -52,7 +54,7 @@ class Program:
         return TARGET / self.name
 
     def modes_in(self, setup):
-        return self.modes.get("default" if setup == "groups" else setup)
+        return self.modes.get("default" if setup in ("groups", "stock") else setup)
 
     def missing_packages(self):
         """The Debian packages that must be installed first."""

@@ -8,9 +8,11 @@ the fault as known. Gaps are not judged.
 import argparse
 import contextlib
 import os
+import re
 import shutil
 import signal
 import sys
+import time
 from collections import Counter
 from fnmatch import fnmatch
 
@@ -19,13 +21,19 @@ import libraries
 from load import Load
 from nodes import INSIDE, PATIENCE_S, Cluster, Groups, enter_private_network
 from program import TARGET
+from stock import Stock
 
 PROGRAMS = libraries.PROGRAMS + frameworks.PROGRAMS
 SENTINEL_PORT = "sentinel-port={sentinel_port}"
 # The module's settings. `default` has no Sentinel clients, and in `data-port` they ask the data ports.
 SETUPS = {"default": [], "data-port": [], "sentinel": [SENTINEL_PORT], "proxy": [SENTINEL_PORT, "follower-proxy=yes"]}
-# The cluster clients of `default`, with scenarios of its own. A busy machine must not fail a move.
-SETUPS["groups"] = ["move-pause=60000"]
+# The cluster clients of `default`, with scenarios of their own. `stock` is for comparison: it runs only if it is named.
+SHARDED = {"groups": Groups, "stock": Stock}
+SETUPS |= {name: [] for name in SHARDED}
+# Each program that reads the topology by a timer has done so after this time.
+REFRESH_S = 3
+# How node-redis and phpredis report a `-MOVED`.
+REDIRECTION = re.compile("Error: MOVED |Can't process MULTI sequence when cluster is resharding")
 # With these settings a machine that stands still for seconds causes no election and no error.
 UNHURRIED = ["election-timeout=10000", "leader-wait-ms=60000", "transfer-timeout=30000", "disk-stall-limit=0"]
 # How often a client tries in vain until every node knows the new leader depends on the load of the machine.
@@ -65,6 +73,21 @@ def cable(cluster, load):
     leader.set_cable("up")
 
 
+def let_refresh(load):
+    time.sleep(REFRESH_S)
+    load.wait_recovered()
+
+
+def drain(groups, load, target):
+    """Moves the last slots of a group. No row has its key in slot 0."""
+    if isinstance(groups, Groups) and any(row.program.needs_idle_last_slot for row in load.rows.values()):
+        groups.move("1-8191", target)
+        let_refresh(load)
+        groups.move("0", target)
+    else:
+        groups.move("0-8191", target)
+
+
 def grow(groups, load):
     groups.add_second()
     load.wait_recovered()
@@ -73,16 +96,16 @@ def grow(groups, load):
 
 def swap(groups, load):
     """The key of every row moves, and the nodes that the clients were given have no slot for a while."""
-    groups.move("0-8191", "b")
+    drain(groups, load, "b")
     load.wait_recovered()
     groups.move("8192-16383", "a")
 
 
 def shrink(groups, load):
-    groups.move("0-8191", "a")
+    drain(groups, load, "a")
     load.wait_recovered()
-    groups.second.leader().call("RAFT.GROUP LEAVE")
-    load.wait_recovered()
+    groups.dismiss_second()
+    let_refresh(load)
     groups.second.stop()
 
 
@@ -92,14 +115,27 @@ SCENARIOS = {scenario.__name__: scenario for scenario in [steady, transfers, res
 CRASHES = ["kill", "cable"]
 
 
-def run(setup, programs, scenarios, options):
+def runs(setup, programs, scenarios):
+    """The name, programs and scenarios of each run that needs a cluster of its own."""
+    if setup in SHARDED:
+        yield setup, [program for program in programs if not program.needs_idle_last_slot], list(RESIZES)
+        yield f"{setup}-last-slot", [program for program in programs if program.needs_idle_last_slot], list(RESIZES)
+    else:
+        # Only the cable needs short timeouts. On a busy machine they would expire in the other scenarios too.
+        yield setup, programs, [name for name in scenarios if name != "cable"]
+        yield f"{setup}-cable", programs, [name for name in scenarios if name == "cable"]
+
+
+def run(name, setup, programs, scenarios, options):
     """Returns the rows, with their outcomes."""
     needs_timeouts = "cable" in scenarios
-    directory = TARGET / "logs" / (f"{setup}-cable" if needs_timeouts else setup)
+    directory = TARGET / "logs" / name
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
-    kind = Groups if setup == "groups" else Cluster
-    cluster = kind(directory, SETUPS[setup] + ([] if needs_timeouts else UNHURRIED) + options.set)
+    settings = SETUPS[setup] + ([] if needs_timeouts else UNHURRIED)
+    if options.short and setup == "groups":
+        settings.append("move-pause=60000")  # In CI a machine that stands still must not fail a move.
+    cluster = SHARDED.get(setup, Cluster)(directory, settings + options.set)
     load = Load(patience_s=PATIENCE_S if options.short else 25)
     has_port = SENTINEL_PORT in SETUPS[setup]
     environment = {
@@ -133,11 +169,13 @@ def run(setup, programs, scenarios, options):
 def faults(setup, row, scenario):
     outcome = row.outcomes[scenario]
     allowed = 1 if scenario in CRASHES else 0
+    redirections = sum(1 for error in outcome.errors if scenario in RESIZES and REDIRECTION.match(error))
     found = {
+        "redirection": redirections > 0,
         "lost": outcome.lost > 0,
         "stuck": outcome.stuck,
         "doubled": outcome.doubled > allowed,
-        "errors": len(outcome.errors) > allowed and scenario in SCENARIOS | RESIZES,
+        "errors": len(outcome.errors) > allowed + redirections and scenario in SCENARIOS | RESIZES,
     }
     return [f"{setup}/{row.mode}/{scenario}/{fault}" for fault, is_found in found.items() if is_found]
 
@@ -171,7 +209,7 @@ def parse_options():
     names = [program.name for program in PROGRAMS]
     parser.add_argument("programs", nargs="*", help=f"some of {', '.join(names)}; by default all")
     parser.add_argument("--short", action="store_true", help="three libraries; hand-overs, kill -9 and moves only")
-    parser.add_argument("--setup", action="append", choices=SETUPS, help="may be repeated; by default all")
+    parser.add_argument("--setup", action="append", choices=SETUPS, help="may be repeated; by default all but stock")
     parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="may be repeated; by default all")
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of the module")
     parser.add_argument("--period-ms", type=int, default=100, help="pause between two operations of a client")
@@ -183,11 +221,13 @@ def parse_options():
         parser.error(f"there is no program {name}: choose from {', '.join(names)}")
     chosen = options.programs or [program.name for program in PROGRAMS if program.short or not options.short]
     options.programs = [program for program in PROGRAMS if program.name in chosen]
-    if options.scenario and "groups" in (options.setup or []):
-        parser.error(f"the setup groups takes no --scenario: it runs {', '.join(RESIZES)}")
-    options.setup = options.setup or [name for name in SETUPS if name != "groups" or not options.scenario]
+    if options.scenario and SHARDED.keys() & set(options.setup or []):
+        parser.error(f"the setups groups and stock take no --scenario: they run {', '.join(RESIZES)}")
+    if "stock" in (options.setup or []) and not Stock.is_available():
+        parser.error("the setup stock needs Valkey 9 or later as REDIS_SERVER")
+    options.setup = options.setup or [name for name in SETUPS if name not in (SHARDED if options.scenario else ["stock"])]
     options.scenario = options.scenario or (["transfers", "kill"] if options.short else list(SCENARIOS))
-    if options.setup == ["groups"]:
+    if set(options.setup) <= SHARDED.keys():
         options.scenario = []
     return options
 
@@ -212,12 +252,9 @@ def main():
     failures = []
     for setup in options.setup:
         taking_part = [program for program in programs if program.modes_in(setup)]
-        chosen = RESIZES if setup == "groups" else options.scenario
-        # Only the cable needs short timeouts. On a busy machine they would expire in the other scenarios too.
-        for is_cable in [False, True]:
-            scenarios = [name for name in chosen if (name == "cable") == is_cable]
-            if taking_part and scenarios:
-                failures += report(setup, run(setup, taking_part, scenarios, options), scenarios, options)
+        for name, chosen, scenarios in runs(setup, taking_part, options.scenario):
+            if chosen and scenarios:
+                failures += report(setup, run(name, setup, chosen, scenarios, options), scenarios, options)
     if failures:
         sys.exit("\n".join([f"FAILED: {failure}" for failure in failures] + [f"logs are in {TARGET / 'logs'}"]))
     print("\nno faults but the known ones")

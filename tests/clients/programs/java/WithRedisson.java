@@ -47,6 +47,7 @@ final class WithRedisson {
         BaseConfig<?> servers;
         if (mode.startsWith("cluster")) {
             servers = lean(config.useClusterServers()).setScanInterval(200).addNodeAddress(urls("NODES"));
+            servers.setClientName("redisson"); // By this name a group knows how to redirect a transaction.
         } else if (mode.startsWith("sentinel")) {
             servers = lean(config.useSentinelServers())
                     .setScanInterval(200)
