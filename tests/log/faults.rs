@@ -14,7 +14,8 @@ use crate::support::*;
 use redisraft::log::disk::{Disk, Mode, SystemDisk};
 use redisraft::log::{HardState, LogError, WriteRequest};
 
-/// Without threads every call has its number; with them they come in one of their orders.
+/// Without threads every call has its number. With them the calls come in one of their orders, and the helper may fail
+/// after the last look at its count, so only the runs without threads are counted.
 #[test]
 fn the_nth_call_fails() {
     let mut failures = 0;
@@ -36,18 +37,20 @@ fn the_nth_call_fails() {
             let result = run(&disk, &path, &promise, threads);
             if disk.calls() < number {
                 let helped = result.expect("nothing failed");
+                assert_eq!(helped.failures, 0);
                 assert!(
-                    helped.failures == 0 && helped.recycled_segments > 1,
+                    threads == Threads::Own || helped.recycled_segments > 1,
                     "purged segments are used again"
                 );
                 break;
             }
             match result {
+                Ok(_) if threads == Threads::Own => {}
                 Ok(helped) if helped.failures > 0 => counted += 1,
                 Ok(_) if errno == libc::ENOSPC => {} // a write has waited for space
                 Ok(_) => unnoticed += 1,
                 Err(error @ (LogError::Io { .. } | LogError::InUse { .. })) => {
-                    failures += 1;
+                    failures += u32::from(threads == Threads::None);
                     assert!(error.to_string().contains(&directory.path().display().to_string()), "{error}");
                 }
                 Err(error) => panic!("call {number}: {error}"),
@@ -61,6 +64,7 @@ fn the_nth_call_fails() {
     // What the helper fails at is counted and tried again; a read is tried again; the last syncs come after the last
     // answer.
     let numbers = format!("{failures} failures, {counted} counted, {unnoticed} without effect");
+    println!("{numbers}");
     assert!(failures > 500 && counted > 200 && unnoticed < 150, "{numbers}");
 }
 
