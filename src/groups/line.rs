@@ -4,7 +4,6 @@ use super::call::{bulks, text, Failure, Outcome, To, Words};
 use super::desk::Desk;
 use super::steps::recipient;
 use crate::link::join::{moved_to, Conversation, JoinClient};
-use crate::node::bridge::ToLinks;
 use crate::resp::Reply;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -76,6 +75,7 @@ impl Line {
 
     /// The connection must be dropped after a failure.
     fn exchange(&self, open: &mut Open, command: &[&[u8]], is_awaited: bool, timeout: Duration) -> Outcome {
+        crate::halt::pass();
         open.conversation.send(command, timeout).map_err(passing)?;
         open.unanswered.push_back(command.iter().map(|word| word.len()).sum());
         // A leader whose host has vanished closes no connection, but its successor tells of itself.
@@ -131,9 +131,8 @@ impl Line {
     }
 
     fn greet(&self, address: &str) -> Result<Open, Failure> {
-        let (desk, (sender, receiver)) = (self.desk, std::sync::mpsc::channel());
-        desk.bridge.tell_raft(ToLinks::TellEncryption(sender));
-        let encryption = receiver.recv().map_err(|_| passing("the node is stopping"))?;
+        let desk = self.desk;
+        let encryption = desk.bridge.encryption().ok_or_else(|| passing("the node is stopping"))?;
         let (tls, login) = match self.to {
             To::Own => {
                 let login = vec!["RAFT.CAPTURE".into(), desk.capture_secret.clone()];

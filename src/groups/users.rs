@@ -2,7 +2,7 @@
 
 use crate::limits::MAX_SHARED_BYTES;
 use crate::link::join::{request, JoinClient};
-use crate::node::bridge::{Answer, Bridge, Ticket, ToLinks};
+use crate::node::bridge::{Answer, Bridge, Ticket};
 use crate::node::settings::Settings;
 use crate::node::shared::Items;
 use crate::resp::Reply;
@@ -40,9 +40,7 @@ pub fn spawn<T: Send + 'static>(
 
 impl Caller {
     fn new(bridge: &Bridge, settings: &Settings, callee: Callee) -> Result<Caller, String> {
-        let (sender, receiver) = channel();
-        bridge.tell_raft(ToLinks::TellEncryption(sender));
-        let tls = receiver.recv().map_err(|_| "this node is stopping")?.required().cloned();
+        let tls = bridge.encryption().ok_or("this node is stopping")?.required().cloned();
         // The other leader may wait once for a slow member.
         let timeout = Duration::from_micros(2 * settings.server_patience_us());
         Ok(Caller { client: JoinClient { tls, credentials: settings.credentials()?, timeout }, callee })

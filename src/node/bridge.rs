@@ -546,6 +546,13 @@ impl Bridge {
         self.user_changes.fetch_add(1, Ordering::SeqCst);
     }
 
+    /// Waits for the Raft thread. Returns `None` if the node is stopping.
+    pub fn encryption(&self) -> Option<Encryption> {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        self.tell_raft(ToLinks::TellEncryption(sender));
+        receiver.recv().ok()
+    }
+
     pub fn status(&self) -> Arc<Status> {
         self.status.lock().expect("no holder of this lock can panic").clone()
     }

@@ -8,14 +8,14 @@ mod handshake;
 mod session;
 
 use crate::link::join::JoinClient;
-use crate::link::{listen, BlockingStream, Encryption};
+use crate::link::{listen, BlockingStream};
 use crate::log::disk::Disk;
-use crate::node::bridge::{Bridge, ToLinks, ToRuntime};
+use crate::node::bridge::{Bridge, ToRuntime};
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{mpsc, Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub const MAX_CONNECTIONS: u64 = 32;
@@ -96,9 +96,8 @@ impl Port {
     }
 
     fn serve(&self, replica: u64, socket: TcpStream, remote: SocketAddr) -> std::io::Result<()> {
-        let (sender, receiver) = mpsc::channel::<Encryption>();
-        self.bridge.tell_raft(ToLinks::TellEncryption(sender));
-        let encryption = receiver.recv().map_err(std::io::Error::other)?;
+        let encryption =
+            self.bridge.encryption().ok_or_else(|| std::io::Error::other("the node is stopping"))?;
         let stream = BlockingStream::accept(socket, &encryption, HANDSHAKE_TIMEOUT)?;
         let tls = encryption.tls().filter(|_| self.server_in_tls).cloned();
         let user = JoinClient { tls, credentials: None, timeout: HANDSHAKE_TIMEOUT };

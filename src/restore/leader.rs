@@ -7,7 +7,6 @@ use super::job::Restorer;
 use super::records::number;
 use crate::link::join::{Conversation, JoinClient};
 use crate::link::proof;
-use crate::node::bridge::ToLinks;
 use crate::node::status::MemberStatus;
 use crate::resp::Reply;
 use std::time::Duration;
@@ -63,9 +62,7 @@ impl Leader {
             .bridge
             .identity()
             .ok_or(Failure::Lasting("this node is not a member of a cluster".into()))?;
-        let (sender, receiver) = std::sync::mpsc::channel();
-        node.bridge.tell_raft(ToLinks::TellEncryption(sender));
-        let encryption = receiver.recv().map_err(|_| passing("the node is stopping"))?;
+        let encryption = node.bridge.encryption().ok_or_else(|| passing("the node is stopping"))?;
         let (address, tls) = match id == status.node_id {
             true => (node.server.to_string(), encryption.tls().filter(|_| node.server_in_tls)),
             false => (address, encryption.required()),
