@@ -4,7 +4,7 @@
 //!   while no move is open, and only if the group has had the same slots ever since that past.
 
 use crate::resp::key_slot;
-use crate::server::slots::{Map, Owners, Slots, DATABASE, MAGIC};
+use crate::server::slots::{Map, Owners, Slots, DATABASE};
 
 pub const MAP_DATABASE: u32 = DATABASE as u32;
 pub const ONLY_FIRST_DATABASE: &str =
@@ -12,7 +12,7 @@ pub const ONLY_FIRST_DATABASE: &str =
 
 /// The map in the value of its key. Without groups that key may be a client's.
 pub fn map_in(value: &[u8]) -> Result<Option<Map>, String> {
-    value.starts_with(MAGIC).then(|| Map::decode(value)).transpose()
+    Map::is_stored_in(value).then(|| Map::decode(value)).transpose()
 }
 
 /// Whether a key of the past is restored. A group may have held keys that were arriving, or not yet swept.

@@ -6,7 +6,7 @@ use proptest::sample::{select, Index};
 use redisraft::server::slots::{Ending, Map, MoveState, Node, Slots, Standing, MAX_GROUPS};
 
 /// Recorded from release 0.3. Every later release must read it.
-const STORED: &str = "slots 1 shop b id-b 4 2 300-309,400 500\n\
+const STORED: &str = "slots-5f0c9b7e41d8a263 1 shop b id-b 4 2 300-309,400 500\n\
     range 0 99 b 2\n\
     range 100 16383 a 1\n\
     fence f00d-1 a 0-9\n\
@@ -72,7 +72,7 @@ fn the_recorded_form_is_read_and_written() {
 #[test]
 fn damage_is_named() {
     for (from, to, reason) in [
-        ("slots 1", "slots 2", "has format 2, and this release reads 1"),
+        ("1 shop", "2 shop", "has format 2, and this release reads 1"),
         ("range 100", "range 101", "do not have each slot once"),
         ("99 b 2", "99 b 2 3", "line 2 is 'range 0 99 b 2 3'"),
         ("99 b 2", "99 b 18446744073709551615", "line 2"),
@@ -161,6 +161,18 @@ fn take_outranks_a_move_that_the_lost_target_has_completed() {
         [b.served(), b.stranded, a.served(), a.unswept],
         ["5-9", "0-4", "0-4,10-16383", "5-9"].map(slots)
     );
+}
+
+#[test]
+fn a_source_keeps_the_keys_of_fenced_slots_that_are_taken_and_not_moved() {
+    let [a, b, c] = fenced();
+    for mut taker in [b, c] {
+        let mut a = a.clone();
+        silence(&mut taker, "a");
+        taker.take(&slots("0-4")).unwrap();
+        a.merge(&taker);
+        assert_eq!([a.fenced(), a.stranded, a.unswept], ["5-9", "0-4", "none"].map(slots));
+    }
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn init_cluster(ctx: &Ctx, state: &'static Admin, Init { id, force, takeover }: 
     let may_wait = ctx.can_block() && !wait::is_loading(ctx, &state.serving.roles);
     let is_outside = matches!(state.serving.bridge.status().state, State::Uninitialized | State::Removed);
     let has_map =
-        || ctx.string_of(slots::DATABASE, slots::KEY).is_some_and(|it| it.starts_with(slots::MAGIC));
+        || ctx.string_of(slots::DATABASE, slots::KEY).is_some_and(|it| slots::Map::is_stored_in(&it));
     if id.is_some() && may_wait && is_outside && has_map() {
         return Err(ID_OF_GROUP.into());
     }

@@ -15,6 +15,9 @@ const MAX_RANGES: usize = 1024;
 const MAX_OPEN_MOVES: usize = 64;
 const KEPT_MOVES: usize = 16;
 const MAX_SETBACKS: u64 = 3;
+/// A move raises a version by one, and `RAFT.SLOTS TAKE` to a multiple of this. So a source can tell them apart, also
+/// after further moves.
+const TAKE_STRIDE: u64 = 1_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Map {
@@ -246,11 +249,17 @@ impl Map {
         let (owned, fenced) = (owners.slots_of(&self.name), self.fenced());
         let lost = self.served().difference(&owned);
         self.fences += u64::from(!lost.is_empty());
-        self.stranded = self.stranded.union(&lost).difference(&owned);
-        self.unswept = self.unswept.union(&fenced).difference(&owned);
+        let taken = owners.slots_since(self.version_for_taking(&fenced)).intersection(&fenced);
+        self.stranded = self.stranded.union(&lost).union(&taken).difference(&owned);
+        self.unswept = self.unswept.union(&fenced.difference(&taken)).difference(&owned);
         let slots = fenced.difference(changed);
         self.fence = self.fence.take().filter(|_| !slots.is_empty()).map(|fence| Fence { slots, ..fence });
         self.owners = owners;
+    }
+
+    /// Outranks a move of these slots that a lost group may have completed.
+    fn version_for_taking(&self, slots: &Slots) -> u64 {
+        (self.owners.highest_version(slots) + 2).next_multiple_of(TAKE_STRIDE)
     }
 }
 
@@ -329,14 +338,14 @@ impl Map {
         }
     }
 
-    /// Owns slots without a move. The version outranks that of a move which a lost group may have completed.
+    /// Owns slots without a move.
     pub fn take(&mut self, slots: &Slots) -> Result<(), String> {
         let mut holders = self.sources(&slots.difference(&self.stranded));
         holders.extend(self.fence.iter().filter(|it| it.slots.overlaps(slots)).map(|it| it.target.clone()));
         if let Some(name) = holders.iter().find(|name| self.member(name).is_ok_and(|it| !it.is_silent())) {
             return Err(format!("group {name} answers, and its keys would be lost: use RAFT.SLOTS MOVE"));
         }
-        let version = self.owners.highest_version(&Slots::all()) + 2;
+        let version = self.version_for_taking(&Slots::all());
         self.set_owners(self.owners.with(slots, &self.name, version), slots);
         Ok(())
     }

@@ -32,4 +32,3 @@ pub use map::{Arrival, Ending, Fence, Map, Standing, DATABASE, KEY, MAX_GROUPS};
 pub use owners::{Owners, Range};
 pub use report::{check_name, Group, Move, MoveState, Node};
 pub use set::{Slots, COUNT};
-pub use text::MAGIC;

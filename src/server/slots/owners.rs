@@ -46,6 +46,11 @@ impl Owners {
         Slots::of(self.0.iter().filter(|it| it.owner == owner).map(|it| (it.first, it.last)))
     }
 
+    /// The slots that have this version or a higher one.
+    pub fn slots_since(&self, version: u64) -> Slots {
+        Slots::of(self.0.iter().filter(|it| it.version >= version).map(|it| (it.first, it.last)))
+    }
+
     /// The sum of the versions of all slots, which grows with each change of an owner.
     pub fn epoch(&self) -> u64 {
         self.0.iter().map(|it| it.version * u64::from(it.last - it.first + 1)).sum()

@@ -1,7 +1,7 @@
 //! The map as it is stored and sent: lines of words. A text for people stands last in its line.
 //!
 //! ```text
-//!   slots 1 <deployment> <name> <cluster id, or -> <fences> <failed moves> <unswept> <stranded>
+//!   <magic> 1 <deployment> <name> <cluster id, or -> <fences> <failed moves> <unswept> <stranded>
 //!   range <first> <last> <owner> <version>
 //!   fence <attempt> <target> <slots>
 //!   arriving <attempt> <source> <slots>
@@ -14,18 +14,23 @@ use super::{check_name, Arrival, Fence, Group, Map, Move, MoveState, Node, Owner
 use crate::server::views::echo;
 use std::str::{FromStr, Split};
 
-/// How a map of any format begins.
-pub const MAGIC: &[u8] = b"slots ";
+/// How a map of any format begins. It is random, because in a cluster without groups a client may use the map's key.
+const MAGIC: &str = "slots-5f0c9b7e41d8a263";
 const FORMAT: &str = "1";
 /// Far above any real counter, and so low that no sum of them overflows.
 const MAX_COUNTER: u64 = 1 << 48;
 
 impl Map {
+    /// Whether this value of the map's key is a map, be it one that this release cannot read.
+    pub fn is_stored_in(value: &[u8]) -> bool {
+        value.starts_with(MAGIC.as_bytes())
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let Map { deployment, name, fences, failed_moves, unswept, stranded, .. } = self;
         let cluster_id = self.cluster_id.as_deref().unwrap_or("-");
         let mut lines = vec![format!(
-            "slots {FORMAT} {deployment} {name} {cluster_id} {fences} {failed_moves} {unswept} {stranded}"
+            "{MAGIC} {FORMAT} {deployment} {name} {cluster_id} {fences} {failed_moves} {unswept} {stranded}"
         )];
         for Range { first, last, owner, version } in self.owners.ranges() {
             lines.push(format!("range {first} {last} {owner} {version}"));
@@ -61,8 +66,8 @@ impl Map {
         let head = lines.next().unwrap_or_default();
         let mut words = Words(head.split(' '));
         let mut map = match (words.0.next(), words.0.next()) {
-            (Some("slots"), Some(FORMAT)) => words.head().ok_or_else(|| in_line(1, head))?,
-            (Some("slots"), Some(other)) => {
+            (Some(MAGIC), Some(FORMAT)) => words.head().ok_or_else(|| in_line(1, head))?,
+            (Some(MAGIC), Some(other)) => {
                 let other = echo(other.as_bytes());
                 return Err(format!("the map of slots has format {other}, and this release reads {FORMAT}: upgrade the module"));
             }

@@ -8,7 +8,7 @@ use crate::server::modules::MAX_WAIT_US;
 use crate::server::slots::check::Layout;
 use crate::server::slots::rules::{sparing_policy, POLICY};
 use crate::server::slots::span::Span;
-use crate::server::slots::{Map, Slots, DATABASE, KEY, MAGIC};
+use crate::server::slots::{Map, Slots, DATABASE, KEY};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub fn read_if_stale(state: &'static Serving) {
 /// A value that does not begin like a map is that of a client, in a cluster without groups.
 pub fn read_again(state: &'static Serving) {
     state.slots.is_stale.set(false);
-    let value = state.context.string_of(DATABASE, KEY).filter(|value| value.starts_with(MAGIC));
+    let value = state.context.string_of(DATABASE, KEY).filter(|value| Map::is_stored_in(value));
     if value.is_some() || state.slots.is_group() {
         adopt(state, value.map(|value| Map::decode(&value)), false);
     }
