@@ -2,6 +2,9 @@
 //!
 //! `CHAOS_SECONDS`, `CHAOS_GROUPS` and `CHAOS_SEED` ask for a longer or another run.
 
+mod audit;
+
+use audit::Audit;
 use cluster::{
     millis, number_of, seconds, serial, wait_for, Client, Connection, Deployment, Fault, Options, Value,
 };
@@ -154,11 +157,13 @@ fn counters_stay_linearizable_while_slots_move_and_leaders_fail() {
     let (time, count) = (seconds(number_of("CHAOS_SECONDS", 0)), number_of("CHAOS_GROUPS", 2));
     let _serial = serial(time + 2 * PATIENCE);
     let mut random = Random(number_of("CHAOS_SEED", 1));
-    let module_arguments = vec!["log-max-file-size=4mb".into(), "move-pause=2000".into()];
+    let module_arguments =
+        vec!["log-max-file-size=4mb".into(), "log-keep-size=4mb".into(), "move-pause=2000".into()];
     let options = Options { proxied: true, module_arguments, ..Options::default() };
     let mut deployment = Deployment::of((0..count).map(|_| Cluster::start_with(&options)).collect());
     let fill = format!(
-        "for i = 1, {RESTING_KEYS} do redis.call('SET', i, i) end for i = 1, 2 * {COUNTERS} do redis.call('SET', 'count' .. i - 1, 0) end"
+        "for i = 1, {RESTING_KEYS} do redis.call(i % 4 == 0 and 'SADD' or 'SET', i, i) end \
+         for i = 1, 2 * {COUNTERS} do redis.call('SET', 'count' .. i - 1, 0) end"
     );
     assert!(!deployment.groups[0].client().repeat(&["EVAL", &fill, "0"]).is_error(""));
     let run = Arc::new(Run { ports: deployment.ports(), ..Run::default() });
@@ -169,6 +174,10 @@ fn counters_stay_linearizable_while_slots_move_and_leaders_fail() {
     };
     let threads: Vec<_> = jobs.into_iter().map(spawn).collect();
 
+    let mut audits: Vec<Audit> = (0..count).map(|_| Audit::default()).collect();
+    let mut audit = |deployment: &Deployment| {
+        audits.iter_mut().zip(&deployment.groups).for_each(|(it, group)| it.catch_up(&mut group.client()))
+    };
     let (since, mut faults) = (Instant::now(), 0);
     while (faults < 5 || since.elapsed() < time) && !threads.iter().any(|it| it.is_finished()) {
         let moves = run.moves.load(SeqCst);
@@ -176,6 +185,7 @@ fn counters_stay_linearizable_while_slots_move_and_leaders_fail() {
         std::thread::sleep(millis(random.below(400)));
         strike_leader(&mut deployment.groups[random.below(count) as usize], faults);
         faults += 1;
+        audit(&deployment);
     }
     run.is_over.store(true, SeqCst);
     threads.into_iter().for_each(|thread| thread.join().expect("no client sees a violation"));
@@ -197,8 +207,17 @@ fn counters_stay_linearizable_while_slots_move_and_leaders_fail() {
     wait_for("each key to be in one group", PATIENCE, || {
         (0..count as usize).map(size).sum::<usize>() == RESTING_KEYS + 2 * COUNTERS
     });
+    for key in (1..=RESTING_KEYS).step_by(if time.is_zero() { 25 } else { 1 }) {
+        let read = if key % 4 == 0 { "SMEMBERS" } else { "GET" };
+        assert_eq!(client.run(&format!("{read} {key}")).text(), key.to_string());
+    }
     for group in &mut deployment.groups {
         group.wait_converged();
+    }
+    audit(&deployment);
+    assert!(audits.iter().any(|it| it.fences > 0), "the audit has seen no fence");
+    for Audit { keys, fences, gaps, .. } in audits {
+        println!("a log with {keys} keys and {fences} fences was audited; {gaps} gaps");
     }
     println!("{} moves, {faults} faults, {answers} answered increments", run.moves.load(SeqCst));
 }
