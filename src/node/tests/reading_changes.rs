@@ -79,6 +79,11 @@ fn the_log_is_kept_for_a_reader_until_it_disconnects() {
     follower.ask_changes(7, 2, 0);
     follower.name_read_index(3);
     assert_eq!(follower.node.needed_by_peers(follower.world.now_us), 1);
+    for passed in [1, follower.node.committed] {
+        let question = Question { wanted: Wanted::End, count: 1, block_us: 0, history: None };
+        follower.node.on_reader(&follower.world, Call { client: 7, number: 2 }, question);
+        assert_eq!(follower.node.needed_by_peers(follower.world.now_us), passed, "it may read up to the end");
+    }
     follower.node.readers.forget(7);
     assert_eq!(follower.node.needed_by_peers(follower.world.now_us), u64::MAX);
 }

@@ -43,8 +43,9 @@ enum Progress {
 pub(crate) struct Readers {
     /// In the order in which they are looked at.
     waiting: VecDeque<Waiting>,
-    /// For each connection, the last entry that it no longer needs.
-    passed: BTreeMap<u64, Index>,
+    /// For each connection, the last entry that it no longer needs, and the one before the index of its last call. A reader
+    /// that asks for the end may then read up to it, so only its next call lets those entries go.
+    passed: BTreeMap<u64, (Index, Index)>,
     due_us: Option<u64>,
 }
 
@@ -55,7 +56,7 @@ impl Readers {
 
     /// The log keeps the entries after each of these, as it does for a slow follower.
     pub fn passed(&self) -> impl Iterator<Item = &Index> {
-        self.passed.values()
+        self.passed.values().map(|(passed, _)| passed)
     }
 
     pub fn forget(&mut self, client: u64) {
@@ -67,9 +68,10 @@ impl Readers {
 impl Node {
     pub(crate) fn on_reader<W: World>(&mut self, world: &W, call: Call, question: Question) {
         self.readers.waiting.retain(|waiting| waiting.call.client != call.client);
+        let (passed, end) = (&mut self.readers.passed, self.committed);
         match question.wanted {
-            Wanted::From(index) => self.readers.passed.insert(call.client, (index - 1).min(self.committed)),
-            Wanted::End => self.readers.passed.insert(call.client, self.committed),
+            Wanted::From(index) => passed.insert(call.client, [(index - 1).min(end); 2].into()),
+            Wanted::End => passed.insert(call.client, (passed.get(&call.client).map_or(end, |it| it.1), end)),
             Wanted::History => None,
         };
         self.readers.waiting.push_back(Waiting {
