@@ -35,6 +35,9 @@ pub enum Failure {
     Lasting(String),
 }
 
+/// How the reason begins if a leader has accepted a connection, and then not answered on it.
+pub const BROKEN: &str = "the connection broke";
+
 impl Failure {
     /// Classifies an error reply.
     pub fn of(error: &str) -> Failure {

@@ -12,6 +12,7 @@ impl Facts {
     pub const SERVER: &str = "server";
     pub const MODULE: &str = "module";
     pub const LIBRARY: &str = "library";
+    pub const FUNCTION: &str = "function";
     /// A setting that bounds the length of a word: its name and its value.
     pub const LIMIT: &str = "limit";
     /// A write whose keys have fixed positions: its name, the first, the last, and the step.
@@ -47,13 +48,15 @@ impl Facts {
         for theirs in servers(source) {
             if let Some(own) = servers(self).into_iter().find(|own| !can_follow(*own, theirs)) {
                 return Err(format!(
-                    "the target runs {own}, which may not load the values of {theirs}: upgrade it first"
+                    "the target runs {own}, which may not load the values of {theirs}: give it that server, or a newer version of it"
                 ));
             }
         }
-        for (kind, advice) in
-            [(Facts::MODULE, "load it on all its nodes"), (Facts::LIBRARY, "use FUNCTION LOAD there")]
-        {
+        for (kind, advice) in [
+            (Facts::MODULE, "load it on all its nodes"),
+            (Facts::LIBRARY, "use FUNCTION LOAD there"),
+            (Facts::FUNCTION, "use FUNCTION LOAD REPLACE there"),
+        ] {
             if let Some(name) = source.all(kind).find(|name| self.all(kind).all(|own| own != *name)) {
                 return Err(format!("the target lacks the {kind} '{name}' of the source: {advice}"));
             }

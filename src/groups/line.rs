@@ -1,6 +1,6 @@
 //! A connection to a leader, which finds the next one when that is lost. Blocking.
 
-use super::call::{bulks, text, Failure, Outcome, To, Words};
+use super::call::{bulks, text, Failure, Outcome, To, Words, BROKEN};
 use super::desk::Desk;
 use super::steps::recipient;
 use crate::link::join::{moved_to, Conversation, JoinClient};
@@ -34,6 +34,7 @@ struct Open {
     named_leader: Option<String>,
     /// The lengths of the commands whose replies are not read yet.
     unanswered: VecDeque<usize>,
+    is_accepted: bool,
 }
 
 fn passing(reason: impl ToString) -> Failure {
@@ -49,6 +50,11 @@ impl Line {
     /// For steps that carry keys.
     pub fn patient(desk: &'static Desk, to: To) -> Line {
         Line { timeout: LONG_TIMEOUT, ..Line::new(desk, to) }
+    }
+
+    /// Connects now. Unlike that of a step, a failure of this has changed nothing.
+    pub fn opened(self) -> Result<Line, Failure> {
+        Ok(Line { open: Some(self.connect()?), ..self })
     }
 
     pub fn step(&mut self, step: &[&[u8]]) -> Result<Words, Failure> {
@@ -76,7 +82,14 @@ impl Line {
     /// The connection must be dropped after a failure.
     fn exchange(&self, open: &mut Open, command: &[&[u8]], is_awaited: bool, timeout: Duration) -> Outcome {
         crate::halt::pass();
-        open.conversation.send(command, timeout).map_err(passing)?;
+        let broken = |error| {
+            if open.is_accepted {
+                passing(format_args!("{BROKEN}: {error}"))
+            } else {
+                passing(error)
+            }
+        };
+        open.conversation.send(command, timeout).map_err(broken)?;
         open.unanswered.push_back(command.iter().map(|word| word.len()).sum());
         // A leader whose host has vanished closes no connection, but its successor tells of itself.
         let still_leads = || {
@@ -86,7 +99,7 @@ impl Line {
         let (window, mut last) = (if is_awaited { 0 } else { WINDOW_STEPS }, Reply::Nil);
         while open.unanswered.len() > window || open.unanswered.iter().sum::<usize>() > WINDOW_BYTES {
             open.unanswered.pop_front();
-            last = open.conversation.receive(timeout, (LOOK_PERIOD, &still_leads)).map_err(passing)?;
+            last = open.conversation.receive(timeout, (LOOK_PERIOD, &still_leads)).map_err(broken)?;
             if let Reply::Error(error) = &last {
                 return Err(Failure::of(error));
             }
@@ -158,6 +171,7 @@ impl Line {
             address: address.into(),
             recipient: recipient.clone(),
             unanswered: VecDeque::new(),
+            is_accepted: false,
         };
         if let Some(login) = login {
             self.exchange(
@@ -168,6 +182,6 @@ impl Line {
             )?;
         }
         self.exchange(&mut open, &[NAME, recipient.as_bytes(), b"HELLO"], true, USUAL_TIMEOUT)?;
-        Ok(open)
+        Ok(Open { is_accepted: true, ..open })
     }
 }

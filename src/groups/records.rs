@@ -6,11 +6,12 @@ use crate::resp::{encode_command, parse_command, Limits};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record<'r> {
     Absent(&'r [u8]),
-    /// `expiry` is in milliseconds since 1970, or 0.
+    /// `expiry` is in milliseconds since 1970.
     Key {
         key: &'r [u8],
-        expiry: &'r [u8],
-        dump: &'r [u8],
+        expiry: Option<&'r [u8]>,
+        form: Form,
+        value: &'r [u8],
     },
     /// Of the table of `RAFT.ONCE`.
     Once {
@@ -19,13 +20,27 @@ pub enum Record<'r> {
     },
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// The reply of `GET`.
+    String,
+    /// The reply of `DUMP`.
+    Dump,
+}
+
 impl<'r> Record<'r> {
-    /// A record is a RESP command, whose number of words tells its kind.
+    /// A record is a RESP command, whose name is the first letter of its kind or form.
     pub fn encode(self, out: &mut Vec<u8>) {
         match self {
-            Record::Absent(key) => encode_command(out, &[key]),
-            Record::Once { field, record } => encode_command(out, &[field, record]),
-            Record::Key { key, expiry, dump } => encode_command(out, &[key, expiry, dump]),
+            Record::Absent(key) => encode_command(out, &[b"a", key]),
+            Record::Once { field, record } => encode_command(out, &[b"o", field, record]),
+            Record::Key { key, expiry, form, value } => {
+                let name = if form == Form::String { b"s" } else { b"d" };
+                match expiry {
+                    Some(expiry) => encode_command(out, &[name, key, value, expiry]),
+                    None => encode_command(out, &[name, key, value]),
+                }
+            }
         }
     }
 
@@ -35,11 +50,16 @@ impl<'r> Record<'r> {
             let Ok(Some(length)) = parse_command(bytes, &Limits::STREAM, &mut words) else {
                 return Err(Failure::malformed());
             };
-            let word = |at: usize| &bytes[words[at].clone()];
-            records.push(match words.len() {
-                1 => Record::Absent(word(0)),
-                2 => Record::Once { field: word(0), record: word(1) },
-                3 => Record::Key { key: word(0), expiry: word(1), dump: word(2) },
+            let word = |at: usize| words.get(at).map(|place| &bytes[place.clone()]);
+            records.push(match [0, 1, 2, 3, 4].map(word) {
+                [Some(b"a"), Some(key), None, ..] => Record::Absent(key),
+                [Some(b"o"), Some(field), Some(record), None, _] => Record::Once { field, record },
+                [Some(name @ (b"s" | b"d")), Some(key), Some(value), expiry, None] => Record::Key {
+                    key,
+                    expiry,
+                    form: if name == b"s" { Form::String } else { Form::Dump },
+                    value,
+                },
                 _ => return Err(Failure::malformed()),
             });
             bytes = &bytes[length..];

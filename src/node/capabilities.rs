@@ -77,7 +77,7 @@ fn setting(reply: &Reply) -> Option<String> {
 }
 
 /// The names in a reply to `MODULE LIST`, of modules that came from a file.
-fn module_names(reply: &Reply) -> Option<BTreeSet<String>> {
+pub fn module_names(reply: &Reply) -> Option<BTreeSet<String>> {
     let Reply::Array(modules) = reply else { return None };
     let from_file = |module: &Reply| {
         let Reply::Array(fields) = module else { return None };

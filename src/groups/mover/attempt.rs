@@ -2,7 +2,7 @@
 
 use super::backlog::Backlog;
 use super::RETRY_MS;
-use crate::groups::call::{bulks, first, map_in, parse, text, words, Action, Failure, Outcome, To};
+use crate::groups::call::{bulks, first, map_in, parse, text, words, Action, Failure, Outcome, To, BROKEN};
 use crate::groups::facts::Facts;
 use crate::groups::records::Record;
 use crate::groups::steps::{FIRST_CURSOR, SLICE_KEYS};
@@ -16,6 +16,8 @@ const SLICES_BETWEEN_READS: u32 = 64;
 const SHORT_ROUND_US: u64 = 10_000;
 /// The move fails after so many rounds that are too long, and no shorter than earlier ones.
 const MAX_FUTILE_ROUNDS: u32 = 5;
+/// Failovers do not break so many connections of one attempt.
+const MAX_BROKEN_CONNECTIONS: u32 = 10;
 /// What a `PUT` has beside its records.
 const PUT_BYTES: usize = 1024;
 
@@ -39,6 +41,7 @@ pub struct Attempt {
     round_us: Option<u64>,
     shortest_round_us: u64,
     futile_rounds: u32,
+    broken_connections: u32,
     /// The size and the name of the largest key of the last round that has had keys, and when that has begun.
     largest: (usize, String),
     largest_round_us: Option<u64>,
@@ -96,6 +99,7 @@ impl Attempt {
             round_us: None,
             shortest_round_us: u64::MAX,
             futile_rounds: 0,
+            broken_connections: 0,
             largest: Default::default(),
             largest_round_us: None,
             fenced_us: 0,
@@ -113,9 +117,14 @@ impl Attempt {
         {
             return None;
         }
+        self.broken_connections += u32::from(last.as_ref().is_err_and(|it| it.reason().starts_with(BROKEN)));
         Some(match last.and_then(|reply| self.take(reply, now_us)) {
             Ok(action) => action,
             Err(Failure::Lasting(reason)) => self.give_up(Ending::Failure, &reason),
+            Err(_) if self.broken_connections >= MAX_BROKEN_CONNECTIONS => self.give_up(
+                Ending::Setback,
+                "the source keeps closing the connection: see its log, and raise its client-output-buffer-limit normal above the largest key",
+            ),
             Err(Failure::Passing(reason))
                 if reason.starts_with("PURGED") || reason.starts_with("HISTORY") =>
             {
@@ -189,8 +198,8 @@ impl Attempt {
         }
         for record in &decoded {
             match record {
-                Record::Key { key, dump, .. } if dump.len() > self.largest.0 => {
-                    self.largest = (dump.len(), echo(key))
+                Record::Key { key, value, .. } if value.len() > self.largest.0 => {
+                    self.largest = (value.len(), echo(key))
                 }
                 _ => {}
             }

@@ -22,7 +22,10 @@ struct Clerk {
 }
 
 pub fn run(desk: &'static Desk, order: Order) -> Result<Answer, String> {
-    let mut clerk = Clerk { desk, own: Line::new(desk, To::Own) };
+    let own = Line::new(desk, To::Own).opened();
+    let own = own
+        .map_err(|it| format!("nothing was changed, as this node cannot call its server: {}", it.reason()))?;
+    let mut clerk = Clerk { desk, own };
     let done = |()| Answer::Ok;
     let outcome = match order {
         Order::Init { name, is_forced } => clerk.init(&name, is_forced).map(done),
@@ -170,7 +173,7 @@ impl Clerk {
         let (own, cluster_id) =
             (map_in(self.here(&[b"MAP"])?)?, self.desk.bridge.status().cluster_id.clone());
         if !own.is_suspended(&cluster_id) {
-            return Err(format!("group {} is not suspended", own.name).into());
+            return self.meet(&own, addresses);
         }
         let (mut merged, mut maps, mut asked) = (own.clone(), Vec::<Map>::new(), Vec::new());
         loop {
@@ -221,6 +224,23 @@ impl Clerk {
         let maps: Words = maps.iter().map(Map::encode).collect();
         self.here(&[&b"RESUME"[..]].into_iter().chain(maps.iter().map(Vec::as_slice)).collect::<Vec<_>>())
             .map(drop)
+    }
+
+    /// Exchanges maps at these addresses. Groups that have all changed theirs at once find each other in no other way.
+    fn meet(&mut self, own: &Map, addresses: &[String]) -> Result<(), Failure> {
+        if addresses.is_empty() {
+            return Err(format!(
+                "group {} is not suspended: to find a silent group, add its host:port",
+                own.name
+            )
+            .into());
+        }
+        for address in addresses {
+            let [map] = first(self.here(&[b"TELL", b""])?)?;
+            let reply = self.at_any([address], &[b"SYNC", &map, b"", b"false"])?;
+            self.hear(reply)?;
+        }
+        Ok(())
     }
 
     fn cancel(&mut self, names: &[String]) -> Result<Answer, Failure> {

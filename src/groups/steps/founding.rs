@@ -9,8 +9,15 @@ use crate::server::slots::rules::{sparing_policy, POLICY};
 use crate::server::slots::{check_name, Map, DATABASE};
 
 /// The commands by which a group stores its map and moves keys.
-const NEEDS: [&str; 11] =
-    ["set", "del", "scan", "dump", "pexpiretime", "restore", "unlink", "type", "hscan", "hget", "hset"];
+const NEEDS: [&str; 12] =
+    ["set", "del", "scan", "dump", "mget", "mset", "restore", "unlink", "type", "hscan", "hget", "hset"];
+
+/// Comes before each step, as a node may be started with other commands than its group was made with.
+pub fn check_commands(server_has: impl Fn(&str) -> bool) -> Result<(), String> {
+    NEEDS.into_iter().find(|name| !server_has(name)).map_or(Ok(()), |name| {
+        Err(format!("a group needs {}, which rename-command has removed", name.to_ascii_uppercase()))
+    })
+}
 
 /// Returns `None` for any other step.
 pub fn take(server: &mut impl Server, context: &Context, step: &[&[u8]]) -> Result<Option<Words>, Failure> {
@@ -63,14 +70,6 @@ fn check_fitness(server: &mut impl Server, context: &Context, is_joining: bool) 
     if let Some(map) = former.as_ref().filter(|map| !map.own().has_left || !is_joining) {
         return Err(format!("this cluster is group {} already: see RAFT.GROUP LIST", map.name));
     }
-    for name in NEEDS {
-        if server.read(&[b"COMMAND", b"INFO", name.as_bytes()])? == Reply::Array(vec![Reply::Nil]) {
-            return Err(format!(
-                "a group needs {}, which rename-command has removed",
-                name.to_ascii_uppercase()
-            ));
-        }
-    }
     if setting(server, "databases").as_deref() == Some("1") {
         return Err(format!(
             "a group keeps its map in database {DATABASE}: start all nodes with databases 2 or more"
@@ -116,7 +115,12 @@ pub fn facts(server: &mut impl Server, context: &Context) -> Facts {
     let ask =
         |words: &[&str]| server.read(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).ok();
     Capabilities::of(ask).modules.iter().flatten().for_each(|name| facts.add(Facts::MODULE, name));
-    libraries(server).iter().for_each(|name| facts.add(Facts::LIBRARY, name));
+    for library in libraries(server) {
+        field(&library, "library_name").and_then(word).inspect(|name| facts.add(Facts::LIBRARY, name));
+        for function in field(&library, "functions").cloned().into_iter().flat_map(elements).flatten() {
+            field(&function, "name").and_then(word).inspect(|name| facts.add(Facts::FUNCTION, name));
+        }
+    }
     for name in ["proto-max-bulk-len", "client-query-buffer-limit"] {
         setting(server, name).inspect(|bytes| facts.add(Facts::LIMIT, format_args!("{name} {bytes}")));
     }
@@ -135,11 +139,8 @@ pub fn facts(server: &mut impl Server, context: &Context) -> Facts {
     facts
 }
 
-fn libraries(server: &mut impl Server) -> Vec<String> {
+fn libraries(server: &mut impl Server) -> Vec<Reply> {
     list(server, &[b"FUNCTION", b"LIST"])
-        .iter()
-        .filter_map(|library| word(field(library, "library_name")?))
-        .collect()
 }
 
 fn setting(server: &mut impl Server, name: &str) -> Option<String> {
@@ -157,6 +158,6 @@ pub fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
     parts.as_chunks().0.iter().find(|[key, _]| word(key).as_deref() == Some(name)).map(|[_, value]| value)
 }
 
-fn word(reply: &Reply) -> Option<String> {
+pub fn word(reply: &Reply) -> Option<String> {
     crate::node::capabilities::text(reply)
 }

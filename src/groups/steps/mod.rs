@@ -17,9 +17,11 @@
 //! All other steps are taken only from this process.
 
 mod founding;
+mod slice;
 mod source;
 mod target;
 
+pub use founding::check_commands;
 pub use source::{FIRST_CURSOR, SLICE_KEYS};
 
 use super::call::{parse, text, Failure, Words};
@@ -31,10 +33,20 @@ use std::rc::Rc;
 /// A source asks the target to close an attempt whose fence has stood for so many times `raft.move-pause`.
 const OVERDUE_PAUSES: u64 = 4;
 
+/// What is known of a key without reading its value.
+pub struct Peek {
+    /// In milliseconds since 1970.
+    pub expiry: Option<u64>,
+    /// The length, if it is a string.
+    pub string_bytes: Option<usize>,
+}
+
 /// The server of a leader whose gate is open for writes.
 pub trait Server {
     fn map(&self) -> Option<Rc<Map>>;
     fn store(&mut self, map: Map);
+    /// Looks a key up in database 0.
+    fn peek(&mut self, key: &[u8]) -> Option<Peek>;
     /// Executes a read in database 0.
     fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String>;
     /// Executes and replicates a write in database 0, within `maxmemory`.

@@ -2,7 +2,7 @@
 
 use super::{founding, hear, source, Context, Server, OVERDUE_PAUSES};
 use crate::groups::call::{parse, text, words, Failure, Words};
-use crate::groups::records::Record;
+use crate::groups::records::{Form, Record};
 use crate::resp::{key_slot, Reply};
 use crate::server::once;
 use crate::server::slots::{check_name, Ending, Map, Slots};
@@ -27,6 +27,8 @@ struct Session {
     /// The keys that the map does not count yet.
     keys: u64,
     noted_us: u64,
+    /// The server's count of evicted keys at the last look.
+    evicted: u64,
     /// The size and the name of the largest key since the last `NOTE`.
     largest: (usize, String),
 }
@@ -49,6 +51,9 @@ impl Target {
             (&session.attempt[..], session.client, session.puts) == (attempt, context.client, puts);
         if !is_its_turn || !map.is_arriving(attempt) {
             return Err(closed()); // S4
+        }
+        if let b"NOTE" | b"OWN" = name {
+            session.check_evictions(server).inspect_err(|reason| map.give_up(Ending::Failure, reason))?;
         }
         match (name, rest) {
             (b"PUT", [records]) => {
@@ -102,6 +107,7 @@ impl Target {
             attempt: attempt.into(),
             client: context.client,
             noted_us: context.now_us,
+            evicted: evicted_keys(server),
             ..Session::default()
         };
         Ok(vec![
@@ -115,7 +121,11 @@ impl Target {
     fn sweep(&mut self, server: &mut impl Server, map: &mut Map) -> Result<(), Failure> {
         let (slots, epoch, cursor) = std::mem::take(&mut self.sweep);
         let cursor = if slots == map.unswept && epoch == map.owners.epoch() { cursor } else { 0 };
-        let (cursor, keys) = source::scan(server, &map.unswept, cursor)?;
+        let mut keys = Vec::new();
+        let cursor = source::scan(server, &map.unswept, cursor, |_, page| {
+            keys.extend(page);
+            Ok(keys.len() >= source::SLICE_KEYS)
+        })?;
         if !keys.is_empty() {
             server.write(
                 &[&b"UNLINK"[..]].into_iter().chain(keys.iter().map(Vec::as_slice)).collect::<Vec<_>>(),
@@ -140,33 +150,50 @@ impl Target {
 
 impl Session {
     fn put(&mut self, server: &mut impl Server, slots: &Slots, records: &[u8]) -> Result<(), Failure> {
+        let refused = |key: &[u8], value: &[u8], error| {
+            format!("the target refuses the key '{}' with {} bytes: {error}", echo(key), value.len())
+        };
+        // The records of one PUT are of one moment, so their order does not matter.
+        let mut strings: Vec<&[u8]> = vec![b"MSET"];
         for record in Record::decode_all(records)? {
             match record {
                 Record::Absent(key) | Record::Key { key, .. } if !slots.contains(key_slot(key)) => {
                     return Err(Failure::malformed())
                 }
                 Record::Absent(key) => server.write(&[b"UNLINK", key])?,
-                Record::Key { key, expiry, dump } => {
-                    server.write(&[b"RESTORE", key, expiry, dump, b"REPLACE", b"ABSTTL"]).map_err(
-                        |error| {
-                            format!(
-                                "the target refuses the key '{}' with {} bytes: {error}",
-                                echo(key),
-                                dump.len()
-                            )
-                        },
-                    )?;
+                Record::Key { key, expiry, form, value } => {
+                    let mut write =
+                        |command: &[&[u8]]| server.write(command).map_err(|it| refused(key, value, it));
+                    match (form, expiry) {
+                        (Form::String, None) => strings.extend([key, value]),
+                        (Form::String, Some(expiry)) => write(&[b"SET", key, value, b"PXAT", expiry])?,
+                        (Form::Dump, _) => {
+                            write(&[b"RESTORE", key, expiry.unwrap_or(b"0"), value, b"REPLACE", b"ABSTTL"])?
+                        }
+                    }
                     self.keys += 1;
-                    if dump.len() > self.largest.0 {
-                        self.largest = (dump.len(), echo(key));
+                    if value.len() > self.largest.0 {
+                        self.largest = (value.len(), echo(key));
                     }
                 }
                 Record::Once { field, record } => remember(server, field, record)
                     .map_err(|error| format!("the target refuses a record of RAFT.ONCE: {error}"))?,
             }
         }
+        if let [_, key, value, ..] = strings[..] {
+            server.write(&strings).map_err(|error| refused(key, value, error))?;
+        }
         self.puts += 1;
         Ok(())
+    }
+
+    /// An evicted key may be one that has arrived, which the source is about to delete.
+    fn check_evictions(&mut self, server: &mut impl Server) -> Result<(), String> {
+        let before = std::mem::replace(&mut self.evicted, evicted_keys(server));
+        match self.evicted > before {
+            true => Err("the target has evicted keys during the copy: raise its maxmemory".into()),
+            false => Ok(()),
+        }
     }
 
     fn report(&mut self, map: &mut Map, percent: u64, message: String) {
@@ -175,6 +202,11 @@ impl Session {
                 (wish.keys + std::mem::take(&mut self.keys), percent, message);
         }
     }
+}
+
+fn evicted_keys(server: &mut impl Server) -> u64 {
+    let stats = server.read(&[b"INFO", b"stats"]).ok().as_ref().and_then(founding::word).unwrap_or_default();
+    stats.lines().find_map(|line| line.strip_prefix("evicted_keys:")?.parse().ok()).unwrap_or(0)
 }
 
 /// Keeps the record with the higher sequence. It goes into the present hash, as the previous one may be dropped at once.

@@ -2,7 +2,7 @@
 
 use crate::groups::desk::Desk;
 use crate::groups::orders::{Order, Request};
-use crate::groups::steps::{Context, Server, Steps, NO_GROUP};
+use crate::groups::steps::{check_commands, Context, Peek, Server, Steps, NO_GROUP};
 use crate::node::bridge::ToNode;
 use crate::node::clock;
 use crate::redis::acl;
@@ -100,6 +100,9 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         return ctx.reply_error(&refusal);
     }
     let (serving, words, settings) = (state.serving, arguments(words), module_settings::current());
+    if let Err(reason) = check_commands(|name| serving.table.borrow().has(name)) {
+        return ctx.reply_error(&format!("ERR {reason}"));
+    }
     match words[..] {
         _ if !serving.gate.leads() => return send_on(ctx, serving),
         _ if !serving.can_write() || !ctx.can_block() => {
@@ -152,6 +155,10 @@ impl Server for Local<'_> {
 
     fn store(&mut self, map: Map) {
         slots::store(self.serving, self.ctx, map);
+    }
+
+    fn peek(&mut self, key: &[u8]) -> Option<Peek> {
+        self.ctx.peek(key).map(|(expiry, string_bytes)| Peek { expiry, string_bytes })
     }
 
     fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String> {

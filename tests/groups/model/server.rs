@@ -3,7 +3,7 @@
 use super::shared::{fingerprint, Shared};
 use super::Setup;
 use redisraft::groups::call::{parse, text, words, Words};
-use redisraft::groups::steps::Server;
+use redisraft::groups::steps::{Peek, Server};
 use redisraft::resp::Reply;
 use redisraft::server::once;
 use redisraft::server::slots::{Map, Slots, DATABASE, KEY};
@@ -79,6 +79,14 @@ impl Server for Execution<'_> {
         self.data.map = Rc::new(map).into();
     }
 
+    /// Two of three counters are strings.
+    fn peek(&mut self, key: &[u8]) -> Option<Peek> {
+        self.data.counters.get(key).map(|value| Peek {
+            expiry: expiry(*value).map(|it| it as u64),
+            string_bytes: (value % 3 > 0).then_some(8 + self.setup.padding),
+        })
+    }
+
     fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String> {
         let (Data { counters, once, .. }, Setup { buckets, padding, .. }) = (&*self.data, self.setup);
         Ok(match *command {
@@ -97,9 +105,8 @@ impl Server for Execution<'_> {
                 let dump = |value: &u64| Reply::Bulk([&value.to_be_bytes()[..], &vec![0; *padding]].concat());
                 counters.get(key).map_or(Reply::Nil, dump)
             }
-            [b"PEXPIRETIME", key] => {
-                Reply::Integer(counters.get(key).map_or(-2, |it| expiry(*it).unwrap_or(-1)))
-            }
+            [b"MGET", ref keys @ ..] => array(keys.iter().map(|key| text(counters[*key])).collect()),
+            [b"MODULE", b"LIST"] => array(Vec::new()),
             // The keys of all other commands are not declared.
             [b"COMMAND"] => {
                 let start = [Reply::Bulk(text("set")), Reply::Integer(-3), array(words(&[b"write"]))];
@@ -121,6 +128,20 @@ impl Server for Execution<'_> {
                 let value = u64::from_be_bytes(*dump.first_chunk().unwrap());
                 assert_eq!(parse(time), Ok(expiry(value).unwrap_or(0)), "a key arrives with another expiry");
                 counters.insert(key.into(), value);
+            }
+            [b"MSET", ref pairs @ ..] => {
+                for [key, value] in pairs.as_chunks().0 {
+                    assert_eq!(parse(value).map(expiry), Ok(None), "a key arrives without its expiry");
+                    counters.insert(key.to_vec(), parse(value).unwrap());
+                }
+            }
+            [b"SET", key, value, b"PXAT", time] => {
+                assert_eq!(
+                    parse(value).map(expiry),
+                    parse(time).map(Some),
+                    "a key arrives with another expiry"
+                );
+                counters.insert(key.into(), parse(value).unwrap());
             }
             [b"SET", key, value] => _ = counters.insert(key.into(), parse(value).unwrap()),
             [b"HSET", key, field, record] => {

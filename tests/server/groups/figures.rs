@@ -1,4 +1,5 @@
-//! Prints the figures of groups in docs/performance.md. `KEYS` is the number of keys that move.
+//! Prints the figures of groups in docs/performance.md. `KEYS` is the number of keys that move, and `HASHES=1` makes them
+//! hashes of one field in place of strings.
 
 use super::small;
 use cluster::{fetched_server, millis, number_of, seconds, serial, wait_for};
@@ -12,12 +13,16 @@ const HOUR: Duration = seconds(3600);
 const PROBES: [&str; 2] = ["moves", "{06S}stays"];
 
 fn fill(mut connection: Connection, keys: u64) {
-    let value = cluster::load::noise(1, 32);
+    let (value, hashes) = (cluster::load::noise(1, 32), number_of("HASHES", 0));
     for first in (0..keys).step_by(1000) {
-        let set = |key| cluster::encode(&["SET", &format!("key:{key}"), &value]);
+        let set = |key| match hashes {
+            0 => cluster::encode(&["SET", &format!("key:{key}"), &value]),
+            _ => cluster::encode(&["HSET", &format!("key:{key}"), "f", &value]),
+        };
         connection.send_raw(&(first..first + 1000).flat_map(set).collect::<Vec<_>>()).unwrap();
-        (0..1000).for_each(|_| assert!(connection.receive().unwrap().is_ok()));
+        (0..1000).for_each(|_| assert!(!connection.receive().unwrap().is_error("")));
     }
+    std::thread::sleep(seconds(2 + keys / 500_000)); // for followers and snapshots
 }
 
 /// Prints a row for `work`, during which a client writes each of [`PROBES`]. The first two servers take the writes.
@@ -60,9 +65,16 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
     let deployment = Deployment::start(2, &Options { server: server.clone(), ..Options::default() });
     let servers: Vec<&Server> = (0..6).map(|at| deployment.groups[at % 2].server_at(at / 2)).collect();
     fill(servers[0].connect(), keys);
-    measure("redis-raft, no move", &servers, || std::thread::sleep(seconds(3)));
+    measure("redis-raft, no move", &servers, || std::thread::sleep(seconds(10)));
     measure("redis-raft, move", &servers, || {
-        println!("{}", deployment.order(1, "RAFT.SLOTS MOVE 1-16383 TO b WAIT"))
+        let mut client = deployment.groups[1].client();
+        client.reply_timeout = HOUR;
+        println!("{}", client.run("RAFT.SLOTS MOVE 1-16383 TO b WAIT"))
+    });
+    measure("redis-raft, sweep", &servers, || {
+        while deployment.run(0, "DBSIZE").integer() as u64 > keys / 1000 {
+            std::thread::sleep(millis(100));
+        }
     });
     drop(deployment);
 
@@ -80,7 +92,7 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
     }
     wait_for("the cluster", PATIENCE, || (0..2).all(|at| run(at, "CLUSTER INFO").contains("state:ok")));
     fill(servers[0].connect(), keys);
-    measure("Valkey, no move", &servers.each_ref(), || std::thread::sleep(seconds(3)));
+    measure("Valkey, no move", &servers.each_ref(), || std::thread::sleep(seconds(10)));
     measure("Valkey, move", &servers.each_ref(), || {
         assert_eq!(run(0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 1 16383 NODE {}", ids[1])), "OK");
         wait_for("the migration", 5 * PATIENCE, || run(1, "CLUSTER GETSLOTMIGRATIONS").contains("success"));

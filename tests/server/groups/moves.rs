@@ -1,11 +1,13 @@
 //! What a move carries, and when it fails.
 
-use super::refuses;
+use super::{refuses, small};
 use cluster::{millis, serial, Cluster, Deployment, Fault, Options};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// A write, and a read that must give the same after a move. A server that lacks the write fails both alike.
-const VALUES: [(&str, &str); 12] = [
+const VALUES: [(&str, &str); 14] = [
+    ("SETBIT bits 77 1", "BITPOS bits 1"),
+    ("PEXPIREAT long1 9999999999999", "PEXPIRETIME long1"),
     ("SET text v PXAT 9999999999999", "PEXPIRETIME text"),
     ("SET lasting v", "PTTL lasting"),
     ("RPUSH list c a b", "LRANGE list 0 -1"),
@@ -74,8 +76,14 @@ fn a_move_that_cannot_succeed_names_its_key_and_changes_nothing() {
     fails("the largest key is 'large' with 1200017 bytes: raise its proto-max-bulk-len");
     deployment.order(1, "CONFIG SET proto-max-bulk-len 512mb maxmemory 1");
     fails("bytes: OOM");
+    deployment.order(1, "CONFIG SET maxmemory 0");
+    let limit =
+        |bytes| deployment.groups[0].client().repeat(&["CONFIG", "SET", "client-output-buffer-limit", bytes]);
+    limit("normal 1mb 0 0");
+    fails("raise its client-output-buffer-limit");
+    limit("normal 0 0 0");
 
-    deployment.order(1, "CONFIG SET maxmemory 0 raft.move-pause 1");
+    deployment.order(1, "CONFIG SET raft.move-pause 1");
     // No round can be short enough now, even one that misses the writer.
     deployment.groups[0].isolate(&deployment.groups[0].ids(), 0, Fault::Delay(millis(1)));
     let (is_over, mut client) = (AtomicBool::new(false), deployment.client());
@@ -89,4 +97,16 @@ fn a_move_that_cannot_succeed_names_its_key_and_changes_nothing() {
         fails("raft.move-pause is 1; the largest key is 'large'");
         is_over.store(true, Relaxed);
     });
+}
+
+#[test]
+fn a_move_fails_if_its_target_evicts_the_keys_that_arrive() {
+    let _serial = serial(cluster::PATIENCE);
+    let all = small(2);
+    let fill = "for i = 1, 300 do redis.call('SET', i, string.rep('x', 100000), 'EX', 9999) end";
+    assert!(!all.groups[0].client().repeat(&["EVAL", fill, "0"]).is_error(""));
+    all.order(1, "CONFIG SET maxmemory 20mb maxmemory-policy volatile-lru maxmemory-eviction-tenacity 100");
+    refuses(&all, 0, "RAFT.SLOTS MOVE 0-16383 TO b WAIT", "raise its maxmemory");
+    all.wait_settled();
+    assert_eq!([0, 1].map(|group| all.run(group, "DBSIZE").integer()), [300, 0]);
 }

@@ -35,6 +35,8 @@ fn what_cannot_be_sharded_is_refused_before_anything_changes() {
     all.groups[0].client().repeat(&["FUNCTION", "LOAD", LIBRARY]);
     all.order(1, &join("b"));
     assert_eq!(all.order(1, "FCALL one 0"), "1");
+    all.groups[1].client().repeat(&["FUNCTION", "LOAD", "REPLACE", &LIBRARY.replace("'one'", "'two'")]);
+    refuses(&all, 0, "RAFT.SLOTS MOVE 5 TO b", "the target lacks the function 'one'");
     all.order(1, "FUNCTION FLUSH");
     for (line, reason) in [
         ("RAFT.SLOTS MOVE 5 TO b", "the target lacks the library 'tools'"),
@@ -85,6 +87,19 @@ fn the_slots_of_a_lost_group_are_taken_and_it_stops_serving_when_it_returns() {
     all.order(1, "RAFT.SLOTS DISCARD 8192-16383");
     all.order(1, "RAFT.SLOTS BALANCE WAIT");
     assert_eq!(all.order(1, "GET foo"), "new");
+}
+
+#[test]
+fn groups_that_all_have_new_addresses_find_each_other_by_resume() {
+    let _serial = serial(cluster::PATIENCE);
+    let mut all = small(2);
+    all.groups.iter_mut().for_each(|group| group.kill(0));
+    all.groups.iter_mut().for_each(|group| group.restart_elsewhere(0));
+    let [a, b] = [0, 1].map(|group| format!("127.0.0.1:{}", all.groups[group].port(0)));
+    let lists = |group, address: &str| all.order(group, "RAFT.GROUP LIST").contains(address);
+    wait_for("each to know its own address", PATIENCE, || lists(0, &a) && lists(1, &b));
+    all.order(0, &format!("RAFT.GROUP RESUME {b}"));
+    assert!(lists(0, &b) && lists(1, &a));
 }
 
 #[test]

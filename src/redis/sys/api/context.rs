@@ -217,6 +217,21 @@ impl Ctx {
         (KeyType::Empty as c_int..=KeyType::Stream as c_int).contains(&kind).then(|| KeyType::from(kind))
     }
 
+    /// When `key` expires, and its length if it is a string. Returns `None` if it does not exist.
+    pub fn peek(&self, key: &[u8]) -> Option<(Option<u64>, Option<usize>)> {
+        let (key, mode) = (OwnedStr::new(key), raw::REDISMODULE_READ as c_int);
+        // SAFETY: the handle is null for a missing key, and otherwise closed after its last use.
+        unsafe {
+            let opened = api!(RedisModule_OpenKey)(self.pointer(), key.pointer(), mode);
+            let opened = (!opened.is_null()).then(|| opened.cast())?;
+            let is_string = api!(RedisModule_KeyType)(opened) == KeyType::String as c_int;
+            let length = is_string.then(|| api!(RedisModule_ValueLength)(opened));
+            let expiry = u64::try_from(api!(RedisModule_GetAbsExpire)(opened)).ok();
+            api!(RedisModule_CloseKey)(opened);
+            Some((expiry, length))
+        }
+    }
+
     /// The value of `key` in `database`, if it is a string. Needs no command, which `rename-command` might have removed.
     pub fn string_of(&self, database: i32, key: &[u8]) -> Option<Vec<u8>> {
         if !self.has_database(database) || self.size_of(database) == 0 {

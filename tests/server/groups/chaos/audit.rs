@@ -51,7 +51,7 @@ impl Audit {
                 _ if once::KEYS.contains(&arguments[0].as_bytes()) || arguments == ["nothing"] => continue,
                 "UNLINK" => (arriving.union(&map.unswept), 1),
                 "MSET" => (arriving, 2),
-                "RESTORE" | "PEXPIREAT" => (arriving, usize::MAX),
+                "RESTORE" => (arriving, usize::MAX),
                 _ => (map.served(), usize::MAX),
             };
             for key in arguments.iter().step_by(step) {

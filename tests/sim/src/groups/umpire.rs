@@ -50,23 +50,22 @@ impl Umpire {
         }
     }
 
-    /// Only steps use `UNLINK` and `RESTORE`.
+    /// Only steps use `UNLINK`, `RESTORE` and `MSET`. They bring a string that expires by `SET`.
     fn check_write(&self, group: usize, effect: &[&[u8]]) {
         let (name, Committed { map, keys, .. }) = (NAMES[group], &self.groups[group]);
         let Some(map) = map else {
             return assert_eq!(group, 0, "S1: group {name} writes before it has joined");
         };
         let (slot, key) = (key_slot(effect[1]), effect[1].escape_ascii());
+        let arrives = map.arriving.as_ref().is_some_and(|it| it.slots.contains(slot));
         match effect[0] {
             b"UNLINK" => {
                 let owned = map.owned();
                 let is_owned = effect[1..].iter().any(|key| owned.contains(key_slot(key)));
                 assert!(!is_owned, "S7: group {name} sweeps a key that it owns");
             }
-            b"RESTORE" => {
-                let arrives = map.arriving.as_ref().is_some_and(|it| it.slots.contains(slot));
-                assert!(arrives, "S4: {key} comes to group {name} without an attempt");
-            }
+            b"RESTORE" | b"MSET" => assert!(arrives, "S4: {key} comes to group {name} without an attempt"),
+            b"SET" if arrives && effect.len() > 3 => {}
             _ if map.served().contains(slot) => {}
             b"DEL" if matches!(keys.dump_key(effect[1]), Some((_, Some(_)))) => {
                 coverage::mark("key expired on its way")

@@ -1,12 +1,12 @@
 //! Models `src/redis/admin/{groups,changes}.rs`: joins the real `RAFT.STEP` and `RAFT.CHANGES` to the simulated server.
 
 use super::commands::{Master, Reply};
-use super::dataset::{fnv, MAP_DB};
+use super::dataset::{fnv, MAP_DB, TEXT_TAG};
 use super::server::{Server, Turn};
 use crate::coverage;
 use crate::groups::visitors::Notice;
 use redisraft::groups::call::{parse, text, Words};
-use redisraft::groups::steps::{self, Context, Steps};
+use redisraft::groups::steps::{self, Context, Peek, Steps};
 use redisraft::node::bridge::changes::{Call, Outcome};
 use redisraft::node::bridge::ToNode;
 use redisraft::random::split_mix;
@@ -151,18 +151,23 @@ impl steps::Server for Local<'_, '_> {
         self.server.wake_at_fences();
     }
 
+    fn peek(&mut self, key: &[u8]) -> Option<Peek> {
+        let (dump, expiry) = self.server.dataset.dump_key(key)?;
+        Some(Peek { expiry, string_bytes: dump.strip_prefix(&[TEXT_TAG]).map(<[u8]>::len) })
+    }
+
     fn read(&mut self, command: &[&[u8]]) -> Result<resp::Reply, String> {
-        use resp::Reply::{Array, Bulk, Integer, Nil};
+        use resp::Reply::{Array, Bulk, Nil};
         let dataset = &self.server.dataset;
         let page = |(cursor, found): (u64, Words)| Array(vec![Bulk(text(cursor)), array(found)]);
         Ok(match *command {
             [b"SCAN", cursor, ..] => page(self.scan(parse(cursor).expect("a cursor"))),
             [b"HSCAN", ..] => page((0, Vec::new())),
             [b"DUMP", key] => dataset.dump_key(key).map_or(Nil, |(dump, _)| Bulk(dump)),
-            [b"PEXPIRETIME", key] => {
-                Integer(dataset.dump_key(key).map_or(-2, |(_, at_ms)| at_ms.map_or(-1, |at_ms| at_ms as i64)))
+            [b"MGET", ref keys @ ..] => {
+                array(keys.iter().flat_map(|key| dataset.bytes(0, key)).map(Vec::from).collect())
             }
-            [b"COMMAND" | b"INFO", ..] => Array(Vec::new()),
+            [b"COMMAND" | b"INFO" | b"MODULE", ..] => Array(Vec::new()),
             _ => return Err("ERR unknown command".into()),
         })
     }

@@ -25,7 +25,7 @@ type Key = (u32, Vec<u8>);
 
 /// First bytes of a dump.
 pub const RDB_HEAD: &[u8] = b"REDIS0009";
-const TEXT_TAG: u8 = 1;
+pub const TEXT_TAG: u8 = 1;
 const LIST_TAG: u8 = 2;
 const END_TAG: u8 = 0xff;
 
