@@ -64,8 +64,7 @@ fn the_nth_call_fails() {
     // What the helper fails at is counted and tried again; a read is tried again; the last syncs come after the last
     // answer.
     let numbers = format!("{failures} failures, {counted} counted, {unnoticed} without effect");
-    println!("{numbers}");
-    assert!(failures > 500 && counted > 200 && unnoticed < 150, "{numbers}");
+    assert!(failures > 500 && counted > 200 && unnoticed < 75, "{numbers}");
 }
 
 /// The page cache may say "clean" of what a failed sync never wrote: asking again proves nothing.
