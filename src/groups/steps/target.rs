@@ -64,7 +64,9 @@ impl Target {
             }
             (b"NOTE", [percent, message]) => {
                 session.largest = Default::default();
-                if context.now_us - session.noted_us >= PROGRESS_PERIOD_US {
+                // A complaint that alternates with rounds must be the one that is shown.
+                let period_us = if message.is_empty() { PROGRESS_PERIOD_US } else { PROGRESS_PERIOD_US / 2 };
+                if context.now_us - session.noted_us >= period_us {
                     session.noted_us = context.now_us;
                     session.report(map, parse(percent)?, parse(message)?);
                 }
