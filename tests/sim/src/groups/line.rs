@@ -3,7 +3,7 @@
 use super::links::Caller;
 use super::Deployment;
 use crate::redis::{Delivery, Reply, Request, Step};
-use redisraft::groups::call::{words, Failure, Outcome, Words};
+use redisraft::groups::call::{words, Failure, Outcome, Words, BROKEN};
 use redisraft::resp;
 use std::collections::VecDeque;
 
@@ -88,7 +88,8 @@ impl Line {
                     return Some(Err(Failure::of(&error)))
                 }
                 Delivery::Reply { reply: Reply::Called(reply), .. } => reply,
-                _ => return Some(Err(Failure::Passing("the leader is gone".into()))),
+                Delivery::Closed { .. } => return Some(Err(Failure::Passing(BROKEN.into()))),
+                _ => return Some(Err(Failure::Passing("the server is busy, or does not lead".into()))),
             };
             self.read += 1;
         }
