@@ -27,6 +27,13 @@ pub enum Action {
     Rest(u64),
 }
 
+impl Action {
+    /// Whether this may be a slice of a scan or a sweep, for which no client waits.
+    pub fn is_slice(&self) -> bool {
+        matches!(self, Action::Step(_, step) if step[0] == b"SCAN" || step[0] == b"NEXT")
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The request may have been executed or not. A later one may succeed, perhaps at another server.

@@ -17,6 +17,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 const SEEDS_PERIOD: Duration = Duration::from_secs(1);
+/// A slice takes about as long, so clients keep half of the main thread.
+const SLICE_GAP: Duration = Duration::from_millis(1);
 
 pub struct Desk {
     pub(super) bridge: Arc<Bridge>,
@@ -126,6 +128,9 @@ impl Desk {
         let (mut lines, mut last, mut seen) = (BTreeMap::new(), Ok(Reply::Nil), self.view().version);
         while self.goes_on(job) {
             let action = machine.next(last, clock::now_us());
+            if action.is_slice() {
+                std::thread::sleep(SLICE_GAP);
+            }
             let line = |to: &To| open(self, to.clone());
             last = match &action {
                 Action::Step(to, step) | Action::Send(to, step) => {

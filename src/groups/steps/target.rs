@@ -52,7 +52,7 @@ impl Target {
         if !is_its_turn || !map.is_arriving(attempt) {
             return Err(closed()); // S4
         }
-        if let b"NOTE" | b"OWN" = name {
+        if let b"PUT" | b"OWN" = name {
             session.check_evictions(server).inspect_err(|reason| map.give_up(Ending::Failure, reason))?;
         }
         match (name, rest) {

@@ -1,5 +1,5 @@
 //! Prints the figures of groups in docs/performance.md. `KEYS` is the number of keys that move, and `HASHES=1` makes them
-//! hashes of one field in place of strings.
+//! hashes of one field in place of strings. `BYSTANDER=1` adds a third cluster.
 
 use super::small;
 use cluster::{fetched_server, millis, number_of, seconds, serial, wait_for};
@@ -26,13 +26,16 @@ fn fill(mut connection: Connection, keys: u64) {
 }
 
 /// Prints a row for `work`, during which a client writes each of [`PROBES`]. The first two servers take the writes.
-fn measure(title: &str, servers: &[&Server], work: impl FnOnce()) {
+///
+/// With a `bystander` the first client writes there. It takes no part, and shows what sharing the machine costs.
+fn measure(title: &str, servers: &[&Server], bystander: Option<&Cluster>, work: impl FnOnce()) {
     let (ports, is_over): (Vec<u16>, _) =
         (servers.iter().map(|it| it.port()).collect(), AtomicBool::new(false));
     let cpu_us = || servers.iter().map(|it| it.cpu_us()).sum::<u64>();
     let (before_us, since) = (cpu_us(), Instant::now());
     let probe = |key| {
-        let (mut client, mut waits) = (Client::new(ports.clone()), Vec::new());
+        let ports = bystander.filter(|_| key == PROBES[0]).map_or(ports.clone(), Cluster::ports);
+        let (mut client, mut waits) = (Client::new(ports), Vec::new());
         while !is_over.load(Relaxed) && since.elapsed() < HOUR {
             let sent = Instant::now();
             client.call(&["INCR", key]).expect("a reply").integer();
@@ -62,21 +65,23 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
     println!(
         "\n| | time | CPU of all servers | moving slot: p99, max (ms) | other slot | MiB of source, target |"
     );
-    let deployment = Deployment::start(2, &Options { server: server.clone(), ..Options::default() });
+    let options = Options { server: server.clone(), ..Options::default() };
+    let bystander = (number_of("BYSTANDER", 0) > 0).then(|| Cluster::start_with(&options));
+    let deployment = Deployment::start(2, &options);
     let servers: Vec<&Server> = (0..6).map(|at| deployment.groups[at % 2].server_at(at / 2)).collect();
     fill(servers[0].connect(), keys);
-    measure("redis-raft, no move", &servers, || std::thread::sleep(seconds(10)));
-    measure("redis-raft, move", &servers, || {
+    measure("redis-raft, no move", &servers, bystander.as_ref(), || std::thread::sleep(seconds(10)));
+    measure("redis-raft, move", &servers, bystander.as_ref(), || {
         let mut client = deployment.groups[1].client();
         client.reply_timeout = HOUR;
         println!("{}", client.run("RAFT.SLOTS MOVE 1-16383 TO b WAIT"))
     });
-    measure("redis-raft, sweep", &servers, || {
+    measure("redis-raft, sweep", &servers, bystander.as_ref(), || {
         while deployment.run(0, "DBSIZE").integer() as u64 > keys / 1000 {
             std::thread::sleep(millis(100));
         }
     });
-    drop(deployment);
+    drop((deployment, bystander));
 
     let arguments = "--cluster-enabled yes --repl-diskless-sync-delay 0";
     let servers = [(); 6].map(|()| {
@@ -92,8 +97,8 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
     }
     wait_for("the cluster", PATIENCE, || (0..2).all(|at| run(at, "CLUSTER INFO").contains("state:ok")));
     fill(servers[0].connect(), keys);
-    measure("Valkey, no move", &servers.each_ref(), || std::thread::sleep(seconds(10)));
-    measure("Valkey, move", &servers.each_ref(), || {
+    measure("Valkey, no move", &servers.each_ref(), None, || std::thread::sleep(seconds(10)));
+    measure("Valkey, move", &servers.each_ref(), None, || {
         assert_eq!(run(0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 1 16383 NODE {}", ids[1])), "OK");
         wait_for("the migration", 5 * PATIENCE, || run(1, "CLUSTER GETSLOTMIGRATIONS").contains("success"));
     });
