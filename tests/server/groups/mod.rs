@@ -3,6 +3,8 @@
 mod backups;
 mod chaos;
 mod figures;
+mod held;
+mod meanwhile;
 mod messages;
 mod moves;
 mod orders;
