@@ -168,6 +168,7 @@ mod tests {
         for at in 0..20 * CHUNK {
             locations.push(Location { length: 30 + at as u32 % 100, ..location(0, 1) });
             if let Some(written) = at.checked_sub(CHUNK + 10) {
+                assert!(matches!(locations.chunks[written / CHUNK], Chunk::Plain(_)), "packed too early");
                 locations.get_mut(written).unwrap().offset = 4096 + 168 * written as u32;
             }
         }

@@ -115,7 +115,12 @@ fn the_map_follows_a_rollback_and_a_restart() {
     };
     ask_all(&stage);
     (0..3).for_each(|node| stage.cluster.kill(node));
-    (0..3).for_each(|node| stage.cluster.restart(node));
+    // Without a leader no later write of the map can be fed.
+    stage.cluster.restart(0);
+    wait_for("the map of the snapshot", PATIENCE, || {
+        !stage.cluster.connect(0).run("RAFT.GROUP LIST").is_error("")
+    });
+    (1..3).for_each(|node| stage.cluster.restart(node));
     stage.cluster.wait_converged();
     stage.cluster.calm();
     stage.leader = stage.cluster.serving_leader();
