@@ -278,6 +278,14 @@ fn the_slot_returns_while_a_third_group_copies() {
 }
 
 #[test]
+#[ignore = "takes minutes"]
+fn three_groups_have_a_fault() {
+    for fault in [Bounds { elections: 1, ..CALM }, Bounds { breaks: 1, ..CALM }] {
+        search(Setup::default(), &[1, 2], Bounds { attempts: 2, exchanges: 1, writes: 0, ..fault });
+    }
+}
+
+#[test]
 #[should_panic(expected = "is given slots that it lacks")]
 fn finds_that_an_uncommitted_map_is_told() {
     search(Setup { unheld: &[b"OWN"], ..Setup::default() }, &[1], FAILOVER);
