@@ -98,6 +98,7 @@ fn groups_that_all_have_new_addresses_find_each_other_by_resume() {
     let [a, b] = [0, 1].map(|group| format!("127.0.0.1:{}", all.groups[group].port(0)));
     let lists = |group, address: &str| all.order(group, "RAFT.GROUP LIST").contains(address);
     wait_for("each to know its own address", PATIENCE, || lists(0, &a) && lists(1, &b));
+    wait_for("both to lead", PATIENCE, || (0..2).all(|at| !all.run(at, "RAFT.STEP * HELLO").is_error("")));
     all.order(0, &format!("RAFT.GROUP RESUME {b}"));
     assert!(lists(0, &b) && lists(1, &a));
 }
