@@ -3,7 +3,7 @@
 use super::{founding, hear, source, Context, Server, OVERDUE_PAUSES};
 use crate::groups::call::{parse, text, words, Failure, Words};
 use crate::groups::records::{Form, Record};
-use crate::resp::{key_slot, Reply};
+use crate::resp::{info_field, key_slot, Reply};
 use crate::server::once;
 use crate::server::slots::{check_name, Ending, Map, Slots};
 use crate::server::views::echo;
@@ -208,7 +208,7 @@ impl Session {
 
 fn evicted_keys(server: &mut impl Server) -> u64 {
     let stats = server.read(&[b"INFO", b"stats"]).ok().as_ref().and_then(founding::word).unwrap_or_default();
-    stats.lines().find_map(|line| line.strip_prefix("evicted_keys:")?.parse().ok()).unwrap_or(0)
+    info_field(&stats, "evicted_keys").and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
 /// Keeps the record with the higher sequence. It goes into the present hash, as the previous one may be dropped at once.
