@@ -158,6 +158,6 @@ pub fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
     parts.as_chunks().0.iter().find(|[key, _]| word(key).as_deref() == Some(name)).map(|[_, value]| value)
 }
 
-pub fn word(reply: &Reply) -> Option<String> {
+fn word(reply: &Reply) -> Option<String> {
     crate::node::capabilities::text(reply)
 }

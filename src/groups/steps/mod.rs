@@ -47,6 +47,8 @@ pub trait Server {
     fn store(&mut self, map: Map);
     /// Looks a key up in database 0.
     fn peek(&mut self, key: &[u8]) -> Option<Peek>;
+    /// A count that grows with each evicted key, and never falls.
+    fn evictions(&self) -> u64;
     /// Executes a read in database 0.
     fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String>;
     /// Executes and replicates a write in database 0, within `maxmemory`.

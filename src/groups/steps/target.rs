@@ -3,7 +3,7 @@
 use super::{founding, hear, source, Context, Server, OVERDUE_PAUSES};
 use crate::groups::call::{parse, text, words, Failure, Words};
 use crate::groups::records::{Form, Record};
-use crate::resp::{info_field, key_slot, Reply};
+use crate::resp::{key_slot, Reply};
 use crate::server::once;
 use crate::server::slots::{check_name, Ending, Map, Slots};
 use crate::server::views::echo;
@@ -27,7 +27,7 @@ struct Session {
     /// The keys that the map does not count yet.
     keys: u64,
     noted_us: u64,
-    /// The server's count of evicted keys at the last look.
+    /// [`Server::evictions`] at its beginning.
     evicted: u64,
     /// The size and the name of the largest key since the last `NOTE`.
     largest: (usize, String),
@@ -52,8 +52,11 @@ impl Target {
         if !is_its_turn || !map.is_arriving(attempt) {
             return Err(closed()); // S4
         }
-        if let b"PUT" | b"OWN" = name {
-            session.check_evictions(server).inspect_err(|reason| map.give_up(Ending::Failure, reason))?;
+        // An evicted key may be one that has arrived, which the source is about to delete.
+        if matches!(name, b"PUT" | b"OWN") && server.evictions() != session.evicted {
+            let reason = "the target has evicted keys during the copy: raise its maxmemory";
+            map.give_up(Ending::Failure, reason);
+            return Err(Failure::Lasting(reason.into()));
         }
         match (name, rest) {
             (b"PUT", [records]) => {
@@ -109,7 +112,7 @@ impl Target {
             attempt: attempt.into(),
             client: context.client,
             noted_us: context.now_us,
-            evicted: evicted_keys(server),
+            evicted: server.evictions(),
             ..Session::default()
         };
         Ok(vec![
@@ -189,26 +192,12 @@ impl Session {
         Ok(())
     }
 
-    /// An evicted key may be one that has arrived, which the source is about to delete.
-    fn check_evictions(&mut self, server: &mut impl Server) -> Result<(), String> {
-        let before = std::mem::replace(&mut self.evicted, evicted_keys(server));
-        match self.evicted > before {
-            true => Err("the target has evicted keys during the copy: raise its maxmemory".into()),
-            false => Ok(()),
-        }
-    }
-
     fn report(&mut self, map: &mut Map, percent: u64, message: String) {
         if let Some(wish) = map.copying() {
             (wish.keys, wish.percent, wish.message) =
                 (wish.keys + std::mem::take(&mut self.keys), percent, message);
         }
     }
-}
-
-fn evicted_keys(server: &mut impl Server) -> u64 {
-    let stats = server.read(&[b"INFO", b"stats"]).ok().as_ref().and_then(founding::word).unwrap_or_default();
-    info_field(&stats, "evicted_keys").and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
 /// Keeps the record with the higher sequence. It goes into the present hash, as the previous one may be dropped at once.

@@ -11,7 +11,7 @@ use crate::redis::admin::{group_users, migrations, Admin};
 use crate::redis::clients::{redirect, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
-use crate::redis::sys::api::{Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{evictions, Ctx, Done, How, OwnedStr, Str};
 use crate::resp::{parse_long_reply, Part, Reply};
 use crate::server::gate::Shows;
 use crate::server::slots::{Map, Slots, DATABASE};
@@ -159,6 +159,10 @@ impl Server for Local<'_> {
 
     fn peek(&mut self, key: &[u8]) -> Option<Peek> {
         self.ctx.peek(key).map(|(expiry, string_bytes)| Peek { expiry, string_bytes })
+    }
+
+    fn evictions(&self) -> u64 {
+        evictions::count(self.ctx)
     }
 
     fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String> {

@@ -6,7 +6,7 @@ use crate::redis::admin::{restore, Admin};
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::ModuleUser;
-use crate::redis::sys::api::{info, timers, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{evictions, info, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::symbols::is_connected;
 use crate::restore::door::{Door, Situation, Verdict, OWN};
 use crate::restore::stage::{Caller, Server, Stage};
@@ -111,6 +111,10 @@ impl Server for Local<'_> {
 
     fn info(&self, section: &str, field: &str) -> Option<String> {
         info::field(self.ctx, section, field)
+    }
+
+    fn evictions(&self) -> u64 {
+        evictions::count(self.ctx)
     }
 
     fn replicate_deletion(&self, key: &[u8]) {

@@ -25,6 +25,8 @@ pub trait Server {
     /// Unlike a command, this counts no miss and sends no notification.
     fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>>;
     fn info(&self, section: &str, field: &str) -> Option<String>;
+    /// A count that grows with each evicted key, and never falls.
+    fn evictions(&self) -> u64;
     /// Replicates the `DEL` of a key without executing it.
     fn replicate_deletion(&self, key: &[u8]);
     fn status(&self) -> Arc<Status>;
@@ -120,7 +122,7 @@ impl<S: Server> Dataset for S {
     }
 
     fn evicted_keys(&mut self) -> u64 {
-        count(self, "stats", "evicted_keys")
+        self.evictions()
     }
 
     fn sealed(&mut self) -> Vec<u32> {

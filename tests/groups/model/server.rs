@@ -87,6 +87,10 @@ impl Server for Execution<'_> {
         })
     }
 
+    fn evictions(&self) -> u64 {
+        0
+    }
+
     fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String> {
         let (Data { counters, once, .. }, Setup { buckets, padding, .. }) = (&*self.data, self.setup);
         Ok(match *command {

@@ -89,6 +89,22 @@ fn keys_that_are_evicted_or_expire_after_their_copy_do_not_return() {
     assert_eq!(all.order(0, "DBSIZE"), "0");
 }
 
+#[test]
+fn an_eviction_at_the_target_fails_the_move_although_its_statistics_were_reset() {
+    let _serial = serial(PATIENCE);
+    let all = small(2);
+    all.order(0, "SET k v EX 99999");
+    let held = HeldMove::begin(&all);
+    all.order(1, "CONFIG SET maxmemory-policy volatile-random maxmemory 1");
+    wait_for("the eviction", PATIENCE, || all.order(1, "DBSIZE") == "0");
+    all.order(1, "CONFIG SET maxmemory 0");
+    all.order(1, "CONFIG RESETSTAT");
+
+    let ending = held.finish(&all);
+    assert_eq!(all.client().run("GET k").text(), "v", "{ending}");
+    assert!(ending.contains("failed") && ending.contains("raise its maxmemory"), "{ending}");
+}
+
 /// Replaces the only node with a dataset by one that starts from its snapshot, at another address.
 fn replace_first_node(group: &mut Cluster) {
     assert!(!group.client().run("RAFT.DEBUG COMPACT").is_error(""));

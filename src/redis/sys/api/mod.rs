@@ -15,6 +15,7 @@ mod call;
 pub mod client_list;
 mod clients;
 mod context;
+pub mod evictions;
 pub mod fork;
 pub mod info;
 pub(super) mod lock;

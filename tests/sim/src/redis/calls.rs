@@ -156,6 +156,10 @@ impl steps::Server for Local<'_, '_> {
         Some(Peek { expiry, string_bytes: dump.strip_prefix(&[TEXT_TAG]).map(<[u8]>::len) })
     }
 
+    fn evictions(&self) -> u64 {
+        0
+    }
+
     fn read(&mut self, command: &[&[u8]]) -> Result<resp::Reply, String> {
         use resp::Reply::{Array, Bulk, Nil};
         let dataset = &self.server.dataset;
