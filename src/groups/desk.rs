@@ -14,11 +14,11 @@ use crate::server::slots::{Map, MoveState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const SEEDS_PERIOD: Duration = Duration::from_secs(1);
-/// A slice takes about as long, so clients keep half of the main thread.
-const SLICE_GAP: Duration = Duration::from_millis(1);
+/// The least time from the start of one slice to that of the next. A slice takes less than half of it on a main thread.
+const SLICE_PERIOD: Duration = Duration::from_millis(2);
 
 pub struct Desk {
     pub(super) bridge: Arc<Bridge>,
@@ -126,10 +126,12 @@ impl Desk {
 
     fn drive(&'static self, job: &Job, mut machine: impl Machine, open: fn(&'static Desk, To) -> Line) {
         let (mut lines, mut last, mut seen) = (BTreeMap::new(), Ok(Reply::Nil), self.view().version);
+        let mut last_slice = Instant::now();
         while self.goes_on(job) {
             let action = machine.next(last, clock::now_us());
             if action.is_slice() {
-                std::thread::sleep(SLICE_GAP);
+                std::thread::sleep(SLICE_PERIOD.saturating_sub(last_slice.elapsed()));
+                last_slice = Instant::now();
             }
             let line = |to: &To| open(self, to.clone());
             last = match &action {

@@ -14,7 +14,7 @@ use crate::server::views::echo;
 const MAX_BYTES: usize = 256 << 10;
 /// Work is counted in strings.
 const MAX_WORK: usize = 512;
-const WORK_OF_A_DUMP: usize = 4;
+const WORK_OF_A_DUMP: usize = 2;
 /// A longer string is worth the compression of `DUMP`.
 const MAX_STRING_BYTES: usize = 4096;
 /// Any other module may attach data to a string, which only `DUMP` carries.

@@ -1,5 +1,11 @@
-//! Prints the figures of groups in docs/performance.md. `KEYS` is the number of keys that move, and `HASHES=1` makes them
-//! hashes of one field in place of strings. `BYSTANDER=1` adds a third cluster.
+//! Prints the figures of groups in docs/performance.md.
+//!
+//! | variable | |
+//! |---|---|
+//! | `KEYS=n` | the number of keys that move |
+//! | `HASHES=1` | they are hashes of one field in place of strings |
+//! | `BYSTANDER=1` | the first client writes to a third cluster, which shows what sharing the machine costs |
+//! | `APART=1` | each group has one core, and the target's files are in memory, so the source shares nothing with it |
 
 use super::small;
 use cluster::{fetched_server, millis, number_of, seconds, serial, wait_for};
@@ -9,8 +15,20 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const HOUR: Duration = seconds(3600);
-/// A key whose slot moves, and one of slot 0, which stays.
-const PROBES: [&str; 2] = ["moves", "{06S}stays"];
+/// A key whose slot moves, one of slot 0, which stays at the source, and one of slot 16383, which the target has already.
+const PROBES: [&str; 3] = ["moves", "{06S}source", "{6ZJ}target"];
+
+fn is_apart() -> bool {
+    number_of("APART", 0) > 0
+}
+
+/// The servers belong to the source and to the target in turn.
+fn place(servers: &[&Server]) {
+    for (at, server) in servers.iter().enumerate().filter(|_| is_apart()) {
+        let arguments = format!("--all-tasks --cpu-list --pid {} {}", at % 2, server.pid().unwrap());
+        assert!(Command::new("taskset").args(arguments.split(' ')).output().unwrap().status.success());
+    }
+}
 
 fn fill(mut connection: Connection, keys: u64) {
     let (value, hashes) = (cluster::load::noise(1, 32), number_of("HASHES", 0));
@@ -20,14 +38,15 @@ fn fill(mut connection: Connection, keys: u64) {
             _ => cluster::encode(&["HSET", &format!("key:{key}"), "f", &value]),
         };
         connection.send_raw(&(first..first + 1000).flat_map(set).collect::<Vec<_>>()).unwrap();
-        (0..1000).for_each(|_| assert!(!connection.receive().unwrap().is_error("")));
+        for reply in (0..1000).map(|_| connection.receive().unwrap()) {
+            assert!(!reply.is_error("") || reply.is_error("MOVED 16383 "), "{reply}");
+        }
     }
     std::thread::sleep(seconds(2 + keys / 500_000)); // for followers and snapshots
+    assert!(Command::new("sync").status().unwrap().success());
 }
 
 /// Prints a row for `work`, during which a client writes each of [`PROBES`]. The first two servers take the writes.
-///
-/// With a `bystander` the first client writes there. It takes no part, and shows what sharing the machine costs.
 fn measure(title: &str, servers: &[&Server], bystander: Option<&Cluster>, work: impl FnOnce()) {
     let (ports, is_over): (Vec<u16>, _) =
         (servers.iter().map(|it| it.port()).collect(), AtomicBool::new(false));
@@ -61,20 +80,25 @@ fn measure(title: &str, servers: &[&Server], bystander: Option<&Cluster>, work: 
 fn a_move_beside_the_atomic_migration_of_valkey() {
     let _serial = serial(HOUR);
     let (keys, server) = (number_of("KEYS", 1_000_000), fetched_server("valkey-9.1"));
+    assert_eq!(PROBES.map(|key| redisraft::resp::key_slot(key.as_bytes()))[1..], [0, 16383]);
     assert!(server.is_some(), "run scripts/servers.sh valkey-9.1");
     println!(
-        "\n| | time | CPU of all servers | moving slot: p99, max (ms) | other slot | MiB of source, target |"
+        "\n| | time | CPU of all servers | moving slot: p99, max (ms) | of the source | of the target | MiB of source, target |"
     );
     let options = Options { server: server.clone(), ..Options::default() };
     let bystander = (number_of("BYSTANDER", 0) > 0).then(|| Cluster::start_with(&options));
-    let deployment = Deployment::start(2, &options);
+    let of_target = Options { disk_mb: is_apart().then_some(4096), ..options.clone() };
+    let mut deployment = Deployment::of([&options, &of_target].map(Cluster::start_with).into());
+    deployment.groups.iter_mut().for_each(Cluster::calm);
+    deployment.order(0, "RAFT.SLOTS MOVE 16383 TO b WAIT");
     let servers: Vec<&Server> = (0..6).map(|at| deployment.groups[at % 2].server_at(at / 2)).collect();
     fill(servers[0].connect(), keys);
+    place(&servers);
     measure("redis-raft, no move", &servers, bystander.as_ref(), || std::thread::sleep(seconds(10)));
     measure("redis-raft, move", &servers, bystander.as_ref(), || {
         let mut client = deployment.groups[1].client();
         client.reply_timeout = HOUR;
-        println!("{}", client.run("RAFT.SLOTS MOVE 1-16383 TO b WAIT"))
+        println!("{}", client.run("RAFT.SLOTS MOVE 1-16382 TO b WAIT"))
     });
     measure("redis-raft, sweep", &servers, bystander.as_ref(), || {
         while deployment.run(0, "DBSIZE").integer() as u64 > keys / 1000 {
@@ -88,7 +112,8 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
         Server::start(Setup { server: server.clone(), ..Setup::plain() }.server_arguments(arguments))
     });
     let run = |at: usize, line: &str| servers[at].connect().run(line).text();
-    run(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    run(0, "CLUSTER ADDSLOTSRANGE 0 16382");
+    run(1, "CLUSTER ADDSLOTS 16383");
     servers[1..].iter().for_each(|it| drop(run(0, &format!("CLUSTER MEET 127.0.0.1 {}", it.port()))));
     let ids = [0, 1].map(|at| run(at, "CLUSTER MYID"));
     for at in 2..6 {
@@ -97,9 +122,10 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
     }
     wait_for("the cluster", PATIENCE, || (0..2).all(|at| run(at, "CLUSTER INFO").contains("state:ok")));
     fill(servers[0].connect(), keys);
+    place(&servers.each_ref());
     measure("Valkey, no move", &servers.each_ref(), None, || std::thread::sleep(seconds(10)));
     measure("Valkey, move", &servers.each_ref(), None, || {
-        assert_eq!(run(0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 1 16383 NODE {}", ids[1])), "OK");
+        assert_eq!(run(0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 1 16382 NODE {}", ids[1])), "OK");
         wait_for("the migration", 5 * PATIENCE, || run(1, "CLUSTER GETSLOTMIGRATIONS").contains("success"));
     });
 }
