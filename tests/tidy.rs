@@ -37,7 +37,6 @@ const ARROWS: [(&str, &[&str]); 15] = [
             "groups",
             "server",
             "forming",
-            "groups",
             "replicas",
             "backup",
             "node",

@@ -1,6 +1,7 @@
 //! The keys of the past as they are stored and sent, and the comparison of two values.
 
 use crate::resp::{encode_command, parse_command, Limits};
+use crate::server::modules::MODULE_TYPE;
 use crc_fast::{checksum, CrcAlgorithm};
 use std::io::{self, BufRead, Read};
 
@@ -12,7 +13,6 @@ const SET: u8 = 2;
 const HASH: u8 = 4;
 /// What precedes each library in `FUNCTION DUMP`.
 const LIBRARY: u8 = 245;
-pub const MODULE_TYPE: u8 = 7;
 /// A dump ends with the version of its format and a checksum.
 const FOOTER_BYTES: usize = 10;
 

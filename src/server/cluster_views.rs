@@ -2,7 +2,7 @@
 //!
 //! To cluster clients each group is one shard. A cluster without a map owns all slots.
 
-use super::slots::{Group, Map, Node, Slots};
+use super::slots::{self, Group, Map, Node, Slots};
 use super::tree::Tree;
 use super::views::{
     bulk, echo, endpoint, error, help, node_name, offset, shard_name, unknown_subcommand, with_dataset,
@@ -13,9 +13,6 @@ use crate::node::server::{Kind, Server};
 use crate::node::status::{MemberStatus, State, Status};
 use crate::resp::key_slot;
 use std::collections::BTreeMap;
-
-/// Slots of a Redis Cluster.
-pub const SLOTS: u16 = 16384;
 
 const NO_SLOT_INDEX: &str = "ERR not supported: keys are not indexed by slot, use SCAN";
 const NO_SETSLOT: &str = "ERR not supported: move slots by RAFT.SLOTS MOVE or BALANCE, or by valkey-cli with --cluster-use-atomic-slot-migration";
@@ -298,7 +295,7 @@ fn replicas(status: &Status, shards: &[Shard], id: &[u8]) -> Tree {
 /// Answers `none` if the map proves that this group has no key in the slot. Tools ask that to find a second owner.
 fn keys_in_slot(map: Option<&Map>, slot: &[u8], none: Tree) -> Answer {
     let Some(map) = map else { return error(NO_SLOT_INDEX) };
-    let Some(slot) = echo(slot).parse().ok().filter(|slot| *slot < SLOTS) else {
+    let Some(slot) = echo(slot).parse().ok().filter(|slot| *slot < slots::COUNT) else {
         return error("ERR Invalid slot");
     };
     let is_here = [&map.owned(), &map.unswept, &map.stranded].iter().any(|slots| slots.contains(slot));
@@ -312,7 +309,7 @@ fn keys_in_slot(map: Option<&Map>, slot: &[u8], none: Tree) -> Answer {
 /// with `cluster-require-full-coverage no`.
 fn info(status: &Status, map: Option<&Map>) -> Tree {
     let in_cluster = !matches!(status.state, State::Uninitialized | State::Removed);
-    let assigned = if in_cluster { usize::from(SLOTS) } else { 0 };
+    let assigned = if in_cluster { usize::from(slots::COUNT) } else { 0 };
     let map = map.filter(|_| in_cluster);
     let serves = in_cluster
         && status.leader().is_some()

@@ -10,6 +10,9 @@ use std::cell::Cell;
 /// A value is small if it takes at most so many bytes in memory, and in a dump.
 pub const SMALL_BYTES: usize = 64 << 10;
 
+/// The first byte of the dump of a module's value.
+pub const MODULE_TYPE: u8 = 7;
+
 /// The commands that read and replicate a value.
 pub const NEEDS: [&str; 4] = ["dump", "memory", "pexpiretime", "restore"];
 

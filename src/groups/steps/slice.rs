@@ -9,6 +9,7 @@ use crate::groups::call::{elements, text, Failure};
 use crate::groups::records::{Form, Record};
 use crate::node::capabilities::module_names;
 use crate::resp::Reply;
+use crate::server::modules::MODULE_TYPE;
 use crate::server::views::echo;
 
 const MAX_BYTES: usize = 256 << 10;
@@ -19,8 +20,6 @@ const WORK_OF_A_DUMP: usize = 2;
 const MAX_STRING_BYTES: usize = 4096;
 /// Any other module may attach data to a string, which only `DUMP` carries.
 const KNOWN_MODULES: [&str; 6] = ["raft", "search", "ReJSON", "json", "timeseries", "bf"];
-/// The first byte of the dump of a module's value.
-const MODULE_TYPE: u8 = 7;
 
 pub struct Slice {
     pub records: Vec<u8>,

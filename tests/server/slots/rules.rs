@@ -53,11 +53,15 @@ fn a_breach_is_counted_once_and_refused_only_on_request() {
     }
 
     // A client's own key of the map's name means nothing, also when it is loaded.
-    says(&mut client, "CONFIG SET raft.slot-rules off; SELECT 1; SET __raft_slots__ mine", "OK; OK; OK");
+    says(
+        &mut client,
+        "CONFIG SET raft.slot-rules off; SELECT 1; SET __raft_slots__ slots-of-mine",
+        "OK; OK; OK",
+    );
     cluster.kill(0);
     cluster.restart(0);
     assert!(cluster.client().repeat(&["MSET", "a", "1", "b", "1"]).is_ok());
-    says(&mut cluster.connect(0), "SELECT 1; GET __raft_slots__", "OK; mine");
+    says(&mut cluster.connect(0), "SELECT 1; GET __raft_slots__", "OK; slots-of-mine");
 }
 
 #[test]
