@@ -56,6 +56,7 @@ pub fn at_work() -> usize {
     AT_WORK.load(Ordering::SeqCst)
 }
 
-fn crashes() -> bool {
+/// Whether the server is crashing, and so waits for the work that is under way.
+pub fn crashes() -> bool {
     SERVER.load(Ordering::SeqCst) != LIVES
 }

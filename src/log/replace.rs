@@ -9,7 +9,8 @@ use super::format::meta::{self, META_NAME};
 use super::format::segment::*;
 use super::limits::LOG_SEGMENT_MIN_BYTES;
 use super::recovery::lock;
-use super::writing::prepare::{planned_bytes, Maker, Orders};
+use super::writing::pace::Orders;
+use super::writing::prepare::{planned_bytes, Maker};
 use super::HardState;
 
 /// Replaces the log in `directory` with an empty one that starts after the entry `base` (index, term). The log must not

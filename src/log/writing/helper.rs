@@ -14,8 +14,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::active::SegmentView;
+use super::pace::Orders;
 use super::pool::Pool;
-use super::prepare::{planned_bytes, Maker, Orders, Prepared};
+use super::prepare::{planned_bytes, Maker, Prepared};
 use crate::log::disk::{Disk, FileHandle, Mode};
 use crate::log::error::LogError;
 use crate::log::format::segment::SEGMENT_HEADER_BYTES;
@@ -165,7 +166,7 @@ impl Helper {
         on_failure: OnFailure,
         threads: bool,
     ) -> Result<Helper, LogError> {
-        let orders = Arc::new(Orders::default());
+        let orders = Arc::new(if threads { Orders::paced() } else { Orders::default() });
         let directory = settings.directory.clone();
         let pool = Pool::new(&directory);
         let mut workshop = Workshop { settings, pool, orders: orders.clone(), stats, on_failure };
@@ -190,28 +191,28 @@ impl Helper {
     }
 
     /// Requests segments from `next` on until `LOG_SEGMENTS_AHEAD` are ready or under way. `now` is the disk's clock.
-    pub fn keep_ahead(&mut self, next: u32, now: Duration) {
+    pub fn keep_ahead(&mut self, next: u32, used_percent: u64, now: Duration) {
         while let Some(answer) = self.answer() {
             if self.receive(answer).is_err() {
                 self.retry_at = now + RETRY_PERIOD;
             }
         }
-        self.order_haste();
+        self.tell_progress(next, used_percent);
         if self.being_made == 0 && now >= self.retry_at {
             self.ask(next, LOG_SEGMENTS_AHEAD);
         }
     }
 
-    /// Tells the helper whether the writer waits for a segment, or is about to.
-    fn order_haste(&self) {
+    /// Tells the helper how much of the segment before `next` is used.
+    fn tell_progress(&self, next: u32, used_percent: u64) {
         if let Hands::Thread { orders, .. } = &self.hands {
-            orders.hurry.store(self.ready.is_empty(), Ordering::Relaxed);
+            orders.follow(next, used_percent);
         }
     }
 
     /// The next segment; waits for it if it is not ready.
     pub fn take(&mut self, next: u32) -> Result<Prepared, LogError> {
-        self.order_haste();
+        self.tell_progress(next, 100);
         if self.ready.is_empty() && self.wait_for_one(next).is_err() {
             // Retrying is safe, as the segment holds nothing acknowledged, and space may have been freed meanwhile.
             self.wait_for_one(next)?;

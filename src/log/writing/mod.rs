@@ -8,6 +8,7 @@ mod buffer;
 pub mod full_disk;
 pub mod helper;
 pub mod open_holes;
+pub mod pace;
 mod pool;
 pub mod prepare;
 pub mod queue;

@@ -2,9 +2,9 @@
 //! blocks and its `fdatasync` has no metadata to write. A full disk shows up here first.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use crate::limits::DISK_SLICE_BYTES;
+use super::pace::{Orders, HURRIED_BYTES};
 use crate::log::disk::{Disk, FileHandle, Mode, BLOCK_BYTES};
 use crate::log::error::LogError;
 use crate::log::format::index_file;
@@ -12,25 +12,6 @@ use crate::log::format::segment::{index_path, segment_path, temporary_path, SEGM
 
 /// Length of the first segment of a log.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
-/// Zeros are written and synced in pieces of this many bytes when no other segment is ready: that is 1.5 times as
-/// fast as with small slices.
-const HURRIED_BYTES: u64 = 8 << 20;
-
-/// Flags that other threads set while a segment is being made.
-#[derive(Default)]
-pub struct Orders {
-    /// The log is being closed.
-    pub stop: AtomicBool,
-    /// No segment is ready: an append waits for this one, or will soon.
-    pub hurry: AtomicBool,
-}
-
-impl Orders {
-    /// For a log that is not in use yet.
-    pub fn hurried() -> Orders {
-        Orders { hurry: AtomicBool::new(true), ..Orders::default() }
-    }
-}
 
 /// A segment file that is ready to be written: its name, space and zeros are durable, its header is zeros.
 pub struct Prepared {
@@ -82,7 +63,7 @@ impl Maker<'_> {
             // Zeros in the page cache would cost memory, and each direct append would have to drop some of them.
             let file = self.disk.open(&temporary, self.mode);
             let file = file.map_err(|source| LogError::io("open", &temporary, None, source))?;
-            fill_with_zeros(&file, &temporary, capacity, orders)
+            fill_with_zeros(&file, &temporary, sequence, capacity, orders)
         });
         let named = filled.and_then(|()| self.name(&temporary, sequence, false));
         if named.is_err() && self.disk.exists(&temporary) {
@@ -161,7 +142,13 @@ impl Prepared {
     }
 }
 
-fn fill_with_zeros(file: &FileHandle, path: &Path, capacity: u64, orders: &Orders) -> Result<(), LogError> {
+fn fill_with_zeros(
+    file: &FileHandle,
+    path: &Path,
+    sequence: u32,
+    capacity: u64,
+    orders: &Orders,
+) -> Result<(), LogError> {
     let memory = vec![0; HURRIED_BYTES.min(capacity) as usize + BLOCK_BYTES];
     let zeros = &memory[memory.as_ptr().align_offset(BLOCK_BYTES)..];
     let mut offset = 0;
@@ -170,8 +157,10 @@ fn fill_with_zeros(file: &FileHandle, path: &Path, capacity: u64, orders: &Order
             let source = std::io::Error::other("the log is being closed");
             return Err(LogError::io("go on with", path, offset, source));
         }
-        let piece = if orders.hurry.load(Ordering::Relaxed) { HURRIED_BYTES } else { DISK_SLICE_BYTES };
-        let length = piece.min(capacity - offset);
+        let (rest, length) = orders.next_piece(sequence, offset, capacity);
+        if !crate::halt::crashes() {
+            std::thread::sleep(rest);
+        }
         file.write_durable_at(&zeros[..length as usize], offset)
             .map_err(|source| LogError::io("write zeros to", path, offset, source))?;
         offset += length;
@@ -182,6 +171,7 @@ fn fill_with_zeros(file: &FileHandle, path: &Path, capacity: u64, orders: &Order
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::DISK_SLICE_BYTES;
     use crate::log::disk::DiskFile;
     use std::io;
     use std::sync::{Arc, Mutex};
@@ -220,7 +210,7 @@ mod tests {
     fn fill(capacity: u64, orders: &Orders) -> Vec<u64> {
         let noted = Arc::new(Noted::default());
         let file: FileHandle = noted.clone();
-        fill_with_zeros(&file, Path::new("segment"), capacity, orders).unwrap();
+        fill_with_zeros(&file, Path::new("segment"), 1, capacity, orders).unwrap();
         let synced = noted.synced.lock().unwrap();
         synced.clone()
     }

@@ -460,8 +460,9 @@ impl LogWriter {
 
     /// Keeps segments ready once an eighth of this one is used: a log that is hardly written takes no space.
     fn keep_ahead(&mut self) {
-        if self.active.as_ref().is_some_and(|active| active.cursor() > active.capacity / 8) {
-            self.helper.keep_ahead(self.next_sequence, self.disk.now());
+        if let Some(active) = self.active.as_ref().filter(|active| active.cursor() > active.capacity / 8) {
+            let used_percent = active.cursor() * 100 / active.capacity;
+            self.helper.keep_ahead(self.next_sequence, used_percent, self.disk.now());
         }
     }
 }
