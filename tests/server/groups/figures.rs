@@ -3,6 +3,7 @@
 //! | variable | |
 //! |---|---|
 //! | `KEYS=n` | the number of keys that move |
+//! | `NODES=n` | the size of each group |
 //! | `HASHES=1` | they are hashes of one field in place of strings |
 //! | `BYSTANDER=1` | the first client writes to a third cluster, which shows what sharing the machine costs |
 //! | `APART=1` | each group has one core, and the target's files are in memory, so the source shares nothing with it |
@@ -85,13 +86,14 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
     println!(
         "\n| | time | CPU of all servers | moving slot: p99, max (ms) | of the source | of the target | MiB of source, target |"
     );
-    let options = Options { server: server.clone(), ..Options::default() };
+    let size = number_of("NODES", 3) as usize;
+    let options = Options { size, server: server.clone(), ..Options::default() };
     let bystander = (number_of("BYSTANDER", 0) > 0).then(|| Cluster::start_with(&options));
     let of_target = Options { disk_mb: is_apart().then_some(4096), ..options.clone() };
     let mut deployment = Deployment::of([&options, &of_target].map(Cluster::start_with).into());
     deployment.groups.iter_mut().for_each(Cluster::calm);
     deployment.order(0, "RAFT.SLOTS MOVE 16383 TO b WAIT");
-    let servers: Vec<&Server> = (0..6).map(|at| deployment.groups[at % 2].server_at(at / 2)).collect();
+    let servers: Vec<&Server> = (0..2 * size).map(|at| deployment.groups[at % 2].server_at(at / 2)).collect();
     fill(servers[0].connect(), keys);
     place(&servers);
     measure("redis-raft, no move", &servers, bystander.as_ref(), || std::thread::sleep(seconds(10)));
@@ -108,23 +110,24 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
     drop((deployment, bystander));
 
     let arguments = "--cluster-enabled yes --repl-diskless-sync-delay 0";
-    let servers = [(); 6].map(|()| {
-        Server::start(Setup { server: server.clone(), ..Setup::plain() }.server_arguments(arguments))
-    });
+    let start =
+        |_| Server::start(Setup { server: server.clone(), ..Setup::plain() }.server_arguments(arguments));
+    let servers: Vec<Server> = (0..2 * size).map(start).collect();
+    let servers: Vec<&Server> = servers.iter().collect();
     let run = |at: usize, line: &str| servers[at].connect().run(line).text();
     run(0, "CLUSTER ADDSLOTSRANGE 0 16382");
     run(1, "CLUSTER ADDSLOTS 16383");
     servers[1..].iter().for_each(|it| drop(run(0, &format!("CLUSTER MEET 127.0.0.1 {}", it.port()))));
     let ids = [0, 1].map(|at| run(at, "CLUSTER MYID"));
-    for at in 2..6 {
+    for at in 2..2 * size {
         wait_for("a replica", PATIENCE, || run(at, &format!("CLUSTER REPLICATE {}", ids[at % 2])) == "OK");
         wait_for("its link", PATIENCE, || run(at, "INFO replication").contains("master_link_status:up"));
     }
     wait_for("the cluster", PATIENCE, || (0..2).all(|at| run(at, "CLUSTER INFO").contains("state:ok")));
     fill(servers[0].connect(), keys);
-    place(&servers.each_ref());
-    measure("Valkey, no move", &servers.each_ref(), None, || std::thread::sleep(seconds(10)));
-    measure("Valkey, move", &servers.each_ref(), None, || {
+    place(&servers);
+    measure("Valkey, no move", &servers, None, || std::thread::sleep(seconds(10)));
+    measure("Valkey, move", &servers, None, || {
         assert_eq!(run(0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 1 16382 NODE {}", ids[1])), "OK");
         wait_for("the migration", 5 * PATIENCE, || run(1, "CLUSTER GETSLOTMIGRATIONS").contains("success"));
     });
