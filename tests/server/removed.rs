@@ -64,3 +64,16 @@ fn a_retry_is_refused_before_its_table_breaks() {
     let reply = cluster.connect(0).run("RAFT.ONCE c 1 INCR n");
     assert!(reply.is_error("ERR RAFT.ONCE needs RENAME"), "{reply}");
 }
+
+#[test]
+fn a_cluster_without_a_command_that_moves_keys_does_not_become_a_group() {
+    let _serial = serial(PATIENCE);
+    let cluster = Cluster::start_with(&Options {
+        size: 1,
+        server_arguments: Some(without("MSET")),
+        ..Options::default()
+    });
+    let reply = cluster.client().run("RAFT.GROUP INIT a");
+    assert!(reply.is_error("ERR") && reply.text().contains("a group needs MSET"), "{reply}");
+    assert!(cluster.connect(0).run("SELECT 1").is_ok());
+}
