@@ -70,10 +70,10 @@ fn a_cluster_without_a_command_that_moves_keys_does_not_become_a_group() {
     let _serial = serial(PATIENCE);
     let cluster = Cluster::start_with(&Options {
         size: 1,
-        server_arguments: Some(without("MSET")),
+        server_arguments: Some(without("HSCAN")),
         ..Options::default()
     });
     let reply = cluster.client().run("RAFT.GROUP INIT a");
-    assert!(reply.is_error("ERR") && reply.text().contains("a group needs MSET"), "{reply}");
+    assert!(reply.is_error("ERR") && reply.text().contains("a group needs HSCAN"), "{reply}");
     assert!(cluster.connect(0).run("SELECT 1").is_ok());
 }
