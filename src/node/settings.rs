@@ -396,6 +396,8 @@ settings! {
     group_seeds: String, "group-seeds", text("", Syntax::Addresses);
     /// For how long a move may make the clients of its slots wait.
     move_pause_ms: u64, "move-pause", millis(500, 1, HOUR_MS);
+    /// About how many short strings this node gives out at once, as the source of a move.
+    move_batch: u64, "move-batch", number(512, 100, 2000);
     /// `true` = as the leader, this node lets an empty node replace the member whose address it has.
     replace_lost_nodes: bool, "replace-lost-nodes", switch(false);
     /// `true` = this node votes and keeps the log, but no dataset.

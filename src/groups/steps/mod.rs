@@ -70,6 +70,8 @@ pub struct Context<'c> {
     pub now_us: u64,
     /// `raft.move-pause`.
     pub pause_us: u64,
+    /// `raft.move-batch`.
+    pub batch: usize,
     /// A majority confirms each read, and not a lease or nobody.
     pub confirms_reads: bool,
     pub status: &'c Status,
@@ -126,7 +128,7 @@ impl Steps {
             if !context.confirms_reads {
                 server.prove_leadership();
             }
-            return source::take(server, stored.own().generation, step);
+            return source::take(server, stored.own().generation, context.batch, step);
         }
         let mut map = (*stored).clone();
         map.set_nodes(context.nodes());

@@ -14,7 +14,6 @@ use crate::server::views::echo;
 
 const MAX_BYTES: usize = 256 << 10;
 /// Work is counted in strings.
-const MAX_WORK: usize = 512;
 const WORK_OF_A_DUMP: usize = 2;
 /// A longer string is worth the compression of `DUMP`.
 const MAX_STRING_BYTES: usize = 4096;
@@ -35,8 +34,8 @@ impl Slice {
         Slice { records: Vec::new(), work: 0, are_strings_plain }
     }
 
-    pub fn is_full(&self) -> bool {
-        self.work >= MAX_WORK || self.records.len() >= MAX_BYTES
+    pub fn is_full(&self, max_work: usize) -> bool {
+        self.work >= max_work || self.records.len() >= MAX_BYTES
     }
 
     /// Adds a record for each of the first keys, in any order. Returns how many have fitted.

@@ -18,7 +18,12 @@ const SLICE_CALLS: usize = 16;
 
 /// `SCAN` answers with records, the next cursor (empty at the end), the percent that are done, and the keys that have not
 /// fitted. `STATES` answers with a record for each of its first keys, and the `generation` of this group.
-pub fn take(server: &mut impl Server, generation: u64, step: &[&[u8]]) -> Result<Words, Failure> {
+pub fn take(
+    server: &mut impl Server,
+    generation: u64,
+    batch: usize,
+    step: &[&[u8]],
+) -> Result<Words, Failure> {
     match *step {
         [b"STATES", ref keys @ ..] => {
             let mut slice = Slice::new(server);
@@ -29,7 +34,7 @@ pub fn take(server: &mut impl Server, generation: u64, step: &[&[u8]]) -> Result
             let (mut slice, mut left) = (Slice::new(server), Vec::new());
             let cursor = scan(server, &parse(slots)?, parse(cursor)?, |server, mut keys| {
                 left.extend(keys.split_off(slice.add(server, &keys)?));
-                Ok(slice.is_full())
+                Ok(slice.is_full(batch))
             })?;
             // A server counts its cursor from the highest bit down.
             let percent = if cursor == 0 { 100 } else { cursor.reverse_bits() / (u64::MAX / 100) };

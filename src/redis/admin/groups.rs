@@ -117,6 +117,7 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         epoch: serving.gate.epoch(),
         now_us: clock::now_us(),
         pause_us: settings.move_pause_ms * 1000,
+        batch: settings.move_batch as usize,
         confirms_reads: settings.quorum_reads && !settings.read_lease,
         status: &serving.bridge.status(),
     };

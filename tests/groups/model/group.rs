@@ -67,6 +67,7 @@ impl Leader {
                 epoch: self.epoch,
                 now_us,
                 pause_us: if way == Way::Overdue { 0 } else { PAUSE_US },
+                batch: 512,
                 confirms_reads: setup.confirms_reads,
                 status: &status(&self.data.map.name, self.node),
             };

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `KEYS=n` | the number of keys that move |
 //! | `NODES=n` | the size of each group |
+//! | `BATCH=n` | `raft.move-batch` |
 //! | `HASHES=1` | they are hashes of one field in place of strings |
 //! | `BYSTANDER=1` | the first client writes to a third cluster, which shows what sharing the machine costs |
 //! | `APART=1` | each group has one core, and the target's files are in memory, so the source shares nothing with it |
@@ -92,6 +93,9 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
     let of_target = Options { disk_mb: is_apart().then_some(4096), ..options.clone() };
     let mut deployment = Deployment::of([&options, &of_target].map(Cluster::start_with).into());
     deployment.groups.iter_mut().for_each(Cluster::calm);
+    if let batch @ 1.. = number_of("BATCH", 0) {
+        deployment.order(0, &format!("CONFIG SET raft.move-batch {batch}"));
+    }
     deployment.order(0, "RAFT.SLOTS MOVE 16383 TO b WAIT");
     let servers: Vec<&Server> = (0..2 * size).map(|at| deployment.groups[at % 2].server_at(at / 2)).collect();
     fill(servers[0].connect(), keys);

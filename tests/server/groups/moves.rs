@@ -110,3 +110,18 @@ fn a_move_fails_if_its_target_evicts_the_keys_that_arrive() {
     all.wait_settled();
     assert_eq!([0, 1].map(|group| all.run(group, "DBSIZE").integer()), [300, 0]);
 }
+
+#[test]
+fn the_source_gives_out_as_many_keys_at_once_as_its_setting_says() {
+    let _serial = serial(cluster::PATIENCE);
+    let all = small(2);
+    all.groups[0].client().repeat(&["EVAL", "for i = 1, 3000 do redis.call('SET', i, 'value') end", "0"]);
+    for batch in [2000, 100] {
+        all.order(0, &format!("CONFIG SET raft.move-batch {batch}"));
+        let slice = all.groups[0].client().repeat(&["RAFT.STEP", "*", "SCAN", "0-16383", "0 0"]);
+        let keys = slice.array()[0].text().matches("value").count();
+        assert!((batch..batch + 200).contains(&keys), "{keys} keys for {batch}");
+    }
+    all.order(0, "RAFT.SLOTS MOVE 0-16383 TO b WAIT");
+    assert_eq!(all.order(1, "DBSIZE"), "3000");
+}

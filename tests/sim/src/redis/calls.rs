@@ -65,7 +65,8 @@ impl Server {
         self.expire(turn.wall_ms);
         let (Calls { pause_us, confirms_reads, .. }, epoch) = (&self.calls, self.gate.epoch());
         let (pause_us, confirms_reads, now_us) = (*pause_us, *confirms_reads, turn.now_us);
-        let context = Context { client: id, is_own, epoch, now_us, pause_us, confirms_reads, status };
+        let context =
+            Context { client: id, is_own, epoch, now_us, pause_us, batch: 512, confirms_reads, status };
         let mut steps = std::mem::take(&mut self.calls.steps);
         self.stream.begin_transaction();
         let taken = steps.take(&mut Local { server: self, turn }, &context, words);
