@@ -227,7 +227,8 @@ fn a_fence_waits_for_commands_that_have_passed_the_check() {
         let mut queuing = stage.client(leader, "MULTI; SET k paused", "OK; QUEUED");
         says(&mut client, "CLIENT PAUSE 600000 WRITE", "OK");
         send(&mut queuing, "EXEC");
-        stage.cluster.wait_blocked(leader, 1);
+        // The pause also blocks the threads of the group, so the number of blocked clients tells nothing.
+        wait_for("the EXEC", PATIENCE, || client.run("CLIENT LIST").text().contains(" flags=xb "));
         client.send_raw(&[encode(&["CLIENT", "UNPAUSE"]), encode(&stage.storing())].concat()).expect("sent");
         expect(&mut client, "OK; TRYAGAIN", "a fence before a postponed EXEC");
         expect(&mut queuing, "OK", "EXEC");
