@@ -4,19 +4,23 @@ pub mod bad_blocks;
 pub(super) mod file_in_use;
 pub(super) mod map;
 pub mod memory;
+mod open_directory;
+mod place;
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use nix::fcntl::{fallocate, posix_fadvise, FallocateFlags, Flock, FlockArg, OFlag, PosixFadviseAdvice};
+use nix::fcntl::{fallocate, posix_fadvise, FallocateFlags, PosixFadviseAdvice};
 
 use crate::halt::{self, AtWork};
 use file_in_use::is_unseen;
 use map::Mapping;
+pub use open_directory::{Displaced, OpenDirectory, Space};
+use place::Place;
 
 /// Unit of writing: a batch is padded to a multiple of this.
 pub const BLOCK_BYTES: usize = 4096;
@@ -120,7 +124,7 @@ pub trait DiskFile: Send + Sync {
     }
 }
 
-/// The disk of the operating system.
+/// The disk of the operating system. It looks each path up anew; [`OpenDirectory`] does not.
 pub struct SystemDisk;
 
 struct SystemFile {
@@ -133,17 +137,6 @@ struct SystemFile {
 }
 
 impl SystemFile {
-    /// Opens a file with O_DIRECT and reads one block as a test. Returns `None` if the file system does not support
-    /// that, or not with this block size.
-    fn open_direct(path: &Path, write: bool) -> Option<File> {
-        let flags = (OFlag::O_DIRECT | OFlag::O_DSYNC).bits();
-        let file = OpenOptions::new().read(true).write(write).custom_flags(flags).open(path).ok()?;
-        let mut buffer = vec![0; 2 * BLOCK_BYTES];
-        let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
-        file.read_exact_at(buffer.get_mut(start..start + BLOCK_BYTES)?, 0).ok()?;
-        Some(file)
-    }
-
     /// Drops these bytes from the page cache; `length` 0 means up to the end. The kernel keeps a page or folio that a range
     /// covers only in part, so the range is widened.
     fn drop_cached(&self, offset: u64, length: u64) -> io::Result<()> {
@@ -162,59 +155,35 @@ impl Disk for SystemDisk {
     }
 
     fn create_directory(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        Place::of(path).create_directory()
     }
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+        Place::of(path).sync_directory()
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        // A name that is not UTF-8 is none of ours.
-        fs::read_dir(path)?
-            .filter_map(|item| item.map(|item| item.file_name().into_string().ok()).transpose())
-            .collect()
+        Place::of(path).list()
     }
 
     fn exists(&self, path: &Path) -> bool {
-        // A path that cannot be examined counts as existing: opening it then reports the reason.
-        path.try_exists().unwrap_or(true)
+        Place::of(path).exists()
     }
 
     fn open(&self, path: &Path, mode: Mode) -> io::Result<FileHandle> {
-        let mut options = OpenOptions::new();
-        let uncached = mode == Mode::Uncached;
-        options
-            .read(true)
-            .write(mode != Mode::Read && !uncached)
-            .create_new(mode == Mode::CreateNew)
-            .mode(0o600);
-        let file = options.open(path)?;
-        let direct = matches!(mode, Mode::Direct | Mode::Uncached)
-            .then(|| SystemFile::open_direct(path, !uncached))
-            .flatten();
-        Ok(Arc::new(SystemFile { file, direct, uncached }))
+        Place::of(path).open(mode)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        Place::of(from).rename(Place::of(to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        Place::of(path).remove()
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Guard>> {
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-        match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            Ok(lock) => {
-                lock.set_len(0)?;
-                lock.write_all_at(format!("{}\n", std::process::id()).as_bytes(), 0)?;
-                Ok(Some(Box::new(lock)))
-            }
-            Err((_, nix::errno::Errno::EWOULDBLOCK)) => Ok(None),
-            Err((_, errno)) => Err(errno.into()),
-        }
+        Place::of(path).lock()
     }
 }
 
