@@ -71,6 +71,7 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
     server_settings::check(ctx)?;
     marks::find()?;
     output::find(info::release(ctx), &info::replication_position(ctx)?.0)?;
+    quirks::protect_pipelines(info::release(ctx))?;
     existing_data::note(ctx)?;
     module_settings::register(ctx, &arguments)?;
     let (settings, mistakes) = module_settings::load(ctx, &lines)?;

@@ -10,9 +10,14 @@ use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
 const CLIENTS: usize = 200;
 
 fn on_each_server(test: impl Fn(&mut Cluster)) {
-    for name in
-        ["redis-8.0", "redis-8.6", "redis-8.8", "valkey-8.0", "valkey-8.1", "valkey-9.0", "valkey-9.1"]
-    {
+    on_servers(
+        &["redis-8.0", "redis-8.6", "redis-8.8", "valkey-8.0", "valkey-8.1", "valkey-9.0", "valkey-9.1"],
+        test,
+    );
+}
+
+fn on_servers(names: &[&str], test: impl Fn(&mut Cluster)) {
+    for name in names {
         let Some(server) = fetched_server(name) else { continue };
         let _serial = serial(seconds(240));
         println!("on {name}");
@@ -115,6 +120,51 @@ fn forwarded_commands_are_answered_behind_earlier_writes() {
             restricted.run("ACL SETUSER u on nopass +@all ~b").is_ok() && restricted.run("AUTH u x").is_ok()
         );
         assert!(restricted.run("RAFT.ONCE c 1 INCR a").is_error("NOPERM"));
+    });
+}
+
+/// Sends `lines` again and again while earlier replies are under way, as a connection does that many threads share.
+fn overlap(mut client: Connection, lines: &[&str], replies: &[&str]) {
+    const ROUNDS: usize = 1000;
+    const WINDOW: usize = 8;
+    let commands: Vec<u8> =
+        lines.iter().flat_map(|line| encode(&line.split(' ').collect::<Vec<_>>())).collect();
+    for round in 0..ROUNDS + WINDOW {
+        if round < ROUNDS {
+            client.send_raw(&commands).expect("sent");
+            sleep(Duration::from_micros(round as u64 % 10 * 100));
+        }
+        if round >= WINDOW {
+            replies.iter().for_each(|reply| assert_eq!(client.receive().expect("a reply").text(), *reply));
+        }
+    }
+}
+
+fn overlap_on(cluster: &Cluster, node: usize, lines: &[&str], replies: &[&str]) {
+    assert!(cluster.connect(node).run("SET k value").is_ok());
+    std::thread::scope(|scope| {
+        for client in (0..8).map(|_| cluster.connect(node)) {
+            scope.spawn(|| overlap(client, lines, replies));
+        }
+    });
+    assert_threads_have_worked(cluster, node);
+}
+
+/// The placeholder of `GET` would move the block with the last `PONG`, whose address a thread has remembered.
+#[test]
+fn placeholder_survives_an_earlier_write_of_a_thread() {
+    on_servers(&["redis-8.0", "valkey-9.1"], |cluster| {
+        let follower = cluster.follower();
+        overlap_on(cluster, follower, &["GET k", "PING"], &["value", "PONG"]);
+    });
+}
+
+/// `KEYS` does the same as a placeholder, because it begins its reply before it knows the length.
+#[test]
+fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
+    on_servers(&["redis-8.0", "valkey-9.1"], |cluster| {
+        let leader = cluster.leader();
+        overlap_on(cluster, leader, &["KEYS *", "PING"], &["k", "PONG"]);
     });
 }
 

@@ -303,9 +303,7 @@ fn who_sends_while_a_cluster_begins_is_served_or_told_to_try_again() {
     let _serial = serial(seconds(90));
     for _ in 0..5 {
         let server = Server::start(Setup::with_module());
-        // These read no more than they have read already of a client that has waited (valkey-io/valkey, 4531).
-        let forgets = server.connect().run("INFO server").text().contains("valkey_version:9.");
-        let length = if forgets { 100 } else { 1000 };
+        let length = 1000;
         let pipeline = cluster::encode(&["SET", "k", "v"]).repeat(length);
         let served = std::thread::scope(|scope| {
             let clients: Vec<_> = (0..8)

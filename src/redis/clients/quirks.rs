@@ -6,6 +6,7 @@ use crate::node::server::stream_options::is_option;
 use crate::node::server::{Kind, Server};
 use crate::redis::clients::results;
 use crate::redis::sys::api::{CallReply, Ctx, How, Str};
+use crate::redis::sys::internals::{io_jobs, unparsed_input};
 use crate::server::commands::CommandTable;
 use crate::server::results::{Needs, Plan, Planner, COPIES};
 use redis_module::raw::KeyType;
@@ -31,8 +32,6 @@ pub struct Quirks {
     pub digests_by_clock: bool,
     /// valkey-search indexes a write on a thread, and only a leader waits for that.
     indexes_late: bool,
-    /// Valkey since 9.0 forgets the rest of a pipeline if it reads the end of a command while an earlier one waits.
-    pub forgets_pipelines: bool,
 }
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -44,6 +43,21 @@ fn is(name: &[u8], wanted: &[u8]) -> bool {
 /// Whether a sound log may hold commands that fail: release 0.1 logged the misplaced effects of a script's `MOVE`.
 pub fn may_have_logged_errors(server: Option<Server>) -> bool {
     server.is_none_or(|server| server.kind == Kind::Valkey && server.version >= [8, 1, 0])
+}
+
+/// Valkey 9 before 9.1.2 loses replies that follow a write of an I/O thread, and stops in a pipeline that has waited. The
+/// workarounds do no harm to a later version, which gets them if it has what they need.
+pub fn protect_pipelines(server: Option<Server>) -> Result<(), String> {
+    let Some(server) = server.filter(|server| server.kind == Kind::Valkey && server.version >= [9, 0, 0])
+    else {
+        return Ok(());
+    };
+    match io_jobs::find().and_then(|()| unparsed_input::find()) {
+        Err(reason) if server.version < [9, 1, 2] => Err(format!(
+            "pipelines would hang or crash {server}, and the module cannot prevent that: {reason}; valkey 9.1.2 needs no workaround"
+        )),
+        _ => Ok(()),
+    }
 }
 
 impl Quirks {
@@ -62,7 +76,6 @@ impl Quirks {
             hides_changed_vectors: has(Kind::Redis, [8, 0, 0], LATER),
             digests_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
             indexes_late: has(Kind::Valkey, [0, 0, 0], LATER),
-            forgets_pipelines: has(Kind::Valkey, [9, 0, 0], LATER),
         }
     }
 

@@ -4,7 +4,6 @@ use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{timers, Ctx, Done, Str};
-use crate::redis::sys::output::Pinned;
 use crate::server::clients::Clients;
 use crate::server::roles::Roles;
 use crate::server::slots::errors;
@@ -69,24 +68,9 @@ pub fn at_fence(
     slot: u16,
     again: impl FnOnce(&Ctx, &[&Str]) -> Done + 'static,
 ) -> Done {
-    let unread = state.quirks.forgets_pipelines.then(|| Unread(Some(Pinned::new(ctx.client_id()))));
-    let again = move |ctx: &Ctx, words: &[&Str]| {
-        drop(unread);
-        again(ctx, words)
-    };
     match block(ctx, state, Box::new(again), Some(slot)) {
         Some(()) => Done,
         None => ctx.reply_error(&errors::fenced(slot)),
-    }
-}
-
-/// Leaves a waiting client's input in its socket, until the server is about to go on with what it has parsed.
-struct Unread(Option<Pinned>);
-
-impl Drop for Unread {
-    fn drop(&mut self) {
-        self.0.take().into_iter().for_each(Pinned::release);
-        timers::turn_again();
     }
 }
 

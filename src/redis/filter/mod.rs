@@ -46,6 +46,7 @@ use crate::redis::config::server_settings;
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::{self, users, OwnedStr, Str};
 use crate::redis::sys::callbacks::filter::Filtered;
+use crate::redis::sys::internals::io_jobs;
 use crate::redis::sys::output::{self, Client};
 use crate::resp::key_slot;
 use crate::server::commands::{Class, Known};
@@ -104,6 +105,7 @@ pub fn run(command: &mut Filtered) {
         command.insert(0, &filter.raft);
         return filter.seen.set((command.identity(), true));
     }
+    client.into_iter().for_each(io_jobs::settle);
     let (id, admits) = (client.map(Client::id), state.gate.admits());
     let record = id.map(|id| arrives(state, id, name));
     let claim =

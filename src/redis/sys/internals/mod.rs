@@ -7,6 +7,8 @@
 //! | `symbols.rs` | `lookupClientByID`, `protectClient`, `unprotectClient`, `prepareClientToWrite`, `unblockClientOnError`, `rdbSave`, `multiCommand`, `discardTransaction`, `initClientMultiState`, `watchForKey`, `trackingInvalidateKeysOnFlush` | |
 //! | `marks.rs` | `enterExecutionUnit`, `exitExecutionUnit`, `postExecutionUnitOperations`, `propagatePendingCommands`, `replicationFeedReplicas`, `replicationFeedSlaves`, `listCreate` | |
 //! | `placeholder.rs` | `addReplyDeferredLen`, `setDeferredReply`, `addReplyProto` | `listNode`, `clientReplyBlock` |
+//! | `io_jobs.rs` | of Valkey 9: `resetClientIOState`, `waitForClientIO`, `postWriteToClient`, `_writeToClient`, `createClient`, `freeClient` | the states of a client's jobs, and the length of its last write |
+//! | `unparsed_input.rs` | of Valkey 9: `inMainThread`, `canParseCommand`, `queueClientForReprocessing` | |
 //! | `tracking.rs` | `TrackingTable`, `TrackingTableTotalItems`, `raxNew`, `raxFree`, `raxTryInsert`, `sendTrackingMessage` | the table of tracked keys |
 //! | `sender.rs` | `server` | the context of a filter; on Redis 7.0 the current client in `server`, and a client's id |
 //! | `paused_expiry.rs` | `isPausedActions`, `pauseActions` | the bits of a pause |
@@ -18,12 +20,14 @@
 
 pub mod command_flags;
 pub mod digest;
+pub mod io_jobs;
 pub mod marks;
 pub mod paused_expiry;
 pub mod placeholder;
 pub mod sender;
 pub mod symbols;
 pub mod tracking;
+pub mod unparsed_input;
 
 use std::ffi::{c_void, CStr};
 

@@ -6,6 +6,9 @@
 //!
 //! Invariant: each placeholder pins its client at the gate. So no stand-in is ever sent. And the client is not read: one that went
 //! on sending would never be without a placeholder, and never get a reply.
+//!
+//! Invariant: the node lives as long as its client. The server frees nodes only after a write of some bytes. [`Client::alone`]
+//! settles an earlier write before the node is made, and a later one fails at the pin.
 
 use super::function;
 use crate::redis::sys::api::api;

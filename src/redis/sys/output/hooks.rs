@@ -6,6 +6,7 @@
 use super::layout::{layout, Client, Connection, SetHandler, Table};
 use super::{door, tls, with_gate, Offer};
 use crate::redis::sys::api;
+use crate::redis::sys::internals::unparsed_input;
 use nix::errno::Errno;
 use std::ffi::{c_int, c_void};
 use std::mem::transmute;
@@ -127,10 +128,14 @@ unsafe extern "C" fn read<const KIND: usize>(
     buffer: *const c_void,
     length: usize,
 ) -> c_int {
-    match with_gate(|gate| gate.refuses(connection.fd(), true)) {
-        true => would_block(),
-        false => (own::<KIND>().read)(connection, buffer, length),
+    if with_gate(|gate| gate.refuses(connection.fd(), true)) {
+        return would_block();
     }
+    let count = (own::<KIND>().read)(connection, buffer, length);
+    if count > 0 {
+        unparsed_input::note_read(|| connection.sender());
+    }
+    count
 }
 
 /// The socket of a shut connection has room, so a handler would be called in a busy loop.

@@ -9,7 +9,7 @@
 //! [`Client::connection`] verifies the layout on each connection before the gate relies on it.
 
 use crate::node::server::{Kind, Server};
-use crate::redis::sys::internals::{function, symbol, symbols};
+use crate::redis::sys::internals::{function, io_jobs, symbol, symbols};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ffi::{c_int, c_void};
@@ -239,6 +239,14 @@ impl Connection {
         self.field::<usize>(layout().client) != 0
     }
 
+    /// The client whose commands the server reads from this connection. Other connections have other private data.
+    pub fn sender<'a>(self) -> Option<Client<'a>> {
+        let reads_commands = self.field::<usize>(layout().write_handler + 8) == layout().read_query;
+        let client: *const u64 = self.field(layout().client);
+        // SAFETY: the server's handler takes the private data for a client, which begins with its id.
+        reads_commands.then(|| unsafe { Client::at(client.read(), client.cast()) }).flatten()
+    }
+
     pub fn has_write_handler(self) -> bool {
         self.field::<usize>(layout().write_handler) != 0
     }
@@ -362,7 +370,8 @@ impl<'a> Client<'a> {
             .map(c_int::from)
     }
 
-    /// Runs `work` while no I/O thread uses the client. The caller must not have the gate's lock, which a thread may need.
+    /// Runs `work` while no I/O thread uses the client or remembers a place in its output. The caller must not have the
+    /// gate's lock, which a thread may need.
     pub(in crate::redis::sys) fn alone<T>(self, work: impl FnOnce() -> T) -> T {
         // SAFETY: the main thread, a live client, and one of the server's threads.
         unsafe {
@@ -377,7 +386,10 @@ impl<'a> Client<'a> {
                         work()
                     });
                 }
-                (Threads::Jobs(wait), _) => wait(self.pointer),
+                (Threads::Jobs(wait), _) => {
+                    wait(self.pointer);
+                    io_jobs::settle(self);
+                }
                 _ => {}
             }
         }
