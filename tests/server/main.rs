@@ -4,6 +4,7 @@
 #[path = "../certificates/mod.rs"]
 mod certificates;
 mod raw_replies;
+mod sockets;
 
 mod architectures;
 mod backups;

@@ -4,7 +4,6 @@
 
 mod bounds;
 mod cases;
-mod client;
 mod reads;
 mod scripts;
 mod search;
@@ -13,3 +12,5 @@ mod stage;
 mod table;
 mod transports;
 mod workload;
+
+use crate::sockets::client;

@@ -2,9 +2,10 @@
 
 use cluster::{fetched_server, parse_info, seconds, serial, wait_for, Connection, Server, Setup, PATIENCE};
 
-use super::stage::{on_each, Plan, Stage, Transport, LEADER};
+use super::stage::{on_each, Plan, Stage, LEADER};
 use super::transports::plans;
 use crate::certificates::{text, Authority};
+use crate::sockets::Transport;
 
 fn field(connection: &mut Connection, name: &str) -> String {
     parse_info(&connection.run("INFO raft").text()).get(name).cloned().unwrap_or_default()

@@ -1,15 +1,14 @@
 //! A leader and a follower whose commits can be stalled for as long as a test likes.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::thread::sleep;
 
 use cluster::{fetched_server, is_native, millis, parse_info, seconds, serial, wait_for};
-use cluster::{Cluster, Connection, Hung, Options, Serial, Server, Setup, PATIENCE};
-use rustls::ClientConfig;
+use cluster::{Cluster, Connection, Hung, Options, Serial, PATIENCE};
 
 use super::client::Client;
-use crate::certificates::{text, Authority};
+use crate::certificates::text;
+use crate::sockets::{Transport, Transports};
 
 pub const LEADER: usize = 0;
 pub const FOLLOWER: usize = 1;
@@ -31,13 +30,6 @@ pub enum Reads {
     Lease,
     /// `raft.quorum-reads no`.
     Unconfirmed,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Transport {
-    Tcp,
-    Unix,
-    Tls,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +80,7 @@ pub struct Stage {
     pub ids: Vec<u64>,
     /// Sends only what is answered during a stall.
     probe: Connection,
-    tls: Option<(Arc<ClientConfig>, Authority)>,
+    transports: Transports,
     _serial: Serial,
 }
 
@@ -109,29 +101,20 @@ impl Stage {
             let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
             arguments += &format!(" --loadmodule {}", text(&library));
         }
-        if plan.all_transports {
-            arguments += " --unixsocket socket";
-        }
-        let authority = (plan.all_transports && knows_tls(&plan)).then(Authority::new);
-        if let Some(authority) = &authority {
-            let (files, ca) = (authority.issue("node"), text(&authority.path("ca.crt")));
-            let (certificate, key) = (text(&files.certificate), text(&files.key));
-            arguments +=
-                &format!(" --tls-cert-file {certificate} --tls-key-file {key} --tls-ca-cert-file {ca}");
-        }
-        let cluster = Cluster::start_with(&Options {
+        let mut options = Options {
             size: plan.size,
             proxied: true,
             module_arguments: settings.split(' ').map(str::to_owned).collect(),
             server_arguments: Some(arguments),
             server: plan.binary(),
             io_threads: plan.io_threads.then_some(2),
-            tls_port: authority.is_some(),
             ..Options::default()
-        });
+        };
+        let transports =
+            if plan.all_transports { Transports::add_to(&mut options) } else { Transports::default() };
+        let cluster = Cluster::start_with(&options);
         let (ids, probe) = (cluster.ids(), cluster.connect(LEADER));
-        let tls = authority.map(|authority| (authority.client("client"), authority));
-        let stage = Self { plan, hung_disk: None, cluster, ids, probe, tls, _serial: serial };
+        let stage = Self { plan, hung_disk: None, cluster, ids, probe, transports, _serial: serial };
         assert_eq!(stage.run("SET k old"), "+OK\r\n", "the founder leads");
         stage.keep_threads_of_follower_awake(false);
         stage
@@ -158,22 +141,11 @@ impl Stage {
     }
 
     pub fn transports(&self) -> Vec<Transport> {
-        let tls = self.tls.as_ref().map(|_| Transport::Tls);
-        let unix = self.plan.all_transports.then_some(Transport::Unix);
-        [Some(Transport::Tcp), unix, tls].into_iter().flatten().collect()
+        self.transports.list()
     }
 
     pub fn connect(&self, node: usize, transport: Transport) -> Client {
-        match transport {
-            Transport::Tcp => Client::tcp(self.cluster.port(node)),
-            Transport::Unix => Client::unix(&self.cluster.server_at(node).directory().join("socket")),
-            Transport::Tls => {
-                let arguments = &self.cluster.server_at(node).setup().arguments;
-                let port = arguments.iter().skip_while(|word| *word != "--tls-port").nth(1);
-                let port = port.and_then(|port| port.parse().ok()).expect("a port for TLS");
-                Client::tls(port, Arc::clone(&self.tls.as_ref().expect("a server with TLS").0))
-            }
-        }
+        self.transports.endpoint(self.cluster.server_at(node), transport).connect()
     }
 
     /// A new client of the leader.
@@ -270,13 +242,4 @@ impl Stage {
         let _admin = self.sender("CONFIG SET raft.election-timeout 250");
         wait_for("the leader to step down", PATIENCE, || self.cluster.field(LEADER, "raft_role") != "leader");
     }
-}
-
-fn knows_tls(plan: &Plan) -> bool {
-    let server = Server::start(Setup { server: plan.binary(), ..Setup::plain() });
-    let known = server.connect().run("CONFIG GET tls-port").array().len() == 2;
-    if !known {
-        eprintln!("not tested: this server was built without TLS");
-    }
-    known
 }

@@ -3,7 +3,8 @@
 use cluster::{encode, parse_info};
 
 use super::client::{bulk, pipeline, shown, Client};
-use super::stage::{on_each, Plan, Reads, Stage, Transport, CHOSEN, FOLLOWER, LEADER, NATIVE, VALKEY};
+use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, FOLLOWER, LEADER, NATIVE, VALKEY};
+use crate::sockets::Transport;
 
 /// Redis 7 uses its threads only for several clients at once.
 const CLIENTS: usize = 8;

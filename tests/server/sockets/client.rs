@@ -66,6 +66,8 @@ pub struct Client {
     /// What has arrived and is not handed out yet.
     received: Vec<u8>,
     is_closed: bool,
+    /// A write has failed.
+    is_reset: bool,
 }
 
 impl Client {
@@ -92,7 +94,15 @@ impl Client {
 
     fn new(name: &str, socket: Socket) -> Self {
         let name = name.to_owned();
-        Self { name, socket, outgoing: Vec::new(), sent: 0, received: Vec::new(), is_closed: false }
+        Self {
+            name,
+            socket,
+            outgoing: Vec::new(),
+            sent: 0,
+            received: Vec::new(),
+            is_closed: false,
+            is_reset: false,
+        }
     }
 
     /// Sends commands that are separated by `;`, with words that are separated by blanks.
@@ -112,13 +122,18 @@ impl Client {
         self
     }
 
-    /// Writes as much as the socket takes, and returns how many bytes are left.
+    /// Writes as much as the socket takes, and returns 0 if nothing is left, or else about how many bytes are.
     pub fn push(&mut self) -> usize {
+        let result = self.write_all();
+        self.is_reset |= result.as_ref().is_err_and(|error| error.kind() != ErrorKind::WouldBlock);
+        self.outgoing.len() - self.sent + usize::from(result.is_err())
+    }
+
+    fn write_all(&mut self) -> io::Result<()> {
         while self.sent < self.outgoing.len() {
-            let Ok(length) = self.socket.write(&self.outgoing[self.sent..]) else { break };
-            self.sent += length;
+            self.sent += self.socket.write(&self.outgoing[self.sent..])?;
         }
-        self.outgoing.len() - self.sent + usize::from(self.socket.flush().is_err())
+        self.socket.flush()
     }
 
     #[track_caller]
@@ -153,15 +168,36 @@ impl Client {
 
     /// All that has arrived by now.
     pub fn arrived(&mut self) -> &[u8] {
+        self.read_until(usize::MAX);
+        &self.received
+    }
+
+    /// Reads at most `limit` bytes, and hands them out.
+    pub fn take(&mut self, limit: usize) -> Vec<u8> {
+        self.read_until(limit);
+        std::mem::take(&mut self.received)
+    }
+
+    /// Whether a read has met the end of the connection.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Whether a write has met the end of the connection.
+    pub fn is_reset(&self) -> bool {
+        self.is_reset
+    }
+
+    fn read_until(&mut self, limit: usize) {
         let mut chunk = [0; 1 << 16];
-        while !self.is_closed {
-            match self.socket.read(&mut chunk) {
+        while !self.is_closed && self.received.len() < limit {
+            let room = chunk.len().min(limit - self.received.len());
+            match self.socket.read(&mut chunk[..room]) {
                 Ok(length @ 1..) => self.received.extend_from_slice(&chunk[..length]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Ok(0) | Err(_) => self.is_closed = true,
             }
         }
-        &self.received
     }
 
     /// Writes and reads until `is_done` holds for what has arrived, or the connection is closed.
