@@ -600,7 +600,7 @@ fn pid_of(child: &Child) -> i32 {
 pub fn tail(path: &Path, count: usize) -> String {
     let text = String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
     let lines: Vec<&str> = text.lines().collect();
-    let crash = lines.iter().position(|line| line.contains("REDIS BUG REPORT START"));
+    let crash = lines.iter().position(|line| line.contains("BUG REPORT START"));
     let end = crash.map_or(lines.len(), |start| lines.len().min(start + count / 2));
     lines[end.saturating_sub(count)..end].join("\n")
 }
