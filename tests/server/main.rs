@@ -47,6 +47,7 @@ mod native;
 mod once;
 mod partition;
 mod pause;
+mod pipelines;
 mod readonly;
 mod reads;
 mod recover;

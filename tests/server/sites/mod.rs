@@ -8,7 +8,7 @@ use cluster::strict::{self, Manner, Strict};
 use cluster::{holds_within, seconds, serial, wait_for, Client, Cluster, Options, Server, Setup, PATIENCE};
 use std::path::PathBuf;
 
-const WITNESS: usize = 2;
+pub const WITNESS: usize = 2;
 const SHORT_LOG: [&str; 2] = ["log-segment-size=64kb", "log-max-file-size=64kb"];
 
 /// Starts a node again with `duty` in place of its last argument, which is its former duty.
@@ -27,9 +27,13 @@ fn relaunch_as(cluster: &mut Cluster, node: usize, duty: &str) {
 
 /// Three servers in no cluster, of which the last has `duty`.
 fn apart(duty: &str, arguments: &[&str]) -> Cluster {
-    let module_arguments =
-        arguments.iter().chain(&["witness=no"]).map(|argument| argument.to_string()).collect();
-    let mut cluster = Cluster::start_apart(&Options { module_arguments, ..Options::default() });
+    let module_arguments = arguments.iter().map(|argument| argument.to_string()).collect();
+    apart_with(duty, Options { module_arguments, ..Options::default() })
+}
+
+fn apart_with(duty: &str, mut options: Options) -> Cluster {
+    options.module_arguments.push("witness=no".to_owned());
+    let mut cluster = Cluster::start_apart(&options);
     restart_as(&mut cluster, WITNESS, duty);
     cluster
 }
@@ -43,6 +47,11 @@ fn form(mut cluster: Cluster, voters: usize) -> Cluster {
 
 fn with_witness(arguments: &[&str]) -> Cluster {
     form(apart("witness=yes", arguments), 3)
+}
+
+/// Two nodes with a dataset, and the witness.
+pub fn start_with_witness(options: Options) -> Cluster {
+    form(apart_with("witness=yes", options), 3)
 }
 
 /// Repeats a command until its reply has `part`, and returns that reply.
