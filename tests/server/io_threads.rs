@@ -159,12 +159,12 @@ fn placeholder_survives_an_earlier_write_of_a_thread() {
     });
 }
 
-/// `KEYS` does the same as a placeholder, because it begins its reply before it knows the length.
+/// `PUBSUB CHANNELS` does the same as a placeholder, because it begins its reply before it knows the length.
 #[test]
 fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
     on_servers(&["redis-8.0", "valkey-9.1"], |cluster| {
         let leader = cluster.leader();
-        overlap_on(cluster, leader, &["KEYS *", "PING"], &["k", "PONG"]);
+        overlap_on(cluster, leader, &["PUBSUB CHANNELS", "PING"], &["", "PONG"]);
     });
 }
 

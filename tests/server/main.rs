@@ -77,3 +77,4 @@ mod unnoticed;
 mod upgrade;
 mod vanish;
 mod versions;
+mod waiting_pipelines;
