@@ -1,6 +1,6 @@
 //! Replies are held and then arrive whole over TCP, a Unix socket and TLS, with and without I/O threads.
 
-use cluster::{encode, parse_info};
+use cluster::{encode, parse_info, wait_for, PATIENCE};
 
 use super::client::{bulk, pipeline, shown, Client};
 use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, FOLLOWER, LEADER, NATIVE, VALKEY};
@@ -88,6 +88,38 @@ fn forwarded_replies_are_held_and_keep_their_order() {
         let mut client = stage.connect(FOLLOWER, transport);
         client.send("GET long;PING;INCR n;QUIT").expect([&reply[..], b"+PONG\r\n:1\r\n+OK\r\n"].concat());
         assert_threads_have_worked(stage, FOLLOWER);
+    });
+}
+
+/// Placeholders leave the output in short blocks. OpenSSL has kept a record of several when the socket is full, and the server
+/// must offer at least these bytes again. Redis would offer only the first block, and Valkey would copy the long reply to its stack.
+#[test]
+fn long_reply_follows_short_ones_into_a_full_tls_socket() {
+    on_each([CHOSEN, VALKEY].map(|server| Plan { server, all_transports: true, ..Plan::DEFAULT }), |stage| {
+        for node in [LEADER, FOLLOWER] {
+            assert!(stage.cluster.connect(node).run("CONFIG SET raft.follower-proxy yes").is_ok());
+        }
+        let (short, long) = ("x".repeat(6000), long_string(stage, "long", 12_000_000));
+        stage.run(&format!("SET short {short}"));
+        let mut client = stage.connect(FOLLOWER, *stage.transports().last().expect("TCP at least"));
+        let about = format!("CLIENT LIST ID {}", client.run("CLIENT ID").trim_matches([':', '\r', '\n']));
+        let mut observer = stage.cluster.connect(FOLLOWER);
+        let wait_answered = |observer: &mut cluster::Connection, forwarded: i64| {
+            wait_for("the leader's replies", PATIENCE, || {
+                let info = parse_info(&observer.run("INFO raft").text());
+                info["raft_proxy_reqs"] == forwarded.to_string() && info["raft_proxy_outstanding_reqs"] == "0"
+            });
+        };
+        let (before, mut rounds) = (stage.cluster.number(FOLLOWER, "raft_proxy_reqs"), 0);
+        while observer.run(&about).text().contains(" oll=0 ") {
+            client.send_raw(&pipeline("GET short;PING;GET short;PING"));
+            rounds += 1;
+            wait_answered(&mut observer, before + 2 * rounds);
+        }
+        client.send("GET long");
+        wait_answered(&mut observer, before + 2 * rounds + 1);
+        client.expect([bulk(&short), b"+PONG\r\n".to_vec()].concat().repeat(2 * rounds as usize));
+        client.expect(&long);
     });
 }
 

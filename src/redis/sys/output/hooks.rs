@@ -117,10 +117,12 @@ unsafe extern "C" fn writev<const KIND: usize>(
     vector: *const libc::iovec,
     count: c_int,
 ) -> c_int {
-    let pieces = from_raw_parts(vector, count as usize)
-        .iter()
-        .map(|piece| from_raw_parts(piece.iov_base.cast(), piece.iov_len));
-    intercept::<KIND>(connection, pieces).unwrap_or_else(|| (own::<KIND>().writev)(connection, vector, count))
+    let vector = from_raw_parts(vector, count as usize);
+    let pieces = vector.iter().map(|piece| from_raw_parts(piece.iov_base.cast(), piece.iov_len));
+    intercept::<KIND>(connection, pieces).unwrap_or_else(|| {
+        let vector = if KIND == TLS { tls::first_record(vector) } else { vector.into() };
+        (own::<KIND>().writev)(connection, vector.as_ptr(), vector.len() as c_int)
+    })
 }
 
 unsafe extern "C" fn read<const KIND: usize>(

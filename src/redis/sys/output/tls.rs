@@ -6,6 +6,7 @@
 use super::layout::Connection;
 use super::Offer;
 use nix::errno::Errno;
+use std::borrow::Cow;
 use std::ffi::{c_char, c_int, c_long, c_void, CStr};
 use std::sync::OnceLock;
 
@@ -19,6 +20,8 @@ const TYPE: c_int = 0xfd | 0x0400;
 const RETRY_WRITE: c_int = 0x02 | 0x08;
 /// `BIO_CTRL_FLUSH`.
 const FLUSH: c_int = 11;
+/// The most plain text in one record.
+const RECORD_BYTES: usize = 16 << 10;
 
 /// Functions of the server's OpenSSL, 1.1.0 or newer, and the `BIO_METHOD` of the module.
 struct OpenSsl {
@@ -112,6 +115,24 @@ pub fn pass_through_gate(connection: Connection) -> bool {
         }
         !bio.is_null()
     }
+}
+
+/// The part of `vector` that the server may encrypt now: its first piece if that fills a record, or else one record.
+///
+/// After a write that would block, OpenSSL must be offered at least the same bytes again. The server joins a short vector, but
+/// writes a long one piece by piece, so a vector that has grown meanwhile breaks that rule. Redis then closes the connection.
+/// Valkey from 8.1 to 9.1.1 joins the long vector on its stack instead, and crashes. This part never shrinks as a vector grows.
+pub fn first_record(vector: &[libc::iovec]) -> Cow<'_, [libc::iovec]> {
+    if vector.first().is_some_and(|first| first.iov_len >= RECORD_BYTES) {
+        return vector[..1].into();
+    }
+    let mut room = RECORD_BYTES;
+    let fit = |piece: &libc::iovec| {
+        let iov_len = (room > 0).then(|| piece.iov_len.min(room))?;
+        room -= iov_len;
+        Some(libc::iovec { iov_len, ..*piece })
+    };
+    vector.iter().map_while(fit).collect()
 }
 
 unsafe extern "C" fn write(bio: Pointer, bytes: *const u8, length: c_int) -> c_int {
