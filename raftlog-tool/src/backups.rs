@@ -4,7 +4,7 @@ use std::io::Write;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::path::Path;
 
-use redisraft::backup::{Backup, BackupError, Catalog, Entries, Folder, Second};
+use redisraft::backup::{Backup, BackupError, Catalog, Entries, Folder, Gap, Second};
 use redisraft::log::record::{RecordHeader, RecordType};
 use redisraft::log::scan::Record;
 use redisraft::log::{Entry, Kind, Log, ReadRecord};
@@ -22,9 +22,12 @@ pub fn instead_of_log(directory: &Path) -> Result<Option<Catalog>, Failure> {
     // A directory that cannot be listed is reported by the reader of logs.
     let clusters = Catalog::clusters(directory).ok().filter(|_| !Log::exists(directory)).unwrap_or_default();
     let mut catalogs = catalogs(directory, clusters)?;
-    match catalogs.len() {
-        0 | 1 => Ok(catalogs.pop()),
-        _ => Err(name_one(directory, catalogs.iter().flat_map(|catalog| &catalog.folders))),
+    match &catalogs[..] {
+        [Catalog { folders, without_backup, .. }] if folders.is_empty() => {
+            Err(Failure::Damage(damage(&without_backup[0]).join(". ")))
+        }
+        [] | [_] => Ok(catalogs.pop()),
+        _ => Err(name_one(directory, catalogs.iter().flat_map(all_folders))),
     }
 }
 
@@ -34,15 +37,36 @@ fn catalogs(
 ) -> Result<Vec<Catalog>, BackupError> {
     let mut all =
         clusters.into_iter().map(|id| Catalog::read(directory, &id)).collect::<Result<Vec<_>, _>>()?;
-    all.retain(|catalog| !catalog.folders.is_empty());
+    all.retain(|catalog| all_folders(catalog).next().is_some());
     Ok(all)
+}
+
+fn all_folders(catalog: &Catalog) -> impl Iterator<Item = &Folder> {
+    catalog.folders.iter().chain(&catalog.without_backup)
+}
+
+/// What is known to be wrong with a folder, without reading all its bytes.
+fn damage(folder: &Folder) -> Vec<String> {
+    let no_backup = folder.backups.is_empty().then(|| {
+        let path = folder.path.display();
+        format!(
+            "{path} has no usable backup, so nothing of it can be restored; add one of another node or copy"
+        )
+    });
+    let gaps = folder.gaps().into_iter().map(|gap| format!("{gap}, or {}", export_up_to(gap.last_whole())));
+    folder.damaged_files().into_iter().chain(no_backup).chain(gaps).collect()
+}
+
+/// The way on for who accepts the loss of the entries after `index`.
+pub fn export_up_to(index: u64) -> String {
+    format!("export up to there with --to {index}")
 }
 
 /// The folder of a catalog that has only one history.
 pub fn only_folder<'c>(catalog: &'c Catalog, directory: &Path) -> Result<&'c Folder, Failure> {
     match &catalog.folders[..] {
-        [folder] => Ok(folder),
-        folders => Err(name_one(directory, folders.iter())),
+        [folder] if catalog.without_backup.is_empty() => Ok(folder),
+        _ => Err(name_one(directory, all_folders(catalog))),
     }
 }
 
@@ -56,6 +80,7 @@ fn name_one<'f>(directory: &Path, folders: impl Iterator<Item = &'f Folder>) -> 
 }
 
 /// Visits the saved entries within `indexes` as if they were read from a log. Their times need the entries before them.
+/// A gap among them is the error, after all the rest was visited.
 pub fn read(
     folder: &Folder,
     indexes: &RangeInclusive<u64>,
@@ -71,7 +96,10 @@ pub fn read(
             }
         }
     }
-    Ok(())
+    let hides_some = |gap: &Gap| {
+        gap.missing.start() <= indexes.end() && gap.next_backup.is_none_or(|index| index >= *indexes.start())
+    };
+    folder.gaps().into_iter().find(hides_some).map_or(Ok(()), |gap| Err(BackupError::Gap(gap).into()))
 }
 
 fn as_record<'e>(file: &'e Path, entry: &'e Entry) -> ReadRecord<'e> {
@@ -109,6 +137,10 @@ struct FolderReport {
     /// The first and the last of each run.
     times: Vec<[String; 2]>,
     entries: Vec<[u64; 2]>,
+    /// The last entry that any file shows. It is beyond `entries` if they end in a gap.
+    last_known: u64,
+    /// Entries that no backup precedes. They are no damage, as the retention removes a backup before its entries.
+    entries_without_backup: Option<[u64; 2]>,
     damage: Vec<String>,
 }
 
@@ -123,7 +155,7 @@ struct BackupReport {
 
 pub fn run(arguments: &BackupsArguments, output: &mut Output) -> Result<u8, Failure> {
     let catalogs = catalogs(&arguments.directory, Catalog::clusters(&arguments.directory)?)?;
-    let folders = catalogs.iter().flat_map(|catalog| &catalog.folders);
+    let folders = catalogs.iter().flat_map(all_folders);
     let folders = folders.map(|folder| report(folder, arguments)).collect::<Result<Vec<_>, _>>()?;
     if folders.is_empty() {
         return Err(Failure::Usage(format!("{} has no backups", arguments.directory.display())));
@@ -154,17 +186,9 @@ fn report(folder: &Folder, arguments: &BackupsArguments) -> Result<FolderReport,
         term: *term,
         bytes: *bytes,
     };
-    let mut damage: Vec<String> = folder.unusable.values().cloned().collect();
+    let mut damage = damage(folder);
     if arguments.verify {
-        let dumps = folder.backups.iter().map(|backup| folder.verify(backup, &mut || ()).err());
-        // Each stretch is read by itself, as damage before a backup does not harm the moments after it.
-        let stretches = folder.backups.iter().enumerate().map(|(position, backup)| {
-            let chain = folder.entries().into_iter().find(|chain| chain.contains(&backup.index));
-            let end = *chain.expect("each backup is in a chain").end();
-            let end = folder.backups.get(position + 1).map_or(end, |next| next.index.min(end));
-            Entries::new(folder, backup.index + 1..=end).find_map(Result::err)
-        });
-        for error in dumps.chain(stretches).flatten() {
+        for error in folder.verify_all() {
             match error {
                 BackupError::Damaged { .. } => damage.push(error.to_string()),
                 _ => return Err(error),
@@ -177,6 +201,8 @@ fn report(folder: &Folder, arguments: &BackupsArguments) -> Result<FolderReport,
         backups: folder.backups.iter().map(backup).collect(),
         times: folder.spans().iter().map(|span| [span.from, span.to].map(shown)).collect(),
         entries: folder.entries().iter().map(|chain| [*chain.start(), *chain.end()]).collect(),
+        last_known: folder.last_known(),
+        entries_without_backup: folder.entries_without_backup().map(|run| [*run.start(), *run.end()]),
         damage,
     })
 }
@@ -188,6 +214,12 @@ fn print(folder: &FolderReport, is_verified: bool, output: &mut Output) -> std::
     }
     folder.times.iter().try_for_each(|[from, to]| writeln!(output, "times    {from} to {to}"))?;
     folder.entries.iter().try_for_each(|[from, to]| writeln!(output, "entries  {from} to {to}"))?;
+    if let Some([from, to]) = folder.entries_without_backup {
+        writeln!(
+            output,
+            "unused   the entries {from} to {to}: the backup before them has expired, or is lost"
+        )?;
+    }
     folder.damage.iter().try_for_each(|line| output.styled(text::BAD, &format!("damage   {line}\n")))?;
     match is_verified && folder.damage.is_empty() {
         true => output.styled(text::GOOD, "verified\n"),

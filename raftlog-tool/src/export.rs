@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::{SignedDuration, Timestamp};
-use redisraft::backup::{Catalog, Moment, Past};
+use redisraft::backup::{utc, BackupError, Catalog, Moment, Past};
 use redisraft::log::record::RecordType;
 use redisraft::log::Kind;
 use redisraft::node::shared::Change;
@@ -89,23 +89,34 @@ fn of_backups(
     let moment = match (arguments.until, arguments.to) {
         (Some(until), _) => Moment::Time(until.second.as_second()),
         (None, Some(index)) => Moment::Entry(index),
-        (None, None) => {
-            let chains = backups::only_folder(catalog, directory)?.entries();
-            Moment::Entry(*chains.last().expect("a folder of a catalog has a backup").end())
-        }
+        (None, None) => match backups::only_folder(catalog, directory)?.last_entry() {
+            Err(BackupError::Gap(gap)) => {
+                return Err(Failure::Damage(format!("{gap}, or {}", backups::export_up_to(gap.last_whole()))))
+            }
+            last => Moment::Entry(last?),
+        },
     };
-    let Past { backup, dump, index, mut entries } = catalog.at(moment)?;
+    let Past { backup, dump, index, entries } = catalog.at(moment)?;
     eprintln!("raftlog-tool: the export begins with {}, and ends with entry {index}", backup.path.display());
+    // Only the operator can tell whether the newest files are missing.
+    if let Some(span) = catalog.spans().pop().filter(|_| arguments.all) {
+        eprintln!("raftlog-tool: the last time in these backups is {}", utc(span.to));
+    }
     let base = Base { file: dump, path: backup.path, index: backup.index, shared: None };
     let mut export = Export::begin(Some(base), output)?;
-    let read = entries.try_for_each(|entry| match entry? {
-        entry if entry.kind == Kind::Normal => {
+    let read = (backup.index..).zip(entries).try_for_each(|(last_whole, entry)| match entry {
+        Ok(entry) if entry.kind == Kind::Normal => {
             export.write(entry.index, &entry.payload, || directory.display().to_string(), output)
         }
-        entry => {
+        Ok(entry) => {
             export.users.take(Change::behind_members(&entry.payload));
             Ok(())
         }
+        Err(error @ BackupError::Damaged { .. }) => Err(Failure::Damage(format!(
+            "{error}; add the files of the same folder of another node or copy, or {}",
+            backups::export_up_to(last_whole)
+        ))),
+        Err(error) => Err(error.into()),
     });
     export.end(read, (backup.index + 1, index), output)
 }

@@ -3,7 +3,8 @@
 use super::clock::{utc, Run, Second, Span, Tick};
 use super::entries::Reader;
 use super::error::BackupError;
-use super::folder::{Backup, Folder, LogFile};
+use super::folder::{Backup, Folder};
+use super::log_file::LogFile;
 use super::names::{self, Name};
 use crate::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use crate::log::Entry;
@@ -30,6 +31,8 @@ pub struct Catalog {
     directory: PathBuf,
     /// One for each history that has had this cluster's id. All have a backup.
     pub folders: Vec<Folder>,
+    /// The folders that have files of this cluster, and no usable backup. They may be of the latest history.
+    pub without_backup: Vec<Folder>,
 }
 
 /// What rebuilds a moment: `dump`, and then `entries`.
@@ -47,14 +50,19 @@ impl Catalog {
     pub fn read(directory: &Path, cluster_id: &str) -> Result<Catalog, BackupError> {
         let names = SystemDisk.list(directory).map_err(BackupError::io("list", directory))?;
         let own = names.iter().filter(|name| names::cluster_of(name).is_some_and(|id| id == cluster_id));
-        let mut folders = Vec::new();
+        let (mut folders, mut without_backup) = (Vec::new(), Vec::new());
         for path in own.map(|name| directory.join(name)).chain([directory.into()]) {
             let mut folder = Folder::new(Arc::new(SystemDisk), path, cluster_id);
             folder.refresh()?;
-            folders.extend(Some(folder).filter(|folder| !folder.backups.is_empty()));
+            let is_named = cluster_of_folder(&folder.path).is_some_and(|id| id == cluster_id);
+            if !folder.backups.is_empty() {
+                folders.push(folder);
+            } else if is_named && folder.last_known() > 0 {
+                without_backup.push(folder);
+            }
         }
         folders.sort_by_key(|folder| folder.backups[0].time);
-        Ok(Catalog { directory: directory.into(), folders })
+        Ok(Catalog { directory: directory.into(), folders, without_backup })
     }
 
     /// The ids of the clusters that have backups in `directory`.
@@ -65,7 +73,8 @@ impl Catalog {
             Some(Label::peek(&SystemDisk.open(&path, Mode::Read).ok()?, &path).ok()??.0.cluster_id)
         };
         let names = SystemDisk.list(directory).map_err(BackupError::io("list", directory))?;
-        Ok(names.iter().filter_map(|name| names::cluster_of(name).or_else(|| labelled(name))).collect())
+        let inside = names.iter().filter_map(|name| names::cluster_of(name).or_else(|| labelled(name)));
+        Ok(inside.chain(cluster_of_folder(directory)).collect())
     }
 
     /// Oldest first.
@@ -102,7 +111,8 @@ impl Catalog {
             [(folder, entries)] => rebuild(folder, entries),
             [] => {
                 let (directory, times, entries) = (self.directory.clone(), self.spans(), self.entries());
-                Err(BackupError::NotCovered { directory, wanted, times, entries })
+                let gaps = self.folders.iter().flat_map(Folder::gaps).collect();
+                Err(BackupError::NotCovered { directory, wanted, times, entries, gaps })
             }
             [(one, _), (other, _), ..] => Err(BackupError::Ambiguous(format!(
                 "{} and {} both cover {wanted}, as two clusters have had this id: name one of these folders",
@@ -111,6 +121,10 @@ impl Catalog {
             ))),
         }
     }
+}
+
+fn cluster_of_folder(path: &Path) -> Option<String> {
+    names::cluster_of(path.file_name()?.to_str()?)
 }
 
 /// Begins with the newest intact backup within `entries`, and ends with the last of them.
@@ -187,17 +201,13 @@ impl Entries {
         let mut failure = None;
         loop {
             if let Some((reader, next)) = &mut self.reader {
-                match reader.entry(*next) {
-                    Ok(Some(entry)) => {
+                match reader.expect_entry(*next) {
+                    Ok(entry) => {
                         *next += 1;
                         match entry.index == index {
                             true => return Ok(entry),
                             false => continue,
                         }
-                    }
-                    Ok(None) => {
-                        let reason = format!("it ends before entry {next}");
-                        failure = Some(BackupError::damaged(&reader.path, reader.offset, reason));
                     }
                     Err(error) => failure = Some(error),
                 }

@@ -94,16 +94,29 @@ pub(super) fn entry_header(salt: u32, entry: &Entry) -> [u8; HEADER_BYTES] {
     header(salt, entry.kind as u8, [entry.index, entry.term, entry.payload.len() as u64], entry.payload_crc)
 }
 
+/// How a file was written. Its head says so in a byte after the tick, which release 0.3 neither writes nor reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    /// By release 0.3, which appends to a file under its final name. Such a file may lack its end and be intact.
+    Growing = 0,
+    /// It was complete when it got its name (K2).
+    Whole = 1,
+    /// The same, and it replaces short files.
+    Merged = 2,
+}
+
 /// The first record of a file.
 pub(super) struct Head {
     pub cluster_id: String,
     /// The clock before the first entry, so that the times of a file need no other file.
     pub tick: Option<Tick>,
+    pub form: Form,
 }
 
 impl Head {
     pub fn encode(&self, salt: u32, first: u64) -> Vec<u8> {
-        let payload = [self.cluster_id.as_bytes(), b"\n", &encode_ticks(self.tick)].concat();
+        let payload =
+            [self.cluster_id.as_bytes(), b"\n", &encode_ticks(self.tick), &[self.form as u8]].concat();
         record(salt, HEAD, first, VERSION, &payload)
     }
 }
@@ -121,7 +134,7 @@ pub(super) struct Reader {
     file: FileHandle,
     pub path: PathBuf,
     salt: u32,
-    length: u64,
+    pub length: u64,
     /// The end of the last record that was returned.
     pub offset: u64,
     /// The bytes from `offset` on that were read already.
@@ -145,7 +158,13 @@ impl Reader {
             return Err(BackupError::damaged(&self.path, 0, "its head does not match its name"));
         };
         let cluster_id = String::from_utf8_lossy(&record.payload[..end]).into_owned();
-        Ok(Some(Head { cluster_id, tick: decode_ticks(&record.payload[end + 1..]).pop() }))
+        let rest = &record.payload[end + 1..];
+        let form = match rest.chunks_exact(TICK_BYTES).remainder().first() {
+            None | Some(0) => Form::Growing,
+            Some(1) => Form::Whole,
+            Some(_) => Form::Merged,
+        };
+        Ok(Some(Head { cluster_id, tick: decode_ticks(rest).pop(), form }))
     }
 
     /// The next entry, which must be entry `index`. Returns `None` at the end of the entries, or of the file.
@@ -168,6 +187,14 @@ impl Reader {
                 format!("expected entry {index}, found {found}"),
             )),
         }
+    }
+
+    /// The next entry, which must be entry `index`, and must be there.
+    pub fn expect_entry(&mut self, index: u64) -> Result<Entry, BackupError> {
+        let entry = self.entry(index)?;
+        entry.ok_or_else(|| {
+            BackupError::damaged(&self.path, self.offset, format!("it ends before entry {index}"))
+        })
     }
 
     /// The summary, if the file is complete.

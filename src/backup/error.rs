@@ -1,6 +1,7 @@
 //! The errors of backups. Each message names the file, or what is covered instead.
 
 use super::clock::Span;
+use super::gaps::Gap;
 use crate::snapshot::SnapshotError;
 use std::io;
 use std::ops::RangeInclusive;
@@ -19,8 +20,16 @@ pub enum BackupError {
     Damaged { file: PathBuf, offset: u64, reason: String },
     #[error("{} was written in a newer format; use the newer program", .file.display())]
     NewerFormat { file: PathBuf },
-    #[error("the backups in {} do not cover {wanted}; they cover {}", .directory.display(), covered(.times, .entries))]
-    NotCovered { directory: PathBuf, wanted: String, times: Vec<Span>, entries: Vec<RangeInclusive<u64>> },
+    #[error("the backups in {} do not cover {wanted}; they cover {}{}", .directory.display(), covered(.times, .entries), listed(.gaps))]
+    NotCovered {
+        directory: PathBuf,
+        wanted: String,
+        times: Vec<Span>,
+        entries: Vec<RangeInclusive<u64>>,
+        gaps: Vec<Gap>,
+    },
+    #[error("{0}")]
+    Gap(Gap),
     /// More than one dataset could be meant. The text says how to choose.
     #[error("{0}")]
     Ambiguous(String),
@@ -35,6 +44,10 @@ fn covered(times: &[Span], entries: &[RangeInclusive<u64>]) -> String {
         (times, entries) if times.is_empty() => format!("no time yet, and the entries {entries}"),
         (times, entries) => format!("{times}, and the entries {entries}"),
     }
+}
+
+fn listed(gaps: &[Gap]) -> String {
+    gaps.iter().map(|gap| format!(". {gap}")).collect()
 }
 
 impl BackupError {

@@ -1,8 +1,9 @@
 //! The folder of one history: its dumps and files of entries, and how far they lead.
 
 use super::clock::{Second, Span, Tick};
-use super::entries::{Reader, Summary};
+use super::entries::Summary;
 use super::error::BackupError;
+use super::log_file::LogFile;
 use super::names::{Name, DAMAGED};
 use crate::log::disk::{Disk, FileHandle, Mode};
 use crate::snapshot::Label;
@@ -58,62 +59,6 @@ pub(super) struct Partial {
     pub path: PathBuf,
     pub time: Second,
     pub node: u64,
-}
-
-/// A file of entries.
-#[derive(Clone, Debug)]
-pub(super) struct LogFile {
-    pub path: PathBuf,
-    pub first: u64,
-    pub salt: u32,
-    pub summary: Summary,
-    /// Where reading continues, unless the file is complete.
-    pub offset: Option<u64>,
-    /// It was found damaged, so it ends at its first bad entry, whatever its summary says.
-    is_cut: bool,
-}
-
-impl LogFile {
-    pub fn holds(&self, index: u64) -> bool {
-        (self.first..=self.summary.last).contains(&index)
-    }
-
-    /// A reader at the first entry.
-    pub fn open(&self, disk: &dyn Disk) -> Result<Reader, BackupError> {
-        let mut reader = Reader::new(open(disk, &self.path)?, &self.path, self.salt, 0)?;
-        reader.head(self.first)?;
-        Ok(reader)
-    }
-
-    /// Reads what was added since the last call. Returns `false` if the file belongs to another cluster.
-    fn read_on(&mut self, disk: &dyn Disk, cluster_id: &str) -> Result<bool, BackupError> {
-        let Some(offset) = self.offset else { return Ok(true) };
-        let mut reader = Reader::new(open(disk, &self.path)?, &self.path, self.salt, offset)?;
-        if offset == 0 {
-            match reader.head(self.first)? {
-                Some(head) if head.cluster_id == cluster_id => self.summary.clock.last = head.tick,
-                Some(_) => return Ok(false),
-                None => return Ok(true),
-            }
-        }
-        if let Some(summary) = reader.summary()?.filter(|_| offset == 0 && !self.is_cut) {
-            (self.summary, self.offset) = (summary, None);
-            return Ok(true);
-        }
-        loop {
-            self.offset = Some(reader.offset);
-            match reader.entry(self.summary.last + 1) {
-                Ok(Some(entry)) => self.summary.take(&entry),
-                // A power loss leaves any bytes after the last sync (K2).
-                Ok(None) | Err(BackupError::Damaged { .. }) => break,
-                Err(error) => return Err(error),
-            }
-        }
-        if self.is_cut || reader.summary()?.as_ref() == Some(&self.summary) {
-            self.offset = None;
-        }
-        Ok(true)
-    }
 }
 
 fn open(disk: &dyn Disk, path: &Path) -> Result<FileHandle, BackupError> {
@@ -175,10 +120,7 @@ impl Folder {
                     Ok(backup) => self.backups.push(backup),
                     Err(error) => outcome = outcome.and(self.set_aside(path, error)),
                 },
-                Name::Entries { first, salt } => {
-                    let summary = Summary::before(first, None);
-                    self.logs.push(LogFile { path, first, salt, summary, offset: Some(0), is_cut })
-                }
+                Name::Entries { first, salt } => self.logs.push(LogFile::new(path, first, salt, is_cut)),
                 Name::Partial { time, node } => self.partials.push(Partial { path, time, node }),
             }
         }
@@ -218,6 +160,27 @@ impl Folder {
             self.set_aside(path.into(), error)?;
         }
         self.refresh()
+    }
+
+    /// One line for each file that is known to be damaged.
+    pub fn damaged_files(&self) -> Vec<String> {
+        let line = |log: &LogFile| {
+            let reason = format!(
+                "it ends after entry {} without its summary: put a good copy there",
+                log.summary.last
+            );
+            BackupError::damaged(&log.path, log.offset.unwrap_or(0), reason).to_string()
+        };
+        self.unusable.values().cloned().chain(self.logs.iter().filter(|log| log.is_cut()).map(line)).collect()
+    }
+
+    /// Reads every file that is not known to be damaged, and returns what is wrong.
+    pub fn verify_all(&self) -> Vec<BackupError> {
+        let dumps = self.backups.iter().filter_map(|backup| self.verify(backup, &mut || ()).err());
+        let logs = self.logs.iter().filter(|log| !self.noted.contains(&log.path));
+        let errors = dumps.chain(logs.filter_map(|log| log.verify(&*self.disk, &mut || ()).err()));
+        // A running node may have removed the file meanwhile.
+        errors.filter(|error| !error.is_missing()).collect()
     }
 
     /// The files of entries that may still grow. A reader takes damage in one of them for its end (K2).

@@ -10,6 +10,7 @@
 use super::clock::{utc, Second};
 use super::error::BackupError;
 use super::folder::{Folder, Reach};
+use super::gaps::Gap;
 use super::retention::Retention;
 use super::schedule::{self, patience_for_entries, Schedule, Turn};
 use super::scrub::Scrub;
@@ -397,7 +398,8 @@ fn listing(folder: &Folder) -> Listing {
     Listing {
         backups: folder.backups.iter().map(listed).collect(),
         entries: folder.entries().into_iter().map(RangeInclusive::into_inner).collect(),
-        unusable: folder.unusable.values().cloned().collect(),
+        unusable: folder.damaged_files(),
+        gaps: folder.gaps().iter().map(Gap::to_string).collect(),
         covered_time: last.filter(is_covered).unwrap_or(0) as u64,
         times,
     }

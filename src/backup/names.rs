@@ -4,6 +4,7 @@ use super::clock::Second;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::Timestamp;
+use std::path::Path;
 
 const TIME: &str = "%Y%m%dT%H%M%SZ";
 /// Added to the name of a file, for the note that it was found damaged.
@@ -29,6 +30,10 @@ pub(super) enum Name {
 }
 
 impl Name {
+    pub fn of(path: &Path) -> Option<Name> {
+        Name::parse(path.file_name()?.to_str()?)
+    }
+
     pub fn parse(text: &str) -> Option<Name> {
         let (stem, extension) = text.split_once('.')?;
         let time =

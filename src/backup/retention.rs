@@ -39,11 +39,10 @@ impl Retention {
         }
         // A good copy may be put in the place of a damaged dump, and needs its entries while the retention has their time.
         let is_needed = kept.first().is_some_and(|it| it.time > now - schedule.retention);
-        let damaged =
-            folder.unusable.keys().filter_map(|path| match Name::parse(path.file_name()?.to_str()?)? {
-                Name::Dump { index, .. } if is_needed => Some(index),
-                _ => None,
-            });
+        let damaged = folder.unusable.keys().filter_map(|path| match Name::of(path)? {
+            Name::Dump { index, .. } if is_needed => Some(index),
+            _ => None,
+        });
         let oldest = kept.first().map_or(0, |it| damaged.fold(it.index, u64::min));
         let logs = folder.logs.iter().filter(|log| log.summary.last < oldest);
         let partials =

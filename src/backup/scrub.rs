@@ -5,7 +5,7 @@
 
 use super::clock::Second;
 use super::error::BackupError;
-use super::folder::{Folder, LogFile};
+use super::folder::Folder;
 use super::writer::Writer;
 use std::path::PathBuf;
 
@@ -41,20 +41,10 @@ impl Scrub {
             let dump = folder.backups.iter().find(|it| it.path == path);
             let error = dump.and_then(|dump| folder.verify(dump, between).err()).or_else(|| {
                 let log = folder.logs.iter().find(|it| it.path == path && !folder.noted.contains(&path))?;
-                verify_entries(&folder, log, between).err()
+                log.verify(&*folder.disk, between).err()
             });
             error.map_or(Ok(()), |error| writer.folder.note_damage(&path, error))?;
         }
         Ok(())
     }
-}
-
-/// Reads all entries that were read from the file before.
-fn verify_entries(folder: &Folder, log: &LogFile, between: &mut dyn FnMut()) -> Result<(), BackupError> {
-    let mut reader = log.open(&*folder.disk)?;
-    (log.first..=log.summary.last).try_for_each(|index| {
-        between();
-        let ended = |offset| BackupError::damaged(&log.path, offset, format!("it ends before entry {index}"));
-        reader.entry(index)?.map(drop).ok_or_else(|| ended(reader.offset))
-    })
 }

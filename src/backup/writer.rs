@@ -1,7 +1,7 @@
 //! Adds dumps and entries to the folder of one history.
 
 use super::clock::Second;
-use super::entries::{entry_header, Head, Summary};
+use super::entries::{entry_header, Form, Head, Summary};
 use super::error::BackupError;
 use super::folder::{Backup, Folder, Reach};
 use super::names::{self, Name};
@@ -166,7 +166,8 @@ impl Writer {
         let (first, salt) =
             (after.index + 1, disk.random().map_err(BackupError::io("name a file in", path))?);
         let mut output = Output::create(&**disk, path.join(Name::Entries { first, salt }.to_string()))?;
-        output.pending = Head { cluster_id: cluster_id.clone(), tick: after.tick }.encode(salt, first);
+        output.pending = Head { cluster_id: cluster_id.clone(), tick: after.tick, form: Form::Growing }
+            .encode(salt, first);
         Ok(OpenLog { output, salt, summary: Summary::before(first, after.tick) })
     }
 

@@ -44,5 +44,6 @@ fn lines(listing: &Listing) -> impl Iterator<Item = String> + '_ {
     let times = listing.times.iter().map(move |(from, to)| format!("times {} to {}", utc(from), utc(to)));
     let entries = listing.entries.iter().map(|(from, to)| format!("entries {from} to {to}"));
     let unusable = listing.unusable.iter().map(|reason| format!("unusable {reason}"));
-    listing.backups.iter().map(backup).chain(times).chain(entries).chain(unusable)
+    let gaps = listing.gaps.iter().map(|gap| format!("gap {gap}"));
+    listing.backups.iter().map(backup).chain(gaps).chain(times).chain(entries).chain(unusable)
 }

@@ -78,3 +78,74 @@ fn damaged_backups_and_those_of_several_clusters_are_not_exported() {
     );
     assert!(complaint(1, &["export", "--all", folder.to_str().expect("text")]).contains("-10.rdb is damaged"));
 }
+
+/// A copy of the backups that release 0.3.0 has left, and its files: two dumps, and four files of entries.
+fn released_backups() -> (tempfile::TempDir, Vec<PathBuf>) {
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released/bbd4133a/backups");
+    let list = |path: &Path| std::fs::read_dir(path).expect("list").map(|file| file.expect("a file"));
+    let (home, folder) = (tempfile::tempdir().expect("tempdir"), list(&recorded).next().expect("a folder"));
+    let copy = home.path().join(folder.file_name());
+    std::fs::create_dir(&copy).expect("a folder");
+    let mut files = Vec::new();
+    for file in list(&folder.path()) {
+        files.push(copy.join(file.file_name()));
+        std::fs::copy(file.path(), copy.join(file.file_name())).expect("a copy");
+    }
+    files.sort();
+    (home, files)
+}
+
+#[test]
+fn backups_of_release_0_3_are_listed_verified_and_exported_whole() {
+    let (home, files) = released_backups();
+    let directory = home.path().to_str().expect("text");
+    let folder = &json(&run(0, &["backups", "--verify", "--format", "json", directory]))["folders"][0];
+    assert_eq!(folder["entries"].to_string(), "[[4,32]]");
+    assert_eq!(folder["times"].to_string(), r#"[["2026-12-28T07:02:29Z","2026-12-28T07:02:41Z"]]"#);
+    // Without the second dump, the first one and all entries give the same keys.
+    for _ in 0..2 {
+        let export = tool(&["export", "--all", directory]);
+        let text = String::from_utf8_lossy(&export.stdout);
+        assert!(
+            export.status.success() && (0..12).all(|n| text.contains(&format!("value:{}:{}", n / 3, n % 3)))
+        );
+        drop(std::fs::remove_file(&files[1]));
+    }
+}
+
+#[test]
+fn gap_fails_verification_export_and_search_and_names_the_way_on() {
+    let remove = |path: &Path| std::fs::remove_file(path).expect("remove");
+    let empty = |path: &Path| change(path, Vec::clear);
+    let cut = |path: &Path| change(path, |bytes| bytes.truncate(60));
+    let flip = |path: &Path| change(path, |bytes| bytes[110] ^= 1);
+    let cases: [(usize, &dyn Fn(&Path), &str); 6] = [
+        (3, &remove, "11"),
+        (4, &remove, "17"),
+        (4, &cut, "17"),
+        (4, &flip, "17"),
+        (5, &empty, "25"),
+        (5, &flip, "25"),
+    ];
+    for (file, harm, last_whole) in cases {
+        let (home, files) = released_backups();
+        let (directory, advice) = (home.path().to_str().expect("text"), format!("--to {last_whole}"));
+        harm(&files[file]);
+        assert!(run(1, &["backups", "--verify", directory]).contains("damage "), "{file}");
+        let export = tool(&["export", "--all", directory]);
+        assert!(export.status.code() == Some(1) && text(&export.stderr).contains(&advice), "{export:?}");
+        assert!(tool(&["export", "--to", last_whole, directory]).status.success());
+        complaint(1, &["find", "--key", "none", directory]);
+    }
+}
+
+#[test]
+fn older_cluster_is_not_exported_for_a_newer_one_whose_dumps_are_lost() {
+    let (home, files) = released_backups();
+    let directory = home.path().to_str().expect("text");
+    files[..2].iter().for_each(|dump| change(dump, Vec::clear));
+    assert!(complaint(1, &["export", "--all", directory]).contains("has no usable backup"));
+    fill(home.path(), "older");
+    assert!(run(1, &["backups", directory]).contains("has no usable backup"));
+    assert!(complaint(2, &["export", "--all", directory]).contains("has backups of several clusters: name"));
+}

@@ -154,3 +154,66 @@ fn two_histories_of_one_cluster_id_are_never_mixed() {
         assert_eq!(Catalog::read(path, "another").unwrap().backups().count(), 0);
     }
 }
+
+/// A backup of entry 10, and files with the entries 11 to 12, 13 to 14, and 15 to 16.
+fn three_files() -> (Directory, Writer, Vec<PathBuf>) {
+    let directory = Directory::new();
+    let mut writer = directory.fill(1, 10, 100, "101 w");
+    for (first, text) in [(13, "102 w"), (15, "103 w")] {
+        writer.complete().unwrap();
+        writer.folder.refresh().unwrap();
+        let end = writer.folder.chains()[0].1;
+        writer.append(&end, &entries(first, text)).unwrap();
+    }
+    writer.complete().unwrap();
+    let paths = files(&writer.folder.path, ".entries");
+    (directory, writer, paths)
+}
+
+fn gaps(directory: &Directory) -> Vec<(std::ops::RangeInclusive<u64>, Option<u64>)> {
+    directory.catalog().folders[0].gaps().into_iter().map(|gap| (gap.missing, gap.next_backup)).collect()
+}
+
+#[test]
+fn missing_or_empty_file_of_entries_is_a_gap() {
+    for (position, is_removed, missing) in [
+        (0, true, 11..=12),
+        (1, true, 13..=14),
+        (0, false, 11..=12),
+        (1, false, 13..=14),
+        (2, false, 15..=15),
+    ] {
+        let (directory, _, paths) = three_files();
+        assert_eq!((gaps(&directory), directory.catalog().folders[0].last_entry().unwrap()), (vec![], 16));
+        match is_removed {
+            true => std::fs::remove_file(&paths[position]).unwrap(),
+            false => std::fs::write(&paths[position], "").unwrap(),
+        }
+        assert_eq!(gaps(&directory), [(missing.clone(), None)]);
+        let error = directory.catalog().folders[0].last_entry().unwrap_err().to_string();
+        assert!(error.contains(&format!("nothing after entry {}", missing.start() - 1)), "{error}");
+        assert!(directory.at(Moment::Entry(16)).unwrap_err().ends_with(&error));
+    }
+}
+
+#[test]
+fn later_backup_ends_a_gap_unless_it_is_cut() {
+    let (directory, mut writer, paths) = three_files();
+    std::fs::remove_file(&paths[1]).unwrap();
+    let later = writer.store(&dump(directory.0.path(), 15, 1, Some(103)), 103, &mut |_| ()).unwrap();
+    assert_eq!(gaps(&directory), [(13..=14, Some(15))]);
+    assert_eq!(directory.catalog().folders[0].last_entry().unwrap(), 16);
+    std::fs::remove_file(&paths[2]).unwrap();
+    assert_eq!(gaps(&directory), [], "the entries up to the backup may be on their way");
+    std::fs::write(later.path, "REDIS").unwrap();
+    assert_eq!(gaps(&directory), [(13..=15, None)]);
+}
+
+#[test]
+fn folder_that_has_lost_its_only_backup_is_not_overlooked() {
+    let (directory, writer, _) = three_files();
+    std::fs::remove_file(&files(&writer.folder.path, ".rdb")[0]).unwrap();
+    let catalog = directory.catalog();
+    assert!(catalog.folders.is_empty());
+    assert_eq!(catalog.without_backup[0].entries_without_backup(), Some(11..=16));
+}

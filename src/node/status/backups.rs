@@ -36,6 +36,8 @@ pub struct Listing {
     pub entries: Vec<(Index, Index)>,
     /// One line for each file that is damaged.
     pub unusable: Vec<String>,
+    /// One line for each run of entries that is missing.
+    pub gaps: Vec<String>,
     /// The last second that the newest entries cover; 0 if they cover none.
     pub covered_time: u64,
 }

@@ -1,0 +1,105 @@
+//! The entries that a folder is known to lack.
+//!
+//! * K8 The end of a chain is taken for the end of the history only if no file shows a later entry.
+//!
+//! A file shows an entry by its content, by its name, or by ending early. Nothing shows that the newest files are
+//! missing altogether, as a copy that was made earlier looks the same.
+
+use super::clock::{utc, Second};
+use super::error::BackupError;
+use super::folder::{Folder, Reach};
+use super::names::Name;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+/// Entries that no usable file holds, after a backup from which entries lead up to them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    pub folder: PathBuf,
+    /// The first run of missing entries. After a file that was cut, more may be missing.
+    pub missing: RangeInclusive<u64>,
+    /// The last covered time before them.
+    pub time: Option<Second>,
+    /// The entry of the backup with which restores are possible again, if there is one.
+    pub next_backup: Option<u64>,
+    /// The file that should have had the first missing entry, if it is there.
+    pub file: Option<PathBuf>,
+}
+
+impl Gap {
+    /// The last entry before the gap, which can be restored.
+    pub fn last_whole(&self) -> u64 {
+        self.missing.start() - 1
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (folder, from, to) = (self.folder.display(), self.missing.start(), self.missing.end());
+        match &self.file {
+            Some(file) => write!(f, "{} is cut or damaged at entry {from}", file.display())?,
+            None => write!(f, "{folder} lacks the entries {from} to {to}")?,
+        }
+        let time = self.time.map_or(String::new(), |time| format!(" ({})", utc(time)));
+        write!(f, ", so nothing after entry {}{time} can be restored", self.last_whole())?;
+        if let Some(index) = self.next_backup {
+            write!(f, " until the backup of entry {index}")?;
+        }
+        f.write_str("; add the files of the same folder of another node or copy")
+    }
+}
+
+impl Folder {
+    /// The last entry that any file shows.
+    pub fn last_known(&self) -> u64 {
+        let unusable = self.unusable.keys().filter_map(|path| match Name::of(path)? {
+            Name::Dump { index, .. } | Name::Entries { first: index, .. } => Some(index),
+            _ => None,
+        });
+        let usable = self.backups.iter().map(|it| it.index).chain(self.logs.iter().map(|it| it.last_known));
+        usable.chain(unusable).max().unwrap_or(0)
+    }
+
+    /// The last entry of the folder, if it can be restored (K8). The folder has a backup.
+    pub fn last_entry(&self) -> Result<u64, BackupError> {
+        match self.gaps().pop().filter(|gap| gap.next_backup.is_none()) {
+            Some(gap) => Err(BackupError::Gap(gap)),
+            None => Ok(self.last_known()),
+        }
+    }
+
+    /// In order. Only the last one can lack a `next_backup`.
+    pub fn gaps(&self) -> Vec<Gap> {
+        let chains = self.chains();
+        let next_backups = chains.iter().skip(1).map(|(backup, _)| Some(backup.index)).chain([None]);
+        chains.iter().zip(next_backups).filter_map(|((_, end), next)| self.gap_after(end, next)).collect()
+    }
+
+    fn gap_after(&self, end: &Reach, next_backup: Option<u64>) -> Option<Gap> {
+        let (from, later) = (end.index + 1, || self.logs.iter().filter(|log| log.last_known > end.index));
+        let last = match next_backup {
+            // A dump may be finished a moment before the entries up to it are saved.
+            Some(index) => later().next().map(|_| index)?,
+            None => Some(self.last_known()).filter(|last| *last >= from)?,
+        };
+        let resumes = later().map(|log| log.first).find(|first| *first > from);
+        let cut = later().find(|log| log.first <= from).map(|log| &log.path);
+        let begins_here =
+            |path: &&PathBuf| matches!(Name::of(path), Some(Name::Entries { first, .. }) if first == from);
+        Some(Gap {
+            folder: self.path.clone(),
+            missing: from..=resumes.map_or(last, |first| last.min(first - 1)),
+            time: end.tick.map(|tick| tick.second),
+            next_backup,
+            file: cut.or_else(|| self.unusable.keys().find(begins_here)).cloned(),
+        })
+    }
+
+    /// The entries before the oldest backup, if files have only such. Their backup has expired just now, or was lost.
+    pub fn entries_without_backup(&self) -> Option<RangeInclusive<u64>> {
+        let oldest = self.backups.first().map_or(u64::MAX, |backup| backup.index);
+        let earlier = || self.logs.iter().filter(|log| log.holds(log.first) && log.summary.last < oldest);
+        Some(earlier().next()?.first..=earlier().map(|log| log.summary.last).max()?)
+    }
+}
