@@ -5,7 +5,7 @@
 //! nothing by themselves, because the inner command is checked against the same user before it runs.
 
 use crate::machine::saved_files::GRANTED;
-use crate::redis::sys::api::users::User;
+use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{self, Ctx, OwnedStr, Str};
 use crate::server::tree::Tree;
 
@@ -56,6 +56,22 @@ pub fn refusal_for(user: &User, ctx: &Ctx, command: &[&Str]) -> Option<String> {
             "NOPERM this user has no permissions to run the '{}' command",
             command[0].lossy().to_ascii_lowercase()
         ),
+    })
+}
+
+/// Whether the server lets `user` run `command` in every database that clients use. A group has only database 0.
+pub fn allows_in_all_databases(user: &User, ctx: &Ctx, command: &[&Str], is_group: bool) -> bool {
+    let count = if users::has_database_rights() && !is_group { i32::MAX } else { 1 };
+    (0..count).take_while(|at| ctx.has_database(*at)).all(|at| user.check(|| at, command).is_ok())
+}
+
+/// As [`refusal_of_known`], for a command that shows the keys of all databases.
+pub fn refusal_in_any_database(ctx: &Ctx, command: &[&Str], is_group: bool) -> Option<String> {
+    let user = User::named(ctx.user_name()?)?;
+    refusal_for(&user, ctx, command).or_else(|| {
+        let name = command[0].lossy().to_ascii_uppercase();
+        (!allows_in_all_databases(&user, ctx, command, is_group))
+            .then(|| format!("NOPERM {name} needs a user with the right to all databases"))
     })
 }
 

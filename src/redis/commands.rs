@@ -8,11 +8,14 @@ use crate::redis::clients::wait::Patience;
 use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test, slots};
 use crate::redis::config::server_settings;
 use crate::redis::main_thread::get;
-use crate::redis::sys::api::{script, Ctx, Done, Str};
-use crate::redis::sys::callbacks::commands::{categorize, create, create_in, declare_unknown_keys};
+use crate::redis::sys::api::{script, users, Ctx, Done, Str};
+use crate::redis::sys::callbacks::commands::{
+    categorize, create, create_in, declare_keys_after, declare_unknown_keys,
+};
 use crate::redis::sys::callbacks::Stateless;
 use crate::redis::sys::internals::sender;
 use crate::redis::views::{fields, health, sentinel, topology};
+use crate::restore::door::KEYS_FOLLOW;
 use crate::server::info::to_text;
 use crate::server::self_test::Step;
 use crate::server::sharing::rights::Act;
@@ -41,6 +44,7 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
     })?;
     administrative(ctx, c"RAFT.DEBUG", |ctx, words| debug::debug_command(ctx, get().admin, words))?;
     administrative(ctx, c"RAFT.RESTORE", |ctx, words| restore::restore_command(ctx, get().admin, words))?;
+    declare_keys_after(ctx, c"RAFT.RESTORE", KEYS_FOLLOW)?;
     administrative(ctx, c"RAFT.GROUP", |ctx, words| groups::group_command(ctx, get().admin, words))?;
     administrative(ctx, c"RAFT.SLOTS", |ctx, words| groups::slots_command(ctx, get().admin, words))?;
     administrative(ctx, c"RAFT.BACKUP", |ctx, words| {
@@ -49,6 +53,10 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
     administrative(ctx, c"RAFT.CHANGES", |ctx, words| {
         admin::changes::changes_command(ctx, get().admin, words)
     })?;
+    if users::has_database_rights() {
+        // The server checks the database only for a command that has keys.
+        declare_unknown_keys(ctx, c"RAFT.CHANGES")?;
+    }
     administrative(ctx, c"RAFT.INFO", |ctx, _| {
         ctx.reply_bulk(to_text(&fields::all(&get().views)).as_bytes())
     })?;

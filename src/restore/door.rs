@@ -21,6 +21,7 @@ use crate::node::status::Status;
 use crate::resp::encode_command;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
+use std::ffi::CStr;
 
 pub const OWN: &str = "ERR RAFT.RESTORING is for the nodes of this cluster";
 
@@ -29,8 +30,14 @@ pub fn guise() -> Guise {
     Guise { user: b"raft restorer".to_vec(), ..Guise::publisher() }
 }
 
-/// A user needs all keys, as a plan names them too. No pattern short of `*` matches both of these.
-pub const ALL_KEYS: [&str; 2] = ["", "\u{1}any key\u{2}"];
+/// The server takes the words after this one for keys of `RAFT.RESTORE`.
+pub const KEYS_FOLLOW: &CStr = c"ALL-KEYS";
+
+/// What the server must allow a user, in each database. A user needs all keys, as a plan names them too. No pattern short
+/// of `*` matches both of these.
+pub fn rights_probe() -> [&'static [u8]; 5] {
+    [b"RAFT.RESTORE", b"STATUS", KEYS_FOLLOW.to_bytes(), b"", b"\x01any key\x02"]
+}
 
 #[derive(Clone)]
 pub struct Claim {
@@ -148,8 +155,8 @@ fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String>
         }
         _ if !is_of_job => "ERR this step needs a restore that is confirmed".into(),
         _ if !has_right() => format!(
-            "ERR by the leader's users, {} has no right to RAFT.RESTORE and to all keys, or other rights than at the plan: \
-             grant it there, or let the node that was asked lead, and plan again",
+            "ERR by the leader's users, {} has no right to RAFT.RESTORE on all keys and databases, or other rights than at \
+             the plan: grant it there, or let the node that was asked lead, and plan again",
             shown(name)
         ),
         _ => return Ok(()),

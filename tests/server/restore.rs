@@ -215,11 +215,17 @@ fn bad_input_changes_nothing_and_gets_its_reason() {
         run_all(&mut user, "AUTH ann x");
         user
     };
-    for rules in
-        ["~* +@all -@admin -@dangerous", "~* +@all -raft.restore", "~a* +raft.restore", "%R~* +raft.restore"]
-    {
+    for rules in [
+        "~* +@all -@admin -@dangerous",
+        "~* +@all -raft.restore",
+        "~a* +raft.restore",
+        "%R~* +raft.restore",
+        "%W~* +raft.restore",
+        "+raft.restore (~* +get)",
+    ] {
         assert!(as_user(rules).run("RAFT.RESTORE BACKUP dump.rdb").is_error("NOPERM"), "{rules}");
     }
+    assert!(!as_user("~a* +get (~* +raft.restore)").run("RAFT.RESTORE STATUS").is_error(""));
     let mut user = as_user("~* +raft.restore");
     assert!(user.run(&confirmation).text().contains("no plan"));
     assert!(user.run("RAFT.RESTORE CANCEL").is_ok());

@@ -13,7 +13,7 @@ use crate::redis::sys::internals::placeholder;
 use crate::server::changes;
 use crate::server::roles::Roles;
 use crate::server::views::LOADING;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -21,6 +21,8 @@ pub struct Readers {
     /// The last call of each connection that has made one.
     calls: RefCell<BTreeMap<u64, (Call, Blocked)>>,
     answered: RefCell<Vec<(Blocked, Outcome)>>,
+    /// Whether this cluster was a group at the last call.
+    is_group: Cell<bool>,
 }
 
 impl Readers {
@@ -33,8 +35,9 @@ impl Readers {
     /// A hand-over needs a turn in which no client is woken. Busy readers would leave it none.
     pub fn end_turn(&self, roles: &Roles) {
         if roles.due_hand_over().is_none() {
+            let is_group = self.is_group.get();
             for (blocked, outcome) in self.answered.take() {
-                blocked.wake(move |ctx, words| send(ctx, words, &outcome));
+                blocked.wake(move |ctx, words| send(ctx, words, &outcome, is_group));
             }
         }
     }
@@ -62,6 +65,10 @@ pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
         Ok(_) if wait::is_loading(ctx, &state.serving.roles) => return ctx.reply_error(LOADING),
         Ok(question) => question,
     };
+    state.readers.is_group.set(state.serving.slots.is_group());
+    if let Some(refusal) = acl::refusal_in_any_database(ctx, words, state.readers.is_group.get()) {
+        return ctx.reply_error(&refusal);
+    }
     let Some(blocked) = Blocked::new(ctx) else {
         return ctx.reply_error(&format!("ERR {}", tickets::SUBSCRIBED));
     };
@@ -72,8 +79,8 @@ pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 }
 
 /// The user may have lost its right while it waited (E2).
-fn send(ctx: &Ctx, words: &[&Str], outcome: &Outcome) -> Done {
-    acl::refusal_of_known(ctx, words)
+fn send(ctx: &Ctx, words: &[&Str], outcome: &Outcome, is_group: bool) -> Done {
+    acl::refusal_in_any_database(ctx, words, is_group)
         .or_else(|| acl::refusal_of_administrative(ctx, words))
         .or_else(|| changes::reply(outcome, |piece| placeholder::append_reply(ctx.client_id(), piece)).err())
         .map_or(Done, |error| ctx.reply_error(&error))

@@ -1,13 +1,14 @@
 //! `RAFT.RESTORE`: checks the caller, and hands the order to `src/restore/`.
 
 use crate::node::shared::Warrant;
+use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
 use crate::redis::admin::{rights, Admin};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
-use crate::restore::door::ALL_KEYS;
+use crate::restore::door::rights_probe;
 use crate::restore::{Local, Order, Recipe, COPIED_SETTINGS};
 use crate::server::refusals::lack_of_dataset;
 use crate::server::tree::Tree;
@@ -20,9 +21,9 @@ pub fn restore_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String> {
     let order = Order::parse(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>())?;
     let Some(warrant) = ctx.user_name().and_then(|name| warrant(ctx, state, name.bytes())) else {
-        return Ok(
-            ctx.reply_error("NOPERM RAFT.RESTORE needs a user with the right to read and write all keys")
-        );
+        return Ok(ctx.reply_error(
+            "NOPERM RAFT.RESTORE needs a user with the right to read and write all keys in all databases",
+        ));
     };
     if !state.serving.roles.is_member() {
         return Ok(ctx.reply_error(NO_CLUSTER));
@@ -55,7 +56,8 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
 /// The warrant of the user of this name, if it has the right to restore.
 pub fn warrant(ctx: &Ctx, state: &Admin, name: &[u8]) -> Option<Warrant> {
     let user = User::named(OwnedStr::new(name))?;
-    let has_right = OwnedStr::with(&["RAFT.RESTORE", "STATUS"], |command| user.may_run(ctx, command))
-        && ALL_KEYS.iter().all(|key| user.may_use(&OwnedStr::new(key)));
+    let is_group = state.serving.slots.is_group();
+    let has_right =
+        OwnedStr::with(&rights_probe(), |probe| acl::allows_in_all_databases(&user, ctx, probe, is_group));
     has_right.then(|| state.sharing.warrant(name).unwrap_or(Warrant { user: name.into(), rights: 0 }))
 }

@@ -34,6 +34,11 @@ fn check_in_database() -> Option<CheckInDatabase> {
     })
 }
 
+/// Whether the server can restrict users to databases.
+pub fn has_database_rights() -> bool {
+    check_in_database().is_some()
+}
+
 /// The context that has borrowed a user, and the name of that user.
 type Lent = (*mut RedisModuleCtx, Vec<u8>);
 

@@ -72,6 +72,30 @@ pub fn create_in<F: Fn(&Ctx, &[&Str]) -> Done + Stateless>(
 
 /// Declares that a command has keys whose positions the server cannot find. Cluster libraries then ask `COMMAND GETKEYS`.
 pub fn declare_unknown_keys(ctx: &Ctx, name: &CStr) -> Result<(), String> {
+    declare_keys(ctx, name, |spec| {
+        spec.flags = u64::from(raw::REDISMODULE_CMD_KEY_RW | raw::REDISMODULE_CMD_KEY_INCOMPLETE);
+        spec.begin_search_type = raw::RedisModuleKeySpecBeginSearchType_REDISMODULE_KSPEC_BS_UNKNOWN;
+        spec.find_keys_type = raw::RedisModuleKeySpecFindKeysType_REDISMODULE_KSPEC_FK_UNKNOWN;
+    })
+}
+
+/// Declares that a command reads and changes the keys that follow `keyword`, if it has that word.
+pub fn declare_keys_after(ctx: &Ctx, name: &CStr, keyword: &'static CStr) -> Result<(), String> {
+    declare_keys(ctx, name, |spec| {
+        let uses = raw::REDISMODULE_CMD_KEY_ACCESS | raw::REDISMODULE_CMD_KEY_UPDATE;
+        spec.flags = u64::from(raw::REDISMODULE_CMD_KEY_RW | uses);
+        spec.begin_search_type = raw::RedisModuleKeySpecBeginSearchType_REDISMODULE_KSPEC_BS_KEYWORD;
+        (spec.bs.keyword.keyword, spec.bs.keyword.startfrom) = (keyword.as_ptr(), 1);
+        spec.find_keys_type = raw::RedisModuleKeySpecFindKeysType_REDISMODULE_KSPEC_FK_RANGE;
+        (spec.fk.range.lastkey, spec.fk.range.keystep) = (-1, 1);
+    })
+}
+
+fn declare_keys(
+    ctx: &Ctx,
+    name: &CStr,
+    fill: impl FnOnce(&mut raw::RedisModuleCommandKeySpec),
+) -> Result<(), String> {
     let version = raw::RedisModuleCommandInfoVersion {
         version: 1,
         sizeof_historyentry: size_of::<raw::RedisModuleCommandHistoryEntry>(),
@@ -81,9 +105,7 @@ pub fn declare_unknown_keys(ctx: &Ctx, name: &CStr) -> Result<(), String> {
     // SAFETY: zeros mean "none" in both structures, and end the list. The server copies what it keeps.
     created(name, unsafe {
         let mut specs: [raw::RedisModuleCommandKeySpec; 2] = std::mem::zeroed();
-        specs[0].flags = u64::from(raw::REDISMODULE_CMD_KEY_RW | raw::REDISMODULE_CMD_KEY_INCOMPLETE);
-        specs[0].begin_search_type = raw::RedisModuleKeySpecBeginSearchType_REDISMODULE_KSPEC_BS_UNKNOWN;
-        specs[0].find_keys_type = raw::RedisModuleKeySpecFindKeysType_REDISMODULE_KSPEC_FK_UNKNOWN;
+        fill(&mut specs[0]);
         let info = raw::RedisModuleCommandInfo {
             version: &version,
             key_specs: specs.as_mut_ptr(),
