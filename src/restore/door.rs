@@ -3,7 +3,7 @@
 //! | step | does |
 //! |---|---|
 //! | `HELLO`, `PROOF proof` | prove the cluster's secret, as a node that forwards commands does |
-//! | `REACH` | at any node: the oldest entry that it can return to |
+//! | `REACH` | at any node: the oldest entry from which it has all later ones |
 //! | `JOB claim ..` | names the job of this connection's further steps, which `stage/` has |
 //!
 //! The secret alone opens nothing. The node of a job sends its *voucher*, a hash of the [`Claim`], to its peers among its
@@ -13,6 +13,7 @@
 //! * U6 The job's user has the right to it by the leader's own users, which have every answered change (N13). The node of
 //!   the job may lag.
 
+use super::gaps::unbroken_after;
 use super::records::{number, shown};
 use crate::limits::Secret;
 use crate::link::{challenge, proven_secret, Guise, PeerIdentity};
@@ -67,12 +68,14 @@ impl Claim {
     }
 }
 
-/// The oldest entry that a node can return to, by its log or its backups.
+/// The oldest entry that a node can return to, by its log or its backups, and after which it has no gap.
 pub fn reach(status: &Status) -> Option<u64> {
-    let is_whole = status.log.entries == status.log.current_index;
-    let saved = status.backup.listing.as_ref().and_then(|listing| listing.entries.first());
-    let logged = if is_whole { Some(0) } else { status.snapshot.last_index };
-    logged.into_iter().chain(saved.map(|(first, _)| *first)).min()
+    let base = status.log.current_index.saturating_sub(status.log.entries);
+    let saved = status.backup.listing.iter().flat_map(|listing| &listing.entries);
+    let chains: Vec<_> = saved.map(|(first, last)| *first..=*last).collect();
+    let unbroken = unbroken_after(&chains, base);
+    let logged = if base == 0 { Some(0) } else { status.snapshot.last_index };
+    logged.into_iter().chain(chains.iter().map(|chain| *chain.start()).find(|first| *first >= unbroken)).min()
 }
 
 /// This node, at the time of a step.
@@ -167,6 +170,7 @@ fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String>
 mod tests {
     use super::*;
     use crate::link::proof;
+    use crate::node::status::backups::Listing;
     use crate::node::status::MemberStatus;
 
     const IDENTITY: PeerIdentity =
@@ -209,6 +213,16 @@ mod tests {
             (Some(claim(true)), &confirmed, "END 8", false),
         ] {
             assert_eq!(step(claimed, vouched, Some(3), line).ok(), passes.then_some(Verdict::Pass), "{line}");
+        }
+    }
+
+    #[test]
+    fn reach_ends_at_a_gap() {
+        let mut status = Status::default();
+        (status.log.current_index, status.log.entries, status.snapshot.last_index) = (50, 20, Some(35));
+        for (entries, expected) in [(vec![(5, 40)], 5), (vec![(5, 9), (20, 40)], 20), (vec![(5, 9)], 35)] {
+            status.backup.listing = Some(Listing { entries, ..Listing::default() }.into());
+            assert_eq!(reach(&status), Some(expected));
         }
     }
 

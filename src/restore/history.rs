@@ -5,6 +5,7 @@
 
 use super::door::reach;
 use super::files::{failed, Tape};
+use super::gaps::{gaps, Gap};
 use super::job::Restorer;
 use super::leader::Leader;
 use super::moment::{local, Cut, Found, Moment, Search};
@@ -15,6 +16,7 @@ use crate::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use crate::log::Kind;
 use crate::node::bridge::replicas::{Chunk, Reply, Request};
 use crate::node::bridge::ToRuntime;
+use crate::node::timeline::origin;
 use crate::server::backups::none_here;
 use crate::snapshot::{survey, Depth, DumpHead, Label};
 use bytes::Bytes;
@@ -205,24 +207,38 @@ pub fn write(
             return Ok(past);
         }
     }
-    of_log(node, moment, tape, check)?.or_else(|Miss { cut, reason }| {
+    of_log(node, moment, tape, check)?.or_else(|miss| {
         let past = catalog().and_then(|catalog| {
             let files = || catalog.folders.iter().flat_map(Folder::open_files);
-            of_catalog(node, &catalog, moment, cut, tape, check)
+            of_catalog(node, &catalog, moment, &miss, tape, check)
                 .inspect_err(|_| files().for_each(|file| node.bridge.doubted_backups.add(file)))
         });
-        past.map_err(|other| format!("{reason}; {other}{}", further_back(node, moment, cut)))
+        past.map_err(|other| format!("{}; {other}{}", miss.reason, further_back(node, moment, miss.cut)))
     })
 }
 
 /// The path of the backup with this name, or of the `latest`.
 fn named(catalog: &Catalog, name: &Path) -> Result<PathBuf, String> {
-    let found = catalog.backups().filter(|backup| name == Path::new("latest") || backup.path.ends_with(name));
-    found.max_by_key(|backup| backup.time).map(|backup| backup.path.clone()).ok_or_else(|| {
-        let unusable =
-            catalog.folders.iter().flat_map(|folder| &folder.unusable).find(|(path, _)| path.ends_with(name));
-        unusable.map_or("no such backup in raft.backup-dir".into(), |(_, reason)| reason.clone())
-    })
+    let is_latest = name.as_os_str().eq_ignore_ascii_case("latest");
+    let found = catalog.backups().filter(|backup| is_latest || backup.path.ends_with(name));
+    let found = found.max_by_key(|backup| backup.time).map(|backup| &backup.path);
+    // The names of dumps begin with their times.
+    let is_meant = |path: &Path| match found {
+        Some(found) => {
+            is_latest && path.extension() == found.extension() && path.file_name() > found.file_name()
+        }
+        None => path.ends_with(name),
+    };
+    let mut unusable = catalog.folders.iter().flat_map(|folder| &folder.unusable);
+    match (found, unusable.find(|(path, _)| is_meant(path))) {
+        (Some(found), None) => Ok(found.clone()),
+        (Some(found), Some((_, reason))) => Err(format!(
+            "the latest backup is unusable: {reason}. The one before it is restored by RAFT.RESTORE BACKUP {}",
+            found.display()
+        )),
+        (None, Some((_, reason))) => Err(reason.clone()),
+        (None, None) => Err("no such backup in raft.backup-dir".into()),
+    }
 }
 
 /// Words an error of the backups. The backup thread looks at a file that seems damaged, and then lists it as such.
@@ -258,17 +274,28 @@ fn further_back(node: &'static Restorer, moment: &Moment, cut: Option<Cut>) -> S
 /// The log does not lead to the moment, though it may have the place.
 struct Miss {
     cut: Option<Cut>,
+    /// The entries after this one were searched.
+    base: u64,
     reason: String,
+}
+
+/// Whether the entries of this folder are those of this node's log. An earlier cluster may have had the same id.
+fn is_own(node: &Restorer, folder: &Folder) -> bool {
+    let history = node.bridge.identity().map(|identity| origin::history(&identity.secret));
+    let name = folder.path.file_name().unwrap_or_default().to_string_lossy();
+    // A folder that was copied under another name does not tell.
+    let named =
+        name.strip_prefix("raft-").and_then(|rest| u32::from_str_radix(rest.split_once('-')?.1, 16).ok());
+    named.is_none() || named == history
 }
 
 /// The last place of a moment that is no time and no entry, and the bytes of its entry before it.
 fn search_catalog(
     node: &Restorer,
-    catalog: &Catalog,
+    folder: &Folder,
     moment: &Moment,
     check: Check,
 ) -> Result<Option<(Found, Bytes)>, String> {
-    let Some(folder) = catalog.folders.last() else { return Ok(None) };
     for chain in folder.entries().into_iter().rev() {
         let (mut search, mut head) = (Search::new(moment.clone(), chain.start() + 1), Bytes::new());
         for entry in Entries::new(folder, chain.start() + 1..=*chain.end()) {
@@ -289,27 +316,77 @@ fn search_catalog(
     Ok(None)
 }
 
+/// The last flush or the restore that `moment` names, by the backups of this history.
+fn find_in_backups(
+    node: &Restorer,
+    own: Option<&Folder>,
+    moment: &Moment,
+    miss: &Miss,
+    check: Check,
+) -> Result<(Found, Bytes), String> {
+    let own = own.ok_or("there is no backup since this cluster was founded or recovered")?;
+    let gap = gaps(&own.entries(), miss.base).pop();
+    // Backups that lag would offer an earlier flush.
+    let found = search_catalog(node, own, moment, check)?
+        .filter(|(found, _)| miss.cut.is_none_or(|cut| cut == found.cut));
+    match (found, gap) {
+        // U8
+        (Some((Found { cut, second, .. }, _)), Some(gap)) if *moment == Moment::BeforeFlush && cut.index < gap.first => {
+            Err(format!(
+                "{gap}, and a flush may be among them. The last one before the gap is in entry {}{}: if you mean that one, \
+                 use RAFT.RESTORE ENTRY {}, and otherwise ask another node",
+                cut.index,
+                second.map_or(String::new(), |second| format!(", of {}", local(second))),
+                cut.index - 1
+            ))
+        }
+        (Some(found), _) => Ok(found),
+        (None, Some(gap)) => Err(format!("the backups do not have it, and {}", way_around(gap))),
+        (None, None) => Err("the backups do not have it".into()),
+    }
+}
+
+fn way_around(gap: Gap) -> String {
+    format!(
+        "{gap}. Ask another node, put missing files of the backups back, or return to the last moment before the gap by \
+         RAFT.RESTORE ENTRY {}",
+        gap.first - 1
+    )
+}
+
+/// The gap that hides a moment which `own` does not cover, unless that is older than all backups.
+fn gap_at(own: &Folder, base: u64, wanted: backup::Moment) -> Option<Gap> {
+    let index = match wanted {
+        backup::Moment::Entry(index) => index,
+        backup::Moment::Time(second) => own.backups.iter().rfind(|backup| backup.time < second)?.index,
+    };
+    let chains = own.entries();
+    gaps(&chains, base).into_iter().find(|gap| gap.last > index).filter(|_| *chains[0].start() <= index)
+}
+
 /// The backups may be of an earlier cluster with the same id, so nothing of this node's log is mixed with them.
 fn of_catalog(
     node: &Restorer,
     catalog: &Catalog,
     moment: &Moment,
-    known: Option<Cut>,
+    miss: &Miss,
     tape: &mut Tape,
     check: Check,
 ) -> Result<Past, String> {
+    let own = catalog.folders.iter().rfind(|folder| is_own(node, folder));
     let (wanted, found, head) = match moment {
         Moment::Time(second) => (backup::Moment::Time(*second), None, Bytes::new()),
         Moment::Entry(index) => (backup::Moment::Entry(*index), None, Bytes::new()),
         _ => {
-            // Backups that lag would offer an earlier flush.
-            let found = search_catalog(node, catalog, moment, check)?
-                .filter(|(found, _)| known.is_none_or(|cut| cut == found.cut));
-            let (found, head) = found.ok_or("the backups do not have it")?;
+            let (found, head) = find_in_backups(node, own, moment, miss, check)?;
             (backup::Moment::Entry(found.cut.index - 1), Some(found), head)
         }
     };
-    let past = catalog.at(wanted).map_err(doubting(node))?;
+    let past = catalog.at(wanted).map_err(|error| {
+        let is_uncovered = matches!(error, BackupError::NotCovered { .. });
+        let gap = own.filter(|_| is_uncovered).and_then(|own| gap_at(own, miss.base, wanted));
+        doubting(node)(error) + &gap.map_or(String::new(), |gap| format!("; {}", way_around(gap)))
+    })?;
     // A later backup was passed over only if it is damaged.
     let later = catalog.backups().filter(|it| (past.backup.index + 1..=past.index).contains(&it.index));
     later.for_each(|backup| node.bridge.doubted_backups.add(&backup.path));
@@ -320,7 +397,13 @@ fn of_catalog(
     }
     tape.write_commands(&head)?;
     let (second, pattern) = found.map_or((None, None), |found| (found.second, found.pattern));
-    let from = format!("from: {:?} and the entries after it, up to entry {}", past.backup.path, past.index);
+    let is_earlier = own.is_none_or(|own| !past.backup.path.starts_with(&own.path));
+    let from = format!(
+        "from: {:?} and the entries after it, up to entry {}{}",
+        past.backup.path,
+        past.index,
+        if is_earlier { " of AN EARLIER CLUSTER with this id" } else { "" }
+    );
     Ok(Past { lines: vec![name(moment, second), from], pattern })
 }
 
@@ -363,8 +446,8 @@ fn of_log(
     let begins = |found: &Found| bases.iter().find(|base| found.can_begin_with(base.index, base.begun()));
     let Some((found, base)) = found.as_ref().and_then(|found| Some((found, begins(found)?))) else {
         let since = bases.last().and_then(Base::begun).or(search.earliest());
-        let reason = not_covered(moment, found.is_some(), bases.last().map(|base| base.index), since);
-        return Ok(Err(Miss { cut: found.map(|found| found.cut), reason }));
+        let reason = not_covered(moment, &search, bases.last().map(|base| base.index), since);
+        return Ok(Err(Miss { cut: found.map(|found| found.cut), base: searched.first - 1, reason }));
     };
     base.write(tape)?;
     let Cut { index: cut, bytes } = found.cut;
@@ -385,11 +468,17 @@ fn name(moment: &Moment, second: Option<i64>) -> String {
     }
 }
 
-fn not_covered(moment: &Moment, is_found: bool, index: Option<u64>, since: Option<i64>) -> String {
+fn not_covered(moment: &Moment, search: &Search, index: Option<u64>, since: Option<i64>) -> String {
+    let is_found = search.cut().is_some();
     let what = match moment {
         Moment::Time(second) => format!("{} is not covered", local(*second)),
         Moment::Entry(index) => format!("entry {index} is not covered"),
         Moment::BeforeFlush if !is_found => "no FLUSHALL or FLUSHDB was found".into(),
+        Moment::BeforeRestore(id) if !is_found && search.is_abandoned() => {
+            format!(
+                "restore {id} was abandoned, and has changed nothing unless that was before this log begins"
+            )
+        }
         Moment::BeforeRestore(id) if !is_found => format!("restore {id} was not found"),
         _ => "that moment is not covered".into(),
     };

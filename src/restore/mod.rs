@@ -23,6 +23,7 @@
 mod desk;
 pub mod door;
 mod files;
+mod gaps;
 pub mod given_time;
 mod history;
 mod job;

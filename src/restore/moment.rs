@@ -98,6 +98,7 @@ impl Found {
 /// Is given the entries in their order.
 pub struct Search {
     moment: Moment,
+    first: u64,
     next: u64,
     /// The second of the entries that come now. The leader of a new term may log none.
     clock: Option<i64>,
@@ -115,6 +116,7 @@ impl Search {
         let untimed = Some(first - 1);
         Search {
             moment,
+            first,
             next: first,
             clock: None,
             earliest: None,
@@ -199,6 +201,11 @@ impl Search {
         self.found.as_ref().map(|found| found.cut)
     }
 
+    /// Whether a receipt has said that the wanted restore is abandoned.
+    pub fn is_abandoned(&self) -> bool {
+        matches!(self.moment, Moment::BeforeRestore(_)) && self.refusal.is_some()
+    }
+
     /// The first second that the entries name.
     pub fn earliest(&self) -> Option<i64> {
         self.earliest
@@ -211,6 +218,8 @@ impl Search {
                 Err(format!("{} has not come yet: it is {}", local(*wanted), local(now)))
             }
             (Moment::BeforeRestore(_), Some(found), _) | (_, Some(found), None) => Ok(Some(found.clone())),
+            // A restore whose reply was lost is abandoned after it is done, and that entry may be purged.
+            (Moment::BeforeRestore(_), ..) if self.first > 1 => Ok(None),
             (_, _, Some(refusal)) => Err(refusal.clone()),
             (Moment::Time(wanted), ..) => Ok(Some(self.before(self.next, *wanted))),
             (Moment::Entry(wanted), ..) if *wanted >= self.next => {
@@ -297,9 +306,20 @@ pub(super) mod tests {
             "DEL __raft_restore__~2~abandoned",
         ];
         let before = |id: &str| search(Moment::BeforeRestore(id.into()), &log);
-        assert!(before("1").unwrap_err().contains("abandoned"));
         let found = before("2").unwrap().unwrap();
         assert_eq!(found.cut, Cut { index: 12, bytes: entry("SET a 1").len() });
         assert_eq!((found.pattern, before("3")), (Some(b"a *".to_vec()), Ok(None)));
+    }
+
+    #[test]
+    fn only_a_whole_log_proves_that_a_restore_has_changed_nothing() {
+        let from = |first| {
+            let mut search = Search::new(Moment::BeforeRestore("1".into()), first);
+            search.take(&entry("DEL __raft_restore__~1~abandoned"));
+            assert!(search.is_abandoned());
+            search.finish(100)
+        };
+        assert!(from(1).unwrap_err().contains("has changed nothing"));
+        assert_eq!(from(11), Ok(None));
     }
 }

@@ -321,6 +321,61 @@ fn the_backups_serve_where_the_log_is_purged() {
     wait_for("the metric", PATIENCE, || cluster.number(0, "raft_backup_unusable_files") == 1);
     expect(&cluster, 0, "RAFT.BACKUP LIST", &[&format!("unusable {newest} was found damaged")]);
     expect(&cluster, 0, &by_name, &["was found damaged"]);
+    expect(
+        &cluster,
+        0,
+        "RAFT.RESTORE BACKUP latest",
+        &["the latest backup is unusable", "RAFT.RESTORE BACKUP /"],
+    );
+}
+
+#[test]
+fn flush_before_a_gap_is_not_offered_as_the_last() {
+    let _serial = serial(seconds(300));
+    let home = tempfile::tempdir().unwrap();
+    let module_arguments =
+        vec!["log-segment-size=64kb".into(), format!("backup-dir={}", home.path().display())];
+    let cluster = Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() });
+    let mut client = cluster.connect(0);
+    // A reader that stays connected would keep the log.
+    let last_entry = || ask(&cluster, 0, "RAFT.CHANGES").array()[0].integer() - 1;
+    back_up(cluster.server_at(0));
+    run_all(&mut client, "SET era older");
+    run_all(&mut client, "FLUSHALL");
+    let older = last_entry();
+    wait_for("the saved flush", PATIENCE, || {
+        client.run("RAFT.BACKUP LIST").text().ends_with(&format!(" {}", last_entry()))
+    });
+
+    assert!(client.call(&["CONFIG", "SET", "raft.backup-dir", ""]).unwrap().is_ok());
+    run_all(&mut client, "SET era newer");
+    let lost_second = next_second();
+    run_all(&mut client, "FLUSHALL");
+    let newer = last_entry();
+    wait_for("the purge", PATIENCE, || {
+        (0..2).for_each(|seed| assert!(client.call(&["SET", "a", &noise(seed, 60_000)]).unwrap().is_ok()));
+        ask(&cluster, 0, "RAFT.DEBUG COMPACT");
+        ask(&cluster, 0, &format!("RAFT.CHANGES {newer} COUNT 1")).is_error("PURGED")
+    });
+    run_all(&mut client, &format!("CONFIG SET raft.backup-dir {}", home.path().display()));
+    back_up(cluster.server_at(0));
+
+    let way_on = format!("RAFT.RESTORE ENTRY {}", older - 1);
+    assert!(expect(&cluster, 0, "RAFT.RESTORE BEFORE-FLUSH", &["there is a gap", &way_on]).is_error("ERR"));
+    for target in [format!("ENTRY {}", newer - 1), format!("TIME {lost_second}"), "UNDO 1234".into()] {
+        expect(&cluster, 0, &format!("RAFT.RESTORE {target}"), &["there is a gap", "RAFT.RESTORE ENTRY"]);
+    }
+    restore(&cluster, 0, &way_on, &["and the entries after it"]);
+    assert_eq!(client.run("GET era").text(), "older");
+
+    // Such a folder is left by a cluster that was founded again with its former id.
+    assert!(client.call(&["CONFIG", "SET", "raft.backup-dir", ""]).unwrap().is_ok());
+    let (own, other) = (std::fs::read_dir(home.path()).unwrap().flatten(), tempfile::tempdir().unwrap());
+    let own = own.map(|file| file.path()).find(|path| path.is_dir()).unwrap();
+    let name = own.file_name().unwrap().to_str().unwrap();
+    std::fs::rename(&own, other.path().join(format!("{}00000000", &name[..name.len() - 8]))).unwrap();
+    run_all(&mut client, &format!("CONFIG SET raft.backup-dir {}", other.path().display()));
+    expect(&cluster, 0, &way_on, &["AN EARLIER CLUSTER"]);
 }
 
 /// The dynamic loader starts Redis 8.0.

@@ -38,7 +38,7 @@ pub(super) fn is_own(secret: &[u8], origin: u64) -> bool {
 }
 
 /// Tells the histories of one cluster id apart, without telling anything of the secret.
-pub(super) fn history(secret: &[u8]) -> u32 {
+pub fn history(secret: &[u8]) -> u32 {
     (at(secret, 0) >> 32) as u32
 }
 
