@@ -99,6 +99,12 @@ fn join_cluster(ctx: &Ctx, state: &'static Admin, Join { addresses, force }: Joi
         return Err("this server is a replica of another one: run REPLICAOF NO ONE first".into());
     }
     if let Some(reason) = existing_data::has_none(ctx).err().filter(|_| !force) {
+        // FORCE is advised only where it would lead to a join.
+        let status = state.serving.bridge.status();
+        if matches!(status.state, State::Loading | State::Up) {
+            return Err(format!("this node is a member of cluster {} already", status.cluster_id).into());
+        }
+        check_unattached(ctx, state)?;
         return Err(format!("{reason}, which joining replaces; add FORCE to discard it").into());
     }
     let timeout_ms = module_settings::current().join_timeout_ms + GRACE_MS;
