@@ -2,7 +2,8 @@
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime;
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{Span, Timestamp, Zoned};
 
 const FORMS: &str =
@@ -72,14 +73,18 @@ impl Here {
         if text.eq_ignore_ascii_case("now") {
             return Some(Ok(self.now));
         }
-        let one = ["a ", "an "].iter().find_map(|article| text.strip_prefix(article));
-        let span: Span = one.map_or(text.to_string(), |rest| format!("1 {rest}")).parse().ok()?;
+        let lower = text.to_ascii_lowercase();
+        let one = ["a ", "an "].iter().find_map(|article| lower.strip_prefix(article));
+        let span: Span = one.map_or(lower.clone(), |rest| format!("1 {rest}")).parse().ok()?;
         // jiff also reads 14:05:30 as a duration.
         if text.contains(':') {
             return None;
         }
         if span.is_positive() {
-            return Some(Err(format!("that is a duration: write '{text} ago'")));
+            return Some(Err(format!("that is a duration: write '{} ago'", text.trim_start_matches('+'))));
+        }
+        if let Err(reason) = check_duration(text) {
+            return Some(Err(reason.into()));
         }
         // Days and longer units are those of the calendar, and need the zone.
         let earlier = self.now.checked_add(span).or_else(|_| {
@@ -92,6 +97,11 @@ impl Here {
     fn absolute(&self, words: &[&str]) -> Result<Timestamp, String> {
         let text = words.join(" ");
         let iso = text.to_ascii_uppercase().replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
+        check_dashes(&text)?;
+        Pieces::parse(&iso)
+            .ok()
+            .and_then(|pieces| pieces.to_numeric_offset())
+            .map_or(Ok(()), check_offset)?;
         if let Ok(time) = iso.parse().or_else(|_| text.parse::<Zoned>().map(|zoned| zoned.timestamp())) {
             return Ok(time);
         }
@@ -108,7 +118,7 @@ impl Here {
             return Err("write the hour from 00 to 23".into());
         }
         let (zone, abbreviation) = match name.and_then(named_zone) {
-            Some(zone) => (zone, None),
+            Some(zone) => (zone.to_fixed_offset().map_or(Ok(()), check_offset).map(|()| zone)?, None),
             None => (self.zone()?, name),
         };
         let civil = civil(&words, self.now.to_zoned(zone.clone()).date())?;
@@ -116,6 +126,52 @@ impl Here {
             return Err(format!("{} is a {:?}", civil.date(), civil.weekday()));
         }
         in_zone(civil, &zone, abbreviation)
+    }
+}
+
+/// Refuses the durations that have two meanings. jiff reads `1,000s` as one second.
+fn check_duration(text: &str) -> Result<(), &'static str> {
+    let may_be_grouped = |number: &str| {
+        let parts = number.split_once(['.', ',']);
+        parts.is_some_and(|(whole, rest)| whole.len() <= 3 && !whole.starts_with('0') && rest.len() == 3)
+    };
+    let is_iso = text.starts_with("-P") || text.starts_with("-p");
+    match () {
+        _ if is_iso => Ok(()),
+        _ if text.split(|it| !matches!(it, '0'..='9' | '.' | ',')).any(may_be_grouped) => {
+            Err("a comma or point before three digits may be a decimal point or group them: write the digits alone")
+        }
+        _ if text.split(|it: char| !it.is_alphabetic()).any(|unit| unit == "M") => {
+            Err("M may be minutes or months: write the word")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Names of files write 14:05 as `14-05`. In ISO 8601 that is 14:00 at the offset -05.
+fn check_dashes(text: &str) -> Result<(), String> {
+    let shape: String = text.chars().map(|it| if it.is_ascii_digit() { '0' } else { it }).collect();
+    let day = ["0000-00-00", "00000000"].iter().find(|day| shape.starts_with(**day)).map(|day| day.len());
+    let rest =
+        day.and_then(|day| shape[day..].strip_prefix(['T', 't', ' ', '_', '-'])?.strip_prefix("00-00"));
+    let Some(day) = day.filter(|_| rest.is_some_and(|rest| !rest.starts_with(['0', ':']))) else {
+        return Ok(());
+    };
+    let (hour, number) = (&text[day + 1..][..2], &text[day + 4..][..2]);
+    Err(format!(
+        "after the hour, -{number} may be minutes or an offset: write {hour}:{number} for minutes, or {hour}:00-{number}:00 for \
+         an offset"
+    ))
+}
+
+/// A number that no zone has as its offset is something else, such as seconds or the end of a period.
+fn check_offset(offset: Offset) -> Result<(), String> {
+    let seconds = offset.seconds();
+    match (-12 * 3600..=14 * 3600).contains(&seconds) && seconds % (15 * 60) == 0 {
+        true => Ok(()),
+        false => Err(format!(
+            "no time zone has the offset {offset}: write one time, such as 2026-12-23T14:05:30+01:00"
+        )),
     }
 }
 
@@ -146,6 +202,9 @@ fn unix(text: &str) -> Option<Result<Timestamp, String>> {
             return Some(Err(format!(
                 "that may be a date with an hour, or seconds since 1970: write @{text} for those"
             )))
+        }
+        11.. if is_bare => {
+            return Some(Err(format!("that number is neither seconds nor milliseconds since 1970: {FORMS}")))
         }
         length if is_bare && length != 10 => {
             return Some(Err(format!(
@@ -273,6 +332,10 @@ mod tests {
         "60 minutes ago",
         "59m60s ago",
         "-1h",
+        "-PT60M",
+        "An Hour Ago",
+        "2026-12-23T08:05-05",
+        "2026-12-24T01:50+12:45",
     ];
 
     fn here() -> Here {
@@ -299,6 +362,11 @@ mod tests {
             ("Dec  3 01:00:00", "2026-12-03T00:00:00Z"),
             ("2026-10-25 02:30 CEST", "2026-10-25T00:30:00Z"),
             ("2026-10-25 02:30 CET", "2026-10-25T01:30:00Z"),
+            ("2026-12-23T14-05:00", "2026-12-23T19:00:00Z"),
+            ("2026-12-23T14-0500", "2026-12-23T19:00:00Z"),
+            ("2026-12-23 14 -05", "2026-12-23T19:00:00Z"),
+            ("2026-12-23T14+01", "2026-12-23T13:00:00Z"),
+            ("1,5 hours ago", "2026-12-23T12:35:00Z"),
             ("@100", "1970-01-01T00:01:40Z"),
         ] {
             assert_eq!(second(&here(), text), wanted, "{text}");
@@ -311,6 +379,16 @@ mod tests {
             ("", "that is no time"),
             ("1405", "no unit"),
             ("2026122314", "a date with an hour"),
+            ("202612231405", "neither seconds nor"),
+            ("2026-12-23T14-05", "write 14:05 for minutes, or 14:00-05:00"),
+            ("20261223 14-05", "minutes or an offset"),
+            ("2026-12-23_14-05-30", "minutes or an offset"),
+            ("2026-12-23T14-0512", "no time zone has the offset -05:12"),
+            ("2026-12-23T14:05-20", "no time zone has the offset -20"),
+            ("2026-12-23 14:05-15:00", "no time zone has the offset -15"),
+            ("23 Dec 2026 14:05 -1500", "no time zone has the offset -15"),
+            ("1,000 seconds ago", "or group them"),
+            ("1M ago", "minutes or months"),
             ("14:05+03", "that is no time"),
             ("11/12/2026 14:05", "order of day and month"),
             ("11/12/26 14:05:00", "order of day and month"),
