@@ -41,8 +41,21 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// Says on stderr if the ends of a range are the wrong way round. An empty result would pass for "no such write".
+    pub fn say_if_reversed(&self) {
+        if let Some((from, to)) = self.from.zip(self.to).filter(|(from, to)| from > to) {
+            eprintln!("raftlog-tool: --from {from} is greater than --to {to}, so nothing is selected");
+        }
+        if self.since.zip(self.until).is_some_and(|(since, until)| since.second >= until.second) {
+            eprintln!(
+                "raftlog-tool: --since is not before --until, which is excluded, so nothing is selected"
+            );
+        }
+    }
+
     /// Says on stderr how the times were understood, and whether the log's clock passes one of them more than once.
     pub fn say_times(&self, source: &mut Source) -> Result<(), Failure> {
+        self.say_if_reversed();
         for (flag, given) in [("--since", self.since), ("--until", self.until)] {
             let Some(given) = given else { continue };
             time::say(&given, flag);

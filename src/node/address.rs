@@ -48,6 +48,8 @@ pub enum AddressError {
     InvalidHost,
     #[error("this is a wildcard address: name one that others can connect to")]
     EveryAddress,
+    #[error("the system reads a number with a leading zero as octal, which gives another host: leave the zeros out")]
+    Octal,
 }
 
 /// Longest host name (RFC 1035, 2.3.4).
@@ -63,6 +65,7 @@ impl<'a> HostPort<'a> {
                 host.parse::<std::net::Ipv6Addr>().map_err(|_| AddressError::InvalidHost)?;
                 host
             }
+            None if is_read_as_octal(host) => return Err(AddressError::Octal),
             None if is_host_name(host) => host,
             None => return Err(AddressError::InvalidHost),
         };
@@ -112,6 +115,13 @@ pub fn list(text: &str) -> Vec<String> {
     split(text).map(str::to_ascii_lowercase).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
+/// The resolver reads `192.168.001.010` as 192.168.1.8. Either reading of a loopback address is this machine.
+fn is_read_as_octal(host: &str) -> bool {
+    let differs = |part: &str| part.starts_with('0') && part.parse().is_ok_and(|number: u32| number >= 8);
+    let is_numeric = host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    is_numeric && !host.starts_with("127.") && host.split('.').any(differs)
+}
+
 fn is_host_name(host: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
     !host.is_empty() && host.len() <= MAX_HOST_BYTES && host.bytes().all(allowed)
@@ -126,6 +136,8 @@ mod tests {
         for (text, host, port, is_name) in [
             ("localhost:5001", "localhost", 5001, true),
             ("10.0.0.1:6379", "10.0.0.1", 6379, false),
+            ("192.168.001.007:1", "192.168.001.007", 1, true),
+            ("010.example:1", "010.example", 1, true),
             ("[::1]:65535", "::1", 65535, false),
             ("redis_1.default.svc:1", "redis_1.default.svc", 1, true),
         ] {
@@ -149,6 +161,7 @@ mod tests {
             ("a b:5001", InvalidHost),
             ("a\r\nb:5001", InvalidHost),
             (long.as_str(), InvalidHost),
+            ("192.168.001.010:5001", Octal),
             ("localhost:", InvalidPort),
             ("localhost:0", InvalidPort),
             ("localhost:65536", InvalidPort),

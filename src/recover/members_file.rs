@@ -83,7 +83,8 @@ pub fn parse(
             if let Err(error) = HostPort::parse_announced(address) {
                 return wrong(number, "host:port", format!("{} ({error})", shortened(address)));
             }
-            if lines.iter().any(|line| line.address == address || line.peer_address == address) {
+            let mut above = lines.iter().flat_map(|line| [&line.address, &line.peer_address]);
+            if above.any(|other| other.eq_ignore_ascii_case(address)) {
                 return wrong(
                     number,
                     "an address of its own",
@@ -91,11 +92,11 @@ pub fn parse(
                 );
             }
         }
-        if address == peer_address {
+        if address.eq_ignore_ascii_case(peer_address) {
             return wrong(number, "two addresses", format!("{address} twice"));
         }
         let id = match id {
-            "new" => None,
+            _ if id.eq_ignore_ascii_case("new") => None,
             digits => match parse_id(digits) {
                 Some(id) => Some(id),
                 None => {
@@ -176,7 +177,7 @@ mod tests {
             marked.as_bytes().to_vec(),
             marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            "# ids\r7\u{a0}a:1 a:2 # this node\rnew b:1 b:2".as_bytes().to_vec(),
+            "# ids\r7\u{a0}a:1 a:2 # this node\rNEW b:1 b:2".as_bytes().to_vec(),
         ] {
             assert_eq!(parse(Path::new("m"), &bytes, 7, &BTreeSet::new()).as_ref(), Ok(&plain), "{bytes:?}");
         }
@@ -195,6 +196,7 @@ mod tests {
             ("7 a:1 a:1", Some(1), "two addresses"),
             ("7 a:1 a:2\nnew a:2 a:3", Some(2), "found a:2, which stands above"),
             ("7 a:1 a:2\nnew a:4 a:1", Some(2), "found a:1, which stands above"),
+            ("7 a:1 a:2\nnew A:1 a:3", Some(2), "found A:1, which stands above"),
             ("7 a:1 a:2\n7 a:3 a:4", Some(2), "an id of its own"),
             ("7 a:1 a:2\n8 a:3 a:4", Some(2), "found 8, which was"),
             ("0 a:1 a:2", Some(1), "found 0"),

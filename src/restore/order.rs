@@ -82,9 +82,13 @@ impl Order {
                 [name, pattern] if is(name, "match") && wish.pattern.is_none() => {
                     wish.pattern = Some(pattern.to_vec())
                 }
-                [name, way] if is(name, "by") && is(way, "transaction") => wish.way = Some(Way::Transaction),
-                [name, way] if is(name, "by") && is(way, "swap") => wish.way = Some(Way::Swap),
-                _ => return Err(USAGE.into()),
+                [name, way] if is(name, "by") && is(way, "transaction") && wish.way != Some(Way::Swap) => {
+                    wish.way = Some(Way::Transaction)
+                }
+                [name, way] if is(name, "by") && is(way, "swap") && wish.way != Some(Way::Transaction) => {
+                    wish.way = Some(Way::Swap)
+                }
+                _ => return Err(format!("{USAGE}. {} does not fit there", shown(&option.join(&b' ')))),
             }
         }
         Ok(Order::Plan(wish))
@@ -117,6 +121,7 @@ mod tests {
             ("UNDO ../x", "not the id"),
             ("CONFIRM ab MATCH x", "write RAFT.RESTORE"),
             ("BEFORE-FLUSH MATCH", "write RAFT.RESTORE"),
+            ("BEFORE-FLUSH BY SWAP BY transaction", "\"BY transaction\" does not fit"),
             ("BEFORE-FLUSH MATCH a MATCH b", "write RAFT.RESTORE"),
         ] {
             assert!(parse(line).is_err_and(|found| found.contains(reason)), "{line}: {:?}", parse(line));

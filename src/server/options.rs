@@ -64,14 +64,17 @@ impl Arguments {
                 Found::Setting(setting) => setting,
                 Found::Foreign(name) => {
                     parsed.foreign.push(name);
-                    position += if inline.is_some() { 1 } else { 2 };
+                    position +=
+                        1 + usize::from(inline.is_none() && !is_argument(arguments.get(position + 1)));
                     continue;
                 }
             };
             position += 1;
             let value = match inline {
                 Some(value) => value,
-                None if position < arguments.len() => {
+                None if position < arguments.len()
+                    && (setting.hidden || !is_argument(arguments.get(position))) =>
+                {
                     position += 1;
                     text(arguments, position - 1)?
                 }
@@ -115,6 +118,14 @@ impl fmt::Debug for Arguments {
 fn text<A: AsRef<[u8]>>(arguments: &[A], position: usize) -> Result<&str, OptionError> {
     let argument = arguments[position].as_ref();
     std::str::from_utf8(argument).map_err(|_| OptionError::NotText { position: position + 1 })
+}
+
+/// Whether a word is `key=value` or `--key` of a known key. It is then no value of the word before it, which has lost its
+/// own, as by an empty variable of a template.
+fn is_argument<A: AsRef<[u8]>>(word: Option<&A>) -> bool {
+    let word = word.and_then(|word| std::str::from_utf8(word.as_ref()).ok()).unwrap_or_default();
+    let key = word.split_once('=').map(|(key, _)| key).or(word.starts_with("--").then_some(word));
+    key.is_some_and(|key| find(key).is_ok())
 }
 
 fn find(key: &str) -> Result<Found, OptionError> {
@@ -233,6 +244,19 @@ mod tests {
         assert_eq!(parse("cluster-password=a=b").unwrap(), vec![("cluster-password", "a=b".to_owned())]);
         assert_eq!(parse("cluster-password a=b").unwrap(), vec![("cluster-password", "a=b".to_owned())]);
         assert_eq!(parse("addr=").unwrap(), vec![("addr", String::new())]);
+    }
+
+    #[test]
+    fn key_without_a_value_does_not_swallow_the_next_argument() {
+        for line in ["backup-dir addr=a:1", "--raft.backup-dir --raft.persist=no", "backup-dir --raft.id 7"] {
+            assert!(
+                parse(line).unwrap_err().starts_with("module argument backup-dir has no value"),
+                "{line}"
+            );
+        }
+        assert_eq!(parse("sharding id=7").unwrap(), vec![("id", "7".to_owned())]);
+        assert_eq!(parse("cluster-password id=7").unwrap(), vec![("cluster-password", "id=7".to_owned())]);
+        assert_eq!(parse("backup-dir /a=b").unwrap(), vec![("backup-dir", "/a=b".to_owned())]);
     }
 
     #[test]

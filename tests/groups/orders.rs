@@ -57,6 +57,8 @@ fn a_refusal_names_the_word_or_the_form() {
         ("SLOTS MOVE 0-9 b", "use RAFT.SLOTS MOVE from-to"),
         ("SLOTS MOVE TO b", "no slot is named"),
         ("SLOTS MOVE 0-16384 TO b", "'0-16384' is neither"),
+        ("SLOTS MOVE 1,000-2,000 TO b", "write '1,000-2,000' without commas"),
+        ("SLOTS BALANCE a=1 a=0", "group a is given two weights"),
         ("SLOTS BALANCE a=-1", "'a=-1' is not group=weight"),
         ("SLOTS BALANCE a=nan", "'a=nan' is not group=weight"),
         ("SLOTS CANCEL", "use RAFT.SLOTS CANCEL move"),

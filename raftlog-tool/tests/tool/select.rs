@@ -64,3 +64,12 @@ fn find_tells_the_life_of_a_key() {
     assert_eq!((none.status.code(), none.stdout.len()), (Some(0), 0));
     assert!(text(&none.stderr).contains("no command"), "{none:?}");
 }
+
+#[test]
+fn range_that_is_the_wrong_way_round_is_named() {
+    let fixture = fixture();
+    for range in [["--from=3", "--to=1"], ["--since=10 minutes ago", "--until=1 hour ago"]] {
+        let output = tool(&[&["find", "--key=user:1"][..], &range, &[&fixture.name]].concat());
+        assert!(text(&output.stderr).contains("so nothing is selected"), "{range:?}");
+    }
+}

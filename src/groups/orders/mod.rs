@@ -51,6 +51,16 @@ impl Arguments<'_> {
     }
 
     fn slots(&self) -> Result<Slots, String> {
+        // `10,000` would be the slots 10 and 0.
+        let is_grouped = |word: &&&[u8]| {
+            word.windows(5).any(|it| matches!(it, [b'0'..=b'9', b',', b'0', b'0'..=b'9', b'0'..=b'9']))
+        };
+        if let Some(word) = self.0.iter().find(is_grouped) {
+            return Err(format!(
+                "a comma separates slots: write '{}' without commas that group digits",
+                echo(word)
+            ));
+        }
         let slots: Slots = String::from_utf8_lossy(&self.0.join(&b' ')).parse()?;
         (!slots.is_empty())
             .then_some(slots)
@@ -73,7 +83,14 @@ impl Arguments<'_> {
             Some((name_of(name.as_bytes()).ok()?, (weight * balance::UNIT as f64).ceil() as u64))
         };
         let wrong = |item| format!("'{}' is not group=weight, with a weight from 0 to 1000000", echo(item));
-        self.items().map(|item| weight(item).ok_or_else(|| wrong(item))).collect()
+        let mut weights = BTreeMap::new();
+        for item in self.items() {
+            let (name, weight) = weight(item).ok_or_else(|| wrong(item))?;
+            if weights.insert(name.clone(), weight).is_some_and(|earlier| earlier != weight) {
+                return Err(format!("group {name} is given two weights"));
+            }
+        }
+        Ok(weights)
     }
 }
 
