@@ -3,6 +3,7 @@
 use crate::node::server::Kind;
 use crate::redis::config::{descriptors, module_settings, removed};
 use crate::redis::sys::api::Ctx;
+use crate::redis::sys::internals::notifications;
 use crate::redis::sys::process::{crash, signals};
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -218,7 +219,8 @@ pub fn drop_master(ctx: &Ctx, is_member: bool) -> Result<(), String> {
     ctx.call(&["REPLICAOF", "NO", "ONE"]).map(drop)
 }
 
-/// Returns an error if the server's settings do not allow the module to run. Also records where the server listens.
+/// Returns an error if the server's settings do not allow the module to run. Also records where the server listens,
+/// and where it keeps `notify-keyspace-events`.
 pub fn check(ctx: &Ctx) -> Result<(), String> {
     let is = |name: &str, value: &str| -> Result<bool, String> { Ok(ctx.config_get(name)? == value) };
     if is("cluster-enabled", "yes")? {
@@ -241,5 +243,5 @@ pub fn check(ctx: &Ctx) -> Result<(), String> {
     // A server built without TLS has no `tls-port`.
     listening.extend(ctx.config_get("tls-port").map(|port| ("tls-port", port)));
     LISTENING.get_or_init(|| listening);
-    Ok(())
+    notifications::find(ctx)
 }

@@ -1,0 +1,148 @@
+//! Keeps the keyspace notifications of chosen keys from clients. Other modules still get them.
+//!
+//! `notifyKeyspaceEvent` calls the modules first, and looks at `notify-keyspace-events` only then. So the callback takes
+//! the class of a hidden event out of that variable. The next event or command puts it back. This covers every source of
+//! events: commands, the feed, expiry and eviction.
+
+use super::symbol;
+use crate::redis::sys::api::{api, Ctx, Locked, OwnedStr, Str, OK};
+use crate::redis::sys::callbacks::filter;
+use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
+use std::cell::{Cell, RefCell};
+use std::ffi::{c_char, c_int, c_void, CStr};
+
+const SETTING: &str = "notify-keyspace-events";
+/// All classes of events, including those of newer servers. The keys of a load are never announced to clients.
+const CLASSES: c_int = (ALTERED - 1) & !(raw::REDISMODULE_NOTIFY_LOADED as c_int);
+/// A bit that no server uses. It tells the altered value from one that `CONFIG SET` has written since.
+const ALTERED: c_int = 1 << 29;
+/// Asks `dladdr1` for the entry of the symbol table.
+const RTLD_DL_SYMENT: c_int = 1;
+
+pub struct Notification<'n> {
+    pub database: i32,
+    /// Such as `set` or `expired`.
+    pub event: &'n [u8],
+    pub key: &'n [u8],
+}
+
+type Rule = Box<dyn Fn(&Ctx, &Notification) -> bool>;
+
+struct Screen {
+    /// `server.notify_keyspace_events`.
+    flags: *mut c_int,
+    /// The value of the setting, while `flags` is altered.
+    configured: Cell<Option<c_int>>,
+    rules: RefCell<Vec<Rule>>,
+}
+
+static SCREEN: Locked<Screen> = Locked::new();
+
+/// Finds the variable at load: it is the only number in `server` that follows two changes of the setting.
+pub fn find(ctx: &Ctx) -> Result<(), String> {
+    let (configured, mut places) = (flags(), numbers_of_server()?);
+    for probe in ["g$z", "lhe"] {
+        ctx.call(&["CONFIG", "SET", SETTING, probe])?;
+        // SAFETY: each place is within `server`.
+        places.retain(|place| unsafe { place.read_volatile() } == flags());
+    }
+    let [flags] = places[..] else {
+        return Err(format!(
+            "cannot find {SETTING} in this server's memory: use a server that docs/compatibility.md lists"
+        ));
+    };
+    // SAFETY: this is the variable, which only the main thread uses. The text of `CONFIG GET` may lack some of its bits.
+    unsafe { flags.write(configured) };
+    SCREEN.get_or_init(|| Screen { flags, configured: Cell::new(None), rules: RefCell::default() });
+    Ok(())
+}
+
+fn numbers_of_server() -> Result<Vec<*mut c_int>, String> {
+    let (server, mut entry) = (symbol(c"server")?, std::ptr::null_mut::<c_void>());
+    // SAFETY: the loader fills both results, and the entry lives as long as the program.
+    let bytes = unsafe {
+        let is_found = libc::dladdr1(server, &mut std::mem::zeroed(), &mut entry, RTLD_DL_SYMENT) != 0;
+        entry.cast::<libc::Elf64_Sym>().as_ref().filter(|_| is_found).map_or(0, |it| it.st_size as usize)
+    };
+    Ok((0..bytes / size_of::<c_int>()).map(|at| server.cast::<c_int>().wrapping_add(at)).collect())
+}
+
+fn flags() -> c_int {
+    // SAFETY: plain call.
+    unsafe { api!(RedisModule_GetNotifyKeyspaceEvents)() }
+}
+
+fn screen() -> &'static Screen {
+    SCREEN.get().expect("found at load")
+}
+
+/// Whether `notify-keyspace-events` names any class.
+pub fn are_on() -> bool {
+    screen().configured.get().unwrap_or_else(flags) != 0
+}
+
+/// From now on `is_hidden` sees each event, whatever `notify-keyspace-events` says. It must not write. Each write pays for
+/// a callback until the process ends, so call this once, and only when there is something to hide.
+pub fn hide(is_hidden: impl Fn(&Ctx, &Notification) -> bool + 'static) {
+    let (ctx, mut rules) = (Ctx::lasting(), screen().rules.borrow_mut());
+    if rules.is_empty() {
+        // SAFETY: the callback is a function of this module, which is never unloaded.
+        let result =
+            unsafe { api!(RedisModule_SubscribeToKeyspaceEvents)(ctx.pointer(), CLASSES, Some(on_event)) };
+        assert_eq!(result, OK, "a subscription cannot fail");
+        filter::register(ctx, true, |_| screen().restore()).expect("a server takes any number of filters");
+    }
+    rules.push(Box::new(is_hidden));
+}
+
+/// Announces an event as the server would, in the selected database. `class` is its letter in `notify-keyspace-events`.
+pub fn announce(ctx: &Ctx, class: char, event: &CStr, key: &[u8]) {
+    let class = match class {
+        'g' => raw::REDISMODULE_NOTIFY_GENERIC,
+        'h' => raw::REDISMODULE_NOTIFY_HASH,
+        'x' => raw::REDISMODULE_NOTIFY_EXPIRED,
+        'e' => raw::REDISMODULE_NOTIFY_EVICTED,
+        _ => unreachable!("the module announces no event of class {class}"),
+    };
+    let key = OwnedStr::new(key);
+    // SAFETY: the server copies the name of the event, and takes a reference of its own to the key.
+    unsafe {
+        api!(RedisModule_NotifyKeyspaceEvent)(ctx.pointer(), class as c_int, event.as_ptr(), key.pointer())
+    };
+}
+
+impl Screen {
+    fn restore(&self) {
+        if let Some(configured) = self.configured.take().filter(|_| flags() & ALTERED != 0) {
+            // SAFETY: the variable of `find`, under the server's lock.
+            unsafe { self.flags.write(configured) };
+        }
+    }
+
+    fn leave_out(&self, class: c_int) {
+        let configured = flags();
+        if configured & class != 0 {
+            self.configured.set(Some(configured));
+            // SAFETY: the variable of `find`, under the server's lock.
+            unsafe { self.flags.write(configured & !class | ALTERED) };
+        }
+    }
+}
+
+unsafe extern "C" fn on_event(
+    ctx: *mut RedisModuleCtx,
+    class: c_int,
+    event: *const c_char,
+    key: *mut RedisModuleString,
+) -> c_int {
+    let (ctx, event, key) = (Ctx::enter(ctx), CStr::from_ptr(event).to_bytes(), Str::at(key).bytes());
+    let (screen, notification) = (screen(), Notification { database: ctx.selected_database(), event, key });
+    // Each rule sees the event, as it may keep a record.
+    let is_hidden =
+        screen.rules.borrow().iter().fold(false, |so_far, rule| rule(ctx, &notification) | so_far);
+    screen.restore();
+    if is_hidden {
+        screen.leave_out(class);
+    }
+    OK
+}
