@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 const SEEDS_PERIOD: Duration = Duration::from_secs(1);
 /// The least time from the start of one slice to that of the next. By default a slice takes less than half of it.
-const SLICE_PERIOD: Duration = Duration::from_millis(2);
+pub(super) const SLICE_PERIOD: Duration = Duration::from_millis(2);
 
 pub struct Desk {
     pub(super) bridge: Arc<Bridge>,

@@ -3,9 +3,11 @@
 use super::call::{bulks, text, Failure, Outcome, To, Words, BROKEN};
 use super::desk::Desk;
 use super::steps::recipient;
-use crate::link::join::{moved_to, Conversation, JoinClient};
+use crate::link::join::{moved_to, Conversation, JoinClient, JoinError};
 use crate::resp::Reply;
+use crate::server::views::NO_CLUSTER;
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 const NAME: &[u8] = b"RAFT.STEP";
@@ -77,6 +79,15 @@ impl Line {
         let (mut open, index) = (self.open.take().map_or_else(|| self.connect(), Ok)?, index.map(text));
         let command: Vec<&[u8]> = [&b"RAFT.CHANGES"[..]].into_iter().chain(index.as_deref()).collect();
         self.exchange(&mut open, &command, true, self.timeout).inspect(|_| self.open = Some(open))
+    }
+
+    /// Whether this address itself shows that no node of a cluster is there. It follows no redirection.
+    pub fn is_vacant(&self, address: &str) -> bool {
+        match (JoinClient { tls: None, credentials: None, timeout: CONNECT_TIMEOUT }).converse(address) {
+            Err(JoinError::Connect { source, .. }) => source.kind() == ErrorKind::ConnectionRefused,
+            Err(_) => false,
+            Ok(_) => self.greet(address).is_err_and(|failure| failure.reason() == NO_CLUSTER),
+        }
     }
 
     /// The connection must be dropped after a failure.

@@ -6,6 +6,7 @@ mod orders;
 mod search;
 mod simulation;
 mod stories;
+mod survey;
 
 /// The number in this variable of the environment, if it is set.
 fn variable(name: &str) -> Option<u64> {

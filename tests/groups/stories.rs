@@ -1,6 +1,6 @@
 //! Single runs of the model that the search cannot reach, and the simulation seldom or never.
 
-use crate::model::{wish, Setup, Way, World, Write};
+use crate::model::{order, wish, Setup, Way, World, Write};
 use redisraft::server::slots::Slots;
 use std::rc::Rc;
 
@@ -43,4 +43,18 @@ fn a_fence_that_the_source_has_lost_does_not_count() {
     world.elect(&setup, 0, 0, false);
     run_until(&mut world, &setup, "NEXT");
     assert_eq!(world.groups[1].committed.map.own().moves[0].message, "the source was replaced");
+}
+
+#[test]
+fn take_sweeps_the_copies_of_a_broken_move_and_cancels_it() {
+    let (mut world, setup) = (World::new(2, &["counter".into()]), Setup::default());
+    assert!(world.order(&setup, 1, wish(&world.groups[0].committed.map, "m", &Slots::all())));
+    run_until(&mut world, &setup, "FENCE");
+    assert_eq!(world.groups[1].leader.data.counters.len(), 1);
+    assert!(world.order(&setup, 1, order(&[b"SILENT", b"a", b"lost"])));
+    while world.groups[1].leader.data.map.served().is_empty() {
+        assert!(world.order(&setup, 1, order(&[b"TAKE", b"0-16383"])));
+    }
+    let taken = &world.groups[1].leader.data;
+    assert_eq!((taken.counters.len(), taken.map.own().moves[0].state.name()), (0, "cancelled"));
 }

@@ -3,9 +3,11 @@
 mod balance;
 mod lists;
 mod run;
+mod survey;
 
 pub use lists::{describe, List};
 pub use run::run;
+pub use survey::{Found, Survey};
 
 use crate::node::address::HostPort;
 use crate::server::slots::{check_name, Slots};

@@ -2,9 +2,9 @@
 //!
 //! An order checks all that it can before its first change.
 
-use super::{balance, describe, Order};
+use super::{balance, describe, Found, Order, Survey};
 use crate::groups::call::{first, map_in, text, Failure, To, Words};
-use crate::groups::desk::{random_name, Desk};
+use crate::groups::desk::{random_name, Desk, SLICE_PERIOD};
 use crate::groups::facts::Facts;
 use crate::groups::line::Line;
 use crate::node::bridge::Answer;
@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 /// For how long a step is repeated at a group that elects a leader.
 const PATIENCE: Duration = Duration::from_secs(5);
 const PERIOD: Duration = Duration::from_millis(50);
+/// For how long `RESUME` waits for the other groups to find its original silent, and how often it asks them.
+const SIGHTING_PATIENCE: Duration = Duration::from_secs(8);
+const SIGHTING_PERIOD: Duration = Duration::from_millis(250);
 
 struct Clerk {
     desk: &'static Desk,
@@ -32,8 +35,8 @@ pub fn run(desk: &'static Desk, order: Order) -> Result<Answer, String> {
         Order::Join { name, seeds } => clerk.join(&name, &seeds).map(done),
         Order::Resume { addresses, is_forced } => clerk.resume(&addresses, is_forced).map(done),
         Order::Leave => clerk.leave().map(done),
-        Order::Forget(name) => clerk.announce(&[b"FORGET", name.as_bytes()]).map(done),
-        Order::Take(slots) => clerk.announce(&[b"TAKE", &text(slots)]).map(done),
+        Order::Forget(name) => clerk.forget(&name).map(done),
+        Order::Take(slots) => clerk.take(&slots).map(done),
         Order::Discard(slots) => clerk.announce(&[b"DISCARD", &text(slots)]).map(done),
         Order::Cancel(names) => clerk.cancel(&names),
         Order::Move { slots, target, waits } => clerk.move_slots(slots, target, waits),
@@ -117,6 +120,33 @@ impl Clerk {
         self.exchange().map(drop)
     }
 
+    /// Each `TAKE` sweeps a slice of what a move has left in these slots, and the last one takes them.
+    fn take(&mut self, slots: &Slots) -> Result<(), Failure> {
+        self.exchange()?;
+        while !slots.difference(&map_in(self.here(&[b"TAKE", &text(slots)])?)?.served()).is_empty() {
+            std::thread::sleep(SLICE_PERIOD);
+        }
+        self.exchange().map(drop)
+    }
+
+    /// The silent group may have completed a move of which only its source knows, so each possible source must answer.
+    fn forget(&mut self, name: &str) -> Result<(), Failure> {
+        let map = self.exchange()?;
+        if map.member(name)?.is_silent() {
+            for source in map.sources(&Slots::all()).iter().filter(|source| *source != name) {
+                let reply = self.sync(&map, source).map_err(|failure| {
+                    format!(
+                        "{}; slots may have moved from it to group {name}: wait for it, or TAKE its slots first",
+                        failure.reason()
+                    )
+                })?;
+                map_in(reply.clone())?.check_no_fence_for(name)?;
+                self.hear(reply)?;
+            }
+        }
+        self.announce(&[b"FORGET", name.as_bytes()])
+    }
+
     /// Makes the log unreadable for the releases that would ignore a map.
     fn need_groups(&mut self) -> Result<(), Failure> {
         self.own.send_step(&[b"NEED"], true).map(drop)
@@ -175,55 +205,37 @@ impl Clerk {
         if !own.is_suspended(&cluster_id) {
             return self.meet(&own, addresses);
         }
-        let (mut merged, mut maps, mut asked) = (own.clone(), Vec::<Map>::new(), Vec::new());
-        loop {
-            let unheard = merged.members().filter(|(name, _)| maps.iter().all(|map| map.name != *name));
-            let known = unheard
-                .map(|(_, group)| group)
-                .chain([own.own()])
-                .flat_map(|it| &it.nodes)
-                .map(|it| &it.addr);
-            let Some(address) = addresses.iter().chain(known).find(|it| !asked.contains(*it)).cloned() else {
-                break;
-            };
-            asked.push(address.clone());
-            let Ok([map, their_id]) = self.at_any([&address], &[b"MAP"]).and_then(first) else { continue };
-            let map = Map::decode(&map)?;
-            if map.deployment == own.deployment && map.name != own.name {
-                merged.merge(&map);
-                maps.push(map);
-            } else if map.deployment == own.deployment
-                && !map.is_suspended(&String::from_utf8_lossy(&their_id))
-            {
-                return Err(format!(
-                    "group {} still runs at {address}, and this one would replace it: stop it first",
-                    own.name
-                )
-                .into());
+        let since = Instant::now();
+        let survey = loop {
+            let survey = self.survey(&own, addresses)?;
+            match (survey.doubts(), survey.sighting()) {
+                _ if is_forced => break survey,
+                (doubts, _) if !doubts.is_empty() => return Err(doubts.join("; ").into()),
+                (_, None) => break survey,
+                (_, Some(sighting)) if since.elapsed() >= SIGHTING_PATIENCE => return Err(sighting.into()),
+                _ => std::thread::sleep(SIGHTING_PERIOD),
             }
-        }
-        let lost = merged.owned().intersection(&own.owners.differences(&merged.owners));
-        match merged.others().find(|(name, _)| maps.iter().all(|map| map.name != *name)) {
-            _ if is_forced => {}
-            Some((name, _)) => {
-                return Err(format!("group {name} does not answer: add the host:port of one of its nodes, or FORCE if it is lost").into())
-            }
-            None if maps.is_empty() => {
-                let reason = "groups may have joined after the backup: add the host:port of one that answers, or FORCE if there is none";
-                return Err(Failure::Lasting(reason.into()));
-            }
-            None if !lost.is_empty() => {
-                return Err(format!(
-                    "the slots {lost} have come to this group after its backup: restore a later one, or add FORCE to serve them with the keys that are here"
-                )
-                .into())
-            }
-            None => {}
-        }
+        };
         self.need_groups()?;
-        let maps: Words = maps.iter().map(Map::encode).collect();
+        let maps: Words = survey.maps().map(Map::encode).collect();
         self.here(&[&b"RESUME"[..]].into_iter().chain(maps.iter().map(Vec::as_slice)).collect::<Vec<_>>())
             .map(drop)
+    }
+
+    fn survey(&self, own: &Map, addresses: &[String]) -> Result<Survey, Failure> {
+        let (mut survey, status) = (Survey::new(own), self.desk.bridge.status());
+        while let Some(address) = survey.next_address(addresses) {
+            let mut line = Line::new(self.desk, To::Address(address.clone()));
+            let found = match line.step(&[b"MAP"]).and_then(first) {
+                Ok([map, id]) => Found::Map(Map::decode(&map)?.into(), String::from_utf8_lossy(&id).into()),
+                Err(_) if status.members.iter().any(|it| it.addr == address) || line.is_vacant(&address) => {
+                    Found::Vacant
+                }
+                Err(failure) => Found::Unclear(failure.reason().into()),
+            };
+            survey.note(&address, found)?;
+        }
+        Ok(survey)
     }
 
     /// Exchanges maps at these addresses. Groups that have all changed theirs at once find each other in no other way.
@@ -330,6 +342,12 @@ impl Clerk {
             }
             if waits {
                 self.exchange()?;
+            }
+            if let Some(name) = names.iter().find(|name| moves().all(|(_, it)| it.name != **name)) {
+                return Err(format!(
+                    "move {name} is no longer listed, and may not have succeeded: see RAFT.GROUP LIST"
+                )
+                .into());
             }
             let lines: Vec<String> = moves().map(|(target, it)| describe(target, it)).collect();
             let are_well = moves().all(|(_, it)| it.state.is_open() || it.state == MoveState::Done);

@@ -201,7 +201,15 @@ impl Steps {
             }
             [b"LEAVE"] => map.leave()?,
             [b"FORGET", group] => map.forget(check_name(group)?)?,
-            [b"TAKE", slots] => map.take(&parse(slots)?)?,
+            [b"TAKE", slots] => {
+                let slots = parse(slots)?;
+                map.prepare_taking(&slots)?;
+                // The mover cannot be left to sweep: it may wait long for the lost group.
+                match map.unswept.overlaps(&slots) {
+                    true => self.target.sweep(server, map)?,
+                    false => map.take(&slots)?,
+                }
+            }
             [b"DISCARD", slots] => map.discard(&parse(slots)?)?,
             _ => return self.target.take(server, context, map, step),
         }

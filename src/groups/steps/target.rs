@@ -123,7 +123,8 @@ impl Target {
         ])
     }
 
-    fn sweep(&mut self, server: &mut impl Server, map: &mut Map) -> Result<(), Failure> {
+    /// Deletes a slice of the keys of the unswept slots.
+    pub fn sweep(&mut self, server: &mut impl Server, map: &mut Map) -> Result<(), Failure> {
         let (slots, epoch, cursor) = std::mem::take(&mut self.sweep);
         let cursor = if slots == map.unswept && epoch == map.owners.epoch() { cursor } else { 0 };
         let mut keys = Vec::new();

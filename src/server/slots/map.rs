@@ -171,6 +171,12 @@ impl Map {
         self.arriving.is_some() || !self.unswept.is_empty() || !self.stranded.is_empty()
     }
 
+    /// The slots that may have keys here and are not served.
+    pub fn hidden(&self) -> Slots {
+        let others = self.arriving.iter().map(|it| &it.slots).chain([&self.unswept, &self.stranded]);
+        others.fold(self.fenced(), |all, slots| all.union(slots))
+    }
+
     pub fn is_arriving(&self, attempt: &str) -> bool {
         self.arriving.as_ref().is_some_and(|it| it.attempt == attempt)
     }
@@ -338,13 +344,42 @@ impl Map {
         }
     }
 
-    /// Owns slots without a move.
-    pub fn take(&mut self, slots: &Slots) -> Result<(), String> {
+    /// Fails if the group `name` may own slots that this one has fenced for it.
+    pub fn check_no_fence_for(&self, name: &str) -> Result<(), String> {
+        self.fence.iter().find(|it| it.target == name).map_or(Ok(()), |Fence { slots, .. }| {
+            Err(format!(
+                "group {name} may own the slots {slots}: restore it, or use RAFT.SLOTS TAKE at group {}",
+                self.name
+            ))
+        })
+    }
+
+    fn check_taking(&self, slots: &Slots) -> Result<(), String> {
         let mut holders = self.sources(&slots.difference(&self.stranded));
         holders.extend(self.fence.iter().filter(|it| it.slots.overlaps(slots)).map(|it| it.target.clone()));
-        if let Some(name) = holders.iter().find(|name| self.member(name).is_ok_and(|it| !it.is_silent())) {
-            return Err(format!("group {name} answers, and its keys would be lost: use RAFT.SLOTS MOVE"));
+        match holders.iter().find(|name| self.member(name).is_ok_and(|it| !it.is_silent())) {
+            Some(name) => {
+                Err(format!("group {name} answers, and its keys would be lost: use RAFT.SLOTS MOVE"))
+            }
+            None => Ok(()),
         }
+    }
+
+    /// Cancels the moves of these slots to this group, which leaves their copies to the sweep.
+    pub fn prepare_taking(&mut self, slots: &Slots) -> Result<(), String> {
+        self.check_taking(slots)?;
+        while let Some(at) =
+            self.own().moves.iter().position(|it| it.state.is_open() && it.left.overlaps(slots))
+        {
+            self.cancel(&self.own().moves[at].name.clone())?;
+            self.report().moves[at].message = "its slots were taken without their keys".into();
+        }
+        Ok(())
+    }
+
+    /// Owns slots without a move. The caller has swept them, as what a move leaves is incomplete and outdated (S7).
+    pub fn take(&mut self, slots: &Slots) -> Result<(), String> {
+        self.check_taking(slots)?;
         let version = self.version_for_taking(&Slots::all());
         self.set_owners(self.owners.with(slots, &self.name, version), slots);
         Ok(())

@@ -4,7 +4,7 @@ use super::refuses;
 use crate::backups::back_up;
 use crate::restore::restore;
 use crate::sharing::users;
-use cluster::{seconds, serial, wait_for, Cluster, Deployment, Options, PATIENCE};
+use cluster::{seconds, serial, slow_script, wait_for, Cluster, Deployment, Options, PATIENCE};
 
 fn options() -> Options {
     Options { size: 1, module_arguments: vec!["share-config=yes".into()], ..Options::default() }
@@ -46,6 +46,28 @@ fn a_group_whose_backup_knows_no_other_one_resumes_only_by_force() {
     refuses(&deployment, 0, "RAFT.GROUP RESUME", "groups may have joined after the backup");
     deployment.order(0, "RAFT.GROUP RESUME FORCE");
     assert_all(&deployment, "saved");
+}
+
+#[test]
+fn a_copy_does_not_replace_an_original_that_is_busy_or_frozen() {
+    let _serial = serial(seconds(120));
+    let (mut deployment, home) = (Deployment::start(2, &options()), tempfile::tempdir().unwrap());
+    deployment.order(1, &format!("CONFIG SET raft.backup-dir {}", home.path().display()));
+    let copy = from_backup(&back_up(deployment.groups[1].server_at(0)));
+    let mut original = std::mem::replace(&mut deployment.groups[1], copy);
+    let (mut slow, mut other) = (original.connect(0), original.connect(0));
+    let resume = resume(&deployment, 1);
+
+    assert!(other.run("CONFIG SET busy-reply-threshold 10").is_ok());
+    slow.send(&["EVAL", &slow_script(PATIENCE, "return 1"), "0"]).unwrap();
+    wait_for("the script", PATIENCE, || other.run("PING").is_error("BUSY"));
+    refuses(&deployment, 1, &resume, "BUSY");
+    assert!(other.run("SCRIPT KILL").is_ok());
+    slow.receive().unwrap();
+
+    original.server(0).pause();
+    refuses(&deployment, 1, &resume, "may still run");
+    deployment.order(1, &format!("{resume} FORCE"));
 }
 
 #[test]

@@ -19,6 +19,11 @@ fn step(all: &Deployment, group: usize, words: &[&[u8]]) -> Map {
 impl HeldMove {
     /// Returns when `b` has a copy of each key.
     pub fn begin(all: &Deployment) -> HeldMove {
+        HeldMove::of(all, "1-16383")
+    }
+
+    /// The same for these slots, which must have all keys.
+    pub fn of(all: &Deployment, slots: &str) -> HeldMove {
         let a = step(all, 0, &[b"MAP"]);
         // With the addresses of `a`, each call of `c` is refused at once.
         let newcomer = Map::new(&a.deployment, "c", &"c".repeat(32), a.own().nodes.clone());
@@ -27,7 +32,7 @@ impl HeldMove {
         c.arrive("hold");
         assert!(step(all, 0, &[b"FENCE", &c.encode()]).is_fenced_for("hold"));
         // `RAFT.SLOTS MOVE` would wait some seconds for an answer of `c`.
-        step(all, 1, &[b"WANT", &a.encode(), b"held", b"1-16383"]);
+        step(all, 1, &[b"WANT", &a.encode(), b"held", slots.as_bytes()]);
         wait_copied(all);
         HeldMove { c }
     }

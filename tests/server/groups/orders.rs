@@ -1,5 +1,6 @@
 //! `RAFT.GROUP` and `RAFT.SLOTS` as an administrator meets them.
 
+use super::held::HeldMove;
 use super::{refuses, small};
 use cluster::{fetched_server, serial, wait_for, Cluster, Deployment, Options, PATIENCE};
 
@@ -87,6 +88,52 @@ fn the_slots_of_a_lost_group_are_taken_and_it_stops_serving_when_it_returns() {
     all.order(1, "RAFT.SLOTS DISCARD 8192-16383");
     all.order(1, "RAFT.SLOTS BALANCE WAIT");
     assert_eq!(all.order(1, "GET foo"), "new");
+}
+
+#[test]
+fn take_does_not_serve_the_copies_of_a_broken_move() {
+    let _serial = serial(cluster::PATIENCE);
+    let mut all = small(2);
+    all.groups[0].client().repeat(&["EVAL", "for i = 1, 1000 do redis.call('SET', '{k}' .. i, i) end", "0"]);
+    let _held = HeldMove::begin(&all);
+    all.groups[0].kill(0);
+    wait_for("a and c to be silent", PATIENCE, || {
+        all.order(1, "RAFT.GROUP LIST").matches("SILENT").count() == 2
+    });
+    all.order(1, "RAFT.SLOTS TAKE 0-16383 FORCE");
+    assert_eq!(all.order(1, "DBSIZE"), "0");
+    assert!(all.order(1, "RAFT.SLOTS MOVES").contains("move held cancelled"));
+}
+
+#[test]
+fn a_group_is_not_forgotten_while_another_has_a_fence_for_it() {
+    let _serial = serial(cluster::PATIENCE);
+    let all = small(2);
+    let _held = HeldMove::begin(&all);
+    wait_for("c to be silent", PATIENCE, || all.order(1, "RAFT.GROUP LIST").contains("SILENT"));
+    refuses(
+        &all,
+        1,
+        "RAFT.GROUP FORGET c",
+        "may own the slots 0: restore it, or use RAFT.SLOTS TAKE at group a",
+    );
+}
+
+#[test]
+fn a_wait_for_a_move_fails_if_its_target_is_forgotten() {
+    let _serial = serial(cluster::PATIENCE);
+    let mut all = small(2);
+    // This move waits behind the held one.
+    let _held = HeldMove::of(&all, "100-16383");
+    wait_for("c to be silent", PATIENCE, || all.order(0, "RAFT.GROUP LIST").contains("SILENT"));
+    let mut waiting = all.groups[0].connect(0);
+    waiting.send(&["RAFT.SLOTS", "MOVE", "1-99", "TO", "b", "WAIT"]).unwrap();
+    wait_for("the move", PATIENCE, || all.order(0, "RAFT.SLOTS MOVES").contains("1-99"));
+    all.groups[1].kill(0);
+    wait_for("b to be silent", PATIENCE, || all.order(0, "RAFT.GROUP LIST").matches("SILENT").count() == 2);
+    all.order(0, "RAFT.GROUP FORGET b");
+    let reply = waiting.receive().unwrap();
+    assert!(reply.is_error("ERR") && reply.text().contains("no longer listed"), "{reply}");
 }
 
 #[test]
