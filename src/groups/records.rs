@@ -2,6 +2,7 @@
 
 use super::call::Failure;
 use crate::resp::{encode_command, parse_command, Limits};
+use crate::server::slots::Lapse;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record<'r> {
@@ -13,6 +14,8 @@ pub enum Record<'r> {
         form: Form,
         value: &'r [u8],
     },
+    /// What has happened to a key behind the fence. Release 0.3 does not know this record.
+    Lapse(&'r [u8], Lapse),
     /// Of the table of `RAFT.ONCE`.
     Once {
         field: &'r [u8],
@@ -33,6 +36,7 @@ impl<'r> Record<'r> {
     pub fn encode(self, out: &mut Vec<u8>) {
         match self {
             Record::Absent(key) => encode_command(out, &[b"a", key]),
+            Record::Lapse(key, lapse) => encode_command(out, &[b"l", key, lapse.event()]),
             Record::Once { field, record } => encode_command(out, &[b"o", field, record]),
             Record::Key { key, expiry, form, value } => {
                 let name = if form == Form::String { b"s" } else { b"d" };
@@ -53,6 +57,9 @@ impl<'r> Record<'r> {
             let word = |at: usize| words.get(at).map(|place| &bytes[place.clone()]);
             records.push(match [0, 1, 2, 3, 4].map(word) {
                 [Some(b"a"), Some(key), None, ..] => Record::Absent(key),
+                [Some(b"l"), Some(key), Some(event), None, _] => {
+                    Record::Lapse(key, Lapse::of_event(event).ok_or_else(Failure::malformed)?)
+                }
                 [Some(b"o"), Some(field), Some(record), None, _] => Record::Once { field, record },
                 [Some(name @ (b"s" | b"d")), Some(key), Some(value), expiry, None] => Record::Key {
                     key,

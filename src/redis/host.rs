@@ -121,6 +121,7 @@ impl roles::Host for Host<'_> {
             listeners.for_each(|client| state.serving.gate.listen(client.id, Hears::Anything));
         }
         let offset = state.serving.gate.open(epoch, offset)?;
+        slots::hiding::begin_leading(ctx, state.serving);
         state.admin.reload.end();
         signals::set_leading(true);
         Ok((replid, offset))

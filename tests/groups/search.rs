@@ -18,6 +18,7 @@ const KEY: &[u8] = b"counter";
 struct Bounds {
     attempts: u64,
     writes: u64,
+    expiries: u64,
     /// Of maps, by an envoy.
     exchanges: u64,
     elections: u64,
@@ -27,13 +28,15 @@ struct Bounds {
     strays: u64,
 }
 
-const CALM: Bounds = Bounds { attempts: 1, writes: 1, exchanges: 0, elections: 0, breaks: 0, strays: 0 };
+const CALM: Bounds =
+    Bounds { attempts: 1, writes: 1, expiries: 0, exchanges: 0, elections: 0, breaks: 0, strays: 0 };
 
 #[derive(Clone, Copy)]
 enum Event {
     Run(usize, Way),
     Late(usize),
     Increment(usize),
+    Expire(usize),
     Stall(usize),
     Elect { group: usize, kept: usize, is_same_node: bool },
 }
@@ -107,6 +110,9 @@ impl State {
             if left.writes > 0 {
                 events.push(Event::Increment(group));
             }
+            if left.expiries > 0 {
+                events.push(Event::Expire(group));
+            }
             if self.is_stalled(group) {
                 for kept in 0..=world.groups[group].tail.len() {
                     events.extend([false, true].map(|is_same_node| Event::Elect {
@@ -131,6 +137,7 @@ impl State {
             }
             Event::Late(at) => self.world.describe_late(at),
             Event::Increment(group) => format!("INCR at {}", NAMES[group]),
+            Event::Expire(group) => format!("the key expires at {}", NAMES[group]),
             Event::Stall(group) => format!("{} stops committing", NAMES[group]),
             Event::Elect { group, kept, is_same_node } => {
                 let node = if is_same_node { "the same" } else { "another" };
@@ -161,6 +168,8 @@ impl Search {
             Event::Late(at) => world.deliver_late(setup, at),
             Event::Increment(group) => spend(&mut left.writes)
                 .filter(|()| world.write(setup, group, &Write::Increment(KEY.into())))?,
+            Event::Expire(group) => spend(&mut left.expiries)
+                .filter(|()| world.write(setup, group, &Write::Expire(KEY.into())))?,
             Event::Stall(group) => {
                 spend(&mut left.elections)?;
                 *stalled |= 1 << group;
@@ -224,7 +233,7 @@ impl Search {
 
 /// Searches the moves from the first group to each of `targets`.
 fn search(setup: Setup, targets: &[usize], mut left: Bounds) {
-    let Bounds { exchanges, attempts, writes, elections, breaks, strays } = &mut left;
+    let Bounds { exchanges, attempts, writes, elections, breaks, strays, .. } = &mut left;
     let widened = [exchanges, attempts, elections, breaks, writes, strays];
     (0..crate::variable("SEARCH_MORE").unwrap_or(0) as usize).for_each(|at| *widened[at % 6] += 1);
 
@@ -265,6 +274,11 @@ fn a_deposed_leader_answers() {
 #[test]
 fn requests_come_late_or_twice() {
     search(Setup::default(), &[1], Bounds { attempts: 2, exchanges: 1, breaks: 1, ..CALM });
+}
+
+#[test]
+fn an_expiry_at_either_group_is_announced_once() {
+    search(Setup::default(), &[1], Bounds { writes: 2, expiries: 2, exchanges: 1, ..CALM });
 }
 
 #[test]

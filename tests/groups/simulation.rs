@@ -95,6 +95,7 @@ impl Run {
                 write
             }
             70..100 => self.pick(|run| &run.sent).unwrap_or(Write::Increment(key)),
+            100..140 => Write::Expire(key),
             _ => Write::Increment(key),
         };
         self.world.write(&self.setup, group, &write);

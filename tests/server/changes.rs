@@ -40,7 +40,25 @@ fn assert_error(reply: Value, start: &str) {
     assert!(reply.is_error(start), "{reply}");
 }
 
-struct Consumer(Child);
+/// The program of docs/changes.md.
+pub struct Consumer(Child, tempfile::NamedTempFile);
+
+impl Consumer {
+    pub fn start(index: i64, ports: &[u16]) -> Consumer {
+        let page = include_str!("../../docs/changes.md");
+        let program = page.split("```python").nth(1).unwrap().split("```").next().unwrap();
+        let (output, mut python) =
+            (tempfile::NamedTempFile::new().unwrap(), Command::new("/usr/bin/python3"));
+        python
+            .args(["-c", program, &index.to_string()])
+            .args(ports.iter().map(|it| format!("127.0.0.1:{it}")));
+        Consumer(python.stdout(output.reopen().unwrap()).spawn().expect("python3"), output)
+    }
+
+    pub fn printed(&self) -> String {
+        std::fs::read_to_string(self.1.path()).unwrap()
+    }
+}
 
 impl Drop for Consumer {
     fn drop(&mut self) {
@@ -84,16 +102,9 @@ fn every_node_gives_the_same_entries_and_the_consumer_of_the_docs_outlives_failo
     cluster.transfer(1);
     assert_error(readers[0].receive().unwrap(), "TRYAGAIN");
 
-    let program =
-        include_str!("../../docs/changes.md").split("```python").nth(1).unwrap().split("```").next().unwrap();
-    let output = tempfile::NamedTempFile::new().unwrap();
-    let mut python = Command::new("/usr/bin/python3");
-    python
-        .args(["-c", program, &first.to_string()])
-        .args([1, 2, 0].map(|node| format!("127.0.0.1:{}", cluster.port(node))));
-    let _consumer = Consumer(python.stdout(output.reopen().unwrap()).spawn().expect("python3"));
+    let consumer = Consumer::start(first, &[1, 2, 0].map(|node| cluster.port(node)));
     let pushed = || {
-        let text = std::fs::read_to_string(output.path()).unwrap();
+        let text = consumer.printed();
         text.split("b'RPUSH', b'list', b'")
             .skip(1)
             .filter_map(|rest| rest.split('\'').next())

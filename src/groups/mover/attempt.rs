@@ -18,6 +18,9 @@ const SHORT_ROUND_US: u64 = 10_000;
 const MAX_FUTILE_ROUNDS: u32 = 5;
 /// Failovers do not break so many connections of one attempt.
 const MAX_BROKEN_CONNECTIONS: u32 = 10;
+/// How often an attempt asks the source for keys whose copies have expired. It may never find them expired itself, if the
+/// clocks differ.
+const MAX_LAPSE_ROUNDS: u32 = 64;
 /// What a `PUT` has beside its records.
 const PUT_BYTES: usize = 1024;
 
@@ -41,6 +44,7 @@ pub struct Attempt {
     round_us: Option<u64>,
     shortest_round_us: u64,
     futile_rounds: u32,
+    lapse_rounds: u32,
     broken_connections: u32,
     /// The size and the name of the largest key of the last round that has had keys, and when that has begun.
     largest: (usize, String),
@@ -99,6 +103,7 @@ impl Attempt {
             round_us: None,
             shortest_round_us: u64::MAX,
             futile_rounds: 0,
+            lapse_rounds: 0,
             broken_connections: 0,
             largest: Default::default(),
             largest_round_us: None,
@@ -167,15 +172,26 @@ impl Attempt {
                 self.carry(records)?;
             }
             Awaited::States => {
-                let [records, generation] = first(bulks(reply)?)?;
+                let mut reply = bulks(reply)?;
+                reply.push(Vec::new()); // a source of release 0.3 tells no lapses
+                let [records, generation, lapses] = first(reply)?;
                 // A source that was recovered at the same addresses may have lost the fence.
                 if parse::<u64>(&generation)? != self.map.groups[&self.arrival.source].generation {
                     return Ok(self.give_up(Ending::Retry, "the source was replaced"));
                 }
                 let count = self.carry(records)?;
                 self.backlog.remove(count);
+                self.backlog.records.extend(lapses);
             }
-            Awaited::EndOfRound => return Ok(self.judge_round(now_us)),
+            Awaited::EndOfRound => {
+                // The target announces each lapse while clients wait. The source does it earlier when it is asked for the key.
+                let lapsed = bulks(reply)?;
+                if lapsed.len() <= SLICE_KEYS || self.lapse_rounds == MAX_LAPSE_ROUNDS {
+                    return Ok(self.judge_round(now_us));
+                }
+                (self.round_us, self.lapse_rounds) = (None, self.lapse_rounds + 1);
+                lapsed.into_iter().for_each(|key| self.backlog.add(key));
+            }
             Awaited::Fence => {
                 if !map_in(bulks(reply)?)?.is_fenced_for(&self.arrival.attempt) {
                     return Ok(self.give_up(Ending::Retry, "the slots have changed their owner"));
@@ -327,7 +343,8 @@ impl Attempt {
         words(&[&[name, self.arrival.attempt.as_bytes(), &text(self.puts)], rest].concat())
     }
 
-    /// Tells the progress. The reply shows that all `PUT`s are committed, and that the attempt is still open.
+    /// Tells the progress. The reply shows that all `PUT`s are committed, and that the attempt is still open. It
+    /// names keys whose copies have expired.
     fn note(&mut self, awaited: Awaited, message: &str) -> Action {
         self.awaited = awaited;
         let percent = self.scan.as_ref().map_or(100, |scan| scan.percent);

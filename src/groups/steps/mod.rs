@@ -27,7 +27,8 @@ pub use source::{FIRST_CURSOR, SLICE_KEYS};
 use super::call::{parse, text, Failure, Words};
 use crate::node::status::Status;
 use crate::resp::Reply;
-use crate::server::slots::{check_name, Ending, Map, Node};
+use crate::server::slots::{check_name, Ending, Hidden, Lapse, Map, Node};
+use std::ffi::CStr;
 use std::rc::Rc;
 
 /// A source asks the target to close an attempt whose fence has stood for so many times `raft.move-pause`.
@@ -53,6 +54,12 @@ pub trait Server {
     fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String>;
     /// Executes and replicates a write in database 0, within `maxmemory`.
     fn write(&mut self, command: &[&[u8]]) -> Result<(), String>;
+    /// The hidden keys according to the stored map.
+    fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T;
+    /// Logs an effect in database 0 without executing it.
+    fn replicate(&mut self, name: &CStr, arguments: &[&[u8]]);
+    /// Sends a keyspace notification. `class` is its letter in `notify-keyspace-events`.
+    fn announce(&mut self, class: char, event: &CStr, key: &[u8]);
     /// Executes and replicates a message of another group, so that it is not passed on again.
     fn publish(&mut self, command: &[&[u8]]);
     /// Logs an effect that changes nothing. A leader that was deposed cannot commit it, and so never replies.
@@ -135,7 +142,7 @@ impl Steps {
         let reply = self.change(server, context, &mut map, step);
         if map != *stored {
             assert_eq!(map.defect(), None, "{map:?}");
-            server.store(map);
+            store(server, map);
         }
         reply
     }
@@ -228,6 +235,30 @@ impl Steps {
             text(attempt),
             text(context.now_us - *since_us >= OVERDUE_PAUSES * context.pause_us),
         ]
+    }
+}
+
+/// Stores a map, and announces the lapses of the slots that it begins to serve (S10).
+fn store(server: &mut impl Server, map: Map) {
+    let due = server.with_hidden(|hidden| hidden.due(&map));
+    let are_gone: Vec<bool> = due.iter().map(|(key, _)| server.peek(key).is_none()).collect();
+    // Followers announce only the deletion of a key that exists. This one is still hidden.
+    for ((key, _), _) in due.iter().zip(&are_gone).filter(|(_, is_gone)| **is_gone) {
+        server.replicate(c"SET", &[key, b""]);
+    }
+    server.store(map);
+    for ((key, lapse), is_gone) in due.iter().zip(are_gone) {
+        let events: &[(char, &CStr)] = match (lapse, is_gone) {
+            (Lapse::Fields, false) => &[('h', c"hexpired")],
+            (Lapse::Fields, true) => &[('h', c"hexpired"), ('g', c"del")],
+            (Lapse::Expired, true) => &[('x', c"expired")],
+            (Lapse::Evicted, true) => &[('e', c"evicted")],
+            (_, false) => &[], // it was rolled back
+        };
+        events.iter().for_each(|(class, event)| server.announce(*class, event, key));
+        if is_gone {
+            server.replicate(c"DEL", &[key]);
+        }
     }
 }
 

@@ -17,7 +17,8 @@ pub const SLICE_KEYS: usize = 256;
 const SLICE_CALLS: usize = 16;
 
 /// `SCAN` answers with records, the next cursor (empty at the end), the percent that are done, and the keys that have not
-/// fitted. `STATES` answers with a record for each of its first keys, and the `generation` of this group.
+/// fitted. `STATES` answers with a record for each of its first keys, the `generation` of this group, and the
+/// records of their lapses. A target of release 0.3 ignores that last word.
 pub fn take(
     server: &mut impl Server,
     generation: u64,
@@ -27,8 +28,13 @@ pub fn take(
     match *step {
         [b"STATES", ref keys @ ..] => {
             let mut slice = Slice::new(server);
-            slice.add(server, keys)?;
-            Ok(vec![slice.records, text(generation)])
+            let (count, mut lapses) = (slice.add(server, keys)?, Vec::new());
+            server.with_hidden(|hidden| {
+                let found =
+                    keys[..count].iter().filter_map(|key| Some(Record::Lapse(key, hidden.lapse_of(key)?)));
+                found.for_each(|record| record.encode(&mut lapses));
+            });
+            Ok(vec![slice.records, text(generation), lapses])
         }
         [b"SCAN", slots, [b'0', b' ', cursor @ ..]] => {
             let (mut slice, mut left) = (Slice::new(server), Vec::new());

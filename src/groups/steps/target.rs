@@ -5,11 +5,13 @@ use crate::groups::call::{parse, text, words, Failure, Words};
 use crate::groups::records::{Form, Record};
 use crate::resp::{key_slot, Reply};
 use crate::server::once;
-use crate::server::slots::{check_name, Ending, Map, Slots};
+use crate::server::slots::{check_name, Ending, Lapse, Map, Slots};
 use crate::server::views::echo;
 
 /// How often the progress of a move is written to the map.
 const PROGRESS_PERIOD_US: u64 = 1_000_000;
+/// The most keys with a lapse that one `NOTE` names.
+const NOTED_LAPSES: usize = 8192;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Target {
@@ -73,6 +75,12 @@ impl Target {
                     session.noted_us = context.now_us;
                     session.report(map, parse(percent)?, parse(message)?);
                 }
+                let slots = &map.arriving.as_ref().expect("the attempt is open").slots;
+                return Ok(server.with_hidden(|hidden| {
+                    let keys =
+                        hidden.lapses().map(|(key, _)| key).filter(|key| slots.contains(key_slot(key)));
+                    keys.take(NOTED_LAPSES).cloned().collect()
+                }));
             }
             (b"OWN", [fenced, pause_ms]) => {
                 hear(map, fenced)?;
@@ -161,9 +169,12 @@ impl Session {
         };
         // The records of one PUT are of one moment, so their order does not matter.
         let mut strings: Vec<&[u8]> = vec![b"MSET"];
-        for record in Record::decode_all(records)? {
-            match record {
-                Record::Absent(key) | Record::Key { key, .. } if !slots.contains(key_slot(key)) => {
+        let records = Record::decode_all(records)?;
+        for record in &records {
+            match *record {
+                Record::Absent(key) | Record::Key { key, .. } | Record::Lapse(key, _)
+                    if !slots.contains(key_slot(key)) =>
+                {
                     return Err(Failure::malformed())
                 }
                 Record::Absent(key) => server.write(&[b"UNLINK", key])?,
@@ -182,6 +193,7 @@ impl Session {
                         self.largest = (value.len(), echo(key));
                     }
                 }
+                Record::Lapse(..) => {}
                 Record::Once { field, record } => remember(server, field, record)
                     .map_err(|error| format!("the target refuses a record of RAFT.ONCE: {error}"))?,
             }
@@ -189,6 +201,8 @@ impl Session {
         if let [_, key, value, ..] = strings[..] {
             server.write(&strings).map_err(|error| refused(key, value, error))?;
         }
+        // After the writes, as each of them may have found its former copy expired.
+        records.into_iter().for_each(|record| note_lapse(server, record));
         self.puts += 1;
         Ok(())
     }
@@ -199,6 +213,22 @@ impl Session {
                 (wish.keys + std::mem::take(&mut self.keys), percent, message);
         }
     }
+}
+
+/// A new state cancels the lapse of its key, unless it has expired on its way. The source's lapses follow the states.
+fn note_lapse(server: &mut impl Server, record: Record) {
+    let (key, lapse) = match record {
+        Record::Key { key, expiry: Some(_), .. } => {
+            (key, server.peek(key).is_none().then_some(Lapse::Expired))
+        }
+        Record::Key { key, .. } | Record::Absent(key) => (key, None),
+        Record::Lapse(key, lapse) => (key, Some(lapse)),
+        Record::Once { .. } => return,
+    };
+    server.with_hidden(|hidden| match lapse {
+        Some(lapse) => hidden.note(key, lapse),
+        None => hidden.cancel(key),
+    });
 }
 
 /// Keeps the record with the higher sequence. It goes into the present hash, as the previous one may be dropped at once.

@@ -7,12 +7,14 @@
 //!
 //! An entry collects effects up to the last complete command or transaction that was read. It may end several
 //! batches, whose marks follow it. Marks, PINGs and GETACKs are not stored. Each entry starts and ends in database 0,
-//! whichever database the stream has selected, so the log can be replayed from any entry.
+//! whichever database the stream has selected, so the log can be replayed from any entry. The effects of a move of slots
+//! are marked (`moves.rs`).
 //!
 //! A long command is copied and checksummed piece by piece as it arrives. Doing that at once for a gigabyte would
 //! delay this thread's heartbeats by a second.
 
 use super::messages::is_message;
+use super::moves::{self, HiddenSlots};
 use crate::limits::{LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
 use crate::node::bridge::FINAL_SEQUENCE;
 use crate::node::limits::ENTRY_TARGET_BYTES;
@@ -90,6 +92,9 @@ pub struct Capture {
     /// Database that the entry being gathered is in.
     entry_db: u32,
     in_transaction: bool,
+    hidden: HiddenSlots,
+    /// The entry has the first mark of a move's effects, and not yet the second.
+    in_move: bool,
     entry: BytesMut,
     /// The checksum of the first `summed_bytes` of the entry.
     checksum: crc32fast::Hasher,
@@ -114,6 +119,7 @@ enum Command {
     Mark(Mark),
     /// A mark at which the server has forked. Sequence 0 means that no batch ends here.
     Snapshot(Mark, u64),
+    HiddenSlots,
     Skip,
 }
 
@@ -125,6 +131,8 @@ impl Capture {
             stream_db: 0,
             entry_db: 0,
             in_transaction: false,
+            hidden: HiddenSlots::default(),
+            in_move: false,
             entry: BytesMut::new(),
             checksum: crc32fast::Hasher::new(),
             summed_bytes: 0,
@@ -221,7 +229,7 @@ impl Capture {
         }
         self.words.add(args.iter().map(|range| &rest[range.clone()]), false);
         self.has_message |= self.stream_db == 0 && is_message(&rest[args[0].clone()]);
-        self.append(&rest[..used]);
+        self.append(&rest[..used], self.is_move(rest, args));
         self.unfinished = Some(walk);
         Ok(used)
     }
@@ -272,6 +280,11 @@ impl Capture {
         match self.classify(command, args)? {
             Command::Skip => {}
             Command::Select(db) => self.stream_db = db,
+            Command::HiddenSlots => {
+                let slots = HiddenSlots::parse(args[1..].iter().map(|range| &command[range.clone()]));
+                self.hidden =
+                    slots.ok_or(CaptureError::Command { offset: self.offset, command: "RAFT.STEP" })?;
+            }
             Command::Mark(_) | Command::Snapshot(..) if self.in_transaction => {
                 return Err(CaptureError::MarkInTransaction { offset: self.offset });
             }
@@ -284,17 +297,23 @@ impl Capture {
                 pieces.push(Piece::Snapshot { attempt });
             }
             Command::Multi => {
-                self.append(command);
+                self.append(command, false);
                 self.in_transaction = true;
             }
             Command::Exec => {
-                self.append(command);
+                self.append(command, false);
                 self.in_transaction = false;
             }
             Command::Effect => {
                 self.words.add(args.iter().map(|range| &command[range.clone()]), true);
                 self.has_message |= self.stream_db == 0 && is_message(&command[args[0].clone()]);
-                self.append(command);
+                match args {
+                    // Naming the key twice has the same effect, and hides no write from a reader.
+                    [name, key] if moves::imitates_mark(&command[name.clone()], &command[key.clone()]) => {
+                        self.append(&moves::deletion(&[&command[key.clone()]; 2]), false)
+                    }
+                    _ => self.append(command, self.is_move(command, args)),
+                }
             }
         }
         self.end_if_long_enough(pieces);
@@ -323,6 +342,7 @@ impl Capture {
                 Command::Select(db.ok_or(CaptureError::Command { offset, command: "SELECT" })?)
             }
             8 if name.eq_ignore_ascii_case(b"REPLCONF") => Command::Skip,
+            9 if name.eq_ignore_ascii_case(moves::SLOTS.to_bytes()) => Command::HiddenSlots,
             9 if name.eq_ignore_ascii_case(b"RAFT.MARK") => match (number(1), number(2)) {
                 (Some(epoch), Some(sequence)) if args.len() == 3 => Command::Mark(Mark { epoch, sequence }),
                 (Some(epoch), Some(sequence)) => {
@@ -335,20 +355,38 @@ impl Capture {
         })
     }
 
-    fn append(&mut self, command: &[u8]) {
-        if self.entry_db != self.stream_db {
-            put_select(&mut self.entry, self.stream_db);
-            self.entry_db = self.stream_db;
-        }
+    fn is_move(&self, command: &[u8], args: &[Range<usize>]) -> bool {
+        let [name, key, ..] = args else { return false };
+        self.stream_db == 0 && self.hidden.is_move(&command[name.clone()], &command[key.clone()])
+    }
+
+    fn append(&mut self, command: &[u8], is_move: bool) {
+        self.mark_move(is_move);
+        self.select(self.stream_db);
         self.make_room(command.len());
         self.entry.extend_from_slice(command);
     }
 
-    fn close_entry(&mut self, pieces: &mut Vec<Piece>) {
-        if self.entry_db != 0 {
-            put_select(&mut self.entry, 0);
-            self.entry_db = 0;
+    fn mark_move(&mut self, is_move: bool) {
+        if std::mem::replace(&mut self.in_move, is_move) != is_move {
+            self.select(moves::DATABASE);
+            self.entry.extend_from_slice(&moves::deletion(&[if is_move {
+                moves::BEGIN
+            } else {
+                moves::END
+            }]));
         }
+    }
+
+    fn select(&mut self, db: u32) {
+        if std::mem::replace(&mut self.entry_db, db) != db {
+            put_select(&mut self.entry, db);
+        }
+    }
+
+    fn close_entry(&mut self, pieces: &mut Vec<Piece>) {
+        self.mark_move(false);
+        self.select(0);
         if !self.entry.is_empty() {
             self.sum_up();
             self.summed_bytes = 0;
@@ -395,6 +433,27 @@ mod tests {
         let (mut capture, mut out) = (Capture::new(0), Vec::new());
         assert_eq!(capture.feed(bytes, &mut out), Ok(bytes.len()));
         out
+    }
+
+    #[test]
+    fn effects_on_hidden_slots_stand_between_marks_that_no_client_can_write() {
+        // The slot of a is 15495, and that of b is 3300.
+        let bytes = stream(&[
+            "DEL a",
+            "RAFT.STEP 0 9 15495 15495",
+            "MSET a 1",
+            "HDEL a f",
+            "DEL b",
+            "PUBLISH a m",
+            "DEL __raft_move_begin__",
+            "UNLINK a",
+        ]);
+        let [begin, end] =
+            ["DEL __raft_move_begin__", "DEL __raft_move_end__"].map(|mark| ["SELECT 1", mark, "SELECT 0"]);
+        let others = ["DEL b", "PUBLISH a m", "DEL __raft_move_begin__ __raft_move_begin__"];
+        let marked =
+            [&["DEL a"][..], &begin, &["MSET a 1", "HDEL a f"], &end, &others, &begin, &["UNLINK a"], &end];
+        assert_eq!(pieces(&bytes), [effects(&marked.concat())]);
     }
 
     #[test]

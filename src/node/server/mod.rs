@@ -8,6 +8,7 @@ mod following;
 mod leading;
 mod load_snapshot;
 pub mod messages;
+pub mod moves;
 mod outage;
 mod questions;
 mod role;

@@ -12,9 +12,10 @@ use crate::redis::clients::{redirect, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{evictions, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::internals::notifications;
 use crate::resp::{parse_long_reply, Part, Reply};
 use crate::server::gate::Shows;
-use crate::server::slots::{Map, Slots, DATABASE};
+use crate::server::slots::{Hidden, Map, Slots, DATABASE};
 use crate::server::views::NO_CLUSTER;
 use std::cell::RefCell;
 use std::ffi::CStr;
@@ -122,7 +123,8 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         status: &serving.bridge.status(),
     };
     let was_group = serving.slots.is_group();
-    let taken = state.groups.steps.borrow_mut().take(&mut Local { ctx, serving }, &context, &words);
+    let take = || state.groups.steps.borrow_mut().take(&mut Local { ctx, serving }, &context, &words);
+    let taken = slots::hiding::in_step(serving, take);
     if !was_group {
         group_users::look(state); // the users of a first group become the deployment's before another can join
     }
@@ -172,6 +174,19 @@ impl Server for Local<'_> {
 
     fn write(&mut self, command: &[&[u8]]) -> Result<(), String> {
         self.call(How { replicates: true, respects_maxmemory: true, ..How::PLAIN }, command).map(drop)
+    }
+
+    fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T {
+        work(&mut self.serving.slots.hiding.hidden.borrow_mut())
+    }
+
+    fn replicate(&mut self, name: &CStr, arguments: &[&[u8]]) {
+        let arguments: Vec<OwnedStr> = arguments.iter().map(OwnedStr::new).collect();
+        self.ctx.replicate(name, &OwnedStr::borrow_all(&arguments));
+    }
+
+    fn announce(&mut self, class: char, event: &CStr, key: &[u8]) {
+        notifications::announce(self.ctx, class, event, key);
     }
 
     fn publish(&mut self, command: &[&[u8]]) {

@@ -1,6 +1,6 @@
 //! What clients write, and what must hold for them after each commit.
 
-use super::server::{Data, Execution, Key};
+use super::server::{expiry, Data, Execution, Key};
 use redisraft::groups::call::{text, words};
 use redisraft::groups::steps::Server;
 use redisraft::resp::key_slot;
@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub enum Write {
     Increment(Key),
     Delete(Key),
+    /// The server finds a key expired, served or not. Clocks differ, so another group may keep its copy or extend it.
+    Expire(Key),
     /// An increment by `RAFT.ONCE`.
     Once {
         key: Key,
@@ -34,6 +36,10 @@ impl Write {
                 if !data.map.served().contains(key_slot(key)) => {}
             Write::Increment(key) => server.write(&[b"SET", key, &next(key)]).unwrap(),
             Write::Delete(key) => server.write(&[b"UNLINK", key]).unwrap(),
+            Write::Expire(key) if data.counters.get(key).and_then(|value| expiry(*value)).is_some() => {
+                server.write(&[b"UNLINK", key]).unwrap();
+                server.announce('x', c"expired", key);
+            }
             Write::Once { key, field, sequence } if data.sequence(field) < Some(*sequence) => {
                 server.write(&[b"SET", key, &next(key)]).unwrap();
                 server.write(&[b"HSET", once::KEYS[0], field, &text(sequence)]).unwrap();
@@ -45,7 +51,7 @@ impl Write {
                 server.data.counters.clear();
                 server.effects.push(words(&[b"FLUSHDB"]));
             }
-            Write::Once { .. } | Write::Rotate | Write::Flush => {}
+            Write::Expire(_) | Write::Once { .. } | Write::Rotate | Write::Flush => {}
         }
     }
 }
@@ -67,9 +73,19 @@ impl Truth {
                 *self.counters.entry(key.clone()).or_default() += 1;
                 assert!(self.sequences.insert((key, field), sequence) < Some(sequence), "a retry runs again");
             }
-            Write::Rotate => {}
+            Write::Expire(_) | Write::Rotate => {}
             Write::Flush => self.counters.retain(|key, _| !group.map.served().contains(key_slot(key))),
         }
+    }
+
+    /// A key expires when that is announced. So one that vanishes without a word counts as lost.
+    pub fn expire(&mut self, key: &Key) {
+        let value = self.counters.remove(key);
+        assert!(
+            value.and_then(expiry).is_some(),
+            "{} is announced as expired, and is {value:?}",
+            key.escape_ascii()
+        );
     }
 
     /// Checks the committed states of all groups.
@@ -85,8 +101,9 @@ impl Truth {
             assert!(map.stranded.is_empty(), "group {name} has lost slots without a fence");
             assert!(owned.difference(&map.owned()).is_empty(), "group {name} is given slots that it lacks");
             assert!(map.served().difference(&owned).is_empty(), "group {name} serves slots of another");
-            for key in counters.keys().chain(self.counters.keys()).filter(|key| owned.contains(key_slot(key)))
-            {
+            let is_checked =
+                |key: &&Key| owned.contains(key_slot(key)) && data.hidden.lapse_of(key).is_none();
+            for key in counters.keys().chain(self.counters.keys()).filter(is_checked) {
                 let shown = key.escape_ascii();
                 assert_eq!(
                     counters.get(key),

@@ -1,7 +1,7 @@
 //! One group: a committed log, a leader with a tail that may be lost, and perhaps a leader that was deposed.
 
 use super::clients::Write;
-use super::server::{array, Data, Execution};
+use super::server::{array, Data, Execution, Key};
 use super::shared::Shared;
 use super::{Answer, Setup, Way, PAUSE_US};
 use redisraft::groups::call::{Action, Failure, To, Words};
@@ -15,6 +15,7 @@ pub struct Entry {
     /// The dataset after this entry.
     pub data: Shared<Data>,
     pub write: Option<Write>,
+    pub announced: Vec<Key>,
 }
 
 #[derive(Clone, Hash)]
@@ -53,7 +54,14 @@ pub fn status(cluster_id: &str, node: u64) -> Status {
 
 impl Leader {
     fn server<'s>(&self, setup: &'s Setup, is_full: bool) -> Execution<'s> {
-        Execution { setup, node: self.node, is_full, data: self.data.clone(), effects: Vec::new() }
+        Execution {
+            setup,
+            node: self.node,
+            is_full,
+            data: self.data.clone(),
+            effects: Vec::new(),
+            announced: Vec::new(),
+        }
     }
 
     pub fn take(&self, setup: &Setup, request: &Request, way: Way, now_us: u64) -> Taken {
@@ -75,7 +83,12 @@ impl Leader {
             let (mut server, mut steps) = (self.server(setup, way == Way::OutOfMemory), self.steps.clone());
             let outcome = steps.take(&mut server, &context, &words).map_err(|it| Failure::of(&it.reply()));
             assert_ne!(outcome, Err(Failure::malformed()));
-            let entry = Entry { effects: server.effects.into(), data: server.data, write: None };
+            let entry = Entry {
+                effects: server.effects.into(),
+                data: server.data,
+                write: None,
+                announced: server.announced,
+            };
             (steps, entry, Answer(outcome.map(array)).into())
         })
     }
@@ -84,7 +97,12 @@ impl Leader {
         setup.memos.writes.get((&self.data, write), || {
             let mut server = self.server(setup, false);
             write.execute(&mut server);
-            Entry { effects: server.effects.into(), data: server.data, write: Some(write.clone()) }
+            Entry {
+                effects: server.effects.into(),
+                data: server.data,
+                write: Some(write.clone()),
+                announced: server.announced,
+            }
         })
     }
 }

@@ -227,7 +227,8 @@ impl World {
         let mut counters = truth.counters.clone();
         let group = |map: Map| {
             let (map, counters) = (Rc::new(map).into(), std::mem::take(&mut counters));
-            Group::new(Data { map, counters, once: Default::default() }.into()).into()
+            Group::new(Data { map, counters, hidden: Shared::default(), once: Default::default() }.into())
+                .into()
         };
         World {
             groups: maps(count).into_iter().map(group).collect(),
@@ -339,8 +340,9 @@ impl World {
     fn keep(&mut self, setup: &Setup, group: usize, count: usize) {
         for _ in 0..count {
             let group = &mut *self.groups[group];
-            let Entry { effects, data, write } = group.tail.remove(0);
+            let Entry { effects, data, write, announced } = group.tail.remove(0);
             write.inspect(|write| self.truth.apply(write, &data));
+            announced.iter().for_each(|key| self.truth.expire(key));
             group.log.push(effects);
             group.committed = data;
             let all: Vec<&Shared<Data>> = self.groups.iter().map(|it| &it.committed).collect();

@@ -6,8 +6,9 @@ use redisraft::groups::call::{parse, text, words, Words};
 use redisraft::groups::steps::{Peek, Server};
 use redisraft::resp::Reply;
 use redisraft::server::once;
-use redisraft::server::slots::{Map, Slots, DATABASE, KEY};
+use redisraft::server::slots::{Hidden, Map, Slots, DATABASE, KEY};
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::rc::Rc;
 
 pub type Key = Vec<u8>;
@@ -16,6 +17,7 @@ pub type Key = Vec<u8>;
 pub struct Data {
     pub map: Shared<Rc<Map>>,
     pub counters: BTreeMap<Key, u64>,
+    pub hidden: Shared<Hidden>,
     /// The hashes of `RAFT.ONCE`. A record is only its sequence.
     pub once: [BTreeMap<Key, u64>; 2],
 }
@@ -34,9 +36,11 @@ pub struct Execution<'s> {
     pub is_full: bool,
     pub data: Shared<Data>,
     pub effects: Vec<Words>,
+    /// The keys whose expiry clients have heard of.
+    pub announced: Vec<Key>,
 }
 
-/// Odd counters have an expiry, which is never reached.
+/// Odd counters have an expiry, which is reached only by `Write::Expire`.
 pub fn expiry(value: u64) -> Option<i64> {
     (value % 2 == 1).then_some(value as i64)
 }
@@ -76,6 +80,7 @@ impl Server for Execution<'_> {
         let stored = map.encode();
         assert_eq!(Map::decode(&stored).as_ref(), Ok(&map), "a follower would read another map");
         self.log_beside_the_map(&[b"SET", KEY, &stored]);
+        self.data.hidden.follow(Some(&map));
         self.data.map = Rc::new(map).into();
     }
 
@@ -156,6 +161,20 @@ impl Server for Execution<'_> {
         }
         self.effects.push(words(command));
         Ok(())
+    }
+
+    fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T {
+        work(&mut self.data.hidden)
+    }
+
+    fn replicate(&mut self, name: &CStr, arguments: &[&[u8]]) {
+        self.effects.push(words(&[&[name.to_bytes()], arguments].concat()));
+    }
+
+    fn announce(&mut self, _: char, event: &CStr, key: &[u8]) {
+        if !self.data.hidden.hides(event.to_bytes(), key) {
+            self.announced.push(key.into());
+        }
     }
 
     fn publish(&mut self, command: &[&[u8]]) {

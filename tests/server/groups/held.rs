@@ -11,7 +11,7 @@ pub struct HeldMove {
 }
 
 /// Takes a step at the leader of a group, and returns the map in its reply.
-fn step(all: &Deployment, group: usize, words: &[&[u8]]) -> Map {
+pub fn step(all: &Deployment, group: usize, words: &[&[u8]]) -> Map {
     let reply = all.groups[group].client().repeat(&[&[&b"RAFT.STEP"[..], b"*"], words].concat());
     Map::decode(reply.array()[0].text().as_bytes()).expect("a map")
 }

@@ -4,6 +4,7 @@ mod backups;
 mod chaos;
 mod figures;
 mod held;
+mod hidden;
 mod meanwhile;
 mod messages;
 mod moves;

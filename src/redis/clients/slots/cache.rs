@@ -1,5 +1,6 @@
 //! Reads and writes the key of the map, and ends what a new map allows no longer.
 
+use super::hiding;
 use crate::redis::clients::{blocking, Serving};
 use crate::redis::sys::api::{self, client_list, timers, Ctx, How};
 use crate::redis::sys::internals::symbols;
@@ -20,6 +21,9 @@ pub fn store(state: &'static Serving, ctx: &Ctx, map: Map) {
         ctx.selected_database() == DATABASE && set().is_some_and(|reply| !reply.is_error())
     });
     assert!(is_written, "a group has the command SET, and the database of its map");
+    if map.hidden() != state.slots.map().map(|before| before.hidden()).unwrap_or_default() {
+        hiding::tell_capture(ctx, &map.hidden());
+    }
     adopt(state, Some(Ok(map)), true);
 }
 
@@ -87,6 +91,7 @@ fn adopt(state: &'static Serving, map: Option<Result<Map, String>>, is_next: boo
         // A `FLUSHDB` beside the map would do this too, but Search drops its indexes when any database is flushed.
         timers::after(ctx, Duration::ZERO, |_| symbols::invalidate_all_keys());
     }
+    hiding::adopt(state);
     if !was_group {
         close_other_databases(state);
         keep_policy(state);

@@ -4,6 +4,7 @@ mod adapted;
 mod answers;
 mod cache;
 mod command;
+pub mod hiding;
 pub mod inside;
 
 pub use answers::{answer_aborted, answer_exec, answer_local, answer_read, answer_wrapped, refuse};
@@ -22,6 +23,7 @@ use std::rc::Rc;
 #[derive(Default)]
 pub struct Group {
     pub checker: Checker,
+    pub hiding: hiding::Hiding,
     map: RefCell<Option<Rc<Map>>>,
     /// The feed or a load may have changed the key of the map.
     is_stale: Cell<bool>,
@@ -50,6 +52,7 @@ pub fn configure(state: &Serving, settings: &Settings) {
 /// The feed is about to write the key of the map, or a dataset has been loaded.
 pub fn doubt(state: &'static Serving) {
     state.slots.is_stale.set(true);
+    hiding::doubt(state);
     if state.slots.is_group() {
         state.foreign.restart_reads(state); // their threads would see what follows a fence
     }

@@ -7,7 +7,7 @@ use super::function;
 use crate::redis::sys::api::{self, lock, Ctx, OwnedStr, Str};
 use crate::server::gate::Mark;
 use redis_module::raw::RedisModuleString;
-use std::ffi::c_int;
+use std::ffi::{c_int, CStr};
 use std::sync::OnceLock;
 
 type Step = unsafe extern "C" fn();
@@ -84,7 +84,16 @@ pub fn write_first(mark: Mark) {
 
 fn write_in(database: c_int, mark: Mark) {
     let numbers = mark.words();
-    let words = ["RAFT.MARK"].into_iter().chain(numbers.iter().map(String::as_str));
+    feed(database, b"RAFT.MARK", &numbers);
+}
+
+/// Appends another command that only the capture reads. No effects may be waiting for the stream.
+pub fn write_command(ctx: &Ctx, name: &CStr, arguments: &[String]) {
+    feed(ctx.selected_database(), name.to_bytes(), arguments);
+}
+
+fn feed(database: c_int, name: &[u8], arguments: &[String]) {
+    let words = [name].into_iter().chain(arguments.iter().map(String::as_bytes));
     let owned: Vec<OwnedStr> = words.map(OwnedStr::new).collect();
     let words = OwnedStr::borrow_all(&owned);
     let (argv, argc) = Str::vector(&words);

@@ -4,6 +4,7 @@ use super::plan::NAMES;
 use crate::coverage;
 use crate::redis::dataset::{Dataset, MAP_DB};
 use redisraft::groups::call::Words;
+use redisraft::node::server::moves;
 use redisraft::resp::key_slot;
 use redisraft::server::slots::{Arrival, Map, Slots};
 
@@ -13,6 +14,8 @@ struct Committed {
     keys: Dataset,
     /// The keys when the last fence was put up.
     fenced: Dataset,
+    /// The log is between the marks of a move.
+    in_move: bool,
 }
 
 pub struct Umpire {
@@ -42,7 +45,12 @@ impl Umpire {
             (MAP_DB, [b"SET", _, map]) => {
                 self.take_map(group, Map::decode(map).expect("a map"), is_under_faults)
             }
+            (MAP_DB, [b"DEL", mark @ (moves::BEGIN | moves::END)]) => {
+                self.groups[group].in_move = *mark == moves::BEGIN
+            }
             (MAP_DB, _) => {}
+            // It stands for a key that has expired, and is deleted in the same transaction.
+            (_, [b"SET", _, b""]) if self.groups[group].in_move => {}
             (_, effect) => {
                 self.check_write(group, effect);
                 self.groups[group].keys.apply(db, effect);
@@ -52,11 +60,12 @@ impl Umpire {
 
     /// Only steps use `UNLINK`, `RESTORE` and `MSET`. They bring a string that expires by `SET`.
     fn check_write(&self, group: usize, effect: &[&[u8]]) {
-        let (name, Committed { map, keys, .. }) = (NAMES[group], &self.groups[group]);
+        let (name, Committed { map, keys, in_move, .. }) = (NAMES[group], &self.groups[group]);
         let Some(map) = map else {
             return assert_eq!(group, 0, "S1: group {name} writes before it has joined");
         };
         let (slot, key) = (key_slot(effect[1]), effect[1].escape_ascii());
+        assert_eq!(*in_move, !map.served().contains(slot), "S9: group {name} marks a write of {key} wrongly");
         let arrives = map.arriving.as_ref().is_some_and(|it| it.slots.contains(slot));
         match effect[0] {
             b"UNLINK" => {

@@ -13,9 +13,10 @@ use redisraft::random::split_mix;
 use redisraft::resp::{self, parse_long_reply};
 use redisraft::server::dispatch::Admits;
 use redisraft::server::gate::Shows;
-use redisraft::server::slots::{Map, Slots, KEY};
+use redisraft::server::slots::{Hidden, Map, Slots, KEY};
 use redisraft::server::{changes, routing};
 use std::collections::BTreeSet;
+use std::ffi::CStr;
 use std::rc::Rc;
 
 #[derive(Default)]
@@ -148,7 +149,11 @@ impl steps::Server for Local<'_, '_> {
     fn store(&mut self, map: Map) {
         self.master().write(MAP_DB, &[b"SET", KEY, &map.encode()]);
         let Server { group, dataset, clients, .. } = self.server;
+        let hides_others = map.hidden() != *group.hidden.slots();
         group.adopt(Some(map), false, dataset, clients, self.turn.bridge);
+        if hides_others {
+            self.server.tell_hidden_slots();
+        }
         self.server.wake_at_fences();
     }
 
@@ -180,6 +185,21 @@ impl steps::Server for Local<'_, '_> {
     fn write(&mut self, command: &[&[u8]]) -> Result<(), String> {
         self.master().write(0, command);
         Ok(())
+    }
+
+    fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T {
+        work(&mut self.server.group.hidden)
+    }
+
+    fn replicate(&mut self, name: &CStr, arguments: &[&[u8]]) {
+        self.server.stream.propagate(0, &[&[name.to_bytes()], arguments].concat());
+    }
+
+    fn announce(&mut self, _: char, event: &CStr, key: &[u8]) {
+        assert!(
+            !self.server.group.hidden.hides(event.to_bytes(), key),
+            "S10: only a served key is announced"
+        );
     }
 
     fn publish(&mut self, _: &[&[u8]]) {

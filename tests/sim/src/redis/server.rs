@@ -500,6 +500,16 @@ impl Server {
         if !self.gate.is_open() || self.is_paused() || self.pause.is_some() {
             return false;
         }
+        if !self.group.hidden.slots().is_empty() {
+            // The real module does this when it begins to lead. Here each write of a hidden key comes after this call.
+            if self.group.told_epoch != self.gate.epoch() {
+                self.tell_hidden_slots();
+            }
+            self.dataset
+                .expired(wall_ms)
+                .iter()
+                .for_each(|(_, key)| _ = self.group.hidden.hides(b"expired", key));
+        }
         let mut master = Master { dataset: &mut self.dataset, stream: &mut self.stream, wall_ms };
         let has_expired = master.expire();
         if has_expired {

@@ -5,13 +5,14 @@ use super::dataset::{Dataset, MAP_DB};
 use super::server::{Server, Turn, LEADER_WAIT_US};
 use crate::coverage;
 use redisraft::node::bridge::Bridge;
+use redisraft::node::server::moves;
 use redisraft::node::touched::name_of;
 use redisraft::server::clients::Clients;
 use redisraft::server::commands::Known;
 use redisraft::server::gate::Shows;
 use redisraft::server::slots::check::{is_checked_on_arrival, Checker, Command, Layout, Stop};
 use redisraft::server::slots::span::Span;
-use redisraft::server::slots::{errors, Map, KEY};
+use redisraft::server::slots::{errors, Hidden, Map, KEY};
 use std::rc::Rc;
 
 /// A request as the check sees it.
@@ -48,6 +49,9 @@ impl Command for Checked {
 pub struct Group {
     pub checker: Checker,
     pub map: Option<Rc<Map>>,
+    pub hidden: Hidden,
+    /// The leadership whose capture knows the hidden slots.
+    pub told_epoch: u64,
     /// The version of the map's key that `map` is of.
     version: u64,
 }
@@ -77,6 +81,7 @@ impl Group {
             has_foreign_keys: map.has_foreign_keys(),
         });
         self.checker.adopt(clients, layout, has_missed_fence);
+        self.hidden.follow(map.as_ref());
         (self.map, self.version) = (map.map(Rc::new), dataset.version(MAP_DB, KEY));
     }
 
@@ -94,6 +99,14 @@ impl Group {
 }
 
 impl Server {
+    /// Tells the capture which slots are hidden.
+    pub(super) fn tell_hidden_slots(&mut self) {
+        self.group.told_epoch = self.gate.epoch();
+        let arguments = moves::arguments(self.group.hidden.slots().runs());
+        let words = [moves::SLOTS.to_bytes()].into_iter().chain(arguments.iter().map(String::as_bytes));
+        self.stream.propagate(0, &words.collect::<Vec<_>>());
+    }
+
     /// Checks a request that arrives.
     pub(super) fn is_stopped(&self, id: u64, request: &Request) -> bool {
         let checker = &self.group.checker;
