@@ -17,6 +17,7 @@
 
 mod election;
 mod pledge;
+mod small_file;
 mod standing;
 mod traces;
 
@@ -26,13 +27,9 @@ pub use standing::{Stage, Standing};
 pub use traces::Traces;
 
 use crate::link::join::JoinClient;
-use crate::log::disk::parent_of;
 use crate::node::address;
 use crate::node::settings::Settings;
 use crate::resp::Reply;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::Path;
 
 /// The settings that all electors must share. Pledges hold only under the terms under which they were made.
 pub fn terms(settings: &Settings) -> String {
@@ -74,18 +71,4 @@ fn ask(seed: &str, client: &JoinClient) -> Result<Standing, String> {
         Reply::Error(error) => unknown(format!("refuses: {error}")),
         _ => unknown("gives an unreadable answer".into()),
     })
-}
-
-/// Replaces a small file as a whole.
-fn write_durably(path: &Path, text: &[u8]) -> Result<(), String> {
-    let write = || -> io::Result<()> {
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push("-tmp");
-        let mut file = File::create(&temporary)?;
-        file.write_all(text)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        File::open(parent_of(path))?.sync_all()
-    };
-    write().map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

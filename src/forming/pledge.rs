@@ -1,30 +1,30 @@
 //! Keeps a pledge across restarts (F1), in `<log-filename>.pledge`: the terms, the seed and a checksum, in one line.
 
-use super::write_durably;
+use super::small_file::SmallFile;
 use crate::log::directory::has_read_only_parent;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone)]
-pub struct PledgeFile(PathBuf);
+pub struct PledgeFile(SmallFile);
 
 impl PledgeFile {
     /// If only the log's directory is writable, as that of a disk below `/mnt`, the file is `pledge` in there.
     pub fn beside(log_directory: &Path) -> PledgeFile {
         let path = log_directory.components().collect::<PathBuf>();
         if has_read_only_parent(&path) {
-            return PledgeFile(path.join("pledge"));
+            return PledgeFile(SmallFile::at(path.join("pledge")));
         }
         let mut path = path.into_os_string();
         path.push(".pledge");
-        PledgeFile(path.into())
+        PledgeFile(SmallFile::at(path.into()))
     }
 
     /// The terms and the seed of the last pledge.
     pub fn read(&self) -> Result<Option<(String, String)>, String> {
-        let path = self.0.display();
-        let text = match fs::read(&self.0) {
+        let path = self.0.path.display();
+        let text = match fs::read(&self.0.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(format!("cannot read {path}: {error}")),
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -36,7 +36,7 @@ impl PledgeFile {
     }
 
     pub fn write(&self, terms: &str, seed: &str) -> Result<(), String> {
-        write_durably(&self.0, line(terms, seed).as_bytes())
+        self.0.write(line(terms, seed).as_bytes())
     }
 }
 
@@ -52,7 +52,10 @@ mod tests {
     #[test]
     fn a_pledge_is_inside_a_directory_whose_parent_is_read_only() {
         // Not even root may write to this parent.
-        assert_eq!(PledgeFile::beside(Path::new("/proc/self/cwd")).0, Path::new("/proc/self/cwd/pledge"));
+        assert_eq!(
+            PledgeFile::beside(Path::new("/proc/self/cwd")).0.path,
+            Path::new("/proc/self/cwd/pledge")
+        );
     }
 
     #[test]
@@ -67,7 +70,7 @@ mod tests {
             let mut flipped = whole.clone();
             flipped[at] ^= 1;
             for damaged in [&flipped, &whole[..at]] {
-                fs::write(&file.0, damaged).unwrap();
+                fs::write(&file.0.path, damaged).unwrap();
                 assert!(file.read().is_err_and(|error| error.contains("is damaged")), "byte {at}");
             }
         }

@@ -4,7 +4,7 @@
 //! A member leaves `raft-<port>.member` in the server's `dir`, with the path of its log. Earlier releases left none, so
 //! an unused log in that directory counts as well.
 
-use super::write_durably;
+use super::small_file::SmallFile;
 use crate::log::meta::META_NAME;
 use crate::log::{is_used_here_only, LOCK_NAME};
 use std::fs::{self, File};
@@ -17,28 +17,28 @@ const EXTENSION: &str = "member";
 pub struct Traces {
     /// The server's `dir`, which several servers may share.
     directory: PathBuf,
-    note: PathBuf,
+    note: SmallFile,
     log: PathBuf,
 }
 
 impl Traces {
     pub fn new(directory: &Path, port: u16, log: &Path) -> Traces {
-        let note = directory.join(format!("raft-{port}.{EXTENSION}"));
+        let note = SmallFile::at(directory.join(format!("raft-{port}.{EXTENSION}")));
         Traces { directory: directory.into(), note, log: log.into() }
     }
 
     /// Records that this server is a member. Blocks.
     pub fn leave(&self) -> Result<(), String> {
-        match noted_log(&self.note).is_ok_and(|log| log == self.log) {
+        match noted_log(&self.note.path).is_ok_and(|log| log == self.log) {
             true => Ok(()),
-            false => write_durably(&self.note, format!("{}\n", self.log.display()).as_bytes()),
+            false => self.note.write(format!("{}\n", self.log.display()).as_bytes()),
         }
     }
 
     /// Says why this server, which has no log, seems to have had one. The text follows the node's address.
     pub fn find(&self) -> Option<String> {
-        let (log, note) = (self.log.display(), self.note.display());
-        let trace = match noted_log(&self.note) {
+        let (log, note) = (self.log.display(), self.note.path.display());
+        let trace = match noted_log(&self.note.path) {
             Ok(former) if former == self.log => format!("{note} says that it had one"),
             Ok(former) => format!("{note} says that it had one at {}", former.display()),
             Err(error) if error.kind() != ErrorKind::NotFound => format!("{note} cannot be read ({error})"),
