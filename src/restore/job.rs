@@ -12,7 +12,7 @@ use super::records::{fingerprint, hash, is_time_series, shown, Record};
 use super::retries::Retries;
 use super::stage::{scope, MISSING, SAME};
 use super::undo::{Outcome, Recorder};
-use crate::log::disk::Disk;
+use crate::log::disk::{Disk, OpenDirectory};
 use crate::node::bridge::{Answer, Bridge, Ticket, ToNode};
 use crate::node::runtime::Setup;
 use crate::node::server::{can_follow, Server};
@@ -44,6 +44,8 @@ pub struct Restorer {
     pub(super) log_directory: PathBuf,
     /// The server's `dir`.
     pub(super) home: PathBuf,
+    /// What `home` named at the start.
+    opened_home: Result<OpenDirectory, String>,
     pub(super) server: SocketAddr,
     pub(super) server_in_tls: bool,
     release: Option<Server>,
@@ -68,12 +70,20 @@ impl Restorer {
             disk: setup.disk.clone(),
             log_directory: setup.log_directory.clone(),
             home: home.into(),
+            opened_home: OpenDirectory::at(home).map_err(super::files::failed("open", home)),
             server: setup.server,
             server_in_tls: setup.server_in_tls,
             release: setup.server_release,
             tie,
             desk: Mutex::default(),
         }
+    }
+
+    /// The directory for the files of restores, unless its path has come to name another one.
+    pub(super) fn own_home(&self) -> Result<&Path, String> {
+        let home = self.opened_home.as_ref().map_err(String::clone)?;
+        home.check().map_err(|displaced| format!("{displaced}; restart this server, or ask another node"))?;
+        Ok(home.path())
     }
 
     fn desk(&self) -> MutexGuard<'_, Desk<Sender<Ticket>>> {
@@ -245,7 +255,7 @@ impl Job {
         let (node, check): (_, Check) = (self.node, &|| self.check());
         self.check_members()?;
         self.report("The past is being read.");
-        let scratch = Scratch::new(&node.home, node.server.port(), &self.claim.id)?;
+        let scratch = Scratch::new(node.own_home()?, node.server.port(), &self.claim.id)?;
         let mut input = Tape::create(scratch.0.join(INPUT), false)?;
         let past = history::write(node, &wish.target, &local.backups, &mut input, check)?;
         input.finish()?;

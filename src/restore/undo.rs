@@ -55,7 +55,7 @@ pub struct Recorder {
 impl Recorder {
     /// Records all that is committed so far.
     pub fn begin(node: &'static Restorer, id: &str, check: Check) -> Result<Recorder, String> {
-        let scratch = Scratch::new(&node.home, node.server.port(), &format!("{id}-undo"))?;
+        let scratch = Scratch::new(node.own_home()?, node.server.port(), &format!("{id}-undo"))?;
         let (mut tape, log) = (Tape::create(scratch.0.join("aof"), true)?, OwnLog::open(node)?);
         let base =
             log.bases()?.into_iter().next().ok_or("this node has no snapshot that its log continues")?;
@@ -91,6 +91,7 @@ impl Recorder {
             &[format!("{crc} {} ", jiff::Timestamp::now().as_second()).as_bytes(), &receipt.key()].concat(),
         )?;
         about.finish()?;
+        self.node.own_home()?;
         create_private(&directory)?;
         for kind in ["aof", "about"] {
             let renamed = fs::rename(self.scratch.0.join(kind), directory.join(format!("{id}.{kind}")));

@@ -4,12 +4,13 @@
 //! writes a mark to the stream. The dump has its own file and a child of the module, so `dbfilename`, `SAVE`, `BGSAVE` and
 //! `LASTSAVE` work as usual, except that the server runs only one child at a time.
 
+use crate::log::disk::{Disk, OpenDirectory};
 use crate::node::bridge::{Bridge, Epoch, ToNode};
 use crate::redis::sys::api::{fork, info, timers, Ctx};
 use crate::redis::sys::internals::symbols;
 use std::cell::RefCell;
 use std::ffi::CString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ struct Due {
 
 struct Running {
     attempt: u64,
+    /// The working directory at the fork, in which the child writes.
+    directory: OpenDirectory,
     path: PathBuf,
     child: i32,
 }
@@ -32,7 +35,7 @@ struct Running {
 impl Running {
     /// Removes what a killed child has left.
     fn remove_temporary_file(&self) {
-        let _ = std::fs::remove_file(self.path.with_file_name(format!("temp-{}.rdb", self.child)));
+        let _ = self.directory.remove(&self.path.with_file_name(format!("temp-{}.rdb", self.child)));
     }
 }
 
@@ -69,9 +72,12 @@ impl Saver {
         if self.running.borrow().is_some() {
             return Err("a dump is being written already".into());
         }
-        let path = PathBuf::from(ctx.config_get("dir")?).join(file);
+        // The server keeps its working directory when the path in `dir` comes to name another one.
+        let directory = OpenDirectory::at(Path::new("."))
+            .map_err(|error| format!("cannot open the server's dir: {error}"))?;
+        let path = directory.path().join(file);
         // Remove any old file: the child renames its dump last, so the file's existence means success.
-        match std::fs::remove_file(&path) {
+        match directory.remove(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 return Err(format!("cannot remove the old {}: {error}", path.display()));
             }
@@ -80,7 +86,7 @@ impl Saver {
         let name = CString::new(file).map_err(|error| error.to_string())?;
         let child = fork::spawn(ctx, |child| symbols::save(child, &name), || {})
             .ok_or("the server cannot fork now: another child of it is running, or memory is short")?;
-        *self.running.borrow_mut() = Some(Running { attempt, path, child });
+        *self.running.borrow_mut() = Some(Running { attempt, directory, path, child });
         self.bridge.tell_raft(ToNode::SnapshotForked { attempt });
         timers::after(ctx, POLL, |ctx| self.poll(ctx));
         Ok(())
@@ -103,9 +109,12 @@ impl Saver {
             return timers::after(ctx, POLL, |ctx| self.poll(ctx));
         }
         running.remove_temporary_file();
-        let Running { attempt, path, .. } = running;
+        let Running { attempt, directory, path, .. } = running;
         self.bridge.tell_raft(match path.exists() {
             true => ToNode::SnapshotSaved { attempt, file: path },
+            false if directory.remove(&path).is_ok() => {
+                ToNode::SnapshotFailed { attempt, reason: "the server's dir was changed meanwhile".into() }
+            }
             false => {
                 let reason = "the server's child could not write the dump; its log says why".to_string();
                 ToNode::SnapshotFailed { attempt, reason }
