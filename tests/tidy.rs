@@ -24,7 +24,7 @@ const ARROWS: [(&str, &[&str]); 15] = [
     ("backup", &["node", "log", "snapshot"]),
     ("recover", &["node", "consensus", "log", "snapshot"]),
     ("server", &["replicas", "node", "link", "resp"]),
-    ("machine", &["server", "node", "snapshot"]),
+    ("machine", &["server", "node", "log", "snapshot"]),
     ("restore", &["server", "backup", "node", "link", "log", "resp", "snapshot"]),
     ("groups", &["server", "node", "link", "resp"]),
     ("forming", &["node", "link", "log", "resp"]),

@@ -63,6 +63,6 @@ pub use links::{LinkConfig, Links};
 pub use listener::{listen, listen_nonblocking};
 pub use probe::{Entrance, Probe};
 pub use resolve::{by_the_system, Resolve};
-#[cfg(feature = "tls")]
-pub use tls::TlsError;
 pub use tls::{AskCallers, Encryption, KeyShare, Tls, TlsFiles};
+#[cfg(feature = "tls")]
+pub use tls::{Lifetime, Lifetimes, TlsError};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use super::background_free::freed_in_background;
-use super::disk::{Disk, Guard, SystemDisk};
+use super::disk::{Disk, Guard, OpenDirectory, SystemDisk};
 use super::error::LogError;
 use super::format::meta::{Meta, META_NAME};
 use super::format::record::Entry;
@@ -84,7 +84,8 @@ impl Log {
         options: Options,
         notify: Notify,
     ) -> Result<Log, LogError> {
-        Log::create_on(Arc::new(SystemDisk), directory, identity, options, notify)
+        make(&SystemDisk, directory, &identity, (0, 0), &options)?;
+        Ok(Log::open(directory, options, notify)?.0)
     }
 
     /// Like [`Log::create`], on the given disk.
@@ -122,12 +123,19 @@ impl Log {
         Ok((log, writer))
     }
 
-    /// Opens a log: locks it, reads all records, checks every CRC, and drops the torn tail of a crash.
+    /// Opens a log: locks it, reads all records, checks every CRC, and drops the torn tail of a crash. The log
+    /// stays in this directory even if the path comes to name another one.
     ///
     /// Fails if the log is in use, missing or in a newer format, or on an I/O error. Also fails, without changing
     /// anything, on damage that cannot be identified.
     pub fn open(directory: &Path, options: Options, notify: Notify) -> Result<(Log, Recovery), LogError> {
-        Log::open_on(Arc::new(SystemDisk), directory, options, notify)
+        match OpenDirectory::at(directory) {
+            Ok(opened) => Log::open_on(Arc::new(opened), directory, options, notify),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                Err(LogError::NotALog { directory: directory.to_path_buf() })
+            }
+            Err(source) => Err(LogError::io("open", directory, None, source)),
+        }
     }
 
     /// Like [`Log::open`], on the given disk.

@@ -148,14 +148,12 @@ pub fn announced(binds: &Binds, settings: &Settings, port: u16) -> Result<String
     Ok(settings.addr.clone())
 }
 
-/// Warns if the host of `address` cannot be resolved. This may block for a long time.
-pub fn warn_if_unknown(address: &str) {
+/// Fails if the host of `address` cannot be resolved. This may block for a long time.
+pub fn check_known(address: &str) -> Result<(), String> {
     let host = HostPort::parse(address).map_or(address, |address| address.host);
-    if let Err(reason) = resolve(host, 0) {
-        log::warn!(
-            "clients and the other nodes are sent to {address}, and {host} is not known here: {reason}"
-        );
-    }
+    resolve(host, 0).map(drop).map_err(|reason| {
+        format!("clients and the other nodes are sent to {address}, and {host} is not known here: {reason}")
+    })
 }
 
 /// Where a further `port` listens: on the addresses that the server listens on, or nowhere if it is 0. `address` is the

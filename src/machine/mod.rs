@@ -1,6 +1,7 @@
-//! What a node learns from its machine, and what it changes there: addresses, files of the server, and room on the disk.
+//! What a node learns from its machine, and what it changes there: addresses, files of the server, and its disks.
 
 pub mod addresses;
-pub mod disk_space;
+pub mod disks;
 pub mod existing_data;
+pub mod lookout;
 pub mod saved_files;

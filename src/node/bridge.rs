@@ -3,6 +3,7 @@
 
 pub mod backups;
 pub mod changes;
+pub mod findings;
 pub mod replicas;
 pub mod takeover;
 
@@ -410,6 +411,7 @@ pub struct Bridge {
     /// Set once this server is in a group.
     pub relay: OnceLock<Relay>,
     pub doubted_backups: backups::Doubted,
+    pub findings: findings::SharedFindings,
     /// The number of the last follower read that waits for a read index.
     reads_wanted: AtomicU64,
     /// See [`Bridge::lease_until_us`].
@@ -453,6 +455,7 @@ impl Bridge {
             has_released: AtomicBool::new(false),
             touched: Touched::default(),
             doubted_backups: backups::Doubted::default(),
+            findings: Default::default(),
             reads_wanted: AtomicU64::new(0),
             lease_until_us: AtomicU64::new(0),
             applied: AtomicU64::new(0),

@@ -3,7 +3,7 @@
 //! A fact that cannot be known is `None`; it is shown as `-1`, never guessed.
 
 pub mod backups;
-
+pub mod outlook;
 pub mod vitals;
 
 use super::duty::Duty;
@@ -288,6 +288,11 @@ pub struct Status {
 }
 
 impl Status {
+    /// When the node published this, in seconds since 1970.
+    pub fn wall_clock_secs(&self) -> u64 {
+        self.backup.now
+    }
+
     /// The member with this id.
     pub fn member(&self, id: NodeId) -> Option<&MemberStatus> {
         self.members.iter().find(|member| member.id == id)

@@ -31,6 +31,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
         Event::Cron => {
             listeners::look(ctx, state.serving);
             health::watch_margin(&state.views);
+            state.views.obstacles.look(ctx, state.admin);
             group_users::look(state.admin);
             state.admin.sharing.look(ctx, state.admin);
             restoring::look(ctx, state.admin);
@@ -53,7 +54,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
                 slots::keep_policy(state.serving);
             }
             if names.iter().any(|name| name.to_bytes().starts_with(b"tls-")) {
-                tls::reload(ctx, &state.serving.bridge);
+                tls::reload(ctx, &state.serving.bridge, names);
             }
             server_settings::changed(
                 ctx,

@@ -4,14 +4,13 @@ use crate::backup::LocalNode;
 use crate::forming::{PledgeFile, Traces};
 use crate::groups::desk::Desk;
 use crate::link::{LinkConfig, Links};
-use crate::log::disk::{Disk, SystemDisk};
-use crate::log::memory::MemoryDisk;
 use crate::machine::addresses::{self, Binds};
-use crate::machine::disk_space;
+use crate::machine::disks;
+use crate::machine::lookout::Lookout;
 use crate::node::address::{Addresses, HostPort};
 use crate::node::bridge::{Bridge, ToMain};
 use crate::node::clock;
-use crate::node::runtime::{find_log, Found, Runtime, Setup};
+use crate::node::runtime::{find_log, Found, LogDisk, Runtime, Setup};
 use crate::node::server::Server;
 use crate::node::settings::{foreign_is_ignored, Settings};
 use crate::redis::admin::groups::{Groups, OWN_USER};
@@ -133,10 +132,7 @@ fn setup(ctx: &Ctx, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup, St
     let directory = std::env::current_dir()
         .map_err(|error| format!("cannot find the server's working directory: {error}"))?
         .join(&settings.log_filename);
-    let disk: Arc<dyn Disk> = match settings.persist {
-        true => Arc::new(SystemDisk),
-        false => Arc::new(MemoryDisk::new(&directory)),
-    };
+    let disk = Arc::new(LogDisk::new(&directory, settings.persist));
     Ok(Setup {
         settings: settings.clone(),
         log_directory: directory,
@@ -248,6 +244,7 @@ fn start(
             admin,
             replicas: Arc::default(),
             margin: Default::default(),
+            obstacles: Default::default(),
             sentinel: Default::default(),
         },
         digester: Digester::new(bridge.clone(), serving.quirks.digests_by_clock),
@@ -268,7 +265,8 @@ fn start(
     module_settings::set_on_change(event_loop::on_settings);
     server_settings::take_at_load(ctx, expects_errors);
     admin.seeds.start(ctx, admin, &module_settings::current());
-    disk_space::watch(setup.log_directory.clone(), bridge.clone())?;
+    disks::watch(setup.disk.clone(), bridge.clone())?;
+    tls::note_for_clients(ctx);
     let replication_port = replicas::Port {
         bridge: bridge.clone(),
         disk: setup.disk.clone(),
@@ -291,9 +289,11 @@ fn start(
         .map_err(|error| format!("cannot start the raft thread: {error}"))?;
     *state.raft_thread.borrow_mut() = Some(thread);
     config_file::explain_unknown_settings();
-    let patient = move || {
-        addresses::warn_if_unknown(&address);
-        tls::renew(&told);
+    let (mut renewal, mut lookout) = (tls::Renewal::default(), Lookout::new(address));
+    let patient = move || loop {
+        renewal.look(&told);
+        lookout.look(&told, &module_settings::current());
+        std::thread::sleep(Duration::from_secs(2));
     };
     let started = std::thread::Builder::new().name("raft-patient".into()).spawn(patient);
     started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))

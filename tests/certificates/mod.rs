@@ -38,8 +38,19 @@ impl Authority {
 
     /// A new certificate and its key, as `<name>.crt` and `<name>.key`.
     pub fn issue(&self, name: &str) -> TlsFiles {
+        self.issue_with(name, CertificateParams::new([NAME.to_string()]).expect("a name"))
+    }
+
+    /// Like [`Authority::issue`], valid between two times in seconds since 1970.
+    pub fn issue_for(&self, name: &str, start: u64, end: u64) -> TlsFiles {
+        let mut params = CertificateParams::new([NAME.to_string()]).expect("a name");
+        let time = |seconds| rcgen::date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(seconds);
+        (params.not_before, params.not_after) = (time(start), time(end));
+        self.issue_with(name, params)
+    }
+
+    fn issue_with(&self, name: &str, params: CertificateParams) -> TlsFiles {
         let key = KeyPair::generate().expect("a key");
-        let params = CertificateParams::new([NAME.to_string()]).expect("a name");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         let files = TlsFiles {
             certificate: self.path(&format!("{name}.crt")),

@@ -84,7 +84,12 @@ fn a_leader_whose_server_is_loading_hands_over() {
     cluster.restart(follower);
     wait_for("it to be elected", seconds(60), || {
         let leader = cluster.leader();
-        transfer(&cluster, leader, Some(id)).is_ok()
+        // Only a leader that cannot serve itself is sure to hand over to a node that is loading.
+        assert!(cluster.connect(leader).run("CONFIG SET maxmemory 1").is_ok());
+        wait_for("its obstacle", seconds(60), || cluster.field(leader, "raft_obstacle") == "maxmemory");
+        let reply = transfer(&cluster, leader, Some(id));
+        assert!(cluster.connect(leader).run("CONFIG SET maxmemory 0").is_ok());
+        reply.is_ok()
     });
     // Nobody is unblocked before the load is over: whoever waited for a leader would wait for two minutes.
     let reply = cluster.connect(follower).run("GET key:1");

@@ -192,8 +192,64 @@ fn renewed_files_are_noticed() {
         server.log_text().contains("links between nodes keep the old")
     });
     assert_ne!(shown_certificate(&authority, peers), read());
+    assert!(server.field("raft_hazard").contains("a restart may fail"));
     authority.issue("node");
     wait_for("the new one to be shown", PATIENCE, || shown_certificate(&authority, peers) == read());
+    wait_for("the hazard to end", PATIENCE, || server.field("raft_hazard").is_empty());
+    // One of another authority loads, and only the next handshake would fail.
+    let stranger = Authority::new();
+    let foreign = stranger.issue("node");
+    std::fs::copy(foreign.certificate, authority.path("node.crt")).expect("copied");
+    std::fs::copy(foreign.key, authority.path("node.key")).expect("copied");
+    wait_for("the doubt", PATIENCE, || server.field("raft_hazard").contains("other nodes may refuse"));
+}
+
+#[test]
+fn dates_of_certificates_are_shown_at_every_node_while_the_links_are_open() {
+    const DAY: u64 = 86_400;
+    let _serial = serial(LIMIT);
+    let authority = Authority::new();
+    let nodes = three_nodes(&authority, &format!("tls-enabled=yes {}", CALM.join(" ")));
+    join(&nodes, nodes[0].1);
+    let [first, second, third] = [0, 1, 2].map(|node| &nodes[node].0);
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();
+    let says = |server: &Server, command: &str, part: &str| {
+        let lines = |reply: Value| match reply {
+            Value::Array(lines) => lines.iter().map(|line| line.text().trim().to_owned() + " ").collect(),
+            reply => reply.text(),
+        };
+        wait_for(part, PATIENCE, || lines(server.connect().run(command)).contains(part));
+    };
+
+    // The links take renewed files by themselves, and the server only when it is told.
+    let (expiring, end) = (authority.issue_for("node1", now - 80 * DAY, now + DAY), (now + DAY).to_string());
+    authority.issue_for("node2", now + DAY, now + 2 * DAY);
+    says(third, "RAFT.STATUS", "the certificate for peers expires at");
+    assert_eq!(second.field("raft_certificate_end_time_peers_own"), end);
+    assert_ne!(second.field("raft_certificate_end_time_clients_own"), end);
+    assert_eq!(second.field("raft_certificate_expiring"), "yes");
+    assert!(second
+        .connect()
+        .run(&format!("CONFIG SET tls-cert-file {}", text(&expiring.certificate)))
+        .is_ok());
+    assert_eq!(second.field("raft_certificate_end_time_clients_own"), end);
+    says(first, "INFO raft", &format!("_certificate_end_time:{end}"));
+    says(first, "RAFT.HEALTH CLUSTER", "the certificate for peers is not valid before");
+
+    authority.issue_for("node2", now - 2 * DAY, now - DAY);
+    for server in [first, second, third] {
+        says(server, "RAFT.HEALTH CLUSTER", "the certificate for peers has expired");
+        says(server, "RAFT.HEALTH", "ready");
+    }
+    says(third, "RAFT.HEALTH WITHOUT", "OK a majority works without");
+    says(third, "RAFT.HEALTH WITHOUT", "a restart may fail");
+    says(third, "CLUSTER INFO", "cluster_raft_certificate_invalid:1");
+    assert!(third.log_text().contains("has expired"));
+
+    // A young certificate of an hour is in order, and an expiring one no reason against health.
+    authority.issue_for("node2", now, now + 3600);
+    says(first, "RAFT.HEALTH CLUSTER", "healthy");
+    assert_eq!(third.field("raft_certificate_expiring"), "no");
 }
 
 #[test]

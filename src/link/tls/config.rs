@@ -190,7 +190,7 @@ fn private_key(setting: &'static str, path: &Path) -> Result<PrivateKeyDer<'stat
     })
 }
 
-fn authorities(files: &TlsFiles) -> Result<RootCertStore, TlsError> {
+pub(super) fn listed_authorities(files: &TlsFiles) -> Result<Vec<Certificate>, TlsError> {
     let mut found = Vec::new();
     if let Some(path) = &files.authorities_file {
         found.extend(certificates("tls-ca-cert-file", path)?);
@@ -205,6 +205,11 @@ fn authorities(files: &TlsFiles) -> Result<RootCertStore, TlsError> {
             }
         }
     }
+    Ok(found)
+}
+
+fn authorities(files: &TlsFiles) -> Result<RootCertStore, TlsError> {
+    let found = listed_authorities(files)?;
     let is_trusted = |authority: &Certificate| {
         authority.is_trusted_for(SERVER_AUTH)
             && (files.ask_callers == AskCallers::Nothing || authority.is_trusted_for(CLIENT_AUTH))

@@ -11,6 +11,8 @@ mod config;
 #[cfg(feature = "tls")]
 mod key_share;
 #[cfg(feature = "tls")]
+mod lifetimes;
+#[cfg(feature = "tls")]
 mod pem;
 #[cfg(feature = "tls")]
 mod session;
@@ -23,6 +25,7 @@ pub use absent::{KeyShare, Session, Tls};
 pub use {
     config::{Tls, TlsError},
     key_share::KeyShare,
+    lifetimes::{Lifetime, Lifetimes},
     session::Session,
 };
 

@@ -5,6 +5,7 @@
 use crate::consensus::Index;
 use crate::node::duty::Duty;
 use crate::node::status::backups::BackupFacts;
+use crate::node::status::outlook::{Certificate, Obstacle, Outlook};
 use crate::node::version::Server;
 
 /// Longest `trouble`, in bytes.
@@ -31,6 +32,7 @@ pub struct Facts {
     /// See `restore/door.rs`; empty if the node runs no restore.
     pub restore_voucher: String,
     pub duty: Duty,
+    pub outlook: Outlook,
 }
 
 impl Facts {
@@ -59,9 +61,19 @@ impl Facts {
         if duty.declines_vote {
             text += &format!("\nvoter=no\nexecuted={}", self.applied);
         }
+        let Outlook { obstacle, hazard, certificates } = &self.outlook;
         if duty.priority != 0 {
-            text += &format!("\npriority={}", duty.priority);
+            // A leader of release 0.3 knows no obstacles, and must not prefer a node that has one.
+            let key = if obstacle.is_some() { "idle_priority" } else { "priority" };
+            text += &format!("\n{key}={}", duty.priority);
         }
+        text.extend(obstacle.map(|obstacle| format!("\nobstacle={}", obstacle.word())));
+        if !hazard.is_empty() {
+            text += &format!("\nhazard={}", shortened(hazard).replace(char::is_control, " "));
+        }
+        text.extend(
+            certificates.iter().map(|it| format!("\ncertificate={} {} {}", it.name(), it.start, it.end)),
+        );
         let BackupFacts { interval_secs, last_time, failure, is_busy } = &self.backup;
         if *interval_secs != 0 {
             let (failure, busy) = (shortened(failure).replace(char::is_control, " "), u8::from(*is_busy));
@@ -85,7 +97,10 @@ impl Facts {
                 "applied" | "executed" => facts.applied = value.parse().ok()?,
                 "witness" => facts.duty.is_witness = value == "yes",
                 "voter" => facts.duty.declines_vote = value == "no",
-                "priority" => facts.duty.priority = value.parse().ok()?,
+                "priority" | "idle_priority" => facts.duty.priority = value.parse().ok()?,
+                "obstacle" => facts.outlook.obstacle = Some(Obstacle::of_word(value)),
+                "hazard" => facts.outlook.hazard = shortened(value).to_string(),
+                "certificate" => add_certificate(&mut facts.outlook.certificates, value)?,
                 "trouble" => facts.trouble = shortened(value).to_string(),
                 "abstains" => facts.abstains = value == "yes",
                 "sentinel_port" => facts.sentinel_port = value.parse().ok()?,
@@ -100,6 +115,16 @@ impl Facts {
         }
         Some(facts)
     }
+}
+
+/// Ignores an unknown or repeated name, and further words.
+fn add_certificate(certificates: &mut Vec<Certificate>, value: &str) -> Option<()> {
+    let mut words = value.split(' ');
+    let (name, start, end) = (words.next()?, words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    if certificates.iter().all(|known| known.name() != name) {
+        certificates.extend(Certificate::named(name, start, end));
+    }
+    Some(())
 }
 
 /// Cuts `trouble` to [`MAX_TROUBLE_BYTES`] at a character boundary.
@@ -127,7 +152,13 @@ mod tests {
             backup: BackupFacts { interval_secs: 60, last_time: 7, failure: "no room".into(), is_busy: true },
             restore_voucher: "5f".into(),
             duty: Duty { is_witness: true, declines_vote: true, priority: 7 },
+            outlook: Outlook {
+                obstacle: Some(Obstacle::Clients),
+                hazard: "no key".into(),
+                certificates: Vec::from_iter(Certificate::named("clients_other_authority", 1, 2)),
+            },
         };
+        assert!(!facts.to_text().contains("\npriority="), "release 0.3 would prefer it");
         assert_eq!(Facts::from_text(&facts.to_text()), Some(facts.clone()));
         assert_eq!(Facts::from_text(&Facts::default().to_text()), Some(Facts::default()));
         let long = Facts { trouble: "é\n".repeat(MAX_TROUBLE_BYTES), ..facts };

@@ -22,6 +22,7 @@
 //!
 //! With a stalled main thread, N5 covers the part of the stream that has been read.
 
+use super::fitness::Fitness;
 use super::watchdog::Stalls;
 use super::Leadership;
 use crate::consensus::{Index, Input, NodeId, PeerProgress, Role, Term};
@@ -151,7 +152,7 @@ impl Node {
             Some(attempt) => {
                 Err(format!("leadership is being handed over to node {} already", attempt.target))
             }
-            None => self.begin_handover(world, target),
+            None => self.begin_on_request(world, target),
         };
         match (begun, &mut self.leadership.handover.current) {
             (Ok(()), Some(attempt)) => attempt.tickets.push(ticket),
@@ -160,25 +161,48 @@ impl Node {
         }
     }
 
-    /// Starts a hand-over. No other one may be in progress.
+    /// A leader that can serve gives leadership to no voter that cannot.
+    fn begin_on_request<W: World>(&mut self, world: &W, target: Option<NodeId>) -> Result<(), String> {
+        self.review_outlook(world); // a shutdown is noted just before its request
+        let now_us = world.now_us();
+        let chosen = self.choose_target(target, false, now_us)?;
+        let needed = if self.is_hindered(world) { Fitness::Hindered } else { Fitness::Slow };
+        self.check_fitness(chosen, needed, now_us)?;
+        self.hand_over_to(chosen, target.is_none(), now_us);
+        Ok(())
+    }
+
+    /// Starts the hand-over of a leader that must go. No other one may be in progress.
     pub(crate) fn begin_handover<W: World>(
         &mut self,
         world: &W,
         target: Option<NodeId>,
     ) -> Result<(), String> {
         let now_us = world.now_us();
-        let chosen = match target {
-            Some(id) => self.check_target(id, now_us).map(|()| id)?,
-            None => self.best_target(now_us).ok_or_else(|| {
+        let chosen = self.choose_target(target, true, now_us)?;
+        self.check_fitness(chosen, Fitness::Hindered, now_us)?;
+        self.hand_over_to(chosen, target.is_none(), now_us);
+        Ok(())
+    }
+
+    fn choose_target(&self, target: Option<NodeId>, must_go: bool, now_us: u64) -> Result<NodeId, String> {
+        match target {
+            Some(id) => self.check_target(id, now_us).map(|()| id),
+            None => self.best_target(must_go, now_us).ok_or_else(|| {
                 let has_witness = self.members().0.keys().any(|id| self.duty_of(*id).is_witness);
                 format!(
                     "no other voter {}is reachable{LEADS_ON}",
                     if has_witness { "with a dataset " } else { "" }
                 )
-            })?,
-        };
-        self.hand_over_to(chosen, target.is_none(), now_us);
-        Ok(())
+            }),
+        }
+    }
+
+    fn check_fitness(&self, id: NodeId, needed: Fitness, now_us: u64) -> Result<(), String> {
+        match self.assess(id, now_us) {
+            (fitness, _) if fitness >= needed => Ok(()),
+            (_, phrase) => Err(format!("node {id} could not serve, as it {phrase}{LEADS_ON}")),
+        }
     }
 
     /// `any` is `true` if this node chose the target.
@@ -220,18 +244,23 @@ impl Node {
         }
     }
 
-    /// The reachable voter with the highest rank and then the longest log, of those that do not differ. The target that
-    /// failed last is chosen only if there is no other.
-    fn best_target(&self, now_us: u64) -> Option<NodeId> {
+    /// The reachable voter with the highest rank and then the longest log, of those that can serve and do not differ. The
+    /// target that failed last comes behind those, and for a leader that `must_go` also behind one that cannot serve.
+    fn best_target(&self, must_go: bool, now_us: u64) -> Option<NodeId> {
         let failed = self.leadership.handover.failed_target;
         let voters = self.raft.progress().filter(|(id, peer)| self.may_succeed(*id, peer, now_us));
         let agrees =
             |id, peer: &PeerProgress| !peer.needs_snapshot && !self.sharing.differences.is_outvoted(id);
         voters
             .max_by_key(|(id, peer)| {
+                let fitness = self.fitness_of(*id, now_us);
                 (
+                    fitness > Fitness::Declines,
+                    !must_go || Some(*id) != failed,
+                    fitness > Fitness::Hindered,
                     Some(*id) != failed,
                     agrees(*id, peer),
+                    fitness,
                     self.rank_of(*id, peer, now_us),
                     peer.matched,
                     peer.heard_us,
@@ -249,6 +278,8 @@ impl Node {
     /// Checks the disk and the main thread, and starts a hand-over if this node should not stay the leader.
     pub(crate) fn watch<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
+        self.review_outlook(world);
+        self.leadership.watchdog.is_log_displaced = self.is_log_displaced();
         self.leadership.watchdog.disk_progressed(world.disk_progress(), now_us);
         if self.leadership.watchdog.look(now_us, world.bridge().answered(), &self.settings) {
             let stalls = self.leadership.watchdog.stalls;

@@ -110,13 +110,16 @@ impl Node {
         let now_us = world.now_us();
         let may_lead = |facts: &Facts| !facts.abstains && facts.trouble.is_empty() && facts.server.is_some();
         let voters = self.raft.progress().filter(|(id, peer)| {
-            self.may_succeed(*id, peer, now_us) && self.peers.facts_of(*id).is_some_and(may_lead)
+            self.may_succeed(*id, peer, now_us)
+                && self.peers.facts_of(*id).is_some_and(may_lead)
+                && (self.can_serve(*id, now_us) || self.is_hindered(world))
         });
         let ranked = voters.map(|(id, peer)| {
             let has_failed = self.leadership.handover.failed_target == Some(id);
             (
                 self.left_behind(world, id).len(),
                 has_failed,
+                !self.can_serve(id, now_us),
                 self.sharing.differences.is_outvoted(id),
                 u64::MAX - peer.matched,
                 id,

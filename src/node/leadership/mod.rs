@@ -34,6 +34,7 @@
 //! * A stalled node votes but does not campaign, even after `TimeoutNow`.
 
 mod backoff;
+mod fitness;
 mod handover;
 pub(super) mod mixed_versions;
 mod not_ready;

@@ -53,6 +53,7 @@ impl Node {
             let is_new = |former: Option<NodeId>| former != Some(id);
             (
                 is_new(self.leadership.handover.failed_target),
+                self.fitness_of(id, now_us),
                 is_new(self.leadership.not_ready.relieved_by),
                 !self.sharing.differences.is_outvoted(id),
                 heard_us,

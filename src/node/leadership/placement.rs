@@ -5,15 +5,21 @@
 //! higher rank once that has been fit without a break for a while. That time doubles after each attempt, so a node that fails
 //! whenever it leads is tried ever less often.
 //!
+//! A node that was elected with an obstacle, or whose certificate is not valid, hands over to any fit voter. Other obstacles
+//! that arise while it leads move nothing: they come with the clients, and would follow them to the next leader.
+//!
 //! The other reasons for a hand-over go first. A voter is not fit if one of them would take leadership away from it again.
 
 use super::backoff::Backoff;
 use crate::consensus::{NodeId, PeerProgress, Role};
+use crate::node::status::outlook::Obstacle;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// How long a voter must have been fit. That is longer than a node lingers after it has handed over for a shutdown.
 const STEADY_US: u64 = 5_000_000;
+/// The same for a leader that cannot serve.
+const RELIEF_US: u64 = 500_000;
 /// How often a leader looks at the voters that outrank it.
 const LOOK_US: u64 = 100_000;
 /// How often a witness tries a successor that has failed before.
@@ -22,9 +28,11 @@ const RETRY_US: u64 = 1_000_000;
 #[derive(Default)]
 pub(crate) struct Placement {
     look_us: u64,
-    /// Since when each voter that outranks this leader has been fit.
+    /// Since when each voter that should take over has been fit.
     fit_since_us: BTreeMap<NodeId, u64>,
     backoff: Backoff,
+    /// This node has had an obstacle without a break since before it was elected.
+    was_elected_hindered: bool,
 }
 
 impl Node {
@@ -48,6 +56,9 @@ impl Node {
     /// The voter that should take over from this node now, because of their duties.
     pub(super) fn better_placed_successor<W: World>(&mut self, world: &mut W) -> Option<NodeId> {
         let leads = self.raft.role() == Role::Leader;
+        let has_obstacle = !self.findings().obstacles.is_empty();
+        let was_elected_hindered = &mut self.leadership.placement.was_elected_hindered;
+        *was_elected_hindered = has_obstacle && (*was_elected_hindered || !leads);
         if leads && self.settings.witness {
             return self.successor_of_witness(world.now_us());
         }
@@ -65,12 +76,21 @@ impl Node {
             return None;
         }
         let (last, failed) = (self.raft.last().index, self.leadership.handover.failed_target);
-        let holders = self
-            .raft
-            .progress()
-            .filter(|(id, peer)| self.may_succeed(*id, peer, now_us) && peer.matched == last);
+        let voters = || self.raft.progress().filter(|(id, peer)| self.may_succeed(*id, peer, now_us));
+        // A voter that can serve and keeps up will hold the whole log in a moment.
+        let is_choosy = voters().any(|(id, peer)| {
+            Some(id) != failed && self.can_serve(id, now_us) && self.is_current(&peer, now_us)
+        });
+        let holders =
+            voters().filter(|(id, peer)| peer.matched == last && (!is_choosy || self.can_serve(*id, now_us)));
         let (successor, _) = holders.max_by_key(|(id, peer)| {
-            (Some(*id) != failed, self.has_no_trouble(*id), self.rank_of(*id, peer, now_us), peer.heard_us)
+            (
+                Some(*id) != failed,
+                self.has_no_trouble(*id),
+                self.fitness_of(*id, now_us),
+                self.rank_of(*id, peer, now_us),
+                peer.heard_us,
+            )
         })?;
         // A successor that declines does so at once, and may do so for long.
         self.leadership.placement.look_us =
@@ -84,13 +104,18 @@ impl Node {
         if now_us < self.leadership.placement.look_us {
             return None;
         }
-        let higher =
-            self.raft.progress().filter(|(id, _)| self.duty_of(*id).rank() > self.settings.duty().rank());
+        let obstacle = self.obstacle_to_staying();
+        let is_better = |id: NodeId| match obstacle {
+            Some(_) => !self.duty_of(id).declines_vote,
+            None => self.duty_of(id).rank() > self.settings.duty().rank(),
+        };
+        let higher = self.raft.progress().filter(|(id, _)| is_better(*id));
         let before = &self.leadership.placement.fit_since_us;
         let fit = higher.filter(|(id, peer)| self.is_fit(world, *id, peer));
         let fit: BTreeMap<_, _> =
             fit.map(|(id, _)| (id, before.get(&id).copied().unwrap_or(now_us))).collect();
-        let steady_us = self.leadership.placement.backoff.stretch(STEADY_US, now_us);
+        let steady_us = if obstacle.is_some() { RELIEF_US } else { STEADY_US };
+        let steady_us = self.leadership.placement.backoff.stretch(steady_us, now_us);
         let steady = fit.iter().filter(|(_, since_us)| now_us - **since_us >= steady_us).map(|(id, _)| *id);
         let successor = steady.max_by_key(|id| self.duty_of(*id).rank());
         let placement = &mut self.leadership.placement;
@@ -98,11 +123,20 @@ impl Node {
         let successor = successor.filter(|_| self.membership.is_at_rest())?;
         placement.fit_since_us.remove(&successor);
         placement.backoff.handed_over(now_us);
-        match self.settings.voter {
-            true => log::info!("node {successor} has a higher raft.priority, and is to lead"),
-            false => log::info!("this node has raft.voter no: node {successor} is to lead"),
+        match (obstacle, self.settings.voter) {
+            (Some(obstacle), _) => log::info!("this node {}: node {successor} is to lead", obstacle.phrase()),
+            (None, true) => log::info!("node {successor} has a higher raft.priority, and is to lead"),
+            (None, false) => log::info!("this node has raft.voter no: node {successor} is to lead"),
         }
         Some(successor)
+    }
+
+    /// The obstacle that another leader would not get.
+    fn obstacle_to_staying(&self) -> Option<Obstacle> {
+        let is_own = |obstacle: &Obstacle| {
+            *obstacle == Obstacle::Certificate || self.leadership.placement.was_elected_hindered
+        };
+        self.findings().obstacles.iter().copied().find(is_own)
     }
 
     /// Whether the peer would serve at once, and stay the leader. Releases that send no vitals show less of that.
@@ -116,11 +150,8 @@ impl Node {
             && self.is_current(peer, now_us)
             && is_sound
             && self.has_no_trouble(id)
+            && self.can_serve(id, now_us)
             && !self.sharing.differences.is_outvoted(id)
             && self.left_behind(world, id).len() <= self.left_behind(world, self.id).len()
-    }
-
-    fn has_no_trouble(&self, id: NodeId) -> bool {
-        self.peers.facts_of(id).is_none_or(|facts| !facts.abstains && facts.trouble.is_empty())
     }
 }

@@ -54,6 +54,8 @@ pub(crate) struct Watchdog {
     /// Stretches the limit for the main thread.
     pub backoff: Backoff,
     pub stalls: Stalls,
+    /// The path of the log names another directory, which counts as a stalled disk at once.
+    pub is_log_displaced: bool,
     /// Stalls since the start.
     pub disk_stalls: u64,
     pub main_stalls: u64,
@@ -109,7 +111,8 @@ impl Watchdog {
         let over = |idle_us: u64, limit_ms: u64| limit_ms > 0 && idle_us >= limit_ms.saturating_mul(1000);
         let main_limit_ms = self.backoff.stretch(settings.main_stall_limit_ms, now_us);
         let stalls = Stalls {
-            disk: self.disk_is_busy() && over(since(self.disk_moved_us), settings.disk_stall_limit_ms),
+            disk: self.is_log_displaced
+                || self.disk_is_busy() && over(since(self.disk_moved_us), settings.disk_stall_limit_ms),
             main: self.answered < self.asked && over(since(self.asked_us), main_limit_ms),
         };
         self.disk_stalls += u64::from(stalls.disk && !self.stalls.disk);

@@ -5,13 +5,15 @@
 //! for the promotion. The learner repeats the report, as frames can be lost. Peers of protocol version 1 are sent no
 //! facts.
 //!
-//! A node with a [`Duty`] also repeats its facts to all peers. A peer drops them until its log names that node.
+//! A node with a [`Duty`] also repeats its facts to all peers. A peer drops them until its log names that node. So does a
+//! node that has ever had an [`Outlook`] to tell, because a peer that misses the end of an obstacle would avoid it for ever.
 
 use super::Peers;
 use crate::consensus::{Index, NodeId};
 use crate::node::duty::Duty;
 use crate::node::frames::{Facts, MembershipFrame};
 use crate::node::status::backups::BackupFacts;
+use crate::node::status::outlook::Outlook;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
@@ -28,6 +30,8 @@ pub(crate) struct PeerFacts {
     told_abstains: bool,
     told_sentinel_clients: bool,
     told_backup: BackupFacts,
+    /// `None` while there has been nothing to tell.
+    told_outlook: Option<Outlook>,
     restore_voucher: String,
     /// The duty that all peers were last told, and when they are told again.
     told_duty: (Duty, u64),
@@ -63,6 +67,7 @@ impl Node {
             backup: self.backups.facts.clone(),
             restore_voucher: self.peers.facts.restore_voucher.clone(),
             duty: self.settings.duty(),
+            outlook: self.peers.outlook.current.clone(),
         }
     }
 
@@ -122,8 +127,14 @@ impl Node {
                 .for_each(|peer| self.send_facts(world, peer));
         }
         let (duty, (told_duty, again_us)) = (self.settings.duty(), self.peers.facts.told_duty);
-        let is_duty_due = duty != told_duty || duty != Duty::default() && world.now_us() >= again_us;
-        if is_duty_due || self.peers.facts.told_backup != self.backups.facts {
+        let (outlook, told_outlook) = (&self.peers.outlook.current, &mut self.peers.facts.told_outlook);
+        let is_outlook_new = outlook != told_outlook.as_ref().unwrap_or(&Outlook::default());
+        if is_outlook_new {
+            *told_outlook = Some(outlook.clone());
+        }
+        let repeats = duty != Duty::default() || told_outlook.is_some();
+        let is_due = duty != told_duty || is_outlook_new || repeats && world.now_us() >= again_us;
+        if is_due || self.peers.facts.told_backup != self.backups.facts {
             self.peers.facts.told_duty = (duty, world.now_us() + REPEAT_US);
             self.peers.facts.told_backup = self.backups.facts.clone();
             let peers = self.membership.peer_addresses(self.committed);

@@ -3,6 +3,7 @@
 pub(super) mod dialects;
 mod facts;
 pub(super) mod failure_detector;
+mod outlook;
 mod presences;
 mod vitals;
 mod warnings;
@@ -10,6 +11,7 @@ mod warnings;
 use dialects::Dialects;
 use facts::PeerFacts;
 use failure_detector::FailureDetector;
+use outlook::OwnOutlook;
 use presences::Presences;
 use vitals::PeerVitals;
 use warnings::Warnings;
@@ -21,6 +23,7 @@ pub(super) struct Peers {
     dialects: Dialects,
     pub failures: FailureDetector,
     pub presences: Presences,
+    outlook: OwnOutlook,
     vitals: PeerVitals,
     warnings: Warnings,
 }

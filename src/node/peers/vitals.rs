@@ -41,19 +41,30 @@ impl Node {
             unproven.map(|(id, _)| (id, before.get(&id).copied().unwrap_or(now_us))).collect();
     }
 
-    pub(super) fn own_vitals<W: World>(&self, world: &mut W) -> Vitals {
-        let now_us = world.now_us();
-        let lag_ms = self.reports.lag.milliseconds(now_us);
-        let disk_free_bytes = world.bridge().disk_free_bytes();
+    pub(crate) fn has_full_disk<W: World>(&self, world: &W) -> bool {
         let segment_bytes = match self.settings.persist {
             true => self.settings.log_segment_bytes,
             false => self.settings.log_segment_bytes.min(MEMORY_SEGMENT_MAX_BYTES),
         };
+        world.bridge().disk_free_bytes().is_some_and(|free| free < segment_bytes)
+    }
+
+    /// The vitals that a peer has sent lately. Its process may have ended since.
+    pub(crate) fn recent_vitals(&self, id: NodeId, now_us: u64) -> Option<&Vitals> {
+        let received = self.peers.vitals.received.get(&id);
+        received.filter(|received| now_us <= received.at_us + SILENCE_US).map(|received| &received.vitals)
+    }
+
+    pub(super) fn own_vitals<W: World>(&self, world: &mut W) -> Vitals {
+        let now_us = world.now_us();
+        let lag_ms = self.reports.lag.milliseconds(now_us);
+        let disk_free_bytes = world.bridge().disk_free_bytes();
+        let has_full_disk = self.has_full_disk(world);
         let has = |flaw: &Flaw| match flaw {
             Flaw::Copy => self.membership.duplicates.is_copy(),
             Flaw::Trouble => !self.server.trouble.is_empty(),
             Flaw::DiskStalled => self.leadership.watchdog.stalls.disk,
-            Flaw::DiskFull => disk_free_bytes.is_some_and(|free| free < segment_bytes),
+            Flaw::DiskFull => has_full_disk,
             Flaw::Repairing => {
                 !self.raft.is_trusted()
                     || !self.repair.entries.first_hole().is_empty()
@@ -91,6 +102,7 @@ impl Node {
     }
 
     pub(crate) fn told_by<W: World>(&self, world: &mut W, id: NodeId) -> Told {
+        let outlook = self.outlook_of(id).cloned().unwrap_or_default();
         if id == self.id {
             return Told {
                 module: Some(env!("CARGO_PKG_VERSION").to_string()),
@@ -98,6 +110,7 @@ impl Node {
                 abstains: self.abstains(),
                 is_earlier_release: false,
                 vitals: Some(self.own_vitals(world)),
+                outlook,
             };
         }
         let facts = self.peers.facts_of(id);
@@ -110,6 +123,7 @@ impl Node {
             abstains: facts.is_some_and(|facts| facts.abstains),
             is_earlier_release: world.peer_version(id) < kinds::since(kinds::PRESENCE),
             vitals: self.peers.vitals.received.get(&id).filter(is_valid).map(|known| known.vitals.clone()),
+            outlook,
         }
     }
 }

@@ -9,6 +9,7 @@ mod first_contact;
 mod invitation;
 mod keyring;
 mod leftovers;
+mod log_disk;
 mod replicas;
 mod retire;
 mod snapshots;
@@ -30,7 +31,6 @@ use super::{Fatal, Node, World};
 use crate::consensus::Role;
 use crate::halt::AtWork;
 use crate::link::{Event, Links};
-use crate::log::disk::Disk;
 use crate::log::Kind;
 use crate::log::Log;
 use busy_poll::BusyPoll;
@@ -38,6 +38,7 @@ use first_contact::FirstContact;
 #[cfg(fuzzing)]
 pub use invitation::invitation_of;
 use invitation::JoinResult;
+pub use log_disk::LogDisk;
 pub use snapshots::beside;
 use snapshots::{OnDisk, Worker};
 pub use start::{check, read_back};
@@ -54,7 +55,7 @@ pub struct Setup {
     /// Directory of the log, absolute.
     pub log_directory: PathBuf,
     /// The disk of the log, which is memory with `raft.persist no`.
-    pub disk: Arc<dyn Disk>,
+    pub disk: Arc<LogDisk>,
     /// The addresses that this node announces.
     pub addresses: Addresses,
     /// Where the local server listens.
@@ -93,6 +94,7 @@ pub fn find_log(setup: &Setup, links: &Links) -> Result<Option<Found>, String> {
     if !Log::exists(&setup.log_directory) {
         return retire::check_vacant(setup).map(|()| None);
     }
+    setup.disk.hold()?;
     let log = start::open(setup, links).map_err(|error| error.to_string())?;
     if log.last_index() > 0 && !takeover::is_unfinished(setup) {
         let on_disk = snapshots::open_beside(setup, links, log).map_err(|error| error.to_string())?;
@@ -236,7 +238,8 @@ impl Runtime {
         let Some(node) = &mut self.node else { return Ok(()) };
         self.world.tell_scrub_failure();
         let durable = self.world.durable()?;
-        if durable > self.durable {
+        // What a restart would not find is not durable. To the node that is a disk which stands still.
+        if durable > self.durable && !node.is_log_displaced() {
             self.durable = durable;
             node.on_durable(&mut self.world, durable)?;
         }

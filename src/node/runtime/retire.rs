@@ -3,6 +3,7 @@
 use super::snapshots::Worker;
 use super::{Runtime, Setup};
 use crate::log::directory::{Directory, RECOVERED};
+use crate::log::disk::Disk;
 use crate::node::bridge::ToMain;
 use crate::node::status::{State, Status};
 use crate::node::World;
@@ -20,12 +21,14 @@ pub(super) fn was_removed(directory: &Path) -> bool {
 /// The move is durable: otherwise a power loss could bring a removed node back in place of the one that joined after it.
 pub(super) fn put_away(setup: &Setup, why: &str) -> io::Result<String> {
     let Setup { log_directory, disk, .. } = setup;
-    if setup.settings.persist {
+    if let Some(held) = disk.release() {
+        held.check().map_err(io::Error::other)?;
         let directory = Directory::at(log_directory);
         let kept = directory.unused_name(why, None);
-        directory.move_out(disk.as_ref(), &kept).map_err(io::Error::other)?;
+        directory.move_out(held.as_ref(), &kept).map_err(io::Error::other)?;
         return Ok(format!("moved to {}", kept.display()));
     }
+    assert!(!setup.settings.persist, "a log on a disk has its directory held");
     for name in disk.list(log_directory)? {
         disk.remove(&log_directory.join(name))?;
     }
@@ -90,7 +93,7 @@ impl Runtime {
         self.world.capture_stop();
         self.world.bridge.set_identity(None);
         self.world.links.forget_identity();
-        self.world.log = None;
+        self.world.close_log();
         if let Some(worker) = self.world.snapshots.take() {
             Worker::finish(worker);
         }

@@ -190,17 +190,14 @@ impl Runtime {
         node.resume_rotation(secrets);
         node.report_now(&mut self.world); // before any client learns of the cluster
 
-        // Remove the dumps that a killed process has left behind.
-        if let Ok(directory) = std::env::current_dir() {
-            self.world
-                .snapshot(Job::Discard { file: directory.join(dump_name(node.cluster_id(), node.id())) });
-            for file in half_written_dumps(&directory) {
-                log::info!(
-                    "removing {}: the process that was writing this dump did not finish it",
-                    file.display()
-                );
-                self.world.snapshot(Job::Discard { file });
-            }
+        // Remove the dumps that a killed process has left in the working directory, which its path may no longer name.
+        self.world.snapshot(Job::Discard { file: dump_name(node.cluster_id(), node.id()).into() });
+        for file in half_written_dumps(Path::new(".")) {
+            log::info!(
+                "removing {}: the process that was writing this dump did not finish it",
+                file.display()
+            );
+            self.world.snapshot(Job::Discard { file });
         }
         self.node = Some(node);
         Ok(())
@@ -245,7 +242,7 @@ impl Runtime {
             entries.push(Entry::new(2, 1, Kind::Membership, [members.encode(), restored].concat().into()));
         }
         let log = self.create_log(identity, Some(HardState { term: 1, vote: None }), entries);
-        self.founded(ticket, log.map_err(|error| error.to_string()), None)
+        self.founded(ticket, log, None)
     }
 
     /// The users and settings with which a new cluster begins: those of the backup that the server has loaded.
@@ -278,7 +275,7 @@ impl Runtime {
         let (cluster_id, mut draft) = (identity.cluster_id.clone(), first_draft(&identity, &members));
         draft.members = [&draft.members[..], &self.restored_config()].concat().into();
         let log = self.create_log(identity, Some(HardState { term: 1, vote: None }), Vec::new());
-        let log = log.map_err(|error| error.to_string()).and_then(|log| {
+        let log = log.and_then(|log| {
             let opened = Store::open(self.setup.disk.clone(), &self.setup.log_directory, &cluster_id);
             let (mut store, _) = opened.map_err(|error| error.to_string())?;
             if let Some(Done::Kept { result: Err(error) }) = store.run(Job::Keep { source: file, draft }) {
@@ -321,14 +318,15 @@ impl Runtime {
         Ok(())
     }
 
-    /// Sets an incomplete log aside, so that `INIT` can be tried again.
+    /// Sets an incomplete log aside, so that `INIT` can be tried again. A log that this process has not made stays.
     pub(super) fn discard_new_log(&self) {
         let Setup { disk, log_directory, .. } = &self.setup;
-        if Log::exists_on(disk.as_ref(), log_directory) {
+        if disk.is_held() && Log::exists_on(disk.as_ref(), log_directory) {
             if let Err(error) = set_aside(&self.setup) {
                 log::error!("{error}");
             }
         }
+        disk.release();
     }
 
     fn own_id(&mut self) -> NodeId {
@@ -340,6 +338,22 @@ impl Runtime {
 
     /// Creates the log with its first entries on disk, then opens it the way any later start does.
     pub(super) fn create_log(
+        &mut self,
+        identity: Identity,
+        hard_state: Option<HardState>,
+        entries: Vec<Entry>,
+    ) -> Result<Log, String> {
+        self.setup.disk.hold_vacant()?;
+        self.write_new_log(identity, hard_state, entries).map_err(|error| {
+            // Another process was faster.
+            if matches!(error, LogError::InUse { .. } | LogError::AlreadyExists { .. }) {
+                self.setup.disk.release();
+            }
+            error.to_string()
+        })
+    }
+
+    fn write_new_log(
         &mut self,
         identity: Identity,
         hard_state: Option<HardState>,
@@ -374,7 +388,8 @@ impl Runtime {
         }
         let settings = self.setup.settings.clone();
         let capabilities = capabilities.filter(|_| !settings.witness); // its server executes nothing
-        let credentials = match settings.credentials() {
+                                                                       // Before the cluster is asked, because an invitation may replace the node whose log that is.
+        let credentials = match self.setup.disk.check_vacant().and_then(|()| settings.credentials()) {
             Ok(credentials) => credentials,
             Err(reason) => return self.world.bridge.answer(ticket, Answer::Refused(reason)),
         };
@@ -432,7 +447,10 @@ impl Runtime {
                 let Joining { ticket, addresses, client } = self.joining.take().expect("it was asked for");
                 self.first_contact = Some(FirstContact::new(ticket, addresses, client));
             }
-            Err(error) => self.join_failed(error.to_string()),
+            Err(reason) => {
+                self.discard_new_log();
+                self.join_failed(reason)
+            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use super::{start, Setup};
 use crate::consensus::{NodeId, Position};
 use crate::link::{Caller, CaptureRequest, Incarnation, Links, OutFrame};
 use crate::log::{Entry, Hole, Log, LogError, Secrets, WriteRequest};
+use crate::node::bridge::findings::Hazard;
 use crate::node::bridge::Bridge;
 use crate::node::frames::Encoded;
 use crate::node::limits::ENTRY_TARGET_BYTES;
@@ -72,8 +73,14 @@ impl RealWorld {
             self.log.as_ref().filter(|_| !self.scrub_failure_told).and_then(Log::scrub_failure)
         {
             self.scrub_failure_told = true;
-            log::error!("the next start will refuse this log: {error}");
+            let line = format!("the next start will refuse this log: {error}");
+            self.bridge.findings.set_hazard(Hazard::DamagedLog, Some(line));
         }
+    }
+
+    pub fn close_log(&mut self) {
+        (self.log, self.scrub_failure_told) = (None, false);
+        self.bridge.findings.set_hazard(Hazard::DamagedLog, None);
     }
 
     /// Sends the queued frames, then starts the queued disk writes.
@@ -212,7 +219,7 @@ impl World for RealWorld {
     }
 
     fn replace_log(&mut self, base: Position) -> Result<(), LogError> {
-        self.log = None;
+        self.close_log();
         self.log = Some((self.replace)(base)?);
         self.configure_log();
         // The former log has taken the result of that write with it.
@@ -312,7 +319,6 @@ impl World for RealWorld {
 mod tests {
     use super::*;
     use crate::link::{by_the_system, LinkConfig};
-    use crate::log::disk::SystemDisk;
     use crate::log::{Identity, Kind, Options};
     use std::net::Ipv4Addr;
     use std::path::Path;
@@ -336,7 +342,7 @@ mod tests {
             restored_config: None,
             settings: Arc::new(careless()),
             log_directory: directory.to_path_buf(),
-            disk: Arc::new(SystemDisk),
+            disk: Arc::new(super::super::LogDisk::new(directory, true)),
             addresses: Default::default(),
             server: (Ipv4Addr::LOCALHOST, 1).into(),
             server_release: None,

@@ -170,6 +170,7 @@ impl Node {
         let is_fit = |facts: &Facts| !facts.abstains && facts.trouble.is_empty();
         let may_lead = |(id, peer): &(NodeId, PeerProgress)| {
             self.may_succeed(*id, peer, now_us)
+                && self.can_serve(*id, now_us)
                 && differences.of_peers.contains_key(id)
                 && !differences.is_outvoted(*id)
                 && self.peers.facts_of(*id).is_none_or(is_fit)

@@ -1,5 +1,6 @@
 //! What a member tells the others about its condition, so that each node can judge the whole cluster.
 
+use super::outlook::Outlook;
 use crate::consensus::NodeId;
 
 /// A node that needs longer to store or to execute an entry is still catching up.
@@ -40,6 +41,28 @@ impl Flaw {
         Flaw::Loading,
         Flaw::Executing,
     ];
+
+    /// Whether a node with this flaw does not campaign.
+    pub fn abstains(self) -> bool {
+        matches!(self, Flaw::DiskStalled | Flaw::MainStalled | Flaw::DatasetDiffers | Flaw::SelfTestFailed)
+    }
+
+    /// What can follow the node's name in a sentence.
+    pub fn phrase(self) -> &'static str {
+        match self {
+            Flaw::Copy => "is a copy of a node",
+            Flaw::Trouble => "cannot work",
+            Flaw::DiskStalled => "has a stalled disk",
+            Flaw::DiskFull => "has no room for another file of the log",
+            Flaw::Repairing => "is repairing its log",
+            Flaw::NoLeader => "hears no leader",
+            Flaw::MainStalled => "has a stalled main thread",
+            Flaw::DatasetDiffers => "has another dataset than the majority",
+            Flaw::SelfTestFailed => "has failed the self-test, and never leads",
+            Flaw::Loading => "is loading its dataset or changing its role",
+            Flaw::Executing => "has a server that is catching up",
+        }
+    }
 }
 
 /// The part of a node's condition that changes all the time. It travels with each presence.
@@ -69,4 +92,5 @@ pub struct Told {
     pub is_earlier_release: bool,
     /// `None` unless they are recent, and of the process that runs now.
     pub vitals: Option<Vitals>,
+    pub outlook: Outlook,
 }

@@ -34,6 +34,7 @@ fn a_leader_tells_again_who_does_not_answer() {
 #[test]
 fn who_hears_no_leader_tells_everybody() {
     let mut node = Driven::start(&[1, 2, 3]);
+    node.connect_feed();
     node.append(2, 1, (1, 1), &[], 1);
     node.world.now_us += SILENCE_US / 2;
     node.append(2, 1, (1, 1), &[], 1);

@@ -30,6 +30,21 @@ impl Driven {
         witness
     }
 
+    /// A witness that has won term 3 by the vote of node 3. Its log ends with entry 4.
+    pub(super) fn elected_witness() -> Driven {
+        let mut witness = Driven::witness();
+        witness.grow(2);
+        witness.node.on_peer_unreachable(&mut witness.world, 2).unwrap();
+        witness.receive(3, 3, Body::PreVote { last: Position { index: 1, term: 1 } }, &[]);
+        witness.world.now_us += 10_000;
+        witness.turn();
+        witness.receive(3, 3, Body::PreVoteReply { granted: true }, &[]);
+        witness.persist();
+        witness.receive(3, 3, Body::VoteReply { granted: true }, &[]);
+        witness.persist();
+        witness
+    }
+
     /// Node 2 appends and commits `count` entries of 67 bytes, with their overhead.
     fn grow(&mut self, count: u64) {
         let last = self.node.raft.last();
@@ -151,16 +166,7 @@ fn a_witness_that_is_asked_to_compact_answers_when_the_snapshot_is_there() {
 
 #[test]
 fn an_elected_witness_names_no_leader_and_hands_over_when_a_node_has_its_log() {
-    let mut witness = Driven::witness();
-    witness.grow(2);
-    witness.node.on_peer_unreachable(&mut witness.world, 2).unwrap();
-    witness.receive(3, 3, Body::PreVote { last: Position { index: 1, term: 1 } }, &[]);
-    witness.world.now_us += 10_000;
-    witness.turn();
-    witness.receive(3, 3, Body::PreVoteReply { granted: true }, &[]);
-    witness.persist();
-    witness.receive(3, 3, Body::VoteReply { granted: true }, &[]);
-    witness.persist();
+    let mut witness = Driven::elected_witness();
     assert_eq!((witness.node.raft.role(), witness.successor()), (Role::Leader, None));
     let status = witness.world.bridge.status();
     assert!(status.leader().is_none() && status.leader_addr.is_none() && !status.is_master());

@@ -69,6 +69,7 @@ fn a_learner_tells_its_leader_how_far_its_server_is() {
 #[test]
 fn a_voter_does_not_tell_how_far_it_is() {
     let mut voter = Driven::start(&[1, 2, 3]);
+    voter.connect_feed();
     voter.append(2, 1, (1, 1), &[effects(2, 1, "SET k v")], 2);
     voter.world.bridge.set_applied(2);
     voter.world.now_us += 10_000_000;

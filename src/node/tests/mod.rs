@@ -8,6 +8,7 @@ mod comparing;
 mod copies;
 mod dialects;
 mod duties;
+mod fitness;
 mod following;
 mod handing_over;
 mod healing;

@@ -16,6 +16,7 @@
 //! * Inside a script that is too slow, where the server takes only `SHUTDOWN NOSAVE`, it runs as it is.
 
 use crate::node::bridge::{Answer, Ticket, ToNode, LEADS_ON};
+use crate::node::status::outlook::Obstacle;
 use crate::redis::acl;
 use crate::redis::admin::Admin;
 use crate::redis::clients::forwarding;
@@ -101,6 +102,7 @@ impl Shutdown {
 
     fn begin(&self, ctx: &Ctx, state: &'static Admin, asked: Asked) {
         self.tell_margin(state);
+        state.serving.bridge.findings.set_obstacle(Obstacle::Shutdown, true);
         let ticket = state.tickets.number();
         *self.asked.borrow_mut() = Some(Asked { ticket, ..asked });
         if !state.serving.gate.leads() {

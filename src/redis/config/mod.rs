@@ -1,5 +1,6 @@
 //! The settings of the module and of the server.
 
+pub mod certificates;
 pub mod command_table;
 pub mod config_file;
 pub mod descriptors;

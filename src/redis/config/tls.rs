@@ -1,15 +1,17 @@
 //! Configures TLS for the links between nodes from the server's own `tls-*` settings.
 
 use crate::link::{AskCallers, Encryption, Tls, TlsFiles};
+use crate::node::bridge::findings::Hazard;
 use crate::node::bridge::{Bridge, ToLinks};
 use crate::node::settings::Settings;
-use crate::redis::config::module_settings;
+use crate::node::status::outlook::Audience;
+use crate::redis::config::{certificates, module_settings};
 use crate::redis::sys::api::Ctx;
 use std::collections::BTreeSet;
+use std::ffi::CStr;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 /// The files that the links use, and their stamps when they were read.
 #[derive(Clone, PartialEq)]
@@ -19,14 +21,26 @@ struct InUse {
     stamps: Vec<Stamp>,
 }
 
+/// What the links have made of the files.
+#[derive(Clone)]
+struct Loaded {
+    from: InUse,
+    /// `false` if the links cannot use files that the server takes, such as a key with a password.
+    is_usable: bool,
+    /// These or earlier files have passed this node's own checks. With authorities that differ among the nodes, none do.
+    was_sound: bool,
+    /// Why these files do not pass them, although earlier ones did.
+    new_doubt: Option<String>,
+}
+
 /// A file's inode number, length, and modification time in seconds and nanoseconds.
 type Stamp = (u64, u64, i64, i64);
 
-static IN_USE: Mutex<Option<InUse>> = Mutex::new(None);
+static LOADED: Mutex<Option<Loaded>> = Mutex::new(None);
 
-fn in_use() -> MutexGuard<'static, Option<InUse>> {
+fn loaded() -> MutexGuard<'static, Option<Loaded>> {
     // A panic cannot leave the value half changed: each change is one assignment.
-    IN_USE.lock().unwrap_or_else(PoisonError::into_inner)
+    LOADED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl InUse {
@@ -44,16 +58,21 @@ impl InUse {
         InUse { files, is_required, stamps }
     }
 
-    fn encryption(&self, tls: Tls) -> Encryption {
-        if !self.is_required {
-            return Encryption::Offered(tls);
-        }
-        if let Some(doubt) = &tls.doubt {
-            log::warn!("other nodes may refuse this node's certificate: {doubt}");
-        }
-        Encryption::Required(tls)
+    /// Makes these files the loaded ones, and returns the links' encryption.
+    fn adopt(self, tls: Option<Tls>, loaded: &mut Option<Loaded>) -> Encryption {
+        let doubt = tls.as_ref().and_then(|tls| tls.doubt.clone()).filter(|_| self.is_required);
+        doubt.iter().for_each(|doubt| log::warn!("{DOUBT}: {doubt}"));
+        let was_sound = doubt.is_none() && self.is_required || loaded.as_ref().is_some_and(|it| it.was_sound);
+        // A wrong date is reported as such, and may pass by itself.
+        let new_doubt = doubt.filter(|_| was_sound && !certificates::are_out_of_date(&self.files));
+        certificates::note(Audience::Peers, self.is_required.then_some(&self.files));
+        let (is_required, is_usable) = (self.is_required, tls.is_some());
+        *loaded = Some(Loaded { from: self, is_usable, was_sound, new_doubt });
+        tls.map_or(Encryption::None, if is_required { Encryption::Required } else { Encryption::Offered })
     }
 }
+
+const DOUBT: &str = "other nodes may refuse this node's certificate";
 
 /// Builds the links' encryption from the server's settings. Fails if `raft.tls-enabled` is set and they are not usable.
 pub fn encryption(ctx: &Ctx, settings: &Settings) -> Result<Encryption, String> {
@@ -61,22 +80,22 @@ pub fn encryption(ctx: &Ctx, settings: &Settings) -> Result<Encryption, String> 
         return match settings.tls_enabled {
             true => Err("raft.tls-enabled is yes, but the server has no tls-cert-file".into()),
             false => {
-                *in_use() = None;
+                *loaded() = None;
+                certificates::note(Audience::Peers, None);
                 Ok(Encryption::None)
             }
         };
     };
     let now = InUse::look(files, settings.tls_enabled);
-    let encryption = match Tls::load(&now.files) {
-        Ok(tls) => now.encryption(tls),
+    let tls = match Tls::load(&now.files) {
+        Ok(tls) => Some(tls),
         Err(reason) if settings.tls_enabled => return Err(format!("raft.tls-enabled is yes, but {reason}")),
         Err(reason) => {
             log::info!("no TLS between nodes, even with peers that request it: {reason}");
-            Encryption::None
+            None
         }
     };
-    *in_use() = Some(now);
-    Ok(encryption)
+    Ok(now.adopt(tls, &mut loaded()))
 }
 
 /// The server's certificates, for a connection of the module's own to another server.
@@ -84,50 +103,77 @@ pub fn for_clients(ctx: &Ctx) -> Result<Tls, String> {
     Tls::load(&files(ctx).ok_or("the server has no tls-cert-file")?).map_err(|error| error.to_string())
 }
 
-/// How often the files are checked for changes.
-const PAUSE: Duration = Duration::from_secs(2);
+/// Passes changed certificate files to the links.
+#[derive(Default)]
+pub struct Renewal {
+    /// The files at the last look.
+    seen: Option<InUse>,
+}
 
-/// Watches the certificate files and passes new certificates to the links. Never returns, and blocks on the disk, so it
-/// needs its own thread.
-pub fn renew(bridge: &Bridge) {
-    let (mut seen, mut refused) = (None, None);
-    loop {
-        std::thread::sleep(PAUSE);
-        let Some(used) = in_use().clone() else { continue };
+impl Renewal {
+    /// To be called every few seconds. Blocks on the disk.
+    pub fn look(&mut self, bridge: &Bridge) {
+        let hazard = self.renew(bridge);
+        hazard.into_iter().for_each(|hazard| bridge.findings.set_hazard(Hazard::TlsFiles, hazard));
+        certificates::review(bridge);
+    }
+
+    /// Returns the hazard of the files, or `None` if it is too early to tell.
+    fn renew(&mut self, bridge: &Bridge) -> Option<Option<String>> {
+        let Some(Loaded { from: used, is_usable, new_doubt, .. }) = loaded().clone() else {
+            return Some(None);
+        };
         let now = InUse::look(used.files.clone(), used.is_required);
         // Wait until the files are stable, because a certificate and its key are replaced one after the other.
-        let rests = seen.replace(now.clone()).is_some_and(|seen| seen == now);
-        if now == used || !rests {
-            continue;
+        let rests = self.seen.replace(now.clone()).is_some_and(|seen| seen == now);
+        if now == used {
+            return Some(new_doubt.map(|doubt| format!("{DOUBT}: {doubt}")));
         }
-        match Tls::load(&now.files) {
+        match rests.then(|| Tls::load(&now.files))? {
             Ok(tls) => {
-                let mut in_use = in_use();
+                let mut loaded = loaded();
                 // If not, a setting has changed meanwhile and the files have already been reloaded.
-                if in_use.as_ref() == Some(&used) {
+                if loaded.as_ref().is_some_and(|loaded| loaded.from == used) {
                     log::info!("links between nodes use the new certificates from now on");
-                    bridge.tell_raft(ToLinks::Encrypt(now.encryption(tls)));
-                    *in_use = Some(now);
+                    bridge.tell_raft(ToLinks::Encrypt(now.adopt(Some(tls), &mut loaded)));
                 }
+                None
             }
-            Err(reason) if refused.as_ref() != Some(&now) => {
-                log::error!(
-                    "the new certificates cannot be used, links between nodes keep the old ones: {reason}"
-                );
-                refused = Some(now);
-            }
-            Err(_) => {}
+            Err(reason) => Some(is_usable.then(|| {
+                format!(
+                    "the new certificates cannot be used, links between nodes keep the old ones, and a restart may fail: \
+                     {reason}"
+                )
+            })),
         }
     }
 }
 
-/// Reloads the certificates for new links after a `tls-*` setting was set, even to the same value, as operators do
-/// after replacing the files.
-pub fn reload(ctx: &Ctx, bridge: &Bridge) {
+/// Notes the certificates that the server has just loaded for its clients.
+pub fn note_for_clients(ctx: &Ctx) {
+    certificates::note(Audience::Clients, files(ctx).filter(|_| has_port(ctx)).as_ref());
+}
+
+fn has_port(ctx: &Ctx) -> bool {
+    ctx.config_get("tls-port").is_ok_and(|port| port != "0")
+}
+
+/// Reloads the certificates for new links after the `tls-*` settings among `names` were set, even to the same value, as
+/// operators do after replacing the files.
+pub fn reload(ctx: &Ctx, bridge: &Bridge, names: &[&CStr]) {
+    // Only the settings that name files make the server read them whether or not the value has changed.
+    let names_files = |name: &&CStr| {
+        let name = name.to_bytes();
+        name.starts_with(b"tls-") && (name.ends_with(b"-file") || name.ends_with(b"-dir"))
+    };
+    if names.iter().any(names_files) || has_port(ctx) != certificates::has_any_for_clients() {
+        note_for_clients(ctx);
+    }
     match encryption(ctx, &module_settings::current()) {
         Ok(encryption) => bridge.tell_raft(ToLinks::Encrypt(encryption)),
         Err(reason) => log::error!("links between nodes keep the certificates that they had: {reason}"),
     }
+    certificates::review(bridge);
 }
 
 /// The server's TLS files. Returns `None` if it has no certificate, or was built without TLS.

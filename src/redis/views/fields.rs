@@ -1,9 +1,10 @@
 //! Gathers the values of `INFO raft` and `RAFT.INFO`. `server/info/` has the fields.
 
-use crate::machine::disk_space;
+use crate::machine::disks;
 use crate::node::bridge::Bridge;
 use crate::node::clock;
 use crate::node::status::GateStats;
+use crate::redis::config::certificates;
 use crate::redis::sys::output;
 use crate::redis::views::{health, topology, Views};
 use crate::server::info::{self, Build, Field};
@@ -34,9 +35,10 @@ pub fn all(views: &Views) -> Vec<Field> {
         health::ready(views.admin, &status).is_ok(),
         Overview::of(&status).may_fail(),
         (state.bridge.self_test(), state.gate.is_checked),
-        disk_space::current(),
+        disks::space(),
         &views.replicas,
     ));
+    fields.extend(info::of_outlook(&state.bridge.findings.get().outlook(), &status, certificates::now()));
     fields.extend(info::of_slot_rules(&state.slots.checker));
     fields.extend(state.slots.map().iter().flat_map(|map| info::of_group(map, &status)));
     fields

@@ -1,5 +1,6 @@
 //! `RAFT.HEALTH`, for probes, load balancers and scripts, and `RAFT.STATUS`. Neither ever waits.
 
+use crate::node::bridge::findings::Hazard;
 use crate::node::clock;
 use crate::node::status::Status;
 use crate::redis::admin::Admin;
@@ -73,6 +74,7 @@ fn own_verdict(state: &Admin, status: &Status) -> Result<(), String> {
 pub fn ready(state: &Admin, status: &Status) -> Result<(), String> {
     health::live(status, clock::now_us())?;
     state.serving.bridge.self_test_failure().map_or(Ok(()), Err)?;
+    state.serving.bridge.findings.hazard(Hazard::LogDirectory).map_or(Ok(()), Err)?;
     match state.seeds.obstacle() {
         Some(reason) => Err(format!("forming a cluster: {reason}")),
         None if state.shutdown.is_asked() => Err("this node is shutting down".into()),

@@ -2,6 +2,7 @@
 
 pub mod fields;
 pub mod health;
+pub mod obstacles;
 pub mod sentinel;
 pub mod topology;
 
@@ -14,5 +15,6 @@ pub struct Views {
     pub admin: &'static Admin,
     pub replicas: Arc<crate::replicas::Counters>,
     pub margin: RefCell<Watch>,
+    pub obstacles: obstacles::Obstacles,
     pub sentinel: sentinel::Sentinel,
 }

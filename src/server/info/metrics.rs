@@ -6,8 +6,15 @@ use crate::node::status::{Role, State, Status};
 use crate::server::views::is_healthy;
 
 /// Fields that hold a text while something is wrong. Their twins are 1 then.
-const TROUBLES: [&str; 5] =
-    ["backup_failure", "trouble", "duplicate_id", "first_hole", "log_prepare_last_error"];
+const TROUBLES: [&str; 7] = [
+    "obstacle",
+    "hazard",
+    "backup_failure",
+    "trouble",
+    "duplicate_id",
+    "first_hole",
+    "log_prepare_last_error",
+];
 /// Names, which may consist of digits by chance.
 const NAMES: [&str; 5] = ["git_sha1", "dbid", "group", "snapshot_filename", "addr"];
 const STATES: [State; 5] = [State::Uninitialized, State::Joining, State::Loading, State::Up, State::Removed];

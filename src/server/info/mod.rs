@@ -4,6 +4,7 @@ pub mod metrics;
 
 use crate::node::address::HostPort;
 use crate::node::bridge::SelfTest;
+use crate::node::status::outlook::{Outlook, Validity};
 use crate::node::status::{GateStats, Latency, MemberStatus, Status};
 use crate::replicas;
 use crate::server::slots::{check::Checker, rules::Breach};
@@ -127,6 +128,25 @@ pub fn of_process(
     fields.add("external_full_syncs", replicas.full_syncs.load(Relaxed));
     fields.add("external_partial_syncs", replicas.partial_syncs.load(Relaxed));
     fields.add("external_too_slow", replicas.too_slow.load(Relaxed));
+    fields.0
+}
+
+/// What lies ahead of this node, which need not be a member, and when the certificates of each member end.
+pub fn of_outlook(own: &Outlook, status: &Status, now: u64) -> Vec<Field> {
+    let mut fields = Fields::default();
+    fields.add("obstacle", own.obstacle.map_or("", |obstacle| obstacle.word()));
+    fields.add("hazard", &own.hazard);
+    fields.add_known("certificate_end_time", own.certificate_end());
+    fields.add_flag("certificate_expiring", own.validity(now) == Validity::Expiring);
+    fields.add_flag("certificate_invalid", own.validity(now).is_invalid());
+    for certificate in &own.certificates {
+        fields.add(format!("certificate_end_time_{}", certificate.name()), certificate.end);
+    }
+    for (position, member) in status.members.iter().enumerate() {
+        if let Some(end) = member.told.outlook.certificate_end() {
+            fields.add(format!("node{position}_certificate_end_time"), end);
+        }
+    }
     fields.0
 }
 

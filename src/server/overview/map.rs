@@ -1,6 +1,7 @@
 //! `RAFT.STATUS MAP`, for programs. What is not known is a null.
 
 use super::{Overview, Seen};
+use crate::node::status::outlook::{Certificate, Obstacle, Validity};
 use crate::server::tree::Tree;
 use crate::server::views::{bulk, node_name};
 
@@ -22,7 +23,8 @@ pub fn reply(overview: &Overview, own: &Result<(), String>) -> Tree {
 }
 
 fn member(overview: &Overview, seen: &Seen) -> Tree {
-    let member = seen.member;
+    let (member, outlook) = (seen.member, &seen.member.told.outlook);
+    let end = |certificate: &Certificate| (bulk(certificate.name()), number(Some(certificate.end)));
     map([
         ("id", number(Some(member.id))),
         ("name", bulk(node_name(&overview.status.cluster_id, member.id))),
@@ -39,6 +41,14 @@ fn member(overview: &Overview, seen: &Seen) -> Tree {
         ("backup_interval", number(Some(member.backup.interval_secs))),
         ("backup_last_time", number(Some(member.backup.last_time).filter(|time| *time != 0))),
         ("backup_failure", text(Some(&member.backup.failure).filter(|failure| !failure.is_empty()))),
+        ("obstacle", text(outlook.obstacle.map(Obstacle::word))),
+        ("hazard", text(Some(&outlook.hazard).filter(|hazard| !hazard.is_empty()))),
+        ("certificate_end_time", number(outlook.certificate_end())),
+        (
+            "certificate_expiring",
+            flag(outlook.validity(overview.status.wall_clock_secs()) == Validity::Expiring),
+        ),
+        ("certificates", Tree::Map(outlook.certificates.iter().map(end).collect())),
     ])
 }
 

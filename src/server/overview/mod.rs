@@ -8,6 +8,7 @@ pub mod groups;
 pub mod map;
 mod margin;
 pub mod names;
+mod outlook;
 pub mod table;
 #[cfg(test)]
 mod tests;
@@ -69,7 +70,7 @@ impl<'s> Overview<'s> {
     }
 
     /// The verdict of `RAFT.HEALTH CLUSTER`: there is a leader, and all members have the vote that they want,
-    /// are ready and hear each other.
+    /// are ready, hear each other, and have valid certificates.
     /// `own` is this node's verdict on itself, which also knows of a shutdown and of a cluster that is being formed.
     pub fn health(&self, own: &Result<(), String>) -> Result<(), String> {
         match self.reasons(own) {
@@ -90,7 +91,15 @@ impl<'s> Overview<'s> {
         let names: Vec<&str> = self.named(stopped).map(|seen| seen.member.addr.as_str()).collect();
         let names = names.join(" and ");
         match self.margin(stopped) {
-            Some(margin) => Ok(format!("a majority works without {names}, and {}", may_fail(margin))),
+            Some(margin) => {
+                let doubt =
+                    self.doubt_of_return(stopped).map(|doubt| format!("; but a restart may fail: {doubt}"));
+                Ok(format!(
+                    "a majority works without {names}, and {}{}",
+                    may_fail(margin),
+                    doubt.unwrap_or_default()
+                ))
+            }
             None => Err(format!("without {names} {}", self.lack(&self.voters(), stopped))),
         }
     }
@@ -176,6 +185,7 @@ impl<'s> Overview<'s> {
                 Condition::Ready | Condition::Unknown => problems.push(format!("{addr} has no vote yet")),
                 _ => problems.push(seen.sentence()),
             }
+            problems.extend(self.invalid_certificate(seen));
             let unheard = self.named(seen.unheard()).filter(|other| is_there(&seen) && is_there(other));
             problems.extend(unheard.map(|other| format!("{addr} has no link to {}", other.member.addr)));
         }

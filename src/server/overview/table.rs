@@ -6,6 +6,7 @@
 use super::condition::Condition;
 use super::{count, Overview, Seen};
 use crate::node::status::backups::BackupFacts;
+use crate::node::status::outlook::{date, Validity};
 use crate::server::tree::Tree;
 
 /// At a terminal `redis-cli` puts four more columns before each line, as in `12) `.
@@ -37,12 +38,28 @@ pub(super) fn lines(overview: &Overview, own: &Result<(), String>) -> Vec<String
     );
     let failing = overview.members.iter().map(|seen| seen.member).filter(|it| !it.backup.failure.is_empty());
     notes.extend(failing.map(|it| format!("the backups of {} fail: {}", it.addr, it.backup.failure)));
+    notes.extend(overview.warnings());
+    notes.extend(certificate_ends(overview));
     lines.extend(grid(overview));
     if !notes.is_empty() {
         lines.push(String::new());
     }
     lines.extend(notes.iter().flat_map(|note| wrapped(&format!("* {note}"))));
     lines
+}
+
+/// They are notes and no column, so the table is the same with and without TLS.
+fn certificate_ends(overview: &Overview) -> Vec<String> {
+    let now = overview.status.wall_clock_secs();
+    let of = |seen: &Seen| {
+        let outlook = Some(&seen.member.told.outlook).filter(|it| it.validity(now) == Validity::Valid)?;
+        Some(format!(
+            "the certificates of {} last until {}",
+            seen.member.addr,
+            date(outlook.certificate_end()?)
+        ))
+    };
+    overview.members.iter().filter_map(of).collect()
 }
 
 fn headline(overview: &Overview, is_healthy: bool) -> String {

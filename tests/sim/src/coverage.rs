@@ -208,6 +208,7 @@ pub const SEED_WITH_DUTIES: &str = "seed with duties";
 pub const OF_DUTIES: &[&str] = &[
     SEED_WITH_DUTIES,
     "handed over to a higher priority",
+    "leader among full servers",
     "node converted to a witness",
     "vote given up",
     "witness asks for another snapshot",

@@ -1,4 +1,4 @@
-//! Witnesses, priorities and members without a vote, which only the seeds of [`DUTY_SEEDS`] have.
+//! Witnesses, priorities, obstacles and members without a vote, which only the seeds of [`DUTY_SEEDS`] have.
 //!
 //! The atlas of faults stays as it is, because the disk of a witness is that of any voter. It counts on the votes of the
 //! founders, so only joiners decline theirs.
@@ -10,11 +10,17 @@ use crate::random::Random;
 use crate::simulation::Simulation;
 use redisraft::consensus::Role;
 use redisraft::node::settings::Settings;
+use redisraft::node::status::outlook::Obstacle;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Other seeds have no duties, so they keep the histories by which they find mutants.
 pub const DUTY_SEEDS: std::ops::Range<u64> = 2_000_000..3_000_000;
+
+/// Enough for facts to arrive, and for a hand-over that has begun to end.
+const SETTLE_US: u64 = 3_000_000;
+/// Enough for a hand-over to a higher priority, unless there have been several.
+const WATCH_US: u64 = 11_000_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct DutyPlan {
@@ -22,7 +28,8 @@ pub struct DutyPlan {
     pub witnesses: BTreeSet<Host>,
     /// Of a thousand restarts of such a machine, so many are with the other value of `raft.witness`.
     pub conversion_per_mille: u64,
-    /// Of a thousand faults, so many come with another `raft.priority` or `raft.voter` on one node.
+    /// Of a thousand faults, so many come with another `raft.priority` or `raft.voter` on one node, and as many
+    /// with a server that reaches `maxclients`, or has room again.
     pub change_per_mille: u64,
 }
 
@@ -68,6 +75,40 @@ impl Simulation {
             let priority = if voter { random.below(3) } else { 0 };
             self.configure(host, Settings { voter, priority, ..(*self.machines[host].settings).clone() });
         }
+        if self.assigning.chance(self.plan.duties.change_per_mille) {
+            let (host, is_full) = (self.assigning.index(self.machines.len()), self.assigning.chance(700));
+            self.set_full(host, is_full);
+        }
+    }
+
+    /// The simulated server takes clients all the same, so a cluster of full ones has to converge too.
+    fn set_full(&self, host: Host, is_full: bool) {
+        if let Some(process) = &self.machines[host].process {
+            process.world.bridge.findings.set_obstacle(Obstacle::Clients, is_full);
+        }
+    }
+
+    /// After convergence: neither a priority nor a request takes leadership to a full server.
+    pub fn tempt_leader(&mut self) {
+        let Some(leader) = self.leader().filter(|_| self.plan.duties.change_per_mille > 0) else { return };
+        let hosts = 0..self.machines.len();
+        hosts.clone().for_each(|host| self.set_full(host, host != leader));
+        let timeout_us = self.machines[leader].settings.transfer_timeout_ms * 1000;
+        self.run_until(self.now_us() + SETTLE_US + timeout_us, |_| false);
+        if self.leader() != Some(leader) {
+            return; // that was decided before it knew
+        }
+        coverage::mark("leader among full servers");
+        for host in hosts.clone().filter(|host| *host != leader) {
+            let settings = (*self.machines[host].settings).clone();
+            if settings.voter && !settings.witness {
+                self.configure(host, Settings { priority: 9, ..settings });
+            }
+        }
+        let named = self.machines[self.assigning.index(hosts.len())].node_id();
+        [named, None].into_iter().for_each(|target| self.transfer_to(leader, target));
+        self.run_until(self.now_us() + WATCH_US, |simulation| simulation.leader() != Some(leader));
+        assert_eq!(self.leader(), Some(leader), "only machine {leader} can serve\n{}", self.describe());
     }
 
     /// V3, after a turn of the main thread.

@@ -32,6 +32,7 @@ impl Simulation {
             panic!("no convergence within {CONVERGE_US} us after healing: {missing}\n{}", self.describe());
         }
         self.history.judge();
+        self.tempt_leader();
     }
 
     pub fn heal(&mut self) {

@@ -9,8 +9,9 @@ mod tail;
 use super::snapshots::Worker;
 use super::start::{self, first_draft};
 use super::{Runtime, Setup};
-use crate::log::disk::Mode;
+use crate::log::disk::{Disk, Mode};
 use crate::log::{HardState, Log, LogError, Options, WriteRequest};
+use crate::node::bridge::findings::Hazard;
 pub use crate::node::bridge::takeover::{Report, Request, SharedReport};
 use crate::node::bridge::{Answer, Ticket};
 use crate::node::limits::MAX_UNWRITTEN_BYTES;
@@ -162,7 +163,7 @@ impl Runtime {
         assert!(self.node.is_none(), "only a server outside any cluster has a source");
         let (identity, members) = self.new_cluster(cluster_id);
         let hard_state = Some(HardState { term: 1, vote: None });
-        drop(self.create_log(identity.clone(), hard_state, Vec::new()).map_err(|error| error.to_string())?);
+        drop(self.create_log(identity.clone(), hard_state, Vec::new())?);
         let Setup { disk, log_directory: directory, .. } = &self.setup;
         let marked = disk.open(&directory.join(UNFINISHED), Mode::CreateNew).and_then(|file| file.sync_all());
         marked
@@ -186,7 +187,10 @@ impl Runtime {
     pub(super) fn pump_takeover(&mut self) {
         let Some(takeover) = &mut self.takeover else { return };
         if takeover.report.failure.is_none() && takeover.aborted.is_none() {
-            takeover.pump(&mut self.world).unwrap_or_else(|reason| takeover.fail(reason));
+            let displaced = self.world.bridge.findings.hazard(Hazard::LogDirectory);
+            displaced
+                .map_or_else(|| takeover.pump(&mut self.world), Err)
+                .unwrap_or_else(|reason| takeover.fail(reason));
         }
         takeover.shared.lock().clone_from(&takeover.report);
         let ended = self.takeover.take_if(|takeover| takeover.aborted.is_some() && !takeover.is_dumping);

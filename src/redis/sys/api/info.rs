@@ -4,6 +4,34 @@ use super::Ctx;
 use crate::node::capabilities::Capabilities;
 use crate::node::server::Server;
 use crate::resp::info_field;
+use redis_module::raw::RedisModuleServerInfoData;
+use std::ffi::CStr;
+
+/// One section, read without a command: the server's statistics and monitors do not see it.
+pub struct Section<'c>(&'c Ctx, *mut RedisModuleServerInfoData);
+
+impl<'c> Section<'c> {
+    pub fn of(ctx: &'c Ctx, name: &CStr) -> Section<'c> {
+        // SAFETY: the context is live, and the server copies the name.
+        Section(ctx, unsafe { api!(RedisModule_GetServerInfo)(ctx.pointer(), name.as_ptr()) })
+    }
+
+    pub fn field<T: std::str::FromStr>(&self, name: &CStr) -> Option<T> {
+        // SAFETY: the value is null or a C string, which lives as long as the section.
+        let value = unsafe {
+            let value = api!(RedisModule_ServerInfoGetFieldC)(self.1, name.as_ptr());
+            (!value.is_null()).then(|| CStr::from_ptr(value))
+        };
+        value?.to_str().ok()?.parse().ok()
+    }
+}
+
+impl Drop for Section<'_> {
+    fn drop(&mut self) {
+        // SAFETY: the section was made with this context, and is freed once.
+        unsafe { api!(RedisModule_FreeServerInfo)(self.0.pointer(), self.1) }
+    }
+}
 
 fn section(ctx: &Ctx, name: &str) -> Result<String, String> {
     ctx.call(&["INFO", name]).map(|reply| reply.text())

@@ -1,0 +1,225 @@
+//! What open connections hide: whether a node could take new clients, and whether it could come back after a restart.
+//!
+//! No guarantee depends on it, and it never makes a node unready: a probe must not take a working node out.
+
+/// Why a node would refuse clients if it led. The gravest comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    Shutdown,
+    Certificate,
+    Clients,
+    Descriptors,
+    Memory,
+    Loading,
+    Busy,
+    /// One that only a later release knows.
+    Other,
+}
+
+/// Each obstacle with its word for programs and peers, and with what follows the node's name in a sentence.
+const OBSTACLES: [(Obstacle, &str, &str); 8] = [
+    (Obstacle::Shutdown, "shutdown", "is shutting down"),
+    (Obstacle::Certificate, "certificate", "has a certificate that is not valid now"),
+    (Obstacle::Clients, "maxclients", "has reached maxclients"),
+    (Obstacle::Descriptors, "descriptors", "has run out of file descriptors"),
+    (Obstacle::Memory, "maxmemory", "has reached maxmemory"),
+    (Obstacle::Loading, "loading", "is loading its dataset"),
+    (Obstacle::Busy, "busy", "is busy with a long command or script"),
+    (Obstacle::Other, "other", "has an obstacle that its own INFO raft names"),
+];
+
+impl Obstacle {
+    pub fn of_word(word: &str) -> Obstacle {
+        OBSTACLES.iter().find(|row| row.1 == word).map_or(Obstacle::Other, |row| row.0)
+    }
+
+    pub fn word(self) -> &'static str {
+        OBSTACLES[self as usize].1
+    }
+
+    pub fn phrase(self) -> &'static str {
+        OBSTACLES[self as usize].2
+    }
+}
+
+/// Who is shown a certificate. The links read changed files by themselves, and the server does not, so the two may differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    Peers,
+    Clients,
+}
+
+/// The place of a certificate in a node's TLS settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The first one of `tls-cert-file`.
+    Own,
+    /// The first one of `tls-client-cert-file`.
+    Client,
+    /// The intermediates that lead from those two to an authority.
+    Chain,
+    /// The authorities that they lead to.
+    Authority,
+    /// The next of the other authorities to end. Callers may depend on it, or it may be unused.
+    OtherAuthority,
+}
+
+/// A certificate is *expiring* in the last sixth of its life, and at most for so long. Tools that renew certificates do so
+/// earlier, however short-lived those are.
+const NOTICE_SECS: u64 = 14 * 86_400;
+const NOTICE_DIVISOR: u64 = 6;
+
+/// The better comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Validity {
+    Valid,
+    Expiring,
+    NotYet,
+    Expired,
+}
+
+impl Validity {
+    /// Whether new connections fail.
+    pub fn is_invalid(self) -> bool {
+        self > Validity::Expiring
+    }
+}
+
+/// The dates of a certificate, in seconds since 1970. Both belong to its life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Certificate {
+    pub audience: Audience,
+    pub part: Part,
+    pub start: u64,
+    pub end: u64,
+}
+
+impl Certificate {
+    /// As in `peers_own`.
+    pub fn name(&self) -> String {
+        format!("{}_{}", self.audience_word(), self.part_words().0)
+    }
+
+    /// Returns `None` for a name that this release does not know.
+    pub fn named(name: &str, start: u64, end: u64) -> Option<Certificate> {
+        let parts = [Part::Own, Part::Client, Part::Chain, Part::Authority, Part::OtherAuthority];
+        let of = |audience| parts.map(|part| Certificate { audience, part, start, end });
+        [Audience::Peers, Audience::Clients].into_iter().flat_map(of).find(|it| it.name() == name)
+    }
+
+    fn audience_word(&self) -> &'static str {
+        match self.audience {
+            Audience::Peers => "peers",
+            Audience::Clients => "clients",
+        }
+    }
+
+    fn part_words(&self) -> (&'static str, &'static str) {
+        match self.part {
+            Part::Own => ("own", "the certificate"),
+            Part::Client => ("client", "the client certificate"),
+            Part::Chain => ("chain", "an intermediate certificate"),
+            Part::Authority => ("authority", "the authority's certificate"),
+            Part::OtherAuthority => ("other_authority", "another authority's certificate"),
+        }
+    }
+
+    pub fn validity(&self, now: u64) -> Validity {
+        let notice = NOTICE_SECS.min(self.end.saturating_sub(self.start) / NOTICE_DIVISOR);
+        let is_needed = self.part != Part::OtherAuthority;
+        match () {
+            _ if is_needed && now > self.end => Validity::Expired,
+            _ if is_needed && now < self.start => Validity::NotYet,
+            _ if now.saturating_add(notice) >= self.end => Validity::Expiring,
+            _ => Validity::Valid,
+        }
+    }
+
+    /// What is the matter with it, and what to do.
+    pub fn sentence(&self, now: u64) -> String {
+        let subject = format!("{} for {}", self.part_words().1, self.audience_word());
+        let cure = match self.audience {
+            Audience::Peers => "renew it",
+            Audience::Clients => "renew it, and run CONFIG SET tls-cert-file",
+        };
+        match self.validity(now) {
+            Validity::Expired => format!("{subject} has expired at {}: {cure}", date(self.end)),
+            Validity::NotYet => {
+                format!("{subject} is not valid before {}: check the clocks", date(self.start))
+            }
+            Validity::Expiring => format!("{subject} expires at {}: {cure}", date(self.end)),
+            Validity::Valid => format!("{subject} is valid until {}", date(self.end)),
+        }
+    }
+}
+
+pub fn date(time: u64) -> String {
+    let time = i64::try_from(time).ok().and_then(|time| jiff::Timestamp::from_second(time).ok());
+    format!("{:.0}", time.unwrap_or(jiff::Timestamp::MAX))
+}
+
+/// It travels among a node's facts, which earlier releases ignore.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outlook {
+    /// The gravest one.
+    pub obstacle: Option<Obstacle>,
+    /// What would go wrong at a restart; empty if nothing is known.
+    pub hazard: String,
+    /// Those in use, at most one for each audience and part.
+    pub certificates: Vec<Certificate>,
+}
+
+impl Outlook {
+    /// The certificate that needs attention first.
+    pub fn weakest_certificate(&self, now: u64) -> Option<&Certificate> {
+        self.certificates.iter().min_by_key(|it| (std::cmp::Reverse(it.validity(now)), it.end))
+    }
+
+    pub fn validity(&self, now: u64) -> Validity {
+        self.weakest_certificate(now).map_or(Validity::Valid, |it| it.validity(now))
+    }
+
+    /// The first end among the certificates that the node itself depends on.
+    pub fn certificate_end(&self) -> Option<u64> {
+        self.certificates.iter().filter(|it| it.part != Part::OtherAuthority).map(|it| it.end).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Validity::*;
+
+    const DAY: u64 = 86_400;
+
+    fn living(part: Part, life: u64) -> Certificate {
+        Certificate { audience: Audience::Peers, part, start: DAY, end: DAY + life }
+    }
+
+    #[test]
+    fn notice_is_two_weeks_or_the_last_sixth_of_a_short_life() {
+        let year = living(Part::Own, 365 * DAY);
+        let times = [DAY - 1, DAY, 351 * DAY, 352 * DAY, 366 * DAY, 366 * DAY + 1];
+        assert_eq!(times.map(|now| year.validity(now)), [NotYet, Valid, Valid, Expiring, Expiring, Expired]);
+        let hour = living(Part::Own, 3600);
+        assert_eq!([2900, 3000].map(|age| hour.validity(DAY + age)), [Valid, Expiring]);
+    }
+
+    #[test]
+    fn unused_authority_is_announced_and_never_invalid() {
+        let certificates = vec![living(Part::OtherAuthority, DAY), living(Part::Own, 100 * DAY)];
+        let outlook = Outlook { certificates, ..Outlook::default() };
+        assert_eq!([DAY, 2 * DAY + 1].map(|now| outlook.validity(now)), [Valid, Expiring]);
+        assert_eq!(outlook.certificate_end(), Some(101 * DAY));
+    }
+
+    #[test]
+    fn words_and_dates_are_read_as_they_are_written() {
+        for (obstacle, word, _) in OBSTACLES {
+            assert_eq!((obstacle.word(), Obstacle::of_word(word)), (word, obstacle));
+        }
+        assert_eq!(Obstacle::of_word("moon"), Obstacle::Other);
+        assert_eq!(date(DAY), "1970-01-02T00:00:00Z");
+        assert!(date(u64::MAX).starts_with("9999-"));
+    }
+}

@@ -1,0 +1,86 @@
+//! Keeps the dates of the certificates in use among the node's findings.
+
+use crate::link::{Lifetime, Lifetimes, TlsFiles};
+use crate::node::bridge::Bridge;
+use crate::node::status::outlook::{Audience, Certificate, Obstacle, Outlook, Part, Validity};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::UNIX_EPOCH;
+
+struct Loaded {
+    peers: Option<Lifetimes>,
+    clients: Option<Lifetimes>,
+    /// The last warning.
+    told: Option<String>,
+}
+
+static LOADED: Mutex<Loaded> = Mutex::new(Loaded { peers: None, clients: None, told: None });
+
+fn loaded() -> MutexGuard<'static, Loaded> {
+    // A panic cannot leave the value half changed: each change is one assignment.
+    LOADED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub fn now() -> u64 {
+    UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
+}
+
+/// These files were just loaded for `audience`, or it is shown no certificate.
+pub fn note(audience: Audience, files: Option<&TlsFiles>) {
+    let lifetimes = files.map(|files| Lifetimes::read(files, now()));
+    match audience {
+        Audience::Peers => loaded().peers = lifetimes,
+        Audience::Clients => loaded().clients = lifetimes,
+    }
+}
+
+pub fn has_any_for_clients() -> bool {
+    loaded().clients.is_some()
+}
+
+/// Whether a certificate that these files need is outside its dates.
+pub fn are_out_of_date(files: &TlsFiles) -> bool {
+    let now = now();
+    list(Audience::Peers, &Lifetimes::read(files, now), now).iter().any(|it| it.validity(now).is_invalid())
+}
+
+/// Publishes the dates, and logs what has changed for the worse or the better.
+pub fn review(bridge: &Bridge) {
+    let (mut loaded, now) = (loaded(), now());
+    let both = [(Audience::Peers, &loaded.peers), (Audience::Clients, &loaded.clients)];
+    let listed = both.iter().filter_map(|(audience, it)| Some(list(*audience, it.as_ref()?, now)));
+    let outlook = Outlook { certificates: listed.flatten().collect(), ..Outlook::default() };
+    let validity = outlook.validity(now);
+    bridge.findings.set_certificates(&outlook.certificates);
+    bridge.findings.set_obstacle(Obstacle::Certificate, validity.is_invalid());
+    let line = outlook.weakest_certificate(now).map(|it| it.sentence(now));
+    let warning = line.clone().filter(|_| validity != Validity::Valid);
+    if std::mem::replace(&mut loaded.told, warning.clone()) != warning {
+        match (line, validity) {
+            (None, _) => {}
+            (Some(line), Validity::Valid) => log::info!("{line}"),
+            (Some(line), Validity::Expiring) => log::warn!("{line}"),
+            (Some(line), _) => log::error!("{line}. Open connections go on, and new ones fail"),
+        }
+    }
+}
+
+/// The one of each part that needs attention first.
+fn list(audience: Audience, lifetimes: &Lifetimes, now: u64) -> Vec<Certificate> {
+    let running: Vec<Lifetime> =
+        lifetimes.other_authorities.iter().filter(|it| it.end >= now).copied().collect();
+    let parts = [
+        (Part::Own, lifetimes.own.as_slice()),
+        (Part::Client, lifetimes.client.as_slice()),
+        (Part::Chain, &lifetimes.chain),
+        (Part::Authority, &lifetimes.authorities),
+        (Part::OtherAuthority, &running),
+    ];
+    let weakest = |(part, all): (Part, &[Lifetime])| {
+        let certificates =
+            all.iter().map(|&Lifetime { start, end }| Certificate { audience, part, start, end });
+        Outlook { certificates: certificates.collect(), ..Outlook::default() }
+            .weakest_certificate(now)
+            .copied()
+    };
+    parts.into_iter().filter_map(weakest).collect()
+}

@@ -1,0 +1,44 @@
+//! What the members' outlooks add to the verdicts. Only a certificate that is not valid now counts against health.
+
+use super::condition::Condition;
+use super::{Overview, Seen};
+use crate::node::status::outlook::Validity;
+use crate::node::status::NodeId;
+
+impl Overview<'_> {
+    fn about_certificate(&self, seen: &Seen, is_wanted: fn(Validity) -> bool) -> Option<String> {
+        let now = self.status.wall_clock_secs();
+        let weakest = seen.member.told.outlook.weakest_certificate(now)?;
+        is_wanted(weakest.validity(now))
+            .then(|| format!("at {}, {}", seen.member.addr, weakest.sentence(now)))
+    }
+
+    pub(super) fn invalid_certificate(&self, seen: &Seen) -> Option<String> {
+        self.about_certificate(seen, Validity::is_invalid)
+    }
+
+    /// What needs attention although the cluster may be healthy.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let of = |seen: &Seen| {
+            let (addr, outlook) = (&seen.member.addr, &seen.member.told.outlook);
+            // Otherwise a problem says it, or it does not matter.
+            let could_lead = seen.condition == Condition::Ready
+                && !seen.member.duty.is_witness
+                && self.invalid_certificate(seen).is_none();
+            let obstacle =
+                outlook.obstacle.filter(|_| could_lead).map(|it| format!("{addr} {}", it.phrase()));
+            [self.about_certificate(seen, |it| it == Validity::Expiring), hazard(seen), obstacle]
+        };
+        self.members.iter().flat_map(of).flatten().collect()
+    }
+
+    /// Why one of the members `stopped` may not come back.
+    pub(super) fn doubt_of_return(&self, stopped: &[NodeId]) -> Option<String> {
+        self.named(stopped).find_map(|seen| self.invalid_certificate(seen).or_else(|| hazard(seen)))
+    }
+}
+
+fn hazard(seen: &Seen) -> Option<String> {
+    let hazard = &seen.member.told.outlook.hazard;
+    (!hazard.is_empty()).then(|| format!("at {}, {hazard}", seen.member.addr))
+}

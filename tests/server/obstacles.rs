@@ -1,0 +1,95 @@
+//! Leadership and nodes that could not serve, and what else only a new connection or a restart would show.
+
+use cluster::{holds_within, seconds, serial, wait_for, Cluster, Connection, Server, Setup, PATIENCE};
+
+fn wait_for_obstacle(cluster: &Cluster, seen_at: usize, word: &str) {
+    let shows = |port| {
+        let mut cli = std::process::Command::new("redis-cli");
+        let output = cli.args(["-p", &format!("{port}"), "--json", "RAFT.STATUS", "MAP"]).output();
+        let map = String::from_utf8(output.expect("redis-cli").stdout).expect("text");
+        match word {
+            "" => map.matches(r#""obstacle":null"#).count() == cluster.size(),
+            _ => map.contains(&format!(r#""obstacle":"{word}""#)),
+        }
+    };
+    wait_for(&format!("the obstacle {word:?}"), PATIENCE, || shows(cluster.port(seen_at)));
+}
+
+fn set(connection: &mut Connection, line: &str) {
+    let reply = connection.run(line);
+    assert!(reply.is_ok(), "{line}: {reply}");
+}
+
+/// Sets the soft limit of the process's descriptors, and returns the former one.
+fn limit_descriptors(pid: i32, limit: u64) -> u64 {
+    let mut former = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: each call reads or writes one structure of this function.
+    unsafe {
+        assert_eq!(libc::prlimit(pid, libc::RLIMIT_NOFILE, std::ptr::null(), &mut former), 0);
+        let new = libc::rlimit { rlim_cur: limit, ..former };
+        assert_eq!(libc::prlimit(pid, libc::RLIMIT_NOFILE, &new, std::ptr::null_mut()), 0);
+    }
+    former.rlim_cur
+}
+
+#[test]
+fn transfer_to_a_node_that_could_not_serve_is_refused_with_the_reason() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(3);
+    let (leader, follower) = (cluster.serving_leader(), cluster.follower());
+    let (mut admin, request) =
+        (cluster.connect(follower), format!("RAFT.TRANSFER_LEADER {}", cluster.id(follower)));
+    let assert_refused = |word: &str| {
+        wait_for_obstacle(&cluster, leader, word);
+        let refusal = cluster.connect(leader).run(&request).text();
+        assert!(refusal.contains("could not serve") && refusal.contains(word), "{refusal}");
+    };
+    for (word, cause, cure) in [
+        ("maxclients", "CONFIG SET maxclients 2", "CONFIG SET maxclients 100"),
+        ("maxmemory", "CONFIG SET maxmemory 1", "CONFIG SET maxmemory 0"),
+    ] {
+        set(&mut admin, cause);
+        assert_refused(word);
+        set(&mut admin, cure);
+    }
+    let pid = cluster.server_at(follower).pid().expect("it runs");
+    let open = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("descriptors").count();
+    let former = limit_descriptors(pid, open as u64 + 8);
+    assert_refused("descriptors");
+    limit_descriptors(pid, former);
+    wait_for_obstacle(&cluster, leader, "");
+    cluster.transfer(follower);
+}
+
+#[test]
+fn full_preferred_node_gets_leadership_neither_by_priority_nor_at_a_shutdown() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(3);
+    let (leader, full) = (cluster.serving_leader(), cluster.follower());
+    let third = 3 - leader - full;
+    let mut admin = cluster.connect(full);
+    set(&mut admin, "CONFIG SET maxclients 2 raft.priority 5");
+    let mut has_led = || admin.run("RAFT.HEALTH LEADER").text() == "leader";
+    assert!(!holds_within(seconds(7), &mut has_led), "a fit node would lead after 5 s");
+    cluster.server(leader).terminate();
+    wait_for("a successor", PATIENCE, || {
+        assert!(!has_led());
+        cluster.connect(third).run("SET key value").is_ok()
+    });
+    set(&mut admin, "CONFIG SET maxclients 100");
+}
+
+#[test]
+fn password_file_that_is_gone_is_a_hazard() {
+    let _serial = serial(seconds(60));
+    let home = tempfile::tempdir().expect("a directory");
+    let file = home.path().join("password");
+    std::fs::write(&file, "secret").expect("written");
+    let server = Server::start(
+        Setup::with_module().module_argument(&format!("cluster-password-file={}", file.display())),
+    );
+    std::fs::remove_file(&file).expect("removed");
+    wait_for("the hazard", PATIENCE, || server.field("raft_hazard").contains("raft.cluster-password-file"));
+    std::fs::write(&file, "secret").expect("written");
+    wait_for("its end", PATIENCE, || server.field("raft_hazard").is_empty());
+}
