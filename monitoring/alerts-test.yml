@@ -314,3 +314,29 @@ tests:
           - {labels: '{alertname="RaftGroupSilent"}', value: 1}
           - {labels: '{alertname="RaftSlotsStranded"}', value: 1}
           - {labels: '{alertname="RaftMoveFailed"}', value: 1}
+  - name: a certificate that is renewed at the last moment, and then one that is not
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_certificate_expiring{job="redis-raft", instance="a"}', values: 0 1 0x40 1x20 0x30}
+      - {series: 'redis_cluster_raft_certificate_invalid{job="redis-raft", instance="a"}', values: 0x63 1x30}
+      - {series: 'redis_cluster_raft_obstacle{job="redis-raft", instance="a"}', values: 0x63 1x30}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="RaftCertificateExpiring"}', value: 1}
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftCertificateInvalid"}', value: 1}
+  - name: a short peak of clients and files that are replaced slowly, and then lasting troubles
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_obstacle{job="redis-raft", instance="a"}', values: 0 1x3 0x40 1x50}
+      - {series: 'redis_cluster_raft_hazard{job="redis-raft", instance="a"}', values: 0 1 1 0x40 1x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNodeCannotServe"}', value: 1}
+          - {labels: '{alertname="RaftRestartAtRisk"}', value: 1}

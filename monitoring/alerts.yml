@@ -134,6 +134,31 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No node has a backup of the last two intervals. RAFT.BACKUP NOW takes one, or says why not.
+      # The node judges by the certificate's lifetime, so short-lived ones that are renewed in time raise nothing.
+      - alert: RaftCertificateExpiring
+        expr: redis_cluster_raft_certificate_expiring == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate of the node ends soon. RAFT.STATUS says which and when. Renew it.
+      - alert: RaftCertificateInvalid
+        expr: redis_cluster_raft_certificate_invalid == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A certificate has expired or is not valid yet, so new connections fail. Renew it before any restart.
+      - alert: RaftRestartAtRisk
+        expr: redis_cluster_raft_hazard == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The node may not come back after a restart. RAFT.STATUS says why.
+      - alert: RaftNodeCannotServe
+        expr: redis_cluster_raft_obstacle == 1 unless redis_cluster_raft_certificate_invalid == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node is out of clients, descriptors or memory, and is given no leadership. See RAFT.STATUS.
       - alert: RaftDuplicateId
         expr: redis_cluster_raft_duplicate_id == 1
         for: 1m
