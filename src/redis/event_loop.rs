@@ -13,7 +13,7 @@ use crate::redis::host::Host;
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::{logger, timers, Ctx};
 use crate::redis::sys::callbacks::events::Event;
-use crate::redis::sys::internals::{sender, unparsed_input};
+use crate::redis::sys::internals::{sender, thread_reads, unparsed_input};
 use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
 use crate::redis::views::health;
@@ -153,6 +153,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     serving.pause.end_turn(ctx, &serving.gate);
     sender::learn_from_silence();
     unparsed_input::end_turn();
+    thread_reads::end_turn();
     forwarding::mirror::end_turn(ctx, serving);
     handle_messages(ctx, state);
     state.admin.readers.end_turn(&serving.roles);

@@ -75,6 +75,7 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
     module_settings::register(ctx, &arguments)?;
     let (settings, mistakes) = module_settings::load(ctx, &lines)?;
     logger::configure(&settings);
+    quirks::protect_tls_clients(ctx, info::release(ctx))?;
     config_file::path(ctx).inspect(|file| config_file::warn_of_overridden(file, &lines));
     let binds = Binds::of(&ctx.config_get("bind")?);
     let setup = setup(ctx, &settings, &binds)?;

@@ -7,6 +7,9 @@ use std::time::Duration;
 use cluster::{encode, fetched_server, millis, parse_info, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
 
+use crate::sockets::client::{bulk, Client};
+use crate::sockets::Transports;
+
 const CLIENTS: usize = 200;
 
 fn on_each_server(test: impl Fn(&mut Cluster)) {
@@ -166,6 +169,53 @@ fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
         let leader = cluster.leader();
         overlap_on(cluster, leader, &["PUBSUB CHANNELS", "PING"], &["", "PONG"]);
     });
+}
+
+/// Valkey 9 would panic when it prefetches the key that the second command lacks. `CONFIG SET` makes it begin to prefetch anew.
+#[test]
+fn pipelined_command_without_its_key_gets_an_error() {
+    on_servers(&["redis-8.0", "valkey-9.1"], |cluster| {
+        let (leader, follower) = (cluster.leader(), cluster.follower());
+        cluster.connect(follower).run("CONFIG SET prefetch-batch-max-size 8");
+        for mut client in [leader, follower].map(|node| cluster.connect(node)) {
+            for _ in 0..20 {
+                client.send_raw(&[encode(&["GET", "k"]), encode(&["GET"])].concat()).expect("sent");
+                assert_eq!(client.receive().expect("a reply"), Value::Nil);
+                assert!(client.receive().expect("a reply").is_error("ERR wrong number"));
+            }
+        }
+        assert_threads_have_worked(cluster, leader);
+    });
+}
+
+/// The server reads a long argument exactly to its end, which leaves `PING` in the TLS session. Redis 7 would not notice that
+/// after the read of a thread, and it uses its threads when several clients send at once.
+#[test]
+fn tls_pipeline_goes_on_behind_a_long_argument() {
+    let _serial = serial(seconds(180));
+    let mut options = Options { size: 1, io_threads: Some(2), ..Options::default() };
+    let transports = Transports::add_to(&mut options);
+    let cluster = Cluster::start_with(&options);
+    let endpoint =
+        transports.endpoint(cluster.server_at(0), *transports.list().last().expect("TCP at least"));
+    let mut clients: Vec<Client> = (0..16).map(|_| endpoint.connect()).collect();
+    let long = "x".repeat(40_000);
+    let (commands, replies) = (
+        [encode(&["ECHO", &long]), encode(&["PING"])].concat(),
+        [bulk(&long), b"+PONG\r\n".to_vec()].concat(),
+    );
+    for _ in 0..10 {
+        // All commands have arrived when the server wakes up.
+        clients[0].send("DEBUG SLEEP 0.05");
+        for client in &mut clients {
+            client.send("PING").send_raw(&commands);
+        }
+        clients[0].expect("+OK\r\n");
+        for client in &mut clients {
+            client.expect("+PONG\r\n");
+            client.expect(&replies);
+        }
+    }
 }
 
 #[test]

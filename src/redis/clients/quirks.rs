@@ -6,7 +6,7 @@ use crate::node::server::stream_options::is_option;
 use crate::node::server::{Kind, Server};
 use crate::redis::clients::results;
 use crate::redis::sys::api::{CallReply, Ctx, How, Str};
-use crate::redis::sys::internals::{io_jobs, unparsed_input};
+use crate::redis::sys::internals::{io_jobs, thread_reads, unparsed_input};
 use crate::server::commands::CommandTable;
 use crate::server::results::{Needs, Plan, Planner, COPIES};
 use redis_module::raw::KeyType;
@@ -45,19 +45,35 @@ pub fn may_have_logged_errors(server: Option<Server>) -> bool {
     server.is_none_or(|server| server.kind == Kind::Valkey && server.version >= [8, 1, 0])
 }
 
-/// Valkey 9 before 9.1.2 loses replies that follow a write of an I/O thread, and stops in a pipeline that has waited. The
-/// workarounds do no harm to a later version, which gets them if it has what they need.
+/// Valkey 9 before 9.1.2 stops in a pipeline that has waited. With I/O threads it loses replies, and panics at a command that
+/// lacks a key. A later version gets the workarounds that cost nothing, if it has what they need, and an unchecked one all.
 pub fn protect_pipelines(server: Option<Server>) -> Result<(), String> {
     let Some(server) = server.filter(|server| server.kind == Kind::Valkey && server.version >= [9, 0, 0])
     else {
         return Ok(());
     };
-    match io_jobs::find().and_then(|()| unparsed_input::find()) {
-        Err(reason) if server.version < [9, 1, 2] => Err(format!(
+    let is_mended = server.version >= [9, 1, 2];
+    let prefetching = if is_mended && server.is_checked() { Ok(()) } else { thread_reads::forbid_batch() };
+    match io_jobs::find().and_then(|()| unparsed_input::find()).and(prefetching) {
+        Err(reason) if !is_mended => Err(format!(
             "pipelines would hang or crash {server}, and the module cannot prevent that: {reason}; valkey 9.1.2 needs no workaround"
         )),
         _ => Ok(()),
     }
+}
+
+/// TLS clients of Redis 7 hang if its I/O threads read, which its own `redis.conf` says does not work.
+pub fn protect_tls_clients(ctx: &Ctx, server: Option<Server>) -> Result<(), String> {
+    let differs = |name, value| ctx.config_get(name).is_ok_and(|found| found != value);
+    if server.is_some_and(|server| server.kind == Kind::Redis && server.version < [8, 0, 0])
+        && differs("io-threads", "1")
+        && differs("io-threads-do-reads", "no")
+        && differs("tls-port", "0")
+    {
+        thread_reads::stop()?;
+        log::warn!("io-threads-do-reads is 'no' while there is a tls-port: the threads of Redis 7 would leave TLS clients hanging");
+    }
+    Ok(())
 }
 
 impl Quirks {

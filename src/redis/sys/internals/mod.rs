@@ -8,6 +8,7 @@
 //! | `marks.rs` | `enterExecutionUnit`, `exitExecutionUnit`, `postExecutionUnitOperations`, `propagatePendingCommands`, `replicationFeedReplicas`, `replicationFeedSlaves`, `listCreate` | |
 //! | `placeholder.rs` | `addReplyDeferredLen`, `setDeferredReply`, `addReplyProto` | `listNode`, `clientReplyBlock` |
 //! | `io_jobs.rs` | of Valkey 9: `resetClientIOState`, `waitForClientIO`, `postWriteToClient`, `_writeToClient`, `createClient`, `freeClient` | the states of a client's jobs, and the length of its last write |
+//! | `thread_reads.rs` | of Valkey 9: `freePrefetchCommandsBatch`; of Redis 7: `loadServerConfigFromString` | |
 //! | `unparsed_input.rs` | of Valkey 9: `inMainThread`, `canParseCommand`, `queueClientForReprocessing` | |
 //! | `tracking.rs` | `TrackingTable`, `TrackingTableTotalItems`, `raxNew`, `raxFree`, `raxTryInsert`, `sendTrackingMessage` | the table of tracked keys |
 //! | `sender.rs` | `server` | the context of a filter; on Redis 7.0 the current client in `server`, and a client's id |
@@ -18,6 +19,17 @@
 //! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
 //! | `../output/door.rs` | `createClient`, `clientAcceptHandler` | a client's id |
 //! | `../output/tls.rs` | of OpenSSL: `SSL_get_fd`, `SSL_get_wbio`, `SSL_set0_wbio`, `BIO_new`, `BIO_method_type`, `BIO_meth_new`, `BIO_meth_set_write`, `BIO_meth_set_ctrl`, `BIO_set_init`, `BIO_set_data`, `BIO_get_data`, `BIO_set_flags`, `BIO_clear_flags` | `tls_connection` |
+//!
+//! These pointers into the server are kept beyond one callback. Clients and users are otherwise kept by id or name.
+//!
+//! | pointer | is valid because |
+//! |---|---|
+//! | the node of a `Placeholder` | its client is looked up first, and the server frees no node of a pinned client: `placeholder.rs` |
+//! | the last sender of a command | it is forgotten when a client disconnects: `sender.rs` |
+//! | the handle of a blocked client | the server frees it only after the module has unblocked it: `../api/blocked.rs` |
+//! | the promise of another module's command | the module never aborts it, and the server calls back once |
+//! | the module's own strings, users and lasting context | the module owns them, or has a reference |
+//! | functions, variables and tables of connections | they are static |
 
 pub mod command_flags;
 pub mod digest;
@@ -28,6 +40,7 @@ pub mod paused_expiry;
 pub mod placeholder;
 pub mod sender;
 pub mod symbols;
+pub mod thread_reads;
 pub mod tracking;
 pub mod unparsed_input;
 
