@@ -1,5 +1,6 @@
 //! One connection at the gate: what its output may show, and the bytes that are kept back.
 
+use super::bounds::Kept;
 use super::progress::{Need, Sequence, Wait};
 use bytes::BytesMut;
 use std::collections::VecDeque;
@@ -53,6 +54,8 @@ pub struct Connection {
     parts: VecDeque<(Need, usize)>,
     /// The buffer of `bytes` is too large to stay while it is empty.
     has_grown: bool,
+    /// The most bytes that were kept since the buffers were made. A piece of a buffer keeps all its memory.
+    peak: usize,
     /// The connection was due while its parcel was under way.
     was_due: bool,
     /// The event for which the gate has listed this connection.
@@ -161,12 +164,15 @@ impl Connection {
             _ => self.parts.push_back((need, kept)),
         }
         self.has_grown |= self.bytes.len() > IDLE_BYTES;
+        self.peak = self.peak.max(self.kept_bytes());
         self.is_stalled |= room == 0;
         kept
     }
 
-    pub fn release_next(&mut self) {
-        self.released += self.parts.pop_front().expect("there is a next need").1;
+    pub fn release_next(&mut self, kept: &mut Kept) {
+        let (_, length) = self.parts.pop_front().expect("there is a next need");
+        self.released += length;
+        kept.held -= length;
         self.is_stalled &= !self.parts.is_empty();
     }
 
@@ -194,13 +200,17 @@ impl Connection {
         if !unsent.is_empty() && !self.is_cut {
             self.unsent = unsent;
         }
+        if self.is_full() && self.kept_bytes() < self.peak / 2 {
+            (self.unsent, self.bytes) = (BytesMut::from(&self.unsent[..]), BytesMut::from(&self.bytes[..]));
+            self.peak = self.kept_bytes();
+        }
         self.was_due || self.released > 0 && !self.is_full()
     }
 
-    /// Drops the kept bytes that are in no parcel, and lets no later ones pass. Returns the number of dropped bytes.
-    #[must_use]
-    pub fn cut(&mut self) -> usize {
-        let dropped = self.kept_bytes() - self.in_parcel;
+    /// Drops the kept bytes that are in no parcel, and lets no later ones pass.
+    pub fn cut(&mut self, kept: &mut Kept) {
+        kept.all -= self.kept_bytes() - self.in_parcel;
+        kept.held -= self.bytes.len() - self.released;
         *self = Connection {
             client: self.client,
             in_parcel: self.in_parcel,
@@ -209,6 +219,5 @@ impl Connection {
             is_cut: true,
             ..Connection::default()
         };
-        dropped
     }
 }

@@ -26,22 +26,28 @@
 //! * B4: When leadership is lost, bytes that are not released are never sent, and their connections are closed.
 //! * B5: Kept bytes are within [`Limits`]. At a limit the server can neither write to the client nor read from it.
 //! * B6: The bytes of one connection keep their order.
+//! * B7: No client waits for ever. A connection that was refused is listed in [`Gate::take_changed`] when that is over.
 //! * G1: The gate is sealed for a hand-over only while the open batch is empty.
 
+mod bounds;
 mod connection;
+mod orphans;
 mod outlet;
 mod parcel;
 mod progress;
 #[cfg(test)]
 mod tests;
 
+pub use bounds::Limits;
 pub use connection::{Hears, Shows};
-pub use outlet::{Outlet, Sockets, MAX_ORPHANS};
+pub use orphans::MAX_ORPHANS;
+pub use outlet::{Outlet, Sockets};
 pub use parcel::{Parcel, Sent};
 
 use super::dispatch::Admits;
 use crate::node::bridge::{Bridge, Epoch, FINAL_SEQUENCE};
 use crate::node::status::GateStats;
+use bounds::Kept;
 use connection::Connection;
 use progress::{Need, Progress, Sequence, Wait};
 use rustc_hash::FxHashMap;
@@ -57,22 +63,6 @@ pub type Socket = i32;
 pub struct Client {
     pub id: u64,
     pub socket: Socket,
-}
-
-/// The bounds of B5, in bytes. Output beyond them stays in the server's buffer, where the server's own limits apply.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    pub per_client: usize,
-    pub total: usize,
-    /// Each client may keep so much even beyond the total, so that slow readers cannot starve the others.
-    pub least: usize,
-    /// With more uncommitted effects in the stream, a client that writes is not read until its commit.
-    pub uncommitted: u64,
-}
-
-impl Limits {
-    pub const USUAL: Limits =
-        Limits { per_client: 4 << 20, total: 64 << 20, least: 16 << 10, uncommitted: 32 << 20 };
 }
 
 /// The state of the server at the moment of a write.
@@ -196,7 +186,7 @@ pub struct Gate {
     changed: Vec<Socket>,
     /// The clients to which a send has failed. The server cannot see that, as it no longer reads from them.
     broken: Vec<u64>,
-    kept_bytes: usize,
+    kept: Kept,
     failed_clients: u64,
     immediate_batches: u64,
     turns: u64,
@@ -222,7 +212,7 @@ impl Gate {
             waiting: Waiting::default(),
             changed: Vec::new(),
             broken: Vec::new(),
-            kept_bytes: 0,
+            kept: Kept::default(),
             failed_clients: 0,
             immediate_batches: 0,
             turns: 0,
@@ -371,11 +361,11 @@ impl Gate {
             return Failed::default();
         }
         let executed = self.progress.close(offset.saturating_sub(self.offset), 0);
-        let mut clients = Vec::new();
+        let (mut clients, mut opened) = (Vec::new(), Vec::new());
         for (socket, connection) in &mut self.connections {
             while connection.next_need().is_some_and(|need| self.progress.wait(need, &self.bridge).is_none())
             {
-                connection.release_next();
+                connection.release_next(&mut self.kept);
             }
             let need = connection.need(executed, self.published.min(executed), self.progress.committed());
             let is_in_doubt = || {
@@ -385,12 +375,18 @@ impl Gate {
             if connection.next_need().is_some()
                 || self.progress.wait(&need, &self.bridge).is_some() && is_in_doubt()
             {
-                self.kept_bytes -= connection.cut();
+                connection.cut(&mut self.kept);
                 clients.extend(Some(connection.client).filter(|client| *client != 0));
-            } else if connection.waits.is_some() {
+                continue;
+            }
+            if connection.waits.is_some() {
                 self.waiting.due.push_back(*socket);
             }
+            if !connection.is_shut() {
+                opened.push(*socket);
+            }
         }
+        opened.into_iter().for_each(|socket| self.note_change(socket));
         self.waiting = Waiting { due: std::mem::take(&mut self.waiting.due), ..Waiting::default() };
         self.progress.reset();
         self.failed_clients += clients.len() as u64;
@@ -405,14 +401,14 @@ impl Gate {
     }
 
     pub fn kept_bytes(&self) -> usize {
-        self.kept_bytes
+        self.kept.all
     }
 
     pub fn stats(&self) -> GateStats {
         GateStats {
             held_clients: self.connections.values().filter(|connection| connection.waits.is_some()).count()
                 as u64,
-            held_bytes: self.kept_bytes as u64,
+            held_bytes: self.kept.all as u64,
             released_batches: self.progress.released_batches,
             failed_clients: self.failed_clients,
             immediate_batches: self.immediate_batches,
@@ -495,7 +491,7 @@ impl Gate {
 
     /// Lets no further byte reach the client.
     pub fn cut(&mut self, client: Client) {
-        self.kept_bytes -= connection_of(&mut self.connections, client).cut();
+        connection_of(&mut self.connections, client).cut(&mut self.kept);
     }
 }
 
@@ -530,12 +526,13 @@ impl Gate {
 
 // Sockets. Any thread may write and send.
 impl Gate {
-    /// Decides on bytes that the server writes.
+    /// Decides on bytes that the server writes. `room_in_socket` estimates how many bytes the socket would take now.
     pub fn write<'b>(
         &mut self,
         socket: Socket,
         pieces: impl Iterator<Item = &'b [u8]>,
         moment: Moment,
+        room_in_socket: impl FnOnce() -> usize,
     ) -> Written {
         let is_quiet = match self.phase {
             Phase::Executing => false,
@@ -562,12 +559,13 @@ impl Gate {
             connection.is_answered = true;
             return Written::Pass;
         }
-        let Limits { per_client, total, least, .. } = self.limits;
-        let per_client = if wait == Some(Wait::SelfTest) { least } else { per_client };
-        let own = connection.kept_bytes();
-        let room = total.saturating_sub(self.kept_bytes).max(least.saturating_sub(own));
-        let kept = connection.keep(need, pieces, room.min(per_client.saturating_sub(own)));
-        self.kept_bytes += kept;
+        let room = match wait {
+            Some(Wait::SelfTest) => self.limits.least.saturating_sub(connection.kept_bytes()),
+            _ => self.limits.room(self.kept, connection.kept_bytes(), room_in_socket),
+        };
+        let kept = connection.keep(need, pieces, room);
+        self.kept.all += kept;
+        self.kept.held += kept;
         self.waiting.add(socket, connection, wait);
         if wait.is_none() {
             self.waiting.due.push_back(socket); // for the thread that is sending the earlier bytes
@@ -629,7 +627,7 @@ impl Gate {
             connection.waits = None;
             while let Some(need) = connection.next_need() {
                 match self.progress.wait(need, &self.bridge) {
-                    None => connection.release_next(),
+                    None => connection.release_next(&mut self.kept),
                     wait => {
                         self.waiting.add(socket, connection, wait);
                         break;
@@ -653,9 +651,9 @@ impl Gate {
         if connection.unpack(bytes) {
             self.waiting.due.push_back(socket);
         }
-        self.kept_bytes -= before - connection.kept_bytes();
+        self.kept.all -= before - connection.kept_bytes();
         if is_broken {
-            self.kept_bytes -= connection.cut();
+            connection.cut(&mut self.kept);
             self.broken.extend(Some(connection.client).filter(|client| *client != 0));
             self.needs_turn |= self.phase != Phase::Executing;
         }
@@ -669,6 +667,11 @@ impl Gate {
     /// Whether a thread is sending to the socket.
     pub fn has_parcel(&self, socket: Socket) -> bool {
         self.connections.get(&socket).is_some_and(Connection::has_parcel)
+    }
+
+    /// Whether released bytes wait for the client to read.
+    pub fn is_full(&self, socket: Socket) -> bool {
+        self.connections.get(&socket).is_some_and(Connection::is_full)
     }
 
     /// A socket that was full takes bytes again.
@@ -689,8 +692,7 @@ impl Gate {
         let Some(mut connection) = self.connections.remove(&socket) else { return };
         assert!(!connection.has_parcel(), "a parcel would reach the next client of the descriptor");
         let Some(heir) = heir else {
-            self.kept_bytes -= connection.kept_bytes();
-            return;
+            return connection.cut(&mut self.kept);
         };
         (connection.client, connection.is_listed) = (0, false);
         self.connections.insert(heir, connection);

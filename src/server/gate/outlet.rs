@@ -3,21 +3,20 @@
 //! The thread that learns of a release sends the bytes. That is mostly the raft thread, so a held reply costs the main
 //! thread neither a system call nor a wake-up. No thread has the lock while it sends.
 
+use super::orphans::Orphans;
 use super::{Gate, Sent, Socket};
 use crate::node::clock;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::sync::{Condvar, Mutex, MutexGuard};
 
-/// The server frees a client when it has written the reply to its `QUIT`, or has read the end of its input. The socket
-/// is then an *orphan* until its kept bytes are sent. Further sockets are closed with their replies unsent.
-pub const MAX_ORPHANS: usize = 128;
-const ORPHAN_LIFE_US: u64 = 60_000_000;
 /// The raft thread sends for so long, and then looks after its peers again.
 const SHIFT_US: u64 = 500;
 
 /// What the outlet needs of the system. Each socket that it names is open.
 pub trait Sockets {
     fn send(&self, socket: Socket, bytes: &[u8]) -> Sent;
+    /// Reads and drops what has arrived, until at least `most` bytes are reached. Returns their number.
+    fn discard_input(&self, socket: Socket, most: usize) -> usize;
     /// Another descriptor of the socket.
     fn duplicate(&self, socket: Socket) -> Option<OwnedFd>;
     /// Makes the server's event loop turn.
@@ -26,8 +25,7 @@ pub trait Sockets {
 
 struct State {
     gate: Gate,
-    /// Each with the time at which it is given up.
-    orphans: Vec<(OwnedFd, u64)>,
+    orphans: Orphans,
     /// The main thread waits for the end of a parcel.
     is_awaited: bool,
     /// The raft thread will send until nothing is due.
@@ -46,7 +44,8 @@ const NO_PANIC: &str = "a panic ends the process";
 
 impl<S: Sockets> Outlet<S> {
     pub fn new(gate: Gate, sockets: S) -> Outlet<S> {
-        let state = Mutex::new(State { gate, orphans: Vec::new(), is_awaited: false, has_sender: false });
+        let state =
+            Mutex::new(State { gate, orphans: Orphans::default(), is_awaited: false, has_sender: false });
         Outlet { state, parcel_ended: Condvar::new(), sockets }
     }
 
@@ -118,17 +117,9 @@ impl<S: Sockets> Outlet<S> {
         (state, false)
     }
 
-    /// Closes the orphans that have nothing left to send, or whose time is over.
     fn close_orphans(&self, mut state: Locked<'_>) {
         let State { gate, orphans, .. } = &mut *state;
-        orphans.retain(|(fd, end_us)| {
-            let socket = fd.as_raw_fd();
-            let stays = gate.has_parcel(socket) || gate.keeps(socket) && clock::now_us() < *end_us;
-            if !stays {
-                gate.closed(socket, None);
-            }
-            stays
-        });
+        orphans.close_finished(gate, &self.sockets, clock::now_us);
         self.unlock(state);
     }
 
@@ -139,10 +130,8 @@ impl<S: Sockets> Outlet<S> {
             state.is_awaited = true;
             state = self.parcel_ended.wait(state).expect(NO_PANIC);
         }
-        let has_heir = state.gate.keeps(socket) && state.orphans.len() < MAX_ORPHANS;
-        let heir = has_heir.then(|| self.sockets.duplicate(socket)).flatten();
-        state.gate.closed(socket, heir.as_ref().map(AsRawFd::as_raw_fd));
-        state.orphans.extend(heir.map(|fd| (fd, clock::now_us() + ORPHAN_LIFE_US)));
+        let State { gate, orphans, .. } = &mut *state;
+        orphans.adopt(socket, gate, &self.sockets, clock::now_us);
         self.unlock(state);
     }
 }

@@ -8,11 +8,14 @@ use cluster::{encode, millis, seconds, wait_for, PATIENCE};
 use super::client::{bulk, Client};
 use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, LEADER};
 use super::transports::{long_string, plans};
+use crate::sockets::Transport;
 
 const MIB: usize = 1 << 20;
 const FOR_A_CLIENT: usize = 4 * MIB;
 const IN_ALL: usize = 64 * MIB;
 const BEYOND_FOR_EACH_CLIENT: usize = 16 << 10;
+const UNREAD: usize = 192 * MIB;
+const ORPHANS: usize = 128;
 const UNCOMMITTED: usize = 32 * MIB;
 
 fn held_bytes(stage: &mut Stage) -> usize {
@@ -207,7 +210,6 @@ fn kept_bytes_do_not_count_towards_maxmemory() {
 
 #[test]
 fn orphaned_sockets_take_no_place_of_a_client_and_have_a_bound() {
-    const ORPHANS: usize = 128;
     on_each([PLAIN], |stage| {
         let connected = |stage: &mut Stage| stage.number("clients", "connected_clients");
         // The capture link takes a place as well.
@@ -227,6 +229,92 @@ fn orphaned_sockets_take_no_place_of_a_client_and_have_a_bound() {
             assert_eq!(client.rest(), format!(":{count}\r\n+OK\r\n").as_bytes());
         }
         assert_eq!(stage.number("stats", "rejected_connections"), 0);
+    });
+}
+
+#[test]
+fn clients_that_do_not_read_take_no_room_from_others() {
+    const STUCK: usize = 52;
+    const LENGTH: usize = 3_900_000;
+    on_each([Plan { all_transports: true, ..PLAIN }], |stage| {
+        let reply = long_string(stage, "long", LENGTH);
+        let fetch = |stage: &mut Stage, client: &mut Client, least: usize| {
+            stage.stall();
+            let before = held_bytes(stage);
+            client.send("GETEX long EX 999");
+            wait_for("the gate to take the reply", PATIENCE, || held_bytes(stage) >= before + least);
+            stage.heal();
+            assert_eq!(stage.run("SET k new"), "+OK\r\n");
+        };
+        let mut stuck = Vec::new();
+        for count in 1..=STUCK {
+            stuck.push(stage.connect(LEADER, Transport::Unix));
+            // The last ones meet the bound for unread bytes, and get only the room of their sockets.
+            let least = if count * LENGTH < UNREAD { LENGTH } else { 2 * BEYOND_FOR_EACH_CLIENT };
+            fetch(stage, &mut stuck[count - 1], least);
+        }
+        stuck.extend([(); 8].map(|()| stage.connect(LEADER, Transport::Unix)));
+        stuck[STUCK..].iter_mut().for_each(|client| fetch(stage, client, 2 * BEYOND_FOR_EACH_CLIENT));
+        assert!(held_bytes(stage) <= UNREAD + stuck.len() * BEYOND_FOR_EACH_CLIENT);
+        for client in stuck.iter_mut().step_by(19) {
+            client.expect(&reply);
+        }
+        drop(stuck);
+        wait_for("the gate to keep nothing", PATIENCE, || held_bytes(stage) == 0);
+    });
+}
+
+#[test]
+fn orphans_that_do_not_read_give_their_places_to_others() {
+    const LENGTH: usize = 600_000;
+    on_each([Plan { all_transports: true, ..PLAIN }], |stage| {
+        long_string(stage, "long", LENGTH);
+        let mut orphans = Vec::new();
+        for _ in 0..2 {
+            stage.stall();
+            let before = held_bytes(stage);
+            for _ in 0..ORPHANS / 2 {
+                let mut client = stage.connect(LEADER, Transport::Unix);
+                client.send("GETEX long EX 999;QUIT");
+                orphans.push(client);
+            }
+            wait_for("the gate to take the replies", PATIENCE, || {
+                held_bytes(stage) >= before + ORPHANS / 2 * LENGTH
+            });
+            stage.heal();
+            stage.run("SET k new");
+        }
+        stage.stall();
+        let mut client = stage.sender("INCR n;QUIT");
+        stage.wait_local("GET n", "1");
+        stage.assert_silent([&mut client]);
+        stage.heal();
+        assert_eq!(client.rest(), b":1\r\n+OK\r\n");
+    });
+}
+
+#[test]
+fn a_killed_client_that_goes_on_sending_is_closed_at_once() {
+    let pings = b"PING\r\n".repeat(MIB);
+    on_each([Plan { all_transports: true, ..PLAIN }], |stage| {
+        for (count, transport) in (1..).zip(stage.transports()) {
+            let mut client = stage.connect(LEADER, transport);
+            let id = client.run("CLIENT ID");
+            stage.stall();
+            client.send("INCR n");
+            stage.wait_local("GET n", &count.to_string());
+            wait_for("the gate to take the reply", PATIENCE, || held_bytes(stage) > 0);
+            assert_eq!(stage.run(&format!("CLIENT KILL ID {}", id[1..].trim())), ":1\r\n");
+            client.send_raw(&pings);
+            // Any orphan is closed after 60 s.
+            let is_closed = cluster::holds_within(seconds(40), || {
+                client.push();
+                held_bytes(stage) == 0
+            });
+            assert!(is_closed, "{transport:?}: the client stays blocked");
+            assert!(client.rest().is_empty(), "{transport:?}");
+            stage.heal();
+        }
     });
 }
 

@@ -38,6 +38,7 @@ pub const EXPECTED: &[&str] = &[
     "capture cut",
     "capture refused",
     "client gave up waiting",
+    "client stopped reading",
     "child killed by a load",
     "chain",
     "client disconnected by forwarding",

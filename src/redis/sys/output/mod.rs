@@ -66,7 +66,7 @@ enum Offer {
 fn offer<'b>(socket: Socket, pieces: impl Iterator<Item = &'b [u8]>, is_polled: bool) -> Offer {
     with_gate(|gate| {
         let moment = Moment { offset: stream_offset(), is_yielding: is_yielding() };
-        match gate.write(socket, pieces, moment) {
+        match gate.write(socket, pieces, moment, || sockets::room(socket)) {
             Written::Pass => Offer::Pass,
             Written::Kept(bytes) => Offer::Taken(bytes),
             Written::Full => Offer::WouldBlock,

@@ -6,7 +6,7 @@ use nix::fcntl::{fcntl, FcntlArg};
 use nix::libc;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use nix::sys::resource::{getrlimit, Resource};
-use nix::sys::socket::{send, MsgFlags};
+use nix::sys::socket::{getsockopt, recv, send, sockopt, MsgFlags};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::OnceLock;
 
@@ -50,6 +50,17 @@ pub(super) fn has_hung_up(socket: Socket) -> bool {
     unsafe { libc::poll(&mut asked, 1, 0) == 1 }
 }
 
+/// Estimates how many bytes the open `socket` would take now. The kernel needs up to half of a buffer for itself.
+pub(super) fn room(socket: Socket) -> usize {
+    let mut queued: libc::c_int = 0;
+    // SAFETY: the socket is open, and the request writes one `int`.
+    let (size, is_told) = unsafe {
+        let size = getsockopt(&BorrowedFd::borrow_raw(socket), sockopt::SndBuf);
+        (size, libc::ioctl(socket, libc::TIOCOUTQ, &mut queued) == 0)
+    };
+    size.ok().filter(|_| is_told).map_or(0, |size| (size / 2).saturating_sub(queued as usize))
+}
+
 impl Sockets for System {
     fn send(&self, socket: Socket, bytes: &[u8]) -> Sent {
         match send(socket, bytes, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL) {
@@ -58,6 +69,15 @@ impl Sockets for System {
             Err(Errno::EAGAIN) if await_room(socket) => Sent::Full,
             Err(_) => Sent::Broken,
         }
+    }
+
+    fn discard_input(&self, socket: Socket, most: usize) -> usize {
+        let (mut buffer, mut total) = ([0; 16 << 10], 0);
+        while total < most {
+            let Ok(count @ 1..) = recv(socket, &mut buffer, MsgFlags::MSG_DONTWAIT) else { break };
+            total += count;
+        }
+        total
     }
 
     fn duplicate(&self, socket: Socket) -> Option<OwnedFd> {

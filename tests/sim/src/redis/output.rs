@@ -8,9 +8,14 @@ use redisraft::server::gate::{Client, Limits, Moment, Parcel, Sent, Socket, Writ
 use std::collections::VecDeque;
 
 /// Bounds that a few replies reach.
-pub const TIGHT: Limits = Limits { per_client: 6, total: 9, least: 1, uncommitted: 150 };
+pub const TIGHT: Limits = Limits { per_client: 6, held: 9, unread: 12, least: 1, uncommitted: 150 };
 /// The bytes of a reply. They count on from reply to reply, so the socket can tell that none is lost or out of order.
 const REPLY_BYTES: u64 = 4;
+/// The room that the socket of a client which reads reports. It may take less.
+const SOCKET_BYTES: usize = 5;
+/// Of a thousand sends, so many find that the client has stopped reading.
+const STOPS_READING_PER_MILLE: u64 = 2;
+const MAX_UNREAD_US: u64 = 2_000_000;
 
 pub fn client(id: u64) -> Client {
     Client { id, socket: Socket::try_from(id).expect("a run has fewer connections") }
@@ -29,6 +34,8 @@ pub struct Output {
     /// The server has stopped trying to write, or polling for input, until the gate says otherwise.
     is_refused: bool,
     pub is_parked: bool,
+    /// The client reads no released bytes until then.
+    unread_until_us: u64,
 }
 
 impl Output {
@@ -64,6 +71,11 @@ impl Output {
         self.written < self.produced && !self.is_refused
     }
 
+    /// Whether the client waits for bytes that the server has produced, or the server does not look at its socket.
+    pub fn is_neglected(&self) -> bool {
+        self.sent < self.produced || self.is_parked
+    }
+
     fn send(&mut self, connection: u64, bytes: &[u8], deliveries: &mut Vec<Delivery>) {
         for byte in bytes {
             assert_eq!(*byte, self.sent as u8, "B6: connection {connection} gets its bytes out of order");
@@ -84,9 +96,10 @@ impl Server {
         let protected = self.script.as_ref().map(|script| script.caller);
         for (id, connection) in self.connections.iter_mut().filter(|(id, _)| Some(**id) != protected) {
             let output = &mut connection.output;
+            let room = if output.unread_until_us > turn.now_us { 0 } else { SOCKET_BYTES };
             while output.can_write() {
                 let bytes: Vec<u8> = (output.written..output.produced).map(|count| count as u8).collect();
-                match self.gate.write(client(*id).socket, [&bytes[..]].into_iter(), moment) {
+                match self.gate.write(client(*id).socket, [&bytes[..]].into_iter(), moment, || room) {
                     Written::Pass => {
                         if self.gate.held_since_us().is_some() {
                             coverage::mark("reply passed a held batch");
@@ -105,15 +118,14 @@ impl Server {
                 }
             }
         }
-        let Limits { total, least, .. } = self.limits;
         let kept = self.gate.kept_bytes();
-        assert!(kept <= total + least * self.connections.len(), "B5: the gate keeps {kept} bytes");
+        assert!(kept <= self.limits.total(self.connections.len()), "B5: the gate keeps {kept} bytes");
     }
 
     /// The main thread sends all that is due.
     pub(super) fn send_released(&mut self, turn: &mut Turn) {
         self.gate.update(turn.now_us);
-        while let Some(parcel) = self.send_parcel(turn.random, &mut turn.outcome.deliveries) {
+        while let Some(parcel) = self.send_parcel(turn.now_us, turn.random, &mut turn.outcome.deliveries) {
             self.gate.sent(parcel);
         }
     }
@@ -124,7 +136,7 @@ impl Server {
         self.end_parcel();
         self.gate.update(now_us);
         self.raft_thread_sends = false;
-        while let Some(parcel) = self.send_parcel(random, &mut deliveries) {
+        while let Some(parcel) = self.send_parcel(now_us, random, &mut deliveries) {
             if random.chance(100) {
                 (self.parcel, self.raft_thread_sends) = (Some(parcel), true);
                 break;
@@ -147,23 +159,54 @@ impl Server {
         self.gate.closed(client(id).socket, None);
     }
 
-    /// Now and then a socket takes only a part, and the rest in the next turn.
-    fn send_parcel(&mut self, random: &mut Random, deliveries: &mut Vec<Delivery>) -> Option<Parcel> {
+    /// Now and then a socket takes only a part, and the rest in the next turn, or when its client reads again.
+    fn send_parcel(
+        &mut self,
+        now_us: u64,
+        random: &mut Random,
+        deliveries: &mut Vec<Delivery>,
+    ) -> Option<Parcel> {
         let is_outage = self.gate.admits() == redisraft::server::dispatch::Admits::Reads;
         let mut parcel = self.gate.next_parcel()?;
         parcel.send(|socket, bytes| {
-            if random.chance(10) {
-                self.full.push(socket);
+            let id = socket as u64;
+            let stops_reading = self.is_disturbed(STOPS_READING_PER_MILLE);
+            let connection =
+                self.connections.get_mut(&id).expect("the gate is told of each one that is closed");
+            if stops_reading {
+                coverage::mark("client stopped reading");
+                connection.output.unread_until_us =
+                    now_us + self.random.long_tailed(20_000).min(MAX_UNREAD_US);
+            }
+            let room_at_us = connection.output.unread_until_us;
+            if room_at_us > now_us || random.chance(10) {
+                self.full.insert(socket, room_at_us.max(now_us));
                 return Sent::Full;
             }
             coverage::mark(if is_outage { "read answered in an outage" } else { "batch released" });
-            let (id, count) = (socket as u64, if random.chance(10) { 1 } else { bytes.len() });
-            let connection =
-                self.connections.get_mut(&id).expect("the gate is told of each one that is closed");
+            let count = if random.chance(10) { 1 } else { bytes.len() };
             connection.output.send(id, &bytes[..count], deliveries);
             Sent::Bytes(count)
         });
         Some(parcel)
+    }
+
+    /// Sends to the sockets that were full, and have room again.
+    pub(super) fn note_room(&mut self, turn: &mut Turn) {
+        let with_room: Vec<Socket> =
+            self.full.iter().filter(|(_, at_us)| **at_us <= turn.now_us).map(|(socket, _)| *socket).collect();
+        for socket in &with_room {
+            self.full.remove(socket);
+            self.gate.has_room(*socket);
+        }
+        if !with_room.is_empty() {
+            self.send_released(turn);
+        }
+    }
+
+    /// A connection that waits for the server. One whose client has given up counts too: nobody would ever free it.
+    pub fn neglected_connection(&self) -> Option<u64> {
+        self.connections.iter().find(|(_, one)| one.output.is_neglected()).map(|(id, _)| *id)
     }
 
     /// Takes sockets out of the event loop and puts them back, as the gate asks.

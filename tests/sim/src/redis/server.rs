@@ -162,8 +162,8 @@ pub struct Server {
     pub(super) has_history: bool,
     pub(super) connections: BTreeMap<u64, Connection>,
     pub(super) limits: Limits,
-    /// The sockets that have room again in the next turn.
-    pub(super) full: Vec<Socket>,
+    /// The sockets that are full, each with the time at which it has room again.
+    pub(super) full: BTreeMap<Socket, u64>,
     /// As Redis 7.0 does not, the server shows the filter who sends a command.
     pub(super) runs_natively: bool,
     pub(super) roles: Rc<Roles>,
@@ -237,7 +237,7 @@ impl Server {
             has_history,
             connections: BTreeMap::new(),
             limits,
-            full: Vec::new(),
+            full: BTreeMap::new(),
             runs_natively: random.chance(700),
             roles: Rc::default(),
             paused_until_us: 0,
@@ -323,12 +323,7 @@ impl Server {
 
     /// Some client can be served now.
     pub fn has_work(&self) -> bool {
-        if self.turns_again
-            || self.proxy.is_due
-            || !self.freed.is_empty()
-            || self.saver.has_work()
-            || !self.full.is_empty()
-        {
+        if self.turns_again || self.proxy.is_due || !self.freed.is_empty() || self.saver.has_work() {
             return true;
         }
         let paused = self.is_paused();
@@ -367,11 +362,7 @@ impl Server {
         self.gate.begin_turn();
         self.roles.clone().begin_turn(&mut Host { server: self, turn });
         // The order of what the event loop finds in one turn is chance.
-        let has_room = !self.full.is_empty();
-        self.full.drain(..).for_each(|socket| self.gate.has_room(socket));
-        if has_room {
-            self.send_released(turn);
-        }
+        self.note_room(turn);
         self.saver.poll(turn.bridge);
         self.timers(turn);
         self.end_pause_if_due(turn);
@@ -432,6 +423,7 @@ impl Server {
             Role::Replica(_) => self.acknowledge_at_us,
             Role::Master => self.expire_at_us.min(self.ping_at_us),
         };
+        let waiting = waiting.into_iter().chain(self.full.values().copied()).min();
         self.cron_at_us.min(pause).min(role).min(waiting.unwrap_or(u64::MAX)).min(self.reads.deadline_us())
     }
 

@@ -8,7 +8,7 @@ use std::sync::mpsc::{channel, Receiver, Sender};
 use std::sync::Mutex;
 
 const EPOCH: Epoch = 3;
-const SMALL: Limits = Limits { per_client: 8, total: 10, least: 1, uncommitted: 25 };
+const SMALL: Limits = Limits { per_client: 8, held: 10, unread: 20, least: 1, uncommitted: 25 };
 
 struct Bench {
     gate: Gate,
@@ -88,7 +88,7 @@ impl Bench {
 
     fn write(&mut self, socket: Socket, text: &str) -> Written {
         let moment = Moment { offset: self.offset, is_yielding: self.is_yielding };
-        let written = self.gate.write(socket, [text.as_bytes()].into_iter(), moment);
+        let written = self.gate.write(socket, [text.as_bytes()].into_iter(), moment, || self.room);
         if written == Written::Pass {
             *self.sent.entry(socket).or_default() += text;
         }
@@ -292,6 +292,52 @@ fn kept_bytes_are_bounded_and_a_client_at_the_bound_is_not_read() {
     assert_eq!((bench.write(1, "89"), bench.left()), (Written::Pass, "0123456789".into()));
 }
 
+/// A client asks for 8 bytes, and reads them if it has `room`. Returns how many the gate has taken.
+fn fetch(bench: &mut Bench, socket: Socket, room: usize) -> Written {
+    bench.room = room;
+    bench.get(socket, "k");
+    let (_, barrier) = bench.end_turn();
+    let written = bench.write(socket, "01234567");
+    bench.confirm(barrier);
+    written
+}
+
+#[test]
+fn clients_that_do_not_read_leave_others_their_room_and_have_a_bound() {
+    let mut bench = Bench::new(SMALL);
+    assert_eq!([1, 2].map(|socket| fetch(&mut bench, socket, 0)), [Written::Kept(8); 2]);
+    assert_eq!([3, 4, 5].map(|socket| fetch(&mut bench, socket, 0)), [4, 1, 1].map(Written::Kept));
+    assert_eq!((fetch(&mut bench, 6, 100), bench.left()), (Written::Kept(8), "01234567".into()));
+    // These sockets promise room, and then take nothing.
+    for socket in 7..20 {
+        bench.get(socket, "k");
+        let (_, barrier) = bench.end_turn();
+        bench.room = 100;
+        bench.write(socket, "01234567");
+        bench.room = 0;
+        bench.confirm(barrier);
+        assert!(bench.gate.kept_bytes() <= SMALL.total(socket as usize));
+    }
+    (1..20).for_each(|socket| bench.gate.closed(socket, None));
+    assert_eq!((bench.gate.kept.all, bench.gate.kept.held), (0, 0));
+}
+
+/// The raft thread has released the reply, and has not come to this connection yet.
+#[test]
+fn a_client_at_its_bound_is_read_again_if_the_leadership_ends_after_its_commit() {
+    let mut bench = Bench::new(SMALL);
+    bench.set(1, "a");
+    let (mark, _) = bench.end_turn();
+    assert_eq!([bench.write(1, "01234567"), bench.write(1, "8")], [Written::Kept(8), Written::Shut]);
+    assert!(bench.gate.refuses(1, true));
+    assert_eq!(bench.gate.take_changed(), [(client(1).id, true)]);
+    bench.bridge.release(mark);
+    bench.gate.update(0);
+    assert_eq!(bench.gate.fail(bench.offset, |_| (true, false)).clients, []);
+    bench.send();
+    assert_eq!(bench.gate.take_changed(), [(client(1).id, false)]);
+}
+
 #[test]
 fn a_writer_is_not_read_while_much_is_uncommitted() {
     let mut bench = Bench::new(SMALL);
@@ -365,6 +411,10 @@ impl Sockets for Slow {
         began.send(()).unwrap();
         may_end.recv().unwrap();
         Sent::Bytes(bytes.len())
+    }
+
+    fn discard_input(&self, _: Socket, _: usize) -> usize {
+        0
     }
 
     fn duplicate(&self, _: Socket) -> Option<std::os::fd::OwnedFd> {
