@@ -112,7 +112,7 @@ impl Simulation {
     /// What has not converged yet.
     pub fn unfinished(&self) -> Option<String> {
         if self.clients.iter().any(Client::is_waiting) {
-            return Some("clients wait for answers".into());
+            return Some("B7: clients wait for answers".into());
         }
         if !self.to_audit.is_empty() {
             return Some(format!("{} bundles were not read", self.to_audit.len()));
@@ -146,6 +146,9 @@ impl Simulation {
             let applied = process.world.bridge.applied();
             if process.server.holds_a_batch() {
                 return Some(format!("the server of machine {host} holds a batch"));
+            }
+            if let Some(connection) = process.server.neglected_connection() {
+                return Some(format!("B7: the server of machine {host} neglects connection {connection}"));
             }
             // Who knows only nodes that are not there any more, or are elsewhere, has nobody to ask.
             let is_there = |id| leading.membership().nodes().any(|other| other == id);

@@ -71,10 +71,12 @@ impl Simulation {
         }
     }
 
-    /// The client has waited long enough: it closes, and does not know what became of its requests.
+    /// The client has waited long enough: it closes, and does not know what became of its requests. After the faults it
+    /// waits for good, so the run converges only if each request gets its reply or a close (B7).
     pub fn client_timeout(&mut self, client: usize, connection: u64, request: u64) {
         let waits = self.clients[client].is_waiting() && self.clients[client].last_request() == request;
-        if waits && self.clients[client].connection.is_some_and(|(own, _)| own == connection) {
+        if waits && !self.healed && self.clients[client].connection.is_some_and(|(own, _)| own == connection)
+        {
             coverage::mark("client gave up waiting");
             self.disconnect(client);
             self.queue.after(self.plan.think_us, Event::ClientActs { client });

@@ -179,7 +179,11 @@ impl roles::Host for Host<'_, '_> {
     }
 
     fn stop_leading(&mut self) {
-        self.server.send_released(self.turn);
+        // While the raft thread is sending, the main thread leaves that to it.
+        match self.server.raft_thread_sends {
+            true => self.server.gate.update(self.turn.now_us),
+            false => self.server.send_released(self.turn),
+        }
         let Server { gate, connections, stream, .. } = &mut *self.server;
         let ask = |id| {
             connections.get(&id).map_or((false, false), |one| (one.output.has_replies(), !one.is_read()))
