@@ -19,7 +19,6 @@ pub struct Transaction {
     /// At least one data command is queued.
     pub has_data: bool,
     pub writes: bool,
-    pub publishes: bool,
     /// The most that one of the commands shows.
     pub shows: Shows,
     /// A command was redirected. The server has discarded the transaction, and the module answers up to its `EXEC`.

@@ -1,7 +1,7 @@
 //! The one list of output that may leave before everything is committed (B2 of the gate), each entry with its proof.
 //! Whatever is not listed waits: an unknown command, a command of another module, a new command of a newer server.
 
-use super::gate::{Hears, Shows};
+use super::gate::{Hears, Message, Origin, Shows};
 use super::scripts;
 
 /// Commands whose replies show nothing of the dataset. A container stands for its subcommands, except those that the
@@ -34,7 +34,7 @@ const SHOW_NOTHING: [&[&str]; 5] = [
         "bgrewriteaof",
         "shutdown",
     ],
-    // Messages are not part of the dataset. What a listener is sent later is the subject of `hears`.
+    // Messages are not part of the dataset. What a listener is sent later is the subject of `hears` and `message`.
     &[
         "publish",
         "spublish",
@@ -77,23 +77,26 @@ pub fn of_read(name: &str, is_foreign: bool) -> Shows {
 }
 
 /// What the server may push to a client after this command. `word` returns a word by its position.
-///
-/// The server itself publishes only on channels that begin with two underscores. Any other message is the argument of a
-/// `PUBLISH`, and the gate is told of those that scripts, transactions and modules' commands may have made of data.
 pub fn hears<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> Hears {
     let is = |at: usize, wanted: &[u8]| word(at).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
-    let is_pattern = is(0, b"psubscribe");
-    if is_pattern || is(0, b"subscribe") || is(0, b"ssubscribe") {
-        let is_the_servers = |channel: &[u8]| match channel.iter().take(2).find(|byte| **byte != b'_') {
-            None => channel.len() >= 2,
-            Some(other) => is_pattern && b"*?[\\".contains(other),
-        };
-        return if (1..).map_while(&word).any(is_the_servers) { Hears::Anything } else { Hears::Messages };
+    if is(0, b"subscribe") || is(0, b"psubscribe") || is(0, b"ssubscribe") {
+        return Hears::Messages;
     }
     match is(0, b"monitor") || is(0, b"client") && is(1, b"tracking") && !is(2, b"off") {
         true => Hears::Anything,
         false => Hears::Nothing,
     }
+}
+
+/// The message of a `PUBLISH` or `SPUBLISH`. It holds no data if the client has sent the command itself and outside of a
+/// transaction, because a client has seen only what is committed. Every other message waits: see `gate/proof.rs`.
+pub fn message<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> Option<Message<'a>> {
+    let origin = match word(0)? {
+        name if name.eq_ignore_ascii_case(b"publish") => Origin::Publish,
+        name if name.eq_ignore_ascii_case(b"spublish") => Origin::Spublish,
+        _ => return None,
+    };
+    Some(Message { origin, channel: word(1)?, payload: word(2)? })
 }
 
 /// The clients to which this `CLIENT TRACKING` may redirect invalidations: every word that is a number.
@@ -110,15 +113,11 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_waits_if_it_can_hear_of_keys() {
+    fn commands_that_make_a_listener() {
         for (expected, lines) in [
             (Hears::Nothing, "get k;client tracking off;client id;publish __keyspace@0__:k set"),
-            (Hears::Messages, "subscribe news _ _x *;SSUBSCRIBE a;psubscribe news.* _x* _"),
-            (Hears::Anything, "subscribe news __keyevent@0__:set;subscribe __redis__:invalidate;MONITOR"),
-            (
-                Hears::Anything,
-                "psubscribe *;psubscribe a _*;psubscribe ?_key*;psubscribe [_]_k*;psubscribe \\__k*",
-            ),
+            (Hears::Messages, "subscribe news __keyevent@0__:set;SSUBSCRIBE a;psubscribe *"),
+            (Hears::Anything, "MONITOR"),
             (Hears::Anything, "client tracking on;client TRACKING on bcast;client tracking on\0x"),
         ] {
             lines.split(';').for_each(|line| assert_eq!(hears(words(line)), expected, "{line}"));

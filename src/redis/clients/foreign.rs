@@ -15,7 +15,6 @@
 //! | a write of the server's own, whose reply a module's keyspace callback delays | is answered if it is committed |
 
 use crate::node::clock;
-use crate::redis::clients::gate::Gate;
 use crate::redis::clients::{data, module_writes, slots, Serving};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::User;
@@ -46,8 +45,7 @@ pub struct Foreign {
 }
 
 /// Like [`Ctx::call_as`] for `command`, whose first word is `name`. With `how.may_block` the reply may be a promise.
-pub fn call<'c>(ctx: &'c Ctx, gate: &Gate, name: &CStr, how: How, command: &[&Str]) -> Option<CallReply<'c>> {
-    gate.may_publish();
+pub fn call<'c>(ctx: &'c Ctx, name: &CStr, how: How, command: &[&Str]) -> Option<CallReply<'c>> {
     let call = |how| ctx.call_as(how, name, &command[1..]);
     let at_once = How { may_block: false, ..how };
     if ctx.runs_transaction() || ctx.runs_script() {

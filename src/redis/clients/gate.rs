@@ -8,7 +8,7 @@ use crate::redis::sys::api::{self, Ctx};
 use crate::redis::sys::internals::marks;
 use crate::redis::sys::output::{self, stream_offset, with_client, with_gate, Client};
 use crate::server::dispatch::Admits;
-use crate::server::gate::{self, Failed, Hears, Shows};
+use crate::server::gate::{self, Failed, Hears, Message, Shows};
 use std::cell::Cell;
 
 pub struct Gate {
@@ -85,7 +85,10 @@ impl Gate {
     /// Reports a command before it runs, with the hashes of the keys that it shows. Returns `false` if it must not run.
     pub fn hold(&self, client: Client, shows: Shows, keys: &[u64]) -> bool {
         let Some(known) = output::at_gate(client) else { return false };
-        with_gate(|gate| gate.hold(known, self.trusted(shows), keys, || client.has_replies()));
+        with_gate(|gate| {
+            gate.command_ended(stream_offset);
+            gate.hold(known, self.trusted(shows), keys, || client.has_replies())
+        });
         true
     }
 
@@ -120,12 +123,7 @@ impl Gate {
         });
     }
 
-    /// Reports that the running command may publish a message that is made of data.
-    pub fn may_publish(&self) {
-        if self.leads() {
-            with_gate(gate::Gate::may_publish);
-        }
-    }
+    pub fn may_publish(&self) {}
 
     /// Whether a reply to an earlier command of the client waits, or may have to.
     pub fn holds(&self, client: u64) -> bool {
@@ -139,7 +137,10 @@ impl Gate {
 
     pub fn after_sleep(&self) {
         self.has_slept.set(false);
-        with_gate(gate::Gate::begin_turn);
+        with_gate(|gate| {
+            gate.begin_turn();
+            gate.renew_proofs(output::has_replies);
+        });
     }
 
     /// Closes the batch of this turn. Called before the server writes to its clients. `forked`: see [`gate::Mark`].
@@ -174,6 +175,11 @@ impl Gate {
     pub fn stats(&self) -> GateStats {
         with_gate(|gate| gate.stats())
     }
+}
+
+/// Reports a message that holds no data, before it is published.
+pub fn vouch_for(message: Message) {
+    with_gate(|gate| gate.vouch_for(message, stream_offset()));
 }
 
 /// Whether a batch may be answered without a read barrier.

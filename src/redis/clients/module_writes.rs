@@ -42,7 +42,7 @@ pub fn call<'c>(
     let keys = keys_to_log(ctx, state, care, command);
     let is_replaced = care.logs == Logs::Instead && !keys.is_empty();
     let how = How { replicates: how.replicates && !is_replaced, ..how };
-    let reply = foreign::call(ctx, &state.gate, name, how, command)?;
+    let reply = foreign::call(ctx, name, how, command)?;
     if reply.is_promise() {
         return Some(reply);
     }

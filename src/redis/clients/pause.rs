@@ -43,9 +43,6 @@ impl Pause {
     /// To be called at the end of a turn, before its batch is closed.
     pub fn end_turn(&self, ctx: &Ctx, gate: &Gate) {
         paused_expiry::end_turn(ctx, gate.is_open());
-        if self.has_commands() {
-            gate.may_publish(); // a postponed transaction may have run
-        }
         let is_paused = self.has_commands() && api::is_paused();
         self.postponed.borrow_mut().end_turn(is_paused, api::is_blocked);
         if self.are_resuming() {

@@ -1,6 +1,6 @@
 //! Mirrors the state of clients that the module API does not show: transactions, watched keys, tracking and subscriptions.
 
-use crate::redis::clients::{forwarding, slots, Serving};
+use crate::redis::clients::{forwarding, gate, slots, Serving};
 use crate::redis::sys::api::{self, users, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::server::commands::{self, Step};
@@ -121,12 +121,12 @@ fn note_listener(state: &'static Serving, command: &Filtered) {
     }
 }
 
-/// A message of a script, a module or a transaction may be made of data, or tell of a change.
+/// Tells the gate of a plain message: one that a client has sent, and that the server publishes at once or refuses.
 fn note_message(state: &'static Serving, command: &Filtered) {
-    match command.sender().filter(|_| !state.executing.get()) {
-        Some(client) => state.clients.change(client.id(), |client| client.queue(|it| it.publishes = true)),
-        None => state.gate.may_publish(),
-    }
+    let is_plain = state.gate.is_open()
+        && !state.is_in_command()
+        && command.proven_sender().is_some_and(|client| state.clients.get(client.id()).transaction.is_none());
+    proofs::message(|at| command.word(at)).filter(|_| is_plain).into_iter().for_each(gate::vouch_for);
 }
 
 /// Holds the client at `EXEC`, because the server executes the queued commands without filtering them again.
@@ -151,12 +151,9 @@ fn execute_transaction(state: &'static Serving, command: &Filtered, count: usize
                 command.insert(0, &OwnedStr::new("RAFT.DENIED"));
             }
         }
-        Exec::Runs { shows, publishes, may_be_postponed } => {
+        Exec::Runs { shows, may_be_postponed } => {
             if may_be_postponed {
                 state.pause.add(state.context, client.id(), Ending::Disconnect);
-            }
-            if publishes {
-                state.gate.may_publish();
             }
             state.gate.hold(client, shows, &keys);
         }

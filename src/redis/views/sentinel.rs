@@ -5,10 +5,11 @@ use crate::node::clock;
 use crate::node::settings::SentinelClients;
 use crate::node::status::Role;
 use crate::redis::clients::wait::{self, Patience};
-use crate::redis::clients::{send_away, Serving};
+use crate::redis::clients::{gate, send_away, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
 use crate::redis::views::topology;
+use crate::server::gate::{Message, Origin};
 use crate::server::sentinel::events::Observer;
 use crate::server::sentinel::views::{Port, View};
 use crate::server::sentinel::{Asker, PROBE_TIME};
@@ -77,6 +78,10 @@ impl Sentinel {
         if !bridge.has_sentinel_clients() || settings.sentinel_clients == SentinelClients::None {
             return;
         }
-        events.iter().for_each(|event| ctx.publish(event.channel, &event.message));
+        for event in events {
+            let (channel, payload) = (event.channel.as_bytes(), event.message.as_bytes());
+            gate::vouch_for(Message { origin: Origin::Sentinel, channel, payload });
+            ctx.publish(event.channel, &event.message);
+        }
     }
 }

@@ -276,7 +276,7 @@ pub fn postponed(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exec {
     /// The server runs it, now or after a pause, and the reply is held.
-    Runs { shows: Shows, publishes: bool, may_be_postponed: bool },
+    Runs { shows: Shows, may_be_postponed: bool },
     /// The server answers `-EXECABORT` during a slow script, which must not wait: this client may be the one to end the
     /// script. As the reply is not held, the server's transaction is discarded first.
     IsBusy,
@@ -299,7 +299,7 @@ pub fn exec(
     }
     let Some(mut transaction) = client.transaction else {
         // The module may have missed a `MULTI`.
-        return Exec::Runs { shows: Shows::Anything, publishes: false, may_be_postponed: false };
+        return Exec::Runs { shows: Shows::Anything, may_be_postponed: false };
     };
     if has_arguments && command.class == Class::Unknown || is(Fact::IsImporting) {
         return Exec::IsLeft;
@@ -317,7 +317,7 @@ pub fn exec(
         return Exec::IsDenied;
     }
     let may_be_postponed = may_be_postponed(admits, is);
-    Exec::Runs { shows: transaction.shows, publishes: transaction.publishes, may_be_postponed }
+    Exec::Runs { shows: transaction.shows, may_be_postponed }
 }
 
 /// What happens to a wrapped data command.

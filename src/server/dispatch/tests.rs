@@ -47,7 +47,6 @@ fn clients() -> Vec<Client> {
         with(Class::Read, Shows::Keys),
         with(Class::Write, Shows::Anything),
         with(Class::Local, Shows::Anything),
-        Transaction { publishes: true, ..empty },
         Transaction { is_aborted: true, ..empty },
     ];
     let records =
@@ -186,8 +185,7 @@ fn all_combinations_keep_the_invariants_for_exec() {
             for_all_facts((client, admits, known.class, has_arguments), |is| {
                 let verdict = exec(&known, has_arguments, &client, admits, is);
                 check((verdict == Exec::IsBusy) == (is(Fact::IsBusy) && is(Fact::RunsScript)), "D3")?;
-                let (Exec::Runs { shows, publishes, may_be_postponed }, Some(queued)) =
-                    (verdict, client.transaction)
+                let (Exec::Runs { shows, may_be_postponed }, Some(queued)) = (verdict, client.transaction)
                 else {
                     return match verdict {
                         Exec::Runs { shows, .. } => check(shows == Shows::Anything, "D1"),
@@ -201,7 +199,6 @@ fn all_combinations_keep_the_invariants_for_exec() {
                 check(!is(Fact::IsStopped), "D5")?;
                 let is_conditional = client.watches || has_arguments;
                 check(shows >= if is_conditional { Shows::Anything } else { queued.shows }, "D1")?;
-                check(publishes == queued.publishes, "D1")?;
                 check(admits.is_open() || !(queued.has_data || is_conditional), "D2")?;
                 check(admits == Admits::All || !queued.writes, "D2")?;
                 check(

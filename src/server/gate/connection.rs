@@ -2,6 +2,7 @@
 
 use super::bounds::Kept;
 use super::progress::{Need, Sequence, Wait};
+use super::subscribers::Subscriber;
 use bytes::BytesMut;
 use std::collections::VecDeque;
 use std::mem::take;
@@ -26,9 +27,9 @@ pub enum Shows {
 pub enum Hears {
     #[default]
     Nothing,
-    /// Messages of `PUBLISH`.
+    /// Messages on channels, which include keyspace notifications.
     Messages,
-    /// Keyspace notifications, invalidations, or the lines of `MONITOR`.
+    /// Invalidations, or the lines of `MONITOR`.
     Anything,
 }
 
@@ -37,6 +38,12 @@ pub struct Connection {
     /// The server's id of the client, or 0 until the gate has been told.
     pub client: u64,
     pub hears: Hears,
+    /// Present if it hears messages and nothing else.
+    pub subscriber: Option<Box<Subscriber>>,
+    /// The server had executed up to this batch when it last offered a subscriber bytes without a proof.
+    pub unproven: Sequence,
+    /// The server has had no output at some moment since its last write, so its next byte begins a reply.
+    pub is_drained: bool,
     /// These three describe the replies that the server has not written yet, including those of a command that waits.
     shows: Shows,
     keys: Vec<u64>,
@@ -81,8 +88,9 @@ impl Connection {
         batch: Sequence,
         has_replies: impl FnOnce() -> bool,
     ) {
+        self.is_drained = self.is_drained || !has_replies();
         // Without any output the earlier commands may have run under `CLIENT REPLY OFF`, and this reply confirms them.
-        if take(&mut self.is_answered) && self.shows != Shows::Nothing && !has_replies() {
+        if take(&mut self.is_answered) && self.shows != Shows::Nothing && self.is_drained {
             self.forget_commands();
         }
         if shows == Shows::Nothing {
@@ -106,16 +114,13 @@ impl Connection {
         self.shows != Shows::Nothing
     }
 
-    /// The need of bytes that are written now. The server has executed nothing after batch `executed`, and has sent no
-    /// message that depends on data after batch `published`. All up to `committed` is committed.
-    pub fn need(&self, executed: Sequence, published: Sequence, committed: Sequence) -> Need {
-        let mut need = Need { confirmed: self.arrived, ..Need::default() };
+    /// The need of bytes that are written now. The server has executed nothing after batch `executed`. All up to
+    /// `committed` is committed.
+    pub fn need(&self, executed: Sequence, committed: Sequence) -> Need {
+        let mut need = Need { confirmed: self.arrived, committed: self.unproven, ..Need::default() };
         if self.shows == Shows::Anything || self.hears == Hears::Anything {
             need.committed = executed;
             return need;
-        }
-        if self.hears == Hears::Messages {
-            need.committed = published;
         }
         if self.shows == Shows::Keys && executed > committed {
             (need.keys_committed, need.keys) = (executed, self.keys.clone());

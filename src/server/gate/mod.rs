@@ -21,7 +21,7 @@
 //!   was confirmed after the arrival of the commands that they answer. A lease confirms it, and so does
 //!   `raft.quorum-reads no`.
 //! * B2: The only exceptions are the proofs of `server/proofs.rs`: a reply that shows nothing or only some keys, and a
-//!   message that no data has gone into.
+//!   message whose bytes are those of a client's plain `PUBLISH`.
 //! * B3: A batch has written if the replication stream has moved, whoever moved it.
 //! * B4: When leadership is lost, bytes that are not released are never sent, and their connections are closed.
 //! * B5: Kept bytes are within [`Limits`]. At a limit the server can neither write to the client nor read from it.
@@ -31,15 +31,19 @@
 
 mod bounds;
 mod connection;
+mod messages;
 mod orphans;
 mod outlet;
 mod parcel;
 mod progress;
+mod proof;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 
 pub use bounds::Limits;
 pub use connection::{Hears, Shows};
+pub use messages::{Message, Origin};
 pub use orphans::MAX_ORPHANS;
 pub use outlet::{Outlet, Sockets};
 pub use parcel::{Parcel, Sent};
@@ -49,6 +53,7 @@ use crate::node::bridge::{Bridge, Epoch, FINAL_SEQUENCE};
 use crate::node::status::GateStats;
 use bounds::Kept;
 use connection::Connection;
+use messages::Messages;
 use progress::{Need, Progress, Sequence, Wait};
 use rustc_hash::FxHashMap;
 use std::cmp::Reverse;
@@ -177,8 +182,11 @@ pub struct Gate {
     /// The most that a command of the open batch shows, and whether one shows only keys.
     batch_shows: Shows,
     batch_reads_keys: bool,
-    /// The last batch in which a message may have been made of data.
-    published: Sequence,
+    /// They are recorded only while some connection may be a subscriber.
+    messages: Messages,
+    has_subscribers: bool,
+    /// The subscribers that need a new proof.
+    unproven: Vec<Socket>,
     progress: Progress,
     connections: FxHashMap<Socket, Connection>,
     waiting: Waiting,
@@ -206,7 +214,9 @@ impl Gate {
             offset: 0,
             batch_shows: Shows::Nothing,
             batch_reads_keys: false,
-            published: 0,
+            messages: Messages::default(),
+            has_subscribers: false,
+            unproven: Vec::new(),
             progress: Progress::default(),
             connections: FxHashMap::default(),
             waiting: Waiting::default(),
@@ -242,6 +252,7 @@ impl Gate {
         assert!(!self.leads(), "the gate opens once");
         self.progress.reset();
         (self.epoch, self.offset) = (epoch, offset);
+        self.list_unproven();
     }
 
     /// Seals the gate with the stream at `offset`. Returns `false` if it is closed, or if the open batch is not empty
@@ -299,6 +310,7 @@ impl Gate {
         is_confirmed: impl FnOnce() -> bool,
     ) -> Option<Mark> {
         self.turns += 1;
+        self.age_messages(now_us, offset);
         if !self.leads() {
             self.phase = Phase::Closed;
             (self.batch_shows, self.batch_reads_keys) = (Shows::Nothing, false);
@@ -367,7 +379,9 @@ impl Gate {
             {
                 connection.release_next(&mut self.kept);
             }
-            let need = connection.need(executed, self.published.min(executed), self.progress.committed());
+            // The output that the server still has for a subscriber was not inspected.
+            connection.unproven = if connection.hears == Hears::Messages { executed } else { 0 };
+            let need = connection.need(executed, self.progress.committed());
             let is_in_doubt = || {
                 let (has_replies, is_blocked) = server(connection.client);
                 has_replies || connection.shows_data() && !connection.is_answered && !is_blocked
@@ -452,18 +466,6 @@ impl Gate {
         self.reopen();
     }
 
-    /// Records that the server may push this to the client from now on.
-    pub fn listen(&mut self, client: Client, hears: Hears) {
-        let connection = connection_of(&mut self.connections, client);
-        connection.hears = connection.hears.max(hears);
-    }
-
-    /// Records that the running command may publish a message that is made of data.
-    pub fn may_publish(&mut self) {
-        self.published = self.progress.open();
-        self.reopen();
-    }
-
     /// Whether a reply of this client waits, or one that is not written yet may have to.
     pub fn holds(&self, socket: Socket) -> bool {
         self.connections
@@ -526,6 +528,16 @@ impl Gate {
 
 // Sockets. Any thread may write and send.
 impl Gate {
+    /// The last batch in which the server may have executed something.
+    fn executed(&self, moment: Moment) -> Sequence {
+        let is_quiet = match self.phase {
+            Phase::Executing => false,
+            Phase::Marking => true,
+            Phase::Closed => moment.offset == self.offset && !moment.is_yielding,
+        };
+        self.progress.open() - u64::from(is_quiet)
+    }
+
     /// Decides on bytes that the server writes. `room_in_socket` estimates how many bytes the socket would take now.
     pub fn write<'b>(
         &mut self,
@@ -534,14 +546,10 @@ impl Gate {
         moment: Moment,
         room_in_socket: impl FnOnce() -> usize,
     ) -> Written {
-        let is_quiet = match self.phase {
-            Phase::Executing => false,
-            Phase::Marking => true,
-            Phase::Closed => moment.offset == self.offset && !moment.is_yielding,
-        };
-        let leads = self.leads();
+        let (executed, leads) = (self.executed(moment), self.leads());
         // A connection that has sent no command has seen nothing.
         let Some(connection) = self.connections.get_mut(&socket) else { return Written::Pass };
+        connection.is_drained = false;
         if connection.is_shut() {
             connection.was_refused = true;
             return Written::Shut;
@@ -549,9 +557,8 @@ impl Gate {
         if connection.is_full() {
             return Written::Full;
         }
-        let executed = self.progress.open() - u64::from(is_quiet);
         let need = match leads {
-            true => connection.need(executed, self.published, self.progress.committed()),
+            true => connection.need(executed, self.progress.committed()),
             false => Need::default(),
         };
         let wait = connection.waits.or_else(|| self.progress.wait(&need, &self.bridge));
@@ -573,7 +580,7 @@ impl Gate {
         let is_shut = connection.is_shut();
         connection.was_refused |= is_shut;
         connection.is_answered |= !is_shut;
-        if !is_quiet {
+        if executed == self.progress.open() {
             self.reopen();
         }
         match is_shut {
@@ -683,7 +690,7 @@ impl Gate {
     pub fn closing(&mut self, socket: Socket) {
         if let Some(connection) = self.connections.get_mut(&socket) {
             connection.forget_commands();
-            connection.hears = Hears::Nothing;
+            (connection.hears, connection.subscriber) = (Hears::Nothing, None);
         }
     }
 

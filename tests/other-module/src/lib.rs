@@ -10,6 +10,8 @@
 //! | `OTHER.YIELDGET key` | readonly | reads, and yields before and after its reply |
 //! | `OTHER.BLOCKGET key`, `FT.SEARCH key` | readonly | reads on a thread, while the client is blocked |
 //! | `OTHER.LATER TIMER\|THREAD API\|CALL key value` | | writes in a later turn, by the API of keys or by a call of `SET` |
+//! | `OTHER.LATER TIMER\|THREAD MESSAGE key value` | | the same by the API of keys, and publishes the value on the channel `key` |
+//! | `OTHER.LATER NOW PUBLISH channel value` | | calls `PUBLISH`, as `TIMER` and `THREAD` do later |
 //! | `OTHER.PENDING` | | counts the writes of `OTHER.LATER` that are still to come |
 //! | `OTHER.SUSPEND`, `OTHER.RESUME`, `OTHER.SUSPENDED` | | make threads wait before their work, let them go on, and count them |
 //! | `OTHER.SUSPEND UNPAUSED` | | makes them wait until the server pauses its clients, when nobody can resume them |
@@ -20,6 +22,7 @@
 //!
 //! A change of the string `awaited` makes a callback block the client for a thread, as valkey-search does while it indexes.
 //! A change of the string `indexed` makes a callback yield. A change of the string `source` makes it copy that to `derived`.
+//! A change of the string `announced` makes it publish the value on the channel of that name.
 //!
 //! Loaded with a number, it keeps the server's own function at that word of the table of TCP connections, as a server
 //! would behave that writes in a way which the gate does not know.
@@ -137,8 +140,17 @@ impl Context {
         }
     }
 
-    fn call_set(self, key: &[u8], value: &[u8]) {
-        let (name, format) = (c"SET".as_ptr(), c"!bb".as_ptr());
+    /// Publishes without a command, so no filter sees it.
+    fn publish(self, channel: &[u8], message: &[u8]) {
+        self.with_string(channel, |channel| {
+            self.with_string(message, |message| unsafe {
+                api!("PublishMessage", fn(Object, Object, Object) -> c_int)(self.0, channel, message)
+            })
+        });
+    }
+
+    fn call(self, name: &CStr, key: &[u8], value: &[u8]) {
+        let (name, format) = (name.as_ptr(), c"!bb".as_ptr());
         unsafe {
             let call = api!("Call", fn(Object, Text, Text, ...) -> Object);
             let reply = call(self.0, name, format, key.as_ptr(), key.len(), value.as_ptr(), value.len());
@@ -219,27 +231,33 @@ fn on_thread<T>(blocked: Object, work: impl FnOnce(Context) -> T + Send + 'stati
 
 /// A write of `OTHER.LATER`.
 struct Later {
-    by_call: bool,
+    way: Vec<u8>,
     key: Vec<u8>,
     value: Vec<u8>,
 }
 
 impl Later {
     fn write(&self, context: Context) {
-        match self.by_call {
-            true => context.call_set(&self.key, &self.value),
-            false => context.set(&self.key, &self.value),
+        match &self.way[..] {
+            b"CALL" => context.call(c"SET", &self.key, &self.value),
+            b"PUBLISH" => context.call(c"PUBLISH", &self.key, &self.value),
+            _ => context.set(&self.key, &self.value),
+        }
+        if self.way == b"MESSAGE" {
+            context.publish(&self.key, &self.value);
         }
         PENDING.fetch_sub(1, Ordering::SeqCst);
     }
 
-    fn start(self, context: Context, on_timer: bool) {
+    fn start(self, context: Context, origin: &[u8]) {
         type Callback = extern "C" fn(Object, Box<Later>);
         extern "C" fn fire(context: Object, later: Box<Later>) {
             later.write(Context(context));
         }
         PENDING.fetch_add(1, Ordering::SeqCst);
-        if on_timer {
+        if origin == b"NOW" {
+            self.write(context);
+        } else if origin == b"TIMER" {
             let create = unsafe { api!("CreateTimer", fn(Object, c_longlong, Callback, Box<Later>) -> u64) };
             unsafe { create(context.0, DELAY_MS.into(), fire, Box::new(self)) };
         } else {
@@ -281,8 +299,8 @@ extern "C" fn command(context: Object, words: *const Object, count: c_int) -> c_
             context.block_for(move |context| get(context, &key))
         }
         (b"other.later", [origin, way, key, value]) => {
-            let later = Later { by_call: way == b"CALL", key: key.clone(), value: value.clone() };
-            later.start(context, origin == b"TIMER");
+            let later = Later { way: way.clone(), key: key.clone(), value: value.clone() };
+            later.start(context, origin);
             context.reply(Some(b"OK"))
         }
         (b"other.pending", []) => context.integer(PENDING.load(Ordering::SeqCst)),
@@ -303,6 +321,7 @@ extern "C" fn string_changed(context: Object, _kind: c_int, _event: Text, key: O
         _ if !context.has(IS_MASTER) => {}
         b"awaited" if can_delay() && !context.has(IN_SCRIPT_OR_TRANSACTION) => drop(context.block_for(|_| 0)),
         b"indexed" => context.work_and_yield(),
+        b"announced" => context.publish(b"announced", &context.get(b"announced").unwrap_or_default()),
         b"source" => context.set(b"derived", &context.get(b"source").unwrap_or_default()),
         _ => {}
     }

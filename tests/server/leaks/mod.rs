@@ -4,6 +4,7 @@
 
 mod bounds;
 mod cases;
+mod messages;
 mod reads;
 mod scripts;
 mod search;

@@ -97,6 +97,12 @@ impl<'a> Filtered<'a> {
         unsafe { sender::connected(self.0) }
     }
 
+    /// As [`Filtered::sender`], but `None` for another module's call also on a server that does not show senders.
+    pub fn proven_sender(&self) -> Option<Client<'a>> {
+        // SAFETY: the context is alive.
+        self.sender().filter(|client| sender::are_shown() || unsafe { sender::has_sent(*client, self.0) })
+    }
+
     /// Checks once whether the server shows senders. The command must come from a connected client.
     pub fn check_sender(&self) {
         // SAFETY: the context is alive.

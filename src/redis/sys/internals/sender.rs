@@ -74,6 +74,21 @@ pub(in crate::redis::sys) unsafe fn connected<'a>(
     unsafe { Client::at(id, found) }.filter(|_| !are_shown() || found == shown(command))
 }
 
+/// On Redis 7.0 a client points to the words of its command within so many words of its start.
+const ARGUMENTS_WITHIN: usize = 12;
+
+/// Whether the command has the client's own words. A module's call has others.
+///
+/// # Safety
+/// `command` is the context of the running filter, which begins with a pointer to the words.
+pub(in crate::redis::sys) unsafe fn has_sent(
+    client: Client,
+    command: *mut raw::RedisModuleCommandFilterCtx,
+) -> bool {
+    let (words, client) = (command.cast::<usize>().read(), client.pointer().cast::<usize>());
+    (0..ARGUMENTS_WITHIN).any(|at| client.add(at).read() == words)
+}
+
 /// Clears the cached lookup, because its client may have disconnected.
 pub(in crate::redis::sys) fn look_again() {
     last().set((0, std::ptr::null()));

@@ -81,22 +81,35 @@ fn would_block() -> c_int {
     -1
 }
 
-/// Returns the result of a write that the server's own function must not make.
+/// Returns the result of a write. `pass` makes it with the server's own function, if the gate allows that.
 fn intercept<'b, const KIND: usize>(
     connection: Connection,
-    pieces: impl Iterator<Item = &'b [u8]>,
-) -> Option<c_int> {
+    pieces: impl Iterator<Item = &'b [u8]> + Clone,
+    pass: impl FnOnce() -> c_int,
+) -> c_int {
     let (fd, is_polled) = (connection.fd(), connection.has_write_handler());
-    if KIND == TLS {
-        // The output of a shut connection may have placeholders, so it must not even be encrypted.
-        let is_held = !with_gate(|gate| gate.refuses(fd, is_polled)) && tls::pass_through_gate(connection);
-        return (!is_held).then(would_block);
+    let (is_inspected, offer) = with_gate(|gate| {
+        let is_inspected = gate.inspect(fd, pieces.clone(), super::moment());
+        let offer = match KIND {
+            // The output of a shut connection may have placeholders, so it must not even be encrypted.
+            TLS if gate.refuses(fd, is_polled) => Offer::WouldBlock,
+            TLS => Offer::Pass,
+            _ => super::offer(gate, fd, pieces.clone(), is_polled),
+        };
+        (is_inspected, offer)
+    });
+    let result = match offer {
+        Offer::Pass if KIND != TLS || tls::pass_through_gate(connection) => pass(),
+        Offer::Taken(bytes) => bytes as c_int,
+        Offer::Pass | Offer::WouldBlock => would_block(),
+    };
+    let unwritten = || pieces.map(<[u8]>::len).sum::<usize>() - result.max(0) as usize;
+    if let Some(count @ 1..) = is_inspected.then(unwritten) {
+        let error = Errno::last_raw();
+        with_gate(|gate| gate.left_unwritten(fd, count));
+        Errno::set_raw(error);
     }
-    match super::offer(fd, pieces, is_polled) {
-        Offer::Pass => None,
-        Offer::Taken(bytes) => Some(bytes as c_int),
-        Offer::WouldBlock => Some(would_block()),
-    }
+    result
 }
 
 unsafe extern "C" fn write<const KIND: usize>(
@@ -108,8 +121,7 @@ unsafe extern "C" fn write<const KIND: usize>(
     if door::withholds(connection, piece) {
         return length as c_int;
     }
-    intercept::<KIND>(connection, [piece].into_iter())
-        .unwrap_or_else(|| (own::<KIND>().write)(connection, bytes, length))
+    intercept::<KIND>(connection, [piece].into_iter(), || (own::<KIND>().write)(connection, bytes, length))
 }
 
 unsafe extern "C" fn writev<const KIND: usize>(
@@ -119,7 +131,7 @@ unsafe extern "C" fn writev<const KIND: usize>(
 ) -> c_int {
     let vector = from_raw_parts(vector, count as usize);
     let pieces = vector.iter().map(|piece| from_raw_parts(piece.iov_base.cast(), piece.iov_len));
-    intercept::<KIND>(connection, pieces).unwrap_or_else(|| {
+    intercept::<KIND>(connection, pieces, || {
         let vector = if KIND == TLS { tls::first_record(vector) } else { vector.into() };
         (own::<KIND>().writev)(connection, vector.as_ptr(), vector.len() as c_int)
     })

@@ -62,18 +62,24 @@ enum Offer {
     WouldBlock,
 }
 
+fn moment() -> Moment {
+    Moment { offset: stream_offset(), is_yielding: is_yielding() }
+}
+
 /// `is_polled`: the server has a handler that waits for room in this socket.
-fn offer<'b>(socket: Socket, pieces: impl Iterator<Item = &'b [u8]>, is_polled: bool) -> Offer {
-    with_gate(|gate| {
-        let moment = Moment { offset: stream_offset(), is_yielding: is_yielding() };
-        match gate.write(socket, pieces, moment, || sockets::room(socket)) {
-            Written::Pass => Offer::Pass,
-            Written::Kept(bytes) => Offer::Taken(bytes),
-            Written::Full => Offer::WouldBlock,
-            Written::Shut => {
-                gate.refuses(socket, is_polled);
-                Offer::WouldBlock
-            }
+fn offer<'b>(
+    gate: &mut Gate,
+    socket: Socket,
+    pieces: impl Iterator<Item = &'b [u8]>,
+    is_polled: bool,
+) -> Offer {
+    match gate.write(socket, pieces, moment(), || sockets::room(socket)) {
+        Written::Pass => Offer::Pass,
+        Written::Kept(bytes) => Offer::Taken(bytes),
+        Written::Full => Offer::WouldBlock,
+        Written::Shut => {
+            gate.refuses(socket, is_polled);
+            Offer::WouldBlock
         }
-    })
+    }
 }

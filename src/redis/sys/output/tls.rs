@@ -139,7 +139,7 @@ unsafe extern "C" fn write(bio: Pointer, bytes: *const u8, length: c_int) -> c_i
     let (openssl, piece) = (openssl(), std::slice::from_raw_parts(bytes, length as usize));
     let fd = (openssl.get_data)(bio) as c_int;
     (openssl.clear_flags)(bio, RETRY_WRITE);
-    let written = match super::offer(fd, [piece].into_iter(), false) {
+    let written = match super::with_gate(|gate| super::offer(gate, fd, [piece].into_iter(), false)) {
         Offer::Taken(bytes) => return bytes as c_int,
         Offer::Pass => libc::write(fd, bytes.cast(), piece.len()) as c_int,
         Offer::WouldBlock => {

@@ -1,5 +1,7 @@
 //! Tests of the gate, with the test in the place of the server and of the raft thread.
 
+mod subscribers;
+
 use super::*;
 use crate::node::bridge::{ToNode, ToRaft};
 use crate::node::touched::{name_of, Words};
@@ -88,6 +90,7 @@ impl Bench {
 
     fn write(&mut self, socket: Socket, text: &str) -> Written {
         let moment = Moment { offset: self.offset, is_yielding: self.is_yielding };
+        self.gate.inspect(socket, [text.as_bytes()].into_iter(), moment);
         let written = self.gate.write(socket, [text.as_bytes()].into_iter(), moment, || self.room);
         if written == Written::Pass {
             *self.sent.entry(socket).or_default() += text;
@@ -218,21 +221,6 @@ fn bytes_that_are_written_while_the_server_may_be_executing_wait_for_the_open_ba
         bench.commit(mark);
         assert_eq!(bench.left(), "event", "{case}");
     }
-}
-
-#[test]
-fn a_message_waits_only_if_it_may_be_made_of_data() {
-    let mut bench = Bench::new(Limits::USUAL);
-    bench.gate.listen(client(1), Hears::Messages);
-    bench.set(2, "a");
-    bench.end_turn();
-    assert_eq!(bench.write(1, "plain "), Written::Pass);
-    bench.gate.may_publish();
-    bench.change("channel");
-    let (mark, _) = bench.end_turn();
-    assert_eq!((bench.write(1, "script"), bench.left()), (Written::Kept(6), "plain ".into()));
-    bench.commit(mark);
-    assert_eq!(bench.left(), "script");
 }
 
 #[test]
@@ -461,8 +449,8 @@ fn a_ping_does_not_free_an_earlier_reply_that_the_server_has_not_written() {
     for has_replies in [false, true] {
         let mut connection = Connection::default();
         connection.add_command(Shows::Anything, &[], 1, || false);
-        connection.is_answered = true;
+        (connection.is_answered, connection.is_drained) = (true, false);
         connection.add_command(Shows::Nothing, &[], 2, || has_replies);
-        assert_eq!(connection.need(2, 0, 0).committed, if has_replies { 2 } else { 0 });
+        assert_eq!(connection.need(2, 0).committed, if has_replies { 2 } else { 0 });
     }
 }

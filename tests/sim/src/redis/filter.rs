@@ -117,7 +117,7 @@ impl Server {
         let is = |fact| if fact == Fact::IsStopped { stop.is_some() } else { self.is(id, fact) };
         let verdict = dispatch::exec(known, false, &self.clients.get(id), self.gate.admits(), is);
         let keys = self.clients.end_transaction(id);
-        let Exec::Runs { shows, may_be_postponed, .. } = verdict else {
+        let Exec::Runs { shows, may_be_postponed } = verdict else {
             let stop = stop.filter(|_| verdict == Exec::IsDenied && self.gate.is_open());
             return Err(stop.map_or(Reply::Aborted, |stop| self.refuse(id, stop)));
         };
