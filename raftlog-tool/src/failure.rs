@@ -44,7 +44,7 @@ impl Failure {
         match self {
             Failure::Log(error) => exit_code_of(error),
             Failure::Recover(error) => exit_code_of_recovery(error),
-            Failure::Backup(BackupError::Io { .. }) => INPUT_OUTPUT,
+            Failure::Backup(BackupError::Io { .. } | BackupError::NoRoom { .. }) => INPUT_OUTPUT,
             Failure::Backup(BackupError::Damaged { .. } | BackupError::Gap(_)) => DAMAGE,
             Failure::Backup(BackupError::NewerFormat { .. }) => NEWER,
             Failure::Backup(BackupError::NotCovered { .. } | BackupError::Ambiguous(_)) => USAGE,

@@ -54,6 +54,10 @@ impl Catalog {
         for path in own.map(|name| directory.join(name)).chain([directory.into()]) {
             let mut folder = Folder::new(Arc::new(SystemDisk), path, cluster_id);
             folder.refresh()?;
+            if !folder.gaps().is_empty() {
+                // A listing may miss a file that gets its name meanwhile, and show the next one.
+                folder.refresh()?;
+            }
             let is_named = cluster_of_folder(&folder.path).is_some_and(|id| id == cluster_id);
             if !folder.backups.is_empty() {
                 folders.push(folder);
@@ -181,7 +185,8 @@ fn last_before(folder: &Folder, time: Second) -> Result<Option<u64>, BackupError
 /// Committed entries of all kinds, in order and without a gap. Each is verified as it is read, and an error is the last
 /// item. Where one file is damaged, another one that has the entry is used.
 pub struct Entries {
-    disk: Arc<dyn Disk>,
+    /// Unread. It is read only if a file has vanished.
+    folder: Folder,
     /// The files that have not been used yet.
     logs: Vec<LogFile>,
     /// The file in use, with the index of its next entry.
@@ -194,7 +199,21 @@ impl Entries {
     pub fn new(folder: &Folder, wanted: RangeInclusive<u64>) -> Entries {
         let overlaps = |log: &&LogFile| log.first <= *wanted.end() && log.summary.last >= *wanted.start();
         let logs = folder.logs.iter().filter(overlaps).cloned().collect();
-        Entries { disk: folder.disk.clone(), logs, reader: None, wanted }
+        let folder = Folder::new(folder.disk.clone(), folder.path.clone(), &folder.cluster_id);
+        Entries { folder, logs, reader: None, wanted }
+    }
+
+    /// A file that has vanished may have been merged into one that did not exist when the folder was read.
+    fn read_or_list_again(&mut self, index: u64) -> Result<Entry, BackupError> {
+        self.read(index).or_else(|error| {
+            if error.is_missing() && self.folder.refresh().is_ok() {
+                self.logs = Entries::new(&self.folder, index..=*self.wanted.end()).logs;
+            }
+            match self.logs.iter().any(|log| log.holds(index)) {
+                true => self.read(index),
+                false => Err(error),
+            }
+        })
     }
 
     fn read(&mut self, index: u64) -> Result<Entry, BackupError> {
@@ -217,7 +236,7 @@ impl Entries {
                 return Err(failure.expect("a file that holds the entry was tried"));
             };
             let log = self.logs.remove(at);
-            match log.open(&*self.disk) {
+            match log.open(&*self.folder.disk) {
                 Ok(reader) => self.reader = Some((reader, log.first)),
                 Err(error) => failure = Some(error),
             }
@@ -230,7 +249,7 @@ impl Iterator for Entries {
 
     fn next(&mut self) -> Option<Self::Item> {
         let index = self.wanted.next()?;
-        let entry = self.read(index);
+        let entry = self.read_or_list_again(index);
         if entry.is_err() {
             self.wanted.nth(usize::MAX);
         }

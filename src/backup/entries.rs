@@ -13,7 +13,7 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 
 /// type 0 | index 1 | term 9 | length of the payload 17 | crc of the payload 25 | crc of the header 29
-const HEADER_BYTES: usize = 33;
+pub(super) const HEADER_BYTES: usize = 33;
 /// The types of records that are no entries. A head has the version of the format in the place of a term.
 const HEAD: u8 = 0;
 const SUMMARY: u8 = 255;

@@ -30,6 +30,9 @@ pub enum BackupError {
     },
     #[error("{0}")]
     Gap(Gap),
+    /// A write was not tried. The text says why.
+    #[error("cannot write to {}: {reason}", .folder.display())]
+    NoRoom { folder: PathBuf, reason: String },
     /// More than one dataset could be meant. The text says how to choose.
     #[error("{0}")]
     Ambiguous(String),
@@ -70,6 +73,12 @@ impl BackupError {
             }
             other => BackupError::damaged(file, 0, other.to_string()),
         }
+    }
+
+    /// Whether the disk has refused a write for lack of room.
+    pub(super) fn is_full(&self) -> bool {
+        let is_full = |kind| matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        matches!(self, BackupError::Io { source, .. } if is_full(source.kind()))
     }
 
     /// Whether the file or directory does not exist. Another node may have removed it just now.

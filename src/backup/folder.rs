@@ -4,10 +4,10 @@ use super::clock::{Second, Span, Tick};
 use super::entries::Summary;
 use super::error::BackupError;
 use super::log_file::LogFile;
-use super::names::{Name, DAMAGED};
+use super::names::{Name, RetentionNote, DAMAGED};
 use crate::log::disk::{Disk, FileHandle, Mode};
 use crate::snapshot::Label;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -53,14 +53,6 @@ impl Reach {
     }
 }
 
-/// A dump that node `node` began at `time`, and has not finished.
-#[derive(Clone, Debug)]
-pub(super) struct Partial {
-    pub path: PathBuf,
-    pub time: Second,
-    pub node: u64,
-}
-
 fn open(disk: &dyn Disk, path: &Path) -> Result<FileHandle, BackupError> {
     disk.open(path, Mode::Read).map_err(BackupError::io("open", path))
 }
@@ -75,40 +67,59 @@ pub struct Folder {
     pub backups: Vec<Backup>,
     /// By first entry.
     pub(super) logs: Vec<LogFile>,
-    pub(super) partials: Vec<Partial>,
-    /// The files that have one of our names and cannot be used, with the reason. They are never removed, except
-    /// that a file of entries which serves up to its damage expires.
+    /// The dumps and files of entries that are not finished.
+    pub(super) partials: Vec<Name>,
+    pub(super) retentions: Vec<RetentionNote>,
+    /// The files that have one of our names and cannot be used, with the reason. Only a lack of room removes
+    /// one, except that a file of entries which serves up to its damage expires.
     pub unusable: BTreeMap<PathBuf, String>,
     /// The files that have a note of damage beside them, or had it before they were removed.
     pub(super) noted: BTreeSet<PathBuf>,
+    /// The names that need no other look.
+    seen: HashSet<String>,
 }
 
 impl Folder {
     /// A folder that has not been read yet.
     pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, cluster_id: &str) -> Folder {
-        let (backups, logs, partials, unusable, noted) = Default::default();
-        Folder { disk, path, cluster_id: cluster_id.into(), backups, logs, partials, unusable, noted }
+        let (backups, logs, partials, retentions, unusable, noted, seen) = Default::default();
+        Folder {
+            disk,
+            path,
+            cluster_id: cluster_id.into(),
+            backups,
+            logs,
+            partials,
+            retentions,
+            unusable,
+            noted,
+            seen,
+        }
     }
 
     /// Reads what is new, and forgets what is gone. Dumps and complete files of entries are looked at only once.
     pub fn refresh(&mut self) -> Result<(), BackupError> {
         let names = self.disk.list(&self.path).map_err(BackupError::io("list", &self.path))?;
-        let listed: BTreeMap<PathBuf, Name> =
-            names.iter().filter_map(|text| Some((self.path.join(text), Name::parse(text)?))).collect();
-        let noted =
-            names.iter().filter_map(|text| text.strip_suffix(DAMAGED).filter(|it| Name::parse(it).is_some()));
-        let before = std::mem::replace(&mut self.noted, noted.map(|text| self.path.join(text)).collect());
+        let before = std::mem::replace(&mut self.seen, names.into_iter().collect());
+        let noted = self
+            .seen
+            .iter()
+            .filter_map(|text| text.strip_suffix(DAMAGED).filter(|it| Name::parse(it).is_some()));
+        self.noted = noted.map(|text| self.path.join(text)).collect();
         // A file is read anew when its note comes or goes.
-        let stays =
-            |path: &PathBuf| listed.contains_key(path) && before.contains(path) == self.noted.contains(path);
+        let without_note = |text: &String| text.strip_suffix(DAMAGED).unwrap_or(text).to_string();
+        let changed: BTreeSet<String> = self.seen.symmetric_difference(&before).map(without_note).collect();
+        let stays = |path: &Path| !changed.contains(name_of(path));
         self.backups.retain(|backup| stays(&backup.path));
         self.logs.retain(|log| stays(&log.path));
-        self.partials.clear();
+        self.partials.retain(|name| !changed.contains(&name.to_string()));
+        self.retentions.retain(|note| !changed.contains(&Name::Retention(*note).to_string()));
         self.unusable.retain(|path, _| stays(path));
-        let known = self.backups.iter().map(|it| &it.path).chain(self.logs.iter().map(|it| &it.path));
-        let known: BTreeSet<PathBuf> = known.chain(self.unusable.keys()).cloned().collect();
+        let listed = changed.iter().filter(|text| self.seen.contains(*text));
+        let listed: Vec<(PathBuf, Name)> =
+            listed.filter_map(|text| Some((self.path.join(text), Name::parse(text)?))).collect();
         let mut outcome = Ok(());
-        for (path, name) in listed.into_iter().filter(|(path, _)| !known.contains(path)) {
+        for (path, name) in listed {
             let is_cut = self.noted.contains(&path);
             if is_cut {
                 let advice = format!("remove it, or put a good copy there and remove its {DAMAGED} file");
@@ -121,7 +132,8 @@ impl Folder {
                     Err(error) => outcome = outcome.and(self.set_aside(path, error)),
                 },
                 Name::Entries { first, salt } => self.logs.push(LogFile::new(path, first, salt, is_cut)),
-                Name::Partial { time, node } => self.partials.push(Partial { path, time, node }),
+                Name::Partial { .. } | Name::PartialEntries { .. } => self.partials.push(name),
+                Name::Retention(note) => self.retentions.push(note),
             }
         }
         for mut log in std::mem::take(&mut self.logs) {
@@ -138,25 +150,35 @@ impl Folder {
 
     /// Notes a file that is damaged. A failure of the disk is returned instead, as it may pass.
     pub(super) fn set_aside(&mut self, path: PathBuf, error: BackupError) -> Result<(), BackupError> {
-        match error {
-            _ if error.is_missing() => {}
-            BackupError::Io { .. } => return Err(error),
-            _ => drop(self.unusable.insert(path.clone(), error.to_string())),
-        }
         self.backups.retain(|backup| backup.path != path);
-        Ok(())
+        self.logs.retain(|log| log.path != path);
+        if !matches!(error, BackupError::Io { .. }) {
+            self.unusable.insert(path, error.to_string());
+            return Ok(());
+        }
+        // The next refresh looks at it again.
+        self.unusable.remove(&path);
+        self.seen.remove(name_of(&path));
+        if error.is_missing() {
+            Ok(())
+        } else {
+            Err(error)
+        }
     }
 
     /// Tells every reader of the folder, now and after a restart, that a file is damaged. The note has the reason.
     pub(super) fn note_damage(&mut self, path: &Path, error: BackupError) -> Result<(), BackupError> {
-        let BackupError::Damaged { .. } = error else { return self.set_aside(path.into(), error) };
+        match error {
+            BackupError::Damaged { .. } => {}
+            BackupError::Io { .. } if !error.is_missing() => return Err(error),
+            _ => return self.set_aside(path.into(), error),
+        }
         log::error!("{error}. It serves no restore any more");
         let (note, text) = (note_of(path), format!("{error}\n"));
         let written =
             self.disk.open(&note, Mode::CreateNew).and_then(|file| file.write_at(text.as_bytes(), 0));
         if written.and_then(|()| self.disk.sync_directory(&self.path)).is_err() {
             // This process knows it at least.
-            self.logs.retain(|log| log.path != path);
             self.set_aside(path.into(), error)?;
         }
         self.refresh()
@@ -257,6 +279,10 @@ impl Folder {
         }
         Span::joined(spans)
     }
+}
+
+fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
 pub(super) fn note_of(path: &Path) -> PathBuf {

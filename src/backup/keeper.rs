@@ -1,5 +1,5 @@
-//! The work of the backup thread. Each round reads the directory, saves new entries, removes what has expired, and takes
-//! a backup if one is due.
+//! The work of the backup thread. Each round reads the directory, saves new entries, removes what has expired or lacks
+//! room, and takes a backup if one is due.
 //!
 //! Every decision follows from what the directory holds, so it does not matter who has written that, or whether a
 //! process died in the middle. A node saves entries if the last ones are its own, or if nobody else has saved them in
@@ -8,19 +8,23 @@
 //! * K6 Nothing is added to or removed from a folder that has other entries than this node's log.
 
 use super::clock::{utc, Second};
+use super::directory::{Directory, Mount};
+use super::entries::HEADER_BYTES;
 use super::error::BackupError;
 use super::folder::{Folder, Reach};
 use super::gaps::Gap;
-use super::retention::Retention;
+use super::merge::Merger;
+use super::retention::{remove_leftovers, Retention};
+use super::room::{Need, Room, Space};
 use super::schedule::{self, patience_for_entries, Schedule, Turn};
 use super::scrub::Scrub;
 use super::writer::{Dump, Writer};
 use crate::log::disk::Disk;
 use crate::log::Entry;
-use crate::node::bridge::backups::{Report, View};
+use crate::node::bridge::backups::{Place, Report, View};
 use crate::node::status::backups::{Listed, Listing};
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,8 +43,11 @@ pub(super) trait Source {
     fn look(&self, report: Option<Report>) -> Option<View>;
     fn entries(&self, wanted: RangeInclusive<u64>) -> Vec<Entry>;
     fn dump(&self, wanted: u64) -> Result<Option<Dump>, BackupError>;
-    /// The free bytes in `folder`, if that is on the file system of the log.
-    fn free_beside_log(&self, folder: &Path) -> Option<u64>;
+    /// What reads and writes in `directory`.
+    fn disk(&self, directory: &Directory) -> Arc<dyn Disk>;
+    fn free_bytes(&self, directory: &Directory) -> Option<u64>;
+    /// Whether the log is on the same file system.
+    fn is_beside_log(&self, directory: &Directory) -> bool;
     /// The files that restores have doubted since the last call.
     fn take_doubted(&self) -> Vec<PathBuf>;
     /// Monotonic.
@@ -50,10 +57,11 @@ pub(super) trait Source {
 
 pub(super) struct Keeper<S> {
     source: S,
-    disk: Arc<dyn Disk>,
     /// The server's `dir`.
     home: PathBuf,
     writer: Option<Writer>,
+    /// That of the last directory that was opened at this place.
+    mount: Option<Mount>,
     state: State,
 }
 
@@ -70,6 +78,7 @@ struct Attempt {
 struct State {
     view: View,
     report: Report,
+    directory: Option<Directory>,
     /// When entries were last saved, and why that failed.
     saved_at: Duration,
     entries_failure: Option<String>,
@@ -81,8 +90,6 @@ struct State {
     own_end: Option<u64>,
     /// An entry that was committed at that time, and is not saved yet.
     awaited: Option<(u64, Duration)>,
-    /// The entry of the newest backup when entries were last saved.
-    newest_index: Option<u64>,
     /// The dump that is being copied. The entries after it are saved meanwhile.
     copying: Option<Reach>,
 
@@ -98,36 +105,56 @@ struct State {
     retention: Retention,
     retention_failure: Option<String>,
     scrub: Scrub,
+    merger: Merger,
+
+    room: Room,
+    /// The last entries could not be saved for lack of room.
+    lacks_room: bool,
+    /// The log lacks room, and backups have no more to give. It is then not kept for them either.
+    is_log_short: bool,
 }
 
 impl<S: Source> Keeper<S> {
-    pub fn new(source: S, disk: Arc<dyn Disk>, home: PathBuf) -> Keeper<S> {
-        Keeper { source, disk, home, writer: None, state: State::default() }
+    pub fn new(source: S, home: PathBuf) -> Keeper<S> {
+        Keeper { source, home, writer: None, mount: None, state: State::default() }
+    }
+
+    /// Opens the folder unless it is open, in the directory that the path names now.
+    fn open(&mut self) -> Result<(), BackupError> {
+        if let Some(Err(displaced)) = self.state.directory.as_ref().map(|it| it.opened.check()) {
+            log::warn!("raft.backup-dir {displaced}. The backups that were taken so far are not moved");
+            (self.writer, self.state) = (None, State { view: self.state.view.clone(), ..State::default() });
+        }
+        if self.writer.is_none() {
+            let Place { directory, cluster_id, history, node } = &self.state.view.place;
+            let path = self.home.join(directory);
+            self.state.directory = None;
+            let directory = Directory::open(&path, self.mount.as_ref())?;
+            self.writer =
+                Some(Writer::open(self.source.disk(&directory), &path, cluster_id, *history, *node)?);
+            (self.mount, self.state.directory) = (Some(directory.mount.clone()), Some(directory));
+        }
+        Ok(())
     }
 
     /// Returns the pause before the next round, or `None` if there is no work until the node says so.
     pub fn round(&mut self) -> Option<Duration> {
         let view = self.source.look(None);
         if view.as_ref().is_none_or(|view| view.place != self.state.view.place) {
-            // A file without its summary is only slower to read.
-            drop(self.writer.take().map(|mut writer| writer.complete()));
-            self.state = State::default();
+            (self.writer, self.mount, self.state) = (None, None, State::default());
         }
         self.state.view = view?;
+        let opened = self.open().map_err(|error| error.to_string());
         let (source, state) = (&self.source, &mut self.state);
-        let place = state.view.place.clone();
-        let open = || {
-            let directory = self.home.join(&place.directory);
-            Writer::open(self.disk.clone(), &directory, &place.cluster_id, place.history, place.node)
-        };
-        let result = self.writer.take().map_or_else(open, Ok).map_err(|error| error.to_string());
-        let result = result.and_then(|writer| {
-            let writer = self.writer.insert(writer);
+        let result = opened.and_then(|()| {
+            let writer = self.writer.as_mut().expect("it was just opened");
             let is_level = state.read(source, writer)?;
+            state.remove_leftovers(source, writer);
             state.save_entries(source, writer, is_level);
             state.look_for_damage(source, writer);
             if is_level {
                 state.remove_expired(source, writer);
+                state.merge(source, writer);
             }
             state.back_up(source, writer, is_level);
             Ok(())
@@ -136,7 +163,7 @@ impl<S: Source> Keeper<S> {
             state.report.outcome = state.view.asked.map(|ticket| (ticket, Err(failure.clone())));
             (state.entries_failure, state.attempt) = (Some(failure), None);
             // The folder is made again if its directory is there.
-            self.writer.take_if(|writer| !self.disk.exists(&writer.folder.path));
+            self.writer.take_if(|writer| !writer.folder.disk.exists(&writer.folder.path));
         }
         state.tell(source, self.writer.as_ref().map(|writer| &writer.folder));
         Some(if state.attempt.is_some() { SHORT_PERIOD } else { PERIOD })
@@ -154,6 +181,7 @@ impl State {
     /// Reports to the node, and looks at it again.
     fn tell(&mut self, source: &impl Source, folder: Option<&Folder>) {
         let gap = folder.and_then(|folder| self.gap(folder));
+        let end = folder.and_then(|folder| self.end(folder));
         let dump_failure = self.dump_failure.as_ref().map(|(failure, _)| failure);
         let failures = [self.entries_failure.as_ref(), dump_failure, self.retention_failure.as_ref()];
         let last_time = folder.and_then(|folder| schedule::newest(&folder.times(), source.wall_clock()));
@@ -163,7 +191,7 @@ impl State {
             last_time: last_time.unwrap_or(0) as u64,
             failure: failures.into_iter().flatten().next().cloned().or(gap).unwrap_or_default(),
             is_busy: self.attempt.is_some(),
-            saved: folder.and_then(|folder| self.end(folder)).map(|end| end.index),
+            saved: if self.is_log_short { Some(self.view.commit) } else { end.map(|end| end.index) },
             outcome: self.report.outcome.take(),
         };
         self.look(source);
@@ -226,9 +254,15 @@ impl State {
         }
     }
 
+    /// The log gets its room also while the node lags, which a full disk may be the cause of.
     fn save_entries(&mut self, source: &impl Source, writer: &mut Writer, is_level: bool) {
         self.awaited.take_if(|_| !is_level);
-        let result = if is_level { self.append(source, writer) } else { Ok(()) };
+        let spared = self.make_room(source, writer, Need::Log, 0);
+        self.is_log_short = spared.is_err();
+        let result = spared.and_then(|()| if is_level { self.append(source, writer) } else { Ok(()) });
+        self.room.note(Need::Entries, &result, source.now());
+        self.lacks_room =
+            result.as_ref().is_err_and(|it| it.is_full() || matches!(it, BackupError::NoRoom { .. }));
         self.entries_failure = result.err().map(|error| error.to_string());
         self.saved_at = source.now();
         if let Some((index, _)) = self.awaited.filter(|(_, since)| self.saved_at - *since >= PATIENCE) {
@@ -237,55 +271,79 @@ impl State {
         }
     }
 
+    /// Saves the committed entries in a file of their own, if it is this node's turn.
     fn append(&mut self, source: &impl Source, writer: &mut Writer) -> Result<(), BackupError> {
         let (now, commit) = (source.now(), self.view.commit);
-        let Some(mut end) = self.end(&writer.folder) else {
+        let Some(end) = self.end(&writer.folder) else {
             self.awaited = None;
-            return writer.complete();
+            return Ok(());
         };
-        // A file that ends soon after a backup can expire with the backup before that.
-        let newest_index = writer.folder.backups.last().map(|backup| backup.index);
-        let is_own = self.own_end == Some(end.index);
-        if std::mem::replace(&mut self.newest_index, newest_index) != newest_index || !is_own {
-            writer.complete()?;
-        }
         self.awaited.take_if(|(index, _)| *index <= end.index);
         if commit <= end.index {
             return Ok(());
         }
         let (_, since) = *self.awaited.get_or_insert((commit, now));
+        let is_own = self.own_end == Some(end.index);
         if !is_own && self.entries_failure.is_none() && now - since < patience_for_entries(self.view.rank) {
             return Ok(());
         }
-        let start = end;
-        while end.index < commit {
-            let entries = source.entries(end.index + 1..=commit);
-            self.look(source);
-            if entries.is_empty() || self.view.commit == 0 {
-                break;
-            }
-            self.spare_log(source, writer, entries.iter().map(|entry| entry.payload.len() as u64).sum())?;
-            end = writer.append(&end, &entries)?;
-            self.own_end = Some(end.index);
-            self.confirmed.push(end);
-        }
-        writer.folder.refresh()?;
-        if writer.folder.follow(start).index < end.index {
-            let reason = format!("the entries up to {} are not read as they were written", end.index);
-            return Err(BackupError::io("verify", &writer.folder.path)(std::io::Error::other(reason)));
-        }
+        // What was written before the room ran out is saved all the same.
+        let written = self.write_entries(source, writer, end, commit);
+        let end = writer.complete().and(writer.folder.refresh()).and(written)?;
+        self.own_end = Some(end.index);
+        self.confirmed.push(end);
         self.awaited.take_if(|(index, _)| *index <= end.index);
         Ok(())
     }
 
-    /// Fails if writing `bytes` would take room that the log needs.
-    fn spare_log(&self, source: &impl Source, writer: &Writer, bytes: u64) -> Result<(), BackupError> {
-        let (path, reserve) = (&writer.folder.path, self.view.reserve_bytes);
-        if source.free_beside_log(path).is_none_or(|free| free >= reserve + bytes) {
-            return Ok(());
+    /// Writes the entries after `end`, up to `last` at most. Returns the new end.
+    fn write_entries(
+        &mut self,
+        source: &impl Source,
+        writer: &mut Writer,
+        mut end: Reach,
+        last: u64,
+    ) -> Result<Reach, BackupError> {
+        while end.index < last {
+            let entries = source.entries(end.index + 1..=last);
+            self.look(source);
+            if entries.is_empty() || self.view.commit == 0 {
+                break;
+            }
+            let bytes = entries.iter().map(|entry| (entry.payload.len() + HEADER_BYTES) as u64).sum::<u64>();
+            self.make_room(source, writer, Need::Entries, bytes + writer.unsynced())?;
+            end = writer.append(&end, &entries)?;
         }
-        let reason = format!("the log is on the same file system, and needs its last {} MiB", reserve >> 20);
-        Err(BackupError::io("write to", path)(std::io::Error::other(reason)))
+        Ok(end)
+    }
+
+    fn make_room(
+        &mut self,
+        source: &impl Source,
+        writer: &mut Writer,
+        need: Need,
+        bytes: u64,
+    ) -> Result<(), BackupError> {
+        let (mut room, space, mut looked_at) =
+            (std::mem::take(&mut self.room), self.space(source), source.now());
+        let result = room.make(writer, (need, bytes), (&space, source.now()), &mut |_| {
+            if source.now() - looked_at >= PERIOD {
+                looked_at = source.now();
+                self.look(source);
+            }
+        });
+        self.room = room;
+        result
+    }
+
+    /// A function that measures the directory's disk.
+    fn space<'s, S: Source>(&self, source: &'s S) -> impl Fn() -> Space + 's {
+        let (directory, reserve) =
+            (self.directory.clone().expect("a writer has its directory"), self.view.reserve_bytes);
+        move || Space {
+            free: source.free_bytes(&directory).unwrap_or(u64::MAX),
+            reserve: if source.is_beside_log(&directory) { reserve } else { 0 },
+        }
     }
 
     /// Keeps the entries and the reports going during long work.
@@ -313,7 +371,25 @@ impl State {
     fn remove_expired(&mut self, source: &impl Source, writer: &mut Writer) {
         let (mut retention, schedule) = (std::mem::take(&mut self.retention), self.schedule());
         let result = retention.run(writer, schedule, source.wall_clock(), &mut |it| self.between(source, it));
-        (self.retention, self.retention_failure) = (retention, result.err().map(|error| error.to_string()));
+        self.retention = retention;
+        self.retention_failure =
+            self.retention_failure.take().or(result.err().map(|error| error.to_string()));
+    }
+
+    fn remove_leftovers(&mut self, source: &impl Source, writer: &mut Writer) {
+        let result = remove_leftovers(writer, source.wall_clock(), &mut |it| self.between(source, it));
+        self.retention_failure = result.err().map(|error| error.to_string());
+    }
+
+    /// In a shared folder that is left to the node that saves the entries.
+    fn merge(&mut self, source: &impl Source, writer: &mut Writer) {
+        if self.end(&writer.folder).is_some_and(|end| self.own_end == Some(end.index)) {
+            let (mut merger, space) = (std::mem::take(&mut self.merger), self.space(source));
+            merger.run(writer, source.now(), |bytes| space().lack(bytes) == 0, &mut |it| {
+                self.between(source, it)
+            });
+            self.merger = merger;
+        }
     }
 
     fn back_up(&mut self, source: &impl Source, writer: &mut Writer, is_level: bool) {
@@ -321,7 +397,10 @@ impl State {
         let newest = writer.folder.backups.last().map(|backup| (backup.index, backup.time));
         self.dump_failure.take_if(|(_, then)| *then != newest);
         let is_scheduled = schedule.is_due(&writer.folder.times(), time);
-        let is_due = is_scheduled || self.dump_failure.is_some() || self.end(&writer.folder).is_none();
+        // The entries after the only backup can go only in favour of a newer one.
+        let is_crowded = self.lacks_room && !self.is_log_short && writer.folder.backups.len() == 1;
+        let is_due =
+            is_scheduled || is_crowded || self.dump_failure.is_some() || self.end(&writer.folder).is_none();
         let View { obstacle, current, asked, rank, is_peer_busy, .. } = self.view;
         if !is_due && asked.is_none() && self.attempt.is_none() {
             (self.turn, self.obstacle_since) = (None, None);
@@ -350,9 +429,11 @@ impl State {
         let Attempt { wanted, time, ticket } = self.attempt.expect("set above");
         // A new leader may have cut the wanted entry off.
         let Some(result) = self.store(source, writer, wanted.min(current), time).transpose() else { return };
+        let is_urgent = self.room.note(Need::Dump, &result, source.now());
         let is_extra = result.is_err() || !is_scheduled && ticket.is_none();
         self.extra_attempts = if is_extra { self.extra_attempts + 1 } else { 0 };
-        self.rests_until = if is_extra { source.now() + schedule.pause(self.extra_attempts) } else { now };
+        self.rests_until =
+            if is_extra && !is_urgent { source.now() + schedule.pause(self.extra_attempts) } else { now };
         let result = result.map(|path| path.display().to_string()).map_err(|error| error.to_string());
         self.dump_failure = result.clone().err().map(|failure| (failure, newest));
         (self.attempt, self.report.outcome) = (None, ticket.map(|ticket| (ticket, result)));
@@ -371,7 +452,7 @@ impl State {
         if self.view.commit < dump.id.index {
             return Ok(None); // the place has changed
         }
-        self.spare_log(source, writer, dump.id.bytes)?;
+        self.make_room(source, writer, Need::Dump, dump.id.bytes + dump.config.len() as u64)?;
         if self.end(&writer.folder).is_none() {
             self.own_end = Some(dump.id.index);
         }

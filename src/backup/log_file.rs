@@ -1,5 +1,6 @@
 //! What a reader knows of one file of entries.
 
+use super::clock::Tick;
 use super::entries::{Form, Reader, Summary};
 use super::error::BackupError;
 use crate::log::disk::{Disk, Mode};
@@ -13,6 +14,8 @@ pub(super) struct LogFile {
     /// `Growing` until its head has been read.
     pub form: Form,
     pub bytes: u64,
+    /// The clock before its first entry.
+    pub tick_before: Option<Tick>,
     pub summary: Summary,
     /// The last entry that the file is known to have had. It is beyond the summary's if the file is cut or damaged.
     pub last_known: u64,
@@ -26,7 +29,23 @@ impl LogFile {
     /// A file that has not been read yet.
     pub fn new(path: PathBuf, first: u64, salt: u32, is_noted: bool) -> LogFile {
         let (form, summary) = (Form::Growing, Summary::before(first, None));
-        LogFile { path, first, salt, form, bytes: 0, summary, last_known: first, offset: Some(0), is_noted }
+        LogFile {
+            path,
+            first,
+            salt,
+            form,
+            bytes: 0,
+            tick_before: None,
+            summary,
+            last_known: first,
+            offset: Some(0),
+            is_noted,
+        }
+    }
+
+    /// A file that was written with this summary.
+    pub fn complete(path: PathBuf, first: u64, salt: u32, summary: Summary) -> LogFile {
+        LogFile { summary, offset: None, ..LogFile::new(path, first, salt, false) }
     }
 
     pub fn holds(&self, index: u64) -> bool {
@@ -58,7 +77,7 @@ impl LogFile {
         if offset == 0 {
             match reader.head(self.first)? {
                 Some(head) if head.cluster_id == cluster_id => {
-                    (self.summary.clock.last, self.form) = (head.tick, head.form)
+                    (self.summary.clock.last, self.tick_before, self.form) = (head.tick, head.tick, head.form)
                 }
                 Some(_) => return Ok(false),
                 None => return Ok(true),

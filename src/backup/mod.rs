@@ -5,6 +5,7 @@
 //!       backup-20261223T000002Z-81200.rdb           the dataset of entry 81200, taken at that time
 //!       log-00000000000000081201-5f0c22a1.entries   the entries from 81201 on
 //!       <one of these>.damaged                      that file was found damaged later
+//!       retention-20261223T000002Z-7-604800.note    the retention of node 7 at that time, in seconds
 //! ```
 //!
 //! A cluster that was restored may have the id of the former one, so the name of a folder also tells their histories
@@ -12,21 +13,24 @@
 //! lock, and files of entries may overlap.
 //!
 //! * K1 A dump gets its name only after it is durable, and was read back with the right checksum.
-//! * K2 A file of entries is appended to only by the process that created it. Readers ignore a torn end.
+//! * K2 So does a file of entries, which is closed by then and never changes. One that is cut serves up to the cut.
 //! * K3 A moment is rebuilt from one dump and an unbroken run of entries, all verified, or it is refused.
 //!
 //! [`Catalog`] reads a directory, and [`Writer`] fills it, when `keeper.rs` says so. docs/internals/log-format.md has the bytes.
 
 mod catalog;
 mod clock;
+mod directory;
 mod entries;
 mod error;
 mod folder;
 mod gaps;
 mod keeper;
 mod log_file;
+mod merge;
 mod names;
 mod retention;
+mod room;
 mod schedule;
 mod scrub;
 #[cfg(test)]

@@ -27,6 +27,21 @@ pub(super) enum Name {
         first: u64,
         salt: u32,
     },
+    /// The same while node `node` writes it.
+    PartialEntries {
+        first: u64,
+        salt: u32,
+        node: u64,
+    },
+    Retention(RetentionNote),
+}
+
+/// An empty file whose name says that node `node` had a retention of `seconds` at `time`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct RetentionNote {
+    pub time: Second,
+    pub node: u64,
+    pub seconds: Second,
 }
 
 impl Name {
@@ -45,6 +60,16 @@ impl Name {
                 first: first.parse().ok().filter(|first| *first > 0)?,
                 salt: u32::from_str_radix(salt, 16).ok()?,
             },
+            (["log", first, salt, node], "tmp") => Name::PartialEntries {
+                first: first.parse().ok()?,
+                salt: u32::from_str_radix(salt, 16).ok()?,
+                node: node.parse().ok()?,
+            },
+            (["retention", at, node, seconds], "note") => Name::Retention(RetentionNote {
+                time: time(at)?,
+                node: node.parse().ok()?,
+                seconds: seconds.parse::<u32>().ok()?.into(),
+            }),
             _ => return None,
         };
         (name.to_string() == text).then_some(name)
@@ -58,6 +83,10 @@ impl std::fmt::Display for Name {
             Name::Dump { time, index } => write!(f, "backup-{}-{index}.rdb", at(time)),
             Name::Partial { time, node } => write!(f, "partial-{}-{node}.tmp", at(time)),
             Name::Entries { first, salt } => write!(f, "log-{first:020}-{salt:08x}.entries"),
+            Name::PartialEntries { first, salt, node } => write!(f, "log-{first:020}-{salt:08x}-{node}.tmp"),
+            Name::Retention(RetentionNote { time, node, seconds }) => {
+                write!(f, "retention-{}-{node}-{seconds}.note", at(time))
+            }
         }
     }
 }
@@ -94,6 +123,11 @@ mod tests {
             (Name::Dump { time: 1_797_984_002, index: 7 }, "backup-20261223T000002Z-7.rdb"),
             (Name::Partial { time: 0, node: 3 }, "partial-19700101T000000Z-3.tmp"),
             (Name::Entries { first: 8, salt: 10 }, "log-00000000000000000008-0000000a.entries"),
+            (Name::PartialEntries { first: 8, salt: 10, node: 3 }, "log-00000000000000000008-0000000a-3.tmp"),
+            (
+                Name::Retention(RetentionNote { time: 0, node: 3, seconds: 60 }),
+                "retention-19700101T000000Z-3-60.note",
+            ),
         ] {
             assert_eq!((name.to_string().as_str(), Name::parse(text)), (text, Some(name)));
             assert_eq!(Name::parse(&format!("{text}.gz")), None);

@@ -1,72 +1,139 @@
-//! Removes the backups that have expired, the entries before the oldest one that stays, abandoned partial dumps, and
-//! notes of damage whose files are gone.
+//! Removes the backups that have expired, the entries before the oldest one that stays, and what a crash left behind.
+//!
+//! The retention is a setting of each node, but a removal is for good, and concerns all that use the folder. So each
+//! node notes its retention there every day, and the longest one of the last three days counts. A node that restarts
+//! with a shorter one in its file thus warns first. `CONFIG SET` replaces the node's own note at once.
 
-use super::clock::Second;
+use super::clock::{utc, Second};
 use super::error::BackupError;
 use super::folder::note_of;
-use super::names::Name;
+use super::names::{Name, RetentionNote};
 use super::schedule::Schedule;
-use super::writer::Writer;
-use crate::snapshot::{Removal, STEP_PAUSE};
+use super::writer::{Between, Writer};
+use crate::log::disk::Mode;
 use std::path::PathBuf;
 
-/// Another node's partial dump is abandoned after this many seconds.
-const ABANDONED: Second = 86_400;
+const DAY: Second = 86_400;
+/// How long a note of the retention counts.
+const NOTE_LIFE: Second = 3 * DAY;
 
 #[derive(Default)]
 pub(super) struct Retention {
-    /// The backup that was last verified, so that a failing removal does not read it in each round.
-    verified: Option<PathBuf>,
+    /// The node's setting in the last round.
+    own: Option<Second>,
+    /// How many backups only a longer retention has kept then.
+    spared: usize,
 }
 
 impl Retention {
-    /// `between` is called during long work.
     pub fn run(
         &mut self,
         writer: &mut Writer,
-        schedule: Schedule,
+        own: Schedule,
         now: Second,
-        between: &mut dyn FnMut(&mut Writer),
+        between: Between,
     ) -> Result<(), BackupError> {
-        let folder = writer.folder.clone();
-        let (expired, kept) = folder.backups.split_at(schedule.expired(&folder.times(), now));
-        // K5: what replaces the expired backups may have rotted since it was written.
-        if !expired.is_empty() && self.verified.as_ref() != Some(&kept[0].path) {
-            if let Err(error) = folder.verify(&kept[0], &mut || between(writer)) {
-                return writer.folder.note_damage(&kept[0].path, error);
-            }
-            self.verified = Some(kept[0].path.clone());
+        self.renew_note(writer, own.retention, now)?;
+        let (folder, times) = (&writer.folder, writer.folder.times());
+        let notes = folder.retentions.iter().filter(|note| (now - note.time).abs() < NOTE_LIFE);
+        let longer = notes.filter(|note| note.seconds > own.retention).max_by_key(|it| (it.seconds, it.time));
+        let schedule = Schedule { retention: longer.map_or(own.retention, |note| note.seconds), ..own };
+        let expired = schedule.expired(&times, now);
+        let spared = own.expired(&times, now).saturating_sub(expired);
+        if let Some(note) = longer.filter(|_| spared > self.spared) {
+            log::warn!(
+                "raft.backup-retention is {}, but node {} has had {} for {}. So {spared} older backups stay, at least until \
+                 {}. To keep them, give all nodes the longer retention in their configuration files",
+                period(own.retention),
+                note.node,
+                period(note.seconds),
+                folder.path.display(),
+                utc(note.time + NOTE_LIFE)
+            );
         }
+        self.spared = spared;
+        let Some(kept) = folder.backups.get(expired) else { return Ok(()) };
         // A good copy may be put in the place of a damaged dump, and needs its entries while the retention has their time.
-        let is_needed = kept.first().is_some_and(|it| it.time > now - schedule.retention);
+        let is_needed = kept.time > now - schedule.retention;
         let damaged = folder.unusable.keys().filter_map(|path| match Name::of(path)? {
             Name::Dump { index, .. } if is_needed => Some(index),
             _ => None,
         });
-        let oldest = kept.first().map_or(0, |it| damaged.fold(it.index, u64::min));
-        let logs = folder.logs.iter().filter(|log| log.summary.last < oldest);
-        let partials =
-            folder.partials.iter().filter(|it| it.node == writer.node || it.time < now - ABANDONED);
-        // Dumps go first: a crash in between must leave none that seems to lead further than it does.
-        let dumps = partials.map(|it| &it.path).chain(expired.iter().map(|it| &it.path));
-        let orphans = folder.noted.iter().filter(|path| !folder.unusable.contains_key(*path));
-        let notes: Vec<PathBuf> = orphans.map(|path| note_of(path)).collect();
-        let paths: Vec<&PathBuf> = dumps.chain(logs.map(|it| &it.path)).chain(&notes).collect();
-        for path in &paths {
-            let mut removal = Removal::default();
-            match removal.unlink(&*folder.disk, path).map_err(BackupError::io("remove", path)) {
-                Err(error) if !error.is_missing() => return Err(error),
-                _ => log::debug!("removed {}", path.display()),
-            }
-            while !removal.is_done() {
-                removal.step();
-                folder.disk.pause(STEP_PAUSE);
-                between(writer);
-            }
-        }
-        if paths.is_empty() {
-            return Ok(());
-        }
-        writer.folder.refresh()
+        let first_needed = damaged.fold(kept.index, u64::min);
+        let reason = format!("it is beyond the retention of {}", period(schedule.retention));
+        remove_oldest(writer, expired, first_needed, &reason, between).map(drop)
     }
+
+    fn renew_note(&mut self, writer: &mut Writer, seconds: Second, now: Second) -> Result<(), BackupError> {
+        let was_set = self.own.replace(seconds).is_some_and(|before| before != seconds);
+        let (folder, node) = (&mut writer.folder, writer.node);
+        let path = |note: &RetentionNote| folder.path.join(Name::Retention(*note).to_string());
+        let is_current = |note: &RetentionNote| {
+            (note.node, note.seconds) == (node, seconds) && (now - note.time).abs() < DAY
+        };
+        let is_obsolete = |note: &&RetentionNote| {
+            let is_replaced = note.node == node && !is_current(note) && (was_set || note.seconds <= seconds);
+            is_replaced || (now - note.time).abs() >= NOTE_LIFE
+        };
+        let obsolete: Vec<PathBuf> = folder.retentions.iter().filter(is_obsolete).map(path).collect();
+        // A full disk may refuse the note, and must not keep backups from expiring.
+        let new = path(&RetentionNote { time: now, node, seconds });
+        let is_made =
+            !folder.retentions.iter().any(is_current) && folder.disk.open(&new, Mode::CreateNew).is_ok();
+        for path in &obsolete {
+            writer.remove(path, 0, &mut |_| ())?;
+        }
+        match is_made || !obsolete.is_empty() {
+            true => writer.folder.refresh(),
+            false => Ok(()),
+        }
+    }
+}
+
+fn period(seconds: Second) -> String {
+    let (unit, name) =
+        [(DAY, "d"), (3600, "h")].into_iter().find(|(unit, _)| seconds % unit == 0).unwrap_or((1, "s"));
+    format!("{}{name}", seconds / unit)
+}
+
+/// Removes the `count` oldest backups if the next one is intact (K5, K10), and the entries before `first_needed`.
+/// Returns the bytes that they took.
+pub(super) fn remove_oldest(
+    writer: &mut Writer,
+    count: usize,
+    first_needed: u64,
+    reason: &str,
+    between: Between,
+) -> Result<u64, BackupError> {
+    let (folder, kept) = (&writer.folder, writer.folder.backups[count].clone());
+    // Dumps go first: a crash in between must leave none that seems to lead further than it does.
+    let dumps = folder.backups[..count].iter().map(|it| (it.path.clone(), it.bytes));
+    let logs = folder.logs.iter().filter(|log| log.summary.last < first_needed);
+    let files: Vec<(PathBuf, u64)> = dumps.chain(logs.map(|it| (it.path.clone(), it.bytes))).collect();
+    // What replaces the backups may have rotted since it was written.
+    if count > 0 && !writer.verify_survivor(&kept, between)? {
+        return Ok(0);
+    }
+    writer.remove_all(&files, reason, between)
+}
+
+/// Removes the partial files that nobody is writing, and the notes of damage whose files are gone. This node must not
+/// be writing any.
+pub(super) fn remove_leftovers(
+    writer: &mut Writer,
+    now: Second,
+    between: Between,
+) -> Result<(), BackupError> {
+    let folder = &writer.folder;
+    let oldest = folder.backups.first().map_or(0, |backup| backup.index);
+    let abandoned = folder.partials.iter().filter(|name| match **name {
+        Name::Partial { time, node } => node == writer.node || time < now - DAY,
+        Name::PartialEntries { first, node, .. } => node == writer.node || first < oldest,
+        _ => false,
+    });
+    // Their lengths are not known.
+    let partials = abandoned.map(|name| (folder.path.join(name.to_string()), u64::from(u32::MAX)));
+    let orphans = folder.noted.iter().filter(|path| !folder.unusable.contains_key(*path));
+    let files: Vec<(PathBuf, u64)> = partials.chain(orphans.map(|path| (note_of(path), 0))).collect();
+    writer.remove_all(&files, "it is a leftover", between).map(drop)
 }

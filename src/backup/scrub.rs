@@ -6,10 +6,12 @@
 use super::clock::Second;
 use super::error::BackupError;
 use super::folder::Folder;
-use super::writer::Writer;
+use super::writer::{Between, Writer};
 use std::path::PathBuf;
 
 const DAY: Second = 86_400;
+/// A clock that jumps further does not make all files due at once.
+const MOST_CAUGHT_UP: Second = 7200;
 
 #[derive(Default)]
 pub(super) struct Scrub {
@@ -24,18 +26,19 @@ impl Scrub {
         writer: &mut Writer,
         doubted: &[PathBuf],
         now: Second,
-        between: &mut dyn FnMut(&mut Writer),
+        between: Between,
     ) -> Result<(), BackupError> {
         let Folder { backups, logs, .. } = &writer.folder;
-        let paths: Vec<&PathBuf> =
-            backups.iter().map(|it| &it.path).chain(logs.iter().map(|it| &it.path)).collect();
-        // Each file has its part of the day, so a node that restarts often leaves none out.
-        let turn = |time: Second| time.rem_euclid(DAY) as usize * paths.len() / DAY as usize;
-        let due = self.last.replace(now).filter(|last| turn(*last) != turn(now)).map(|_| paths[turn(now)]);
-        let is_wanted = |path: &&&PathBuf| {
-            due == Some(**path) || doubted.iter().any(|it| it.file_name() == path.file_name())
+        let paths = backups.iter().map(|it| &it.path).chain(logs.iter().map(|it| &it.path));
+        let passed = self.last.replace(now).map_or(0, |last| now - last).min(MOST_CAUGHT_UP);
+        let is_wanted = |path: &&PathBuf| {
+            // Each file has its second of the day, whichever others come and go, and however often the node restarts.
+            let name = path.file_name().unwrap_or_default();
+            let is_due =
+                (now - Second::from(crc32fast::hash(name.as_encoded_bytes()))).rem_euclid(DAY) < passed;
+            is_due || doubted.iter().any(|it| it.file_name() == Some(name))
         };
-        let wanted: Vec<PathBuf> = paths.iter().filter(is_wanted).map(|path| path.to_path_buf()).collect();
+        let wanted: Vec<PathBuf> = paths.filter(is_wanted).cloned().collect();
         for path in wanted {
             let (folder, between) = (writer.folder.clone(), &mut || between(writer));
             let dump = folder.backups.iter().find(|it| it.path == path);

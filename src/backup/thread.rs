@@ -1,6 +1,7 @@
 //! The backup thread, which alone touches `raft.backup-dir`. It sleeps while that is not set.
 
 use super::clock::Second;
+use super::directory::Directory;
 use super::error::BackupError;
 use super::keeper::{Keeper, Source};
 use super::writer::Dump;
@@ -11,7 +12,7 @@ use crate::node::bridge::{Bridge, ToRuntime};
 use crate::node::shared;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::mpsc::{channel, Sender};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ impl LocalNode {
     /// Starts the thread. A relative `raft.backup-dir` is below `home`.
     pub fn start_backups(self, home: PathBuf) -> Result<(), String> {
         let alarm = self.bridge.backup_alarm();
-        let mut keeper = Keeper::new(self, Arc::new(SystemDisk), home);
+        let mut keeper = Keeper::new(self, home);
         // The bridge, which the keeper holds, has the other end of the alarm. So a wait cannot fail.
         let run = move || loop {
             match keeper.round() {
@@ -66,10 +67,16 @@ impl Source for LocalNode {
         Ok(Some(Dump { file, path, id: base.about.id, written, config }))
     }
 
-    fn free_beside_log(&self, folder: &Path) -> Option<u64> {
-        let is_beside = folder.metadata().ok()?.dev() == self.log_directory.metadata().ok()?.dev();
-        let space = is_beside.then(|| nix::sys::statvfs::statvfs(folder).ok())??;
-        Some(space.blocks_available() * space.fragment_size())
+    fn disk(&self, directory: &Directory) -> Arc<dyn Disk> {
+        directory.opened.clone()
+    }
+
+    fn free_bytes(&self, directory: &Directory) -> Option<u64> {
+        directory.free_bytes()
+    }
+
+    fn is_beside_log(&self, directory: &Directory) -> bool {
+        self.log_directory.metadata().is_ok_and(|about| about.dev() == directory.device)
     }
 
     fn take_doubted(&self) -> Vec<PathBuf> {

@@ -1,21 +1,26 @@
-//! Adds dumps and entries to the folder of one history.
+//! Adds dumps and entries to the folder of one history, and removes them.
 
-use super::clock::Second;
+use super::clock::{Second, Tick};
 use super::entries::{entry_header, Form, Head, Summary};
 use super::error::BackupError;
 use super::folder::{Backup, Folder, Reach};
+use super::log_file::LogFile;
 use super::names::{self, Name};
-use crate::log::disk::{Disk, FileHandle, Mode};
+use super::room::on_disk;
+use crate::log::disk::{parent_of, Disk, FileHandle, Mode};
 use crate::log::Entry;
-use crate::snapshot::{config_field, copy_with_config, Id, Label};
+use crate::snapshot::{config_field, copy_with_config, Id, Label, Removal, STEP_PAUSE};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A file of entries is completed at this length.
-const FILE_BYTES: u64 = 64 << 20;
+pub(super) const FILE_BYTES: u64 = 64 << 20;
 /// No more is written without a sync, because the log may be on the same disk, and its syncs would wait for all of it.
 const SLICE_BYTES: usize = 1 << 20;
+
+/// Is called during long work, and may append.
+pub(super) type Between<'a> = &'a mut dyn FnMut(&mut Writer);
 
 /// A snapshot that is to become a backup.
 pub struct Dump {
@@ -31,16 +36,15 @@ pub struct Dump {
 /// A file that is written in slices.
 struct Output {
     file: FileHandle,
-    path: PathBuf,
     /// The bytes that are durable, and those that follow them.
     offset: u64,
     pending: Vec<u8>,
 }
 
 impl Output {
-    fn create(disk: &dyn Disk, path: PathBuf) -> Result<Output, BackupError> {
-        let file = disk.open(&path, Mode::CreateNew).map_err(BackupError::io("create", &path))?;
-        Ok(Output { file, path, offset: 0, pending: Vec::new() })
+    fn create(disk: &dyn Disk, path: &Path) -> Result<Output, BackupError> {
+        let file = disk.open(path, Mode::CreateNew).map_err(BackupError::io("create", path))?;
+        Ok(Output { file, offset: 0, pending: Vec::new() })
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -55,6 +59,9 @@ impl Output {
 
     /// Also drops the bytes from the cache, so that whoever verifies them reads the disk.
     fn sync(&mut self) -> io::Result<()> {
+        if self.pending.is_empty() {
+            return Ok(());
+        }
         self.file.write_at(&self.pending, self.offset)?;
         // After a failed sync the cache may hold what the disk lacks.
         self.file.sync_data().and(self.file.forget_cached(self.offset))?;
@@ -64,18 +71,82 @@ impl Output {
     }
 }
 
-/// The file to which entries are appended.
-struct OpenLog {
-    output: Output,
+/// A file of entries under its partial name, which is removed unless the file is finished.
+pub(super) struct NewFile {
+    disk: Arc<dyn Disk>,
+    /// `None` once it is closed.
+    output: Option<Output>,
+    partial: PathBuf,
+    first: u64,
     salt: u32,
     summary: Summary,
 }
 
+impl NewFile {
+    /// `tick` is the clock before entry `first`.
+    pub fn begin(
+        writer: &Writer,
+        first: u64,
+        tick: Option<Tick>,
+        form: Form,
+    ) -> Result<NewFile, BackupError> {
+        let Folder { disk, path, cluster_id, .. } = &writer.folder;
+        let salt = disk.random().map_err(BackupError::io("name a file in", path))?;
+        let partial = path.join(Name::PartialEntries { first, salt, node: writer.node }.to_string());
+        let mut output = Output::create(&**disk, &partial)?;
+        output.pending = Head { cluster_id: cluster_id.clone(), tick, form }.encode(salt, first);
+        let summary = Summary::before(first, tick);
+        Ok(NewFile { disk: disk.clone(), output: Some(output), partial, first, salt, summary })
+    }
+
+    fn bytes(&self) -> u64 {
+        self.output.as_ref().map_or(0, |output| output.offset + output.pending.len() as u64)
+    }
+
+    pub fn push(&mut self, entry: &Entry) -> Result<(), BackupError> {
+        let output = self.output.as_mut().expect("only finish closes the file");
+        self.summary.take(entry);
+        let written =
+            output.write(&entry_header(self.salt, entry)).and_then(|()| output.write(&entry.payload));
+        written.map_err(BackupError::io("write", &self.partial))
+    }
+
+    /// Ends the file with its summary, closes it, reads it back, and gives it its name (K2).
+    pub fn finish(mut self, between: &mut dyn FnMut()) -> Result<(), BackupError> {
+        let end = self.summary.encode(self.salt, self.bytes());
+        let mut output = self.output.take().expect("only finish closes the file");
+        output.write(&end).and_then(|()| output.sync()).map_err(BackupError::io("write", &self.partial))?;
+        drop(output);
+        let (first, salt, folder) = (self.first, self.salt, parent_of(&self.partial));
+        LogFile::complete(self.partial.clone(), first, salt, self.summary.clone())
+            .verify(&*self.disk, between)?;
+        let path = folder.join(Name::Entries { first, salt }.to_string());
+        self.disk.rename(&self.partial, &path).map_err(BackupError::io("rename", &self.partial))?;
+        let folder = folder.to_path_buf();
+        self.partial = PathBuf::new();
+        self.disk.sync_directory(&folder).map_err(BackupError::io("sync", &folder))
+    }
+}
+
+impl Drop for NewFile {
+    fn drop(&mut self) {
+        self.output = None;
+        if self.partial != Path::new("") {
+            // What stays is removed as a leftover.
+            drop(self.disk.remove(&self.partial));
+        }
+    }
+}
+
 pub struct Writer {
-    /// It shows what was written only after a refresh, which so verifies it.
+    /// It shows what was written only after a refresh.
     pub folder: Folder,
     pub(super) node: u64,
-    log: Option<OpenLog>,
+    log: Option<NewFile>,
+    /// The bytes that the dump which is being copied still needs.
+    pub(super) unwritten: u64,
+    /// The backup that was last verified, so that a failing removal does not read it in each round.
+    verified: Option<PathBuf>,
 }
 
 impl Writer {
@@ -92,7 +163,13 @@ impl Writer {
         let path = directory.join(names::folder(cluster_id, history));
         disk.create_directory(&path).map_err(BackupError::io("create", &path))?;
         disk.sync_directory(directory).map_err(BackupError::io("sync", directory))?;
-        Ok(Writer { folder: Folder::new(disk, path, cluster_id), node, log: None })
+        Ok(Writer {
+            folder: Folder::new(disk, path, cluster_id),
+            node,
+            log: None,
+            unwritten: 0,
+            verified: None,
+        })
     }
 
     /// Copies `dump` with its label, and verifies the copy (K1). `between` is called after each piece, and may append.
@@ -110,6 +187,7 @@ impl Writer {
             disk.sync_directory(&folder).map_err(BackupError::io("sync", &folder))?;
             Ok(Backup { path, ..backup })
         });
+        self.unwritten = 0;
         // The first failure is the one to report.
         stored.inspect_err(|_| drop(disk.remove(&partial)))
     }
@@ -124,57 +202,90 @@ impl Writer {
         let (Id { index, term, .. }, written) = (*id, *written);
         let label = Label { cluster_id: self.folder.cluster_id.clone(), index, term };
         let label = label.encode(&[("raft-time", &Label::time(written))]);
-        let (mut output, mut failure) = (Output::create(&*self.folder.disk, path.into())?, None);
+        let (mut output, mut failure) = (Output::create(&*self.folder.disk, path)?, None);
         let copied = copy_with_config(file, source, *id, (&config_field(config), &label), |bytes| {
+            self.unwritten = id.bytes.saturating_sub(output.offset).max(1);
             between(self);
             output.write(bytes).map_err(|error| failure.insert(error).kind().into())
         });
         failure.map_or_else(|| output.sync(), Err).map_err(BackupError::io("write", path))?;
         copied.map_err(|error| BackupError::of_dump(source, error))?;
         let backup = Backup { path: path.into(), index, term, time, written, bytes: output.offset };
+        // A mounted object store has a file only once it is closed.
+        drop(output);
+        self.unwritten = 0;
         self.folder.clone().verify(&backup, &mut || between(self))?;
         Ok(backup)
     }
 
-    /// Appends the committed entries that follow `after`, and makes them durable. Returns their end. After a failure the
-    /// next call begins another file.
+    /// Writes the committed entries that follow `after`, and returns their end. They are saved only when
+    /// [`complete`](Writer::complete) has succeeded. A failure drops all that were written since the last one.
     pub fn append(&mut self, after: &Reach, entries: &[Entry]) -> Result<Reach, BackupError> {
-        let continues = |log: &OpenLog| log.summary.last == after.index && log.output.offset < FILE_BYTES;
+        let continues = |log: &NewFile| log.summary.last == after.index && log.bytes() < FILE_BYTES;
         if !self.log.as_ref().is_some_and(continues) {
             self.complete()?;
         }
-        let mut log = self.log.take().map_or_else(|| self.begin(after), Ok)?;
-        let (disk, folder, is_new) = (&self.folder.disk, &self.folder.path, log.output.offset == 0);
-        let written = entries.iter().try_for_each(|entry| {
-            log.summary.take(entry);
-            log.output.write(&entry_header(log.salt, entry))?;
-            log.output.write(&entry.payload)
-        });
-        let synced = written.and_then(|()| log.output.sync());
-        if let Err(error) = synced.and_then(|()| if is_new { disk.sync_directory(folder) } else { Ok(()) }) {
-            if is_new {
-                // Otherwise each attempt on a full disk would leave a file.
-                drop(disk.remove(&log.output.path));
-            }
-            return Err(BackupError::io("write", &log.output.path)(error));
-        }
+        let begun = self.log.take();
+        let mut log =
+            begun.map_or_else(|| NewFile::begin(self, after.index + 1, after.tick, Form::Whole), Ok)?;
+        entries.iter().try_for_each(|entry| log.push(entry))?;
         Ok(Reach::of_file(&self.log.insert(log).summary))
     }
 
-    fn begin(&self, after: &Reach) -> Result<OpenLog, BackupError> {
-        let Folder { disk, path, cluster_id, .. } = &self.folder;
-        let (first, salt) =
-            (after.index + 1, disk.random().map_err(BackupError::io("name a file in", path))?);
-        let mut output = Output::create(&**disk, path.join(Name::Entries { first, salt }.to_string()))?;
-        output.pending = Head { cluster_id: cluster_id.clone(), tick: after.tick, form: Form::Growing }
-            .encode(salt, first);
-        Ok(OpenLog { output, salt, summary: Summary::before(first, after.tick) })
+    /// The bytes of entries that take no room on the disk yet.
+    pub(super) fn unsynced(&self) -> u64 {
+        self.log.as_ref().and_then(|log| log.output.as_ref()).map_or(0, |output| output.pending.len() as u64)
     }
 
-    /// Ends the open file of entries with its summary.
+    /// Finishes the file of entries that is being written.
     pub fn complete(&mut self) -> Result<(), BackupError> {
-        let Some(OpenLog { mut output, salt, summary }) = self.log.take() else { return Ok(()) };
-        output.pending = summary.encode(salt, output.offset);
-        output.sync().map_err(BackupError::io("write", &output.path))
+        self.log.take().map_or(Ok(()), |log| log.finish(&mut || ()))
+    }
+
+    /// Verifies a backup in whose favour others are to go. Returns `false` if it is damaged, which is noted.
+    pub(super) fn verify_survivor(&mut self, backup: &Backup, between: Between) -> Result<bool, BackupError> {
+        if self.verified.as_ref() != Some(&backup.path) {
+            if let Err(error) = self.folder.clone().verify(backup, &mut || between(self)) {
+                return self.folder.note_damage(&backup.path, error).map(|()| false);
+            }
+            self.verified = Some(backup.path.clone());
+        }
+        Ok(true)
+    }
+
+    /// Removes files with these lengths, and logs each. Returns the bytes that they took.
+    pub(super) fn remove_all(
+        &mut self,
+        files: &[(PathBuf, u64)],
+        reason: &str,
+        between: Between,
+    ) -> Result<u64, BackupError> {
+        for (path, bytes) in files {
+            if self.remove(path, *bytes, between)? {
+                log::info!("removed from the backups, as {reason}: {}", path.display());
+            }
+        }
+        if !files.is_empty() {
+            self.verified = None;
+            self.folder.refresh()?;
+        }
+        Ok(files.iter().map(|(_, bytes)| on_disk(*bytes)).sum())
+    }
+
+    /// Returns `false` if the file was gone already. A long one is freed in steps, as the log may be on the same disk.
+    pub(super) fn remove(&mut self, path: &Path, bytes: u64, between: Between) -> Result<bool, BackupError> {
+        let (disk, mut removal) = (self.folder.disk.clone(), Removal::default());
+        let removed =
+            if bytes > SLICE_BYTES as u64 { removal.unlink(&*disk, path) } else { disk.remove(path) };
+        while !removal.is_done() {
+            removal.step();
+            disk.pause(STEP_PAUSE);
+            between(self);
+        }
+        between(self);
+        match removed.map_err(BackupError::io("remove", path)) {
+            Err(error) if error.is_missing() => Ok(false),
+            result => result.map(|()| true),
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! A disk that fails at a chosen step.
 
-use crate::log::disk::{Disk, DiskFile, FileHandle, Guard, Mode, SystemDisk};
+use crate::log::disk::{Disk, DiskFile, FileHandle, Guard, Mode};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
@@ -29,13 +29,13 @@ impl Faults {
 }
 
 /// Real files, which are never synced: no test here loses power.
-pub struct FaultyDisk(pub Arc<Faults>);
+pub struct FaultyDisk(pub Arc<Faults>, pub Arc<dyn Disk>);
 
 struct FaultyFile(FileHandle, Arc<Faults>);
 
 impl Disk for FaultyDisk {
     fn create_directory(&self, path: &Path) -> io::Result<()> {
-        self.0.step().and_then(|()| SystemDisk.create_directory(path))
+        self.0.step().and_then(|()| self.1.create_directory(path))
     }
 
     fn sync_directory(&self, _: &Path) -> io::Result<()> {
@@ -43,26 +43,26 @@ impl Disk for FaultyDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        SystemDisk.list(path)
+        self.1.list(path)
     }
 
     fn exists(&self, path: &Path) -> bool {
-        SystemDisk.exists(path)
+        self.1.exists(path)
     }
 
     fn open(&self, path: &Path, mode: Mode) -> io::Result<FileHandle> {
         if mode != Mode::Read {
             self.0.step()?;
         }
-        Ok(Arc::new(FaultyFile(SystemDisk.open(path, mode)?, self.0.clone())))
+        Ok(Arc::new(FaultyFile(self.1.open(path, mode)?, self.0.clone())))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.step().and_then(|()| SystemDisk.rename(from, to))
+        self.0.step().and_then(|()| self.1.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.step().and_then(|()| SystemDisk.remove(path))
+        self.0.step().and_then(|()| self.1.remove(path))
     }
 
     fn lock(&self, _: &Path) -> io::Result<Option<Guard>> {

@@ -1,175 +1,8 @@
-//! Stories of the backup thread. The node and the clocks are played, and the files are real.
+//! Stories of the backup thread.
 
-use super::super::keeper::{Keeper, Source};
-use super::faulty::{Faults, FaultyDisk};
+use super::stage::{Node, Stage, START};
 use super::*;
-use crate::node::bridge::backups::{Place, Report, View};
-use crate::node::status::backups::Listing;
-use std::cell::{Cell, RefCell};
-use std::ops::RangeInclusive;
-use std::rc::Rc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::Duration;
-
-const START: Second = 1000;
-
-/// A cluster that logs a timestamp and a write in each second, and has a backup directory.
-struct Stage {
-    home: tempfile::TempDir,
-    log: RefCell<Vec<Entry>>,
-    seconds: Cell<Second>,
-    /// How far the nodes' wall clock is wrong.
-    clock_error: Cell<Second>,
-    /// The word that each write begins with.
-    word: Cell<&'static str>,
-}
-
-/// One node, as its keeper sees it.
-struct Played {
-    stage: Rc<Stage>,
-    view: RefCell<View>,
-    report: RefCell<Report>,
-    outcomes: RefCell<Vec<Result<String, String>>>,
-    forks: Cell<u32>,
-    doubted: RefCell<Vec<PathBuf>>,
-}
-
-impl Source for Rc<Played> {
-    fn look(&self, report: Option<Report>) -> Option<View> {
-        let mut view = self.view.borrow_mut();
-        if let Some(report) = report {
-            if let Some((ticket, outcome)) = report.outcome.clone() {
-                assert_eq!(view.asked.take(), Some(ticket));
-                self.outcomes.borrow_mut().push(outcome);
-            }
-            self.report.replace(report);
-        }
-        let commit = self.stage.last();
-        Some(View { commit, current: view.obstacle.is_none().then_some(commit), ..view.clone() })
-    }
-
-    fn entries(&self, wanted: RangeInclusive<u64>) -> Vec<Entry> {
-        let is_there = |index: &u64| (self.view.borrow().base + 1..=self.stage.last()).contains(index);
-        wanted
-            .take_while(is_there)
-            .take(5)
-            .map(|index| self.stage.log.borrow()[index as usize - 1].clone())
-            .collect()
-    }
-
-    fn dump(&self, _: u64) -> Result<Option<Dump>, BackupError> {
-        self.forks.set(self.forks.get() + 1);
-        Ok(Some(dump(self.stage.home.path(), self.stage.last(), 1, Some(self.stage.time()))))
-    }
-
-    fn free_beside_log(&self, _: &Path) -> Option<u64> {
-        Some(1000)
-    }
-
-    fn take_doubted(&self) -> Vec<PathBuf> {
-        self.doubted.take()
-    }
-
-    fn now(&self) -> Duration {
-        Duration::from_secs(self.stage.seconds.get() as u64)
-    }
-
-    fn wall_clock(&self) -> Second {
-        self.stage.time() + self.stage.clock_error.get()
-    }
-}
-
-struct Node {
-    played: Rc<Played>,
-    faults: Arc<Faults>,
-    keeper: Keeper<Rc<Played>>,
-}
-
-impl Node {
-    fn failure(&self) -> String {
-        self.played.report.borrow().failure.clone()
-    }
-
-    fn change(&self, change: impl FnOnce(&mut View)) {
-        change(&mut self.played.view.borrow_mut())
-    }
-
-    fn listing(&self) -> Listing {
-        Listing::clone(self.played.report.borrow().listing.as_ref().unwrap())
-    }
-
-    fn forks(&self) -> u32 {
-        self.played.forks.get()
-    }
-}
-
-impl Stage {
-    fn new() -> Rc<Stage> {
-        let (home, (log, seconds, clock_error)) = (tempfile::tempdir().unwrap(), Default::default());
-        std::fs::create_dir(home.path().join("backups")).unwrap();
-        Rc::new(Stage { home, log, seconds, clock_error, word: Cell::new("write") })
-    }
-
-    /// A new process of node `id`, with an interval of 20 s and a retention of 40 s.
-    fn start(self: &Rc<Self>, id: u64) -> Node {
-        let place = Place { directory: "backups".into(), cluster_id: CLUSTER.into(), history: 1, node: id };
-        let view =
-            View { place, interval_secs: 20, retention_secs: 40, rank: id as u32 - 1, ..View::default() };
-        let (report, outcomes, forks, doubted) = Default::default();
-        let played =
-            Rc::new(Played { stage: self.clone(), view: view.into(), report, outcomes, forks, doubted });
-        let faults = Faults::none();
-        let keeper =
-            Keeper::new(played.clone(), Arc::new(FaultyDisk(faults.clone())), self.home.path().into());
-        Node { played, faults, keeper }
-    }
-
-    fn last(&self) -> u64 {
-        self.log.borrow().len() as u64
-    }
-
-    fn time(&self) -> Second {
-        START + self.seconds.get()
-    }
-
-    fn pass(&self, seconds: u32, nodes: &mut [&mut Node]) {
-        for _ in 0..seconds {
-            self.seconds.set(self.seconds.get() + 1);
-            let index = self.last() + 1;
-            let write = Entry::new(index + 1, 1, Kind::Normal, format!("{} {index}", self.word.get()).into());
-            self.log.borrow_mut().extend(entries(index, &self.time().to_string()).into_iter().chain([write]));
-            nodes.iter_mut().for_each(|node| assert!(node.keeper.round().is_some()));
-        }
-    }
-
-    fn directory(&self) -> PathBuf {
-        self.home.path().join("backups")
-    }
-
-    fn files(&self, end: &str) -> Vec<PathBuf> {
-        files(&files(&self.directory(), "-00000001")[0], end)
-    }
-
-    fn catalog(&self) -> Catalog {
-        Catalog::read(&self.directory(), CLUSTER).unwrap()
-    }
-
-    /// The times of the backups, from the start of the story.
-    fn backups(&self) -> Vec<Second> {
-        self.catalog().backups().map(|backup| backup.time - START).collect()
-    }
-
-    /// The covered times. Each of them is rebuilt, and compared with the log.
-    fn covered(&self) -> Vec<(Second, Second)> {
-        let catalog = self.catalog();
-        for time in catalog.spans().iter().flat_map(|span| span.from..=span.to) {
-            let past = catalog.at(Moment::Time(time)).unwrap();
-            let expected = &self.log.borrow()[past.backup.index as usize..2 * (time - START - 1) as usize];
-            assert_eq!(past.entries.map(Result::unwrap).collect::<Vec<_>>(), expected, "{time}");
-        }
-        catalog.spans().iter().map(|span| (span.from - START, span.to - START)).collect()
-    }
-}
 
 #[test]
 fn the_schedule_covers_the_retention_and_leaves_other_files_alone() {
@@ -183,7 +16,7 @@ fn the_schedule_covers_the_retention_and_leaves_other_files_alone() {
     kept.iter().for_each(|path| std::fs::copy(&foreign, path).map(drop).unwrap());
     stage.pass(109, &mut [&mut node]);
     assert_eq!((stage.backups(), stage.covered()), (vec![60, 80, 100], vec![(61, 110)]));
-    assert_eq!((stage.files(".entries").len(), node.forks(), node.failure()), (4, 6, String::new()));
+    assert_eq!((stage.files(".entries").len(), node.forks(), node.failure()), (51, 6, String::new()));
     assert!(foreign.exists() && kept.iter().all(|path| path.exists()));
     let report = node.played.report.borrow();
     assert_eq!((report.last_time, report.saved), (1100, Some(220)));
@@ -205,9 +38,9 @@ fn nodes_that_share_a_directory_keep_one_copy_and_stand_in_for_each_other() {
     let stage = Stage::new();
     let [mut one, mut two, mut three] = [1, 2, 3].map(|id| stage.start(id));
     stage.pass(25, &mut [&mut three, &mut two, &mut one]);
-    assert_eq!(([&one, &two, &three].map(Node::forks), stage.files(".entries").len()), ([2, 0, 0], 2));
+    assert_eq!(([&one, &two, &three].map(Node::forks), stage.files(".entries").len()), ([2, 0, 0], 24));
     stage.pass(25, &mut [&mut three, &mut two]);
-    assert_eq!(([&two, &three].map(Node::forks), stage.files(".entries").len()), ([1, 0], 4));
+    assert_eq!(([&two, &three].map(Node::forks), stage.files(".entries").len()), ([1, 0], 44));
     assert_eq!((stage.backups(), stage.covered()), (vec![1, 20, 42], vec![(2, 50)]));
     assert_eq!((three.played.report.borrow().last_time, three.failure()), (1042, String::new()));
 }
@@ -282,22 +115,11 @@ fn a_full_disk_costs_few_forks_and_no_backup_and_no_moment() {
         stage.pass(1, &mut [&mut node]);
         assert!(node.failure().contains("no storage space"), "{}", node.failure());
     }
-    assert_eq!((stage.backups(), stage.files("").len(), node.forks()), (vec![1], 2, 8));
+    assert_eq!((stage.backups(), stage.files(".tmp"), node.forks()), (vec![1], vec![], 10));
     assert_eq!(node.played.report.borrow().saved, Some(20));
     node.faults.is_full.store(false, SeqCst);
     stage.pass(15, &mut [&mut node]);
     assert_eq!((stage.covered(), node.failure()), (vec![(2, 115)], String::new()));
-}
-
-#[test]
-fn backups_leave_the_log_its_room() {
-    let stage = Stage::new();
-    let mut node = stage.start(1);
-    stage.pass(3, &mut [&mut node]);
-    node.change(|view| view.reserve_bytes = 990);
-    stage.pass(20, &mut [&mut node]);
-    assert!(node.failure().contains("the log is on the same file system"), "{}", node.failure());
-    assert_eq!((stage.backups(), stage.covered()), (vec![1], vec![(2, 3)]));
 }
 
 #[test]
@@ -309,7 +131,7 @@ fn what_is_not_read_as_it_was_written_does_not_count() {
     node.change(|view| view.asked = Some(1));
     stage.pass(1, &mut [&mut node]);
     assert!(node.played.outcomes.borrow()[0].as_ref().is_err_and(|error| error.contains("is damaged")));
-    assert!(node.failure().contains("are not read as they were written"), "{}", node.failure());
+    assert!(node.failure().contains(".tmp is damaged"), "{}", node.failure());
     assert_eq!((stage.backups(), stage.files(".tmp")), (vec![1], vec![]));
     node.faults.lies.store(false, SeqCst);
     stage.pass(3, &mut [&mut node]);
@@ -374,7 +196,7 @@ fn damage_is_found_within_a_day_and_entries_are_saved_again_if_the_log_has_them(
     node.change(|view| (view.interval_secs, view.retention_secs) = (1 << 20, 1 << 20));
     let damaged = [stage.files(".rdb").remove(1), stage.files(".entries").remove(0)];
     flip(&damaged[0], 12);
-    flip(&damaged[1], 500);
+    flip(&damaged[1], 130);
     for hour in 0..48 {
         stage.clock_error.set(hour * 3600);
         stage.pass(1, &mut [&mut node]);
@@ -416,4 +238,50 @@ fn a_folder_with_other_entries_than_the_log_is_not_touched() {
         node.failure()
     );
     assert_eq!((sizes(), node.forks()), (before, 0));
+}
+
+#[test]
+fn backups_move_to_a_directory_that_replaces_the_opened_one() {
+    let stage = Stage::new();
+    let mut node = stage.start(1);
+    stage.pass(3, &mut [&mut node]);
+    // The new directory has files of the same names, which are cut.
+    let (names, former) = (stage.files(""), stage.home.path().join("former"));
+    std::fs::rename(stage.directory(), &former).unwrap();
+    std::fs::create_dir_all(names[0].parent().unwrap()).unwrap();
+    names.iter().for_each(|path| std::fs::write(path, "").unwrap());
+    stage.pass(3, &mut [&mut node]);
+    assert_eq!((stage.backups(), stage.covered(), node.listing().unusable.len()), (vec![4], vec![(5, 6)], 1));
+    assert_eq!(Catalog::read(&former, CLUSTER).unwrap().entries(), [2..=6]);
+}
+
+#[test]
+fn shorter_retention_of_a_restarted_node_waits_for_three_days() {
+    let stage = Stage::new();
+    let start = |retention_secs| {
+        let node = stage.start(1);
+        node.change(|view| view.retention_secs = retention_secs);
+        node
+    };
+    stage.pass(105, &mut [&mut start(1 << 20)]);
+    let mut node = start(20);
+    stage.pass(5, &mut [&mut node]);
+    assert_eq!(stage.backups(), [1, 20, 40, 60, 80, 100]);
+    stage.clock_error.set(3 * 86_400);
+    stage.pass(2, &mut [&mut node]);
+    assert_eq!((stage.backups().len(), stage.files(".note").len()), (2, 1));
+}
+
+#[test]
+fn retention_that_is_set_at_run_time_counts_once_no_node_of_the_folder_has_a_longer_one() {
+    let stage = Stage::new();
+    let [mut one, mut two] = [1, 2].map(|id| stage.start(id));
+    [&one, &two].iter().for_each(|node| node.change(|view| view.retention_secs = 1000));
+    stage.pass(105, &mut [&mut one, &mut two]);
+    one.change(|view| view.retention_secs = 20);
+    stage.pass(2, &mut [&mut one, &mut two]);
+    assert_eq!(stage.backups().len(), 6);
+    two.change(|view| view.retention_secs = 20);
+    stage.pass(1, &mut [&mut one, &mut two]);
+    assert_eq!(stage.backups(), [80, 100]);
 }

@@ -2,7 +2,10 @@
 
 mod faulty;
 mod keeping;
+mod merging;
 mod reading;
+mod room;
+mod stage;
 
 use super::*;
 use crate::log::disk::{Disk, Mode, SystemDisk};

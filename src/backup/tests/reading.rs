@@ -19,6 +19,7 @@ impl Directory {
         let backup =
             writer.store(&dump(self.0.path(), index, 1, Some(written)), written, &mut |_| ()).unwrap();
         writer.append(&backup.reach(), &entries(index + 1, text)).unwrap();
+        writer.complete().unwrap();
         writer
     }
 
@@ -40,7 +41,10 @@ fn a_time_has_the_writes_before_it_from_the_newest_backup_before_it() {
     let directory = Directory::new();
     let mut writer = directory.fill(1, 10, 100, "w 101 w w 105 w 106");
     writer.store(&dump(directory.0.path(), 14, 1, Some(101)), 103, &mut |_| ()).unwrap();
+    let path = &files(&writer.folder.path, ".entries")[0];
+    let bytes = std::fs::read(path).unwrap();
     for is_complete in [false, true] {
+        std::fs::write(path, &bytes[..bytes.len() - usize::from(!is_complete)]).unwrap();
         let catalog = directory.catalog();
         let backups: Vec<_> = catalog.backups().map(|it| (it.index, it.term, it.time, it.written)).collect();
         assert_eq!(backups, [(10, 1, 100, Some(100)), (14, 1, 103, Some(101))]);
@@ -49,7 +53,6 @@ fn a_time_has_the_writes_before_it_from_the_newest_backup_before_it() {
         assert_eq!(found, [(10, 11), (14, 14), (14, 14), (14, 16)], "{is_complete}");
         let read: Vec<Entry> = catalog.at(Moment::Entry(13)).unwrap().entries.map(Result::unwrap).collect();
         assert_eq!(read, entries(11, "w 101 w"));
-        writer.complete().unwrap();
     }
     for moment in [Moment::Time(100), Moment::Time(107), Moment::Entry(9), Moment::Entry(18)] {
         let covered = "they cover 1970-01-01T00:01:41Z to 1970-01-01T00:01:46Z, and the entries 10 to 17";
@@ -88,7 +91,6 @@ fn a_time_that_a_wrong_clock_has_touched_is_refused_with_the_entries() {
 fn a_file_that_is_cut_anywhere_gives_the_entries_before_the_cut() {
     let directory = Directory::new();
     let mut writer = directory.fill(1, 10, 100, "101 w 102");
-    writer.complete().unwrap();
     let path = &files(&writer.folder.path, ".entries")[0];
     let (bytes, mut reached) = (std::fs::read(path).unwrap(), 10);
     for length in 0..=bytes.len() {
@@ -97,6 +99,7 @@ fn a_file_that_is_cut_anywhere_gives_the_entries_before_the_cut() {
         let last = *directory.catalog().entries()[0].end();
         assert!(last >= reached && directory.at(Moment::Entry(last)).is_ok(), "{length}");
         assert_eq!(writer.folder.entries(), [10..=last], "read as it grows");
+        assert_eq!(writer.folder.last_entry().is_ok(), length == bytes.len(), "{length}");
         reached = last;
     }
     assert_eq!(reached, 13);
@@ -108,8 +111,7 @@ fn a_file_that_is_cut_anywhere_gives_the_entries_before_the_cut() {
 #[test]
 fn no_flipped_bit_gives_other_entries() {
     let directory = Directory::new();
-    let mut writer = directory.fill(1, 10, 100, "101 w");
-    writer.complete().unwrap();
+    let writer = directory.fill(1, 10, 100, "101 w");
     let path = &files(&writer.folder.path, ".entries")[0];
     let mut refused = 0;
     for offset in 0..std::fs::read(path).unwrap().len() {
@@ -127,9 +129,8 @@ fn no_flipped_bit_gives_other_entries() {
 #[test]
 fn damage_is_passed_by_an_older_backup_and_by_another_nodes_entries() {
     let directory = Directory::new();
-    directory.fill(1, 10, 100, "w w w w").complete().unwrap();
-    let mut other = directory.fill(1, 12, 100, "w w");
-    other.complete().unwrap();
+    directory.fill(1, 10, 100, "w w w w");
+    let other = directory.fill(1, 12, 100, "w w");
     let folder = &other.folder.path;
     assert_eq!(directory.at(Moment::Entry(14)), Ok((12, 14)));
     flip(&files(folder, ".entries")[1], 130);
@@ -160,12 +161,11 @@ fn three_files() -> (Directory, Writer, Vec<PathBuf>) {
     let directory = Directory::new();
     let mut writer = directory.fill(1, 10, 100, "101 w");
     for (first, text) in [(13, "102 w"), (15, "103 w")] {
-        writer.complete().unwrap();
         writer.folder.refresh().unwrap();
         let end = writer.folder.chains()[0].1;
         writer.append(&end, &entries(first, text)).unwrap();
+        writer.complete().unwrap();
     }
-    writer.complete().unwrap();
     let paths = files(&writer.folder.path, ".entries");
     (directory, writer, paths)
 }

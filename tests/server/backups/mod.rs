@@ -5,7 +5,9 @@ use cluster::damage::raftlog_tool;
 use cluster::load::Load;
 use cluster::{holds_within, seconds, serial, wait_for};
 use cluster::{Cluster, Options, Server, Setup, Value, PATIENCE};
+use std::io::Write;
 use std::path::Path;
+use std::process::Command;
 use tempfile::TempDir;
 
 /// The words after `first` of each line of `RAFT.BACKUP LIST` that begins with it.
@@ -175,4 +177,92 @@ fn a_node_says_why_its_backups_fail_and_keeps_them_for_the_retention() {
     assert!(run("CONFIG SET raft.backup-retention 1h").is_ok());
     wait_for("the oldest backup to expire", PATIENCE, || !Path::new(&old[0]).exists());
     assert!(Path::new(&old[1]).exists() && Path::new(oldest).exists());
+    wait_logged(&node, &format!("beyond the retention of 1h: {}", old[0]));
+}
+
+fn wait_logged(node: &Server, text: &str) {
+    assert!(holds_within(PATIENCE, || node.log_text().contains(text)), "{text}: {}", node.log_tail(20));
+}
+
+/// A cluster of one node that has its first backup.
+fn lone_node(setup: Setup) -> Server {
+    let node = Server::start(setup);
+    assert!(node.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    node.wait_leading();
+    wait_for("the first backup", PATIENCE, || node.field("raft_backup_last_time") != "0");
+    node
+}
+
+#[test]
+fn oldest_backups_give_their_room_to_the_log() {
+    let _serial = serial(seconds(120));
+    let setup = Setup { disk_mb: Some(24), ..Setup::with_module() }.server_arguments("--rdbcompression no");
+    let arguments = ["backup-dir=.", "log-max-file-size=1mb", "log-segment-size=256kb"];
+    let node = lone_node(arguments.iter().fold(setup, |setup, it| setup.module_argument(it)));
+    let write =
+        |round: usize| node.connect().call(&["SET", "k", &round.to_string().repeat(500_000)]).unwrap();
+    let taken: Vec<String> =
+        (0..6).map(|round| write(round).is_ok().then(|| back_up(&node)).unwrap()).collect();
+    // Something else takes all that is left of the disk.
+    let mut filler = std::fs::File::create(format!("/proc/{}/cwd/filler", node.pid().unwrap())).unwrap();
+    while filler.write_all(&[0; 65536]).is_ok() {}
+    wait_logged(&node, &format!("the log needs room on the same disk: {}", taken[0]));
+    assert!((0..10).all(|round| write(round).is_ok()));
+    assert!(!listed(&node, "backup").is_empty());
+    filler.set_len(0).unwrap();
+    back_up(&node);
+}
+
+#[test]
+fn backups_follow_a_late_mount_and_wait_after_an_unmount() {
+    let _serial = serial(seconds(120));
+    let setup = Setup { mounts: Some("mkdir backups".into()), ..Setup::with_module() };
+    let node = lone_node(setup.module_argument("backup-dir=backups"));
+    let (directory, pid) = (node.directory().join("backups"), node.pid().unwrap().to_string());
+    let beside_node = |command: &str| {
+        let mut nsenter = Command::new("nsenter");
+        nsenter.args(["--target", &pid, "--user", "--mount", "--preserve-credentials"]);
+        assert!(nsenter.args(command.split(' ')).arg(&directory).status().unwrap().success(), "{command}");
+    };
+    beside_node("mount -t tmpfs tmpfs");
+    wait_logged(&node, "is no longer the directory that was opened");
+    // This process sees the directory below the mount.
+    assert!(!Path::new(&back_up(&node)).exists());
+    beside_node("umount --lazy");
+    wait_for("the failure", PATIENCE, || node.field("raft_backup_failure").contains("is no longer mounted"));
+    assert!(node.connect().run("RAFT.BACKUP NOW").is_error("ERR no backup was taken"));
+    beside_node("mount -t tmpfs tmpfs");
+    wait_for("backups to resume", PATIENCE, || node.field("raft_backup_failing") == "0");
+    back_up(&node);
+}
+
+#[test]
+fn saved_entries_are_in_closed_files_and_a_cut_one_is_not_exported() {
+    let _serial = serial(seconds(120));
+    let home = tempfile::tempdir().unwrap();
+    let directory = home.path().to_str().unwrap();
+    let mut node = lone_node(Setup::with_module().module_argument(&format!("backup-dir={directory}")));
+    let files = || {
+        let list = |path: &Path| std::fs::read_dir(path).unwrap().map(|file| file.unwrap().path());
+        let files = list(home.path()).flat_map(|folder| list(&folder));
+        let saved = files.filter(|path| path.extension().is_some_and(|end| end == "entries"));
+        saved
+            .map(|path| (path.clone(), std::fs::read(path).unwrap()))
+            .collect::<std::collections::BTreeMap<_, _>>()
+    };
+    let mut before = files();
+    for _ in 0..2 {
+        assert_eq!(node.connect().run("SET k v").text(), "OK");
+        wait_saved(&node, node.field("raft_commit_index").parse().unwrap());
+        let now = files();
+        assert!(before.iter().all(|(path, bytes)| now[path] == *bytes));
+        before = now;
+    }
+    node.kill();
+    export(&["--all", directory]);
+    let (path, bytes) = files().pop_last().unwrap();
+    std::fs::write(path, &bytes[..bytes.len() / 2]).unwrap();
+    for command in [["backups", "--verify", directory], ["export", "--all", directory]] {
+        assert_eq!(raftlog_tool(&command).status.code(), Some(1), "{command:?}");
+    }
 }
