@@ -26,6 +26,7 @@ install_missing_packages() {
         command -v patch >/dev/null || missing+=(patch)
         command -v tclsh >/dev/null || missing+=(tcl) # for the tests of Redis itself
         command -v curl >/dev/null || missing+=(curl)
+        command -v jq >/dev/null || missing+=(jq) # for the scripts of the chart
         command -v ip >/dev/null || missing+=(iproute2)
         /usr/bin/python3 -c 'import redis' 2>/dev/null || missing+=(python3-redis) # for the tutorial
         [ -x /sbin/mkfs.btrfs ] || missing+=(btrfs-progs) # for the tests of full disks

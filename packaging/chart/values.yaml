@@ -66,7 +66,7 @@ tls:
 backups:
   enabled: true
   interval: 1d
-  # In hours or days.
+  # In hours or days. A shorter one takes three days to count. When the volume is full, the oldest backups go.
   retention: 7d
   # Each pod with data gets a second volume.
   size: 20Gi

@@ -22,13 +22,28 @@ cli() {
     REDISCLI_AUTH=$(<$RUN/password) redis-cli -e "${tls[@]}" --user $OWN_USER "$@"
 }
 
+# secret_text FILE: the text as the module reads it, without a byte order mark and the line ends after it.
+secret_text() {
+    local text
+    text=$(<"$1") || return
+    while [[ $text = $'\xef\xbb\xbf'* ]]; do text=${text#$'\xef\xbb\xbf'}; done
+    while [[ $text = *[$'\r\n'] ]]; do text=${text%[$'\r\n']}; done
+    printf %s "$text"
+}
+
 peer_password() {
-    if [ -e /etc/raft-auth/password ]; then cat /etc/raft-auth/password; else echo none; fi
+    if [ -e /etc/raft-auth/password ]; then secret_text /etc/raft-auth/password; else echo none; fi
 }
 
 # ask POD COMMAND..
 ask() {
-    REDISCLI_AUTH=$(peer_password) timeout 5 redis-cli -e "${tls[@]}" --user $PEER_USER -h "$1.$DOMAIN" "${@:2}"
+    local password call=(timeout 5 redis-cli -e "${tls[@]}" --user "$PEER_USER" -h "$1.$DOMAIN")
+    password=$(peer_password)
+    # Until its leader is upgraded, a cluster of chart 0.3 knows the password only with its mark or CR.
+    if [ -e /etc/raft-auth/password ] && [ "$password" != "$(</etc/raft-auth/password)" ]; then
+        [[ $(REDISCLI_AUTH=$password "${call[@]}" PING 2>&1) != *WRONGPASS* ]] || password=$(</etc/raft-auth/password)
+    fi
+    REDISCLI_AUTH=$password "${call[@]}" "${@:2}"
 }
 
 # read_info POD: fills `info` with INFO raft of this pod or another one, without the prefix raft_.
@@ -60,16 +75,26 @@ members() {
     done
 }
 
-# The rules of a user for the passwords in the Secret.
+# The rules of a user for the passwords in the Secret. Each also holds with its file's byte order mark or CR, because
+# a client may get it from the same Secret as it is.
 password_rules() {
-    local file hash
+    local file password
     [ -e /etc/raft-auth ] || { echo nopass && return; }
-    grep -qs . /etc/raft-auth/password || { echo "the Secret has no key 'password', or it is empty" >&2 && return 1; }
+    if [ ! -e /etc/raft-auth/password ] || [ -z "$(secret_text /etc/raft-auth/password)" ]; then
+        echo "the Secret has no key 'password', or it is empty" >&2
+        return 1
+    fi
     for file in /etc/raft-auth/{password,previous-password}; do
-        [ -s "$file" ] || continue
-        hash=$(printf %s "$(<"$file")" | sha256sum)
-        printf '#%s ' "${hash%% *}"
+        [ -e "$file" ] && password=$(secret_text "$file") && [ -n "$password" ] || continue
+        hash_rule "$password"
+        [ "$password" = "$(<"$file")" ] || hash_rule "$(<"$file")"
     done
+}
+
+hash_rule() {
+    local hash
+    hash=$(printf %s "$1" | sha256sum)
+    printf '#%s ' "${hash%% *}"
 }
 
 # The rights of $PEER_USER, as whom groups also call each other.
@@ -120,14 +145,15 @@ surplus_members() {
     [ "$replicas" = 0 ] || members | grep -vxFf <(wanted_pods) || true
 }
 
-# Sets `founded`, the id of the first cluster of this release, and `abandoned`, those that a recovery has replaced.
+# Sets `founded`, the id of the first cluster of this release, `abandoned`, those that a recovery has replaced, and
+# `founder`, the pod that is to found it. `record` has all keys, as JSON.
 read_record() {
     local answer
     answer=$(api "/api/v1/namespaces/$NAMESPACE/configmaps/$NAME-record") &&
-        answer=$(jq -er 'if .code then error(.message) else "\(.data.founded // ""):\(.data.abandoned // "")" end' <<<"$answer") ||
-        return
+        record=$(jq -ec 'if .code then error(.message) else .data // {} end' <<<"$answer") || return
+    answer=$(jq -r --arg first "$NAME-0" '"\(.founded // ""):\(.abandoned // ""):\(.founder // $first)"' <<<"$record")
     # shellcheck disable=SC2034
-    IFS=: read -r founded abandoned <<<"$answer"
+    IFS=: read -r founded abandoned founder <<<"$answer"
 }
 
 # write_record KEY VALUE

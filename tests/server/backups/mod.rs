@@ -1,5 +1,7 @@
 //! Backups that take themselves. `src/backup/tests/` has the stories of disks and clocks.
 
+mod chart;
+
 use crate::restore::next_second;
 use cluster::damage::raftlog_tool;
 use cluster::load::Load;

@@ -1,0 +1,154 @@
+//! The scripts of the Helm chart, with their paths moved and a stand-in for the API server. `scripts/kubernetes.sh`
+//! installs the chart itself.
+
+use cluster::damage::raftlog_tool;
+use cluster::{wait_for, Server, Setup, PATIENCE};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use tempfile::TempDir;
+
+/// Keeps the record in a file of patches, and knows a StatefulSet of three pods.
+const CURL: &str = r#"#!/bin/bash
+case $* in
+*PATCH*) while [ "$1" != --data ]; do shift; done; echo "$2" >>"$RECORD" ;;
+*configmaps*) jq -s '{data: map(.data) | add}' "$RECORD" ;;
+*) echo '{"spec": {"replicas": 3}} {"code": 404}' ;;
+esac
+"#;
+
+struct Release(TempDir);
+
+impl Release {
+    fn new() -> Release {
+        let release = Release(tempfile::tempdir().unwrap());
+        let files = [("bin/curl", CURL), ("record", ""), ("account/token", ""), ("etc/raft/node.conf", "")];
+        files.iter().for_each(|(name, text)| release.put(name, text));
+        fs::set_permissions(release.path("bin/curl"), fs::Permissions::from_mode(0o755)).unwrap();
+        release
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn put(&self, name: &str, bytes: impl AsRef<[u8]>) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path(name), bytes).unwrap();
+    }
+
+    /// Runs `script` after the chart's library in pod `number`, whose volumes are below the directory of that name.
+    fn bash(&self, number: usize, script: &str) -> Command {
+        let (home, pod) = (self.0.path().display(), self.path(&number.to_string()));
+        ["run", "data", "backups"].iter().for_each(|name| fs::create_dir_all(pod.join(name)).unwrap());
+        let script = (chart_script("lib.sh") + &script.replace(". /raft/lib.sh", ""))
+            .replace("/var/run/secrets/kubernetes.io/serviceaccount", &format!("{home}/account"))
+            .replace("/etc/raft", &format!("{home}/etc/raft"))
+            .replace("/run/raft", &format!("{}/run", pod.display()))
+            .replace("/data/", &format!("{}/data/", pod.display()));
+        let test = std::env::current_exe().unwrap();
+        let profile = test.ancestors().nth(2).unwrap().display();
+        let path = format!("{home}/bin:{profile}:{profile}/tool/debug:{}", std::env::var("PATH").unwrap());
+        let mut bash = Command::new("timeout");
+        bash.args(["120", "bash", "-c", &script])
+            .current_dir(pod)
+            .env("PATH", path)
+            .env("RECORD", self.path("record"));
+        bash.envs([
+            ("NAME", "redis"),
+            ("DOMAIN", "local"),
+            ("NAMESPACE", "default"),
+            ("POD", &format!("redis-{number}")),
+        ]);
+        bash.envs([("KUBERNETES_SERVICE_HOST", "localhost"), ("KUBERNETES_SERVICE_PORT", "0")]);
+        bash
+    }
+
+    /// Gives a pod the recorded backups of release 0.3.0, but for the files whose names begin with `lost`.
+    fn give_backups(&self, number: usize, lost: &str) {
+        let list = |path: &Path| fs::read_dir(path).unwrap().map(|file| file.unwrap());
+        let folder = list(&repository().join("tests/fixtures/released/bbd4133a/backups")).next().unwrap();
+        for file in list(&folder.path()).filter(|file| !file.file_name().to_str().unwrap().starts_with(lost))
+        {
+            let name =
+                format!("{number}/backups/{}/{}", folder.file_name().display(), file.file_name().display());
+            self.put(&name, fs::read(file.path()).unwrap());
+        }
+    }
+
+    /// Runs the init containers of all three pods. Returns what each did, and the pods that have restored a dump.
+    fn prepare(&self, until: &str) -> (Vec<Output>, Vec<usize>) {
+        assert!(raftlog_tool(&["--version"]).status.success());
+        self.put("etc/raft/restore-from", "backups");
+        self.put("etc/raft/restore-until", until);
+        let start = |pod| {
+            self.bash(pod, &chart_script("prepare")).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+        };
+        let outputs = [0, 1, 2].map(start).map(|child| child.unwrap().wait_with_output().unwrap());
+        (outputs.into(), (0..3).filter(|pod| self.path(&format!("{pod}/data/restored")).exists()).collect())
+    }
+}
+
+fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn chart_script(name: &str) -> String {
+    fs::read_to_string(repository().join("packaging/chart/scripts").join(name)).unwrap()
+}
+
+const MIDDLE_FILE: &str = "log-00000000000000000018";
+const LAST_FILE: &str = "log-00000000000000000026";
+
+#[test]
+fn pod_with_the_newest_whole_backups_restores_and_founds() {
+    let release = Release::new();
+    [LAST_FILE, MIDDLE_FILE, "none"]
+        .iter()
+        .enumerate()
+        .for_each(|(pod, lost)| release.give_backups(pod, lost));
+    let (outputs, restored) = release.prepare("");
+    assert!(outputs.iter().all(|output| output.status.success()) && restored == [2], "{outputs:?}");
+    assert_eq!(release.bash(0, "read_record && echo $founder").output().unwrap().stdout, b"redis-2\n");
+    let plain = Server::start(Setup::plain().directory(&release.path("2/data")));
+    wait_for("all writes", PATIENCE, || plain.connect().run("GET parts").text() == "4");
+}
+
+#[test]
+fn no_pod_restores_a_part_until_a_time_is_named() {
+    let release = Release::new();
+    release.give_backups(0, LAST_FILE);
+    release.give_backups(1, MIDDLE_FILE);
+    let (outputs, restored) = release.prepare("");
+    assert!(!outputs[1].status.success() && restored.is_empty(), "{outputs:?}");
+    assert!(String::from_utf8_lossy(&outputs[1].stdout).contains("set restore.until"), "{outputs:?}");
+    let (outputs, restored) = release.prepare("2026-12-28T07:02:37Z");
+    assert_eq!(restored, [0], "{outputs:?}");
+}
+
+#[test]
+fn nothing_is_restored_beside_a_pod_that_has_a_log() {
+    let release = Release::new();
+    release.give_backups(0, "none");
+    release.put("1/data/raftlog/META", "");
+    let (outputs, restored) = release.prepare("");
+    assert!(outputs.iter().all(|output| output.status.success()) && restored.is_empty(), "{outputs:?}");
+}
+
+#[test]
+fn password_holds_as_the_module_reads_it_and_as_the_secret_has_it() {
+    let (release, server) = (Release::new(), Server::start(Setup::plain()));
+    let logs_in = |password: &str| server.connect().call(&["AUTH", "app", password]).unwrap().is_ok();
+    let run = |script: &str| release.bash(0, script).output().unwrap();
+    release.put("etc/raft-auth/previous-password", "\n");
+    for form in ["pass word", "pass word\r", "\u{feff}pass word", "\u{feff}pass word\r\n\r"] {
+        release.put("etc/raft-auth/password", format!("{form}\n"));
+        let rules = String::from_utf8(run("password_rules").stdout).unwrap();
+        assert!(server.connect().run(&format!("ACL SETUSER app reset on {}", rules.trim())).is_ok());
+        assert!(logs_in("pass word") && logs_in(form) && !logs_in(""), "{form:?}");
+        assert_eq!(run("peer_password").stdout, b"pass word");
+    }
+    release.put("etc/raft-auth/password", "\u{feff}\r\n");
+    assert!(!run("password_rules").status.success());
+}
