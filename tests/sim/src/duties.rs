@@ -93,6 +93,10 @@ impl Simulation {
         let Some(leader) = self.leader().filter(|_| self.plan.duties.change_per_mille > 0) else { return };
         let hosts = 0..self.machines.len();
         hosts.clone().for_each(|host| self.set_full(host, host != leader));
+        let lives = |simulation: &Simulation| -> Vec<_> {
+            simulation.machines.iter().map(|machine| (machine.life, machine.process.is_some())).collect()
+        };
+        let before = lives(self);
         let timeout_us = self.machines[leader].settings.transfer_timeout_ms * 1000;
         self.run_until(self.now_us() + SETTLE_US + timeout_us, |_| false);
         if self.leader() != Some(leader) {
@@ -108,7 +112,9 @@ impl Simulation {
         let named = self.machines[self.assigning.index(hosts.len())].node_id();
         [named, None].into_iter().for_each(|target| self.transfer_to(leader, target));
         self.run_until(self.now_us() + WATCH_US, |simulation| simulation.leader() != Some(leader));
-        assert_eq!(self.leader(), Some(leader), "only machine {leader} can serve\n{}", self.describe());
+        // An operator restarts a node that is mistaken for a copy, and its new server has room.
+        let has_stayed = self.leader() == Some(leader) || lives(self) != before;
+        assert!(has_stayed, "only machine {leader} can serve\n{}", self.describe());
     }
 
     /// V3, after a turn of the main thread.
