@@ -2,7 +2,7 @@
 
 use crate::node::bridge::{Epoch, ToNode};
 use crate::node::clock;
-use crate::redis::admin::tickets;
+use crate::redis::admin::{restoring, tickets};
 use crate::redis::clients::{blocking, forwarding, send_away, slots, transactions};
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::main_thread::MainThread;
@@ -113,6 +113,7 @@ impl roles::Host for Host<'_> {
         state.serving.follower_reads.stops_following(state.serving);
         state.serving.forwarding.begin_leading(&mut forwarding::host(state.serving));
         // The effects of all later commands follow `offset` in the stream.
+        restoring::begin_leading(ctx, state.admin);
         transactions::close_refused(&state.serving.clients);
         state.serving.quirks.has_field_expiry.set(info::has_field_expiry(ctx));
         if state.serving.has_unknown_listeners.take() {

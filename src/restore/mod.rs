@@ -18,7 +18,8 @@
 //! * U3 The log gets one receipt that says "done", or one that says "abandoned" and then none that says "done".
 //! * U4 The transaction is sent only while this node records what undoes it.
 //!
-//! `door.rs` says who may take the leader's steps, and `ownership.rs` what they may do in a group.
+//! `door.rs` says who may take the leader's steps, and `ownership.rs` what they may do in a group. `gaps.rs` finds what a
+//! node lacks of the past.
 
 mod desk;
 pub mod door;

@@ -5,7 +5,7 @@ use cluster::load::noise;
 use cluster::{
     fetched_server, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value, PATIENCE,
 };
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, UNIX_EPOCH};
 
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('price', function() return 7 end)";
 
@@ -279,6 +279,119 @@ fn a_leader_that_dies_in_a_swap_leaves_all_or_nothing() {
         _ => vec![past],
     };
     wait_for(&outcome, PATIENCE, || expected.contains(&cluster.wait_converged()));
+}
+
+/// The number of keys in the spare database 15.
+fn staged_keys(connection: &mut Connection) -> u64 {
+    let keyspace = connection.run("INFO keyspace").text();
+    keyspace.split_once("db15:keys=").map_or(0, |(_, rest)| rest[..rest.find(',').unwrap()].parse().unwrap())
+}
+
+const LARGE_KEYS: u64 = 24;
+
+/// Writes keys that take a swap many steps. Returns the last entry.
+fn write_large_keys(cluster: &mut Cluster) -> i64 {
+    let leader = cluster.leader();
+    let mut client = cluster.connect(leader);
+    for key in 0..LARGE_KEYS {
+        assert!(client.call(&["SET", &format!("large:{key}"), &noise(key, 300_000)]).unwrap().is_ok());
+    }
+    client.run("RAFT.CHANGES").array()[0].integer() - 1
+}
+
+/// Confirms a swap to `entry` at a follower, and stops that node while the leader has a part of the keys. Returns the node,
+/// and the connection that awaits the outcome.
+fn hold_swap(cluster: &mut Cluster, entry: i64) -> (usize, Connection) {
+    let (leader, asked) = (cluster.leader(), cluster.follower());
+    let mut watcher = cluster.connect(leader);
+    for _ in 0..10 {
+        let plan = ask(cluster, asked, &format!("RAFT.RESTORE ENTRY {entry} BY SWAP"));
+        let mut confirming = cluster.connect(asked);
+        confirming.set_timeout(seconds(200)).unwrap();
+        confirming.send(&next(&plan).split(' ').collect::<Vec<_>>()).unwrap();
+        let begun = Instant::now();
+        while staged_keys(&mut watcher) < 2 && begun.elapsed() < seconds(10) {
+            std::thread::yield_now();
+        }
+        cluster.server(asked).pause();
+        // At most one more step is on its way, which cannot be the last one while two large keys are missing.
+        let large: String = (0..LARGE_KEYS).map(|key| format!(" large:{key}")).collect();
+        run_all(&mut watcher, "SELECT 15");
+        if (1..LARGE_KEYS as i64 - 1).contains(&watcher.run(&format!("EXISTS{large}")).integer()) {
+            return (asked, confirming);
+        }
+        cluster.server(asked).resume();
+        confirming.receive().unwrap();
+    }
+    panic!("each swap was over before its node was stopped");
+}
+
+#[test]
+fn staged_keys_and_fields_expire_unnoticed() {
+    let _serial = serial(seconds(300));
+    for server in [None].into_iter().chain(fetched_server("valkey-9.1").map(Some)) {
+        let server_arguments = Some("--notify-keyspace-events KEA".into());
+        let mut cluster = Cluster::start_with(&Options { server, server_arguments, ..Options::default() });
+        cluster.calm();
+        let leader = cluster.leader();
+        let mut client = cluster.connect(leader);
+        // One of each kind ends every 50 ms. Fields expire since Redis 7.4.
+        let sessions = "for i = 1, 2000 do redis.call('SET', 'plain:' .. i, 1, 'PX', i * 50) \
+                        redis.call('HSET', 'hash:' .. i, 'f', 1) \
+                        redis.pcall('HPEXPIRE', 'hash:' .. i, i * 50, 'FIELDS', 1, 'f') end";
+        assert_eq!(client.call(&["EVAL", sessions, "0"]).unwrap(), Value::Nil);
+        let entry = write_large_keys(&mut cluster);
+        run_all(&mut client, "FLUSHALL");
+        let mut listeners: Vec<_> = (0..3).map(|node| cluster.connect(node)).collect();
+        listeners.iter_mut().for_each(|listener| run_all(listener, "PSUBSCRIBE __keyevent@15__:*"));
+
+        let (asked, mut confirming) = hold_swap(&mut cluster, entry);
+        let mut most = 0;
+        wait_for("staged keys to expire", PATIENCE, || {
+            let staged = staged_keys(&mut client);
+            most = most.max(staged);
+            staged + 8 < most
+        });
+        cluster.server(asked).resume();
+        let outcome = confirming.receive().unwrap();
+        assert!(outcome.text().starts_with("restored: "), "{outcome}");
+        run_all(&mut client, "SELECT 15; SET first 1");
+        for listener in &mut listeners {
+            assert_eq!(listener.receive().unwrap().array()[3].text(), "first");
+        }
+    }
+}
+
+#[test]
+fn write_to_a_spare_database_ends_the_swap_and_stays() {
+    let _serial = serial(seconds(300));
+    let mut cluster = Cluster::start_calm(3);
+    let entry = write_large_keys(&mut cluster);
+    for changes_leader in [false, true] {
+        let leader = cluster.leader();
+        run_all(&mut cluster.connect(leader), "FLUSHALL");
+        let (asked, mut confirming) = hold_swap(&mut cluster, entry);
+        let target = if changes_leader { 3 - leader - asked } else { leader };
+        let mut client = cluster.connect(target);
+        run_all(&mut client, "SELECT 15");
+        let mut administrator = cluster.connect(leader);
+        if changes_leader {
+            administrator.send(&["RAFT.TRANSFER_LEADER", &cluster.id(target).to_string()]).unwrap();
+        }
+        // A new leader gets it before it has looked for spare databases.
+        let begun = Instant::now();
+        while !client.run("SET own kept PX 900000").is_ok() {
+            assert!(begun.elapsed() < PATIENCE, "node {target} does not lead");
+        }
+        assert_eq!(client.run("KEYS *").text(), "own");
+        cluster.server(asked).resume();
+        let outcome = confirming.receive().unwrap();
+        assert!(outcome.is_error("ERR nothing was restored"), "{outcome}");
+        assert!(changes_leader || outcome.text().contains("a client has written"), "{outcome}");
+        cluster.wait_converged();
+        assert_eq!(client.run("GET own").text(), "kept");
+        assert!(client.run("PTTL own").integer() > 0);
+    }
 }
 
 #[test]

@@ -7,11 +7,12 @@ use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{evictions, info, timers, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::internals::notifications::{self, Notification};
 use crate::redis::sys::internals::symbols::is_connected;
 use crate::restore::door::{Door, Situation, Verdict, OWN};
-use crate::restore::stage::{Caller, Server, Stage};
+use crate::restore::stage::{seal, Caller, Dataset, Server, Stage, Watch, Written, SEAL_KEY};
 use crate::server::gate::Shows;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ use std::time::Duration;
 pub struct Restoring {
     stage: RefCell<Stage>,
     door: RefCell<Door>,
+    watch: RefCell<Watch>,
+    is_watching: Cell<bool>,
     /// A client without a user could send no long words. This one has no rights.
     user: OnceCell<Option<ModuleUser>>,
 }
@@ -32,7 +35,7 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 }
 
 fn step(ctx: &Ctx, state: &'static Admin, words: &[&[u8]]) -> Result<Vec<u8>, String> {
-    let (Restoring { stage, door, user }, serving, client) =
+    let (Restoring { stage, door, user, .. }, serving, client) =
         (&state.restoring, state.serving, ctx.client_id());
     let node = Situation {
         identity: &serving.bridge.identity().filter(|_| ctx.can_block()).ok_or(OWN)?,
@@ -49,10 +52,13 @@ fn step(ctx: &Ctx, state: &'static Admin, words: &[&[u8]]) -> Result<Vec<u8>, St
         }
         Verdict::Pass => {
             serving.gate.hold_caller(ctx, Shows::Anything, &[]);
+            if matches!(words, [b"BEGIN", _, b"swap", ..]) {
+                watch(state);
+            }
             let caller = Caller { client, epoch: serving.gate.epoch(), now_us: clock::now_us() };
             stage
                 .borrow_mut()
-                .step(&mut Local { ctx, serving }, caller, words)
+                .step(&mut Local::new(ctx, state), caller, words)
                 .map_err(|reason| format!("ERR {reason}"))
         }
     }
@@ -62,23 +68,70 @@ fn step(ctx: &Ctx, state: &'static Admin, words: &[&[u8]]) -> Result<Vec<u8>, St
 pub fn look(ctx: &Ctx, state: &'static Admin) {
     let (Restoring { stage, door, .. }, serving) = (&state.restoring, state.serving);
     door.borrow_mut().forget_closed(is_connected);
+    if notifications::are_on() {
+        watch(state); // a follower does not know of a swap before its first key
+    }
     if !serving.gate.leads() {
         stage.borrow_mut().forget();
     } else if serving.can_write()
         && stage.borrow().is_due(serving.gate.epoch(), clock::now_us(), is_connected)
     {
-        timers::after(ctx, Duration::ZERO, move |ctx| {
-            if serving.can_write() {
-                let (mut server, epoch) = (Local { ctx, serving }, serving.gate.epoch());
-                stage.borrow_mut().sweep_if_due(&mut server, epoch, clock::now_us(), is_connected);
-            }
-        });
+        sweep_in_this_turn(ctx, state);
     }
+}
+
+/// Called before the gate opens, as a client may write to a spare database of the last leader before that is swept.
+pub fn begin_leading(ctx: &Ctx, state: &'static Admin) {
+    if !Local::new(ctx, state).sealed().is_empty() {
+        watch(state);
+    }
+}
+
+/// After a client's write it tries again in each turn, as that may be of a script which is still running.
+fn sweep_in_this_turn(ctx: &Ctx, state: &'static Admin) {
+    let (Restoring { stage, watch, .. }, serving) = (&state.restoring, state.serving);
+    timers::after(ctx, Duration::ZERO, move |ctx| {
+        if serving.can_write() {
+            let (mut server, epoch) = (Local::new(ctx, state), serving.gate.epoch());
+            stage.borrow_mut().sweep_if_due(&mut server, epoch, clock::now_us(), is_connected);
+        } else if !serving.gate.leads() {
+            watch.borrow_mut().written.clear();
+        } else if !watch.borrow().written.is_empty() {
+            sweep_in_this_turn(ctx, state);
+        }
+    });
+}
+
+/// From now on the [`Watch`] sees each keyspace event.
+fn watch(state: &'static Admin) {
+    let Restoring { stage, watch, is_watching, .. } = &state.restoring;
+    if is_watching.replace(true) {
+        return;
+    }
+    notifications::hide(move |ctx, &Notification { database, event, key }| {
+        // The stage is borrowed while it writes.
+        let may_be_of_client = state.serving.gate.leads() && stage.try_borrow().is_ok();
+        let is_sealed = || ctx.string_of(database, SEAL_KEY) == Some(seal(database as u32));
+        let mut watch = watch.borrow_mut();
+        let was_untouched = watch.written.is_empty();
+        let is_hidden = watch.see((database as u32, event, key), may_be_of_client, is_sealed);
+        if was_untouched && !watch.written.is_empty() {
+            sweep_in_this_turn(ctx, state);
+        }
+        is_hidden
+    });
 }
 
 struct Local<'c> {
     ctx: &'c Ctx,
     serving: &'static Serving,
+    watch: &'static RefCell<Watch>,
+}
+
+impl<'c> Local<'c> {
+    fn new(ctx: &'c Ctx, state: &'static Admin) -> Self {
+        Local { ctx, serving: state.serving, watch: &state.restoring.watch }
+    }
 }
 
 impl Server for Local<'_> {
@@ -111,6 +164,10 @@ impl Server for Local<'_> {
 
     fn info(&self, section: &str, field: &str) -> Option<String> {
         info::field(self.ctx, section, field)
+    }
+
+    fn written(&self) -> Written {
+        std::mem::take(&mut self.watch.borrow_mut().written)
     }
 
     fn evictions(&self) -> u64 {

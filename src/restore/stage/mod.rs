@@ -10,11 +10,13 @@
 //! | `END id` | makes sure that the restore is not committed later, and says so in the log (U3) |
 //!
 //! A spare database holds the key [`SEAL_KEY`] while it is filled. So any later leader can tell it from the data of
-//! clients, and empties it.
+//! clients, and empties it. `watch.rs` hides its keys, and finds those that clients write there.
 
 mod server;
+mod watch;
 
 pub use server::Server;
+pub use watch::{Watch, Written};
 
 use super::ownership::{self, MAP_DATABASE, ONLY_FIRST_DATABASE};
 use super::plan::{Facts, DELETE_BYTES, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RESTORE_BYTES};
@@ -49,8 +51,8 @@ pub trait Dataset {
     fn scan(&mut self, database: u32, cursor: u64, pattern: &[u8]) -> Result<(u64, Vec<Vec<u8>>), String>;
     /// `FUNCTION DUMP`; empty on a server without that command.
     fn functions(&mut self) -> Vec<u8>;
-    /// The number of keys without a time to live.
-    fn lasting_keys(&mut self, database: u32) -> u64;
+    /// What clients have written to sealed databases since the last call.
+    fn take_written(&mut self) -> Written;
     fn evicted_keys(&mut self) -> u64;
     /// The databases that hold their seal.
     fn sealed(&mut self) -> Vec<u32>;
@@ -73,8 +75,8 @@ struct Begun {
     caller: Caller,
     id: String,
     pattern: Option<Vec<u8>>,
-    /// For each database of the past: its spare one, and the lasting keys that were put there.
-    spares: BTreeMap<u32, (u32, u64)>,
+    /// For each database of the past: its spare one.
+    spares: BTreeMap<u32, u32>,
     is_swap: bool,
     evicted_keys: u64,
     /// The records that are not written yet.
@@ -87,6 +89,8 @@ pub struct Stage {
     begun: Option<Begun>,
     /// The leadership in which the spare databases were last looked for.
     swept_epoch: u64,
+    /// The spare database by whose use a client has ended the last restore.
+    disturbed: Option<u32>,
 }
 
 /// The value of [`SEAL_KEY`] in a spare database. It names the database, so a copy elsewhere seals nothing.
@@ -109,6 +113,15 @@ fn put(data: &mut impl Dataset, database: u32, key: &[u8], dump: &[u8], expiry: 
     data.write(database, &[b"RESTORE", key, expiry.to_string().as_bytes(), dump, b"REPLACE", b"ABSTTL"])
 }
 
+fn empty(data: &mut impl Dataset, database: u32, written: &Written) -> Result<(), String> {
+    let mut kept = Vec::new();
+    for (_, key) in written.iter().filter(|(at, _)| *at == database) {
+        kept.extend(data.value(database, key)?.map(|value| (key, value)));
+    }
+    data.write(database, &[b"FLUSHDB", b"ASYNC"])?;
+    kept.iter().try_for_each(|(key, (dump, expiry))| put(data, database, key, dump, *expiry))
+}
+
 fn put_functions(data: &mut impl Dataset, functions: &[u8]) -> Result<(), String> {
     match functions.is_empty() || is_same(&data.functions(), functions) {
         true => Ok(()),
@@ -125,6 +138,7 @@ impl Stage {
         words: &[&[u8]],
     ) -> Result<Vec<u8>, String> {
         let parsed = |word: &[u8]| number::<u64>(word).ok_or(MALFORMED);
+        self.sweep_if_written(data, caller.epoch);
         match words {
             [b"FACTS"] => {
                 self.sweep_if_due(data, caller.epoch, caller.now_us, |_| true);
@@ -164,7 +178,7 @@ impl Stage {
                 let id = String::from_utf8_lossy(id);
                 self.begun.take_if(|begun| begun.id == id || begun.caller.epoch != caller.epoch);
                 if self.begun.is_none() {
-                    self.sweep(data, caller.epoch);
+                    self.sweep(data, caller.epoch, &Written::new());
                 }
                 data.log_deletion(&Receipt::abandoned(&id).key());
                 Ok(Vec::new())
@@ -189,8 +203,18 @@ impl Stage {
         now_us: u64,
         is_connected: impl Fn(u64) -> bool,
     ) {
+        self.sweep_if_written(data, epoch);
         if self.is_due(epoch, now_us, is_connected) {
-            self.sweep(data, epoch);
+            self.sweep(data, epoch, &Written::new());
+        }
+    }
+
+    /// U10. It comes before every other sweep, and before every step.
+    fn sweep_if_written(&mut self, data: &mut impl Dataset, epoch: u64) {
+        let written = data.take_written();
+        if let Some((database, _)) = written.first() {
+            self.disturbed = Some(*database);
+            self.sweep(data, epoch, &written);
         }
     }
 
@@ -199,13 +223,14 @@ impl Stage {
         *self = Stage::default();
     }
 
-    fn sweep(&mut self, data: &mut impl Dataset, epoch: u64) {
+    /// Empties the sealed databases of all but the `written` keys.
+    fn sweep(&mut self, data: &mut impl Dataset, epoch: u64, written: &Written) {
         (self.begun, self.swept_epoch) = (None, epoch);
         for database in data.sealed() {
-            match data.write(database, &[b"FLUSHDB", b"ASYNC"]) {
-                Ok(()) => log::warn!(
-                    "database {database} was emptied: it held a part of a restore that was abandoned"
-                ),
+            match empty(data, database, written) {
+                Ok(()) => {
+                    log::warn!("database {database} was emptied of a part of a restore that was abandoned")
+                }
                 Err(error) => {
                     log::error!("database {database} holds a part of a restore that was abandoned: {error}")
                 }
@@ -236,9 +261,10 @@ impl Stage {
             if facts.sizes.contains_key(&spare) || !facts.can_swap {
                 return Err(format!("database {spare} can no longer serve for a swap: plan again"));
             }
-            spares.insert(database, (spare, 1));
+            spares.insert(database, spare);
         }
-        for (spare, _) in spares.values() {
+        self.disturbed = None;
+        for spare in spares.values() {
             data.write(*spare, &[b"SET", SEAL_KEY, &seal(*spare)])?;
         }
         self.begun = Some(Begun {
@@ -263,12 +289,17 @@ impl Stage {
     ) -> Result<Vec<u8>, String> {
         let is_own =
             |begun: &&mut Begun| (begun.caller.client, begun.caller.epoch) == (caller.client, caller.epoch);
-        let begun = self.begun.as_mut().filter(is_own).ok_or("the leadership has changed meanwhile")?;
+        let begun = self.begun.as_mut().filter(is_own).ok_or_else(|| match self.disturbed {
+            Some(spare) => {
+                format!("a client has written to the spare database {spare}, and its keys stay: plan again")
+            }
+            None => "the leadership has changed meanwhile".into(),
+        })?;
         begun.caller = caller;
         begun
             .check_seals(data)
             .and_then(|()| work(begun, data))
-            .inspect_err(|_| self.sweep(data, caller.epoch))
+            .inspect_err(|_| self.sweep(data, caller.epoch, &Written::new()))
     }
 }
 
@@ -313,8 +344,8 @@ fn list(data: &mut impl Dataset, database: u32, cursor: u64, scope: &[u8]) -> Re
 impl Begun {
     fn check_seals(&self, data: &mut impl Dataset) -> Result<(), String> {
         let sealed = if self.is_swap { data.sealed() } else { Vec::new() };
-        match self.spares.values().find(|(spare, _)| !sealed.contains(spare)) {
-            Some((spare, _)) => Err(format!("a client has flushed or swapped the spare database {spare}")),
+        match self.spares.values().find(|spare| !sealed.contains(spare)) {
+            Some(spare) => Err(format!("a client has flushed or swapped the spare database {spare}")),
             None if self.is_swap && data.evicted_keys() != self.evicted_keys => {
                 Err("the leader has evicted keys meanwhile: raise maxmemory".into())
             }
@@ -333,10 +364,10 @@ impl Begun {
         }
         let (records, length) = Record::decode_all(&self.held)?;
         for Record { database, key, expiry, value } in records {
-            let (spare, lasting) = self.spares.get_mut(&database).ok_or(MALFORMED)?;
+            let spare = self.spares.get(&database).ok_or(MALFORMED)?;
             match data.write(*spare, &[b"RESTORE", key, expiry.to_string().as_bytes(), value, b"ABSTTL"]) {
-                Ok(()) => *lasting += u64::from(expiry == 0),
-                // `SCAN` may name a key twice. A key that a client has put there is found by the count.
+                Ok(()) => {}
+                // `SCAN` may name a key twice.
                 Err(error) if error.starts_with("BUSYKEY") => {}
                 Err(error) => return Err(refused(key, &error)),
             }
@@ -370,12 +401,7 @@ impl Begun {
     }
 
     fn swap(&self, data: &mut impl Dataset, facts: &Facts, functions: &[u8]) -> Result<String, String> {
-        if let Some((spare, _)) =
-            self.spares.values().find(|(spare, lasting)| data.lasting_keys(*spare) != *lasting)
-        {
-            return Err(format!("a client has written to the spare database {spare}"));
-        }
-        let is_spare = |database: &u32| self.spares.values().any(|(spare, _)| spare == database);
+        let is_spare = |database: &u32| self.spares.values().any(|spare| spare == database);
         let in_use: Vec<u32> = facts.sizes.keys().copied().filter(|database| !is_spare(database)).collect();
         let mut kept = Vec::new();
         for (database, key) in in_use.iter().flat_map(|database| once::KEYS.map(|key| (*database, key))) {
@@ -383,13 +409,13 @@ impl Begun {
         }
         put_functions(data, functions)?;
         // Nothing can fail from here on: the server has these commands, and has made these dumps.
-        for (database, (spare, _)) in &self.spares {
+        for (database, spare) in &self.spares {
             data.delete(*spare, &[SEAL_KEY]);
             data.write(0, &[b"SWAPDB", database.to_string().as_bytes(), spare.to_string().as_bytes()])?;
         }
         // A flush is also what tells tracking clients, which a swap does not.
         let emptied = in_use.iter().filter(|database| !self.spares.contains_key(database));
-        for database in emptied.chain(self.spares.values().map(|(spare, _)| spare)) {
+        for database in emptied.chain(self.spares.values()) {
             data.write(*database, &[b"FLUSHDB", b"ASYNC"])?;
         }
         for (database, key, (dump, expiry)) in &kept {

@@ -1,6 +1,6 @@
 //! The [`Dataset`] of a real server, as commands.
 
-use super::{seal, Dataset, Value, SEAL_KEY};
+use super::{seal, Dataset, Value, Written, SEAL_KEY};
 use crate::node::status::Status;
 use crate::restore::ownership::{map_in, MAP_DATABASE};
 use crate::restore::plan::Facts;
@@ -25,6 +25,8 @@ pub trait Server {
     /// Unlike a command, this counts no miss and sends no notification.
     fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>>;
     fn info(&self, section: &str, field: &str) -> Option<String>;
+    /// Empties [`Watch::written`](super::Watch::written).
+    fn written(&self) -> Written;
     /// A count that grows with each evicted key, and never falls.
     fn evictions(&self) -> u64;
     /// Replicates the `DEL` of a key without executing it.
@@ -114,11 +116,8 @@ impl<S: Server> Dataset for S {
         read(self, 0, &[b"FUNCTION", b"DUMP"]).ok().flatten().unwrap_or_default()
     }
 
-    fn lasting_keys(&mut self, database: u32) -> u64 {
-        let line = self.info("keyspace", &format!("db{database}")).unwrap_or_default();
-        let count =
-            |name| line.split(',').find_map(|part| part.strip_prefix(name)?.parse().ok()).unwrap_or(0u64);
-        count("keys=") - count("expires=")
+    fn take_written(&mut self) -> Written {
+        self.written()
     }
 
     fn evicted_keys(&mut self) -> u64 {

@@ -11,6 +11,7 @@ struct Model {
     fields: BTreeMap<[Vec<u8>; 2], Vec<u8>>,
     functions: Vec<u8>,
     evicted: u64,
+    written: Written,
     writes: usize,
     receipts: Vec<Receipt>,
 }
@@ -58,8 +59,8 @@ impl Dataset for Model {
         self.functions.clone()
     }
 
-    fn lasting_keys(&mut self, database: u32) -> u64 {
-        self.keys.iter().filter(|((found, _), (_, expiry))| *found == database && *expiry == 0).count() as u64
+    fn take_written(&mut self) -> Written {
+        std::mem::take(&mut self.written)
     }
 
     fn evicted_keys(&mut self) -> u64 {
@@ -250,9 +251,8 @@ fn a_restore_ends_with_its_connection_its_leadership_or_its_end() {
 #[test]
 fn a_spare_database_that_was_disturbed_is_not_swapped_in() {
     type Disturb = fn(&mut Model);
-    let cases: [(Disturb, &str); 3] = [
+    let cases: [(Disturb, &str); 2] = [
         (|data| data.evicted += 1, "evicted"),
-        (|data| data.write(15, &[b"SET", b"k", b"v"]).unwrap(), "has written"),
         (|data| data.write(14, &[b"FLUSHDB", b"SYNC"]).unwrap(), "has flushed"),
     ];
     for (disturb, reason) in cases {
@@ -260,6 +260,22 @@ fn a_spare_database_that_was_disturbed_is_not_swapped_in() {
         disturb(&mut scene.data);
         assert!(scene.commit(CALLER, b"").unwrap_err().contains(reason));
         scene.assert_unchanged();
+    }
+}
+
+#[test]
+fn write_of_a_client_ends_a_swap_and_stays() {
+    let ends: [&dyn Fn(&mut Scene); 3] =
+        [&|_| {}, &|scene| scene.stage.sweep_if_due(&mut scene.data, 1, 0, |_| true), &|scene| {
+            drop(scene.run(CALLER, "END 7"))
+        }];
+    for end in ends {
+        let mut scene = Scene::staged(SWAP, &model(&PAST));
+        scene.data.keys.extend(model(&["15 k v", "15 a2 v"]).keys);
+        scene.data.written = ["k", "a2", "deleted"].map(|key| (15, key.into())).into();
+        end(&mut scene);
+        assert!(scene.commit(CALLER, b"").unwrap_err().contains("has written to the spare database 15"));
+        assert_eq!(scene.data.keys, model(&[&NOW[..], &["15 k v", "15 a2 v"]].concat()).keys);
     }
 }
 
