@@ -31,7 +31,7 @@ pub enum JoinError {
     Timeout { address: String, timeout: Duration },
     #[error("{address} does not speak RESP: {source}")]
     Protocol { address: String, source: RespError },
-    #[error("{address} refused the credentials: {error}; check raft.cluster-user and raft.cluster-password")]
+    #[error("{address} refused the credentials: {error}; check raft.cluster-user and raft.cluster-password. Blanks in a password file count")]
     Credentials { address: String, error: String },
     #[error("{address} is redirecting in a loop, or to an invalid address: {error}")]
     Redirect { address: String, error: String },
