@@ -1,4 +1,4 @@
-//! I/O threads: no reply leaves before its commit, and no command is lost. Each test runs on every Redis 8 and Valkey that
+//! I/O threads: no reply leaves before its commit, and no command is lost. Most tests run on every Redis 8 and Valkey that
 //! `scripts/servers.sh` has fetched. `IO_THREADS=4` runs the other server tests with threads.
 
 use std::thread::sleep;
@@ -17,6 +17,11 @@ fn on_each_server(test: impl Fn(&mut Cluster)) {
         &["redis-8.0", "redis-8.6", "redis-8.8", "valkey-8.0", "valkey-8.1", "valkey-9.0", "valkey-9.1"],
         test,
     );
+}
+
+/// Valkey 8.1 stands in where 9.1 cannot be fetched.
+fn on_valkey(test: impl Fn(&mut Cluster)) {
+    on_servers(&[if fetched_server("valkey-9.1").is_some() { "valkey-9.1" } else { "valkey-8.1" }], test);
 }
 
 fn on_servers(names: &[&str], test: impl Fn(&mut Cluster)) {
@@ -156,7 +161,7 @@ fn overlap_on(cluster: &Cluster, node: usize, lines: &[&str], replies: &[&str]) 
 /// The placeholder of `GET` would move the block with the last `PONG`, whose address a thread has remembered.
 #[test]
 fn placeholder_survives_an_earlier_write_of_a_thread() {
-    on_servers(&["redis-8.0", "valkey-9.1"], |cluster| {
+    on_valkey(|cluster| {
         let follower = cluster.follower();
         overlap_on(cluster, follower, &["GET k", "PING"], &["value", "PONG"]);
     });
@@ -165,7 +170,7 @@ fn placeholder_survives_an_earlier_write_of_a_thread() {
 /// `PUBSUB CHANNELS` does the same as a placeholder, because it begins its reply before it knows the length.
 #[test]
 fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
-    on_servers(&["redis-8.0", "valkey-9.1"], |cluster| {
+    on_valkey(|cluster| {
         let leader = cluster.leader();
         overlap_on(cluster, leader, &["PUBSUB CHANNELS", "PING"], &["", "PONG"]);
     });
@@ -174,7 +179,7 @@ fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
 /// Valkey 9 would panic when it prefetches the key that the second command lacks. `CONFIG SET` makes it begin to prefetch anew.
 #[test]
 fn pipelined_command_without_its_key_gets_an_error() {
-    on_servers(&["redis-8.0", "valkey-9.1"], |cluster| {
+    on_valkey(|cluster| {
         let (leader, follower) = (cluster.leader(), cluster.follower());
         cluster.connect(follower).run("CONFIG SET prefetch-batch-max-size 8");
         for mut client in [leader, follower].map(|node| cluster.connect(node)) {

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::Arc;
 
 use cluster::{
-    encode, fetched_server, seconds, serial, wait_for, Cluster, Connection, Options, CALM, PATIENCE,
+    encode, fetched_server, is_native, seconds, serial, wait_for, Cluster, Connection, Options, CALM,
+    PATIENCE,
 };
 
 fn start() -> Cluster {
@@ -65,11 +66,14 @@ fn pipeline_goes_on_after_a_pause() {
     let mut cluster = start();
     let leader = cluster.leader();
     let mut observer = cluster.connect(leader);
-    assert!(observer.run("CLIENT PAUSE 600000 WRITE").is_ok());
-    let mut client = Split::begin(cluster.connect(leader), &["INCR n"]);
-    client.complete(&mut observer);
-    assert!(observer.run("CLIENT UNPAUSE").is_ok());
-    client.expect(&["1"]);
+    let is_paused = observer.run("CLIENT PAUSE 600000 WRITE").is_ok();
+    assert_eq!(is_paused, is_native(&mut observer), "only Redis 7.0 refuses a pause");
+    if is_paused {
+        let mut client = Split::begin(cluster.connect(leader), &["INCR n"]);
+        client.complete(&mut observer);
+        assert!(observer.run("CLIENT UNPAUSE").is_ok());
+        client.expect(&["1"]);
+    }
 }
 
 /// The pipeline waits again at each read.
