@@ -2,6 +2,7 @@
 //! come from the list at the end of this file. Module arguments and `CONFIG` both work from [`SETTINGS`].
 
 mod field;
+pub mod overrides;
 pub mod password_file;
 mod setting;
 mod units;
@@ -77,6 +78,8 @@ pub enum SettingsError {
     BootstrapTooSmall { bootstrap: u64, seeds: u64, least: u64 },
     #[error("{duty} and {other} exclude each other: {why}")]
     AgainstDuty { duty: &'static str, other: &'static str, why: &'static str },
+    #[error("override-config: '{pair}' is not allowed: {why}")]
+    Override { pair: String, why: &'static str },
 }
 
 impl Settings {
@@ -193,6 +196,16 @@ impl Settings {
         })
     }
 
+    fn validate_timeouts(&self) -> Result<(), SettingsError> {
+        if self.election_timeout_ms <= self.request_timeout_ms.saturating_mul(2) {
+            return Err(SettingsError::ElectionTimeoutTooShort {
+                election_timeout_ms: self.election_timeout_ms,
+                request_timeout_ms: self.request_timeout_ms,
+            });
+        }
+        Ok(())
+    }
+
     /// Checks that the values are valid together.
     pub fn validate(&self) -> Result<(), SettingsError> {
         for setting in SETTINGS {
@@ -208,12 +221,8 @@ impl Settings {
             return Err(SettingsError::IdInMemory { id: self.id });
         }
         self.validate_duty()?;
-        if self.election_timeout_ms <= self.request_timeout_ms.saturating_mul(2) {
-            return Err(SettingsError::ElectionTimeoutTooShort {
-                election_timeout_ms: self.election_timeout_ms,
-                request_timeout_ms: self.request_timeout_ms,
-            });
-        }
+        self.validate_timeouts()?;
+        self.validate_overrides()?;
         let (bootstrap, seeds) = (self.bootstrap, address::list(&self.seeds).len() as u64);
         // A node whose log is in memory forgets its cluster at a restart, so a majority of fresh seeds proves nothing.
         let least = if self.persist { seeds / 2 + 1 } else { seeds };
@@ -491,6 +500,8 @@ settings! {
     ignored_commands: String, "ignored-commands", text("", Syntax::Any);
     /// Whether the users and the settings of `shared::SETTINGS` belong to the cluster.
     share_config: bool, "share-config", switch(false);
+    /// Values that this node uses in place of the shared ones, as `name=value` pairs.
+    override_config: String, "override-config", text("", Syntax::Any);
     /// A user that this node keeps as its own files define it, although users are shared; empty = none.
     local_user: String, "local-user", text("", Syntax::OptionalWord), immutable;
     /// User of the connection that asks to join.

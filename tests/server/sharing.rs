@@ -1,5 +1,7 @@
 //! Users and settings that belong to the cluster, and nodes that differ in their own.
 
+mod settings;
+
 use cluster::damage::raftlog_tool;
 use cluster::{
     fetched_server, is_native, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup,

@@ -20,6 +20,9 @@ pub const USERS: &str = "users";
 pub const AS_SHARED: &str = "(as shared)";
 /// In place of a value: the server has not.
 pub const NOT_AS_SHARED: &str = "(not as shared)";
+/// In place of a value: an administrator has given this node another one than the log. Such a node is not outvoted, as
+/// the others may be unable to lead with the shared value.
+pub const OVERRIDDEN: &str = "(overridden)";
 /// In place of a value: the server has many users, and has not read them all yet.
 pub const BEING_READ: &str = "(being read)";
 
@@ -59,6 +62,7 @@ pub fn differences(party: &Party, all: &[Party]) -> Vec<Difference> {
         let (usual, is_outvoted) = match value.as_str() {
             AS_SHARED | BEING_READ => return None,
             NOT_AS_SHARED => (AS_SHARED, true),
+            OVERRIDDEN => (AS_SHARED, false),
             _ => {
                 let usual = usual(name, all).filter(|usual| usual != value)?;
                 (usual, support(name, usual, all) > support(name, value, all))
@@ -85,7 +89,7 @@ pub fn has_majority(party: &Party, all: &[Party], voters: usize) -> bool {
 fn usual<'a>(name: &str, all: &'a [Party]) -> Option<&'a str> {
     let voters = all.iter().filter(|party| party.votes);
     let values = voters.filter_map(|party| Some((party, party.profile.values.get(name)?.as_str())));
-    let own = values.filter(|(_, value)| ![AS_SHARED, NOT_AS_SHARED, BEING_READ].contains(value));
+    let own = values.filter(|(_, value)| ![AS_SHARED, NOT_AS_SHARED, OVERRIDDEN, BEING_READ].contains(value));
     own.max_by_key(|(party, value)| (support(name, value, all), party.leads, std::cmp::Reverse(party.id)))
         .map(|(_, value)| value)
 }
@@ -107,6 +111,7 @@ mod tests {
             let value = match &node[..1] {
                 "S" => AS_SHARED,
                 "N" => NOT_AS_SHARED,
+                "O" => OVERRIDDEN,
                 "R" => BEING_READ,
                 value => value,
             };
@@ -141,6 +146,7 @@ mod tests {
             ("a* b+", "<="),
             ("a b? b?", "=<<"),
             ("S N N", "=<<"),
+            ("S O O", "=~~"),
             ("S a S", "==="),
             ("R a R", "==="),
         ] {

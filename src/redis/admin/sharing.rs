@@ -12,7 +12,7 @@ use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, info, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::resp::Reply;
-use crate::server::sharing::{self, spreading, Census, Circumstances, Local, Server, Survey};
+use crate::server::sharing::{self, mistakes, spreading, Census, Circumstances, Local, Server, Survey};
 use std::cell::{Ref, RefCell};
 use std::ffi::CStr;
 use std::time::Duration;
@@ -219,7 +219,10 @@ impl Sharing {
     fn edit(&self, ctx: &Ctx, command: &[&Str]) -> Result<Edit, String> {
         if !command[1].is("load") {
             let is_new = |name: &[u8]| User::named(OwnedStr::new(name)).is_none();
-            return sharing::edit(&bytes(command), ctx.opens_channels(), is_new);
+            let edit = sharing::edit(&bytes(command), ctx.opens_channels(), is_new)?;
+            let shared = |name: &str| self.local.borrow().state().settings.get(name).cloned();
+            mistakes::check(&edit.items.settings, |name| shared(name).or_else(|| ctx.setting(name)))?;
+            return Ok(edit);
         }
         let path =
             ctx.setting("aclfile").filter(|path| !path.is_empty()).ok_or("this server has no aclfile")?;

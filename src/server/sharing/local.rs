@@ -3,8 +3,9 @@
 //! A server that refuses a user's rules gets that user without any right: leaving a rule out might grant too much.
 
 use super::{Census, Server};
+use crate::node::settings::overrides::{self, OVERRIDES};
 use crate::node::settings::{Setting, Settings};
-use crate::node::shared::profile::{Values, AS_SHARED, COMPARED, NOT_AS_SHARED, USERS};
+use crate::node::shared::profile::{Values, AS_SHARED, COMPARED, NOT_AS_SHARED, OVERRIDDEN, USERS};
 use crate::node::shared::{rules, Change, Edit, Items, Scope, State, Warrant, Word, SETTINGS, SWITCH};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -124,6 +125,13 @@ impl Local {
 
     /// With `tells`, a value that gives way is logged, as it is from this server's own files.
     fn apply_settings(&mut self, server: &impl Server, settings: &BTreeMap<String, String>, tells: bool) {
+        let (mut settings, overridden) = (settings.clone(), overridden(server));
+        for (name, value) in &mut settings {
+            if let Some(own) = overridden.get(name) {
+                log::warn!("{name} is '{own}' on this node ({OVERRIDES}), and '{value}' in the cluster");
+                value.clone_from(own);
+            }
+        }
         let before = read(server, settings.keys().map(String::as_str));
         let changed = settings.iter().filter(|(name, value)| before.get(*name) != Some(value));
         self.refused_settings.retain(|name| !settings.contains_key(name));
@@ -136,7 +144,8 @@ impl Local {
                 }
             }
         }
-        for (name, now) in read(server, changed.filter(|_| tells).map(|(name, _)| name.as_str())) {
+        let told = changed.filter(|(name, _)| tells && !overridden.contains_key(*name));
+        for (name, now) in read(server, told.map(|(name, _)| name.as_str())) {
             if let Some(own) = before.get(&name).filter(|own| **own != now) {
                 log::warn!("{name} is '{now}' as in the cluster, not '{own}' as here before: change it by CONFIG SET");
             }
@@ -161,7 +170,9 @@ impl Local {
         }
         // The module's own settings would take effect at once, on the other thread.
         let (mut tried, mut of_server) = (own.clone(), BTreeMap::new());
-        for (name, value) in &items.settings {
+        // The new values must fit those of the cluster, which this node may have overridden.
+        let shared = self.state.settings.iter().filter(|(name, _)| name.starts_with("raft."));
+        for (name, value) in shared.chain(&items.settings) {
             match name.strip_prefix("raft.").and_then(Setting::find) {
                 Some(setting) => {
                     let written = setting.parse(value).and_then(|value| setting.write(&mut tried, value));
@@ -199,6 +210,8 @@ impl Local {
             read(server, COMPARED.into_iter().filter(|name| !self.state.settings.contains_key(*name)));
         let shared = COMPARED.into_iter().filter(|name| self.state.settings.contains_key(*name));
         values.extend(shared.map(|name| (name.into(), AS_SHARED.into())));
+        let own = overridden(server).into_keys().filter(|name| self.state.settings.contains_key(name));
+        values.extend(own.map(|name| (name, OVERRIDDEN.into())));
         values.extend(self.refused_settings.iter().map(|name| (name.clone(), NOT_AS_SHARED.into())));
         values
     }
@@ -209,6 +222,11 @@ impl Local {
         let own = format!("'{}'", self.own_user.as_deref().unwrap_or_default().escape_ascii());
         [(USERS.into(), shared.into()), (format!("{USERS} of the node"), own)].into()
     }
+}
+
+/// The values that this node uses in place of the shared ones.
+fn overridden(server: &impl Server) -> BTreeMap<String, String> {
+    server.setting(OVERRIDES).and_then(|text| overrides::parse(&text).ok()).unwrap_or_default()
 }
 
 fn set_user(server: &impl Server, name: &[u8], rules: &[Word], last: &[&str]) -> Result<(), String> {

@@ -4,6 +4,7 @@ mod census;
 mod commands;
 pub mod gossip;
 mod local;
+pub mod mistakes;
 pub mod rights;
 pub mod spreading;
 mod survey;

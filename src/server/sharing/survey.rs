@@ -2,6 +2,7 @@
 
 use super::{Census, Local, Server};
 use crate::node::server::Server as Release;
+use crate::node::settings::overrides::OVERRIDES;
 use crate::node::shared::profile::{Values, BEING_READ, COMPARED, USERS};
 use crate::node::shared::{Edit, Word, SETTINGS};
 use std::collections::BTreeSet;
@@ -52,7 +53,7 @@ impl Survey {
     }
 
     pub fn note_setting(&mut self, name: &str) {
-        self.are_settings_stale |= SETTINGS.contains(&name) || COMPARED.contains(&name);
+        self.are_settings_stale |= SETTINGS.contains(&name) || COMPARED.contains(&name) || name == OVERRIDES;
         self.stale_users.extend((name == "requirepass").then(|| b"default".to_vec()));
     }
 
