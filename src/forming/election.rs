@@ -21,6 +21,13 @@ const NO_BOOTSTRAP: &str =
     "no seed is a member of a cluster, and raft.bootstrap is 0. For a new cluster, run RAFT.CLUSTER \
      INIT on one seed. If the cluster exists, check dir, raft.log-filename and the mounts";
 
+impl Step {
+    /// Whether every seed has said that it is in no cluster, and none will found one by itself.
+    pub fn awaits_init(&self) -> bool {
+        matches!(self, Step::Wait(reason) if reason == NO_BOOTSTRAP)
+    }
+}
+
 pub fn next_step(own: &Standing, bootstrap: usize, answers: &Answers) -> Step {
     let (mut members, mut clusters, mut fresh, mut obstacles) =
         (Vec::new(), BTreeSet::new(), Vec::new(), Vec::new());

@@ -165,7 +165,7 @@ impl Node {
         let mut needs = Needs::default();
         let memberships = memberships.map(read).inspect(|entry| needs.saw(entry.index, &entry.payload));
         let mut ledger = Ledger::new(start.snapshot.as_ref(), memberships);
-        ledger.start(world.bridge());
+        ledger.start(world.bridge(), start.settings.share_config);
         let snapshots = Snapshots::new(start.snapshot);
         let restored = Restored {
             term: start.hard_state.term,
@@ -386,8 +386,9 @@ impl Node {
         self.pump_load(world);
         self.pump_feed(world)?;
         self.pump_follower_reads(world)?;
-        // After the read indexes, which readers wait for (E2).
+        // After the read indexes, which readers (E2) and logins (N16) wait for.
         self.pump_readers(world)?;
+        self.confirm_logins(world);
 
         // No snapshot is made while one is being received, so a finished or useless reception ends first. The server forks
         // for one thing at a time, and a snapshot takes precedence over a digest.

@@ -4,7 +4,7 @@ use crate::halt;
 use crate::node::bridge::{ToLinks, ToMain, ToRuntime};
 use crate::node::settings::Settings;
 use crate::redis::acl;
-use crate::redis::admin::{group_users, restoring, tickets};
+use crate::redis::admin::{group_users, logins, restoring, tickets};
 use crate::redis::clients::{forwarding, guests, listeners, send_away, slots};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
@@ -36,11 +36,15 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             state.admin.sharing.look(ctx, state.admin);
             restoring::look(ctx, state.admin);
         }
+        Event::Connected(client) => logins::connected(state.serving, client),
         Event::Disconnected(client) => {
             state.serving.forget(client);
             state.admin.readers.forget(&state.serving.bridge, client);
         }
-        Event::Loading => slots::doubt(state.serving),
+        Event::Loading => {
+            state.admin.sharing.begin(ctx, state.admin);
+            slots::doubt(state.serving);
+        }
         Event::ModulesChanged => {
             // With the old table the new module's commands would pass as unknown ones.
             let table = command_table::read(ctx, &module_settings::current())
@@ -99,7 +103,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Empty { load, is_long } => roles.load(&mut host, load, is_long),
         ToMain::Retire => {
             roles.retire(&mut host);
-            state.admin.sharing.leave();
+            state.admin.sharing.leave(state.admin);
         }
         ToMain::Sharing(message) => state.admin.sharing.handle(ctx, state.admin, message),
         ToMain::Snapshot { epoch, attempt, file } => state.admin.saver.ask(epoch, attempt, file),
@@ -108,7 +112,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Unseal => roles.unseal(&mut host),
         ToMain::Outage { epoch, refuses_writes } => state.serving.gate.set_outage(epoch, refuses_writes),
         ToMain::LeaderChanged => {
-            state.admin.sharing.tell_values(state.admin);
+            state.admin.sharing.leader_changed(state.admin);
             state.views.sentinel.leader_changed(ctx, state.serving);
             let status = state.serving.bridge.status();
             if crate::server::routing::leader_elsewhere(&status).is_some() {
@@ -150,6 +154,7 @@ fn begin_turn(ctx: &Ctx, state: &'static MainThread) {
 fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     let serving = state.serving;
     state.admin.sharing.begin(ctx, state.admin);
+    logins::ask(serving);
     serving.pause.end_turn(ctx, &serving.gate);
     sender::learn_from_silence();
     unparsed_input::end_turn();

@@ -1,5 +1,6 @@
 //! Users and settings that belong to the cluster, and nodes that differ in their own.
 
+mod logins;
 mod settings;
 
 use cluster::damage::raftlog_tool;
@@ -126,6 +127,8 @@ fn a_deleted_user_gets_nothing_done_at_a_follower_that_lags() {
         ("kept", "ACL SETUSER further"),
     ]
     .map(|(user, line)| (log_in(cluster.server_at(2), &format!("{user} secret")).unwrap(), line));
+    // This confirms the logins before it.
+    ok(&mut log_in(cluster.server_at(2), "kept secret").unwrap(), "ACL SETUSER kept");
 
     // Node 2 hears nothing from the leader, and can still ask it.
     cluster.proxy().set(cluster.id(0), cluster.id(2), Fault::Cut);
@@ -182,6 +185,14 @@ fn a_deleted_user_gets_no_data_and_no_message_through_a_follower_that_lags() {
     ok(&mut replica, "AUTH gone secret");
     assert_eq!(subscriber.run("SUBSCRIBE news"), listener.run("SUBSCRIBE news"));
 
+    let lines = [
+        "RAFT.DEBUG EXEC GET k",
+        "CONFIG SET raft.ignored-commands get",
+        "RAFT.RESTORE STATUS",
+        &confirmation,
+    ];
+    let logins = lines.map(|line| (user("gone"), line));
+
     // Node 2 hears nothing from the leader, misses no heartbeat, and can still ask it.
     ok(&mut at_follower, "CONFIG SET raft.election-timeout 60000 raft.request-timeout 20000");
     cluster.proxy().set(cluster.id(0), cluster.id(2), Fault::Cut);
@@ -191,13 +202,7 @@ fn a_deleted_user_gets_no_data_and_no_message_through_a_follower_that_lags() {
     refused(&mut kept, "PUBLISH c forged", "NOPERM");
     assert_eq!(kept.run("PUBLISH news later").integer(), 0);
     let mut waiting = vec![subscriber];
-    for line in [
-        "RAFT.DEBUG EXEC GET k",
-        "CONFIG SET raft.ignored-commands get",
-        "RAFT.RESTORE STATUS",
-        &confirmation,
-    ] {
-        let mut connection = user("gone");
+    for (mut connection, line) in logins {
         connection.send(&line.split(' ').collect::<Vec<_>>()).unwrap();
         cluster.wait_blocked(2, waiting.len());
         waiting.push(connection);

@@ -21,6 +21,10 @@ pub enum ToServer {
     Check(Check, Items),
     /// Answer `Begin`.
     Describe,
+    /// The answer to this `Confirm` and all earlier ones.
+    Confirmed(u64),
+    /// Another member has the cluster's users in a version that this server lacks.
+    Expect,
 }
 
 #[derive(Debug)]
@@ -29,6 +33,8 @@ pub enum FromServer {
     Applied,
     /// With the server's error, if it refuses.
     Checked(Check, Option<String>),
+    /// Answer `Confirmed` behind every change that is committed now, wherever.
+    Confirm(u64),
     /// The server's own users and settings.
     Begin(Edit),
     /// The values that are compared among nodes have changed, or the node may not know them.

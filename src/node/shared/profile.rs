@@ -39,6 +39,12 @@ pub struct Profile {
     pub values: Values,
 }
 
+impl Profile {
+    pub fn has_shared_users(&self) -> bool {
+        self.values.get(USERS).is_some_and(|it| [AS_SHARED, NOT_AS_SHARED].contains(&it.as_str()))
+    }
+}
+
 /// One member, as the comparison sees it.
 pub struct Party<'a> {
     pub id: NodeId,

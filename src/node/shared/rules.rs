@@ -86,6 +86,21 @@ fn hashed(sign: u8, password: &[u8]) -> Word {
     [sign].into_iter().chain(digits).collect()
 }
 
+/// The rule that gives a user this password.
+pub fn of_password(password: &[u8]) -> Word {
+    hashed(b'#', password)
+}
+
+/// Whether a user with these rules is enabled.
+pub fn is_on(rules: &[Word]) -> bool {
+    shortest(rules).iter().any(|rule| part(rule) == Part::Switch)
+}
+
+/// Whether a user with these rules needs no password, or has one of those that [`of_password`] has hashed.
+pub fn accepts(rules: &[Word], passwords: &[&Word]) -> bool {
+    shortest(rules).iter().any(|rule| rule.eq_ignore_ascii_case(b"nopass") || passwords.contains(&rule))
+}
+
 /// The part of a user that a rule is about.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {

@@ -55,6 +55,11 @@ impl State {
         self.deployment.as_deref() == Some(deployment)
     }
 
+    /// Whether this group has taken the deployment's users, or a change of `default`, from a copy.
+    pub fn has_users_of_another_group(&self) -> bool {
+        self.stamps.get(DEFAULT).is_some_and(|stamp| stamp.copied > 0)
+    }
+
     fn rank(&self, name: &[u8]) -> Rank<'_> {
         rank(self.stamps.get(name), self.users.get(name))
     }

@@ -85,9 +85,20 @@ impl Node {
     pub(super) fn on_profile(&mut self, from: NodeId, profile: Profile) {
         let differences = &mut self.sharing.differences;
         let before = differences.of_peers.insert(from, profile.clone());
+        if before.is_none() {
+            differences.tell_again(); // a node that joins waits for it
+        }
         if before.is_none_or(|it| (it.has_majority, it.values) != (profile.has_majority, profile.values)) {
             differences.look_at_us = 0;
         }
+    }
+
+    /// Whether this node's server can tell if its users are to be the cluster's. A leader says so in its profile.
+    pub(crate) fn knows_of_sharing<W: World>(&self, world: &W) -> bool {
+        let is_earlier_release = |leader| world.peer_version(leader) < kinds::since(kinds::CONFIG_PROFILE);
+        let has_told = |leader| self.sharing.differences.of_peers.contains_key(&leader);
+        self.settings.share_config
+            || self.raft.leader().is_some_and(|it| has_told(it) || is_earlier_release(it))
     }
 
     pub(super) fn pump_differences<W: World>(&mut self, world: &mut W) {

@@ -4,16 +4,36 @@
 //! the whole log, so that a restart brings no deleted user back. A leader logs a change only when the previous one is
 //! committed, so at most the last one is taken back.
 //!
+//! A node that has just started or joined then *catches up* with the first commit index that it hears of, and gives its
+//! server the changes up to there in one step. Replayed one by one, they would let former passwords in for a moment, and
+//! end the connections of users that were created later.
+//!
 //! A snapshot holds the committed state at the time it was kept, which may be ahead of its entry. Versions tell which
 //! changes of the log it has already.
 
 use crate::consensus::Index;
 use crate::log::Entry;
 use crate::node::bridge::{Bridge, ToMain};
-use crate::node::shared::{Change, State, ToServer};
+use crate::node::shared::{Change, State, ToServer, SWITCH};
 use crate::snapshot::About;
 use std::collections::VecDeque;
 use std::sync::Arc;
+
+/// The committed changes that the server has not been told.
+#[derive(Default)]
+enum Withheld {
+    #[default]
+    Nothing,
+    One(Arc<Change>),
+    Several,
+}
+
+struct CatchUp {
+    /// The first commit index that a leader has named, or 0.
+    goal: Index,
+    /// The server has its own users, and the cluster probably has others.
+    expects_users: bool,
+}
 
 #[derive(Default)]
 pub struct Ledger {
@@ -25,6 +45,9 @@ pub struct Ledger {
     /// The versions of those that it has not answered, and of the last one that it has.
     unanswered: VecDeque<u64>,
     applied: u64,
+    catch_up: Option<CatchUp>,
+    /// Invariant: `Nothing` unless the node catches up.
+    withheld: Withheld,
 }
 
 impl Ledger {
@@ -53,13 +76,40 @@ impl Ledger {
         state
     }
 
-    pub(crate) fn start(&mut self, bridge: &Bridge) {
+    /// `is_wished` is this node's `raft.share-config`.
+    pub(crate) fn start(&mut self, bridge: &Bridge, is_wished: bool) {
         self.latest().into_iter().for_each(|whole| self.tell(bridge, whole.into()));
+        self.catch_up = Some(CatchUp { goal: 0, expects_users: is_wished && self.told == 0 });
     }
 
-    /// Whether the server has every change that it was told (N13).
+    /// Whether the catch-up can end. `leader_commit` is from the last message of a leader.
+    pub(super) fn has_caught_up(&mut self, commit: Index, leader_commit: Index) -> bool {
+        let Some(CatchUp { goal, .. }) = &mut self.catch_up else { return false };
+        if *goal == 0 {
+            *goal = leader_commit;
+        }
+        (1..=commit).contains(goal)
+    }
+
+    pub(super) fn end_catch_up(&mut self, bridge: &Bridge) {
+        self.catch_up = None;
+        self.tell_withheld(bridge);
+    }
+
+    /// Whether the server has every change that is known to be committed (N13).
     pub(crate) fn is_applied(&self) -> bool {
         self.unanswered.is_empty()
+            && matches!(self.withheld, Withheld::Nothing)
+            && !self.catch_up.as_ref().is_some_and(|it| it.expects_users)
+    }
+
+    /// Whether the server was told the changes of all entries up to `index`, which is committed.
+    pub(super) fn has_told_through(&self, index: Index) -> bool {
+        matches!(self.withheld, Withheld::Nothing) && self.pending.front().is_none_or(|(at, _)| *at > index)
+    }
+
+    pub(super) fn told(&self) -> u64 {
+        self.told
     }
 
     pub(super) fn applied(&self) -> u64 {
@@ -87,6 +137,9 @@ impl Ledger {
     pub(super) fn commit_next(&mut self, bridge: &Bridge, commit: Index) -> Option<Arc<Change>> {
         self.pending.front().filter(|(index, _)| *index <= commit)?;
         let (index, change) = self.pending.pop_front()?;
+        if change.items.settings.get(SWITCH).is_some_and(|it| it == "no") {
+            self.tell_withheld(bridge); // the server keeps the last users that were shared
+        }
         let version = self.committed.version;
         if change.version > version {
             // The first change of a restored cluster goes on from the backup's version.
@@ -97,7 +150,7 @@ impl Ledger {
             self.committed.apply(&change);
         }
         if change.version > self.told {
-            self.tell(bridge, change.clone());
+            self.tell_committed(bridge, change.clone());
         }
         Some(change)
     }
@@ -121,12 +174,30 @@ impl Ledger {
         self.committed.apply(&whole);
         // What the server was told at the start may be another change of this version.
         if whole.version >= self.told {
-            self.tell(bridge, whole.into());
+            self.tell_committed(bridge, whole.into());
         }
         true
     }
 
+    fn tell_committed(&mut self, bridge: &Bridge, change: Arc<Change>) {
+        match self.withheld {
+            _ if self.catch_up.is_none() => self.tell(bridge, change),
+            Withheld::Nothing => self.withheld = Withheld::One(change),
+            _ => self.withheld = Withheld::Several,
+        }
+    }
+
+    fn tell_withheld(&mut self, bridge: &Bridge) {
+        match std::mem::take(&mut self.withheld) {
+            Withheld::Nothing => {}
+            Withheld::One(change) => self.tell(bridge, change),
+            Withheld::Several => self.tell(bridge, self.committed.whole().into()),
+        }
+    }
+
+    /// `change` must lead to a state that has everything that was withheld.
     fn tell(&mut self, bridge: &Bridge, change: Arc<Change>) {
+        self.withheld = Withheld::Nothing;
         self.told = change.version;
         self.unanswered.push_back(change.version);
         bridge.tell_main(ToMain::Sharing(ToServer::Apply(change)));

@@ -16,8 +16,11 @@
 //!   So nobody gets at data with a right whose loss has been answered, whichever node lags.
 //! * N14 A request of a user makes a change only if the rights that its node has checked are those which the user has in
 //!   the version before that change (`shared/warrant.rs`).
+//! * N16 A login is confirmed only when the local server has been told every change that was committed before it
+//!   (`confirming.rs`).
 
 mod asking;
+mod confirming;
 mod deciding;
 mod differences;
 mod ledger;
@@ -29,7 +32,7 @@ use super::frames::{Frame, SharingFrame};
 use super::shared::profile::COMPARED;
 use super::shared::{Check, FromServer, ToServer};
 use super::{Fatal, Node, World};
-use crate::consensus::NodeId;
+use crate::consensus::{NodeId, Role};
 use asking::Asking;
 use deciding::Deciding;
 use differences::Differences;
@@ -41,6 +44,7 @@ pub(super) struct Sharing {
     pub ledger: Ledger,
     pub asking: Asking,
     deciding: Deciding,
+    questions: confirming::Questions,
     pub differences: Differences,
 }
 
@@ -51,6 +55,7 @@ impl Sharing {
             ledger,
             asking: Asking::new(nonce),
             deciding: Deciding::default(),
+            questions: Default::default(),
             differences: Differences::default(),
         }
     }
@@ -59,6 +64,7 @@ impl Sharing {
 impl Node {
     /// Nothing here needs a deadline: the watchdog brings a turn twice a second, which suffices for repetitions.
     pub(super) fn pump_sharing<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+        self.sharing_committed(world);
         self.pump_differences(world);
         self.pump_asking(world);
         // A leader's own request is answered, and its next one taken, in the same turn.
@@ -70,9 +76,16 @@ impl Node {
 
     /// The entries up to `self.committed` are committed.
     pub(super) fn sharing_committed<W: World>(&mut self, world: &W) {
+        self.confirm_logins(world);
         while let Some(change) = self.sharing.ledger.commit_next(world.bridge(), self.committed) {
             self.sharing.asking.saw(&change);
             self.reports.touch();
+            self.confirm_logins(world);
+        }
+        let leads = self.raft.role() == Role::Leader;
+        if self.sharing.ledger.has_caught_up(self.committed, self.reports.lag.leader_commit) || leads {
+            self.sharing.ledger.end_catch_up(world.bridge());
+            self.confirm_logins(world);
         }
     }
 
@@ -87,7 +100,12 @@ impl Node {
             SharingFrame::Checked { term, number, refusal } => {
                 self.sharing.deciding.on_checked(from, term, number, refusal)
             }
-            SharingFrame::Profile(profile) => self.on_profile(from, profile),
+            SharingFrame::Profile(profile) => {
+                if profile.has_shared_users() && profile.version > self.sharing.ledger.told() {
+                    world.bridge().tell_main(ToMain::Sharing(ToServer::Expect));
+                }
+                self.on_profile(from, profile)
+            }
         }
     }
 
@@ -97,6 +115,7 @@ impl Node {
             FromServer::Checked(Check { leader, term, number }, refusal) => {
                 self.send_sharing(world, leader, SharingFrame::Checked { term, number, refusal })
             }
+            FromServer::Confirm(question) => self.on_login_question(question),
             FromServer::Begin(edit) => self.sharing.asking.on_described(edit, world.now_us()),
             FromServer::Values(mut values) => {
                 // These settings decide about a dataset, so a witness may have its own.

@@ -233,6 +233,31 @@ fn a_start_gives_the_server_the_whole_log_and_takes_back_what_was_not_committed(
 }
 
 #[test]
+fn login_is_confirmed_behind_earlier_changes_and_before_later_ones() {
+    let mut follower = Driven::sharing_follower();
+    follower.server_says(FromServer::Confirm(1));
+    follower.name_read_index(3);
+    assert_eq!(follower.told(), []);
+    follower.append(2, 1, (2, 1), &[entry(3, 1, 2, REQUEST), entry(4, 1, 3, REQUEST)], 4);
+    let told = follower.told().into_iter().map(|message| match message {
+        ToMain::Sharing(ToServer::Apply(change)) => format!("version {}", change.version),
+        other => format!("{other:?}"),
+    });
+    assert_eq!(Vec::from_iter(told), ["version 2", "Sharing(Confirmed(1))", "version 3"]);
+}
+
+#[test]
+fn node_that_catches_up_gets_no_former_version_of_the_users() {
+    let mut follower = Driven::start(&[1, 2, 3]);
+    follower.connect_feed();
+    follower.append(2, 1, (1, 1), &[entry(2, 1, 1, REQUEST), effects(3, 1, "SET secret v")], 4);
+    follower.pass(1);
+    assert_eq!((follower.told_changes(), follower.fed_text().contains("secret")), (vec![], false));
+    follower.append(2, 1, (3, 1), &[entry(4, 1, 2, REQUEST)], 9);
+    assert_eq!(follower.told_changes(), [(2, 2)]);
+}
+
+#[test]
 fn an_elected_node_that_differs_hands_over_before_it_serves() {
     for (values, is_chosen, successor) in
         [(["1", "0", "0"], false, Some(2)), (["1", "0", "0"], true, None), (["1", "0", "2"], false, None)]

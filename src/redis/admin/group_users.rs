@@ -6,7 +6,7 @@ use crate::node::clock;
 use crate::node::shared::{Edit, Items};
 use crate::redis::admin::sharing::TIMEOUT_MS;
 use crate::redis::admin::tickets::{self, Form};
-use crate::redis::admin::Admin;
+use crate::redis::admin::{logins, Admin};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::server::sharing::gossip::{self, Callee, Gossip, Pulled, Served};
@@ -119,10 +119,8 @@ pub fn users_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         Ok(Served::Merges(edit)) => {
             let warrant = ctx.user_name().and_then(|name| state.sharing.warrant(name.bytes()));
             tickets::block(ctx, state, Form::Status, TIMEOUT_MS, |ticket| {
-                state
-                    .serving
-                    .bridge
-                    .tell_raft(ToNode::Edit { ticket, edit: Edit { warrant, ..edit.clone() } });
+                let request = ToNode::Edit { ticket, edit: Edit { warrant, ..edit.clone() } };
+                logins::when_confirmed(ctx, state, ticket, move |_| state.serving.bridge.tell_raft(request));
                 state.tickets.intercept(ticket, move |_, answer| {
                     let answer = gossip::merged(&state.sharing.local(), &edit.items, answer);
                     tickets::answer(state, ticket, Some(answer))

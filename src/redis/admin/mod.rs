@@ -10,6 +10,7 @@ pub mod founding;
 pub mod group_users;
 pub mod groups;
 pub mod import;
+pub mod logins;
 pub mod membership;
 pub mod migrations;
 pub mod reload;

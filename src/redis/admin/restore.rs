@@ -3,7 +3,7 @@
 use crate::node::shared::Warrant;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
-use crate::redis::admin::{rights, Admin};
+use crate::redis::admin::{logins, rights, Admin};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
@@ -41,14 +41,16 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
         },
         Order::Cancel => restorer.cancel().map(|()| ctx.reply_status("OK"))?,
         Order::Confirm(id) => tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| {
-            restorer.confirm(&id, &warrant.user, ticket)
+            logins::when_confirmed(ctx, state, ticket, move |_| restorer.confirm(&id, &warrant.user, ticket))
         }),
         Order::Plan(wish) => {
             let settings = ctx.call(&[&["CONFIG", "GET"][..], &COPIED_SETTINGS].concat())?.strings();
             let modules = ctx.call(&["MODULE", "LIST"]).map_or(Tree::Nil, |reply| reply.tree());
             let recipe = Recipe::new(&settings, &modules, symbols::code_address());
             let local = Local { warrant, recipe, backups: module_settings::current().backup_dir.clone() };
-            tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| restorer.plan(wish, local, ticket))
+            tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| {
+                logins::when_confirmed(ctx, state, ticket, move |_| restorer.plan(wish, local, ticket))
+            })
         }
     })
 }

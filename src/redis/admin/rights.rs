@@ -3,7 +3,7 @@
 use crate::node::bridge::{Answer, Ticket, ToNode, ToRaft};
 use crate::redis::admin::sharing::TIMEOUT_MS;
 use crate::redis::admin::tickets::{self, Form};
-use crate::redis::admin::Admin;
+use crate::redis::admin::{logins, Admin};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::server::sharing::rights::{self, Act, Verdict, CHANGED};
 
@@ -18,7 +18,14 @@ pub fn issue<M: Into<ToRaft>>(
 ) -> Done {
     let verdict = judge(ctx, state, act);
     tickets::block(ctx, state, form, timeout_ms, |ticket| {
-        carry_out(state, verdict, ticket, move || state.serving.bridge.tell_raft(request(ticket)))
+        let begin = move || state.serving.bridge.tell_raft(request(ticket));
+        match verdict {
+            // A node that joins may not have heard yet that the cluster has users.
+            Verdict::Begins if act == Act::OnCluster => {
+                logins::when_confirmed(ctx, state, ticket, |_| begin())
+            }
+            verdict => carry_out(ctx, state, verdict, ticket, begin),
+        }
     })
 }
 
@@ -32,18 +39,24 @@ pub fn show_data(
     match judge(ctx, state, Act::ShowsData) {
         Verdict::Begins => show(ctx, words),
         verdict => tickets::block(ctx, state, Form::Status, TIMEOUT_MS, |ticket| {
-            carry_out(state, verdict, ticket, move || state.tickets.resume(ticket, show))
+            carry_out(ctx, state, verdict, ticket, move || state.tickets.resume(ticket, show))
         }),
     }
 }
 
 fn judge(ctx: &Ctx, state: &Admin, act: Act) -> Verdict {
-    let user = state.sharing.is_on().then(|| ctx.user_name()).flatten();
+    let user = state.serving.shares_users.get().then(|| ctx.user_name()).flatten();
     let warrant = user.and_then(|name| state.sharing.warrant(name.bytes()));
     rights::judge(act, warrant, state.serving.gate.leads(), &state.serving.bridge.status())
 }
 
-fn carry_out(state: &'static Admin, verdict: Verdict, ticket: Ticket, begin: impl FnOnce() + 'static) {
+fn carry_out(
+    ctx: &Ctx,
+    state: &'static Admin,
+    verdict: Verdict,
+    ticket: Ticket,
+    begin: impl FnOnce() + 'static,
+) {
     match verdict {
         Verdict::Begins => begin(),
         Verdict::Redirected(address) => state.serving.bridge.answer(ticket, Answer::Moved { address }),
@@ -53,7 +66,8 @@ fn carry_out(state: &'static Admin, verdict: Verdict, ticket: Ticket, begin: imp
                 Answer::Outdated => tickets::answer(state, ticket, Some(Answer::Refused(CHANGED.into()))),
                 refusal => tickets::answer(state, ticket, Some(refusal)),
             });
-            state.serving.bridge.tell_raft(ToNode::Edit { ticket, edit });
+            let request = ToNode::Edit { ticket, edit };
+            logins::when_confirmed(ctx, state, ticket, move |_| state.serving.bridge.tell_raft(request));
         }
     }
 }

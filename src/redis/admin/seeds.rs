@@ -47,6 +47,7 @@ pub struct Seeds {
     /// Why the node is in no cluster yet, or why the one that it has founded is incomplete.
     obstacle: RefCell<Option<String>>,
     has_founded: Cell<bool>,
+    awaits_init: Cell<bool>,
     /// `None` if the log is in memory.
     traces: Option<Traces>,
     has_left_traces: Cell<bool>,
@@ -62,6 +63,7 @@ impl Seeds {
             pause: Cell::default(),
             obstacle: RefCell::default(),
             has_founded: Cell::default(),
+            awaits_init: Cell::default(),
             traces,
             has_left_traces: Cell::default(),
         })
@@ -76,6 +78,12 @@ impl Seeds {
 
     pub fn obstacle(&self) -> Option<String> {
         self.obstacle.borrow().clone()
+    }
+
+    /// Whether this server was never a member, and only an administrator can make it one: it holds data, or all seeds have
+    /// said that they are in no cluster. That stays true when a new password makes the seeds refuse it.
+    pub fn awaits_init(&self) -> bool {
+        self.awaits_init.get()
     }
 
     /// Whether this node's own `INIT` or `JOIN` is under way.
@@ -146,6 +154,10 @@ impl Seeds {
             return None;
         }
         let own = self.standing(ctx, state);
+        let is_new = || self.traces.as_ref().and_then(Traces::find).is_none();
+        if status.state == State::Uninitialized && matches!(own.stage, Stage::Busy(_)) && is_new() {
+            self.awaits_init.set(self.awaits_init.get() || data_at_stake(ctx, state).is_some());
+        }
         let voters = status.members.iter().filter(|member| member.has_arrived()).count() as u64;
         let reason = match &own.stage {
             Stage::Member(_) if self.traces.is_some() && !self.has_left_traces.get() => {
@@ -210,6 +222,10 @@ impl Seeds {
     fn take_step(&self, ctx: &Ctx, state: &'static Admin, terms: String, step: Step) -> Activity {
         let (own, ticket) = (self.standing(ctx, state), state.tickets.number());
         let may_go_on = matches!((&own.stage, &step), (Stage::Fresh, _) | (Stage::Former(_), Step::Join(_)));
+        self.awaits_init.set(match step {
+            Step::Wait(_) => self.awaits_init.get() || step.awaits_init(),
+            _ => false,
+        });
         let request = match step {
             Step::Wait(reason) => return rest(self.wait(reason)),
             Step::Pledge(seed) => {

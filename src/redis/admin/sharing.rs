@@ -7,11 +7,12 @@ use crate::node::server::Server as Release;
 use crate::node::shared::{Change, Edit, FromServer, Scope, ToServer, Warrant, Word};
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form};
-use crate::redis::admin::{group_users, Admin};
+use crate::redis::admin::{group_users, logins, Admin};
 use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
-use crate::redis::sys::api::{self, info, timers, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{self, client_list, info, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::resp::Reply;
+use crate::server::sharing::keeper::{Keeper, Situation};
 use crate::server::sharing::{self, mistakes, spreading, Census, Circumstances, Local, Server, Survey};
 use std::cell::{Ref, RefCell};
 use std::ffi::CStr;
@@ -25,6 +26,7 @@ pub struct Sharing {
     /// What the log held at the start, until the server has it.
     at_start: RefCell<Option<Option<Change>>>,
     survey: RefCell<Survey>,
+    pub awaiting: logins::Awaiting,
 }
 
 impl Server for Ctx {
@@ -84,18 +86,33 @@ impl Sharing {
             local: RefCell::new(unshared()),
             at_start: RefCell::new(Some(at_start)),
             survey: RefCell::default(),
+            awaiting: Default::default(),
         }
     }
 
-    /// In the first turn, replaces what the server has read from its files. It has served no client yet.
-    pub fn begin(&self, ctx: &Ctx, state: &Admin) {
+    /// Replaces what the server has read from its files by what the log holds. Called before it serves a client, which it
+    /// does while it loads a dump.
+    pub fn begin(&self, ctx: &Ctx, state: &'static Admin) {
         let Some(at_start) = self.at_start.take() else { return };
-        at_start.iter().for_each(|whole| self.local.borrow_mut().apply(ctx, whole));
+        // `MODULE LOAD` finds clients that are connected already.
+        client_list::all(ctx).iter().for_each(|client| logins::connected(state.serving, client.id));
+        at_start.iter().for_each(|whole| self.apply(ctx, state, whole));
         self.read_values(ctx, state);
     }
 
+    fn apply(&self, ctx: &Ctx, state: &'static Admin, change: &Change) {
+        logins::apply(ctx, state, &self.local, change);
+        state.serving.shares_users.set(self.is_on());
+    }
+
+    pub fn delete_spared(&self, ctx: &Ctx) {
+        self.local.borrow_mut().delete_spared(ctx);
+    }
+
     /// This node was removed. Its server keeps the users and settings that it has.
-    pub fn leave(&self) {
+    pub fn leave(&self, state: &Admin) {
+        state.serving.shares_users.set(false);
+        state.serving.logins.borrow_mut().start_over();
         self.local.replace(unshared());
         self.survey.borrow_mut().start_over();
     }
@@ -117,13 +134,27 @@ impl Sharing {
         self.local.borrow().warrant(user)
     }
 
-    /// Whether the cluster carries this command out, or it must be refused, as the census would crash the server.
+    fn keeper(&self, state: &Admin) -> Keeper {
+        let settings = module_settings::current();
+        Keeper::of(Situation {
+            state: state.serving.bridge.status().state,
+            is_shared: state.serving.shares_users.get(),
+            is_wished: settings.share_config,
+            seeks_cluster: !settings.seeds.is_empty() && !state.seeds.awaits_init(),
+        })
+    }
+
+    /// Whether the cluster carries this command out, or it must be refused: it would not last, or the census would crash
+    /// the server.
     pub fn takes(&self, state: &Admin, command: &[&Str]) -> bool {
-        let is_on = self.is_on();
-        let is_wished = || module_settings::current().share_config && state.serving.roles.is_member();
         let words = bytes(command);
-        (is_on || is_wished()) && sharing::is_shared(&words, is_on)
-            || api::is_since_7_2() && sharing::breaks_listing(&words)
+        let is_shared = sharing::is_shared(&words, true)
+            && match self.keeper(state) {
+                Keeper::Server => false,
+                Keeper::ClusterOnceShared => sharing::is_shared(&words, false),
+                Keeper::Cluster | Keeper::Nobody(_) => true,
+            };
+        is_shared || api::is_since_7_2() && sharing::breaks_listing(&words)
     }
 
     /// Whether the cluster must confirm the rights to this `CONFIG SET`.
@@ -171,15 +202,22 @@ impl Sharing {
         }
     }
 
-    /// A node that has just joined or founded a cluster does not know them yet.
-    pub fn tell_values(&self, state: &Admin) {
+    /// A node that has just joined or founded a cluster knows neither the server's values nor its question. The logins of
+    /// a founder are confirmed before its users become those of the cluster.
+    pub fn leader_changed(&self, state: &Admin) {
+        state.serving.logins.borrow_mut().ask_again();
+        logins::ask(state.serving);
+        self.tell_values(state);
+    }
+
+    fn tell_values(&self, state: &Admin) {
         state.serving.bridge.tell_raft(ToNode::Sharing(FromServer::Values(self.survey.borrow().values())));
     }
 
-    pub fn handle(&self, ctx: &Ctx, state: &Admin, message: ToServer) {
+    pub fn handle(&self, ctx: &Ctx, state: &'static Admin, message: ToServer) {
         let reply = match message {
             ToServer::Apply(change) => {
-                self.local.borrow_mut().apply(ctx, &change);
+                self.apply(ctx, state, &change);
                 if change.is_whole || !change.items.users.is_empty() {
                     state.serving.bridge.note_user_change();
                 }
@@ -190,6 +228,11 @@ impl Sharing {
                 let result = self.local.borrow().check(ctx, &items, &module_settings::current());
                 FromServer::Checked(check, result.err())
             }
+            ToServer::Confirmed(question) => {
+                state.serving.shares_users.set(self.is_on()); // an expected change may never be committed
+                return logins::confirm(ctx, state, question);
+            }
+            ToServer::Expect => return state.serving.shares_users.set(true),
             ToServer::Describe => {
                 self.survey.borrow_mut().must_describe = true;
                 return self.read_values(ctx, state);
@@ -200,7 +243,10 @@ impl Sharing {
 
     /// Asks the cluster to carry out a command that it [takes](Sharing::takes).
     pub fn run(&self, ctx: &Ctx, state: &'static Admin, command: &[&Str]) -> Done {
-        let refusal = acl::refusal(ctx, command);
+        let refusal = acl::refusal(ctx, command).or_else(|| match self.keeper(state) {
+            Keeper::Nobody(reason) => Some(format!("ERR {reason}")),
+            _ => None,
+        });
         let edit =
             refusal.map_or_else(|| self.edit(ctx, command).map_err(|reason| format!("ERR {reason}")), Err);
         let form = if command[1].is("deluser") { Form::Count } else { Form::Status };
@@ -210,7 +256,13 @@ impl Sharing {
         match edit {
             Ok(edit) => tickets::block(ctx, state, form, TIMEOUT_MS, |ticket| {
                 let until_us = clock::now_us() + 2 * module_settings::current().server_patience_us();
-                Request { user, words, edit }.begin(ctx, state, ticket, until_us)
+                let request = Request { client: ctx.client_id(), user, words, edit };
+                logins::when_confirmed(ctx, state, ticket, move |ctx| {
+                    match request.user.is_none() || request.is_allowed(ctx, state) {
+                        true => request.begin(ctx, state, ticket, until_us),
+                        false => tickets::answer(state, ticket, Some(Answer::Outdated)),
+                    }
+                })
             }),
             Err(error) => ctx.reply_error(&error),
         }
@@ -236,6 +288,7 @@ impl Sharing {
 
 /// A client's command, kept until it is answered.
 struct Request {
+    client: u64,
     user: Option<Word>,
     words: Vec<OwnedStr>,
     edit: Edit,
@@ -253,7 +306,7 @@ impl Request {
         }
         timers::after(ctx, Duration::from_millis(20), move |ctx| match () {
             _ if !state.tickets.is_awaited(ticket) => {}
-            _ if !self.is_allowed(ctx) => tickets::answer(state, ticket, Some(Answer::Outdated)),
+            _ if !self.is_allowed(ctx, state) => tickets::answer(state, ticket, Some(Answer::Outdated)),
             _ if clock::now_us() < until_us => self.begin(ctx, state, ticket, until_us),
             _ => tickets::answer(state, ticket, Some(Answer::Refused(spreading::TOO_EARLY.into()))),
         });
@@ -266,13 +319,14 @@ impl Request {
         let since = state.sharing.local().state().version;
         state.tickets.intercept(ticket, move |ctx, answer| match answer {
             Answer::Count(deleted) => group_users::spread(state, ticket, &self.edit, since, deleted),
-            Answer::Outdated if self.is_allowed(ctx) => self.send(state, ticket),
+            Answer::Outdated if self.is_allowed(ctx, state) => self.send(state, ticket),
             answer => tickets::answer(state, ticket, Some(answer)),
         });
     }
 
-    fn is_allowed(&self, ctx: &Ctx) -> bool {
+    fn is_allowed(&self, ctx: &Ctx, state: &Admin) -> bool {
         let user = self.user.as_ref().and_then(|name| User::named(OwnedStr::new(name)));
         user.is_some_and(|user| user.may_run(ctx, &OwnedStr::borrow_all(&self.words)))
+            && !state.serving.logins.borrow().has_ended(self.client)
     }
 }

@@ -26,6 +26,7 @@ pub mod wait;
 
 use crate::node::bridge::Bridge;
 use crate::node::server::Server;
+use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, info, users, Ctx, OwnedStr, Str};
 use crate::redis::sys::output;
 use crate::server::clients::Clients;
@@ -35,6 +36,7 @@ use crate::server::forwarding::Forwarding;
 use crate::server::guests::Guests;
 use crate::server::listeners::Watch;
 use crate::server::roles::Roles;
+use crate::server::sharing::logins::Logins;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -50,6 +52,9 @@ pub struct Serving {
     pub quirks: quirks::Quirks,
     pub clients: Clients,
     pub guests: Guests,
+    pub logins: RefCell<Logins>,
+    /// The server has the cluster's users, or knows that they will come.
+    pub shares_users: Cell<bool>,
     pub waiters: wait::Waiters,
     pub follower_reads: follower_reads::FollowerReads,
     pub transactions: transactions::Transactions,
@@ -96,6 +101,8 @@ impl Serving {
             roles: Default::default(),
             clients: Default::default(),
             guests: Default::default(),
+            logins: Default::default(),
+            shares_users: Default::default(),
             waiters: Default::default(),
             follower_reads: Default::default(),
             transactions: Default::default(),
@@ -140,6 +147,15 @@ impl Serving {
         self.tracking.trackers.borrow().tracks(client, || api::is_tracking(client))
     }
 
+    pub fn may_share_users(&self) -> bool {
+        self.shares_users.get() || module_settings::current().share_config
+    }
+
+    /// Whether nothing may be sent to the leader in this client's name yet: see `server/sharing/logins.rs`.
+    pub fn awaits_login(&self, client: u64) -> bool {
+        !self.logins.borrow().is_confirmed(client) && self.may_share_users()
+    }
+
     /// Ends `READONLY` and forwarding when the calling client next changes its user. That is also how `RESET` is detected,
     /// for which the server has no event.
     pub fn watch_user(&'static self, ctx: &Ctx) {
@@ -160,6 +176,7 @@ impl Serving {
     pub fn forget(&'static self, client: u64) {
         self.clients.forget(client);
         self.guests.forget(client);
+        self.logins.borrow_mut().forget(client);
         self.pause.forget(client);
         self.tracking.trackers.borrow_mut().forget(client);
         self.mirror.patterns.borrow_mut().unsubscribe(client, &[]);

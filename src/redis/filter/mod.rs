@@ -23,6 +23,7 @@
 //! | on a group: `CLUSTER MIGRATESLOTS` and its like | `RAFT.SLOTS CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `server/guests.rs` |
+//! | of a client whose login has ended | a name that the server refuses: see `server/sharing/logins.rs` |
 //! | one that the check of its slot does not let pass | `RAFT <command>`, which waits, redirects or refuses |
 //! | the same in a script or another module | `RAFT.CHECKED ..`, by [`see_all`] |
 //! | a name with a zero byte in it | `RAFT.DENIED ..`, by [`see_all`] |
@@ -40,6 +41,7 @@ mod mirror;
 mod slots;
 
 use crate::machine::saved_files::GRANTED;
+use crate::redis::admin::logins;
 use crate::redis::clients::slots::{doubt, inside};
 use crate::redis::clients::{data, effect, forwarding, listeners, lone_multi, redirect, Serving};
 use crate::redis::config::server_settings;
@@ -92,7 +94,7 @@ pub fn run(command: &mut Filtered) {
         of_feed(module, command);
         return filter.seen.set((command.identity(), true));
     }
-    if refuses_guest(state, command) {
+    if refuses_guest(state, command) || logins::refuse_or_note(state, command) {
         return filter.seen.set((command.identity(), true));
     }
     let count = command.count();
@@ -384,7 +386,7 @@ fn is_inside(state: &Serving, command: &Filtered, was_seen: bool) -> bool {
 
 /// Decides on a client's command that [`run`] does not see, because another yields inside the module.
 fn run_while_busy(module: &MainThread, command: &mut Filtered, client: Client) {
-    if refuses_guest(module.serving, command) {
+    if refuses_guest(module.serving, command) || logins::refuse_or_note(module.serving, command) {
         return;
     }
     let (state, known) = (module.serving, module.serving.look_up(&command.words()));

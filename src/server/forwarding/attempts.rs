@@ -12,6 +12,9 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 /// The further time that a known leader has to take a blocking command which a leader has sent back. Its client waits anyway.
 const BLOCKED_GRACE: Duration = Duration::from_secs(10);
 
+/// The further time that a known leader has to confirm a login. Only a node that lags needs more than a round trip.
+const LOGIN_GRACE: Duration = Duration::from_secs(2);
+
 /// What this node knows of the leader.
 #[derive(Clone, Copy, Debug)]
 pub enum Leader {
@@ -52,6 +55,10 @@ impl Attempts {
             }
             Leader::MissingSince(since) => self.deadline.max(since + self.wait) <= now,
         }
+    }
+
+    pub fn may_await_login(&self, now: Duration) -> bool {
+        now < self.deadline + LOGIN_GRACE
     }
 
     pub fn may_send(&self, now: Duration) -> bool {

@@ -344,6 +344,7 @@ impl<H: Handles> Follower<H> {
         term: u64,
         now: Duration,
     ) -> Result<(), Disconnect> {
+        let awaits_login = leader.is_some() && host.is(Fact::AwaitsLogin(client.id));
         while let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) {
             let declined = self.declined[Kind::of(&first.guise) as usize]
                 .get()
@@ -355,12 +356,13 @@ impl<H: Handles> Follower<H> {
                 (_, Some((node, address))) if declines(node) => client.fall_back(host, address)?,
                 // A removed node will hear of no leader.
                 _ if client.attempts.is_over(self.note_leader(leader, now), now)
-                    || leader.is_none() && host.is(Fact::IsRemoved) =>
+                    || leader.is_none() && host.is(Fact::IsRemoved)
+                    || awaits_login && !client.attempts.may_await_login(now) =>
                 {
                     let refusal = refusal(host);
                     client.refuse(host, &refusal)?
                 }
-                (_, Some(leader)) if client.attempts.may_send(now) => {
+                (_, Some(leader)) if client.attempts.may_send(now) && !awaits_login => {
                     self.send(host, client, leader, term);
                     break;
                 }

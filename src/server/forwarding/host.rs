@@ -51,6 +51,8 @@ pub enum Fact {
     HasSentinelClients,
     /// The client has closed its end, which a server that does not read it has not seen.
     HasHungUp(u64),
+    /// The cluster's users may not allow the client's login. The leader checks only rights, not passwords.
+    AwaitsLogin(u64),
 }
 
 pub enum Effect<'a, H: Handles> {

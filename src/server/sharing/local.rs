@@ -20,6 +20,8 @@ pub struct Local {
     own_user: Option<Word>,
     refused_users: BTreeSet<Word>,
     refused_settings: BTreeSet<String>,
+    /// Users whose deletion would close a connection before its reply, each with whether it is due.
+    spared: BTreeMap<Word, bool>,
 }
 
 impl Local {
@@ -30,6 +32,7 @@ impl Local {
             own_user: (!own_user.is_empty()).then(|| own_user.into()),
             refused_users: BTreeSet::new(),
             refused_settings: BTreeSet::new(),
+            spared: BTreeMap::new(),
         }
     }
 
@@ -42,9 +45,24 @@ impl Local {
         self.refused_users.contains(user)
     }
 
+    pub fn is_own_user(&self, user: &[u8]) -> bool {
+        self.own_user.as_deref() == Some(user)
+    }
+
+    /// Until [`Local::delete_spared`], these users lose their rights instead of being deleted.
+    pub fn spare(&mut self, users: Vec<Word>) {
+        users.into_iter().for_each(|name| _ = self.spared.entry(name).or_default());
+    }
+
+    pub fn delete_spared(&mut self, server: &impl Server) {
+        for (name, _) in std::mem::take(&mut self.spared).into_iter().filter(|(_, is_due)| *is_due) {
+            self.apply_user(server, &name, None);
+        }
+    }
+
     /// `None` for a user of this node alone.
     pub fn warrant(&self, user: &[u8]) -> Option<Warrant> {
-        self.state.warrant(user).filter(|_| self.own_user.as_deref() != Some(user))
+        self.state.warrant(user).filter(|_| !self.is_own_user(user))
     }
 
     pub fn apply(&mut self, server: &impl Server, change: &Change) {
@@ -108,11 +126,24 @@ impl Local {
 
     fn apply_user(&mut self, server: &impl Server, name: &[u8], rules: Option<&[Word]>) {
         self.refused_users.remove(name);
-        if self.own_user.as_deref() == Some(name) {
+        if self.is_own_user(name) {
             return;
         }
         let delete = || drop(server.call(&[b"ACL", b"DELUSER", name]));
-        let Some(rules) = rules else { return delete() };
+        let rules = match (rules, self.spared.get_mut(name)) {
+            (None, None) => return delete(),
+            (None, Some(is_due)) => {
+                *is_due = true;
+                &[]
+            }
+            // No connection of the deleted user may become one of the new user.
+            (Some(rules), Some(true)) => {
+                self.spared.remove(name);
+                delete();
+                rules
+            }
+            (Some(rules), _) => rules,
+        };
         if let Err(error) = set_user(server, name, rules, self.granted) {
             log::error!(
                 "the user '{}' has no rights on this node, whose server says: {error}",

@@ -3,7 +3,9 @@
 mod census;
 mod commands;
 pub mod gossip;
+pub mod keeper;
 mod local;
+pub mod logins;
 pub mod mistakes;
 pub mod rights;
 pub mod spreading;

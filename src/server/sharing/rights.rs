@@ -34,10 +34,11 @@ pub enum Verdict {
 
 /// `warrant` is `None` unless the caller is a shared user. `leads` is about the server.
 pub fn judge(act: Act, warrant: Option<Warrant>, leads: bool, status: &Status) -> Verdict {
-    let Some(Warrant { user, .. }) = &warrant else { return Verdict::Begins };
+    let Some(Warrant { user, rights }) = &warrant else { return Verdict::Begins };
     let is_for_leader = match act {
-        // This user cannot be deleted, and must be able to rescue data from a node without a majority.
-        Act::ShowsData if user == DEFAULT => return Verdict::Begins,
+        // This user cannot be deleted, and must be able to rescue data from a node without a majority. The `default`
+        // of a node's own files is not meant.
+        Act::ShowsData if user == DEFAULT && *rights != 0 => return Verdict::Begins,
         Act::OnCluster | Act::ShowsData => false,
         Act::AsLeader => true,
         // A leader has its successor remove it, which works even if it was replaced long ago.
@@ -75,5 +76,7 @@ mod tests {
                 .map(|(leads, status)| format!("{:?}", judge(act, warrant(), leads, status)).remove(0));
             assert_eq!(String::from_iter(letters), expected, "{act:?} of {user:?}");
         }
+        let of_own_files = Some(Warrant { user: DEFAULT.into(), rights: 0 });
+        assert_ne!(judge(Act::ShowsData, of_own_files, false, &following), Verdict::Begins);
     }
 }

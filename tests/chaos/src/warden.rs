@@ -2,6 +2,7 @@
 //!
 //! A user logs in at every node that has it. Once its deletion is answered, no node may read or write for it, or let it
 //! add itself again. A command without a reply may still have had an effect, so the converged cluster is checked too.
+//! Before the deletion its password is changed, and no node may serve a later login with the former one.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
@@ -49,7 +50,7 @@ impl Warden {
     }
 
     /// # Errors
-    /// When a deleted user was served.
+    /// When a deleted user, or a login with a revoked password, was served.
     pub fn stop(self) -> Result<Deleted> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the warden failed")
@@ -61,16 +62,32 @@ impl Warden {
 fn add_and_delete(roster: &Roster, random: &mut Random, name: &str) -> Result<Option<u64>> {
     let (ports, add) = (roster.ports(), format!("RAFT.ACL ACL SETUSER {name} on >secret ~* +@all"));
     let is_added = ask(*random.pick(&ports), &add, CHANGE).is_some_and(|reply| reply.is_ok());
-    let logins = ports.iter().filter(|_| is_added).flat_map(|port| [0, 1, 2].map(|kind| (*port, kind)));
-    let open: Vec<_> =
-        logins.filter_map(|(port, kind)| Some((port, kind, log_in(port, name, kind == 0)?))).collect();
+    let open = if is_added { log_in_everywhere(&ports, name) } else { Vec::new() };
     std::thread::sleep(Duration::from_millis(random.between(20, PAUSE_MS)));
+    let change = format!("RAFT.ACL ACL SETUSER {name} resetpass >another");
+    let commands = [format!("GET {KEY}"), format!("SET {KEY} {name}"), add];
+    let mut tried = 0;
+    if is_added && ask(*random.pick(&ports), &change, CHANGE).is_some_and(|reply| reply.is_ok()) {
+        tried += try_commands(name, log_in_everywhere(&ports, name), &commands)?;
+    }
     let delete = |_| ask(*random.pick(&ports), &format!("RAFT.ACL ACL DELUSER {name}"), CHANGE);
     if !is_added || !(0..3).filter_map(delete).any(|reply| matches!(reply, Value::Integer(_))) {
         return Ok(None);
     }
-    let commands = [format!("GET {KEY}"), format!("SET {KEY} {name}"), add];
-    let send = |(port, kind, mut connection): (u16, usize, Connection)| {
+    Ok(Some(tried + try_commands(name, open, &commands)?))
+}
+
+/// A connection with its port, and the position of the command that it is for.
+type Open = (u16, usize, Connection);
+
+fn log_in_everywhere(ports: &[u16], name: &str) -> Vec<Open> {
+    let logins = ports.iter().flat_map(|port| [0, 1, 2].map(|kind| (*port, kind)));
+    logins.filter_map(|(port, kind)| Some((port, kind, log_in(port, name, kind == 0)?))).collect()
+}
+
+/// Fails if a connection is served. Returns how many were tried.
+fn try_commands(name: &str, open: Vec<Open>, commands: &[String; 3]) -> Result<u64> {
+    let send = |(port, kind, mut connection): Open| {
         // A closed connection is the usual outcome.
         drop(connection.send(&commands[kind].split(' ').collect::<Vec<_>>()));
         (port, kind, connection)
@@ -83,7 +100,7 @@ fn add_and_delete(roster: &Roster, random: &mut Random, name: &str) -> Result<Op
             return Err(Violation::DeletedUser { user: name.into(), what });
         }
     }
-    Ok(Some(tried))
+    Ok(tried)
 }
 
 fn log_in(port: u16, name: &str, is_readonly: bool) -> Option<Connection> {

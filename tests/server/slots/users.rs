@@ -44,9 +44,15 @@ fn users_hold_in_groups_that_join_were_down_or_are_restored_and_none_comes_back(
     let (mut a, mut b, c) = (start(1, "ann"), start(1, "own"), start(3, "own"));
     let mut map = Map::new("d", "a", &report(&a).cluster_id, report(&a).nodes);
     let mut of_b = map.admit("b", report(&b)).unwrap();
+    says(&mut b.connect(0), "ACL SETUSER ann on >own +@all", "OK");
+    let [mut own_ann, mut peer] = ["ann own", "peer first"].map(|it| log_in(b.server_at(0), it).unwrap());
     store(&a, &map);
     store(&b, &of_b);
     says(&mut b.connect(0), "ACL SETUSER bob on >secret +@all", "OK");
+    assert!(
+        own_ann.call(&["PING"]).is_err() && peer.call(&["PING"]).is_ok(),
+        "the deployment's users decide"
+    );
     assert_eq!([&a, &b].map(|it| users(&mut it.connect(0)).join(" ")), ["ann bob default peer"; 2]);
     let home = tempfile::tempdir().unwrap();
     says(&mut b.connect(0), &format!("CONFIG SET raft.backup-dir {}", home.path().display()), "OK");

@@ -1,4 +1,4 @@
-//! Administrators who add and delete shared users at any node, and the checks of N12 to N14.
+//! Administrators who add and delete shared users at any node, and the checks of N12 to N14 and N16.
 
 use crate::coverage::mark;
 use crate::network::Host;
@@ -6,6 +6,7 @@ use crate::simulation::{Event, Simulation};
 use redisraft::consensus::Index;
 use redisraft::node::bridge::{Answer, Bridge, Ticket, ToNode};
 use redisraft::node::shared::{Change, Edit, FromServer, Scope, State, ToServer, Word, SWITCH};
+use redisraft::server::sharing::logins::Logins;
 use std::collections::BTreeMap;
 
 /// The mean time between two requests.
@@ -28,6 +29,10 @@ pub struct Users {
     pub state: State,
     /// The machine, if users are shared in this seed.
     pub host: Option<Host>,
+    logins: Logins,
+    clients: u64,
+    /// The clients whose logins are not confirmed, each with the version that was committed when it logged in.
+    unconfirmed: BTreeMap<u64, u64>,
 }
 
 impl Users {
@@ -45,12 +50,39 @@ impl Users {
                 let is_new = items.users.values().flatten().any(|user| user.rules == [NEW_RULE]);
                 FromServer::Checked(check, (is_new && self.host == Some(0)).then(|| "Unknown command".into()))
             }
+            ToServer::Confirmed(question) => {
+                self.logins.confirm(question);
+                return self.unconfirmed.retain(|client, needed| {
+                    let (is_confirmed, version) = (self.logins.is_confirmed(*client), self.state.version);
+                    assert!(
+                        !is_confirmed || version >= *needed,
+                        "N16: a login is confirmed at a server with version {version} of {needed}"
+                    );
+                    !is_confirmed
+                });
+            }
+            ToServer::Expect => return,
             ToServer::Describe => {
                 let mut edit = Edit::of_users(Scope::Begin { after: self.state.version }, []);
                 edit.items.settings.insert(SWITCH.into(), "yes".into());
                 FromServer::Begin(edit)
             }
         }));
+    }
+
+    /// A client logs in while `committed` is the cluster's version.
+    fn log_in(&mut self, committed: u64, bridge: &Bridge) {
+        self.clients += 1;
+        self.logins.connected(self.clients, true);
+        self.unconfirmed.insert(self.clients, committed);
+        let question = self.logins.question().expect("a login raises a question");
+        bridge.tell_raft(ToNode::Sharing(FromServer::Confirm(question)));
+    }
+
+    /// The node was removed. Its clients leave.
+    pub fn leave(&mut self) {
+        self.state = State::default();
+        std::mem::take(&mut self.unconfirmed).into_keys().for_each(|client| self.logins.forget(client));
     }
 
     /// The second machine differs, so that it hands over when it is elected.
@@ -119,6 +151,7 @@ impl Simulation {
         let Some(process) = self.machines[host].process.as_mut().filter(|it| it.node.is_some()) else {
             return;
         };
+        process.server.users.log_in(self.judge.shared.state.version, &process.world.bridge);
         let administrators = &mut self.administrators;
         // The newest user is the next to be deleted.
         let known = &process.server.users.state;
@@ -176,6 +209,9 @@ impl Simulation {
         assert_eq!(made, None, "a change that was refused is made");
         if process.server.users.state != committed.state {
             return Some(format!("the server of machine {host} has other users"));
+        }
+        if !process.server.users.unconfirmed.is_empty() {
+            return Some(format!("a login at machine {host} is not confirmed"));
         }
         let waits = |(at, life, _): &(Host, u64, Ticket)| (*at, *life) == (host, process.life);
         self.administrators

@@ -137,6 +137,7 @@ impl Host<Real> for Server<'_> {
             Fact::IsQueuing(id) => state.clients.get(id).transaction.is_some(),
             Fact::HasSentinelClients => state.bridge.has_sentinel_clients(),
             Fact::HasHungUp(id) => output::has_hung_up(id),
+            Fact::AwaitsLogin(id) => state.awaits_login(id),
             Fact::MayWatch(id) => state.clients.get(id).watches,
         }
     }

@@ -13,6 +13,7 @@ pub enum Event<'a> {
     BeforeSleep,
     AfterSleep,
     Cron,
+    Connected(u64),
     Disconnected(u64),
     /// The server begins or ends loading a dataset.
     Loading,
@@ -61,6 +62,9 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
             tell(Event::AfterSleep);
         }
         (raw::REDISMODULE_EVENT_CRON_LOOP, _) => tell(Event::Cron),
+        (raw::REDISMODULE_EVENT_CLIENT_CHANGE, raw::REDISMODULE_SUBEVENT_CLIENT_CHANGE_CONNECTED) => {
+            tell(Event::Connected((*data.cast::<raw::RedisModuleClientInfo>()).id))
+        }
         (raw::REDISMODULE_EVENT_CLIENT_CHANGE, raw::REDISMODULE_SUBEVENT_CLIENT_CHANGE_DISCONNECTED) => {
             tell(Event::Disconnected((*data.cast::<raw::RedisModuleClientInfo>()).id));
             sender::look_again();

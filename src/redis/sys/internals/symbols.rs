@@ -32,6 +32,7 @@ struct Symbols {
     protect: Act,
     unprotect: Act,
     prepare_reply: Ask,
+    must_log_in: Ask,
     /// Since Redis 7.2.
     unblock: Option<Unblock>,
     save: Save,
@@ -53,6 +54,7 @@ pub fn find() -> Result<(), String> {
             protect: function(c"protectClient")?,
             unprotect: function(c"unprotectClient")?,
             prepare_reply: function(c"prepareClientToWrite")?,
+            must_log_in: function(c"authRequired")?,
             unblock: function(c"unblockClientOnError").ok(),
             save: function(c"rdbSave")?,
             multi: function(c"multiCommand")?,
@@ -124,6 +126,12 @@ pub fn shield<T>(id: u64, work: impl FnOnce() -> T) -> T {
 pub fn takes_replies(id: u64) -> bool {
     // SAFETY: the client was just found. The server skips a client that then has nothing to write.
     Client::find(id).is_some_and(|client| unsafe { (symbols().prepare_reply)(client.pointer()) } == 0)
+}
+
+/// Whether the client is connected, and the server would run its commands without `-NOAUTH`.
+pub fn is_logged_in(id: u64) -> bool {
+    // SAFETY: the client was just found, and is only read.
+    Client::find(id).is_some_and(|client| unsafe { (symbols().must_log_in)(client.pointer()) } == 0)
 }
 
 /// Ends the wait of a client that the server has blocked on keys, or postponed. `error` begins with its code. Returns

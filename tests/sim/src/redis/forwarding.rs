@@ -170,7 +170,11 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             Fact::ShowsSenders => server.runs_natively,
             Fact::KnowsSenders | Fact::CanWait => true,
             Fact::IsConnected(id) => server.connections.contains_key(&id),
-            Fact::Tracks(_) | Fact::Caches(_) | Fact::HasSentinelClients | Fact::HasHungUp(_) => false,
+            Fact::Tracks(_)
+            | Fact::Caches(_)
+            | Fact::HasSentinelClients
+            | Fact::HasHungUp(_)
+            | Fact::AwaitsLogin(_) => false,
             // The replies to writes then wait for the feed.
             Fact::HasTrackers => self.status().node_id % 2 == 0,
             Fact::IsQueuing(id) => server.clients.get(id).transaction.is_some(),

@@ -39,7 +39,7 @@ impl Server {
             ToMain::Empty { load, is_long } => roles.load(&mut host, load, is_long),
             ToMain::Retire => {
                 roles.retire(&mut host);
-                self.users.state = Default::default();
+                self.users.leave();
             }
             ToMain::Sharing(message) => self.users.handle(message, turn.bridge),
             ToMain::Outage { epoch, refuses_writes } => self.gate.set_outage(epoch, refuses_writes),

@@ -1,0 +1,152 @@
+//! Tells `server/sharing/logins.rs` what the server's clients do, and carries its verdicts out.
+
+use crate::node::bridge::{Answer, Ticket, ToNode};
+use crate::node::shared::{Change, FromServer, Word};
+use crate::redis::admin::{tickets, Admin};
+use crate::redis::clients::Serving;
+use crate::redis::config::module_settings;
+use crate::redis::sys::api::users::{self, User};
+use crate::redis::sys::api::{self, client_list, timers, Ctx, OwnedStr};
+use crate::redis::sys::callbacks::filter::Filtered;
+use crate::redis::sys::internals::{sender, symbols};
+use crate::redis::sys::output;
+use crate::server::sharing::logins::{Attempt, Connections};
+use crate::server::sharing::Local;
+use std::cell::RefCell;
+use std::time::Duration;
+
+/// Takes the place of the name of each further command of a client whose login has ended.
+const ENDED: &str = "the cluster's users do not allow this login";
+/// The commands that bring a node or a group into a cluster whose users may end their own connection.
+const JOINING_COMMANDS: [&str; 2] = ["raft.cluster", "raft.group"];
+const POLL: Duration = Duration::from_millis(10);
+
+type Step = Box<dyn FnOnce(&Ctx)>;
+
+/// The requests that begin when the login of their client is confirmed.
+#[derive(Default)]
+pub struct Awaiting(RefCell<Vec<(u64, Ticket, Step)>>);
+
+impl Connections for Serving {
+    fn user_of(&self, client: u64) -> Option<Word> {
+        // A node that forwards has proven the cluster's secret, and has confirmed the login of its own client.
+        let has_login = symbols::is_logged_in(client) && !self.forwarding.nodes.is_proven(client);
+        let name = has_login.then(|| users::name_of(client))??.bytes().to_vec();
+        self.has_user(&name).then_some(name)
+    }
+
+    fn has_user(&self, name: &[u8]) -> bool {
+        User::named(OwnedStr::new(name)).is_some()
+    }
+
+    fn talks_tls(&self, client: u64) -> bool {
+        api::talks_tls(client)
+    }
+}
+
+pub fn connected(state: &Serving, client: u64) {
+    state.logins.borrow_mut().connected(client, state.may_share_users());
+}
+
+/// Notes a client's command before the server runs it. Returns whether it was replaced by a refusal.
+#[inline]
+pub fn refuse_or_note(state: &Serving, command: &Filtered) -> bool {
+    let Some(name) = command.word(0) else { return false };
+    if !Attempt::is_made_by(name) && state.logins.borrow().are_confirmed() {
+        return false;
+    }
+    // Redis 7.0 may not have shown yet where it keeps the sender. It points to no other client now.
+    if !sender::is_known() && !state.is_in_command() {
+        state.logins.borrow().clients().for_each(sender::learn);
+    }
+    let Some(client) = command.sender().map(output::Client::id) else { return false };
+    let mut logins = state.logins.borrow_mut();
+    if logins.has_ended(client) {
+        command.insert(0, &OwnedStr::new(ENDED));
+        return true;
+    }
+    logins.sends(state, client, name);
+    for attempt in Attempt::all_of(|at| command.word(at)) {
+        logins.attempts(state, client, &attempt, state.may_share_users());
+    }
+    false
+}
+
+/// Asks the raft thread about the logins of this turn.
+pub fn ask(state: &Serving) {
+    if let Some(question) = state.logins.borrow_mut().question() {
+        state.bridge.tell_raft(ToNode::Sharing(FromServer::Confirm(question)));
+    }
+}
+
+pub fn confirm(ctx: &Ctx, state: &Admin, question: u64) {
+    state.serving.logins.borrow_mut().confirm(question);
+    let (waiting, due): (Vec<_>, _) =
+        state.sharing.awaiting.0.take().into_iter().partition(|it| state.serving.awaits_login(it.0));
+    state.sharing.awaiting.0.replace(waiting);
+    due.into_iter().filter(|it| state.tickets.is_awaited(it.1)).for_each(|(.., step)| step(ctx));
+}
+
+/// Runs `step` when the login of the calling client is confirmed. The request is refused if no leader confirms it in time.
+pub fn when_confirmed(ctx: &Ctx, state: &'static Admin, ticket: Ticket, step: impl FnOnce(&Ctx) + 'static) {
+    let client = ctx.client_id();
+    if !state.serving.awaits_login(client) {
+        return step(ctx);
+    }
+    let awaiting = &state.sharing.awaiting.0;
+    awaiting.borrow_mut().push((client, ticket, Box::new(step)));
+    timers::after(
+        ctx,
+        Duration::from_micros(2 * module_settings::current().server_patience_us()),
+        move |_| {
+            let at = awaiting.borrow().iter().position(|it| it.1 == ticket);
+            if let Some(at) = at {
+                drop(awaiting.borrow_mut().remove(at));
+                tickets::answer(state, ticket, Some(Answer::NoLeader));
+            }
+        },
+    );
+}
+
+/// Makes a change on the server, and ends the unconfirmed logins that it does not allow.
+pub fn apply(ctx: &Ctx, state: &'static Admin, local: &RefCell<Local>, change: &Change) {
+    let logins = &state.serving.logins;
+    if !change.is_whole && (change.items.users.is_empty() || logins.borrow().are_confirmed()) {
+        return local.borrow_mut().apply(ctx, change);
+    }
+    let clients = if change.is_whole { client_list::all(ctx) } else { Vec::new() };
+    let joins = |it: &client_list::Client| JOINING_COMMANDS.contains(&it.command.as_str()) && is_owed(it.id);
+    let joiners: Vec<u64> = clients.into_iter().filter(joins).map(|it| it.id).collect();
+    let before = local.borrow().state().clone();
+    local.borrow_mut().spare(joiners.iter().filter_map(|client| state.serving.user_of(*client)).collect());
+    local.borrow_mut().apply(ctx, change);
+    let ended = logins.borrow_mut().users_changed(state.serving, &before, &local.borrow());
+    if !ended.is_empty() {
+        log::warn!("closing {} connections whose logins the cluster's users do not allow", ended.len());
+    }
+    let (joiners, others): (Vec<u64>, _) = ended.into_iter().partition(|client| joiners.contains(client));
+    others.into_iter().for_each(|client| close(state.serving, client));
+    close_when_answered(ctx, state, joiners);
+}
+
+/// Whether the client waits for a reply.
+fn is_owed(client: u64) -> bool {
+    api::is_blocked(client) || output::has_unsent(client)
+}
+
+/// Closes these connections when they have their replies, and then deletes the users that were spared for them.
+fn close_when_answered(ctx: &Ctx, state: &'static Admin, mut clients: Vec<u64>) {
+    clients.extract_if(.., |client| !is_owed(*client)).for_each(|client| close(state.serving, client));
+    match clients.is_empty() {
+        true => state.sharing.delete_spared(ctx),
+        false => timers::after(ctx, POLL, move |ctx| close_when_answered(ctx, state, clients)),
+    }
+}
+
+fn close(state: &Serving, client: u64) {
+    if symbols::is_connected(client) {
+        // A command that has waited may still be woken in this turn.
+        state.clients.change(client, |client| client.is_closing = true);
+        output::cut_off(client);
+    }
+}

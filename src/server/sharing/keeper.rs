@@ -1,0 +1,69 @@
+//! Decides who carries out a change of users or shared settings at this node, so that `OK` means that it will last.
+
+use crate::node::status::State;
+
+const WAS_REMOVED: &str =
+    "this node was removed from its cluster, and nothing was changed: send this to a member";
+const IS_JOINING: &str =
+    "this node is joining a cluster, whose users and settings will replace its own, and nothing \
+                          was changed: send this to a member";
+const SEEKS_CLUSTER: &str = "this node looks for a cluster among raft.seeds, whose users and settings would replace its \
+                             own, and nothing was changed: send this to a member, or after RAFT.CLUSTER INIT. To \
+                             prepare this server alone, first CONFIG SET raft.seeds \"\"";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keeper {
+    Server,
+    /// The cluster, once sharing has begun. Until then the wish for it can be taken back at this node.
+    ClusterOnceShared,
+    Cluster,
+    /// The change is refused, for this reason.
+    Nobody(&'static str),
+}
+
+#[derive(Clone, Copy)]
+pub struct Situation {
+    pub state: State,
+    /// The server has the cluster's users, or knows that they will come.
+    pub is_shared: bool,
+    /// This node's `raft.share-config`.
+    pub is_wished: bool,
+    /// It has seeds, and does not know that they are without a cluster.
+    pub seeks_cluster: bool,
+}
+
+impl Keeper {
+    pub fn of(Situation { state, is_shared, is_wished, seeks_cluster }: Situation) -> Keeper {
+        match state {
+            State::Uninitialized if is_wished && seeks_cluster => Keeper::Nobody(SEEKS_CLUSTER),
+            State::Uninitialized => Keeper::Server,
+            State::Loading | State::Up if is_shared => Keeper::Cluster,
+            _ if !is_wished && !is_shared => Keeper::Server,
+            State::Loading | State::Up => Keeper::ClusterOnceShared,
+            State::Removed => Keeper::Nobody(WAS_REMOVED),
+            State::Joining => Keeper::Nobody(IS_JOINING),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lone_server_changes_its_own_users_when_sharing_is_wished() {
+        for (state, seeks_cluster, expected) in [
+            (State::Uninitialized, false, Keeper::Server),
+            (State::Uninitialized, true, Keeper::Nobody(SEEKS_CLUSTER)),
+            (State::Joining, false, Keeper::Nobody(IS_JOINING)),
+            (State::Loading, true, Keeper::ClusterOnceShared),
+            (State::Removed, false, Keeper::Nobody(WAS_REMOVED)),
+        ] {
+            let situation = Situation { state, is_shared: false, is_wished: true, seeks_cluster };
+            assert_eq!(Keeper::of(situation), expected);
+            assert_eq!(Keeper::of(Situation { is_wished: false, ..situation }), Keeper::Server);
+        }
+        let joined = Situation { state: State::Up, is_shared: true, is_wished: false, seeks_cluster: false };
+        assert_eq!(Keeper::of(joined), Keeper::Cluster);
+    }
+}
