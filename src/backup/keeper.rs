@@ -185,9 +185,12 @@ impl State {
         let dump_failure = self.dump_failure.as_ref().map(|(failure, _)| failure);
         let failures = [self.entries_failure.as_ref(), dump_failure, self.retention_failure.as_ref()];
         let last_time = folder.and_then(|folder| schedule::newest(&folder.times(), source.wall_clock()));
+        let listing = folder.map(|folder| Arc::new(listing(folder)));
+        let is_new = |gap: &&String| self.report.listing.as_ref().is_none_or(|it| !it.gaps.contains(gap));
+        listing.iter().flat_map(|it| &it.gaps).filter(is_new).for_each(|gap| log::warn!("{gap}"));
         self.report = Report {
             place: self.view.place.clone(),
-            listing: folder.map(|folder| Arc::new(listing(folder))),
+            listing,
             last_time: last_time.unwrap_or(0) as u64,
             failure: failures.into_iter().flatten().next().cloned().or(gap).unwrap_or_default(),
             is_busy: self.attempt.is_some(),

@@ -132,16 +132,30 @@ fn merge(writer: &mut Writer, has_room: impl Fn(u64) -> bool, between: Between) 
         return Ok(());
     }
     let mut file = NewFile::begin(writer, first, waiting[0].tick_before, Form::Merged)?;
-    for entry in Entries::new(folder, first..=last) {
+    for (index, entry) in (first..).zip(Entries::new(folder, first..=last)) {
         match entry {
             Ok(entry) => file.push(&entry)?,
-            Err(BackupError::Damaged { file, offset, reason }) => {
-                return writer.folder.note_damage(&file, BackupError::damaged(&file, offset, reason))
-            }
-            Err(error) => return Err(error),
+            Err(error) => return note_cause(writer, error, index, between),
         }
         between(writer);
     }
     file.finish(&mut || between(writer))?;
     writer.folder.refresh()
+}
+
+/// Notes the damaged file that has entry `index`, so that the next merge leaves it out. Where files overlap, `error` may
+/// name an intact one.
+fn note_cause(
+    writer: &mut Writer,
+    error: BackupError,
+    index: u64,
+    between: Between,
+) -> Result<(), BackupError> {
+    let folder = writer.folder.clone();
+    for log in folder.logs.iter().filter(|log| log.holds(index) && !folder.noted.contains(&log.path)) {
+        if let Err(cause) = log.verify(&*folder.disk, &mut || between(writer)) {
+            return writer.folder.note_damage(&log.path, cause);
+        }
+    }
+    Err(error)
 }

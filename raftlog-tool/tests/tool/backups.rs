@@ -119,7 +119,8 @@ fn gap_fails_verification_export_and_search_and_names_the_way_on() {
     let empty = |path: &Path| change(path, Vec::clear);
     let cut = |path: &Path| change(path, |bytes| bytes.truncate(60));
     let flip = |path: &Path| change(path, |bytes| bytes[110] ^= 1);
-    let cases: [(usize, &dyn Fn(&Path), &str); 6] = [
+    type Harm<'a> = &'a dyn Fn(&Path);
+    let cases: [(usize, Harm, &str); 6] = [
         (3, &remove, "11"),
         (4, &remove, "17"),
         (4, &cut, "17"),

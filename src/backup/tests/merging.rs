@@ -64,3 +64,17 @@ fn short_files_stay_if_the_merged_one_has_rotted() {
     assert_eq!(past.entries.map(Result::unwrap).collect::<Vec<_>>(), stage.log.borrow()[2..]);
     assert_eq!(node.listing().unusable.len(), 1);
 }
+
+#[test]
+fn damaged_short_file_is_noted_and_stops_no_merge() {
+    let stage = Stage::new();
+    let mut node = stage.start(1);
+    node.change(|view| (view.interval_secs, view.retention_secs) = (1 << 20, 1 << 20));
+    stage.pass(10, &mut [&mut node]);
+    let damaged = stage.files(".entries").remove(3);
+    flip(&damaged, 130);
+    stage.pass(MOST_WAITING as u32 + 5, &mut [&mut node]);
+    assert_eq!(stage.files(".damaged"), [damaged.with_extension("entries.damaged")]);
+    pass_the_overlap(&stage, &mut node);
+    assert!(stage.files(".entries").len() < 30 && node.listing().gaps.is_empty());
+}
