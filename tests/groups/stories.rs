@@ -58,3 +58,14 @@ fn take_sweeps_the_copies_of_a_broken_move_and_cancels_it() {
     let taken = &world.groups[1].leader.data;
     assert_eq!((taken.counters.len(), taken.map.own().moves[0].state.name()), (0, "cancelled"));
 }
+
+#[test]
+fn many_expired_copies_are_asked_for_before_the_fence() {
+    let keys: Vec<Vec<u8>> = (0..300u16).map(|number| number.to_be_bytes().into()).collect();
+    let (mut world, setup) = (World::new(2, &keys), Setup::default());
+    assert!(world.order(&setup, 1, wish(&world.groups[0].committed.map, "m", &Slots::all())));
+    run_until(&mut world, &setup, "NOTE");
+    keys.into_iter().for_each(|key| assert!(world.write(&setup, 1, &Write::Expire(key))));
+    run_until(&mut world, &setup, "FENCE");
+    assert_eq!(world.groups[1].committed.hidden.lapses().count(), 0);
+}
