@@ -2,7 +2,8 @@
 
 use super::held::{step, HeldMove};
 use crate::changes::Consumer;
-use cluster::{serial, slow_script, wait_for, Connection, Deployment, Options, PATIENCE};
+use crate::restore::restore;
+use cluster::{serial, slow_script, wait_for, Cluster, Connection, Deployment, Options, PATIENCE};
 use redisraft::resp::key_slot;
 use redisraft::server::slots::{Map, Slots};
 
@@ -176,4 +177,23 @@ fn an_expiry_behind_a_fence_is_announced_by_the_next_leader_when_the_fence_is_li
     assert_eq!(expiries([&mut former, &mut next]), ["expired {k}early", "expired {k}late"]);
     let printed = effects(&consumer);
     assert_eq!(printed.iter().filter(|effect| !effect.starts_with("SET")).count(), 2, "{printed:?}");
+}
+
+/// A restore uses the same callback as a move, and there clients may use other databases.
+#[test]
+fn move_and_copy_keep_the_database_of_their_client_once_keys_have_been_hidden() {
+    let _serial = serial(PATIENCE);
+    let mut cluster = Cluster::start_calm(2);
+    let leader = cluster.leader();
+    let mut client = cluster.connect(leader);
+    client.run("MSET moved 1 copied 2");
+    let entry = client.run("RAFT.CHANGES").array()[0].integer() - 1;
+    client.run("SET later 1");
+    restore(&cluster, leader, &format!("RAFT.RESTORE ENTRY {entry} BY SWAP"), &["deleted: 1"]);
+
+    let mut client = cluster.connect(leader);
+    assert_eq!(client.run("MOVE moved 1").integer(), 1);
+    assert_eq!(client.run("COPY copied other DB 2").integer(), 1);
+    assert_eq!(client.run("GET copied").text(), "2");
+    cluster.wait_converged();
 }

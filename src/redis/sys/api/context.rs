@@ -237,7 +237,9 @@ impl Ctx {
         if !self.has_database(database) || self.size_of(database) == 0 {
             return None;
         }
-        let (key, mode, mut length) = (OwnedStr::new(key), raw::REDISMODULE_READ as c_int, 0);
+        // A miss would be announced, and on Valkey leave the executing client in `database`. Redis 7.0 ignores this flag.
+        let mode = (raw::REDISMODULE_READ | raw::REDISMODULE_OPEN_KEY_NONOTIFY) as c_int;
+        let (key, mut length) = (OwnedStr::new(key), 0);
         // SAFETY: the bytes of a string are copied before its handle is closed.
         self.in_database(database, || unsafe {
             let opened = api!(RedisModule_OpenKey)(self.pointer(), key.pointer(), mode).cast();

@@ -13,7 +13,7 @@
 //! | `tracking.rs` | `TrackingTable`, `TrackingTableTotalItems`, `raxNew`, `raxFree`, `raxTryInsert`, `sendTrackingMessage` | the table of tracked keys |
 //! | `sender.rs` | `server` | the context of a filter; on Redis 7.0 the current client in `server`, and a client's id |
 //! | `paused_expiry.rs` | `isPausedActions`, `pauseActions` | the bits of a pause |
-//! | `notifications.rs` | `server` | the flags of `notify-keyspace-events` in `server` |
+//! | `notifications/` | `server`; on Valkey `commitDeferredReplyBuffer`, `moveCommand`, `copyCommand`, `lookupCommandByCString` | the flags of `notify-keyspace-events` in `server`; on Valkey the client of a context, its database, and the function of a command |
 //! | `command_flags.rs` | `lookupCommandByCString` | the flags in `redisCommand` |
 //! | `digest.rs` | `xorDigest`, `mixDigest`, `mixStringObjectDigest`, `xorObjectDigest`, `removeExpire` | `RedisModuleKey` |
 //! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |

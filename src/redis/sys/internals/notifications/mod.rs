@@ -4,6 +4,8 @@
 //! the class of a hidden event out of that variable. The next event or command puts it back. This covers every source of
 //! events: commands, the feed, expiry and eviction.
 
+mod lent_client;
+
 use super::symbol;
 use crate::redis::sys::api::{api, Ctx, Locked, OwnedStr, Str, OK};
 use crate::redis::sys::callbacks::filter;
@@ -86,6 +88,9 @@ pub fn are_on() -> bool {
 pub fn hide(is_hidden: impl Fn(&Ctx, &Notification) -> bool + 'static) {
     let (ctx, mut rules) = (Ctx::lasting(), screen().rules.borrow_mut());
     if rules.is_empty() {
+        if let Err(error) = lent_client::prepare(ctx) {
+            return log::error!("the keys of moves and restores are announced like all others: {error}");
+        }
         // SAFETY: the callback is a function of this module, which is never unloaded.
         let result =
             unsafe { api!(RedisModule_SubscribeToKeyspaceEvents)(ctx.pointer(), CLASSES, Some(on_event)) };
@@ -136,10 +141,12 @@ unsafe extern "C" fn on_event(
     key: *mut RedisModuleString,
 ) -> c_int {
     let (ctx, event, key) = (Ctx::enter(ctx), CStr::from_ptr(event).to_bytes(), Str::at(key).bytes());
-    let (screen, notification) = (screen(), Notification { database: ctx.selected_database(), event, key });
+    let lasting = Ctx::lasting();
+    let (screen, notification) =
+        (screen(), Notification { database: lent_client::database_of_event(ctx, lasting), event, key });
     // Each rule sees the event, as it may keep a record.
     let is_hidden =
-        screen.rules.borrow().iter().fold(false, |so_far, rule| rule(ctx, &notification) | so_far);
+        screen.rules.borrow().iter().fold(false, |so_far, rule| rule(lasting, &notification) | so_far);
     screen.restore();
     if is_hidden {
         screen.leave_out(class);

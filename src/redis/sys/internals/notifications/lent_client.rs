@@ -1,0 +1,91 @@
+//! Works around the way in which Valkey 8.1 and later call a module for a keyspace event.
+//!
+//! They lend the callback the client that is executing, and select the database of the event on it. That has two defects:
+//!
+//! * The client stays in that database. After `MOVE` or `COPY .. DB` its next commands would run there, and the command
+//!   itself would be replicated there. So these two commands are wrapped, and put the database back.
+//! * Inside `EXEC`, `GetSelectedDb` of Valkey 9.1 gives the database of the last queued `SELECT`. So the database is read
+//!   through a client that is in no transaction.
+
+use crate::redis::sys::api::{lock, Ctx};
+use crate::redis::sys::internals::{function, symbol};
+use std::ffi::{c_char, CStr};
+use std::sync::OnceLock;
+
+/// A context begins with two pointers, and then has its client.
+const CLIENT_WORD: usize = 2;
+/// A client and a command are longer. The database and the function lie within these words.
+const CLIENT_WORDS: usize = 40;
+const COMMAND_WORDS: usize = 24;
+
+type Command = unsafe extern "C" fn(client: *mut usize);
+type Lookup = unsafe extern "C" fn(*const c_char) -> *mut usize;
+
+struct Found {
+    /// The word of a client that points to its database.
+    database_word: usize,
+    /// The server's own `MOVE` and `COPY`.
+    commands: [Command; 2],
+}
+
+static FOUND: OnceLock<Found> = OnceLock::new();
+
+/// To be called once, before the first subscription to all events. It does nothing on another server, or with one database.
+pub(super) fn prepare(lasting: &Ctx) -> Result<(), String> {
+    lock::assert_held();
+    if symbol(c"commitDeferredReplyBuffer").is_err() || !lasting.has_database(1) {
+        return Ok(());
+    }
+    // SAFETY: the client of the lasting context is never freed.
+    let words = |database| {
+        lasting.in_database(database, || unsafe { client_of(lasting).cast::<[usize; CLIENT_WORDS]>().read() })
+    };
+    let (first, second) = (words(0), words(1));
+    let [database_word] = (0..CLIENT_WORDS).filter(|at| first[*at] != second[*at]).collect::<Vec<_>>()[..]
+    else {
+        return Err("cannot find the database of a client in this server's memory".into());
+    };
+    // SAFETY: every command of a server has this signature.
+    unsafe {
+        let commands = [function(c"moveCommand")?, function(c"copyCommand")?];
+        FOUND.get_or_init(|| Found { database_word, commands });
+        replace(c"move", commands[0], keeping_database::<0>)?;
+        replace(c"copy", commands[1], keeping_database::<1>)
+    }
+}
+
+/// The database of the event for which a callback has received `ctx`.
+pub(super) fn database_of_event(ctx: &Ctx, lasting: &Ctx) -> i32 {
+    let Some(Found { database_word, .. }) = FOUND.get() else { return ctx.selected_database() };
+    // SAFETY: both clients are alive, and the lasting one gets its own database back.
+    unsafe {
+        let (lent, own) = (client_of(ctx).add(*database_word), client_of(lasting).add(*database_word));
+        let selected = own.replace(lent.read());
+        let database = lasting.selected_database();
+        own.write(selected);
+        database
+    }
+}
+
+unsafe fn client_of(ctx: &Ctx) -> *mut usize {
+    ctx.pointer().cast::<*mut usize>().add(CLIENT_WORD).read()
+}
+
+/// A command that `rename-command` has taken away is left alone.
+unsafe fn replace(name: &CStr, own: Command, wrapper: Command) -> Result<(), String> {
+    let command = function::<Lookup>(c"lookupCommandByCString")?(name.as_ptr());
+    if !command.is_null() {
+        let place = (0..COMMAND_WORDS).map(|at| command.add(at)).find(|place| place.read() == own as usize);
+        place
+            .ok_or_else(|| format!("cannot find the function of {name:?} in this server's memory"))?
+            .write(wrapper as usize);
+    }
+    Ok(())
+}
+
+unsafe extern "C" fn keeping_database<const COMMAND: usize>(client: *mut usize) {
+    let Found { database_word, commands } = FOUND.get().expect("set before the commands are wrapped");
+    let selected = client.add(*database_word).read();
+    commands[COMMAND](client);
+    client.add(*database_word).write(selected);
+}
