@@ -244,6 +244,8 @@ fn clients_that_do_not_read_take_no_room_from_others() {
             client.send("GETEX long EX 999");
             wait_for("the gate to take the reply", PATIENCE, || held_bytes(stage) >= before + least);
             stage.heal();
+            wait_for("the release", PATIENCE, || stage.number("raft", "raft_held_clients") == 0);
+            // The raft thread commits this only after it has filled the socket.
             assert_eq!(stage.run("SET k new"), "+OK\r\n");
         };
         let mut stuck = Vec::new();
@@ -272,24 +274,27 @@ fn orphans_that_do_not_read_give_their_places_to_others() {
         let mut orphans = Vec::new();
         for _ in 0..2 {
             stage.stall();
-            let before = held_bytes(stage);
             for _ in 0..ORPHANS / 2 {
                 let mut client = stage.connect(LEADER, Transport::Unix);
-                client.send("GETEX long EX 999;QUIT");
+                client.send("INCR orphans;GET long;QUIT");
                 orphans.push(client);
             }
-            wait_for("the gate to take the replies", PATIENCE, || {
-                held_bytes(stage) >= before + ORPHANS / 2 * LENGTH
+            stage.wait_local("GET orphans", &orphans.len().to_string());
+            wait_for("the server to free the clients", PATIENCE, || {
+                stage.number("clients", "connected_clients") == 1
             });
             stage.heal();
             stage.run("SET k new");
         }
+        assert!(held_bytes(stage) > ORPHANS * LENGTH / 2, "the orphans have unread replies");
         stage.stall();
         let mut client = stage.sender("INCR n;QUIT");
         stage.wait_local("GET n", "1");
         stage.assert_silent([&mut client]);
         stage.heal();
         assert_eq!(client.rest(), b":1\r\n+OK\r\n");
+        let whole = orphans.iter_mut().map(|orphan| orphan.rest().ends_with(b"+OK\r\n"));
+        assert_eq!(whole.filter(|is_whole| *is_whole).count(), ORPHANS - 1);
     });
 }
 
