@@ -123,8 +123,6 @@ impl Gate {
         });
     }
 
-    pub fn may_publish(&self) {}
-
     /// Whether a reply to an earlier command of the client waits, or may have to.
     pub fn holds(&self, client: u64) -> bool {
         with_client(client, |gate, client| gate.holds(client.socket)).unwrap_or(false)

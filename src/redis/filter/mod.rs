@@ -228,13 +228,7 @@ fn hold(state: &Serving, command: &Filtered, known: &Known, client: Client, verd
         _ => then(shows, &[]),
     };
     match verdict {
-        Verdict::Native(shows) => {
-            let may_run = shown(shows, &|shows, keys| state.gate.hold(client, shows, keys));
-            if known.is_foreign && shows == Shows::Anything {
-                state.gate.may_publish();
-            }
-            may_run
-        }
+        Verdict::Native(shows) => shown(shows, &|shows, keys| state.gate.hold(client, shows, keys)),
         Verdict::Blocks(shows) => {
             let keys = state.context.keys(&command.words());
             let slots = (
