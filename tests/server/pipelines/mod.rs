@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! PIPELINES_SECONDS=60 PIPELINES_SEED=$RANDOM IO_THREADS=2 REDIS_SERVER=target/servers/valkey-9.1/redis-server \
-//!     cargo test --workspace --test server pipelines::on_the_chosen_server -- --include-ignored --nocapture
+//!     cargo test --workspace --test server pipelines::on_the_chosen_server -- --nocapture
 //! ```
 //!
 //! A seed fixes what each connection does, but not how the connections interleave. `on_a_plain_server` tells whether a fault
@@ -31,14 +31,12 @@ use workload::Random;
 const HAND_OVERS: u64 = 2;
 
 #[test]
-#[ignore = "a search, to be run by hand"]
 fn on_the_chosen_server() {
     stress(Options::default());
 }
 
 /// Valkey 9 parses commands ahead, and its I/O threads change a client's list of replies.
 #[test]
-#[ignore = "a search, to be run by hand"]
 fn on_valkey_with_io_threads() {
     let server = std::env::var_os("REDIS_SERVER").is_none().then(|| fetched_server("valkey-9.1")).flatten();
     stress(Options { server, io_threads: Some(2), ..Options::default() });
