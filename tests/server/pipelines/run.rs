@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::Mutex;
 use std::thread;
 
-use cluster::{parse_info, Server};
+use cluster::Server;
 
 use super::session::{Session, ENDINGS, STYLES};
 use super::workload::{shared_key, shared_value, Random, SHARED_LENGTHS};
@@ -52,7 +52,7 @@ impl Run {
         for (node, server) in servers.iter().enumerate() {
             let port = server.port();
             run.ports.push(port);
-            for transport in transports.list().into_iter().filter(|transport| works(server, *transport)) {
+            for transport in transports.list() {
                 run.listeners.push(Listener {
                     node,
                     port,
@@ -148,13 +148,6 @@ impl Run {
             self.count("closed by a hand-over".to_owned(), session.was_sent_away.into());
         }
     }
-}
-
-/// The `redis.conf` of Redis 7 says that `io-threads-do-reads` does not work with TLS: long pipelines hang without the module too.
-fn works(server: &Server, transport: Transport) -> bool {
-    let info = parse_info(&server.connect().run("INFO server").text());
-    let is_redis_7 = info["redis_version"].starts_with("7.") && !info.contains_key("valkey_version");
-    !(is_redis_7 && server.setup().io_threads.is_some() && transport == Transport::Tls)
 }
 
 /// Ends the run when one of its threads ends, also by a panic.
