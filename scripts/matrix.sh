@@ -5,7 +5,7 @@
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
-tests="${TESTS:-start commands native pause reload discovery once digest clients determinism modules effects leaks tls forwarding failover partition import replicas slots}"
+tests="${TESTS:-start commands native pause reload discovery once digest clients determinism modules effects leaks tls forwarding failover partition import replicas slots pipelines waiting_pipelines}"
 tests="${tests//server_/}" # as these files were once named
 names=("$@")
 if [ "${#names[@]}" -eq 0 ]; then

@@ -35,9 +35,9 @@ fn on_the_chosen_server() {
     stress(Options::default());
 }
 
-/// Valkey 9 parses commands ahead, and its I/O threads change a client's list of replies.
+/// Unless `REDIS_SERVER` is set this runs on Valkey 9, whose threads change a client's list of replies.
 #[test]
-fn on_valkey_with_io_threads() {
+fn with_io_threads() {
     let server = std::env::var_os("REDIS_SERVER").is_none().then(|| fetched_server("valkey-9.1")).flatten();
     stress(Options { server, io_threads: Some(2), ..Options::default() });
 }
