@@ -1,6 +1,8 @@
-//! Reads the log of a group, and checks each effect against the map at its place (S1, S7).
+//! Reads the log of a group, and checks each effect against the map at its place (S1, S7). Exactly the effects of
+//! moves stand between the marks.
 
 use cluster::{Client, Value};
+use redisraft::node::server::moves;
 use redisraft::resp::key_slot;
 use redisraft::server::once;
 use redisraft::server::slots::{Map, KEY};
@@ -35,6 +37,7 @@ impl Audit {
 
     /// The clients of the test write one key at a time, and use none of the mover's commands.
     fn check(&mut self, index: i64, effects: &[Value]) {
+        let mut is_marked = false;
         for effect in effects {
             let words: Vec<String> = effect.array().iter().map(Value::text).collect();
             let (name, arguments) = (words[0].to_uppercase(), &words[1..]);
@@ -42,6 +45,11 @@ impl Audit {
                 let map = Map::decode(arguments[1].as_bytes()).expect("a map");
                 self.fences += self.map.as_ref().map_or(0, |before| map.fences - before.fences);
                 self.map = Some(map);
+                continue;
+            }
+            if name == "DEL" && [moves::BEGIN, moves::END].contains(&arguments[0].as_bytes()) {
+                assert_eq!(is_marked, arguments[0].as_bytes() == moves::END, "the marks of entry {index}");
+                is_marked = !is_marked;
                 continue;
             }
             let Some(map) = &self.map else { continue };
@@ -54,6 +62,8 @@ impl Audit {
                 "RESTORE" => (arriving, usize::MAX),
                 _ => (map.served(), usize::MAX),
             };
+            let is_move = ["UNLINK", "MSET", "RESTORE"].contains(&name.as_str());
+            assert_eq!(is_marked, is_move, "whether {name} of entry {index} is marked");
             for key in arguments.iter().step_by(step) {
                 assert!(
                     allowed.contains(key_slot(key.as_bytes())),
@@ -62,5 +72,6 @@ impl Audit {
                 self.keys += 1;
             }
         }
+        assert!(!is_marked, "entry {index} ends between two marks");
     }
 }
