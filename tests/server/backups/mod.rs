@@ -255,7 +255,7 @@ fn saved_entries_are_in_closed_files_and_a_cut_one_is_not_exported() {
     let mut before = files();
     for _ in 0..2 {
         assert_eq!(node.connect().run("SET k v").text(), "OK");
-        wait_saved(&node, node.field("raft_commit_index").parse().unwrap());
+        wait_for("a new file of entries", PATIENCE, || files().len() > before.len());
         let now = files();
         assert!(before.iter().all(|(path, bytes)| now[path] == *bytes));
         before = now;
