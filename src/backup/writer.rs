@@ -33,6 +33,11 @@ pub struct Dump {
     pub config: Vec<u8>,
 }
 
+/// Names the folder of a temporary file. Each attempt has another name, and each new text of a failure is logged.
+fn cannot_write(partial: &Path) -> impl FnOnce(io::Error) -> BackupError + '_ {
+    BackupError::io("write a file in", parent_of(partial))
+}
+
 /// A file that is written in slices.
 struct Output {
     file: FileHandle,
@@ -43,7 +48,7 @@ struct Output {
 
 impl Output {
     fn create(disk: &dyn Disk, path: &Path) -> Result<Output, BackupError> {
-        let file = disk.open(path, Mode::CreateNew).map_err(BackupError::io("create", path))?;
+        let file = disk.open(path, Mode::CreateNew).map_err(cannot_write(path))?;
         Ok(Output { file, offset: 0, pending: Vec::new() })
     }
 
@@ -108,14 +113,14 @@ impl NewFile {
         self.summary.take(entry);
         let written =
             output.write(&entry_header(self.salt, entry)).and_then(|()| output.write(&entry.payload));
-        written.map_err(BackupError::io("write", &self.partial))
+        written.map_err(cannot_write(&self.partial))
     }
 
     /// Ends the file with its summary, closes it, reads it back, and gives it its name (K2).
     pub fn finish(mut self, between: &mut dyn FnMut()) -> Result<(), BackupError> {
         let end = self.summary.encode(self.salt, self.bytes());
         let mut output = self.output.take().expect("only finish closes the file");
-        output.write(&end).and_then(|()| output.sync()).map_err(BackupError::io("write", &self.partial))?;
+        output.write(&end).and_then(|()| output.sync()).map_err(cannot_write(&self.partial))?;
         drop(output);
         let (first, salt, folder) = (self.first, self.salt, parent_of(&self.partial));
         LogFile::complete(self.partial.clone(), first, salt, self.summary.clone())
@@ -208,7 +213,7 @@ impl Writer {
             between(self);
             output.write(bytes).map_err(|error| failure.insert(error).kind().into())
         });
-        failure.map_or_else(|| output.sync(), Err).map_err(BackupError::io("write", path))?;
+        failure.map_or_else(|| output.sync(), Err).map_err(cannot_write(path))?;
         copied.map_err(|error| BackupError::of_dump(source, error))?;
         let backup = Backup { path: path.into(), index, term, time, written, bytes: output.offset };
         // A mounted object store has a file only once it is closed.

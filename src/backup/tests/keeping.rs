@@ -111,10 +111,14 @@ fn a_full_disk_costs_few_forks_and_no_backup_and_no_moment() {
     let mut node = stage.start(1);
     stage.pass(10, &mut [&mut node]);
     node.faults.is_full.store(true, SeqCst);
+    let mut failures = Vec::new();
     for _ in 0..90 {
         stage.pass(1, &mut [&mut node]);
         assert!(node.failure().contains("no storage space"), "{}", node.failure());
+        failures.push(node.failure());
     }
+    failures.dedup();
+    assert_eq!(failures.len(), 1, "each new text is logged: {failures:?}");
     assert_eq!((stage.backups(), stage.files(".tmp"), node.forks()), (vec![1], vec![], 10));
     assert_eq!(node.played.report.borrow().saved, Some(20));
     node.faults.is_full.store(false, SeqCst);
