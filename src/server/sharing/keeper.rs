@@ -9,7 +9,8 @@ const IS_JOINING: &str =
                           was changed: send this to a member";
 const SEEKS_CLUSTER: &str = "this node looks for a cluster among raft.seeds, whose users and settings would replace its \
                              own, and nothing was changed: send this to a member, or after RAFT.CLUSTER INIT. To \
-                             prepare this server alone, first CONFIG SET raft.seeds \"\"";
+                             prepare this server alone, try again when all seeds have answered, or first CONFIG SET \
+                             raft.seeds \"\"";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keeper {
