@@ -12,7 +12,7 @@ enum Transaction {
     Open(Vec<Command>),
     /// One of its commands was refused.
     Doomed,
-    /// `MULTI` was refused, so its commands must be refused too.
+    /// `MULTI` was refused, so its commands must be refused too, except those that any node serves.
     Refused,
 }
 
@@ -20,6 +20,7 @@ enum Transaction {
 pub struct Model {
     name: String,
     is_resp3: bool,
+    is_readonly: bool,
     string: Option<Vec<u8>>,
     field: Option<Vec<u8>>,
     list: VecDeque<Vec<u8>>,
@@ -36,8 +37,8 @@ pub enum Outcome {
 }
 
 impl Model {
-    pub fn new(name: &str, is_resp3: bool) -> Self {
-        Self { name: name.to_owned(), is_resp3, ..Self::default() }
+    pub fn new(name: &str, is_resp3: bool, is_readonly: bool) -> Self {
+        Self { name: name.to_owned(), is_resp3, is_readonly, ..Self::default() }
     }
 
     /// Takes the reply to the oldest command that has none.
@@ -64,6 +65,9 @@ impl Model {
                 match command {
                     command if command.is_local() => (Outcome::Answered, self.execute(command, reply)),
                     _ if is_refusal => return Ok(Outcome::Refused),
+                    command if command.only_reads() && self.is_readonly => {
+                        (Outcome::Answered, self.execute(command, reply))
+                    }
                     // Messages are served by every node.
                     command @ Command::PublishUnheard => (Outcome::Answered, self.execute(command, reply)),
                     _ => (Outcome::Refused, b"-MOVED ".to_vec()),
@@ -183,7 +187,7 @@ impl Model {
 
 #[test]
 fn the_model_rejects_replies_that_are_misplaced_or_show_a_command_twice() {
-    let mut model = Model::new("c", false);
+    let mut model = Model::new("c", false, false);
     assert_eq!(model.judge(Command::Increment, b":1\r\n"), Ok(Outcome::Answered));
     assert_eq!(model.judge(Command::Increment, b"-MOVED 0 127.0.0.1:1\r\n"), Ok(Outcome::Refused));
     assert!(model.judge(Command::Increment, b":3\r\n").is_err(), "the refused command was executed");

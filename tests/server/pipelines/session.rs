@@ -79,19 +79,20 @@ pub struct Session<'a> {
 impl<'a> Session<'a> {
     pub fn open(run: &'a Run, listener: &'a Listener, name: String, mut random: Random) -> Self {
         let is_resp3 = random.one_in(2);
+        // A plain server refuses `READONLY`.
+        let is_readonly = random.one_in(3) && run.ports.len() > 1;
         Self {
             run,
             listener,
             style: *random.pick(&STYLES),
             ending: if random.one_in(2) { Ending::Orderly } else { *random.pick(&ENDINGS) },
-            // A plain server refuses `READONLY`.
-            is_readonly: random.one_in(3) && run.ports.len() > 1,
+            is_readonly,
             is_resp3,
             opened_at: run.moment(),
             client: listener.endpoint.connect(),
             id: String::new(),
             workload: Workload::draw(&name, &mut random),
-            model: Model::new(&name, is_resp3),
+            model: Model::new(&name, is_resp3, is_readonly),
             due: VecDeque::new(),
             received: Vec::new(),
             unsent: 0,

@@ -114,6 +114,10 @@ impl Command {
         matches!(self, Self::Increment | Self::Script(_))
     }
 
+    pub fn only_reads(&self) -> bool {
+        matches!(self, Self::GetShared(_) | Self::GetManyShared(_) | Self::Get | Self::GetFields)
+    }
+
     /// Whether the node that is asked answers it, whoever leads.
     pub fn is_local(&self) -> bool {
         matches!(self, Self::Echo(_) | Self::Ping | Self::Unknown | Self::Quit)
@@ -192,7 +196,8 @@ impl Workload {
             10 if self.random.one_in(if self.kinds.contains(&9) { 5 } else { 100 }) => Command::Pop,
             10 => Command::GetShared(self.shared_length()),
             11 => Command::Script(self.value()),
-            12 => Command::Publish(self.count, self.length().min(20_000)),
+            // Valkey 9 before 9.1.2 tears a longer message that a client sends to itself, also without the module.
+            12 => Command::Publish(self.count, self.length().min(16_000)),
             UNKNOWN => Command::Unknown,
             _ => unreachable!("there is no kind {kind}"),
         }
