@@ -25,9 +25,10 @@ enum Push {
     Unsubscribed,
 }
 
+const MESSAGE: &[u8] = b"3\r\n$7\r\nmessage\r\n";
 /// What follows the `*` of RESP2, or the `>` of RESP3.
 const PUSHES: [(&[u8], Push); 9] = [
-    (b"3\r\n$7\r\nmessage\r\n", Push::Message),
+    (MESSAGE, Push::Message),
     (b"4\r\n$8\r\npmessage\r\n", Push::PatternMessage),
     (b"3\r\n$8\r\nsmessage\r\n", Push::ShardMessage),
     (b"3\r\n$9\r\nsubscribe\r\n", Push::Subscribed),
@@ -197,7 +198,10 @@ impl Proof {
         let mut at = 0;
         while at < bytes.len() {
             let used = match self.rest {
-                Rest::Nothing => self.begin_frame(&bytes[at..], messages)?,
+                Rest::Nothing => match self.next_message(&bytes[at..], messages) {
+                    Some(length) => length,
+                    None => self.begin_frame(&bytes[at..], messages)?,
+                },
                 Rest::Payload(number, from) => self.compare(&bytes[at..], number, from, messages)?,
                 Rest::Reply { bytes: left, values } => self.skip(&bytes[at..], left, values)?,
             };
@@ -207,6 +211,16 @@ impl Proof {
             at += used;
         }
         Ok(at)
+    }
+
+    /// Passes the usual frame of a busy channel without parsing it: the whole of the next message. Returns its length.
+    fn next_message(&mut self, bytes: &[u8], messages: &Messages) -> Option<usize> {
+        let [b'*' | b'>', rest @ ..] = bytes else { return None };
+        let (channel, payload) = messages.get(self.next).filter(|(channel, _)| !channel.is_sharded)?;
+        let rest = rest.strip_prefix(MESSAGE)?.strip_prefix(channel.encoded)?.strip_prefix(payload)?;
+        (self.next, self.last) = (self.next + 1, Some(self.next));
+        self.patterns.clear();
+        Some(bytes.len() - rest.len())
     }
 
     fn begin_frame(&mut self, bytes: &[u8], messages: &mut Messages) -> Result<usize, Unproven> {
