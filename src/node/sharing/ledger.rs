@@ -165,16 +165,19 @@ impl Ledger {
     }
 
     /// A snapshot is durable. Returns whether it holds changes that this node has not seen committed.
+    ///
+    /// The server may be about to load it, so nothing stays withheld (N13).
     pub(crate) fn adopt(&mut self, bridge: &Bridge, about: &About) -> bool {
         let Some(whole) =
             Change::behind_members(&about.members).filter(|it| it.version > self.committed.version)
         else {
+            self.tell_withheld(bridge);
             return false;
         };
         self.committed.apply(&whole);
         // What the server was told at the start may be another change of this version.
         if whole.version >= self.told {
-            self.tell_committed(bridge, whole.into());
+            self.tell(bridge, whole.into());
         }
         true
     }
