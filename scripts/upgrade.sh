@@ -31,5 +31,6 @@ for commit in "${commits[@]}"; do
     options=(--nocapture)
     [ "$commit" != 1903a46 ] || options+=(--skip forward) # it has no follower-proxy
     case "$commit" in 1903a46 | 7d78648) options+=(--skip goes_back) ;; esac # no way back is promised to them
+    [ "$commit" != bbd4133a ] || options+=(--skip never_a_member) # it has groups
     FORMER_MODULE="$PWD/target/released/$commit/libredisraft.so" cargo test --quiet --workspace --test server -- upgrade:: copies::during_an_upgrade "${options[@]}"
 done
