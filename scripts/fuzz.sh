@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Fuzzes what reads the network and the disk: scripts/fuzz.sh [--seconds N] [target ..]; all targets, 60 s each, if none
 # is named. What is new goes to target/fuzz/corpus, what fails to target/fuzz/artifacts; `fuzz.sh target file` runs a file.
+# A search runs as many targets at once as there are cores, or JOBS, and keeps their output in target/fuzz/logs.
 # scripts/fuzz.sh --replay: runs each input of fuzz/corpus/ and fuzz/found.tar.gz once and searches for no others; --smoke is
 # its old name. scripts/fuzz.sh --keep: adds what a search has found and reaches new code to fuzz/found.tar.gz.
 # scripts/fuzz.sh --lint: lints the targets and runs nothing.
@@ -54,29 +55,51 @@ rm -rf "$found"
 mkdir -p "$found"
 tar -xzf fuzz/found.tar.gz -C "$found"
 
+logs=target/fuzz/logs
+mkdir -p "$logs"
+
+# fuzz TARGET ARGUMENT ..
+fuzz() {
+    "$programs/$1" "-artifact_prefix=target/fuzz/artifacts/$1/" -timeout=300 -print_final_stats=1 "${@:2}"
+}
+
+# search TARGET: prints one line. A target that fails does not stop the others.
+search() {
+    local log="$logs/$1.log" verdict=passed executions
+    fuzz "$1" "-max_total_time=$seconds" "target/fuzz/corpus/$1" "fuzz/corpus/$1" "$found/$1" >"$log" 2>&1 || verdict=FAILED
+    executions="$(sed -n 's/^stat::number_of_executed_units: *//p' "$log" | tail -1)"
+    if [ "$verdict" = passed ] && [ "${executions:-0}" -gt 0 ]; then
+        echo "$1: $executions executions, passed"
+    else
+        echo "$1: ${executions:-0} executions, FAILED: see $log $(sed -n 's/.*Test unit written to /and /p' "$log" | tail -1)"
+    fi
+}
+
 for target in "${targets[@]}"; do
-    program="$programs/$target"
     mkdir -p "target/fuzz/artifacts/$target" "target/fuzz/corpus/$target" "$found/$target"
-    options=("-artifact_prefix=target/fuzz/artifacts/$target/" -timeout=300 -print_final_stats=1)
-    echo "== fuzz: $target"
-    if [ "${#files[@]}" -gt 0 ]; then
-        "$program" "${options[@]}" "${files[@]}"
-    elif [ -n "$replay" ]; then
-        log="$(mktemp)"
-        if ! find "fuzz/corpus/$target" "$found/$target" -type f -exec "$program" "${options[@]}" {} + >"$log" 2>&1; then
-            grep -B1 -v '^Running: \|^Executed ' "$log"
-            rm "$log"
+done
+
+if [ "${#files[@]}" -gt 0 ]; then
+    for target in "${targets[@]}"; do fuzz "$target" "${files[@]}"; done
+elif [ -n "$replay" ]; then
+    for target in "${targets[@]}"; do
+        mapfile -t inputs < <(find "fuzz/corpus/$target" "$found/$target" -type f)
+        if ! fuzz "$target" "${inputs[@]}" >"$logs/$target.replay.log" 2>&1; then
+            grep -B1 -v '^Running: \|^Executed ' "$logs/$target.replay.log"
             exit 1
         fi
-        count="$(grep -c '^Executed ' "$log")"
-        echo "$count inputs"
-        rm "$log"
-    elif [ -n "$keep" ]; then
-        "$program" "${options[@]}" -merge=1 "$found/$target" "target/fuzz/corpus/$target"
-    else
-        "$program" "${options[@]}" "-max_total_time=$seconds" "target/fuzz/corpus/$target" "fuzz/corpus/$target" "$found/$target"
-    fi
-done
-if [ -n "$keep" ]; then
+        echo "$target: ${#inputs[@]} inputs"
+    done
+elif [ -n "$keep" ]; then
+    for target in "${targets[@]}"; do fuzz "$target" -merge=1 "$found/$target" "target/fuzz/corpus/$target"; done
     tar --sort=name --owner=0 --group=0 --mtime=@0 -C "$found" -cf - . | gzip -9n >fuzz/found.tar.gz
+else
+    export -f fuzz search
+    export programs logs seconds found
+    # shellcheck disable=SC2016 # $1 is for the inner shell
+    printf '%s\n' "${targets[@]}" | xargs -P "${JOBS:-$(nproc)}" -n 1 bash -c 'search "$1"' search | tee "$logs/summary"
+    awk -v targets="${#targets[@]}" -v seconds="$seconds" '{ executions += $2 } / passed$/ { passed++ } END {
+        printf "%d targets, %d s each, %.0f executions, %d failures\n", targets, seconds, executions, targets - passed
+        exit passed != targets
+    }' "$logs/summary"
 fi
