@@ -18,14 +18,6 @@ first="$(date +%s%6N)"
 echo "== simulation: from seed $first on, $minutes minutes"
 cargo run --release -p redisraft-sim --bin sim -- --seeds "$first..$((first + 1))" --minutes "$minutes"
 
-first="$((2000000 + first % 999000))"
-echo "== simulation with witnesses, priorities and members without a vote: from seed $first on"
-cargo run --release -p redisraft-sim --bin sim -- --seeds "$first..$((first + 1000))"
-
-first="$((3000000 + first % 997000))"
-echo "== simulation of groups that move slots: from seed $first on"
-cargo run --release -p redisraft-sim --bin sim -- --seeds "$first..$((first + 3000))"
-
 seed="$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')"
 echo "== property tests: PROPTEST_RNG_SEED=$seed"
 PROPTEST_RNG_SEED="$seed" PROPTEST_CASES=2000 cargo test --workspace --no-default-features --no-fail-fast

@@ -57,10 +57,8 @@ idle_checks() {
     renice -n 19 -p "$BASHPID" >/dev/null || true
     check "other tests" cargo test --workspace --no-fail-fast --lib --bins --test chaos --test groups --test log --test tidy --test transcripts --example consensus
     check "examples in comments" cargo test --workspace --doc
-    check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..200 --kept tests/sim/seeds.txt
-    check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..10 --twice
-    check "simulation of groups" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 3000000..3000150
-    check "simulation of groups, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 3000000..3000005 --twice
+    check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..330 --kept tests/sim/seeds.txt
+    check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..15 --twice
     # The feature `redis` only adds code, so the tests need no second run without it.
     check "lints without Redis" cargo clippy --workspace --all-targets --no-default-features -- -D warnings
     check "lints" cargo clippy --workspace --all-targets -- -D warnings

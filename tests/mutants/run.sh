@@ -172,9 +172,14 @@ run_test() (
     timeout 900 cargo test "${arguments[@]}"
 )
 
-# run_seeds FIRST END
+# run_seeds FIRST END [OPTION ..]
 run_seeds() {
-    timeout 3600 "$CARGO_TARGET_DIR/sim/sim" --seeds "$1..$2" --fail-fast --jobs "${JOBS:-0}"
+    timeout 3600 "$CARGO_TARGET_DIR/sim/sim" --seeds "$1..$2" --fail-fast --jobs "${JOBS:-0}" "${@:3}"
+}
+
+# run_seed NUMBER:FEATURES
+run_seed() {
+    run_seeds "${1%:*}" "$((${1%:*} + 1))" --features "${1#*:}"
 }
 
 # Each of the following functions prints its verdict on the mutant that is switched on, and succeeds if it was found.
@@ -189,22 +194,22 @@ by_test() {
     esac
 }
 
-# by_seeds NAME FIELD FIRST COUNT
+# by_seeds NAME FIELD COUNT [OPTION ..]
 # Tries the seed that found the mutant last. If another one finds it, that is written into the patch.
 by_seeds() {
-    local field="$2" first="$3" seeds="$4" known seed
+    local field="$2" seeds="$3" known seed
     known="$(header "$1" "$field")"
-    if [ -z "$known" ] || run_seeds "$known" "$((known + 1))" >"$log" 2>&1; then
-        run_seeds "$first" "$((first + seeds))" >"$log" 2>&1 || true
+    if [ -z "$known" ] || run_seed "$known" >"$log" 2>&1; then
+        run_seeds 0 "$seeds" "${@:4}" >"$log" 2>&1 || true
     fi
-    seed="$(sed -n 's/^seed \([0-9]*\) FAILED.*/\1/p' "$log" | head -1)"
+    seed="$(sed -n 's/^seed \([^ ]*\) FAILED.*/\1/p' "$log" | head -1)"
     [ -n "$seed" ] || { echo "SURVIVED $seeds seeds, see $log" && return 1; }
     [ "$seed" = "$known" ] || sed -i -e "1a $field: $seed" -e "1,/^--- /{/^$field: /d}" "$here/$1.patch"
     echo "found by seed $seed: $(first_panic)"
 }
 
 by_groups() {
-    by_seeds "$1" Groups 3000000 "${SEEDS:-2000}"
+    by_seeds "$1" Groups "${SEEDS:-2000}" --with groups
 }
 
 by_chaos() {
@@ -216,7 +221,7 @@ by_chaos() {
 }
 
 by_header() {
-    if [ -n "$(header "$1" Test)" ]; then by_test "$1"; else by_seeds "$1" Found 0 "$(header "$1" Seeds)"; fi
+    if [ -n "$(header "$1" Test)" ]; then by_test "$1"; else by_seeds "$1" Found "$(header "$1" Seeds)" --without groups; fi
 }
 
 compiles() {
@@ -232,7 +237,7 @@ passes_unmutated() {
         *) return 0 ;;
     esac
     [ -z "${passed[$test$seed]:-}" ] || return 0
-    if [ -n "$test" ]; then run_test "$1"; else run_seeds "$seed" "$((seed + 1))"; fi >"$log" 2>&1 ||
+    if [ -n "$test" ]; then run_test "$1"; else run_seed "$seed"; fi >"$log" 2>&1 ||
         { echo "$1: NOT COUNTED, as that also fails without the mutant, see $log" && return 1; }
     passed[$test$seed]=1
 }

@@ -1,6 +1,7 @@
 //! Coverage marks, which record that a situation worth testing has occurred. A run fails if one of them is never
 //! reached.
 
+use crate::features::Feature;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -10,10 +11,16 @@ thread_local! {
 
 /// Counts one occurrence. The name must be in one of the lists below.
 pub fn mark(name: &'static str) {
-    let listed =
-        [EXPECTED, RARE, KEPT, OF_DUTIES, OF_GROUPS, RARE_OF_GROUPS].iter().any(|list| list.contains(&name));
-    debug_assert!(listed, "the mark {name} is not listed");
+    debug_assert!(is_listed(name), "the mark {name} is not listed");
     MARKS.with_borrow_mut(|marks| *marks.entry(name).or_insert(0) += 1);
+}
+
+fn is_listed(name: &str) -> bool {
+    let of_features = OF_FEATURES.iter().chain(OF_FEATURES_IN_GROUPS).map(|(_, names)| *names);
+    [EXPECTED, RARE, OF_GROUPS, RARE_OF_GROUPS]
+        .into_iter()
+        .chain(of_features)
+        .any(|names| names.contains(&name))
 }
 
 /// All counts since the last call.
@@ -41,12 +48,7 @@ pub const EXPECTED: &[&str] = &[
     "client stopped reading",
     "child killed by a load",
     "chain",
-    "client disconnected by forwarding",
-    "client waited for a leader",
-    "clients paused by a user",
     "clock disturbed",
-    "command forwarded in a burst",
-    "command refused during a slow script",
     "connection half open",
     "copies have a leader",
     "copy recognised",
@@ -60,7 +62,6 @@ pub const EXPECTED: &[&str] = &[
     "cut off while members change",
     "damaged log refused",
     "dataset kept after a leadership",
-    "datasets compared",
     "dataset rolled back",
     "disk full",
     "disk hangs",
@@ -77,14 +78,6 @@ pub const EXPECTED: &[&str] = &[
     "feed cut inside a load",
     "feed resumed at a byte",
     "fork refused",
-    "forwarded command answered",
-    "forwarded command fenced off by a leader",
-    "forwarded command not sent",
-    "forwarded command of unknown outcome",
-    "forwarded command refused",
-    "forwarded command sent back",
-    "forwarding drained for a shutdown",
-    "forwarding refused by the leader",
     "frame came very late",
     "frame put together from several reads",
     "fsync fails",
@@ -93,7 +86,6 @@ pub const EXPECTED: &[&str] = &[
     "gate sealed",
     "hole filled",
     "index file made anew",
-    "process of a former release",
     "key expired",
     "leader's disk is far behind",
     "leader changed",
@@ -103,12 +95,8 @@ pub const EXPECTED: &[&str] = &[
     "newcomer leads that one does not know",
     "leadership handed over",
     "leader shuts down",
-    "lease switched on a leader",
     "link flaps",
     "log cut by an operator",
-    "log in memory lost",
-    "disk lost",
-    "empty node took the place of a lost one",
     "log purged",
     "log scrubbed",
     "log waits for space",
@@ -119,9 +107,6 @@ pub const EXPECTED: &[&str] = &[
     "main thread stalled",
     "main thread stood still for too long",
     "many messages in flight",
-    "node in memory came back as another",
-    "native command paused",
-    "new leader forwarded to itself",
     "node joined",
     "node removed",
     "node retired",
@@ -134,24 +119,16 @@ pub const EXPECTED: &[&str] = &[
     "pinged as it became a replica",
     "process paused",
     "promotion refused",
-    "queued transaction executed",
     "read answered in an outage",
-    "read at a follower",
-    "read at a follower given up",
-    "read at a follower that was promoted or removed",
-    "read at a follower waited for entries",
     "read fails",
-    "read under a lease",
     "refused request sent again",
     "removal refused",
     "rolling restart finished",
     "server met an error in its feed",
     "server refused to load",
-    "server with a lease and a node that stands still",
     "settings changed",
     "several frames in one read",
     "server crashes",
-    "slow script",
     "snapshot asked for",
     "snapshot fed",
     "snapshot installed",
@@ -169,13 +146,11 @@ pub const EXPECTED: &[&str] = &[
     "stored bytes damaged",
     "told to stand too late",
     "torn tail dropped",
-    "transaction forwarded",
     "transfer refused",
     "two sides",
     "unfinished join set aside",
     "unreadable block written anew",
     "window full",
-    "wrapped command paused",
     "write fails",
     "write landed elsewhere",
     "write of unknown outcome",
@@ -185,8 +160,68 @@ pub const EXPECTED: &[&str] = &[
     "writes fed as one",
 ];
 
-/// What only the seeds that share users reach. It is expected of a run with the kept seeds.
-pub const KEPT: &[&str] = &["request of a deleted user refused", "user added", "user deleted"];
+/// What such a run must have seen too, for each feature that was on in enough of its seeds.
+pub const OF_FEATURES: &[(Feature, &[&str])] = &[
+    (Feature::Users, &["request of a deleted user refused", "user added", "user deleted"]),
+    (
+        Feature::Duties,
+        &[
+            "handed over to a higher priority",
+            "leader among full servers",
+            "node converted to a witness",
+            "vote given up",
+            "witness asks for another snapshot",
+            "witness converted to a node",
+            "witness leads",
+            "witness sent a part of a snapshot",
+        ],
+    ),
+    (
+        Feature::Habits,
+        &[
+            "client disconnected by forwarding",
+            "client waited for a leader",
+            "clients paused by a user",
+            "command forwarded in a burst",
+            "command refused during a slow script",
+            "forwarded command answered",
+            "forwarded command fenced off by a leader",
+            "forwarded command not sent",
+            "forwarded command of unknown outcome",
+            "forwarded command refused",
+            "forwarded command sent back",
+            "forwarding drained for a shutdown",
+            "forwarding refused by the leader",
+            "native command paused",
+            "new leader forwarded to itself",
+            "queued transaction executed",
+            "slow script",
+            "transaction forwarded",
+            "wrapped command paused",
+        ],
+    ),
+    (
+        Feature::Leases,
+        &[
+            "lease switched on a leader",
+            "read under a lease",
+            "server with a lease and a node that stands still",
+        ],
+    ),
+    (
+        Feature::Readonly,
+        &[
+            "read at a follower",
+            "read at a follower given up",
+            "read at a follower that was promoted or removed",
+            "read at a follower waited for entries",
+        ],
+    ),
+    (Feature::Memory, &["log in memory lost", "node in memory came back as another"]),
+    (Feature::Replacing, &["disk lost", "empty node took the place of a lost one"]),
+    (Feature::Upgrade, &["process of a former release"]),
+    (Feature::Digests, &["datasets compared"]),
+];
 
 /// What is too rare to be expected of a few hundred seeds.
 pub const RARE: &[&str] = &[
@@ -203,28 +238,11 @@ pub const RARE: &[&str] = &[
     "stale segment put back",
 ];
 
-pub const SEED_WITH_DUTIES: &str = "seed with duties";
-
-/// What such a run must have seen too, if it has seeds with duties.
-pub const OF_DUTIES: &[&str] = &[
-    SEED_WITH_DUTIES,
-    "handed over to a higher priority",
-    "leader among full servers",
-    "node converted to a witness",
-    "vote given up",
-    "witness asks for another snapshot",
-    "witness converted to a node",
-    "witness leads",
-    "witness sent a part of a snapshot",
-];
-
-pub const SEED_WITH_GROUPS: &str = "seed with groups";
 /// A run needs as many of these as it has seeds with groups.
 pub const KEYS_MOVED: &str = "slots moved with keys before the faults ended";
 
 /// What a run of 100 seeds with groups or more must have seen.
 pub const OF_GROUPS: &[&str] = &[
-    SEED_WITH_GROUPS,
     KEYS_MOVED,
     "attempt given up",
     "bundle is linearizable",
@@ -233,12 +251,9 @@ pub const OF_GROUPS: &[&str] = &[
     "client waited at a fence",
     "dataset rolled back",
     "fence lifted without a move",
-    "forwarded command answered",
     "key expired on its way",
     "leader asked to hand over during a move",
     "leader paused during a move",
-    "read at a follower stopped for its slot",
-    "read under a lease",
     "slot lost between a command and its EXEC",
     "snapshot installed",
     "source cut off at FENCE",
@@ -253,7 +268,14 @@ pub const OF_GROUPS: &[&str] = &[
     "target lost during a copy",
     "transaction aborted for its slot",
     "watch lost with its slot",
-    "witness leads",
+];
+
+pub const OF_FEATURES_IN_GROUPS: &[(Feature, &[&str])] = &[
+    (Feature::Users, &["user added"]),
+    (Feature::Duties, &["witness leads"]),
+    (Feature::Habits, &["forwarded command answered"]),
+    (Feature::Leases, &["read under a lease"]),
+    (Feature::Readonly, &["read at a follower stopped for its slot"]),
 ];
 
 pub const RARE_OF_GROUPS: &[&str] = &["log purged under a move"];

@@ -1,4 +1,4 @@
-//! Witnesses, priorities, obstacles and members without a vote, which only the seeds of [`DUTY_SEEDS`] have.
+//! Witnesses, priorities, obstacles and members without a vote: the feature `duties`.
 //!
 //! The atlas of faults stays as it is, because the disk of a witness is that of any voter. It counts on the votes of the
 //! founders, so only joiners decline theirs.
@@ -13,9 +13,6 @@ use redisraft::node::settings::Settings;
 use redisraft::node::status::outlook::Obstacle;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// Other seeds have no duties, so they keep the histories by which they find mutants.
-pub const DUTY_SEEDS: std::ops::Range<u64> = 2_000_000..3_000_000;
 
 /// Enough for facts to arrive, and for a hand-over that has begun to end.
 const SETTLE_US: u64 = 3_000_000;

@@ -1,6 +1,7 @@
 //! Leases that are switched and resized in a running cluster, and the check that none outlasts its leadership.
 
 use crate::coverage;
+use crate::features::Feature;
 use crate::network::Host;
 use crate::plan::LEASES_MS;
 use crate::simulation::Simulation;
@@ -35,7 +36,8 @@ impl Simulation {
         // A damaged disk may forget a promise, and garbage may cut the request for one off a message.
         let promises_hold = self.plan.network.garbage_per_mille == 0
             && !self.machines.iter().any(|machine| machine.may_be_damaged);
-        let leads = |raft: &&Raft| self.plan.read_lease && promises_hold && raft.role() == Role::Leader;
+        let leads =
+            |raft: &&Raft| self.plan.has(Feature::Leases) && promises_hold && raft.role() == Role::Leader;
         let Some(term) = self.raft_on(host).filter(leads).map(Raft::term) else { return };
         for (other, machine) in self.machines.iter().enumerate() {
             let Some(former) = self.raft_on(other).filter(|raft| raft.term() < term) else { continue };

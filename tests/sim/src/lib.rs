@@ -17,7 +17,8 @@
 //!   (`process.rs`), machines, network, disks and clients.
 //! * A seed has two phases. The first injects faults. In the second the cluster must converge and answer within a
 //!   bound (`liveness.rs`).
-//! * Some seeds have several clusters, which move slots to each other (`groups/`).
+//! * Each seed draws which features of the product are on (`features.rs`). With `groups` it has several clusters,
+//!   which move slots to each other (`groups/`).
 
 pub mod client;
 pub mod clock;
@@ -29,6 +30,7 @@ pub mod disk;
 pub mod durable;
 pub mod duties;
 pub mod faults;
+pub mod features;
 pub mod forwarder;
 pub mod groups;
 pub mod history;
@@ -56,6 +58,7 @@ pub mod sharing;
 pub mod simulation;
 pub mod snapshots;
 pub mod store;
+pub mod tally;
 pub mod trace;
 pub mod traffic;
 pub mod wire;

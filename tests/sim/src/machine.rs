@@ -3,6 +3,7 @@
 use crate::clock::Clock;
 use crate::coverage;
 use crate::disk::{was_injected, Content, Crash, SimDisk};
+use crate::features::Feature;
 use crate::network::Host;
 use crate::plan::Plan;
 use crate::process::{Process, RaftEvent};
@@ -92,8 +93,8 @@ fn settings(plan: &Plan, id: NodeId) -> Settings {
         append_req_max_count: plan.max_inflight,
         append_req_max_bytes: plan.max_message_bytes,
         log_max_file_bytes: plan.log_max_file_bytes,
-        read_lease: plan.read_lease,
-        share_config: plan.shares_users,
+        read_lease: plan.has(Feature::Leases),
+        share_config: plan.has(Feature::Users),
         read_lease_ms: plan.read_lease_ms,
         replication_port: plan.replication_port,
         snapshot_req_max_count: plan.snapshot_parts,
@@ -248,7 +249,7 @@ impl Machine {
         server.inability = plan.unable.filter(|_| plan.is_unable(self.host)).map(|(_, what)| what);
         world.incarnation = crate::copies::incarnation(self.host, self.life);
         world.max_unwritten_bytes = plan.max_unwritten_bytes;
-        world.logs_timestamps = plan.timestamps;
+        world.logs_timestamps = plan.has(Feature::Timestamps);
         world.server = self.server(plan);
         let may_crash = plan.weights.crash_inside > 0 && !self.in_memory;
         world.crash_replacing_per_mille = if may_crash { 400 } else { 0 };

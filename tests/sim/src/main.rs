@@ -1,6 +1,7 @@
 //! The command line. Seeds run in worker processes, one per core, so a seed that aborts does not end the run.
 
 use clap::Parser;
+use redisraft_sim::features::{Choice, Feature, Features};
 use redisraft_sim::runner::{self, Run};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,13 +12,23 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Simulates clusters, one for each seed, and judges them.
 #[derive(Parser)]
+#[command(after_help = list_features())]
 struct Arguments {
-    /// Seeds to run, as FIRST..END (END not included). Those of 3000000..4000000 have several groups that move slots.
+    /// Seeds to run, as FIRST..END (END not included). Each draws its features.
     #[arg(long, value_parser = seeds, default_value = "0..200")]
     seeds: std::ops::Range<u64>,
-    /// Run this seed alone and print all that happens.
+    /// Turn on exactly these features, such as `duties,leases` or `none`. Kept seeds keep their own.
+    #[arg(long, conflicts_with_all = ["with", "without"])]
+    features: Option<Features>,
+    /// Turn on these features, and draw the others.
+    #[arg(long, default_value = "none")]
+    with: Features,
+    /// Turn off these features, and draw the others.
+    #[arg(long, default_value = "none")]
+    without: Features,
+    /// Run this seed alone and print all that happens: a number, or one with its features such as `17:duties,leases`.
     #[arg(long, conflicts_with = "minutes")]
-    replay: Option<u64>,
+    replay: Option<String>,
     /// Go on with the seeds behind the range until this time is over.
     #[arg(long)]
     minutes: Option<u64>,
@@ -50,25 +61,42 @@ fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
     Ok(number(first)?..number(end)?)
 }
 
+fn list_features() -> String {
+    let line = |feature: &Feature| format!("\n  {:<12}{}", feature.name(), feature.about());
+    format!("Features:{}", Feature::ALL.iter().map(line).collect::<String>())
+}
+
+fn choice(arguments: &Arguments) -> Result<Choice, String> {
+    let (on, off) = (arguments.with.check()?, arguments.without);
+    match (arguments.features, on.iter().find(|feature| off.has(*feature))) {
+        (Some(features), _) => Ok(Choice::exactly(features.check()?)),
+        (None, Some(both)) => Err(format!("both --with and --without name {}", both.name())),
+        (None, None) => Ok(Choice { on, off }),
+    }
+}
+
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    execute(Arguments::parse()).unwrap_or_else(|error| {
+        eprintln!("sim: {error}");
+        ExitCode::from(2)
+    })
+}
+
+/// An error is one of the arguments.
+fn execute(arguments: Arguments) -> Result<ExitCode, String> {
+    let choice = choice(&arguments)?;
     if arguments.worker {
         runner::work(arguments.twice);
-        return ExitCode::SUCCESS;
+        return Ok(ExitCode::SUCCESS);
     }
-    if let Some(seed) = arguments.replay {
-        runner::replay(seed);
-        return ExitCode::SUCCESS;
+    if let Some(word) = &arguments.replay {
+        runner::replay(choice.parse(word)?);
+        return Ok(ExitCode::SUCCESS);
     }
-    let kept = match arguments.kept.as_deref().map(runner::read_seeds).transpose() {
-        Ok(kept) => kept.unwrap_or_default(),
-        Err(error) => {
-            eprintln!("sim: {error}");
-            return ExitCode::from(2);
-        }
-    };
+    let kept = arguments.kept.as_deref().map(runner::read_seeds).transpose()?.unwrap_or_default();
     let run = Run {
         seeds: arguments.seeds,
+        choice,
         kept,
         fresh: arguments.fresh,
         duration: arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes)),
@@ -77,12 +105,12 @@ fn main() -> ExitCode {
         twice: arguments.twice,
         table: arguments.table,
     };
-    match runner::run(run) {
+    Ok(match runner::run(run) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
             eprintln!("sim: {error}");
             ExitCode::from(3)
         }
-    }
+    })
 }

@@ -1,7 +1,8 @@
 //! Swarm testing (Groce et al. 2012): each seed first draws which faults exist at all, and how often. A run in which
 //! everything fails a little finds less than many runs that each overdo a few things.
 
-use crate::duties::{DutyPlan, DUTY_SEEDS};
+use crate::duties::DutyPlan;
+use crate::features::{Feature, Features};
 use crate::groups::plan::GroupPlan;
 use crate::network::Host;
 use crate::random::Random;
@@ -101,6 +102,13 @@ pub struct Weights {
     pub copy: u64,
 }
 
+impl Weights {
+    /// Without the faults that remove a member or damage what it has stored.
+    pub fn without_losses(&self) -> Weights {
+        Weights { damage: 0, remove: 0, stale_segment: 0, old_directory: 0, copy: 0, ..*self }
+    }
+}
+
 /// What the server of one joiner cannot do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Inability {
@@ -126,6 +134,7 @@ pub struct Habits {
 
 #[derive(Clone, Debug)]
 pub struct Plan {
+    pub features: Features,
     /// Machines of the cluster that is there at the beginning.
     pub founders: usize,
     /// Machines that join later.
@@ -168,8 +177,7 @@ pub struct Plan {
     pub ping_period_us: u64,
     /// Every other time a master pings them once more, right before it becomes one.
     pub pings_as_it_follows: bool,
-    /// Leaders log timestamps, and with `raft.replication-port` also while they are idle.
-    pub timestamps: bool,
+    /// With `raft.replication-port` leaders log timestamps also while they are idle.
     pub replication_port: u64,
     pub feed_kernel_bytes: usize,
     pub clients: usize,
@@ -184,16 +192,12 @@ pub struct Plan {
     /// Of a thousand registers written, so many expire.
     pub expiring_per_mille: u64,
     pub drift_ppm: u64,
-    /// Reads are answered under a lease; no clock jumps then.
-    pub read_lease: bool,
     /// The first value of `raft.read-lease-ms`. Nodes change it later, each for itself.
     pub read_lease_ms: u64,
     /// Of a thousand faults, so many come with another lease setting on one node.
     pub lease_switch_per_mille: u64,
     /// Of a thousand starts of the first machine, so many are under another address.
     pub moving_per_mille: u64,
-    /// `raft.share-config`, and administrators who change users.
-    pub shares_users: bool,
     /// Machines whose nodes keep their log in memory.
     pub in_memory: BTreeSet<Host>,
     /// From when on disks are lost, and empty nodes replace their members.
@@ -228,7 +232,6 @@ const STALLS: u64 = 33;
 const UNWRITTEN: u64 = 34;
 const CACHE: u64 = 35;
 const FORMER: u64 = 36;
-const DIGESTS: u64 = 37;
 const NO_SPACE: u64 = 40;
 const UNABLE: u64 = 38;
 const CRASHING: u64 = 41;
@@ -237,11 +240,7 @@ const COPIES: u64 = 50;
 const LEASE: u64 = 61;
 const LEASE_SWITCHES: u64 = 70;
 const HABITS: u64 = 62;
-const LOST_DISKS: u64 = 80;
 const DUTIES: u64 = 90;
-
-/// These seeds share their users. Others do not, as each change is a membership entry, which shifts their worst moments.
-pub const SHARING_SEEDS: std::ops::Range<u64> = 1_000_000..2_000_000;
 
 /// A fifth of the election timeout, about a heartbeat, and the whole election timeout.
 pub const LEASES_MS: [u64; 4] = [20, 60, 0, 1000];
@@ -251,11 +250,16 @@ impl Plan {
         self.unable.is_some_and(|(unable, _)| unable == host)
     }
 
-    pub fn draw(seed: u64) -> Plan {
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.has(feature)
+    }
+
+    pub fn draw(seed: u64, features: Features) -> Plan {
         let random = &mut Random::new(seed, 1);
         let calm = random.chance(100);
         let request_timeout_ms = *random.pick(&[20, 50, 100]);
         let mut plan = Plan {
+            features,
             founders: *random.pick(&[1, 3, 3, 3, 3, 5, 5, 7]),
             joiners: if random.chance(300) { random.between(1, 3) as usize } else { 0 },
             fault_us: random.between(8_000_000, 25_000_000),
@@ -278,12 +282,13 @@ impl Plan {
             sync_us: *random.pick(&[50, 200, 1_000, 5_000]),
             disk_stall_limit_ms: 0,
             main_stall_limit_ms: 0,
-            digest_interval_secs: *Random::new(seed, DIGESTS).pick(&[0, 0, 1]),
+            digest_interval_secs: features.has(Feature::Digests).into(),
             scrub_bytes_per_s: 0,
             ping_period_us: 3_000_000,
             pings_as_it_follows: false,
-            timestamps: Random::new(seed, TIMESTAMPS).chance(500),
-            replication_port: u64::from(Random::new(seed, TIMESTAMPS).chance(200)),
+            replication_port: u64::from(
+                features.has(Feature::Timestamps) && Random::new(seed, TIMESTAMPS).chance(200),
+            ),
             backlog_bytes: *random.pick(&[200, 4 << 10, ENOUGH_BACKLOG_BYTES]),
             feed_kernel_bytes: *random.pick(&[0, 300, 64 << 10]),
             clients: random.between(2, 8) as usize,
@@ -295,11 +300,8 @@ impl Plan {
             expiring_per_mille: *random.pick(&[0, 0, 100, 400]),
             drift_ppm: *random.pick(&[0, 0, 10_000, 100_000]),
             moving_per_mille: *random.pick(&[0, 0, 0, 100]),
-            read_lease: random.chance(300),
             read_lease_ms: *Random::new(seed, LEASE).pick(&LEASES_MS),
             lease_switch_per_mille: 0,
-            shares_users: SHARING_SEEDS.contains(&seed)
-                || DUTY_SEEDS.contains(&seed) && seed.is_multiple_of(5),
             duties: DutyPlan::default(),
             in_memory: BTreeSet::new(),
             loses_disks_from_us: None,
@@ -308,16 +310,22 @@ impl Plan {
             unable: None,
             group: None,
         };
+        if plan.has(Feature::Replacing) {
+            plan.founders = plan.founders.max(3);
+        }
         if plan.weights.damage > 0 || plan.founders == 1 {
             plan.weights.remove = 0;
         }
-        plan.draw_former(&mut Random::new(seed, FORMER));
-        if DUTY_SEEDS.contains(&seed) {
-            plan.former_lives.clear(); // that release has no duties, and learns of none
+        plan.draw_former(&mut after_first_draw(seed, FORMER));
+        if plan.has(Feature::Duties) {
             plan.joiners = plan.joiners.max(Random::new(seed, DUTIES + 1).index(2));
         }
-        plan.draw_readers(&mut Random::new(seed, READERS));
-        plan.draw_in_memory(&mut Random::new(seed, IN_MEMORY));
+        if plan.has(Feature::Readonly) {
+            plan.readers = after_first_draw(seed, READERS).between(1, 4) as usize;
+        }
+        if plan.has(Feature::Memory) {
+            plan.draw_in_memory(&mut after_first_draw(seed, IN_MEMORY));
+        }
         if !calm {
             plan.weights.rolling_restart = some(&mut Random::new(seed, RESTARTS), 250);
             let shapes = &mut Random::new(seed, SHAPES);
@@ -336,13 +344,13 @@ impl Plan {
             plan.worst.away_per_mille = if may_go { away } else { 0 };
             if plan.may_rot_snapshots() {
                 plan.worst.dump_per_mille = *Random::new(seed, DUMP).pick(&[0, 0, 0, 0, 200, 600]);
-                let may_restore = plan.founders >= 3 && !plan.read_lease;
+                let may_restore = plan.founders >= 3 && !plan.has(Feature::Leases);
                 let old_directory = 2 * some(&mut Random::new(seed, RESTORING), 300);
                 plan.weights.old_directory = if may_restore { old_directory } else { 0 };
                 plan.draw_forgetting(&mut Random::new(seed, FORGETTING));
             }
         }
-        if plan.read_lease && !calm {
+        if plan.has(Feature::Leases) && !calm {
             plan.lease_switch_per_mille = *Random::new(seed, LEASE_SWITCHES).pick(&[0, 0, 200, 1000]);
         }
         plan.draw_pings(calm, &mut Random::new(seed, PINGS));
@@ -352,32 +360,37 @@ impl Plan {
         plan.draw_unable(&mut Random::new(seed, UNABLE));
         plan.draw_stall_limits(&mut Random::new(seed, STALLS));
         plan.draw_copies(&mut Random::new(seed, COPIES));
-        plan.draw_habits(calm, &mut Random::new(seed, HABITS));
-        plan.draw_lost_disks(&mut Random::new(seed, LOST_DISKS));
-        if DUTY_SEEDS.contains(&seed) {
+        if plan.has(Feature::Habits) {
+            plan.draw_habits(calm, &mut after_first_draw(seed, HABITS));
+        }
+        if plan.has(Feature::Replacing) {
+            plan.lose_disks();
+        }
+        if plan.has(Feature::Duties) {
             plan.duties = DutyPlan::draw(&plan, &mut Random::new(seed, DUTIES));
         }
         plan
     }
 
-    /// Not where other faults take a node or its vote for good: the atlas counts those apart. Nor where a machine moves,
-    /// as its successor would have another address.
-    fn draw_lost_disks(&mut self, random: &mut Random) {
-        let (Weights { damage, remove, copy, old_directory, .. }, worst) = (&self.weights, &self.worst);
-        let rots = worst.sending_per_mille + worst.dump_per_mille + worst.forget_per_mille;
-        let others =
-            damage + remove + copy + old_directory + rots + worst.away_per_mille + self.moving_per_mille;
-        if others == 0 && self.in_memory.is_empty() && self.founders >= 3 && random.chance(800) {
-            self.loses_disks_from_us = Some(self.fault_us);
-            self.fault_us += crate::losing::LOSING_US;
-        }
+    /// Ends the other faults that take a node or its vote for good, because the atlas counts those apart. No machine
+    /// moves, as its successor would have another address.
+    fn lose_disks(&mut self) {
+        self.weights = self.weights.without_losses();
+        self.worst = WorstMoments {
+            sending_per_mille: 0,
+            dump_per_mille: 0,
+            forget_per_mille: 0,
+            away_per_mille: 0,
+            regroup_per_mille: 0,
+            ..self.worst
+        };
+        self.moving_per_mille = 0;
+        self.loses_disks_from_us = Some(self.fault_us);
+        self.fault_us += crate::losing::LOSING_US;
     }
 
     /// These matter most when the leader changes, so it is often asked to hand over.
     fn draw_habits(&mut self, calm: bool, random: &mut Random) {
-        if !random.chance(350) {
-            return;
-        }
         self.habits = Habits {
             proxies: random.chance(750),
             leader_wait_us: *random.pick(&[0, 100_000, 1_000_000]),
@@ -391,13 +404,18 @@ impl Plan {
         }
     }
 
-    /// In half of the seeds a cluster is upgraded, node by node.
+    /// Modules and servers are upgraded node by node.
     fn draw_former(&mut self, random: &mut Random) {
-        if random.chance(500) && !self.shares_users {
-            let machines = 0..self.founders + self.joiners;
-            let mut lives = || machines.clone().map(|host| (host, *random.pick(&[0, 1, 1, 2, 5]))).collect();
-            (self.former_lives, self.old_servers) = (lives(), lives());
-        }
+        let machines = 0..self.founders + self.joiners;
+        let mut lives = |feature| {
+            let lives = machines.clone().map(|host| (host, *random.pick(&[0, 1, 1, 2, 5]))).collect();
+            if self.features.has(feature) {
+                lives
+            } else {
+                BTreeMap::new()
+            }
+        };
+        (self.former_lives, self.old_servers) = (lives(Feature::Upgrade), lives(Feature::Servers));
     }
 
     /// Not beside nodes of a former release, which believe every caller. The atlas times the copies, so no clock jumps.
@@ -423,13 +441,13 @@ impl Plan {
 
     /// Not where disks damage what they store: then other nodes lose their vote as well.
     fn draw_in_memory(&mut self, random: &mut Random) {
-        if !random.chance(200) {
-            return;
-        }
         let likely = *random.pick(&[300, 600, 1000]);
         let machines = 0..self.founders + self.joiners;
         self.in_memory = machines.filter(|_| random.chance(likely)).collect();
-        if !self.in_memory.is_empty() && self.weights.reconnect > 0 {
+        if self.in_memory.is_empty() {
+            self.in_memory.insert(random.index(self.founders));
+        }
+        if self.weights.reconnect > 0 {
             self.weights.damage = 0;
             self.weights.crash = self.weights.crash.max(random.between(1, 10));
         }
@@ -501,10 +519,13 @@ impl Plan {
         self.disk_stall_limit_ms = *random.pick(&[300, usual.disk_stall_limit_ms]);
         self.main_stall_limit_ms = *random.pick(&[300, usual.main_stall_limit_ms]);
     }
+}
 
-    fn draw_readers(&mut self, random: &mut Random) {
-        self.readers = if random.chance(350) { random.between(1, 4) as usize } else { 0 };
-    }
+/// The histories of the kept seeds depend on these streams beginning at their second number.
+fn after_first_draw(seed: u64, purpose: u64) -> Random {
+    let mut random = Random::new(seed, purpose);
+    random.draw();
+    random
 }
 
 fn network(random: &mut Random, calm: bool) -> NetworkPlan {

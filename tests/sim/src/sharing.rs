@@ -29,6 +29,7 @@ pub struct Users {
     pub state: State,
     /// The machine, if users are shared in this seed.
     pub host: Option<Host>,
+    pub is_of_group: bool,
     logins: Logins,
     clients: u64,
     /// The clients whose logins are not confirmed, each with the version that was committed when it logged in.
@@ -85,10 +86,10 @@ impl Users {
         std::mem::take(&mut self.unconfirmed).into_keys().for_each(|client| self.logins.forget(client));
     }
 
-    /// The second machine differs, so that it hands over when it is elected.
+    /// The second machine differs, so that it hands over when it is elected. A group's nodes must agree on `databases`.
     pub fn tell_values(&self, bridge: &Bridge) {
-        let values =
-            |host| [("databases".to_string(), if host == 1 { "1" } else { "16" }.to_string())].into();
+        let name = if self.is_of_group { "maxmemory" } else { "databases" };
+        let values = |host| [(name.to_string(), if host == 1 { "1" } else { "16" }.to_string())].into();
         self.host
             .into_iter()
             .for_each(|host| bridge.tell_raft(ToNode::Sharing(FromServer::Values(values(host)))));

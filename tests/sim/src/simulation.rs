@@ -4,6 +4,7 @@ use crate::client::{Client, Workload};
 use crate::copies::Copies;
 use crate::coverage;
 use crate::disk::{was_injected, Crash};
+use crate::features::{Feature, Seed};
 use crate::forwarder::Forwarders;
 use crate::groups::visitors::{Notice, Visitors};
 use crate::history::History;
@@ -205,8 +206,8 @@ pub struct Simulation {
 }
 
 impl Simulation {
-    pub fn new(seed: u64) -> Simulation {
-        Simulation::with_plan(seed, Plan::draw(seed))
+    pub fn new(seed: Seed) -> Simulation {
+        Simulation::with_plan(seed.number, Plan::draw(seed.number, seed.features))
     }
 
     pub fn with_plan(seed: u64, plan: Plan) -> Simulation {
@@ -245,9 +246,6 @@ impl Simulation {
         };
         simulation.judge.effects = simulation.plan.group.map(|_| Vec::new());
         simulation.found_cluster();
-        if crate::duties::DUTY_SEEDS.contains(&seed) {
-            coverage::mark(coverage::SEED_WITH_DUTIES);
-        }
         for host in 0..simulation.machines.len() {
             simulation.queue.at(0, Event::Start { host });
         }
@@ -255,7 +253,7 @@ impl Simulation {
             simulation.queue.at(1000 * client as u64, Event::ClientActs { client });
         }
         simulation.queue.at(500_000, Event::Fault);
-        if simulation.plan.shares_users {
+        if simulation.plan.has(Feature::Users) {
             simulation.queue.at(0, Event::EditUsers);
         }
         simulation.queue.at(1_000_000, Event::MatchLogs);
@@ -634,8 +632,9 @@ impl Simulation {
         let wall_ms = now_us / 1000 + machine.wall_skew_ms;
         let process = machine.process.as_mut().expect("checked above");
         let version = process.server.users.state.version;
-        if process.server.users.host.is_none() && self.plan.shares_users {
+        if process.server.users.host.is_none() && self.plan.has(Feature::Users) {
             process.server.users.host = Some(host);
+            process.server.users.is_of_group = self.plan.group.is_some();
             process.server.users.tell_values(&process.world.bridge);
         }
         let outcome = process.main_turn(local_us, wall_ms, &mut self.random);

@@ -5,6 +5,7 @@
 use crate::coverage;
 use crate::cutting::Behind;
 use crate::disk::Crash;
+use crate::features::Feature;
 use crate::network::Host;
 use crate::random::Random;
 use crate::redis::Kill;
@@ -136,7 +137,7 @@ impl Simulation {
 
     /// A node that stands still does not see that it leads nobody any more: its server answers reads by the lease alone.
     fn stall_node(&mut self, leader: Host) {
-        if self.plan.read_lease && self.worst.stalling.chance(500) {
+        if self.plan.has(Feature::Leases) && self.worst.stalling.chance(500) {
             coverage::mark("server with a lease and a node that stands still");
             let stall_us = self.plan.election_timeout_ms * 2_000;
             self.machines[leader].node_stalled_until_us = self.now_us() + stall_us;

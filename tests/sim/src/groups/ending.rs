@@ -19,6 +19,7 @@ impl Deployment {
         self.converge(|it| it.unsettled());
         self.move_once_more();
         self.quiet = true;
+        self.groups.iter_mut().for_each(|group| group.quiet = true);
         self.clients.push(Client::new());
         let from_us = self.now_us();
         self.converge(|it| it.unsettled().or_else(|| it.audit(from_us)));

@@ -22,19 +22,17 @@ mod umpire;
 pub mod visitors;
 
 use crate::client::{Client, Workload};
+use crate::features::Seed;
 use crate::history::History;
 use crate::network::Host;
 use crate::queue::Queue;
 use crate::random::Random;
 use crate::redis::{Delivery, FIRST_TAGGED};
-use crate::{coverage, trace, Simulation};
+use crate::{trace, Simulation};
 use links::Caller;
 use plan::DeploymentPlan;
 use std::collections::BTreeMap;
 use visitors::Notice;
-
-/// All other seeds have one cluster.
-pub const GROUP_SEEDS: std::ops::Range<u64> = 3_000_000..4_000_000;
 
 /// A group, and one of its machines.
 type Place = (usize, Host);
@@ -72,10 +70,9 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    pub fn new(seed: u64) -> Deployment {
-        coverage::mark(coverage::SEED_WITH_GROUPS);
-        let mut random = Random::new(seed, 1);
-        let plan = DeploymentPlan::draw(&mut random);
+    pub fn new(seed: Seed) -> Deployment {
+        let mut random = Random::new(seed.number, 1);
+        let plan = DeploymentPlan::draw(seed.features, &mut random);
         let cluster = |group| {
             let seed = random.draw();
             Simulation::with_plan(seed, plan.of_group(group, seed))

@@ -1,7 +1,8 @@
 //! What a seed with groups draws. Such a seed is short and its elections are quick, so that its time goes into moves.
 
 use crate::duties::DutyPlan;
-use crate::plan::{Habits, NetworkPlan, Plan, Weights, WorstMoments};
+use crate::features::{Feature, Features};
+use crate::plan::{Habits, NetworkPlan, Plan, WorstMoments};
 use crate::random::Random;
 
 pub const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -18,6 +19,8 @@ pub struct GroupPlan {
 
 #[derive(Clone, Debug)]
 pub struct DeploymentPlan {
+    /// Those of each cluster.
+    pub features: Features,
     pub groups: usize,
     pub fault_us: u64,
     /// Between groups, and between a client and a group.
@@ -36,8 +39,9 @@ pub struct DeploymentPlan {
 }
 
 impl DeploymentPlan {
-    pub fn draw(random: &mut Random) -> DeploymentPlan {
+    pub fn draw(features: Features, random: &mut Random) -> DeploymentPlan {
         DeploymentPlan {
+            features,
             groups: *random.pick(&[2, 3]),
             fault_us: random.between(1_000_000, 2_000_000),
             delay_us: *random.pick(&[100, 300, 1_000]),
@@ -45,23 +49,25 @@ impl DeploymentPlan {
             strike_per_mille: *random.pick(&[0, 200, 400, 700]),
             breaking_per_mille: *random.pick(&[0, 0, 5, 30]),
             writers: random.between(2, 5) as usize,
-            readers: random.index(3),
+            readers: (1 + random.index(2)) * usize::from(features.has(Feature::Readonly)),
             think_us: *random.pick(&[2_000, 5_000, 15_000]),
             pipeline: *random.pick(&[1, 1, 3]),
             expiring_per_mille: *random.pick(&[0, 100, 400]),
         }
     }
 
-    /// The plan of any seed, without the faults that change the members of a cluster or damage what it has stored.
+    /// The plan of any seed, without the faults that remove a member or damage what it has stored.
     pub fn of_group(&self, group: usize, seed: u64) -> Plan {
-        let (any, random) = (Plan::draw(seed), &mut Random::new(seed, 95));
+        let (any, random) = (Plan::draw(seed, self.features), &mut Random::new(seed, 95));
+        let needs_three =
+            [Feature::Duties, Feature::Memory, Feature::Replacing].iter().any(|it| any.has(*it));
         let mut plan = Plan {
             group: Some(GroupPlan {
                 name: NAMES[group],
                 pause_us: *random.pick(&[20_000, 100_000, 500_000]),
                 buckets: *random.pick(&[1, 20, 70]),
             }),
-            founders: *random.pick(&[1, 3, 3, 3]),
+            founders: (*random.pick(&[1, 3, 3, 3])).max(if needs_three { 3 } else { 1 }),
             joiners: 0,
             unable: None,
             fault_us: self.fault_us,
@@ -70,14 +76,7 @@ impl DeploymentPlan {
                 loss_per_mille: any.network.loss_per_mille.min(20),
                 ..any.network
             },
-            weights: Weights {
-                damage: 0,
-                remove: 0,
-                stale_segment: 0,
-                old_directory: 0,
-                copy: 0,
-                ..any.weights
-            },
+            weights: any.weights.without_losses(),
             worst: WorstMoments { receipt_per_mille: any.worst.receipt_per_mille, ..WorstMoments::default() },
             request_timeout_ms: 20,
             election_timeout_ms: 20 * random.between(3, 6),
@@ -92,14 +91,13 @@ impl DeploymentPlan {
             readers: 0,
             habits: Habits { spells_transactions: true, ..any.habits },
             moving_per_mille: 0,
-            shares_users: false,
-            in_memory: Default::default(),
-            loses_disks_from_us: None,
-            former_lives: Default::default(),
-            old_servers: Default::default(),
+            in_memory: any.in_memory.iter().map(|host| host % 3).collect(),
+            loses_disks_from_us: any.loses_disks_from_us.map(|_| random.below(self.fault_us)),
             ..any
         };
-        plan.duties = if random.chance(200) { DutyPlan::draw(&plan, random) } else { DutyPlan::default() };
+        if plan.has(Feature::Duties) {
+            plan.duties = DutyPlan::draw(&plan, random);
+        }
         plan
     }
 }

@@ -14,6 +14,7 @@ use super::roles::Host;
 use super::slots::Group;
 use super::stream::Stream;
 use crate::coverage;
+use crate::features::Feature;
 use crate::groups::plan::NAMES;
 use crate::groups::visitors::Notice;
 use crate::links::{CaptureStage, Links};
@@ -211,7 +212,7 @@ impl Server {
             // All but the first group have `raft.group-seeds`.
             group.checker.configure(&clients, Default::default(), own.name != NAMES[0]);
             (calls.pause_us, calls.buckets, calls.confirms_reads) =
-                (own.pause_us, own.buckets, !plan.read_lease);
+                (own.pause_us, own.buckets, !plan.has(Feature::Leases));
         }
         Server {
             dataset,

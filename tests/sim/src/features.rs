@@ -1,0 +1,223 @@
+//! The features of the product that a seed turns on. `plan.rs` draws the faults.
+//!
+//! A seed and its features are written as one word, such as `17:duties,leases`. That word keeps its history when a
+//! feature is added, provided that the new feature has random streams of its own and does nothing while it is off.
+
+use crate::random::Random;
+use std::fmt;
+use std::str::FromStr;
+
+macro_rules! features {
+    ($($feature:ident, $name:literal, $per_mille:literal, $about:literal;)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Feature {
+            $(#[doc = $about] $feature,)*
+        }
+
+        impl Feature {
+            pub const ALL: &[Feature] = &[$(Feature::$feature),*];
+
+            pub fn name(self) -> &'static str {
+                [$($name),*][self as usize]
+            }
+
+            pub fn about(self) -> &'static str {
+                [$($about),*][self as usize]
+            }
+
+            fn per_mille(self) -> u64 {
+                [$($per_mille),*][self as usize]
+            }
+        }
+    };
+}
+
+// The name, how many of a thousand seeds draw the feature, and what it is.
+features! {
+    Groups, "groups", 400, "two or three clusters that move slots to each other";
+    Users, "users", 200, "shared users, who add and delete each other at any node";
+    Duties, "duties", 250, "witnesses, priorities and members without a vote";
+    Habits, "habits", 350, "forwarding, WATCH, slow scripts and CLIENT PAUSE";
+    Leases, "leases", 300, "reads under a lease";
+    Readonly, "readonly", 400, "clients that read at followers";
+    Memory, "memory", 170, "nodes that keep their log in memory";
+    Replacing, "replacing", 150, "empty nodes that replace members whose disks are lost";
+    Upgrade, "upgrade", 600, "nodes that begin with the first version of the peer protocol";
+    Servers, "servers", 400, "nodes that begin with an older server than others";
+    Timestamps, "timestamps", 500, "timestamps in the log";
+    Digests, "digests", 330, "nodes that compare their datasets";
+}
+
+/// The pairs that cannot be on together, and why. A seed that draws both keeps the first.
+const EXCLUSIONS: &[(Feature, Feature, &str)] = {
+    use Feature::*;
+    &[
+        (Groups, Upgrade, "the first release has no groups"),
+        (Groups, Servers, "a move to an older server is refused, so the last move could not succeed"),
+        (Users, Upgrade, "the first release shares no users"),
+        (Duties, Upgrade, "the first release has no duties, and learns of none"),
+        (Memory, Replacing, "both lose nodes for good, and the atlas counts only one kind of loss"),
+    ]
+};
+
+impl Feature {
+    /// The stream depends on the name alone, so other features do not shift it.
+    fn is_drawn(self, seed: u64) -> bool {
+        let purpose = 1 << 32 | u64::from(crc32fast::hash(self.name().as_bytes()));
+        Random::new(seed, purpose).chance(self.per_mille())
+    }
+
+    fn excludes(self, other: Feature) -> bool {
+        EXCLUSIONS.iter().any(|(one, two, _)| [(*one, *two), (*two, *one)].contains(&(self, other)))
+    }
+
+    /// All pairs that can be on together.
+    pub fn pairs() -> impl Iterator<Item = (Feature, Feature)> {
+        let with_later = |one: &'static Feature| {
+            let later = Feature::ALL.iter().filter(move |other| one < *other && !one.excludes(**other));
+            later.map(move |other| (*one, *other))
+        };
+        Feature::ALL.iter().flat_map(with_later)
+    }
+}
+
+/// A set of features.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Features(u64);
+
+impl Features {
+    pub fn has(self, feature: Feature) -> bool {
+        self.0 >> feature as u32 & 1 == 1
+    }
+
+    pub fn iter(self) -> impl Iterator<Item = Feature> {
+        Feature::ALL.iter().copied().filter(move |feature| self.has(*feature))
+    }
+
+    /// Fails if two of them exclude each other.
+    pub fn check(self) -> Result<Features, String> {
+        match EXCLUSIONS.iter().find(|(one, other, _)| self.has(*one) && self.has(*other)) {
+            Some((one, other, why)) => {
+                Err(format!("{} and {} cannot be on together: {why}", one.name(), other.name()))
+            }
+            None => Ok(self),
+        }
+    }
+}
+
+impl FromIterator<Feature> for Features {
+    fn from_iter<I: IntoIterator<Item = Feature>>(features: I) -> Features {
+        Features(features.into_iter().fold(0, |set, feature| set | 1 << feature as u32))
+    }
+}
+
+impl FromStr for Features {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Features, String> {
+        let named = |name: &str| {
+            Feature::ALL.iter().copied().find(|feature| feature.name() == name).ok_or_else(|| {
+                let all: Features = Feature::ALL.iter().copied().collect();
+                format!("'{name}' is no feature; write 'none', or some of {all}")
+            })
+        };
+        match text {
+            "none" => Ok(Features::default()),
+            _ => text.split(',').map(named).collect(),
+        }
+    }
+}
+
+impl fmt::Display for Features {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        let names: Vec<_> = self.iter().map(Feature::name).collect();
+        f.write_str(&if names.is_empty() { "none".into() } else { names.join(",") })
+    }
+}
+
+impl fmt::Debug for Features {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// The features that a run turns on or off in all its seeds. Each seed draws the others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Choice {
+    pub on: Features,
+    pub off: Features,
+}
+
+impl Choice {
+    pub fn exactly(on: Features) -> Choice {
+        Choice { on, off: Features(!on.0) }
+    }
+
+    pub fn seed(self, number: u64) -> Seed {
+        let is_free =
+            |feature: Feature| !self.off.has(feature) && !self.on.iter().any(|on| on.excludes(feature));
+        let is_drawn = |feature: Feature| is_free(feature) && feature.is_drawn(number);
+        let yields =
+            |feature| EXCLUSIONS.iter().any(|(first, second, _)| *second == feature && is_drawn(*first));
+        let drawn = Feature::ALL.iter().copied().filter(|feature| is_drawn(*feature) && !yields(*feature));
+        Seed { number, features: drawn.chain(self.on.iter()).collect() }
+    }
+
+    /// Reads `NUMBER:FEATURES`, or a `NUMBER` that gets its features by this choice.
+    pub fn parse(self, word: &str) -> Result<Seed, String> {
+        let (number, features) =
+            word.split_once(':').map_or((word, None), |(left, right)| (left, Some(right)));
+        let number =
+            number.parse().map_err(|_| format!("'{word}' is not a seed such as 17 or 17:duties,leases"))?;
+        match features {
+            Some(features) => Ok(Seed { number, features: features.parse::<Features>()?.check()? }),
+            None => Ok(self.seed(number)),
+        }
+    }
+}
+
+/// Everything that a history depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seed {
+    pub number: u64,
+    pub features: Features,
+}
+
+impl fmt::Display for Seed {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        write!(f, "{}:{}", self.number, self.features)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_is_read_as_it_is_written_whatever_the_run_chooses() {
+        for seed in (0..500).map(|number| Choice::default().seed(number)) {
+            assert_eq!(Choice::exactly(Features::default()).parse(&seed.to_string()), Ok(seed));
+        }
+        assert_eq!(Choice::default().parse("7:none").map(|seed| seed.to_string()), Ok("7:none".into()));
+    }
+
+    #[test]
+    fn unknown_and_excluded_features_are_refused() {
+        let error = |word| Choice::default().parse(word).unwrap_err();
+        assert!(error("1:lease").starts_with("'lease' is no feature"));
+        assert!(error("1:").starts_with("'' is no feature"));
+        assert!(error("one").starts_with("'one' is not a seed"));
+        assert!(error("1:upgrade,users").starts_with("users and upgrade cannot be on together"));
+    }
+
+    #[test]
+    fn a_chosen_feature_displaces_only_those_that_it_excludes() {
+        let choice = Choice { on: "upgrade".parse().unwrap(), off: "leases".parse().unwrap() };
+        for number in 0..500 {
+            let (chosen, drawn) = (choice.seed(number).features, Choice::default().seed(number).features);
+            assert_eq!(chosen.check(), Ok(chosen));
+            assert!(chosen.has(Feature::Upgrade) && !chosen.has(Feature::Leases));
+            assert_eq!(chosen.has(Feature::Habits), drawn.has(Feature::Habits));
+        }
+    }
+}
