@@ -292,7 +292,7 @@ fn the_slot_returns_while_a_third_group_copies() {
 }
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "takes minutes: scripts/release.sh long"]
 fn three_groups_have_a_fault() {
     for fault in [Bounds { elections: 1, ..CALM }, Bounds { breaks: 1, ..CALM }] {
         search(Setup::default(), &[1, 2], Bounds { attempts: 2, exchanges: 1, writes: 0, ..fault });

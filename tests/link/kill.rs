@@ -18,10 +18,8 @@ impl Drop for Killed {
     }
 }
 
-/// Node 2, when the other test starts this one in a process of its own; otherwise nothing.
-#[test]
-fn child_node() {
-    let Ok(parent) = std::env::var(CHILD) else { return };
+/// Node 2, in a process of its own.
+fn run_child(parent: &str) {
     let mut node = Node::new(2);
     node.dial(1, parent.parse().unwrap());
     println!("\naddress {}", node.address());
@@ -33,6 +31,10 @@ fn child_node() {
 
 #[test]
 fn a_killed_process_is_unreachable_within_milliseconds() {
+    std::env::var(CHILD).map_or_else(|_| kill_children(), |parent| run_child(&parent));
+}
+
+fn kill_children() {
     let mut worst = Duration::ZERO;
     for _ in 0..5 {
         // A pause before the redial would be seen.
@@ -40,7 +42,7 @@ fn a_killed_process_is_unreachable_within_milliseconds() {
         let mut node = Node { links: Links::new(config).unwrap(), seen: Vec::new() };
         node.links.set_identity(identity(1));
         let child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "kill::child_node", "--nocapture"])
+            .args(["--exact", std::thread::current().name().unwrap(), "--nocapture"])
             .env(CHILD, node.address().to_string())
             .stdout(Stdio::piped())
             .spawn();

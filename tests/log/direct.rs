@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 
 use crate::support::*;
+use cluster::require;
 use redisraft::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use redisraft::log::{Log, Options, Reader, WriteRequest};
 
@@ -112,9 +113,7 @@ fn forgotten_bytes_come_from_the_disk_wherever_they_begin() {
             fetched_bytes() > before
         })
     };
-    if !comes_from_disk(0) {
-        return eprintln!("not tested: this file system has no disk, or its reads are not counted");
-    }
+    require!(comes_from_disk(0), "a disk whose reads are counted");
     for offset in [(3 << 20) + 4096, 4096, 100] {
         assert!(comes_from_disk(offset), "the byte at {offset} has stayed in the page cache");
     }

@@ -5,8 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use crate::support::mount::Mount;
+use crate::support::mount::{can_mount, Mount};
 use crate::support::*;
+use cluster::require;
 use redisraft::log::directory::Directory;
 use redisraft::log::disk::SystemDisk;
 use redisraft::log::Log;
@@ -102,10 +103,10 @@ fn a_mount_point_keeps_a_former_log_inside_and_a_plain_directory_beside() {
         assert_eq!(Directory::at(&root.path().join(given)).aside("old"), root.path().join("plain.old"));
     }
     assert_eq!(Directory::at(&plain.join(".")).aside("old"), plain.join("old"));
+    require!(can_mount("ext4"), "the right to mount");
     // A bind mount has the device of its parent.
     let bound = Mount::of(&["--bind", plain.to_str().expect("UTF-8")]);
     for disk in [bound, Mount::image("ext4", &root.path().join("image"), 8 << 20)] {
-        let Some(disk) = disk else { return println!("no right to mount: skipped") };
         let (files, directory) = (furnish(disk.path()), Directory::at(disk.path()));
         let kept = directory.unused_name("removed-7", None);
         directory.move_out(&SystemDisk, &kept).expect("moved");

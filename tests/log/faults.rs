@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::support::mount::Mount;
+use crate::support::mount::{can_mount, Mount};
 use crate::support::power::{PowerDisk, Random};
 use crate::support::promise::{run, Promise, Threads};
 use crate::support::*;
+use cluster::require;
 use redisraft::log::disk::{Disk, Mode, SystemDisk};
 use redisraft::log::{HardState, LogError, WriteRequest};
 
@@ -450,10 +451,8 @@ fn free_segments_give_their_space_to_a_long_entry() {
 #[test]
 fn space_that_does_not_suffice_is_given_back() {
     let home = tempfile::tempdir().expect("tempdir");
-    let Some(disk) = Mount::image("ext4", &home.path().join("image"), 40 << 20) else {
-        println!("no right to mount, or no ext4: skipped");
-        return;
-    };
+    require!(can_mount("ext4"), "the right to mount");
+    let disk = Mount::image("ext4", &home.path().join("image"), 40 << 20);
     let file = |name| SystemDisk.open(&disk.path().join(name), Mode::CreateNew).expect("created");
     let (long, short) = (file("long"), file("short"));
     long.allocate(4096).expect("there is room");
@@ -464,10 +463,8 @@ fn space_that_does_not_suffice_is_given_back() {
 
 #[test]
 fn a_full_disk_and_a_read_only_one() {
-    let Some(disk) = Mount::tmpfs("size=100k") else {
-        println!("no right to mount: skipped");
-        return;
-    };
+    require!(can_mount("tmpfs"), "the right to mount");
+    let disk = Mount::tmpfs("size=100k");
     let path = disk.path().join("log");
     let mut harness = Harness::create(&path);
     let mut acknowledged = 0;

@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::support::mount::Mount;
+use crate::support::mount::{can_mount, Mount};
 use crate::support::power::{PowerDisk, Random};
 use crate::support::*;
+use cluster::require;
 use redisraft::log::disk::{Disk, Mode, SystemDisk};
 use redisraft::log::{HardState, WriteRequest};
 
@@ -178,33 +179,36 @@ fn fill(ballast: &Path) {
 }
 
 #[test]
-fn a_full_btrfs_and_a_full_xfs_with_a_copy_are_waited_out() {
-    for (kind, bytes) in [("btrfs", 128 << 20), ("xfs", 300 << 20)] {
-        let home = tempfile::tempdir().expect("tempdir");
-        let Some(disk) = Mount::image(kind, &home.path().join("image"), bytes) else {
-            println!("no right to mount, or no {kind}: skipped");
-            continue;
-        };
-        let (path, ballast) = (disk.path().join("log"), disk.path().join("ballast"));
-        let mut harness = Harness::create_long(&path);
-        harness.append(1, 1, 100).expect("append");
-        let copied = Command::new("cp")
-            .args(["-r", "--reflink=always"])
-            .args([&path, &disk.path().join("copy")])
-            .status();
-        assert!(copied.expect("cp").success());
-        fill(&ballast);
-        // A file system may find a few blocks in its reserves.
-        let waiting = (2..2000).find_map(|index| {
-            let id = harness.submit(append(index, 5000));
-            let deadline = Instant::now() + Duration::from_millis(500);
-            wait_until(|| harness.log.durable().expect("it waits") >= id || Instant::now() > deadline);
-            (harness.log.durable().expect("it waits") < id).then_some(id)
-        });
-        fs::remove_file(&ballast).expect("remove");
-        harness.wait(waiting.expect("the disk is full")).expect("there is space again");
-        let all = contents(&harness.log);
-        drop(harness);
-        assert_eq!(contents(&Harness::open(&path).expect("open").log), all, "{kind}");
-    }
+fn a_full_btrfs_with_a_copy_is_waited_out() {
+    is_waited_out_with_a_copy("btrfs", 128 << 20);
+}
+
+#[test]
+fn a_full_xfs_with_a_copy_is_waited_out() {
+    is_waited_out_with_a_copy("xfs", 300 << 20);
+}
+
+fn is_waited_out_with_a_copy(kind: &str, bytes: u64) {
+    require!(can_mount(kind), &format!("the right to mount {kind}"));
+    let home = tempfile::tempdir().expect("tempdir");
+    let disk = Mount::image(kind, &home.path().join("image"), bytes);
+    let (path, ballast) = (disk.path().join("log"), disk.path().join("ballast"));
+    let mut harness = Harness::create_long(&path);
+    harness.append(1, 1, 100).expect("append");
+    let copied =
+        Command::new("cp").args(["-r", "--reflink=always"]).args([&path, &disk.path().join("copy")]).status();
+    assert!(copied.expect("cp").success());
+    fill(&ballast);
+    // A file system may find a few blocks in its reserves.
+    let waiting = (2..2000).find_map(|index| {
+        let id = harness.submit(append(index, 5000));
+        let deadline = Instant::now() + Duration::from_millis(500);
+        wait_until(|| harness.log.durable().expect("it waits") >= id || Instant::now() > deadline);
+        (harness.log.durable().expect("it waits") < id).then_some(id)
+    });
+    fs::remove_file(&ballast).expect("remove");
+    harness.wait(waiting.expect("the disk is full")).expect("there is space again");
+    let all = contents(&harness.log);
+    drop(harness);
+    assert_eq!(contents(&Harness::open(&path).expect("open").log), all, "{kind}");
 }

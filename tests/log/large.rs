@@ -49,9 +49,9 @@ fn an_entry_of_40_mb() {
     in_own_process(|| write_and_read(40 << 20));
 }
 
-/// As long as the longest string of a stock server. By hand: `cargo test --release --test log large:: -- --ignored`.
+/// As long as the longest string of a stock server.
 #[test]
-#[ignore = "half a gigabyte of disk and memory"]
+#[ignore = "half a gigabyte of disk and memory: scripts/release.sh long"]
 fn an_entry_of_512_mb() {
     in_own_process(|| write_and_read((512 << 20) + 100));
 }

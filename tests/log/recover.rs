@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::support::*;
 use bytes::Bytes;
+use cluster::require;
 use redisraft::log::disk::{Disk, SystemDisk};
 use redisraft::log::{Entry, HardState, Identity, Kind, Log, LogError, Options, WriteRequest};
 use redisraft::node::members::{Member, Members};
@@ -486,7 +487,8 @@ fn a_crash_before_every_call_in_a_directory_that_cannot_be_renamed() {
 
 #[test]
 fn a_log_on_a_mount_point_is_recovered_and_kept_on_its_disk() {
-    let Some(disk) = mount::Mount::tmpfs("size=16m") else { return println!("no right to mount: skipped") };
+    require!(mount::can_mount("tmpfs"), "the right to mount");
+    let disk = mount::Mount::tmpfs("size=16m");
     let (path, elsewhere) = (disk.path(), tempfile::tempdir().expect("tempdir"));
     old_log(path);
     let old = entries(&open(path).log);

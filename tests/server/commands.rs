@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use cluster::{
-    encode, free_port, millis, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value,
+    encode, free_port, millis, require, seconds, serial, wait_for, Cluster, Connection, Options, Server,
+    Setup, Value,
 };
 
 fn leader_connection(cluster: &mut Cluster) -> Connection {
@@ -45,9 +46,7 @@ fn a_reader_that_claims_waits_for_the_entries_of_others() {
     let _serial = serial(seconds(60));
     let mut cluster = Cluster::start(1);
     let mut connection = leader_connection(&mut cluster);
-    if !connection.run("COMMAND DOCS XREADGROUP").text().contains("CLAIM") {
-        return;
-    }
+    require!(connection.run("COMMAND DOCS XREADGROUP").text().contains("CLAIM"), "XREADGROUP CLAIM");
     connection.run("XADD s 1-1 f v");
     connection.run("XGROUP CREATE s g 0");
     assert_eq!(connection.run("XREADGROUP GROUP g dead STREAMS s >").text(), "s 1-1 f v");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{millis, seconds, serial, wait_for, Client, Cluster, Value};
+use cluster::{millis, require, seconds, serial, wait_for, Client, Cluster, Value};
 
 /// Runs a command given as separate words until it is answered without an error.
 fn must(client: &mut Client, command: &[&str]) -> Value {
@@ -228,10 +228,7 @@ fn fields_of_hashes_expire_for_all_nodes_at_once() {
     let _serial = serial(seconds(90));
     let mut cluster = Cluster::start(3);
     let mut client = cluster.client();
-    if !knows(&mut client, "HPEXPIRE") {
-        eprintln!("this server has no fields that expire: nothing to test");
-        return;
-    }
+    require!(knows(&mut client, "HPEXPIRE"), "fields that expire");
     // Rounds on keys that nobody reads: the server's own cycle must expire the fields, on the leader alone.
     for number in 0..50 {
         let key = format!("hash:{number}");
@@ -265,10 +262,7 @@ fn vector_sets_hold_the_same_elements_everywhere() {
     let _serial = serial(seconds(90));
     let cluster = Cluster::start(3);
     let mut client = cluster.client();
-    if !knows(&mut client, "VADD") {
-        eprintln!("this server has no vector sets: nothing to test");
-        return;
-    }
+    require!(knows(&mut client, "VADD"), "vector sets");
     for number in 0..100 {
         let (x, name) = (number.to_string(), format!("element-{number}"));
         let added = must(&mut client, &["VADD", "vectors", "VALUES", "2", &x, "1", &name, "CAS"]);
@@ -327,10 +321,7 @@ fn a_field_that_is_increased_keeps_its_time_to_live() {
     let _serial = serial(seconds(60));
     let mut cluster = Cluster::start(1);
     let mut client = cluster.client();
-    if !knows(&mut client, "HPEXPIRE") {
-        eprintln!("this server has no fields that expire: nothing to test");
-        return;
-    }
+    require!(knows(&mut client, "HPEXPIRE"), "fields that expire");
     client.run("HSET hash field 1 other 1");
     client.run("HEXPIRE hash 1000 FIELDS 1 field");
     for field in ["field", "other"] {
@@ -402,10 +393,7 @@ fn a_message_with_a_name_of_its_own_is_added_once() {
     let _serial = serial(seconds(60));
     let mut cluster = Cluster::start(3);
     let mut client = cluster.client();
-    if !knows(&mut client, "XIDMPRECORD") {
-        eprintln!("this server knows no idempotent messages: nothing to test");
-        return;
-    }
+    require!(knows(&mut client, "XIDMPRECORD"), "XADD IDMP");
     let add = ["XADD", "stream", "IDMP", "producer", "message", "*", "field", "value"];
     let id = must(&mut client, &add).text();
     for _ in 0..2 {

@@ -10,7 +10,8 @@ use nix::sys::signal::{kill, Signal};
 use nix::unistd::Pid;
 
 use cluster::{
-    can_mount, millis, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, PATIENCE,
+    can_mount, millis, require, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup,
+    PATIENCE,
 };
 
 const LIMIT: Duration = seconds(300);
@@ -87,9 +88,7 @@ fn dumps_hold_no_log_lines_when_the_servers_output_is_a_socket() {
 #[test]
 fn dumps_hold_no_log_lines_when_the_server_logs_to_syslog() {
     let _serial = serial(LIMIT);
-    if !can_mount() {
-        return eprintln!("not tested: this account may not mount anything");
-    }
+    require!(can_mount(), "the right to mount");
     let devices = tempfile::tempdir().expect("a directory");
     let syslog = UnixDatagram::bind(devices.path().join("log")).expect("a socket");
     std::thread::spawn(move || while syslog.recv(&mut [0; 4096]).is_ok() {});

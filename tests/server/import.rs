@@ -1,6 +1,6 @@
 //! Moving in from a live server: `REPLICAOF`, then `RAFT.CLUSTER INIT`.
 
-use cluster::{fetched_server, free_port, is_native, seconds, serial, wait_for};
+use cluster::{fetched_server, free_port, seconds, serial, wait_for};
 use cluster::{millis, Cluster, Connection, Options, Server, Setup, Value, PATIENCE};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Instant;
@@ -163,16 +163,12 @@ fn a_source_that_cannot_be_copied_is_refused_with_the_reason() {
     let _serial = serial(seconds(120));
     let server = Server::start(Setup::with_module());
     let mut node = server.connect();
-    let newer = fetched_server("redis-8.0").filter(|_| !is_native(&mut node));
     let sources = [
         (Setup::with_module(), "is a raft node"),
         (Setup::plain().server_arguments("--cluster-enabled yes"), "part of a Redis Cluster"),
         (Setup::plain().server_arguments("--databases 99"), "set databases 99"),
     ];
-    for (setup, reason) in sources
-        .into_iter()
-        .chain(newer.map(|it| (Setup { server: Some(it), ..Setup::plain() }, "runs redis 8.0")))
-    {
+    for (setup, reason) in sources {
         let refusal = copy(&mut node, Server::start(setup).port());
         assert!(refusal.text().contains(reason), "{refusal}");
     }
@@ -184,4 +180,13 @@ fn a_source_that_cannot_be_copied_is_refused_with_the_reason() {
     assert!(node.run("SET key value").is_error("NOCLUSTER"));
     node.run("ACL SETUSER default -replicaof");
     assert!(copy(&mut node, old.port()).is_error("NOPERM"));
+}
+
+#[test]
+fn a_newer_source_is_refused() {
+    let _serial = serial(seconds(120));
+    let server = Server::start(Setup { server: Some(fetched_server("redis-7.2")), ..Setup::with_module() });
+    let newer = Server::start(Setup { server: Some(fetched_server("redis-8.0")), ..Setup::plain() });
+    let refusal = copy(&mut server.connect(), newer.port());
+    assert!(refusal.text().contains("runs redis 8.0"), "{refusal}");
 }

@@ -1,43 +1,37 @@
-//! I/O threads: no reply leaves before its commit, and no command is lost. Most tests run on every Redis 8 and Valkey that
-//! `scripts/servers.sh` has fetched. `IO_THREADS=4` runs the other server tests with threads.
+//! I/O threads: no reply leaves before its commit, and no command is lost. `IO_THREADS=4` runs the other server tests with
+//! threads.
 
+use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::Duration;
 
-use cluster::{encode, fetched_server, millis, parse_info, seconds, serial, slow_script, wait_for};
-use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
+use cluster::{encode, fetched_server, millis, parse_info, require, seconds, serial, slow_script, wait_for};
+use cluster::{server_name, Cluster, Connection, Fault, Options, Value, CALM};
 
 use crate::sockets::client::{bulk, Client};
 use crate::sockets::Transports;
 
 const CLIENTS: usize = 200;
 
-fn on_each_server(test: impl Fn(&mut Cluster)) {
-    on_servers(
-        &["redis-8.0", "redis-8.6", "redis-8.8", "valkey-8.0", "valkey-8.1", "valkey-9.0", "valkey-9.1"],
-        test,
-    );
+fn on_chosen_server(test: impl Fn(&mut Cluster)) {
+    require!(!server_name().starts_with("redis-7."), "I/O threads that work under a light load");
+    on_server(None, test);
 }
 
-/// Valkey 8.1 stands in where 9.1 cannot be fetched.
 fn on_valkey(test: impl Fn(&mut Cluster)) {
-    on_servers(&[if fetched_server("valkey-9.1").is_some() { "valkey-9.1" } else { "valkey-8.1" }], test);
+    on_server((!server_name().starts_with("valkey")).then(|| fetched_server("valkey-9.1")), test);
 }
 
-fn on_servers(names: &[&str], test: impl Fn(&mut Cluster)) {
-    for name in names {
-        let Some(server) = fetched_server(name) else { continue };
-        let _serial = serial(seconds(240));
-        println!("on {name}");
-        let module_arguments = [&CALM[..], &["main-stall-limit=0", "follower-proxy=yes"]].concat();
-        test(&mut Cluster::start_with(&Options {
-            proxied: true,
-            server: Some(server),
-            io_threads: Some(3),
-            module_arguments: module_arguments.into_iter().map(str::to_owned).collect(),
-            ..Options::default()
-        }));
-    }
+fn on_server(server: Option<PathBuf>, test: impl Fn(&mut Cluster)) {
+    let _serial = serial(seconds(240));
+    let module_arguments = [&CALM[..], &["main-stall-limit=0", "follower-proxy=yes"]].concat();
+    test(&mut Cluster::start_with(&Options {
+        proxied: true,
+        server,
+        io_threads: Some(3),
+        module_arguments: module_arguments.into_iter().map(str::to_owned).collect(),
+        ..Options::default()
+    }));
 }
 
 fn assert_threads_have_worked(cluster: &Cluster, node: usize) {
@@ -57,7 +51,7 @@ fn assert_silent(client: &mut Connection, wait: Duration) {
 /// One release lets threads write a long reply, piece by piece, and lets another client serve the `BLPOP` behind that reply.
 #[test]
 fn the_end_of_an_earlier_write_sends_no_held_reply() {
-    on_each_server(|cluster| {
+    on_chosen_server(|cluster| {
         let (ids, leader) = (cluster.ids(), cluster.leader());
         let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
         let mut pusher = cluster.connect(leader);
@@ -96,7 +90,7 @@ fn last_of(client: &mut Connection, replies: usize) -> Value {
 /// the main thread, which then hands that output to a thread once more.
 #[test]
 fn forwarded_commands_are_answered_behind_earlier_writes() {
-    on_each_server(|cluster| {
+    on_chosen_server(|cluster| {
         let follower = cluster.follower();
         std::thread::scope(|scope| {
             for number in 0..20 {
@@ -226,7 +220,7 @@ fn tls_pipeline_goes_on_behind_a_long_argument() {
 #[test]
 fn what_a_held_client_goes_on_sending_is_executed() {
     const COMMANDS: i64 = 20;
-    on_each_server(|cluster| {
+    on_chosen_server(|cluster| {
         let leader = cluster.leader();
         let mut clients: Vec<Connection> = (0..CLIENTS).map(|_| cluster.connect(leader)).collect();
         for _ in 0..COMMANDS {
@@ -244,7 +238,7 @@ fn what_a_held_client_goes_on_sending_is_executed() {
 /// The server waits for room in the socket when the write arrives.
 #[test]
 fn a_slow_reader_gets_no_held_reply() {
-    on_each_server(|cluster| {
+    on_chosen_server(|cluster| {
         let (ids, leader) = (cluster.ids(), cluster.leader());
         let (mut client, long) = (cluster.connect(leader), "x".repeat(16 << 20));
         client.send(&["ECHO", &long]).expect("sent");
@@ -261,7 +255,7 @@ fn a_slow_reader_gets_no_held_reply() {
 /// The server protects the caller of a slow script itself, and lifts that at its end.
 #[test]
 fn the_caller_of_a_slow_script_stays_held_and_is_read_again() {
-    on_each_server(|cluster| {
+    on_chosen_server(|cluster| {
         let (ids, leader) = (cluster.ids(), cluster.leader());
         let mut client = cluster.connect(leader);
         assert!(client.run("CONFIG SET busy-reply-threshold 10").is_ok());
@@ -279,7 +273,7 @@ fn the_caller_of_a_slow_script_stays_held_and_is_read_again() {
 /// Taking the socket out and putting it back would cost a fifth of the main thread.
 #[test]
 fn a_held_client_stays_in_the_event_loop() {
-    on_each_server(|cluster| {
+    on_chosen_server(|cluster| {
         let (ids, leader) = (cluster.ids(), cluster.leader());
         let mut observer = cluster.connect(leader);
         cluster.stall_commits(&ids, leader);
@@ -296,7 +290,7 @@ fn a_held_client_stays_in_the_event_loop() {
 
 #[test]
 fn the_setting_that_holds_threads_back_cannot_be_changed() {
-    on_each_server(|cluster| {
+    on_chosen_server(|cluster| {
         let leader = cluster.leader();
         let mut client = cluster.connect(leader);
         assert!(client.run("CONFIG SET appendfsync no").is_ok());

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use cluster::history::Recorder;
 use cluster::strict::{verify, without_errors, Manner, Strict};
-use cluster::{can_mount, encode, fault_rounds, millis, seconds, serial, slow_script, wait_for};
+use cluster::{can_mount, encode, fault_rounds, millis, require, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Filler, Hung, Options, Value};
 
 const ALL: [Manner; 5] = [Manner::Plain, Manner::Plain, Manner::Cluster, Manner::Pipelined, Manner::Blocking];
@@ -499,10 +499,7 @@ fn unhurried(election_timeout_ms: &str) -> Options {
 #[test]
 fn a_leader_whose_disk_is_full_hands_over_and_needs_no_restart_when_there_is_space() {
     let _serial = serial(seconds(90));
-    if !can_mount() {
-        eprintln!("skipped: this account may not mount a small disk");
-        return;
-    }
+    require!(can_mount(), "the right to mount");
     let mut cluster = Cluster::start_with(&Options { disk_mb: Some(48), ..limits() });
     let clients = Strict::start(&cluster.ports(), &ALL);
     clients.wait_for_more(200);
@@ -529,10 +526,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_needs_no_restart_when_there_is_spa
 #[test]
 fn full_disks_under_all_nodes_move_nobody_and_lose_nothing() {
     let _serial = serial(seconds(90));
-    if !can_mount() {
-        eprintln!("skipped: this account may not mount a small disk");
-        return;
-    }
+    require!(can_mount(), "the right to mount");
     let mut cluster = Cluster::start_with(&Options { disk_mb: Some(48), ..limits() });
     let clients = Strict::start(&cluster.ports(), &[Manner::Plain, Manner::Pipelined]);
     clients.wait_for_more(100);

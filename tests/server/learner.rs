@@ -125,9 +125,7 @@ const FIELD_WITH_A_LIFETIME: [&str; 2] = ["HSET h f 1", "HEXPIRE h 1000 FIELDS 1
 #[test]
 fn an_older_server_that_meets_a_command_it_does_not_know_gets_no_vote() {
     let _serial = serial(LIMIT);
-    let (Some(newer), Some(older)) = (fetched_server("redis-8.0"), fetched_server("redis-7.2")) else {
-        return;
-    };
+    let [newer, older] = ["redis-8.0", "redis-7.2"].map(fetched_server);
     let leader = first(Some(newer.clone()), "");
     FIELD_WITH_A_LIFETIME.iter().for_each(|line| write(&leader, line));
     let node = started(Some(older), "");
@@ -149,9 +147,7 @@ fn count_lines(server: &Server, text: &str) -> usize {
 #[test]
 fn a_snapshot_in_an_unknown_format_is_tried_at_growing_intervals() {
     let _serial = serial(LIMIT);
-    let (Some(newer), Some(older)) = (fetched_server("redis-8.0"), fetched_server("redis-7.2")) else {
-        return;
-    };
+    let [newer, older] = ["redis-8.0", "redis-7.2"].map(fetched_server);
     let leader = first(Some(newer), "");
     let mut connection = leader.connect();
     // The first entries are purged when there are enough of them.

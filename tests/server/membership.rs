@@ -1,7 +1,7 @@
 //! Nodes join, leave, move and are replaced while clients run that tolerate no errors.
 
 use cluster::strict::{verify, without_errors, Manner, Strict};
-use cluster::{can_mount, seconds, serial, wait_for, CALM};
+use cluster::{can_mount, require, seconds, serial, wait_for, CALM};
 use cluster::{Client, Cluster, Fault, Options, Server, Setup, Value};
 
 const CLIENTS: [Manner; 3] = [Manner::Plain, Manner::Cluster, Manner::Pipelined];
@@ -460,9 +460,7 @@ fn members_survive_two_generations_of_snapshots_with_a_removal_between() {
 #[test]
 fn a_node_whose_log_is_a_mount_point_is_removed_and_joins_again() {
     let _serial = serial(seconds(120));
-    if !can_mount() {
-        return eprintln!("skipped: this account may not mount");
-    }
+    require!(can_mount(), "the right to mount");
     let cluster = calm(1);
     let mounts = Some("mkdir -p raftlog/lost+found && mount --bind raftlog raftlog".to_string());
     let mut node = Server::start(Setup { mounts, ..Setup::with_module() });

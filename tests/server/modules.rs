@@ -1,6 +1,8 @@
 //! Other modules keep the guarantees. `tests/other-module/` stands in for those that Redis and Valkey ship.
 
-use cluster::{seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM, PATIENCE};
+use cluster::{
+    require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM, PATIENCE,
+};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 fn options(settings: &[&str]) -> Options {
@@ -254,9 +256,7 @@ fn a_read_on_a_thread_starts_over_when_its_node_changes_role() {
     let _serial = serial(seconds(120));
     let mut cluster = start();
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    if !has_threads(&cluster) {
-        return;
-    }
+    require!(has_threads(&cluster), "commands that wait for a thread");
     assert!(cluster.connect(leader).run("SET k value").is_ok());
     let mut at_leader = send_stuck(&cluster, leader, "PING", "OTHER.BLOCKGET k");
     let mut at_follower = send_stuck(&cluster, follower, "READONLY", "OTHER.BLOCKGET k");
@@ -311,12 +311,9 @@ fn clients_that_keep_threads_busy_notice_no_hand_over() {
 #[test]
 fn a_reply_that_a_keyspace_callback_delays_leaves_only_if_its_write_is_committed() {
     let _serial = serial(seconds(120));
-    let server =
-        std::env::var_os("REDIS_SERVER").is_none().then(|| cluster::fetched_server("valkey-9.1")).flatten();
+    let server = cluster::preferred_server("valkey-9.1");
     let mut cluster = Cluster::start_with(&Options { server, ..options(&[]) });
-    if cluster.connect(0).run("OTHER.CANDELAY").integer() == 0 {
-        return;
-    }
+    require!(cluster.connect(0).run("OTHER.CANDELAY").integer() != 0, "keyspace callbacks that block");
     cluster.calm();
     let (ids, leader) = (cluster.ids(), cluster.leader());
     let mut connection = cluster.connect(leader);

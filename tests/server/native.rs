@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::thread::sleep;
 
-use cluster::{encode, is_native, millis, parse_info, seconds, serial, slow_script, wait_for};
+use cluster::{encode, is_native, millis, parse_info, require, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Options, Value, CALM};
 
 const SLOW_SCRIPT: &str =
@@ -90,9 +90,7 @@ fn a_leader_shows_what_a_plain_server_shows() {
     let mut cluster = Cluster::start_calm(3);
     let leader = cluster.leader();
     let mut client = cluster.connect(leader);
-    if !is_native(&mut client) {
-        return;
-    }
+    require!(is_native(&mut client), "native commands");
     let mut monitor = cluster.connect(leader);
     assert!(client.run("CONFIG RESETSTAT").is_ok() && monitor.run("MONITOR").is_ok());
     for command in [

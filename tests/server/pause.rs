@@ -3,7 +3,9 @@
 use std::thread::sleep;
 
 use cluster::load::Load;
-use cluster::{encode, is_native, millis, parse_info, seconds, serial, slow_script, wait_for, PATIENCE};
+use cluster::{
+    encode, millis, parse_info, require, seconds, serial, server_name, slow_script, wait_for, PATIENCE,
+};
 use cluster::{Cluster, Connection, Options};
 
 /// Ways to write, each with the reply to its last command, which is the one that a pause of writes postpones.
@@ -15,8 +17,8 @@ const WRITES: [(&[&[&str]], &str); 5] = [
     (&[&["RAFT.ONCE", "client", "1", "INCR", "e"]], "1"),
 ];
 
-/// Three nodes whose leader stays while it does not hear the others, and a connection to it. `None` on Redis 7.0.
-fn start(further: &[&str]) -> Option<(Cluster, usize, Connection)> {
+/// Three nodes whose leader stays while it does not hear the others, and a connection to it.
+fn start(further: &[&str]) -> (Cluster, usize, Connection) {
     let arguments =
         ["election-timeout=20000", "transfer-timeout=30000", "main-stall-limit=0", "disk-stall-limit=0"];
     let module_arguments = arguments.iter().chain(further).map(|argument| argument.to_string()).collect();
@@ -24,7 +26,7 @@ fn start(further: &[&str]) -> Option<(Cluster, usize, Connection)> {
     let leader = cluster.leader();
     let mut administrator = cluster.connect(leader);
     assert!(administrator.run("SET old old").is_ok());
-    is_native(&mut administrator).then_some((cluster, leader, administrator))
+    (cluster, leader, administrator)
 }
 
 fn wait_for_blocked(administrator: &mut Connection, clients: usize) {
@@ -69,7 +71,8 @@ fn assert_unanswered(clients: &mut [Connection]) {
 #[test]
 fn postponed_writes_are_answered_only_when_they_are_committed() {
     let _serial = serial(seconds(120));
-    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
+    let (mut cluster, leader, mut administrator) = start(&[]);
     let mut clients = postpone(&cluster, leader, &mut administrator, &WRITES.map(|(form, _)| form));
     assert_eq!(administrator.run("DBSIZE").integer(), 1);
     assert!(administrator.run("RAFT.DEBUG COMPACT").is_ok(), "a snapshot needs a mark in the stream");
@@ -87,7 +90,8 @@ fn postponed_writes_are_answered_only_when_they_are_committed() {
 #[test]
 fn a_slow_script_that_is_resumed_lets_no_reply_out() {
     let _serial = serial(seconds(120));
-    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
+    let (mut cluster, leader, mut administrator) = start(&[]);
     let script = slow_script(millis(100), "return redis.call('INCR', 'slow')");
     let slow: &[&[&str]] = &[&["MULTI"], &["EVAL", &script, "0"], &["EXEC"]];
     let wrapped: &[&[&str]] = &[&["RAFT", "EVAL", &script, "0"]];
@@ -108,7 +112,8 @@ fn a_slow_script_that_is_resumed_lets_no_reply_out() {
 #[test]
 fn a_read_behind_a_pause_of_all_clients_waits_for_the_write_that_it_sees() {
     let _serial = serial(seconds(120));
-    let Some((cluster, leader, mut administrator)) = start(&[]) else { return };
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
+    let (cluster, leader, mut administrator) = start(&[]);
     let (ids, mut writer, mut reader) = (cluster.ids(), cluster.connect(leader), [cluster.connect(leader)]);
     assert!(administrator.run("CLIENT PAUSE 3000 ALL").is_ok());
     writer.send(&["SET", "old", "new"]).expect("sent");
@@ -125,7 +130,8 @@ fn a_read_behind_a_pause_of_all_clients_waits_for_the_write_that_it_sees() {
 #[test]
 fn a_hand_over_ends_the_pause_and_executes_nothing_that_it_has_postponed() {
     let _serial = serial(seconds(120));
-    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
+    let (mut cluster, leader, mut administrator) = start(&[]);
     let mut clients = postpone(&cluster, leader, &mut administrator, &WRITES.map(|(form, _)| form));
     assert!(administrator.run("RAFT.TRANSFER_LEADER").is_ok());
     for (client, (form, _)) in clients.iter_mut().zip(WRITES) {
@@ -143,7 +149,8 @@ fn a_hand_over_ends_the_pause_and_executes_nothing_that_it_has_postponed() {
 #[test]
 fn a_client_that_is_woken_as_a_pause_begins_is_served_after_it() {
     let _serial = serial(seconds(120));
-    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
+    let (mut cluster, leader, mut administrator) = start(&[]);
     for pop in [&["BLPOP", "list", "0"][..], &["RAFT", "BLPOP", "list", "0"]] {
         let mut waiting = [cluster.connect(leader)];
         waiting[0].send(pop).expect("sent");
@@ -167,7 +174,8 @@ fn a_client_that_is_woken_as_a_pause_begins_is_served_after_it() {
 #[test]
 fn nothing_is_lost_under_load_amid_pauses_and_hand_overs() {
     let _serial = serial(seconds(180));
-    let Some((mut cluster, ..)) = start(&["follower-proxy=yes"]) else { return };
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
+    let (mut cluster, ..) = start(&["follower-proxy=yes"]);
     let load = Load::start(&cluster.ports(), 4);
     for round in 0..12 {
         load.wait_for_more(50);
@@ -185,7 +193,8 @@ fn nothing_is_lost_under_load_amid_pauses_and_hand_overs() {
 #[test]
 fn a_key_that_a_paused_leader_shows_as_expired_is_gone_on_all_nodes() {
     let _serial = serial(seconds(120));
-    let Some((mut cluster, leader, mut administrator)) = start(&[]) else { return };
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
+    let (mut cluster, leader, mut administrator) = start(&[]);
     let follower = cluster.follower();
     let mut reader = cluster.connect(follower);
     for line in ["READONLY", "SELECT 1"] {
@@ -217,11 +226,10 @@ fn a_key_that_a_paused_leader_shows_as_expired_is_gone_on_all_nodes() {
 #[test]
 fn a_priority_takes_blocked_and_postponed_clients_along() {
     let _serial = serial(seconds(180));
-    let Some(server) = cluster::fetched_server("redis-8.0") else { return };
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
     let arguments = cluster::CALM.iter().chain(&["follower-proxy=yes", "leader-wait-ms=30000"]);
     let module_arguments = arguments.map(|argument| argument.to_string()).collect();
-    let mut cluster =
-        Cluster::start_with(&Options { server: Some(server), module_arguments, ..Options::default() });
+    let mut cluster = Cluster::start_with(&Options { module_arguments, ..Options::default() });
     let (leader, preferred) = (cluster.serving_leader(), cluster.follower());
     let mut blocked = [0, 1, 2].map(|node| cluster.connect(node));
     blocked.iter_mut().for_each(|client| client.send(&["BLPOP", "jobs", "0"]).expect("sent"));

@@ -71,7 +71,7 @@ fn stock_replicas_go_on_at_any_node_through_failovers_snapshots_and_removals() {
     let mut cluster = start(3, &["log-max-file-size=200kb", "log-keep-size=4mb"]);
     // Both can load the dumps of Redis 7.0.
     let newer = if is_native(&mut cluster.connect(0)) { vec![] } else { vec!["redis-8.8", "valkey-9.1"] };
-    let servers = newer.into_iter().filter_map(fetched_server).map(Some).chain([None]);
+    let servers = newer.into_iter().map(fetched_server).map(Some).chain([None]);
     let replicas: Vec<_> = servers.map(|server| Server::start(Setup { server, ..Setup::plain() })).collect();
     let in_database_3 =
         ["EVAL", "redis.call('SELECT',3) redis.call('INCR','n') redis.call('SET','t',1,'EX',9999)", "0"];
@@ -218,9 +218,6 @@ fn protected_mode_covers_the_port() {
 #[test]
 fn the_port_talks_tls_where_nodes_do() {
     let _serial = serial(seconds(120));
-    if Server::start(Setup::plain()).connect().run("CONFIG GET tls-port").array().is_empty() {
-        return eprintln!("this server was built without TLS: nothing to test");
-    }
     let authority = crate::certificates::Authority::new();
     let tls = |name| crate::certificates::settings(&authority.issue(name), cluster::free_port());
     let node = Server::start(

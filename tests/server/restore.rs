@@ -329,7 +329,7 @@ fn hold_swap(cluster: &mut Cluster, entry: i64) -> (usize, Connection) {
 #[test]
 fn staged_keys_and_fields_expire_unnoticed() {
     let _serial = serial(seconds(300));
-    for server in [None].into_iter().chain(fetched_server("valkey-9.1").map(Some)) {
+    for server in [None, Some(fetched_server("valkey-9.1"))] {
         let server_arguments = Some("--notify-keyspace-events KEA".into());
         let mut cluster = Cluster::start_with(&Options { server, server_arguments, ..Options::default() });
         cluster.calm();
@@ -505,7 +505,7 @@ fn fields_come_back_as_they_were_when_their_first_time_to_live_has_passed() {
         "HEXPIRE # 9000 FIELDS 1 f; HINCRBY # f 2",
         "HINCRBY # f 2; HINCRBY # g 2",
     ];
-    for server in ["redis-8.0", "redis-8.8"].map(fetched_server).into_iter().flatten() {
+    for server in ["redis-8.0", "redis-8.8"].map(fetched_server) {
         let cluster =
             Cluster::start_with(&Options { size: 1, server: Some(server.clone()), ..Options::default() });
         let (mut client, mut reads) = (cluster.connect(0), Vec::new());

@@ -70,28 +70,27 @@ fn a_wrapper_takes_no_command_whose_keys_are_missing() {
 #[test]
 fn user_of_some_databases_neither_restores_nor_reads_all() {
     let _serial = serial(seconds(120));
-    for server in fetched_server("valkey-9.1").into_iter() {
-        let cluster = Cluster::start_with(&Options { size: 1, server: Some(server), ..Options::default() });
-        let mut administrator = cluster.connect(0);
-        assert!(administrator.run("SET payroll secret").is_ok());
-        let all_but_last: Vec<String> = (0..15).map(|database| database.to_string()).collect();
-        for (rules, database, is_allowed) in [
-            ("db=3", 3, false),
-            ("db=0", 0, false),
-            (&format!("db={}", all_but_last.join(",")), 0, false),
-            ("db=0 (~* +get alldbs)", 0, false),
-            (&format!("db={},15", all_but_last.join(",")), 0, true),
-            ("", 0, true),
-        ] {
-            let granted =
-                format!("ACL SETUSER ann reset on nopass ~* +select +raft.restore +raft.changes {rules}");
-            assert!(administrator.run(granted.trim()).is_ok(), "{rules}");
-            let mut user = cluster.connect(0);
-            assert!(user.run("AUTH ann x").is_ok() && user.run(&format!("SELECT {database}")).is_ok());
-            for line in ["RAFT.RESTORE STATUS", "RAFT.CHANGES 1"] {
-                let reply = user.run(line);
-                assert_eq!(!reply.is_error("NOPERM"), is_allowed, "{line} with {rules}: {reply}");
-            }
+    let server = fetched_server("valkey-9.1");
+    let cluster = Cluster::start_with(&Options { size: 1, server: Some(server), ..Options::default() });
+    let mut administrator = cluster.connect(0);
+    assert!(administrator.run("SET payroll secret").is_ok());
+    let all_but_last: Vec<String> = (0..15).map(|database| database.to_string()).collect();
+    for (rules, database, is_allowed) in [
+        ("db=3", 3, false),
+        ("db=0", 0, false),
+        (&format!("db={}", all_but_last.join(",")), 0, false),
+        ("db=0 (~* +get alldbs)", 0, false),
+        (&format!("db={},15", all_but_last.join(",")), 0, true),
+        ("", 0, true),
+    ] {
+        let granted =
+            format!("ACL SETUSER ann reset on nopass ~* +select +raft.restore +raft.changes {rules}");
+        assert!(administrator.run(granted.trim()).is_ok(), "{rules}");
+        let mut user = cluster.connect(0);
+        assert!(user.run("AUTH ann x").is_ok() && user.run(&format!("SELECT {database}")).is_ok());
+        for line in ["RAFT.RESTORE STATUS", "RAFT.CHANGES 1"] {
+            let reply = user.run(line);
+            assert_eq!(!reply.is_error("NOPERM"), is_allowed, "{line} with {rules}: {reply}");
         }
     }
 }

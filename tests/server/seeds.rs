@@ -308,7 +308,7 @@ fn the_pods_of_the_stateful_set_keep_their_data_when_all_addresses_change() {
 }
 
 #[test]
-#[ignore = "repeats much of the test of kubernetes.yaml"]
+#[ignore = "repeats much of the test of kubernetes.yaml: scripts/release.sh long"]
 fn two_pods_and_a_witness_survive_the_loss_of_the_first() {
     let _serial = serial(seconds(180));
     in_private_network("two_pods_and_a_witness_survive_the_loss_of_the_first", || {

@@ -5,8 +5,7 @@ mod settings;
 
 use cluster::damage::raftlog_tool;
 use cluster::{
-    fetched_server, is_native, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup,
-    Value,
+    fetched_server, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup, Value,
 };
 use cluster::{CALM, PATIENCE};
 use std::process::Command;
@@ -234,7 +233,7 @@ fn a_deleted_user_gets_no_data_and_no_message_through_a_follower_that_lags() {
 #[test]
 fn bad_input_changes_nothing_and_passwords_are_shown_nowhere() {
     let _serial = serial(seconds(120));
-    let mut cluster = start(1, &["share-config=yes"]);
+    let cluster = start(1, &["share-config=yes"]);
     let (mut admin, mut monitor) = (cluster.connect(0), cluster.connect(0));
     ok(&mut admin, "CONFIG SET slowlog-log-slower-than 0");
     ok(&mut monitor, "MONITOR");
@@ -287,9 +286,18 @@ fn bad_input_changes_nothing_and_passwords_are_shown_nowhere() {
 
     // A joiner of an earlier release lacks the last word.
     refused(&mut admin, "RAFT.NODE INVITE 0 127.0.0.1:1 127.0.0.1:2", "only release 0.3 or later");
+}
 
-    // A server that knows more commands than another one.
-    let Some(newer) = fetched_server("redis-8.8").filter(|_| !is_native(&mut admin)) else { return };
+#[test]
+fn a_rule_that_only_some_servers_know_is_refused() {
+    let _serial = serial(seconds(120));
+    let [older, newer] = ["redis-7.2", "redis-8.8"].map(fetched_server);
+    let mut cluster = Cluster::start_with(&Options {
+        size: 1,
+        server: Some(older),
+        module_arguments: arguments(&["share-config=yes"]),
+        ..Options::default()
+    });
     let second = cluster.grow();
     cluster.kill(second);
     cluster.server(second).upgrade(Some(newer), None);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::damage::{assert_clean, flip_bit, segments};
 use cluster::load::{noise, Load};
-use cluster::{millis, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value};
+use cluster::{millis, require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value};
 
 /// A cluster whose logs have small segments, and are compacted by themselves beyond `max_bytes`.
 fn options(size: usize, max_bytes: u64) -> Options {
@@ -570,10 +570,7 @@ fn fill_disk(cluster: &mut Cluster, node: usize, room_bytes: u64) -> PathBuf {
 #[test]
 fn a_full_disk_and_a_users_child_put_a_snapshot_off_and_the_old_one_stays() {
     let _serial = serial(LIMIT);
-    if !cluster::can_mount() {
-        eprintln!("skipped: this account may not mount a small disk");
-        return;
-    }
+    require!(cluster::can_mount(), "the right to mount");
     let mut cluster = Cluster::start_with(&Options { disk_mb: Some(48), ..options(1, NEVER) });
     let mut connection = cluster.connect(0);
     compact(&cluster, 0);
@@ -607,17 +604,13 @@ fn a_full_disk_and_a_users_child_put_a_snapshot_off_and_the_old_one_stays() {
     assert!(connection.run("INFO persistence").text().contains("rdb_last_bgsave_status:ok"));
 }
 
-/// Redis since 7.4, and no Valkey of the matrix.
 #[test]
 fn times_to_live_of_hash_fields_survive_snapshots() {
     let _serial = serial(LIMIT);
     let mut cluster = calm(&options(2, NEVER));
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader);
-    if connection.run("COMMAND INFO hpexpire").array()[0] == Value::Nil {
-        eprintln!("skipped: fields of hashes do not expire on this server");
-        return;
-    }
+    require!(connection.run("COMMAND INFO hpexpire").array()[0] != Value::Nil, "fields that expire");
     for line in [
         "HSET hash kept 1 volatile 2 short 3 gone 4",
         "HPEXPIRE hash 900000 FIELDS 1 volatile",
@@ -741,10 +734,7 @@ fn a_follower_whose_files_may_not_grow_takes_over_a_snapshot_when_they_may() {
 #[test]
 fn a_follower_whose_disk_is_full_takes_over_a_snapshot_when_there_is_space() {
     let _serial = serial(LIMIT);
-    if !cluster::can_mount() {
-        eprintln!("skipped: this account may not mount a small disk");
-        return;
-    }
+    require!(cluster::can_mount(), "the right to mount");
     receive_without_space(
         Options { proxied: true, disk_mb: Some(48), ..options(3, NEVER) },
         |cluster, node| drop(fill_disk(cluster, node, 1 << 20)),
@@ -760,10 +750,7 @@ fn a_follower_whose_disk_is_full_takes_over_a_snapshot_when_there_is_space() {
 #[test]
 fn a_snapshot_that_comes_while_the_log_waits_for_space_stops_nobody() {
     let _serial = serial(LIMIT);
-    if !cluster::can_mount() {
-        eprintln!("skipped: this account may not mount a small disk");
-        return;
-    }
+    require!(cluster::can_mount(), "the right to mount");
     for has_space_in_the_end in [true, false] {
         let mut options = options(3, NEVER);
         options.module_arguments[0] = "log-segment-size=4194304".to_string();

@@ -1,17 +1,13 @@
 //! Full disks: while no majority can write, reads continue and writes are refused.
 
-use cluster::{can_mount, encode, millis, seconds, serial, wait_for};
+use cluster::{can_mount, encode, millis, require, seconds, serial, wait_for};
 use cluster::{Cluster, Connection, Filler, Options, Value};
 
 const REFUSED: &str = "MISCONF No majority of the nodes can write";
 
-fn start(size: usize) -> Option<Cluster> {
-    if !can_mount() {
-        eprintln!("skipped: this account may not mount a small disk");
-        return None;
-    }
+fn start(size: usize) -> Cluster {
     let module_arguments = ["disk-stall-limit=1000", "election-timeout=20000"].map(str::to_owned).to_vec();
-    Some(Cluster::start_with(&Options { size, disk_mb: Some(48), module_arguments, ..Options::default() }))
+    Cluster::start_with(&Options { size, disk_mb: Some(48), module_arguments, ..Options::default() })
 }
 
 /// Writes `held:0`, `held:1`, .. until one has no answer and others are refused: its connection, and how many were
@@ -82,7 +78,8 @@ fn read_on(cluster: &Cluster, leader: usize, held: &str) -> Connection {
 }
 
 fn full_disks(size: usize, full: &[usize]) {
-    let Some(mut cluster) = start(size) else { return };
+    require!(can_mount(), "the right to mount");
+    let mut cluster = start(size);
     assert!(cluster.client().run("SET before 1").is_ok());
     assert_eq!(cluster.client().run("RAFT.ONCE c 1 INCR once").integer(), 1);
     cluster.wait_converged();

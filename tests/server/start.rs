@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use cluster::{
-    can_mount, free_port, module_library, parse_info, seconds, serial, wait_for, Account, Cluster,
+    can_mount, free_port, module_library, parse_info, require, seconds, serial, wait_for, Account, Cluster,
     Connection, Options, Server, Setup, Value,
 };
 
@@ -219,10 +219,7 @@ fn a_read_only_directory_is_refused() {
 #[test]
 fn a_full_disk_is_refused() {
     let _serial = serial(seconds(60));
-    if !can_mount() {
-        eprintln!("skipped: this account may not mount a small disk");
-        return;
-    }
+    require!(can_mount(), "the right to mount");
     let setup = Setup { disk_mb: Some(1), ..Setup::with_module() };
     let mut server = Server::start(setup);
     let mut connection = server.connect();
@@ -346,10 +343,6 @@ fn a_server_that_cannot_execute_the_log_ends_and_says_what_to_do() {
     let mut connection = server.connect();
     assert!(connection.run("RAFT.CLUSTER INIT").text().starts_with("OK"));
     server.wait_leading();
-    if connection.run("CONFIG GET propagation-error-behavior").text().ends_with("ignore") {
-        eprintln!("this server itself sends what cannot be executed: it must go on");
-        return;
-    }
     for line in ["SET base one", "SELECT 20", "SET base two"] {
         assert!(connection.run(line).is_ok(), "{line}");
     }
@@ -465,14 +458,7 @@ fn a_server_whose_replication_is_to_use_tls_serves() {
     let tls =
         "--tls-cert-file cert.pem --tls-key-file key.pem --tls-ca-cert-file cert.pem --tls-replication yes";
     let setup = Setup::with_module().server_arguments(tls).directory(home.path());
-    let mut server = Server::spawn(setup);
-    wait_for("the server to answer or to end", seconds(20), || {
-        server.has_exited() || Connection::open(server.port()).is_ok()
-    });
-    if server.has_exited() && server.log_text().contains("Bad directive") {
-        eprintln!("this server was built without TLS: nothing to test");
-        return;
-    }
+    let server = Server::start(setup);
     let mut connection = server.connect();
     assert!(connection.run("RAFT.CLUSTER INIT").text().starts_with("OK"));
     server.wait_leading();

@@ -51,14 +51,6 @@ fn assert_links_need_tls(server: &Server) {
     assert!(refusal.contains("TLS only"), "{refusal}");
 }
 
-fn knows_tls() -> bool {
-    let known = Server::start(Setup::plain()).connect().run("CONFIG GET tls-port").array().len() == 2;
-    if !known {
-        eprintln!("this server was built without TLS: nothing to test");
-    }
-    known
-}
-
 fn found(server: &Server) {
     let reply = server.connect().run("RAFT.CLUSTER INIT").text();
     assert!(reply.starts_with("OK "), "{reply}");
@@ -87,9 +79,6 @@ fn wait_for_all(nodes: &[(Server, u16)], key: &str, value: &str) {
 #[test]
 fn three_nodes_talk_tls_and_nothing_else() {
     let _serial = serial(LIMIT);
-    if !knows_tls() {
-        return;
-    }
     let authority = Authority::new();
     let mut nodes =
         three_nodes(&authority, &format!("tls-enabled=yes leader-wait-ms=30000 {}", CALM.join(" ")));
@@ -125,9 +114,6 @@ fn three_nodes_talk_tls_and_nothing_else() {
 #[test]
 fn a_cluster_changes_over_to_tls_while_it_works() {
     let _serial = serial(LIMIT);
-    if !knows_tls() {
-        return;
-    }
     let authority = Authority::new();
     let nodes = three_nodes(&authority, "");
     join(&nodes, nodes[0].0.port());
@@ -153,9 +139,6 @@ fn shown_certificate(authority: &Authority, port: u16) -> Vec<u8> {
 #[test]
 fn new_certificates_are_taken_without_a_restart() {
     let _serial = serial(LIMIT);
-    if !knows_tls() {
-        return;
-    }
     let authority = Authority::new();
     let (server, _) = node(&authority, "old", "tls-enabled=yes");
     let peers = server.port() + 10_000;
@@ -177,9 +160,6 @@ fn new_certificates_are_taken_without_a_restart() {
 #[test]
 fn renewed_files_are_noticed() {
     let _serial = serial(LIMIT);
-    if !knows_tls() {
-        return;
-    }
     let authority = Authority::new();
     let (server, _) = node(&authority, "node", "tls-enabled=yes");
     found(&server);
@@ -255,9 +235,6 @@ fn dates_of_certificates_are_shown_at_every_node_while_the_links_are_open() {
 #[test]
 fn a_server_without_a_plain_port_is_a_node_as_well() {
     let _serial = serial(LIMIT);
-    if !knows_tls() {
-        return;
-    }
     let authority = Authority::new();
     let (files, port) = (authority.issue("node"), free_port());
     let mut server = Server::spawn(setup(&files, port, "tls-enabled=yes").server_arguments("--port 0"));
@@ -306,9 +283,6 @@ fn add_trust(path: &std::path::Path, options: &str) {
 #[test]
 fn files_with_byte_order_marks_and_trust_settings_work_as_in_the_server() {
     let _serial = serial(LIMIT);
-    if !knows_tls() {
-        return;
-    }
     let authority = Authority::new();
     let files = [authority.issue("one"), authority.issue("two")];
     add_trust(&authority.path("ca.crt"), "-addtrust serverAuth -addtrust clientAuth -addreject codeSigning");
@@ -350,7 +324,7 @@ fn an_authority_is_not_trusted_beyond_its_trust_settings() {
 #[test]
 fn a_witness_passes_its_snapshot_on_by_tls_among_valkey_with_io_threads() {
     let _serial = serial(LIMIT);
-    let Some(valkey) = cluster::fetched_server("valkey-8.1") else { return };
+    let valkey = cluster::fetched_server("valkey-8.1");
     let authority = Authority::new();
     let mut nodes = [("first", "no"), ("second", "no"), ("witness", "yes")].map(|(name, witness)| {
         let short = "log-segment-size=64kb log-max-file-size=64kb election-timeout=1000";
@@ -378,9 +352,6 @@ fn a_witness_passes_its_snapshot_on_by_tls_among_valkey_with_io_threads() {
 #[test]
 fn slots_move_between_groups_that_talk_tls() {
     let _serial = serial(LIMIT);
-    if !knows_tls() {
-        return;
-    }
     let authority = Authority::new();
     let [(a, port), (b, _)] =
         ["a", "b"].map(|name| node(&authority, name, "tls-enabled=yes move-pause=60000"));

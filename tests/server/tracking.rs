@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{is_native, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM};
+use cluster::{
+    is_native, require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM,
+};
 
 const CHANNEL: &str = "__redis__:invalidate";
 
@@ -140,11 +142,11 @@ fn a_cache_on_a_follower_stays_fresh_whichever_node_leads() {
 #[test]
 fn reads_of_other_modules_and_of_raft_once_are_tracked_on_each_node() {
     let _serial = serial(seconds(120));
-    let Some(server) = cluster::fetched_server("redis-8.0") else { return };
+    require!(cluster::server_name() != "redis-7.0", "native commands");
     let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
     let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|it| it.to_string()).collect();
     let server_arguments = Some(format!("--loadmodule {}", library.display()));
-    let options = Options { server: Some(server), module_arguments, server_arguments, ..Options::default() };
+    let options = Options { module_arguments, server_arguments, ..Options::default() };
     let mut cluster = Cluster::start_with(&options);
     for node in [cluster.leader(), cluster.follower()] {
         let mut cache = Cache::open(&cluster, node, "");
@@ -163,9 +165,7 @@ fn a_blocked_read_is_tracked_and_follows_the_leader() {
     let _serial = serial(seconds(120));
     let mut cluster = start(&CALM);
     let (old, new) = (cluster.leader(), cluster.follower());
-    if !is_native(&mut cluster.connect(old)) {
-        return; // Redis 7.0 tracks no reads
-    }
+    require!(is_native(&mut cluster.connect(old)), "native commands");
     let mut cache = Cache::open(&cluster, old, "");
     for (round, leader) in [old, new].into_iter().enumerate() {
         cache.skip_invalidations();

@@ -1,6 +1,8 @@
 //! The state that a server keeps for a connection or for itself: a client of a forwarding node finds it as on the leader.
 
-use cluster::{is_native, seconds, serial, slow_script, wait_for, Cluster, Connection, Options, Value, CALM};
+use cluster::{
+    is_native, require, seconds, serial, slow_script, wait_for, Cluster, Connection, Options, Value, CALM,
+};
 
 fn start(settings: &[&str]) -> Cluster {
     let arguments = ["follower-proxy=yes", "leader-wait-ms=30000"].iter().chain(settings);
@@ -190,9 +192,7 @@ fn a_client_that_touches_no_keys_leaves_them_untouched_on_the_leader() {
     let mut cluster = start(&CALM);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let [mut quiet, mut other] = [(); 2].map(|()| cluster.connect(follower));
-    if !quiet.run("CLIENT NO-TOUCH on").is_ok() {
-        return; // Redis 7.0
-    }
+    require!(quiet.run("CLIENT NO-TOUCH on").is_ok(), "CLIENT NO-TOUCH");
     let mut admin = cluster.connect(leader);
     assert!(admin.run("CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0").is_ok());
     assert!(other.run("SET k v").is_ok());

@@ -1,7 +1,7 @@
 //! Servers of several versions in one cluster. The newer ones are fetched by `scripts/servers.sh`; where they are missing the tests
 //! say so and pass.
 
-use cluster::{fetched_server, seconds, serial, wait_for, Cluster, Value};
+use cluster::{fetched_server, seconds, serial, server_name, wait_for, Cluster, Options, Value};
 
 fn hand_over(cluster: &mut Cluster, node: usize) {
     let (id, leader) = (cluster.id(node), cluster.leader());
@@ -13,15 +13,9 @@ fn hand_over(cluster: &mut Cluster, node: usize) {
 #[test]
 fn a_newer_server_leads_only_where_no_older_one_can() {
     let _serial = serial(seconds(240));
-    let Some(new) = fetched_server("redis-8.8") else { return };
-    let mut cluster = Cluster::start(3);
-    let info = cluster.connect(0).run("INFO server").text();
-    // Valkey calls itself Redis 7.2 as well.
-    let is_old = info.contains("redis_version:7.") && !info.contains("valkey_version:");
-    if !is_old {
-        println!("not tested: the server of this run is not older than 8.0");
-        return;
-    }
+    let new = fetched_server("redis-8.8");
+    let server = (!server_name().starts_with("redis-7.")).then(|| fetched_server("redis-7.2"));
+    let mut cluster = Cluster::start_with(&Options { server, ..Options::default() });
     for node in [0, 1] {
         cluster.server(node).terminate();
         cluster.server(node).upgrade(Some(new.clone()), None);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::Arc;
 
 use cluster::{
-    encode, fetched_server, is_native, seconds, serial, wait_for, Cluster, Connection, Options, CALM,
+    encode, is_native, preferred_server, seconds, serial, wait_for, Cluster, Connection, Options, CALM,
     PATIENCE,
 };
 
@@ -13,7 +13,7 @@ fn start() -> Cluster {
     let arguments = [&CALM[..], &["follower-proxy=yes", "leader-wait-ms=60000"]].concat();
     Cluster::start_with(&Options {
         proxied: true,
-        server: std::env::var_os("REDIS_SERVER").is_none().then(|| fetched_server("valkey-9.1")).flatten(),
+        server: preferred_server("valkey-9.1"),
         module_arguments: arguments.into_iter().map(str::to_owned).collect(),
         ..Options::default()
     })

@@ -8,6 +8,7 @@
 //! * [`strict`] holds clients that take no error, [`Hung`] makes one thread stand still.
 //! * [`Proxy`] stands between peers and applies faults to a directed pair of nodes.
 //! * [`machine`] gives servers machines of their own, whose cables can be pulled.
+//! * [`require!`] states what a test needs.
 //! * [`damage`] flips bits in the files of a log and reads them back;
 //! * [`load`] writes while something is being broken; [`history`] judges what clients saw.
 //!
@@ -26,6 +27,7 @@ pub mod load;
 pub mod machine;
 mod ports;
 mod proxy;
+mod require;
 mod server;
 pub mod strict;
 mod watchdog;
@@ -41,7 +43,11 @@ pub use group::{parse_info, Cluster, Info, Options, CALM};
 pub use hang::Hung;
 pub use ports::{free_port, peer_port};
 pub use proxy::{Fault, Proxy};
-pub use server::{can_mount, fetched_server, mixed_in, module_library, redis_server, Account, Server, Setup};
+pub use require::skip;
+pub use server::{
+    can_mount, fetched_server, mixed_in, module_library, preferred_server, redis_server, server_name,
+};
+pub use server::{Account, Server, Setup};
 pub use watchdog::{serial, Serial};
 pub use wire::{encode, Connection, Value};
 

@@ -16,8 +16,7 @@ const MAKE_SWITCH: &str = "mount -t tmpfs tmpfs /run && ip link set lo up && \
                            ip address add 10.99.0.254/24 dev switch && ip link set switch up && \
                            ip link add island up type bridge";
 
-/// Runs `test`, the test of this name, where machines can be made. Where the system does not allow that it says so, and the test
-/// is left out.
+/// Runs `test`, the test of this name, where machines can be made.
 ///
 /// # Panics
 /// When the test fails.
@@ -31,21 +30,25 @@ pub fn in_private_network(name: &str, test: impl FnOnce()) {
         command
     };
     let tried = unshare().arg(MAKE_SWITCH).output();
-    if !tried.as_ref().is_ok_and(|output| output.status.success()) {
-        eprintln!("{name} is left out: this system makes no network namespaces ({tried:?})");
-        return;
-    }
+    crate::require!(
+        tried.as_ref().is_ok_and(|output| output.status.success()),
+        &format!("network namespaces ({tried:?})")
+    );
     let program = env::current_exe().expect("the path of this test");
     // The test's thread has the full name, with the module. Another name would select no test, and pass.
     let thread = std::thread::current();
     let name = thread.name().filter(|full| full.ends_with(name)).expect("the name of the running test");
-    let status = unshare()
+    let output = unshare()
         .args([&format!("{MAKE_SWITCH} && exec \"$@\""), "sh"])
         .arg(program)
         .args(["--exact", name, "--include-ignored", "--nocapture"])
         .env(INSIDE, "1")
-        .status();
-    assert!(status.expect("unshare was started before").success(), "{name} has failed in its own network");
+        .output()
+        .expect("unshare was started before");
+    // Its own totals are left out, or they would be counted as a second test.
+    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    said.lines().filter(|line| !line.starts_with("test result:")).for_each(|line| println!("{line}"));
+    assert!(output.status.success(), "{name} has failed in its own network");
 }
 
 /// One machine.

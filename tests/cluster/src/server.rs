@@ -33,14 +33,30 @@ fn io_threads() -> Option<u32> {
     std::env::var("IO_THREADS").ok().map(|threads| threads.parse().expect("IO_THREADS is a number"))
 }
 
-/// A server of `target/servers/`, such as `redis-8.0`. `None`, and a line that says so: it was not fetched.
-pub fn fetched_server(name: &str) -> Option<PathBuf> {
+/// The name of [`redis_server`], such as `redis-8.8` or `valkey-9.1`.
+pub fn server_name() -> &'static str {
+    static NAME: OnceLock<String> = OnceLock::new();
+    NAME.get_or_init(|| {
+        let said = Command::new(redis_server()).arg("--version").output().expect("the server runs").stdout;
+        let said = String::from_utf8_lossy(&said).to_lowercase();
+        let (product, rest) = said.split_once(" server v=").expect("a product and its version");
+        format!("{product}-{}", rest.split('.').take(2).collect::<Vec<_>>().join("."))
+    })
+}
+
+/// A server of `target/servers/`, such as `redis-8.0`.
+///
+/// # Panics
+/// When it was not fetched.
+pub fn fetched_server(name: &str) -> PathBuf {
     let server = super::repository().join("target/servers").join(name).join("redis-server");
-    if !server.exists() {
-        eprintln!("not tested: {} is not there, scripts/servers.sh fetches it", server.display());
-        return None;
-    }
-    Some(server)
+    assert!(server.exists(), "{} is missing: run scripts/servers.sh {name}", server.display());
+    server
+}
+
+/// That fetched server, unless `REDIS_SERVER` chooses one.
+pub fn preferred_server(name: &str) -> Option<PathBuf> {
+    std::env::var_os("REDIS_SERVER").is_none().then(|| fetched_server(name))
 }
 
 /// The module: `REDISRAFT_SO`, or what cargo built for this test run.

@@ -52,11 +52,14 @@ impl Drop for Serial {
     }
 }
 
-/// Waits until the machine has a core for another server test, then allows this one [`SLOWEST`] times `limit`. The test
+/// A server test waits more than half of its time. `scripts/prepare.sh` gives the test runner as many threads.
+const TESTS_PER_CORE: usize = 2;
+
+/// Waits until the machine has room for another server test, then allows this one [`SLOWEST`] times `limit`. The test
 /// keeps the result until its end. When it takes longer, its servers are killed and it fails. The process ends only if
 /// the test hangs even without its servers.
 pub fn serial(limit: Duration) -> Serial {
-    let places = std::thread::available_parallelism().map_or(1, usize::from);
+    let places = TESTS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
     *ENDED
         .wait_while(lock(&RUNNING), |running| *running >= places)
         .unwrap_or_else(PoisonError::into_inner) += 1;

@@ -5,7 +5,7 @@ mod chart;
 use crate::restore::next_second;
 use cluster::damage::raftlog_tool;
 use cluster::load::Load;
-use cluster::{holds_within, seconds, serial, wait_for};
+use cluster::{can_mount, holds_within, require, seconds, serial, wait_for};
 use cluster::{Cluster, Options, Server, Setup, Value, PATIENCE};
 use std::io::Write;
 use std::path::Path;
@@ -198,6 +198,7 @@ fn lone_node(setup: Setup) -> Server {
 #[test]
 fn oldest_backups_give_their_room_to_the_log() {
     let _serial = serial(seconds(120));
+    require!(can_mount(), "the right to mount");
     let setup = Setup { disk_mb: Some(24), ..Setup::with_module() }.server_arguments("--rdbcompression no");
     let arguments = ["backup-dir=.", "log-max-file-size=1mb", "log-segment-size=256kb"];
     let node = lone_node(arguments.iter().fold(setup, |setup, it| setup.module_argument(it)));
@@ -218,6 +219,7 @@ fn oldest_backups_give_their_room_to_the_log() {
 #[test]
 fn backups_follow_a_late_mount_and_wait_after_an_unmount() {
     let _serial = serial(seconds(120));
+    require!(can_mount(), "the right to mount");
     let setup = Setup { mounts: Some("mkdir backups".into()), ..Setup::with_module() };
     let node = lone_node(setup.module_argument("backup-dir=backups"));
     let (directory, pid) = (node.directory().join("backups"), node.pid().unwrap().to_string());

@@ -78,10 +78,10 @@ fn measure(title: &str, servers: &[&Server], bystander: Option<&Cluster>, work: 
 }
 
 #[test]
-#[ignore = "a benchmark"]
+#[ignore = "a measurement"]
 fn a_move_beside_the_atomic_migration_of_valkey() {
     let _serial = serial(HOUR);
-    let (keys, server) = (number_of("KEYS", 1_000_000), fetched_server("valkey-9.1"));
+    let (keys, server) = (number_of("KEYS", 1_000_000), Some(fetched_server("valkey-9.1")));
     assert_eq!(PROBES.map(|key| redisraft::resp::key_slot(key.as_bytes()))[1..], [0, 16383]);
     assert!(server.is_some(), "run scripts/servers.sh valkey-9.1");
     println!(
@@ -138,7 +138,7 @@ fn a_move_beside_the_atomic_migration_of_valkey() {
 }
 
 #[test]
-#[ignore = "a benchmark"]
+#[ignore = "a measurement"]
 fn cpu_of_a_pipelined_get_by_the_number_of_groups() {
     const GETS: u64 = 200_000;
     let _serial = serial(HOUR);

@@ -59,7 +59,7 @@ fn what_cannot_be_sharded_is_refused_before_anything_changes() {
 #[test]
 fn a_target_that_cannot_load_the_values_is_refused() {
     let _serial = serial(cluster::PATIENCE);
-    let [Some(valkey), Some(redis)] = ["valkey-8.1", "redis-8.0"].map(fetched_server) else { return };
+    let [valkey, redis] = ["valkey-8.1", "redis-8.0"].map(fetched_server);
     let start =
         |server| Cluster::start_with(&Options { size: 1, server: Some(server), ..Options::default() });
     let deployment = Deployment::of(vec![start(valkey), start(redis)]);

@@ -1,6 +1,6 @@
 //! A node proves its hold before it leads, and says so if it cannot.
 
-use cluster::{fetched_server, parse_info, seconds, serial, wait_for, Connection, Server, Setup, PATIENCE};
+use cluster::{parse_info, seconds, serial, wait_for, Connection, Server, Setup, PATIENCE};
 
 use super::stage::{on_each, Plan, Stage, LEADER};
 use super::transports::plans;
@@ -31,14 +31,12 @@ fn each_type_of_connection_is_tested() {
 
 #[test]
 fn a_server_that_nobody_has_checked_is_tested_and_says_so() {
-    if std::env::var_os("REDIS_SERVER").is_none() && fetched_server("valkey-unchecked").is_some() {
-        let plan = Plan { server: "valkey-unchecked", all_transports: true, ..Plan::DEFAULT };
-        on_each([plan], |stage| {
-            assert_passed_everywhere(stage);
-            assert_eq!(stage.cluster.field(LEADER, "raft_server_checked"), "no");
-            assert_eq!(stage.run("CONFIG GET busy-reply-threshold").lines().last(), Some("5000"));
-        });
-    }
+    let plan = Plan { server: super::stage::UNCHECKED, all_transports: true, ..Plan::DEFAULT };
+    on_each([plan], |stage| {
+        assert_passed_everywhere(stage);
+        assert_eq!(stage.cluster.field(LEADER, "raft_server_checked"), "no");
+        assert_eq!(stage.run("CONFIG GET busy-reply-threshold").lines().last(), Some("5000"));
+    });
 }
 
 #[test]
@@ -60,9 +58,6 @@ fn it_needs_no_user_and_only_one_free_place() {
 #[test]
 fn tls_that_accepts_no_certificate_of_the_server_is_tested_only_without_client_certificates() {
     let _serial = serial(seconds(120));
-    if Server::start(Setup::plain()).connect().run("CONFIG GET tls-port").array().len() != 2 {
-        return eprintln!("not tested: this server was built without TLS");
-    }
     let (own, of_clients) = (Authority::new(), Authority::new());
     let (files, ca) = (own.issue("node"), text(&of_clients.path("ca.crt")));
     let (certificate, key) = (text(&files.certificate), text(&files.key));

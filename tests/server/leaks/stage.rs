@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::thread::sleep;
 
-use cluster::{fetched_server, is_native, millis, parse_info, seconds, serial, wait_for};
+use cluster::{fetched_server, is_native, millis, parse_info, preferred_server, seconds, serial, wait_for};
 use cluster::{Cluster, Connection, Hung, Options, Serial, PATIENCE};
 
 use super::client::Client;
@@ -18,6 +18,8 @@ pub const CHOSEN: &str = "chosen";
 /// A server that runs commands itself.
 pub const NATIVE: &str = "redis-8.0";
 pub const VALKEY: &str = "valkey-9.1";
+/// A server that calls itself newer than any that the module knows. `REDIS_SERVER` does not replace it.
+pub const UNCHECKED: &str = "valkey-unchecked";
 
 /// How the leader confirms reads while nothing commits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,14 +36,14 @@ pub enum Reads {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// A name in `target/servers/`. [`CHOSEN`] stands in if that is missing, or if `REDIS_SERVER` is set.
+    /// A name in `target/servers/`. [`CHOSEN`] stands in if `REDIS_SERVER` is set.
     pub server: &'static str,
     pub size: usize,
     pub reads: Reads,
     pub io_threads: bool,
     /// The module of `tests/other-module/` is loaded.
     pub other_module: bool,
-    /// The servers also listen on a Unix socket and, if they can, for TLS.
+    /// The servers also listen on a Unix socket and for TLS.
     pub all_transports: bool,
 }
 
@@ -56,8 +58,11 @@ impl Plan {
     };
 
     fn binary(&self) -> Option<PathBuf> {
-        let is_chosen = self.server == CHOSEN || std::env::var_os("REDIS_SERVER").is_some();
-        (!is_chosen).then(|| fetched_server(self.server)).flatten()
+        match self.server {
+            CHOSEN => None,
+            UNCHECKED => Some(fetched_server(UNCHECKED)),
+            name => preferred_server(name),
+        }
     }
 }
 

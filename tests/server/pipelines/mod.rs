@@ -19,7 +19,7 @@ mod workload;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use cluster::{fetched_server, holds_within, millis, number_of, seconds, serial, wait_for};
+use cluster::{holds_within, millis, number_of, preferred_server, seconds, serial, wait_for};
 use cluster::{Cluster, Options, Server, Setup, CALM, PATIENCE};
 
 use crate::sites::start_with_witness;
@@ -38,12 +38,12 @@ fn on_the_chosen_server() {
 /// Unless `REDIS_SERVER` is set this runs on Valkey 9, whose threads change a client's list of replies.
 #[test]
 fn with_io_threads() {
-    let server = std::env::var_os("REDIS_SERVER").is_none().then(|| fetched_server("valkey-9.1")).flatten();
+    let server = preferred_server("valkey-9.1");
     stress(Options { server, io_threads: Some(2), ..Options::default() });
 }
 
 #[test]
-#[ignore = "tests the server without the module"]
+#[ignore = "tests the server without the module: scripts/release.sh long"]
 fn on_a_plain_server() {
     let _serial = serial(length() + seconds(120));
     let mut options = options_of_all(Options::default());

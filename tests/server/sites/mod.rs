@@ -280,10 +280,10 @@ fn leadership_moves_to_a_priority_without_an_error_beside_a_member_that_only_rea
 }
 
 #[test]
-#[ignore = "needs the module of release 0.2.0, as RELEASED_SO"]
+#[ignore = "needs release 0.2.0: scripts/upgrade.sh 57a3e76"]
 fn duties_work_beside_nodes_of_release_0_2() {
     let _serial = serial(seconds(300));
-    let released = PathBuf::from(std::env::var("RELEASED_SO").expect("RELEASED_SO"));
+    let released = PathBuf::from(std::env::var("FORMER_MODULE").expect("FORMER_MODULE"));
     let beside_released = |duty, voters| {
         let mut cluster = apart(duty, &SHORT_LOG);
         for node in [0, 1] {

@@ -69,20 +69,18 @@ fn stock_commands_and_tools_check_and_move_slots() {
     wait_state(&mut at_a, &format!("CLUSTER MIGRATION STATUS ID {name}"), "completed");
     b_owns(1);
 
-    if let Some(server) = fetched_server("valkey-9.1") {
-        let program = server.with_file_name("env/bin/valkey-cli");
-        for (action, options, count) in [
-            (
-                "reshard",
-                format!("--cluster-from {id_a} --cluster-to {id_b} --cluster-slots 100 --cluster-yes"),
-                101,
-            ),
-            ("rebalance", String::new(), 8192),
-            ("rebalance", format!("--cluster-weight {id_b}=0"), 0),
-        ] {
-            tool(&program, action, port, &format!("{options} --cluster-use-atomic-slot-migration"));
-            b_owns(count);
-        }
+    let program = fetched_server("valkey-9.1").with_file_name("env/bin/valkey-cli");
+    for (action, options, count) in [
+        (
+            "reshard",
+            format!("--cluster-from {id_a} --cluster-to {id_b} --cluster-slots 100 --cluster-yes"),
+            101,
+        ),
+        ("rebalance", String::new(), 8192),
+        ("rebalance", format!("--cluster-weight {id_b}=0"), 0),
+    ] {
+        tool(&program, action, port, &format!("{options} --cluster-use-atomic-slot-migration"));
+        b_owns(count);
     }
 
     // A move from a group that is down stays open. It cannot be asked for then, so it is put into the map.

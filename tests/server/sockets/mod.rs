@@ -5,7 +5,7 @@ pub mod client;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use cluster::{Options, Server, Setup};
+use cluster::{Options, Server};
 use rustls::ClientConfig;
 
 use crate::certificates::{text, Authority};
@@ -21,30 +21,28 @@ pub enum Transport {
 /// What the servers of a cluster listen on. The default is TCP alone.
 #[derive(Default)]
 pub struct Transports {
-    has_unix: bool,
     tls: Option<(Arc<ClientConfig>, Authority)>,
 }
 
 impl Transports {
-    /// Adds a Unix socket to `options`, and TLS if their server was built with it.
+    /// Adds a Unix socket and TLS to `options`.
     pub fn add_to(options: &mut Options) -> Self {
-        let authority = knows_tls(options.server.clone()).then(Authority::new);
+        let authority = Authority::new();
+        let (files, ca) = (authority.issue("node"), text(&authority.path("ca.crt")));
+        let (certificate, key) = (text(&files.certificate), text(&files.key));
         let mut arguments: Vec<String> = options.server_arguments.take().into_iter().collect();
         arguments.push("--unixsocket socket".to_owned());
-        if let Some(authority) = &authority {
-            let (files, ca) = (authority.issue("node"), text(&authority.path("ca.crt")));
-            let (certificate, key) = (text(&files.certificate), text(&files.key));
-            arguments
-                .push(format!("--tls-cert-file {certificate} --tls-key-file {key} --tls-ca-cert-file {ca}"));
-        }
+        arguments.push(format!("--tls-cert-file {certificate} --tls-key-file {key} --tls-ca-cert-file {ca}"));
         options.server_arguments = Some(arguments.join(" "));
-        options.tls_port = authority.is_some();
-        Self { has_unix: true, tls: authority.map(|authority| (authority.client("client"), authority)) }
+        options.tls_port = true;
+        Self { tls: Some((authority.client("client"), authority)) }
     }
 
     pub fn list(&self) -> Vec<Transport> {
-        let tls = self.tls.as_ref().map(|_| Transport::Tls);
-        [Some(Transport::Tcp), self.has_unix.then_some(Transport::Unix), tls].into_iter().flatten().collect()
+        match self.tls {
+            Some(_) => vec![Transport::Tcp, Transport::Unix, Transport::Tls],
+            None => vec![Transport::Tcp],
+        }
     }
 
     pub fn endpoint(&self, server: &Server, transport: Transport) -> Endpoint {
@@ -75,13 +73,4 @@ impl Endpoint {
             Self::Tls(port, config) => Client::tls(*port, Arc::clone(config)),
         }
     }
-}
-
-fn knows_tls(server: Option<PathBuf>) -> bool {
-    let server = Server::start(Setup { server, ..Setup::plain() });
-    let known = server.connect().run("CONFIG GET tls-port").array().len() == 2;
-    if !known {
-        eprintln!("not tested: this server was built without TLS");
-    }
-    known
 }
