@@ -4,10 +4,6 @@
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
-if ! command -v micromamba >/dev/null; then
-    echo "micromamba is missing: without the servers of conda-forge the table would lose their commands" >&2
-    exit 1
-fi
 scripts/servers.sh
 table=raftlog-tool/src/keys.txt
 grep '^#' "$table" >"$table.new"

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Fetches other versions of Redis and Valkey into target/servers/<name>/ on Debian 12, without installing them. Three come
-# from Debian's own archives; the others come from conda-forge if micromamba is installed. Use the wrapper
+# from Debian's own archives; the others come from conda-forge, by micromamba or else by py-rattler. Use the wrapper
 # target/servers/<name>/redis-server as REDIS_SERVER. Servers that were fetched before are kept.
 #   scripts/servers.sh [NAME ..]    such as redis-8.0; without one, all
+#   scripts/servers.sh --list       prints their names
 # EMULATED=arm64 fetches Debian's arm64 servers into target/servers-arm64/ instead. Their wrappers run them in qemu-user.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -11,6 +12,12 @@ emulated="${EMULATED:-}"
 servers="$PWD/target/servers${emulated:+-$emulated}"
 # Servers of the next Debian release run with the loader and the libraries of that release, not with this machine's.
 libraries=(libc6 libssl3t64 libsystemd0 libjemalloc2 liblzf1 libatomic1 libgcc-s1 libstdc++6 libcap2 libzstd1 zlib1g)
+
+from_conda=(redis-7.2 redis-7.4 redis-8.6 redis-8.8 valkey-9.0 valkey-9.1)
+if [ "$*" = --list ]; then
+    printf '%s\n' redis-8.0 valkey-8.0 valkey-8.1 "${from_conda[@]}" valkey-unchecked | sort
+    exit
+fi
 
 wanted=("$@")
 is_wanted() {
@@ -109,16 +116,28 @@ fetch_emulator() {
     rm -r "$home"
 }
 
-# fetch_from_conda PROGRAM VERSION: the versions that Debian does not have.
+# install_from_conda DIRECTORY PACKAGE
+install_from_conda() {
+    if command -v micromamba >/dev/null; then
+        micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "$2"
+    else
+        [ -d "$servers/.rattler" ] ||
+            PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check --target "$servers/.rattler" py-rattler==0.30.0 ||
+            fail "$2 comes from conda-forge: install micromamba, or python3-pip"
+        PYTHONPATH="$servers/.rattler" python3 -B scripts/conda_install.py "$1" "$2"
+    fi
+}
+
+# fetch_from_conda NAME: the versions that Debian does not have.
 fetch_from_conda() {
-    local program="$1" version="$2" name="${1%-server}-$2"
+    local name="$1" program="${1%-*}-server" version="${1#*-}"
     local home="$servers/$name"
     is_wanted "$name" || return 0
     if [ ! -x "$home/redis-server" ]; then
         echo "fetching $name from conda-forge"
         rm -rf "$home"
         mkdir -p "$home"
-        micromamba create --yes --quiet --prefix "$home/env" --override-channels --channel conda-forge "$program=$version" ||
+        install_from_conda "$home/env" "$program=$version" ||
             fail "cannot fetch $name: 'micromamba search --channel conda-forge $program' shows the available versions"
         wrap "$name" "$home/env/bin/$program"
     fi
@@ -159,13 +178,10 @@ esac
 fetch redis-8.0 trixie redis-server redis-server redis-tools "${libraries[@]}"
 fetch valkey-8.1 trixie valkey-server valkey-server valkey-tools "${libraries[@]}"
 
-if [ -z "$emulated" ] && command -v micromamba >/dev/null; then
-    for version in 7.2 7.4 8.6 8.8; do fetch_from_conda redis-server "$version"; done
-    for version in 9.0 9.1; do fetch_from_conda valkey-server "$version"; done
+if [ -z "$emulated" ]; then
+    for name in "${from_conda[@]}"; do fetch_from_conda "$name"; done
     make_unchecked
-elif [ -z "$emulated" ] && [ "${#wanted[@]}" -eq 0 ]; then
-    echo "Redis 7.2, 7.4, 8.6, 8.8 and Valkey 9.0, 9.1 are fetched where micromamba is installed (conda-forge)"
 fi
 for name in "$@"; do
-    [ -x "$servers/$name/redis-server" ] || fail "cannot fetch $name: this script does not name it, or it needs micromamba"
+    [ -x "$servers/$name/redis-server" ] || fail "there is no server $name: see scripts/servers.sh --list"
 done

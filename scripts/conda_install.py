@@ -1,0 +1,15 @@
+"""conda_install.py DIRECTORY PACKAGE: installs a package of conda-forge where there is no micromamba."""
+
+import asyncio
+import sys
+
+from rattler import VirtualPackage, install, solve
+
+
+async def main(directory: str, package: str) -> None:
+    records = await solve(["conda-forge"], [package], virtual_packages=VirtualPackage.detect())
+    await install(records, target_prefix=directory, show_progress=False)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))
