@@ -1,20 +1,22 @@
 #!/usr/bin/env bash
-# scripts/matrix.sh [NAME ..]: runs server tests with the installed server and with those of scripts/servers.sh, and prints
-# a table. A NAME is a directory of target/servers/, or "installed". TESTS="start gate .." chooses the files of tests/server/.
+# scripts/matrix.sh [NAME ..]: runs the server tests on the installed server and on those of scripts/servers.sh, and prints
+# a table. A NAME is one of `scripts/servers.sh --list`, or "installed". TESTS="start gate .." chooses files of tests/server/.
 # The column valkey-unchecked is a Valkey that calls itself newer than any that the module knows, and so gets the careful way.
 set -euo pipefail
+FOR_TESTS=1
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
+make_room_for_tests
 
-tests="${TESTS:-start commands native pause reload discovery once digest clients determinism modules effects leaks tls forwarding failover partition import replicas slots pipelines waiting_pipelines}"
-tests="${tests//server_/}" # as these files were once named
 names=("$@")
-if [ "${#names[@]}" -eq 0 ]; then
-    scripts/servers.sh
-    names=(installed)
-    for wrapper in target/servers/*/redis-server; do names+=("$(basename "$(dirname "$wrapper")")"); done
-fi
+[ "${#names[@]}" -gt 0 ] || mapfile -t names < <(echo installed && scripts/servers.sh --list)
+scripts/servers.sh >/dev/null # some tests need two versions
 mkdir -p target/matrix
+cargo test --workspace --no-run --test server --test tool # the second builds raftlog-tool
+scripts/upgrade.sh --build
 listed="$(cargo test --workspace --test server -- --list)"
+
+tests="${TESTS:-$(sed -n 's/::.*: test$//p' <<<"$listed" | sort -u)}"
+tests="${tests//server_/}" # as these files were once named
 selection=()
 for test in $tests; do
     mapfile -t found < <(sed -n "s/^\($test::.*\): test$/\1/p" <<<"$listed")
@@ -25,29 +27,32 @@ for test in $tests; do
     selection+=("${found[@]}")
 done
 
-failed=0
+failed=0 logs=()
 for name in "${names[@]}"; do
     server="$(server_of "$name")"
     if [ ! -x "$server" ]; then
-        echo "there is no $server: run scripts/servers.sh" >&2
+        echo "there is no $server: see scripts/servers.sh --list" >&2
         exit 1
     fi
     echo "== $name: $("$server" --version | cut -d ' ' -f 1-3)"
-    REDIS_SERVER="$server" cargo test --workspace --test server -- --exact "${selection[@]}" >"target/matrix/$name.log" 2>&1 || failed=1
-    grep '^test .*FAILED$' "target/matrix/$name.log" || true
+    logs+=("target/matrix/$name.log")
+    REDIS_SERVER="$server" cargo test --workspace --test server -- --exact "${selection[@]}" >"${logs[-1]}" 2>&1 || failed=1
+    grep -a '^test .*FAILED$' "${logs[-1]}" || true
 done
 
-# Passed of all, by file and server. A file has no result if the program ended before it.
+# Passed of those that were not skipped, by file and server.
 printf '\n%-20s' "passed"
-printf '%16s' "${names[@]}"
+printf '%17s' "${names[@]}"
 for test in $tests; do
     printf '\n%-20s' "$test"
-    for name in "${names[@]}"; do
-        printf '%16s' "$(awk -v file="$test::" '
-            $1 == "test" && index($2, file) == 1 && !/ \.\.\. ignored/ { all++; passed += $NF == "ok" }
-            END { if (all) printf "%d of %d", passed, all; else printf "no result" }' "target/matrix/$name.log")"
+    for log in "${logs[@]}"; do
+        printf '%17s' "$(awk -v file="$test::" '
+            index($0, "SKIPPED " file) { all--; passed-- }
+            $1 == "test" && index($2, file) == 1 && / \.\.\. / && !/ \.\.\. ignored/ { all++; passed += !/FAILED$/ }
+            END { if (all) printf "%d of %d", passed, all; else printf "none run" }' "$log")"
     done
 done
 printf '\n\n'
 [ "$failed" -eq 0 ] || echo "FAILED: the logs are in target/matrix/"
+count_tests "${logs[@]}"
 exit "$failed"

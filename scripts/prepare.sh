@@ -3,6 +3,10 @@
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+# The commit of the last release. The tests of upgrades name it too.
+# shellcheck disable=SC2034
+LAST_RELEASE=bbd4133a
+
 as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi
 }
@@ -29,6 +33,8 @@ install_missing_packages() {
         command -v jq >/dev/null || missing+=(jq) # for the scripts of the chart
         command -v ip >/dev/null || missing+=(iproute2)
         /usr/bin/python3 -c 'import redis' 2>/dev/null || missing+=(python3-redis) # for the tutorial
+        command -v git >/dev/null || missing+=(git) # for the module of the last release
+        python3 -m pip --version >/dev/null 2>&1 || missing+=(python3 python3-pip)
         [ -x /sbin/mkfs.btrfs ] || missing+=(btrfs-progs) # for the tests of full disks
         [ -x /sbin/mkfs.xfs ] || missing+=(xfsprogs)
     fi
@@ -70,6 +76,18 @@ server_of() {
     installed) command -v redis-server ;;
     *) echo "$PWD/target/servers/$1/redis-server" ;;
     esac
+}
+
+# Prepares this shell for server tests. They mostly wait, and a thousand clients need as many descriptors.
+make_room_for_tests() {
+    export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$((2 * $(nproc)))}"
+    ulimit -Sn 16384 2>/dev/null || ulimit -Sn "$(ulimit -Hn)"
+}
+
+# count_tests LOG ..: one line of totals. The test runner counts as passed what `require!` has skipped.
+count_tests() {
+    awk '/^test result:/ { passed += $4; failed += $6 } /SKIPPED [a-z0-9_:]+ \(/ { skipped++ }
+        END { printf "%d passed, %d failed, %d skipped\n", passed - skipped, failed, skipped }' "$@"
 }
 
 check_redis_version() {

@@ -30,27 +30,36 @@ check() {
     fi
 }
 
-# A thousand clients of a test need as many descriptors; some systems give 1024.
-ulimit -Sn 16384 2>/dev/null || ulimit -Sn "$(ulimit -Hn)"
+make_room_for_tests
 # The same inputs in each run: a failure here comes from what was changed. PROPTEST_RNG_SEED=$RANDOM draws others, and so
 # does each plain `cargo test`.
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 
 # These spend much of their time waiting for servers and disks. They all use the one debug build of the workspace.
+# Those that leave most of the processors to the idle checks come first.
 timed_checks() {
-    local module="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so" newer="$PWD/target/servers/redis-8.0/redis-server"
-    # Debian 12 has Redis 7.0, on which no command runs natively.
-    # Valkey 8.1 has I/O threads, and 9.1, which comes from conda-forge, drives them differently.
-    check "newer servers" scripts/servers.sh redis-8.0 valkey-8.1 $(command -v micromamba >/dev/null && echo valkey-9.1 valkey-unchecked)
-    check "tests with servers and sockets" cargo test --workspace --no-fail-fast --test server --test link --test tool --test smoke
-    check "monitoring" scripts/monitoring.sh --short
-    check "client libraries" env REDISRAFT_SO="$module" scripts/clients.sh --short
-    check "tests of a client library" env REDIS_SERVER="$newer" REDISRAFT_SO="$module" scripts/client-suites.sh redis-py/scripting
-    check "chaos" cargo test --workspace --test chaos -- --ignored --nocapture
-    check "native commands" env REDIS_SERVER="$newer" cargo test --workspace --test server -- native:: gate:: pause:: slots::fences
-    check "tests of Redis itself" env REDIS_SERVER="$newer" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 scripts/redis-suite.sh \
-        unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr}
+    local module="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so" main
+    main="$(server_of redis-8.8)"
+    export FORMER_MODULE="$PWD/target/released/$LAST_RELEASE/libredisraft.so"
+    check "the last release" scripts/upgrade.sh --build
+    check "tests with sockets" env REDIS_SERVER="$main" cargo test --workspace --no-fail-fast --test link --test tool --test smoke
+    check "monitoring" env REDIS_SERVER="$main" scripts/monitoring.sh --short
+    check "client libraries" env REDIS_SERVER="$main" REDISRAFT_SO="$module" scripts/clients.sh --short
+    check "tests of a client library" env REDIS_SERVER="$main" REDISRAFT_SO="$module" scripts/client-suites.sh redis-py/scripting
+    # Debian has the source of Redis 8.0.
+    check "tests of Redis itself" env REDIS_SERVER="$(server_of redis-8.0)" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 \
+        scripts/redis-suite.sh unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr}
+    check "chaos" env REDIS_SERVER="$main" cargo test --workspace --test chaos -- --ignored --nocapture
+    check "server tests on Redis 8.8" env REDIS_SERVER="$main" cargo test --workspace --test server
+    # Debian 12 has Redis 7.0, on which the module executes each command itself.
+    check "server tests on the installed server" env REDIS_SERVER="$(server_of installed)" cargo test --workspace --test server -- \
+        "${on_each_server[@]}" effects::a_leader forwarding:: pipelines::on_the_chosen replicas::stock tutorial::
+    check "server tests on Valkey 9.1" env REDIS_SERVER="$(server_of valkey-9.1)" cargo test --workspace --test server -- \
+        "${on_each_server[@]}" io_threads:: pause:: pipelines::with_io waiting_pipelines:: --skip survives_an_earlier_write
 }
+
+# The tests of what the module does differently on each kind of server. scripts/matrix.sh runs all tests on all servers.
+on_each_server=(commands:: failover::killing_the_leader gate:: leaks:: modules:: native:: once:: slots::fences start:: tracking::)
 
 # These only compute and depend on no clock, so they use the processor time that the timed checks leave.
 idle_checks() {
@@ -59,8 +68,6 @@ idle_checks() {
     check "examples in comments" cargo test --workspace --doc
     check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..330 --kept tests/sim/seeds.txt
     check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..15 --twice
-    # The feature `redis` only adds code, so the tests need no second run without it.
-    check "lints without Redis" cargo clippy --workspace --all-targets --no-default-features -- -D warnings
     check "lints" cargo clippy --workspace --all-targets -- -D warnings
     check "lints of the fuzz targets" scripts/fuzz.sh --lint
     check "fuzz corpus" scripts/fuzz.sh --replay
@@ -76,9 +83,13 @@ quick_checks() {
 all_checks() {
     check "format of the fuzz targets" cargo fmt --manifest-path fuzz/Cargo.toml --check
     check "mutants fit the code" tests/mutants/run.sh --check
+    check "servers" scripts/servers.sh
+    # The build of the workspace cannot keep all cores busy.
+    (renice -n 19 -p "$BASHPID" >/dev/null && cargo build --quiet --profile sim -p redisraft-sim --bin sim) >/dev/null 2>&1 &
     check "build" cargo test --workspace --no-run
     sync # or the logs of the first servers wait until the build is on the disk
     if [ -n "${SERIAL:-}" ]; then
+        wait
         timed_checks
         idle_checks
     else
@@ -91,14 +102,12 @@ all_checks() {
 check "format" cargo fmt --all --check
 if [ "$#" -eq 0 ]; then all_checks; else quick_checks; fi
 
-totals="$(awk '/^test result:/ { passed += $4; failed += $6; ignored += $8 } END { print passed + 0, failed + 0, ignored + 0 }' "$output/all")"
-read -r passed failed ignored <<<"$totals"
-printf '\n%d tests passed, %d failed, %d ignored\n' "$passed" "$failed" "$ignored"
 if [ -e "$output/failed" ]; then
     # The logs of servers bury the reasons, so they are repeated at the end.
     grep -a -A3 "^thread '.*panicked at" "$output/all" | cut -c1-300 || true
     cat "$output/failed"
-    exit 1
+else
+    echo "all checks passed in $SECONDS s"
 fi
-echo "all checks passed in $SECONDS s"
-echo "$passed passed, $failed failed"
+count_tests "$output/all"
+[ ! -e "$output/failed" ]

@@ -165,10 +165,7 @@ build_woven() {
 run_test() (
     read -ra arguments <<<"$(test_arguments "$1")"
     server="$(header "$1" Server)"
-    if [ -n "$server" ]; then
-        export REDIS_SERVER="$root/target/servers/$server/redis-server"
-        [ -x "$REDIS_SERVER" ] || "$root/scripts/servers.sh" "$server"
-    fi
+    [ -z "$server" ] || export REDIS_SERVER="$root/target/servers/$server/redis-server"
     timeout 900 cargo test "${arguments[@]}"
 )
 
@@ -245,10 +242,12 @@ passes_unmutated() {
 run() {
     local name log found=0 missed=() later=() to_confirm=()
     local -A alone=() built=() passed=()
-    unset REDISRAFT_SO REDISRAFT_MUTANT # the servers must load the scratch copy
+    unset REDISRAFT_SO REDISRAFT_MUTANT REDIS_SERVER # the servers must be those of the patches, and load the scratch copy
     cargo build --quiet --manifest-path "$here/Cargo.toml" --target-dir "$scratch/weaver"
     mkdir -p "$scratch/source/target" "$scratch/logs"
-    ln -sfn "$root/target/servers" "$scratch/source/target/servers"
+    "$root/scripts/servers.sh" >/dev/null
+    "$root/scripts/upgrade.sh" --build
+    ln -sfn -t "$scratch/source/target" "$root/target/servers" "$root/target/released"
     cd "$scratch/source"
     weave
     for name in "${names[@]}"; do
@@ -280,8 +279,9 @@ run() {
         build_woven "$name"
         if passes_unmutated "$name"; then found=$((found + 1)); else missed+=("$name"); fi
     done
+    [ "${#missed[@]}" -eq 0 ] || echo "not these: ${missed[*]}"
     echo "$found of ${#names[@]} mutants $([ "$judge" = compiles ] && echo compile || echo were found)"
-    [ "${#missed[@]}" -eq 0 ] || { echo "not these: ${missed[*]}" && false; }
+    [ "${#missed[@]}" -eq 0 ]
 }
 
 action=run judge=by_header field= names=()
