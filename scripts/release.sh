@@ -1,0 +1,158 @@
+#!/usr/bin/env bash
+# Runs the long checks of a release, and keeps their results in the table of docs/internals/release.md.
+#   scripts/release.sh             runs each step that has not passed on the product's code as it is
+#   scripts/release.sh STEP ..     runs these steps; a pattern such as 'matrix-*' names several
+#   scripts/release.sh --status    runs nothing, and fails unless every step has passed on this code
+# No step takes more than an hour on two cores. The output of each is in target/release-logs/.
+set -euo pipefail
+FOR_TESTS=1
+. "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
+
+table=docs/internals/release.md
+logs=target/release-logs
+# A change of these files outdates every row.
+product=(src raftlog-tool/src raftlog-tool/Cargo.toml build.rs Cargo.toml Cargo.lock packaging monitoring)
+
+steps=(suite long upgrades)
+for server in installed $(scripts/servers.sh --list); do
+    [ "$server" = redis-8.8 ] || steps+=("matrix-$server") # the suite runs on that one
+done
+steps+=(mutants-unit mutants-server mutants-seeds seeds properties chaos-redis-8.8 chaos-valkey-9.1 fuzz)
+steps+=(clients client-suites redis-suite monitoring packages arm64 kubernetes benchmark)
+
+fresh_number() {
+    od -An -N4 -tu4 /dev/urandom | tr -d ' '
+}
+
+# on SERVER COMMAND ..
+on() {
+    scripts/servers.sh "$1" && REDIS_SERVER="$(server_of "$1")" "${@:2}"
+}
+
+# counted COMMAND ..: runs tests, and ends with their totals.
+counted() {
+    local output status=0
+    output="$("$@" 2>&1)" || status=$?
+    echo "$output"
+    count_tests <<<"$output"
+    return "$status"
+}
+
+# What is too long for CI: the tests whose `#[ignore]` names this step, the fault loops in full, and further builds.
+long_checks() {
+    local names
+    mapfile -t names < <(git grep -hA1 '^#\[ignore.*release\.sh long' tests | sed -n 's/^fn \(\w*\).*/::\1/p')
+    make_room_for_tests
+    cargo clippy --workspace --all-targets --no-default-features -- -D warnings &&
+        cargo test --workspace --no-fail-fast --tests -- --ignored "${names[@]}" &&
+        FULL=1 cargo test --workspace --test server -- failover:: partition:: leadership:: replicas:: snapshot:: leaks::search
+}
+
+# mutants PATTERN: those whose first line matches this Perl expression.
+mutants() {
+    local patch names=()
+    for patch in tests/mutants/*.patch; do
+        if head -1 "$patch" | grep -Pq "$1"; then names+=("$(basename "$patch" .patch)"); fi
+    done
+    tests/mutants/run.sh "${names[@]}"
+}
+
+# The last line that a step prints becomes the counts of its row.
+run_step() {
+    local first
+    first="$(fresh_number)"
+    case "$1" in
+    suite) .ci/run ;;
+    long) on redis-8.8 counted long_checks ;;
+    upgrades) scripts/upgrade.sh ;;
+    matrix-*) scripts/matrix.sh "${1#matrix-}" ;;
+    mutants-unit) mutants '^Test: (?!.*--test (server|chaos))' ;;
+    mutants-server) mutants '^Test: .*--test (server|chaos)' ;;
+    mutants-seeds) mutants '^Seeds: ' ;;
+    seeds) cargo run --profile sim -p redisraft-sim --bin sim -- --seeds "$first..$((first + 5000))" ;;
+    properties)
+        echo "PROPTEST_RNG_SEED=$first"
+        PROPTEST_RNG_SEED="$first" PROPTEST_CASES=2000 counted cargo test --workspace --no-fail-fast --lib --test log --test groups
+        ;;
+    chaos-*) on "${1#chaos-}" scripts/chaos.sh --minutes 30 --first "$first" ;;
+    fuzz) scripts/fuzz.sh --seconds 300 ;;
+    clients) on redis-8.8 scripts/clients.sh ;;
+    client-suites) on redis-8.8 scripts/client-suites.sh ;;
+    redis-suite) on redis-8.0 scripts/redis-suite.sh ;;
+    monitoring) on redis-8.8 counted scripts/monitoring.sh ;;
+    packages) scripts/package.sh && scripts/try-package.sh ;;
+    arm64) scripts/package.sh arm64 && scripts/arm64.sh ;;
+    kubernetes) scripts/kubernetes.sh ;;
+    benchmark) scripts/benchmark.sh redis-8.8 && echo "the figures are in the log" ;;
+    esac
+}
+
+row_of() {
+    grep -F "| \`$1\` |" "$table" || echo "| \`$1\` | | not run | | |"
+}
+
+# Why a step must run, or nothing.
+reason_to_run() {
+    local commit result
+    IFS='|' read -r _ _ commit result _ <<<"$(row_of "$1" | tr -d ' `')"
+    if [ -z "$commit" ]; then
+        echo "it has not run"
+    elif [ "$result" != passed ]; then
+        echo "it failed on $commit"
+    elif ! git diff --quiet "$commit" -- "${product[@]}" 2>/dev/null; then
+        echo "the product has changed since $commit"
+    fi
+}
+
+# record STEP ROW: the table ends its page. Two runs of this script may end at once.
+record() (
+    flock 9
+    page="$(
+        sed '/^|---/q' "$table"
+        for step in "${steps[@]}"; do if [ "$step" = "$1" ]; then echo "$2"; else row_of "$step"; fi; done
+    )"
+    echo "$page" >"$table"
+) 9<"$table"
+
+run_and_record() {
+    local log="$logs/$1.log" commit result=passed started=$SECONDS counts changed
+    # A run of the mutants writes the seeds that it has found into their patches.
+    changed="$(git status --porcelain -- . ":!$table" ':!tests/mutants/*.patch')"
+    if [ -n "$changed" ]; then
+        printf '%s\n' "a row names a commit, so commit these changes first:" "$changed" >&2
+        exit 2
+    fi
+    commit="$(git rev-parse --short=8 HEAD)"
+    echo "== $1 on $commit, output in $log"
+    run_step "$1" >"$log" 2>&1 </dev/null || result=FAILED
+    counts="$(grep -a . "$log" | tail -1 | sed "s,$PWD/,,g; s,|,/,g" | cut -c1-200)"
+    record "$1" "| \`$1\` | $commit | $result | $(((SECONDS - started + 59) / 60)) | $counts |"
+    echo "== $1: $result: $counts"
+    [ "$result" = passed ]
+}
+
+chosen=()
+case "${1:-}" in
+-h | --help) exec sed -n '/^set /q; 2,$s/^# \?//p' scripts/release.sh ;;
+"" | --status)
+    for step in "${steps[@]}"; do
+        reason="$(reason_to_run "$step")"
+        printf '%-24s %s\n' "$step" "${reason:-passed on this code}"
+        [ -z "$reason" ] || chosen+=("$step")
+    done
+    [ "$#" -eq 0 ] || exit "$((${#chosen[@]} > 0))"
+    ;;
+*)
+    for pattern in "$@"; do
+        before="${#chosen[@]}"
+        # shellcheck disable=SC2053 # it is a pattern
+        for step in "${steps[@]}"; do [[ $step != $pattern ]] || chosen+=("$step"); done
+        [ "${#chosen[@]}" -gt "$before" ] || { echo "there is no step '$pattern'; the steps are: ${steps[*]}" >&2 && exit 2; }
+    done
+    ;;
+esac
+
+mkdir -p "$logs"
+failed=()
+for step in "${chosen[@]}"; do run_and_record "$step" || failed+=("$step"); done
+[ "${#failed[@]}" -eq 0 ] || { echo "FAILED: ${failed[*]}" && exit 1; }
