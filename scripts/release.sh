@@ -112,7 +112,7 @@ record() (
         for step in "${steps[@]}"; do if [ "$step" = "$1" ]; then echo "$2"; else row_of "$step"; fi; done
     )"
     echo "$page" >"$table"
-) 9<"$table"
+) 9>"$logs/lock"
 
 run_and_record() {
     local log="$logs/$1.log" commit result=passed started=$SECONDS counts changed
