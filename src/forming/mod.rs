@@ -21,7 +21,7 @@ mod small_file;
 mod standing;
 mod traces;
 
-pub use election::Step;
+pub use election::{next_step, Answers, Step};
 pub use pledge::PledgeFile;
 pub use standing::{Stage, Standing};
 pub use traces::Traces;

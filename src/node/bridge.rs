@@ -570,11 +570,20 @@ impl Bridge {
         self.identity.lock().expect("no holder of this lock can panic").clone()
     }
 
-    /// The end of the lease by `clock::now_us`, or 0 without one. No other node leads before then. A read needs no
-    /// round if it ran before this call, saw only committed data, and the clock, read after this call, is still short
-    /// of the result.
+    /// The end of the lease by `clock::now_us`, or 0 without one. No other node leads before then.
     pub fn lease_until_us(&self) -> u64 {
         self.lease_until_us.load(Ordering::SeqCst)
+    }
+
+    /// Whether a batch that has been executed may be answered without a read barrier.
+    ///
+    /// The lease must be read before the clock. If the clock then shows that it has not expired, the lease was valid at
+    /// the moment it was read. That moment lies between the batch's execution and its replies, so the replies are
+    /// linearizable however long the process stalls afterwards.
+    #[inline]
+    pub fn is_confirmed(&self, quorum_reads: bool, now_us: impl FnOnce() -> u64) -> bool {
+        let until_us = self.lease_until_us();
+        !quorum_reads || (until_us > 0 && now_us() < until_us)
     }
 
     pub fn self_test(&self) -> SelfTest {

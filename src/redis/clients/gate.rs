@@ -148,7 +148,8 @@ impl Gate {
             marks::flush_effects();
         }
         let (now_us, offset) = (clock::now_us(), stream_offset());
-        if let Some(mark) = with_gate(|gate| gate.end_turn(now_us, offset, forked, || is_confirmed(bridge))) {
+        let is_confirmed = || bridge.is_confirmed(module_settings::current().quorum_reads, clock::now_us);
+        if let Some(mark) = with_gate(|gate| gate.end_turn(now_us, offset, forked, is_confirmed)) {
             marks::write(ctx, mark);
             assert!(stream_offset() > offset, "B3: the gate sees the stream move");
             with_gate(|gate| gate.marked(stream_offset()));
@@ -178,14 +179,4 @@ impl Gate {
 /// Reports a message that holds no data, before it is published.
 pub fn vouch_for(message: Message) {
     with_gate(|gate| gate.vouch_for(message, stream_offset()));
-}
-
-/// Whether a batch may be answered without a read barrier.
-///
-/// The lease must be read before the clock. If the clock then shows that it has not expired, the lease was valid at the
-/// moment it was read. That moment lies between the batch's execution and its replies, so the replies are linearizable
-/// however long the process stalls afterwards.
-fn is_confirmed(bridge: &Bridge) -> bool {
-    let until_us = bridge.lease_until_us();
-    !module_settings::current().quorum_reads || (until_us > 0 && clock::now_us() < until_us)
 }
