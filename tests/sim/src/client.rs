@@ -1,6 +1,8 @@
 //! Simulated clients. Each has one connection, sends single or pipelined requests, and records the replies.
 
 use crate::coverage;
+use crate::eviction::LASTING_MS;
+use crate::features::{Feature, Features};
 use crate::history::History;
 use crate::network::Host;
 use crate::random::Random;
@@ -21,12 +23,20 @@ pub struct Workload {
     bundles: u32,
     values: u64,
     expiring_per_mille: u64,
+    /// Most registers that do not expire can be evicted.
+    is_evicted: bool,
 }
 
 impl Workload {
-    pub fn new(first: u32, expiring_per_mille: u64) -> Workload {
+    pub fn new(first: u32, expiring_per_mille: u64, features: Features) -> Workload {
         let used = (first..first + BUNDLES).map(|bundle| (bundle, 0)).collect();
-        Workload { used, bundles: first + BUNDLES, values: 0, expiring_per_mille }
+        Workload {
+            used,
+            bundles: first + BUNDLES,
+            values: 0,
+            expiring_per_mille,
+            is_evicted: features.has(Feature::Eviction),
+        }
     }
 
     /// The end of the bundles that were ever used.
@@ -64,6 +74,9 @@ impl Workload {
             0..=14 => Step::Get,
             15..=29 if random.chance(self.expiring_per_mille) => {
                 Step::SetExpiring { value, ttl_ms: 1 + random.long_tailed(200) }
+            }
+            15..=29 if self.is_evicted && random.chance(800) => {
+                Step::SetExpiring { value, ttl_ms: LASTING_MS }
             }
             15..=29 => Step::Set { value },
             30..=34 => Step::Delete,

@@ -78,6 +78,9 @@ impl Copy {
 impl Simulation {
     /// Copies the directory of one machine, of some or of all, and starts the copies.
     pub fn copy_directories(&mut self, host: Host) {
+        if !self.forming.is_formed() {
+            return;
+        }
         let place = *self.faults.pick(&[Place::Elsewhere, Place::Elsewhere, Place::SameName]);
         let (is_walled, others_per_mille) = (self.faults.chance(500), *self.faults.pick(&[0, 0, 600, 1000]));
         let isolates = is_walled && others_per_mille == 0 && place == Place::Elsewhere;

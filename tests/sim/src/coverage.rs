@@ -220,6 +220,21 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
     (Feature::Memory, &["log in memory lost", "node in memory came back as another"]),
     (Feature::Replacing, &["disk lost", "empty node took the place of a lost one"]),
     (Feature::Upgrade, &["process of a former release"]),
+    (Feature::Eviction, &["eviction committed", "key evicted", "key evicted without a command"]),
+    (
+        Feature::Forming,
+        &[
+            "cluster formed under faults",
+            "cluster founded by another seed",
+            "cluster founded by the lowest seed",
+            "pledge changed",
+            "seed pledged",
+        ],
+    ),
+    (
+        Feature::Messages,
+        &["message of a script heard", "plain message passed a held batch", "subscriber cut off"],
+    ),
     (Feature::Digests, &["datasets compared"]),
 ];
 
@@ -272,6 +287,10 @@ pub const OF_GROUPS: &[&str] = &[
 
 pub const OF_FEATURES_IN_GROUPS: &[(Feature, &[&str])] = &[
     (Feature::Users, &["user added"]),
+    (Feature::Memory, &["node in memory came back as another"]),
+    (Feature::Replacing, &["empty node took the place of a lost one"]),
+    (Feature::Eviction, &["eviction committed", "key evicted that another group serves"]),
+    (Feature::Forming, &["cluster formed under faults"]),
     (Feature::Duties, &["witness leads"]),
     (Feature::Habits, &["forwarded command answered"]),
     (Feature::Leases, &["read under a lease"]),

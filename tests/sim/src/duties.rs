@@ -49,6 +49,7 @@ impl Simulation {
         let (duties, machine) = (&self.plan.duties, &mut self.machines[host]);
         if duties.witnesses.contains(&host)
             && machine.life > 0
+            && self.forming.is_formed()
             && self.assigning.chance(duties.conversion_per_mille)
         {
             let witness = !machine.settings.witness;

@@ -46,6 +46,9 @@ features! {
     Servers, "servers", 400, "nodes that begin with an older server than others";
     Timestamps, "timestamps", 500, "timestamps in the log";
     Digests, "digests", 330, "nodes that compare their datasets";
+    Eviction, "eviction", 250, "servers that evict keys at their maxmemory";
+    Messages, "messages", 400, "subscribers, who hear the messages of scripts and of clients";
+    Forming, "forming", 200, "empty nodes that form the cluster from their seeds";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.
@@ -54,8 +57,10 @@ const EXCLUSIONS: &[(Feature, Feature, &str)] = {
     &[
         (Groups, Upgrade, "the first release has no groups"),
         (Groups, Servers, "a move to an older server is refused, so the last move could not succeed"),
+        (Groups, Messages, "the model of a group passes no messages on to other groups"),
         (Users, Upgrade, "the first release shares no users"),
         (Duties, Upgrade, "the first release has no duties, and learns of none"),
+        (Forming, Upgrade, "the first release has no seeds"),
         (Memory, Replacing, "both lose nodes for good, and the atlas counts only one kind of loss"),
     ]
 };

@@ -1,6 +1,7 @@
 //! The history of the clients' operations, each with the times of its request and its reply.
 
 use crate::coverage;
+use crate::eviction::LASTING_MS;
 use crate::redis::{Reply, Step};
 use linearizability::{judge, Event, Operation, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,7 +126,7 @@ impl History {
     }
 
     fn may_expire(&mut self, bundle: u32, step: &Step, sent_us: u64) {
-        if let Step::SetExpiring { value, .. } = step {
+        if let Step::SetExpiring { value, ttl_ms: ..LASTING_MS } = step {
             let operation = Operation::ExpireRegister { value: *value };
             let event = Event { sent_us, answered_us: None, operation };
             self.bundles.entry(bundle).or_default().push(event);

@@ -55,8 +55,17 @@ impl Simulation {
             return; // a member by now, or it was planned anew
         }
         self.machines[host].disk.settle(); // the log of the node before is away for good
-        let seeds: Vec<Host> = (0..self.machines.len()).filter(|other| *other != host).collect();
-        let to = self.leader().filter(|_| self.random.chance(500)).unwrap_or(*self.random.pick(&seeds));
+        if !self.forming.is_formed() {
+            return self.survey(host);
+        }
+        let others: Vec<Host> = (0..self.machines.len()).filter(|other| *other != host).collect();
+        self.ask_to_join(host, life, &others);
+    }
+
+    /// Asks one of these machines, or the leader to which it would redirect.
+    pub fn ask_to_join(&mut self, host: Host, life: u64, machines: &[Host]) {
+        let now_us = self.now_us();
+        let to = self.leader().filter(|_| self.random.chance(500)).unwrap_or(*self.random.pick(machines));
         if to != host {
             for at_us in self.network.arrivals(host, to, now_us).into_iter().take(1) {
                 self.queue.at(at_us, Event::Invite { to, joiner: host, life });

@@ -2,6 +2,8 @@
 
 use crate::coverage;
 use crate::disk::was_injected;
+use crate::eviction::{Evictions, EVICTIONS};
+use crate::messages::Messages;
 use crate::redis::dataset::Dataset;
 use crate::redis::Applied;
 use crate::store::Store;
@@ -46,6 +48,10 @@ pub struct Judge {
     /// Entries that changed the membership, and what they made it.
     members: BTreeMap<Index, Members>,
     pub shared: crate::sharing::Committed,
+    /// For each entry, when a node first knew it to be committed.
+    committed_us: Vec<u64>,
+    pub evictions: Evictions,
+    pub messages: Messages,
     pub leader_changes: u64,
     /// In a deployment: the committed effects that its umpire has not seen yet, each with its database.
     pub effects: Option<Vec<(u32, Words)>>,
@@ -55,6 +61,11 @@ impl Judge {
     /// Last entry that any node has reported as committed.
     pub fn committed(&self) -> Index {
         self.decided.len() as Index
+    }
+
+    /// A node knows that all entries up to `index` are committed.
+    pub fn note_commit(&mut self, index: Index, now_us: u64) {
+        self.committed_us.resize(self.committed_us.len().max(index as usize), now_us);
     }
 
     /// Looks at a node after it has moved. `judged`: the commit index at the last look at this process.
@@ -165,6 +176,7 @@ impl Judge {
 
     fn apply(&mut self, entry: &Entry) {
         self.check_offset(entry);
+        let at_us = self.committed_us[entry.index as usize - 1];
         if entry.kind == Kind::Normal {
             let (mut at, mut db, mut ranges) = (0, 0, Vec::new());
             while at < entry.payload.len() {
@@ -176,8 +188,12 @@ impl Judge {
                     b"SELECT" => {
                         db = std::str::from_utf8(words[1]).expect("digits").parse().expect("a database")
                     }
+                    b"PUBLISH" => self.messages.committed(words[2], at_us),
                     b"MULTI" | b"EXEC" | b"PING" => {}
                     _ => {
+                        if EVICTIONS.contains(&words[0]) {
+                            self.evictions.take((entry.index, at_us), words[1], &self.reference);
+                        }
                         self.reference.apply(db, &words);
                         self.effects.iter_mut().for_each(|effects| effects.push((db, call::words(&words))));
                     }

@@ -49,7 +49,7 @@ impl Simulation {
         }
     }
 
-    fn raft_on(&self, host: Host) -> Option<&Raft> {
+    pub fn raft_on(&self, host: Host) -> Option<&Raft> {
         Some(self.machines[host].process.as_ref()?.node.as_ref()?.raft())
     }
 }

@@ -31,7 +31,9 @@ impl Simulation {
         if let Some(missing) = self.unfinished() {
             panic!("no convergence within {CONVERGE_US} us after healing: {missing}\n{}", self.describe());
         }
+        self.judge.evictions.add_to(&mut self.history);
         self.history.judge();
+        self.judge.messages.judge();
         self.tempt_leader();
     }
 

@@ -20,7 +20,12 @@ impl Simulation {
         self.queue.after(random.below(1_500_000), Event::DiskLost);
         let anybody = random.index(self.machines.len());
         let host = leader.filter(|_| random.chance(400)).unwrap_or(anybody);
-        let Some(id) = self.machines[host].node_id().filter(|id| self.atlas_allows_loss(*id)) else { return };
+        let Some(id) = self.machines[host]
+            .node_id()
+            .filter(|id| self.forming.is_formed() && self.atlas_allows_loss(*id))
+        else {
+            return;
+        };
         log::info!("machine {host} loses its disk, and with it node {id}");
         self.crash_as(host, Crash::Power);
         self.machines[host].forget_node();

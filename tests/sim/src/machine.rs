@@ -112,7 +112,7 @@ impl Machine {
     pub fn new(seed: u64, host: Host, plan: &Plan) -> Machine {
         let mut random = Random::new(seed, 100 + host as u64);
         let rate_ppm = 1_000_000 + random.below(2 * plan.drift_ppm + 1) - plan.drift_ppm;
-        let id = if host < plan.founders { host as u64 + 1 } else { 0 };
+        let id = if host < plan.founders && !plan.has(Feature::Forming) { host as u64 + 1 } else { 0 };
         let name = plan.group.map_or("n", |group| group.name);
         Machine {
             host,
@@ -194,6 +194,22 @@ impl Machine {
             peer_address: self.addresses.peers.clone(),
             in_memory: self.in_memory,
         }
+    }
+
+    /// The first entry of a cluster of these nodes.
+    pub fn first_entry<'a>(nodes: impl Iterator<Item = (NodeId, &'a Machine)>) -> Entry {
+        let members = Members(nodes.map(|(id, machine)| (id, machine.member())).collect());
+        Entry::new(1, 1, Kind::Membership, Bytes::from(members.encode()))
+    }
+
+    /// Starts the node of the log that the running process has just created.
+    pub fn start_founder(&mut self, plan: &Plan, now_us: u64) -> Result<(), Fatal> {
+        let Opened::Log(store, snapshots) = self.open(plan)? else { panic!("a founder's log has an entry") };
+        self.disk.settle();
+        let process = self.process.as_mut().expect("it runs");
+        (process.world.store, process.world.snapshots) = (Some(store), Some(*snapshots));
+        process.world.now_us = self.clock.local_us(now_us);
+        process.start_node(self.random.draw(), &self.addresses)
     }
 
     /// Makes the log of a node of the cluster; `first`: its first entry, if it is there from the beginning.
@@ -342,14 +358,13 @@ fn note_recovery(recovery: &Recovery, store: &Store) {
 impl Simulation {
     /// The logs of a cluster as it is after its first hour, without the hour.
     pub fn found_cluster(&mut self) {
-        let founders = &self.machines[..self.plan.founders];
-        let members = Members((1..).zip(founders.iter().map(Machine::member)).collect());
         for host in 0..self.plan.founders {
-            let first = Entry::new(1, 1, Kind::Membership, Bytes::from(members.encode()));
+            let first = Machine::first_entry((1..).zip(&self.machines[..self.plan.founders]));
             let machine = &mut self.machines[host];
             let store = machine.create_log(&self.plan, host as u64 + 1, Some(first)).expect("a sound disk");
             machine.promise = Some(store.crash(Crash::Process));
         }
+        (0..self.machines.len()).for_each(|host| self.queue.at(0, Event::Start { host }));
     }
 
     /// A process starts on this machine.

@@ -27,7 +27,8 @@ impl Simulation {
     pub fn remove_machine(&mut self, host: Host, target: Host) {
         let target = &self.machines[target];
         // Where nodes do not come back only the dead are taken out: one that dies at that moment would be one too many.
-        if self.plan.in_memory.is_empty() || (target.in_memory && target.node_id().is_none()) {
+        let may_go = self.plan.in_memory.is_empty() || (target.in_memory && target.node_id().is_none());
+        if may_go && self.forming.is_formed() {
             self.remove_node(host, target.last_id);
         }
     }

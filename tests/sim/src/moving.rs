@@ -16,7 +16,7 @@ const AWAY: Host = 0;
 impl Simulation {
     /// A majority stays where it was known: by that those find each other that have moved.
     pub fn may_move(&self, host: Host) -> bool {
-        host < (self.plan.founders - 1).max(1).div_ceil(2)
+        self.forming.is_formed() && host < (self.plan.founders - 1).max(1).div_ceil(2)
     }
 
     /// A process is about to start on this machine, maybe elsewhere.
@@ -54,7 +54,10 @@ impl Simulation {
 
     /// Somebody is invited for the first time: a founder goes before it hears of that, until the faults are over.
     pub fn send_away(&mut self, joiner: Host) {
-        let is_new = self.machines[joiner].last_id == 0 && self.worst.newcomer.is_none() && !self.healed;
+        let is_new = self.forming.is_formed()
+            && self.machines[joiner].last_id == 0
+            && self.worst.newcomer.is_none()
+            && !self.healed;
         if is_new && self.worst.moving.chance(self.plan.worst.away_per_mille) {
             self.crash_as(AWAY, Crash::Process);
             self.worst.newcomer = Some(joiner);

@@ -310,7 +310,7 @@ impl Plan {
             unable: None,
             group: None,
         };
-        if plan.has(Feature::Replacing) {
+        if plan.has(Feature::Replacing) || plan.has(Feature::Forming) {
             plan.founders = plan.founders.max(3);
         }
         if plan.weights.damage > 0 || plan.founders == 1 {

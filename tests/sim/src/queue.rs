@@ -7,8 +7,9 @@ use std::collections::BinaryHeap;
 pub struct Queue<E> {
     now_us: u64,
     scheduled: u64,
-    /// The time and number of each event, and its place in `events`. Events are large, and the heap moves its items often.
-    heap: BinaryHeap<Reverse<(u64, u32, u32)>>,
+    /// The time and number of each event, and its place in `events`, as one number. The heap compares and moves its
+    /// items often.
+    heap: BinaryHeap<Reverse<u128>>,
     events: Vec<Option<E>>,
     free: Vec<u32>,
 }
@@ -31,7 +32,9 @@ impl<E> Queue<E> {
         });
         self.events[place as usize] = Some(event);
         let number = u32::try_from(self.scheduled).expect("a seed has fewer events");
-        self.heap.push(Reverse((at_us.max(self.now_us), number, place)));
+        self.heap.push(Reverse(
+            u128::from(at_us.max(self.now_us)) << 64 | u128::from(number) << 32 | u128::from(place),
+        ));
     }
 
     pub fn after(&mut self, delay_us: u64, event: E) {
@@ -40,10 +43,11 @@ impl<E> Queue<E> {
 
     /// The next event not later than `end_us`; time moves to it.
     pub fn next(&mut self, end_us: u64) -> Option<E> {
-        if self.heap.peek()?.0 .0 > end_us {
+        let at_us = self.next_us();
+        if at_us > end_us {
             return None;
         }
-        let Reverse((at_us, _, place)) = self.heap.pop()?;
+        let place = self.heap.pop()?.0 as u32;
         self.now_us = at_us;
         self.free.push(place);
         self.events[place as usize].take()
@@ -51,7 +55,7 @@ impl<E> Queue<E> {
 
     /// The time of the next event.
     pub fn next_us(&self) -> u64 {
-        self.heap.peek().map_or(u64::MAX, |next| next.0 .0)
+        self.heap.peek().map_or(u64::MAX, |next| (next.0 >> 64) as u64)
     }
 
     /// Time passes by the events of another queue.

@@ -159,6 +159,8 @@ impl Worker {
     fn start(twice: bool) -> io::Result<Worker> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("--worker").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        // The allocator would return the memory of each seed, and the next one would wait for it to be zeroed.
+        command.env("MIMALLOC_PURGE_DELAY", "-1");
         if twice {
             command.arg("--twice");
         }

@@ -5,6 +5,7 @@ use crate::copies::Copies;
 use crate::coverage;
 use crate::disk::{was_injected, Crash};
 use crate::features::{Feature, Seed};
+use crate::forming::{self, Forming};
 use crate::forwarder::Forwarders;
 use crate::groups::visitors::{Notice, Visitors};
 use crate::history::History;
@@ -145,6 +146,12 @@ pub enum Event {
     },
     DiskLost,
     MatchLogs,
+    /// Of survey `number` of a machine without a node.
+    Forming {
+        host: Host,
+        number: u64,
+        event: forming::Event,
+    },
     Join {
         host: Host,
         life: u64,
@@ -172,6 +179,7 @@ pub struct Simulation {
     pub queue: Queue<Event>,
     pub machines: Vec<Machine>,
     pub copies: Copies,
+    pub forming: Forming,
     pub network: Network,
     pub judge: Judge,
     pub history: History,
@@ -219,10 +227,11 @@ impl Simulation {
             queue,
             machines,
             copies: Copies::default(),
+            forming: Forming::new(seed, &plan),
             judge: Judge::default(),
             history: History::default(),
             clients: clients(&plan),
-            workload: Workload::new(0, plan.expiring_per_mille),
+            workload: Workload::new(0, plan.expiring_per_mille, plan.features),
             connections: BTreeMap::new(),
             connections_made: 0,
             visitors: Visitors::default(),
@@ -245,9 +254,9 @@ impl Simulation {
             plan,
         };
         simulation.judge.effects = simulation.plan.group.map(|_| Vec::new());
-        simulation.found_cluster();
-        for host in 0..simulation.machines.len() {
-            simulation.queue.at(0, Event::Start { host });
+        match simulation.plan.has(Feature::Forming) {
+            true => simulation.begin_forming(),
+            false => simulation.found_cluster(),
         }
         for client in 0..simulation.clients.len() {
             simulation.queue.at(1000 * client as u64, Event::ClientActs { client });
@@ -342,6 +351,7 @@ impl Simulation {
             Event::DiskFullOver { host } => self.machines[host].disk.set_full(false),
             Event::DiskLost => self.lose_disk(),
             Event::MatchLogs => self.match_logs(),
+            Event::Forming { host, number, event } => self.go_on_forming(host, number, event),
             Event::Join { host, life } => self.join(host, life),
             Event::Invite { to, joiner, life } => self.invite(to, joiner, life),
             Event::Invited { joiner, life, answer } => self.invited(joiner, life, answer),
@@ -414,9 +424,11 @@ impl Simulation {
         process.world.versions.extend(versions); // as on the last link that was up
         process.world.wake_raft.take();
         let ended = process.raft_turn(local_us);
+        self.judge.note_commit(process.node.as_ref().map_or(0, |node| node.raft().commit()), now_us);
         match ended {
             Ended::No { look_again } => {
                 let replies = process.send_replies(local_us, &mut self.random);
+                self.hear_messages(host);
                 self.observe(host);
                 replies.into_iter().for_each(|reply| self.deliver(host, reply));
                 self.use_worst_moment(host);
@@ -492,10 +504,18 @@ impl Simulation {
         self.machines.iter().filter_map(speaks).collect()
     }
 
+    fn hear_messages(&mut self, host: Host) {
+        let server = &mut self.machines[host].process.as_mut().expect("it had a turn").server;
+        if let Some(subscriber) = &mut server.subscriber {
+            self.judge.messages.heard(subscriber.heard.drain(..), self.queue.now_us());
+        }
+    }
+
     fn observe(&mut self, host: Host) {
         self.check_unable(host);
         self.check_leases(host);
         self.note_witness(host);
+        self.note_formed();
         let machine = &mut self.machines[host];
         let process = machine.process.as_mut().expect("it had a turn");
         process.note_marks(machine.settings.messages_in_flight());
@@ -642,6 +662,7 @@ impl Simulation {
             process.server.check_held(local_us);
         }
         let node = process.node.as_ref().map_or(0, |node| node.id());
+        self.hear_messages(host);
         self.check_witness(host, !outcome.applied.is_empty());
         for applied in outcome.applied {
             self.judge.applied(node, applied);

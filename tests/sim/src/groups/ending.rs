@@ -27,6 +27,7 @@ impl Deployment {
         // The umpire knows that no two groups serve a slot, and that no foreign key outlives the sweep.
         let served: usize = self.umpire.maps().map(|map| map.served().len()).sum();
         assert_eq!(served, usize::from(COUNT), "some slots have no owner\n{}", self.describe());
+        self.groups.iter_mut().for_each(|group| group.judge.evictions.add_to(&mut self.history));
         self.history.judge();
     }
 

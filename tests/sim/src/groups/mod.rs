@@ -88,7 +88,7 @@ impl Deployment {
             queue,
             random,
             clients,
-            workload: Workload::new(FIRST_TAGGED, plan.expiring_per_mille),
+            workload: Workload::new(FIRST_TAGGED, plan.expiring_per_mille, seed.features),
             links: BTreeMap::new(),
             cut_until_us: BTreeMap::new(),
             desks: BTreeMap::new(),

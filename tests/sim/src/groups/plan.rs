@@ -59,8 +59,9 @@ impl DeploymentPlan {
     /// The plan of any seed, without the faults that remove a member or damage what it has stored.
     pub fn of_group(&self, group: usize, seed: u64) -> Plan {
         let (any, random) = (Plan::draw(seed, self.features), &mut Random::new(seed, 95));
-        let needs_three =
-            [Feature::Duties, Feature::Memory, Feature::Replacing].iter().any(|it| any.has(*it));
+        let needs_three = [Feature::Duties, Feature::Memory, Feature::Replacing, Feature::Forming]
+            .iter()
+            .any(|it| any.has(*it));
         let mut plan = Plan {
             group: Some(GroupPlan {
                 name: NAMES[group],

@@ -2,6 +2,7 @@
 
 use super::plan::NAMES;
 use crate::coverage;
+use crate::eviction::{EVICTIONS, LASTING_MS};
 use crate::redis::dataset::{Dataset, MAP_DB};
 use redisraft::groups::call::Words;
 use redisraft::node::server::moves;
@@ -76,6 +77,7 @@ impl Umpire {
             b"RESTORE" | b"MSET" => assert!(arrives, "S4: {key} comes to group {name} without an attempt"),
             b"SET" if arrives && effect.len() > 3 => {}
             _ if map.served().contains(slot) => {}
+            name if EVICTIONS.contains(&name) => {}
             b"DEL" if matches!(keys.dump_key(effect[1]), Some((_, Some(_)))) => {
                 coverage::mark("key expired on its way")
             }
@@ -122,16 +124,16 @@ impl Umpire {
         }
     }
 
-    /// The target has the keys as they were at the fence. One with an expiry may be gone.
+    /// The target has the keys as they were at the fence. One may be gone if it expires, or if the source has evicted it.
     fn check_arrival(&self, group: usize, arrival: &Arrival, is_under_faults: bool) {
         let has_fence =
             |it: &&Committed| it.map.as_ref().is_some_and(|map| map.is_fenced_for(&arrival.attempt));
-        let source =
-            &self.groups.iter().find(has_fence).expect("S5: slots arrive from behind their fence").fenced;
+        let Committed { fenced: source, keys: kept, .. } =
+            self.groups.iter().find(has_fence).expect("S5: slots arrive from behind their fence");
         let target = &self.groups[group].keys;
         for key in keys_in(source, &arrival.slots).chain(keys_in(target, &arrival.slots)) {
             match (source.dump_key(key), target.dump_key(key)) {
-                (Some((_, Some(_))), None) => {}
+                (Some((_, Some(at_ms))), None) if at_ms < LASTING_MS || kept.dump_key(key).is_none() => {}
                 (left, arrived) => {
                     assert_eq!(left, arrived, "S5: {} has changed on its way", key.escape_ascii())
                 }

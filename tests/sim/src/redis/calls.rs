@@ -163,7 +163,7 @@ impl steps::Server for Local<'_, '_> {
     }
 
     fn evictions(&self) -> u64 {
-        0
+        self.server.maxmemory.as_ref().map_or(0, |maxmemory| maxmemory.evicted)
     }
 
     fn read(&mut self, command: &[&[u8]]) -> Result<resp::Reply, String> {

@@ -1,8 +1,9 @@
 //! A server's dataset: numbers and lists of numbers in several databases, with an incrementally updated digest.
 
 use crate::coverage;
+use crate::eviction::EVICTIONS;
 use crc_fast::CrcAlgorithm;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Database of the registers and counters; the lists are in another, so that streams must select.
 pub const TEXT_DB: u32 = 0;
@@ -33,6 +34,8 @@ const END_TAG: u8 = 0xff;
 #[derive(Clone, Debug, Default)]
 pub struct Dataset {
     items: BTreeMap<Key, Item>,
+    /// The keys with a time to live, the next to expire first.
+    volatile: BTreeSet<(u64, Key)>,
     digest: u64,
     changes: u64,
     /// The number of the last change of each key, for WATCH.
@@ -139,6 +142,7 @@ impl Dataset {
 
     pub fn clear(&mut self) {
         self.items.clear();
+        self.volatile.clear();
         self.digest = 0;
         self.changes += 1;
         self.cleared = self.changes;
@@ -155,28 +159,36 @@ impl Dataset {
         if let Some(item) = &item {
             self.digest ^= digest_of(&key, item);
         }
+        let expires_at_ms = item.as_ref().and_then(|item| item.expires_at_ms);
         let before = match item {
             Some(item) => self.items.insert(key.clone(), item),
             None => self.items.remove(&key),
         };
         if let Some(before) = &before {
             self.digest ^= digest_of(&key, before);
+            if let Some(at_ms) = before.expires_at_ms {
+                self.volatile.remove(&(at_ms, key.clone()));
+            }
         }
+        self.volatile.extend(expires_at_ms.map(|at_ms| (at_ms, key)));
         before.is_some()
     }
 
     /// Runs one write; the number is what Redis would reply.
     pub fn apply(&mut self, db: u32, words: &[&[u8]]) -> u64 {
+        if words[0] == b"PUBLISH" {
+            return 0;
+        }
         if words[0] == b"MSET" {
             coverage::mark("writes fed as one");
             let pairs = words[1..].chunks(2);
             return pairs.map(|pair| self.apply(db, &[b"SET", pair[0], pair[1]])).sum();
         }
-        if words[0] == b"UNLINK" {
+        if words[0] == b"UNLINK" || EVICTIONS.contains(&words[0]) {
             return words[1..].iter().map(|key| self.apply(db, &[b"DEL", key])).sum();
         }
         let key = (db, words[1].to_vec());
-        let present = self.items.get(&key).map(|item| item.value.clone());
+        let present = self.items.get(&key).map(|item| &item.value);
         let text = |text: Vec<u8>| Item { value: Value::Text(text), expires_at_ms: None };
         match (words[0], present) {
             (b"SET", _) => {
@@ -250,8 +262,15 @@ impl Dataset {
 
     /// Keys whose time is over; a master deletes them, a replica waits to be told.
     pub fn expired(&self, wall_ms: u64) -> Vec<(u32, Vec<u8>)> {
-        let is_over = |item: &Item| item.expires_at_ms.is_some_and(|at| at <= wall_ms);
-        self.items.iter().filter(|(_, item)| is_over(item)).map(|(key, _)| key.clone()).collect()
+        let over = self.volatile.iter().take_while(|(at_ms, _)| *at_ms <= wall_ms);
+        let mut keys: Vec<Key> = over.map(|(_, key)| key.clone()).collect();
+        keys.sort();
+        keys
+    }
+
+    /// The keys with a time to live. All are in database 0.
+    pub fn volatile_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.volatile.iter().map(|(_, (_, key))| &key[..])
     }
 
     pub fn len(&self) -> usize {

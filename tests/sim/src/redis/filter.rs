@@ -25,6 +25,7 @@ impl Server {
     }
 
     pub(super) fn hold(&mut self, id: u64, shows: Shows, keys: &[u64]) {
+        self.gate.command_ended(|| self.stream.offset);
         self.gate.hold(client(id), shows, keys, || self.connections[&id].output.has_replies());
     }
 
@@ -130,6 +131,7 @@ impl Server {
 
     /// The server refuses, postpones, queues or runs a command.
     pub(super) fn process(&mut self, id: u64, command: Filtered, turn: &mut Turn) {
+        self.evict(turn);
         let Filtered { request, is_wrapped } = &command;
         let class = request.step.known().class;
         let is_postponed = self.postpones(id, &command);
@@ -254,6 +256,7 @@ impl Server {
             Master { dataset: &mut self.dataset, stream: &mut self.stream, wall_ms: turn.wall_ms };
         let reply = master.execute(request.bundle, &request.step, &mut connection.watched);
         connection.output.push(request.number, reply);
+        self.publish_result(&request.step);
         if yields {
             coverage::mark("server wrote to clients in the middle of a command");
             let end = std::mem::replace(&mut self.stream.offset, offset);

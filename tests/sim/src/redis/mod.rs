@@ -12,6 +12,7 @@ pub mod dump;
 mod filter;
 mod forwarding;
 mod interruptions;
+mod maxmemory;
 mod output;
 mod reads;
 mod replica;
@@ -19,6 +20,7 @@ mod roles;
 mod server;
 mod slots;
 mod stream;
+mod subscriber;
 
 pub use commands::{slot_of, Reply, Request, Step, FIRST_TAGGED};
 pub use dataset::Dataset;

@@ -2,6 +2,7 @@
 
 use super::commands::Reply;
 use super::server::{Delivery, Server, Turn};
+use super::subscriber::{Subscriber, SUBSCRIBER};
 use crate::coverage;
 use crate::random::Random;
 use redisraft::server::gate::{Client, Limits, Moment, Parcel, Sent, Socket, Written};
@@ -118,8 +119,10 @@ impl Server {
                 }
             }
         }
-        let kept = self.gate.kept_bytes();
-        assert!(kept <= self.limits.total(self.connections.len()), "B5: the gate keeps {kept} bytes");
+        self.subscriber.iter_mut().for_each(|subscriber| subscriber.write(&mut self.gate, moment));
+        let (kept, connections) =
+            (self.gate.kept_bytes(), self.connections.len() + self.subscriber.iter().len());
+        assert!(kept <= self.limits.total(connections), "B5: the gate keeps {kept} bytes");
     }
 
     /// The main thread sends all that is due.
@@ -170,6 +173,9 @@ impl Server {
         let mut parcel = self.gate.next_parcel()?;
         parcel.send(|socket, bytes| {
             let id = socket as u64;
+            if let Some(subscriber) = self.subscriber.as_mut().filter(|_| id == SUBSCRIBER) {
+                return subscriber.receive(bytes);
+            }
             let stops_reading = self.is_disturbed(STOPS_READING_PER_MILLE);
             let connection =
                 self.connections.get_mut(&id).expect("the gate is told of each one that is closed");
@@ -206,12 +212,17 @@ impl Server {
 
     /// A connection that waits for the server. One whose client has given up counts too: nobody would ever free it.
     pub fn neglected_connection(&self) -> Option<u64> {
-        self.connections.iter().find(|(_, one)| one.output.is_neglected()).map(|(id, _)| *id)
+        let client = self.connections.iter().find(|(_, one)| one.output.is_neglected()).map(|(id, _)| *id);
+        client.or(self.subscriber.as_ref().is_some_and(Subscriber::is_waiting).then_some(SUBSCRIBER))
     }
 
     /// Takes sockets out of the event loop and puts them back, as the gate asks.
     pub(super) fn change_handlers(&mut self) {
         for (id, is_shut) in self.gate.take_changed() {
+            if let Some(subscriber) = self.subscriber.as_mut().filter(|_| id == SUBSCRIBER) {
+                subscriber.is_refused = is_shut;
+                continue;
+            }
             let output = &mut self.connections.get_mut(&id).expect("it is connected").output;
             (output.is_parked, output.is_refused) = (is_shut, is_shut);
         }

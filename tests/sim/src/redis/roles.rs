@@ -2,6 +2,7 @@
 
 use super::replica::Replica;
 use super::server::{Delivery, Role, Server, Turn};
+use super::subscriber::{Subscriber, SUBSCRIBER};
 use crate::coverage;
 use crate::links::CaptureStage;
 use crate::process::RaftEvent;
@@ -184,9 +185,11 @@ impl roles::Host for Host<'_, '_> {
             true => self.server.gate.update(self.turn.now_us),
             false => self.server.send_released(self.turn),
         }
-        let Server { gate, connections, stream, .. } = &mut *self.server;
+        let Server { gate, connections, stream, subscriber, .. } = &mut *self.server;
+        let has_messages = subscriber.as_ref().is_some_and(Subscriber::has_replies);
         let ask = |id| {
-            connections.get(&id).map_or((false, false), |one| (one.output.has_replies(), !one.is_read()))
+            let other = (id == SUBSCRIBER && has_messages, false);
+            connections.get(&id).map_or(other, |one| (one.output.has_replies(), !one.is_read()))
         };
         let Failed { clients, mark } = gate.fail(stream.offset, ask);
         if !clients.is_empty() {

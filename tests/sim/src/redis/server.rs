@@ -7,12 +7,14 @@ use super::dump::{Child, Saver};
 use super::filter::Filtered;
 use super::forwarding::Proxy;
 use super::interruptions::{Pause, Script};
+use super::maxmemory::Maxmemory;
 use super::output::{client, Output, TIGHT};
 use super::reads::Reads;
 use super::replica::{Applied, Applying, Link, Replica};
 use super::roles::Host;
 use super::slots::Group;
 use super::stream::Stream;
+use super::subscriber::{Subscriber, SUBSCRIBER};
 use crate::coverage;
 use crate::features::Feature;
 use crate::groups::plan::NAMES;
@@ -151,6 +153,8 @@ pub struct Server {
     pub(super) habits: Habits,
     /// Draws what [`Habits`] brings.
     pub(super) random: Random,
+    pub subscriber: Option<Subscriber>,
+    pub(super) maxmemory: Option<Maxmemory>,
     pub(super) script: Option<Script>,
     /// The turn can be interrupted at this point.
     pub(super) may_be_slow: bool,
@@ -230,6 +234,10 @@ impl Server {
             calls,
             habits: plan.habits,
             random: Random::new(random.clone().draw(), 60),
+            maxmemory: plan
+                .has(Feature::Eviction)
+                .then(|| Maxmemory::draw(Random::new(random.clone().draw(), 111))),
+            subscriber: plan.has(Feature::Messages).then(Subscriber::default),
             script: None,
             may_be_slow: false,
             pause: None,
@@ -336,7 +344,7 @@ impl Server {
                 || connection.postponed.is_some() && self.gate.is_open() && !paused
                 || connection.paused.is_some() && self.pause.is_none() && !paused
         };
-        self.connections.values().any(can)
+        self.connections.values().any(can) || self.subscriber.as_ref().is_some_and(Subscriber::can_write)
     }
 
     /// One turn of the event loop.
@@ -365,7 +373,9 @@ impl Server {
         // The order of what the event loop finds in one turn is chance.
         self.note_room(turn);
         self.saver.poll(turn.bridge);
+        self.serve_subscriber(turn);
         self.timers(turn);
+        self.go_on_evicting(turn);
         self.end_pause_if_due(turn);
         self.run_postponed(turn);
         self.run_paused(turn);
@@ -430,7 +440,7 @@ impl Server {
 
     fn close_batch(&mut self, forked: Option<u64>, turn: &mut Turn) {
         let is_leased = || {
-            let is_leased = turn.now_us < turn.bridge.lease_until_us();
+            let is_leased = turn.bridge.is_confirmed(true, || turn.now_us);
             if is_leased {
                 coverage::mark("read under a lease");
             }
@@ -494,10 +504,7 @@ impl Server {
             return false;
         }
         if !self.group.hidden.slots().is_empty() {
-            // The real module does this when it begins to lead. Here each write of a hidden key comes after this call.
-            if self.group.told_epoch != self.gate.epoch() {
-                self.tell_hidden_slots();
-            }
+            self.tell_hidden_slots_once();
             self.dataset
                 .expired(wall_ms)
                 .iter()
@@ -613,6 +620,10 @@ impl Server {
     /// Closes a connection without a byte of what is in its output buffer.
     pub(super) fn cut_off(&mut self, id: u64, turn: &mut Turn) {
         self.close_socket(id);
+        if let Some(subscriber) = self.subscriber.as_mut().filter(|_| id == SUBSCRIBER) {
+            coverage::mark("subscriber cut off");
+            return subscriber.disconnect();
+        }
         self.freed.push(id);
         if self.connections.remove(&id).is_some_and(|connection| !connection.closed) {
             turn.outcome.deliveries.push(Delivery::Closed { connection: id });

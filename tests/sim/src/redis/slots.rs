@@ -51,7 +51,7 @@ pub struct Group {
     pub map: Option<Rc<Map>>,
     pub hidden: Hidden,
     /// The leadership whose capture knows the hidden slots.
-    pub told_epoch: u64,
+    told_epoch: u64,
     /// The version of the map's key that `map` is of.
     version: u64,
 }
@@ -105,6 +105,13 @@ impl Server {
         let arguments = moves::arguments(self.group.hidden.slots().runs());
         let words = [moves::SLOTS.to_bytes()].into_iter().chain(arguments.iter().map(String::as_bytes));
         self.stream.propagate(0, &words.collect::<Vec<_>>());
+    }
+
+    /// The real module tells them when it begins to lead. Here each write of a hidden key comes after this call.
+    pub(super) fn tell_hidden_slots_once(&mut self) {
+        if !self.group.hidden.slots().is_empty() && self.group.told_epoch != self.gate.epoch() {
+            self.tell_hidden_slots();
+        }
     }
 
     /// Checks a request that arrives.

@@ -1,0 +1,267 @@
+//! The feature `forming`: all machines start empty, and form the cluster from `raft.seeds` and `raft.bootstrap`.
+//!
+//! The election of the founder and the text of a standing are the code of `src/forming/`. This file models
+//! `src/redis/admin/seeds.rs`, the calls between the seeds, and the two small files. The founders are the seeds.
+//!
+//! The atlas counts on the votes of all seeds. So faults that damage, move, copy or remove a node begin once the cluster
+//! is formed. The operator then takes `raft.bootstrap` out, and nodes join as in other seeds.
+
+use crate::coverage;
+use crate::disk::{was_injected, Crash};
+use crate::features::Feature;
+use crate::machine::{disk_error, Machine};
+use crate::network::Host;
+use crate::plan::Plan;
+use crate::random::Random;
+use crate::simulation::{self, Simulation};
+use redisraft::consensus::Raft;
+use redisraft::forming::{next_step, Answers, Stage, Standing, Step};
+use std::collections::{BTreeMap, BTreeSet};
+
+const STREAM: u64 = 110;
+/// A survey ends then, with the answers that it has.
+const TIMEOUT_US: u64 = 500_000;
+const PAUSE_US: u64 = 100_000;
+
+#[derive(Debug)]
+pub enum Event {
+    Asks {
+        seed: Host,
+    },
+    Answered {
+        seed: Host,
+        text: String,
+    },
+    TimesOut,
+    /// The pledge is on the disk.
+    Pledged {
+        seed: String,
+    },
+    /// The raft thread runs `INIT`.
+    Founds,
+}
+
+struct Survey {
+    number: u64,
+    life: u64,
+    /// As it was when the survey began.
+    own: Standing,
+    answers: Answers,
+    /// It has come to this step, which is not finished.
+    step: Option<Step>,
+}
+
+pub struct Forming {
+    is_formed: bool,
+    bootstrap: usize,
+    founder: Option<Host>,
+    /// The files beside each log. A process in memory forgets its pledge.
+    pledges: BTreeMap<Host, (u64, String)>,
+    traces: BTreeSet<Host>,
+    surveys: BTreeMap<Host, Survey>,
+    numbers: u64,
+    random: Random,
+}
+
+fn name_of(seed: Host) -> String {
+    format!("seed{seed}")
+}
+
+impl Forming {
+    pub fn new(seed: u64, plan: &Plan) -> Forming {
+        let mut random = Random::new(seed, STREAM);
+        let needs_all = !plan.in_memory.is_empty() || random.chance(200);
+        Forming {
+            is_formed: !plan.has(Feature::Forming),
+            bootstrap: if needs_all { plan.founders } else { plan.founders / 2 + 1 },
+            founder: None,
+            pledges: BTreeMap::new(),
+            traces: BTreeSet::new(),
+            surveys: BTreeMap::new(),
+            numbers: 0,
+            random,
+        }
+    }
+
+    /// Each seed has known that all seeds vote.
+    pub fn is_formed(&self) -> bool {
+        self.is_formed
+    }
+}
+
+impl Simulation {
+    /// Starts the machines one by one, often in a network that is split.
+    pub fn begin_forming(&mut self) {
+        let random = &mut self.forming.random;
+        let spread_us = self.plan.fault_us / random.pick(&[1000, 20, 8]);
+        for host in 0..self.machines.len() {
+            self.queue.at(random.below(spread_us), simulation::Event::Start { host });
+        }
+        // Each pair by itself, so that the seeds see different majorities.
+        let cut_per_mille = if self.plan.weights.reconnect > 0 { *random.pick(&[0, 250, 400]) } else { 0 };
+        for one in 0..self.machines.len() {
+            (0..one)
+                .filter(|_| random.chance(cut_per_mille))
+                .for_each(|other| self.network.cut_pair(one, other));
+        }
+    }
+
+    pub fn note_formed(&mut self) {
+        let seeds = &self.machines[..self.plan.founders];
+        let knows_all = |raft: &Raft| {
+            raft.membership_index() <= raft.commit()
+                && seeds.iter().all(|seed| raft.membership().is_voter(seed.last_id))
+        };
+        if !self.forming.is_formed && (0..seeds.len()).all(|seed| self.raft_on(seed).is_some_and(knows_all)) {
+            self.forming.is_formed = true;
+            if !self.healed {
+                coverage::mark("cluster formed under faults");
+            }
+        }
+    }
+
+    fn standing(&mut self, host: Host) -> Standing {
+        let (machine, forming) = (&self.machines[host], &mut self.forming);
+        let step =
+            forming.surveys.get(&host).filter(|it| it.life == machine.life).and_then(|it| it.step.as_ref());
+        let stage = match step {
+            _ if machine.node_id().is_some() => Stage::Member(Some("c".into())),
+            Some(Step::Found | Step::Join(_)) => Stage::Busy("is founding or joining a cluster".into()),
+            _ if forming.traces.contains(&host) => Stage::Former("has no log, but had one".into()),
+            _ => Stage::Fresh,
+        };
+        if matches!(stage, Stage::Member(_)) && !machine.in_memory {
+            forming.traces.insert(host);
+        }
+        let pledge =
+            forming.pledges.get(&host).filter(|(life, _)| !machine.in_memory || *life == machine.life);
+        Standing {
+            process: format!("{host}-{}", machine.life),
+            terms: format!("seeds/{}", forming.bootstrap),
+            name: Some(String::new()),
+            pledge: pledge.map(|(_, seed)| seed.clone()),
+            stage,
+            cannot_found: machine.settings.duty().obstacle_to_founding().is_some(),
+        }
+    }
+
+    /// A process without a node asks all seeds for their standing.
+    pub fn survey(&mut self, host: Host) {
+        self.forming.surveys.remove(&host);
+        self.forming.numbers += 1;
+        let (number, life, own) = (self.forming.numbers, self.machines[host].life, self.standing(host));
+        self.forming.surveys.insert(host, Survey { number, life, own, answers: Answers::new(), step: None });
+        for seed in 0..self.plan.founders {
+            self.send_forming((host, seed), host, number, Event::Asks { seed });
+        }
+        self.queue.after(TIMEOUT_US, simulation::Event::Forming { host, number, event: Event::TimesOut });
+    }
+
+    fn send_forming(&mut self, (from, to): (Host, Host), host: Host, number: u64, event: Event) {
+        if let Some(at_us) = self.network.arrivals(from, to, self.now_us()).first() {
+            self.queue.at(*at_us, simulation::Event::Forming { host, number, event });
+        }
+    }
+
+    /// An event of survey `number` of the process on `host`.
+    pub fn go_on_forming(&mut self, host: Host, number: u64, event: Event) {
+        let is_current =
+            |survey: &&mut Survey| (survey.number, survey.life) == (number, self.machines[host].life);
+        let Some(survey) = self.forming.surveys.get_mut(&host).filter(is_current) else { return };
+        let machine = &self.machines[if let Event::Asks { seed } = event { seed } else { host }];
+        let stands_until_us = machine.paused_until_us.max(machine.stalled_until_us).min(self.plan.fault_us);
+        if machine.process.is_none() || machine.disk.is_crashing() {
+            // The survey of a crashing process ends with it, and another seed's runs into its timeout.
+            return;
+        }
+        if self.queue.now_us() < stands_until_us {
+            return self.queue.at(stands_until_us, simulation::Event::Forming { host, number, event });
+        }
+        crate::trace::set_machine(host);
+        match event {
+            Event::Asks { seed } => {
+                let text = self.standing(seed).encode();
+                self.send_forming((seed, host), host, number, Event::Answered { seed, text });
+            }
+            Event::Answered { .. } | Event::TimesOut if survey.step.is_some() => {}
+            Event::Answered { seed, text } => {
+                survey
+                    .answers
+                    .insert(name_of(seed), Ok(Standing::decode(text.as_bytes()).expect("a standing")));
+                if survey.answers.len() == self.plan.founders {
+                    self.take_step(host);
+                }
+            }
+            Event::TimesOut => self.take_step(host),
+            Event::Pledged { seed } => {
+                let life = survey.life;
+                let before = self.forming.pledges.insert(host, (life, seed));
+                coverage::mark(if before.is_some() { "pledge changed" } else { "seed pledged" });
+                self.join_after(PAUSE_US, host, life);
+            }
+            Event::Founds => self.found(host),
+        }
+    }
+
+    fn take_step(&mut self, host: Host) {
+        let Forming { surveys, bootstrap, random, .. } = &mut self.forming;
+        let Survey { number, life, own, answers, step: taken } =
+            surveys.get_mut(&host).expect("it is under way");
+        for seed in (0..self.plan.founders).map(name_of) {
+            answers.entry(seed.clone()).or_insert_with(|| Err(format!("{seed} does not answer")));
+        }
+        let (step, number, life) = (next_step(own, *bootstrap, answers), *number, *life);
+        log::info!("forming a cluster: {step:?}");
+        let delay_us = random.long_tailed(20_000).min(TIMEOUT_US);
+        match taken.insert(step).clone() {
+            Step::Wait(_) => self.join_after(PAUSE_US + delay_us, host, life),
+            Step::Pledge(seed) => self
+                .queue
+                .after(delay_us, simulation::Event::Forming { host, number, event: Event::Pledged { seed } }),
+            Step::Found => {
+                self.queue.after(delay_us, simulation::Event::Forming { host, number, event: Event::Founds })
+            }
+            Step::Join(members) => {
+                let member = random.pick(&members);
+                let seed = (0..self.plan.founders).find(|seed| name_of(*seed) == *member).expect("a seed");
+                self.ask_to_join(host, life, &[seed]);
+            }
+        }
+    }
+
+    fn found(&mut self, host: Host) {
+        let (now_us, id) = (self.now_us(), 1 + self.forming.random.below(1 << 30));
+        let machine = &mut self.machines[host];
+        let life = machine.life;
+        if machine.node_id().is_some() {
+            return; // a late invitation has come
+        }
+        let first = Machine::first_entry([(id, &*machine)].into_iter());
+        match machine.create_log(&self.plan, id, Some(first)) {
+            Ok(store) => machine.promise = Some(store.crash(Crash::Process)),
+            Err(error) => {
+                assert!(disk_error(&error.into()).is_some_and(was_injected), "machine {host} cannot found");
+                machine.wipe();
+                self.forming.surveys.remove(&host);
+                return self.join_after(PAUSE_US, host, life);
+            }
+        }
+        if let Some(founder) = self.forming.founder.replace(host) {
+            panic!("two clusters: machine {founder} has founded one, and machine {host} founds another");
+        }
+        coverage::mark(if host == 0 {
+            "cluster founded by the lowest seed"
+        } else {
+            "cluster founded by another seed"
+        });
+        machine.last_id = id;
+        machine.disk.settle();
+        match machine.start_founder(&self.plan, now_us) {
+            Ok(()) => self.plan_turns(host),
+            Err(error) => {
+                assert!(disk_error(&error).is_some_and(was_injected), "machine {host} cannot found: {error}");
+                self.crash_as(host, Crash::Process);
+            }
+        }
+    }
+}
