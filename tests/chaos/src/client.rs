@@ -1,6 +1,6 @@
 //! A client at work: it asks, notes what it was told, and never repeats what may have been done.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use linearizability::Operation;
@@ -8,6 +8,7 @@ use linearizability::Operation;
 use crate::plan::Moment;
 use crate::record::Record;
 use crate::session::{is_refusal, Outcome, Session};
+use crate::threads::lock;
 use crate::violation::{Result, Violation};
 use crate::workload::{Task, Workload, Wrapping, MEMBERS_PER_LOCK};
 use cluster::{encode, Value};
@@ -63,10 +64,6 @@ enum Answer {
     /// Refused until the client lost patience: certainly not done.
     Refused,
     Unknown,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn number(value: &Value) -> Option<u64> {
@@ -445,7 +442,10 @@ impl Client {
     }
 
     /// The result of a transaction from its replies, or why it certainly was not executed.
-    fn executed(&self, replies: &[Value]) -> Result<std::result::Result<Value, String>> {
+    ///
+    /// # Errors
+    /// When they show neither.
+    pub fn executed(&self, replies: &[Value]) -> Result<std::result::Result<Value, String>> {
         let (Some(first), Some(last)) = (replies.first(), replies.last()) else {
             unreachable!("a transaction has a reply for MULTI and one for EXEC")
         };

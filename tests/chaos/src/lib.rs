@@ -1,29 +1,33 @@
-//! Chaos on real servers: processes of `redis-server` with the module, under faults that a seed draws, and clients whose
-//! history is checked for linearizability.
+//! Chaos on real servers: processes of `redis-server` with the module and the shipped configuration, under faults that a
+//! seed draws, and clients whose history is checked for linearizability.
 //!
 //! ```text
-//!   seed --> plan --> nemesis --> fleet: processes, proxy between them, shim (disk, clock)
-//!                        ^          ^
-//!            observer ---'          |
-//!                       workload --> clients --> record --> linearizability
+//!   seed --> features, plan --> nemesis --> fleet: processes, proxy between them, shim (disk, clock)
+//!                                             ^
+//!                                  judges ----+
+//!                                             |
+//!                                workload --> clients --> record --> linearizability
 //! ```
 //!
 //! A run makes a fresh cluster and plays its rounds. After each all faults are taken back, and within a bound the cluster
-//! must answer, all nodes must hold the same dataset, and every acknowledged write must be there. In the end all are
-//! killed, and their logs must be whole and agree.
+//! must answer, all nodes must hold the same dataset, and the [`judges`] must agree. In the end the backups must rebuild
+//! the dataset, and the logs must be whole and agree.
 
+pub mod cache;
 pub mod client;
+pub mod effects;
+pub mod features;
 pub mod fleet;
+pub mod judges;
 pub mod nemesis;
-pub mod observer;
 pub mod plan;
 pub mod record;
-pub mod replica;
+pub mod roster;
 pub mod round;
 pub mod session;
 pub mod shim;
 pub mod summary;
+pub mod threads;
 pub mod tls;
 pub mod violation;
-pub mod warden;
 pub mod workload;

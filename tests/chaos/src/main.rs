@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
+use redisraft_chaos::features::Feature;
 use redisraft_chaos::plan::{Plan, Scale};
 use redisraft_chaos::round;
 use redisraft_chaos::summary::Summary;
@@ -24,7 +25,10 @@ struct Arguments {
     /// Print the plan of each seed.
     #[arg(long)]
     plan: bool,
-    /// Let clients and nodes talk TLS.
+    /// Go on after a seed has failed, and list all failures at the end.
+    #[arg(long)]
+    keep_going: bool,
+    /// Let clients and nodes talk TLS, whatever the seed draws.
     #[arg(long)]
     tls: bool,
     /// Nodes at the beginning; by default 3 or 5 by the seed.
@@ -43,7 +47,7 @@ struct Arguments {
     #[arg(long, default_value_t = 60)]
     bound_seconds: u64,
     /// Where runs have their directories; that of a run that fails stays.
-    #[arg(long, default_value = "target/chaos")]
+    #[arg(long, default_value = "target/chaos/runs")]
     directory: PathBuf,
 }
 
@@ -60,30 +64,37 @@ fn main() -> ExitCode {
     };
     let duration = Duration::from_secs(60 * arguments.minutes.unwrap_or(0));
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.as_secs());
-    let mut seed = arguments.seed.or(arguments.first).unwrap_or(clock);
-    let (started, mut summary) = (Instant::now(), Summary::default());
-    loop {
-        let plan = Plan { tls: arguments.tls, ..Plan::draw(seed, &scale) };
-        println!("seed {seed}: {} nodes, {}", plan.nodes, plan.kinds().join(", "));
+    let bound = Duration::from_secs(arguments.bound_seconds);
+    let (started, mut summary, mut failures) = (Instant::now(), Summary::default(), Vec::new());
+    for seed in arguments.seed.or(arguments.first).unwrap_or(clock).. {
+        let mut plan = Plan::draw(seed, &scale);
+        plan.features.extend(arguments.tls.then_some(Feature::Tls));
+        // The second half of a long run passes over seeds until it has had everything.
+        if duration >= LONG
+            && (duration / 2..duration).contains(&started.elapsed())
+            && !summary.is_helped_by(&plan)
+        {
+            continue;
+        }
+        println!("seed {seed}: {} nodes, {:?}, {}", plan.nodes, plan.features, plan.kinds().join(", "));
         if arguments.plan {
             print!("{plan}");
         }
-        let bound = Duration::from_secs(arguments.bound_seconds);
         if let Err(failure) = round::run(&plan, &arguments.directory, bound, &mut summary) {
-            println!("{summary}\n{failure}");
-            return ExitCode::FAILURE;
+            if arguments.keep_going {
+                println!("{failure}");
+            }
+            failures.push(failure);
         }
-        if started.elapsed() >= duration {
+        if started.elapsed() >= duration || !failures.is_empty() && !arguments.keep_going {
             break;
         }
-        seed += 1;
     }
     println!("{summary}");
-    match summary.prove(duration >= LONG) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(violation) => {
-            println!("FAILED: {violation}");
-            ExitCode::FAILURE
-        }
-    }
+    failures.iter().for_each(|failure| println!("{failure}"));
+    let vacuous = summary.prove(duration >= LONG).err().filter(|_| started.elapsed() >= duration);
+    vacuous.iter().for_each(|violation| println!("FAILED: {violation}"));
+    let failed = failures.len() + usize::from(vacuous.is_some());
+    println!("{}", summary.counts(failed));
+    ExitCode::from(u8::from(failed > 0))
 }

@@ -3,10 +3,12 @@
 //! Swarm testing (Groce et al. 2012): each run first draws which faults exist at all. What the servers and the scheduler
 //! make of a plan differs from run to run: who leads when a fault begins is seen only then.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use redisraft_sim::random::Random;
+
+use crate::cache;
+use crate::features::{self, Feature, Features};
 
 /// Who is meant, resolved when the fault begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +75,38 @@ pub enum Paused {
     All,
 }
 
+/// The files of a log's directory in which a byte is flipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stored {
+    /// The records of a segment, while the node is down.
+    Records,
+    /// The records of a sealed segment, while the node runs.
+    SealedRecords,
+    /// META or an index file, while the node is down.
+    Bookkeeping,
+    /// The dump of the snapshot, while the node runs.
+    Snapshot,
+}
+
+/// The keys that `RAFT.RESTORE` returns to the past.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Those of a pattern, amid the other faults.
+    Pattern,
+    /// The same after a snapshot of the node that is asked, so that it may need its backups.
+    PatternBeforeSnapshot,
+    /// All, in this way. That would undo the clients' history, so it waits for the end of its round.
+    All(&'static str),
+}
+
+/// What sets one node apart from the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duty {
+    Witness,
+    Preferred,
+    NoVote,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     Kill(Target),
@@ -115,10 +149,21 @@ pub enum Fault {
     Join,
     /// A node is taken out, and a new one comes in its place.
     Remove(Target),
+    /// The node starts again with an empty disk.
+    Wipe(Target),
+    /// The node is restarted when the fault ends, so that it meets the damage.
+    Flip(Target, Stored),
+    Restore(Scope),
+    /// `default` gets a new password, and loses the former one.
+    ChangePassword,
+    /// `CONFIG SET` of a shared setting.
+    ChangeSetting,
+    /// The node is stopped, and starts with the module of the former release, or with the present one again.
+    SwitchRelease(Target),
 }
 
 /// The kinds that a run draws from, and that a long run must all have had.
-pub const KINDS: [&str; 24] = [
+pub const KINDS: [&str; 32] = [
     "kill",
     "kill several",
     "pause",
@@ -143,11 +188,18 @@ pub const KINDS: [&str; 24] = [
     "client pause",
     "reload",
     "rotation",
+    "wiped disk",
+    "damaged log",
+    "damaged snapshot",
+    "restore",
+    "whole restore",
+    "password",
+    "setting",
+    OTHER_RELEASE,
 ];
-/// The kinds from here on are drawn apart, so that older seeds keep the rest of their plan.
-const LATER_KINDS: usize = 20;
-/// So is this one, for the same reason.
-const ROTATION: usize = 23;
+pub const OTHER_RELEASE: &str = "other release";
+/// The kinds from here on have a schedule of their own, so that they overlap with the others.
+const SECOND_SCHEDULE: usize = 20;
 
 impl Fault {
     /// One of [`KINDS`].
@@ -177,6 +229,14 @@ impl Fault {
             Fault::Rotate(_) => "rotation",
             Fault::Join => "join",
             Fault::Remove(_) => "removal",
+            Fault::Wipe(_) => "wiped disk",
+            Fault::Flip(_, Stored::Snapshot) => "damaged snapshot",
+            Fault::Flip(..) => "damaged log",
+            Fault::Restore(Scope::All(_)) => "whole restore",
+            Fault::Restore(_) => "restore",
+            Fault::ChangePassword => "password",
+            Fault::ChangeSetting => "setting",
+            Fault::SwitchRelease(_) => OTHER_RELEASE,
         }
     }
 
@@ -230,6 +290,17 @@ impl Fault {
             "rotation" => Fault::Rotate(target),
             "join" => Fault::Join,
             "removal" => Fault::Remove(target),
+            "wiped disk" => Fault::Wipe(target),
+            "damaged log" => {
+                let stored = [Stored::Records, Stored::Records, Stored::SealedRecords, Stored::Bookkeeping];
+                Fault::Flip(target, *random.pick(&stored))
+            }
+            "damaged snapshot" => Fault::Flip(target, Stored::Snapshot),
+            "restore" => Fault::Restore(*random.pick(&[Scope::Pattern, Scope::PatternBeforeSnapshot])),
+            "whole restore" => Fault::Restore(Scope::All(*random.pick(&["TRANSACTION", "SWAP"]))),
+            "password" => Fault::ChangePassword,
+            "setting" => Fault::ChangeSetting,
+            OTHER_RELEASE => Fault::SwitchRelease(target),
             other => unreachable!("{other} is not one of KINDS"),
         }
     }
@@ -262,78 +333,92 @@ pub struct Plan {
     /// Mean pause of a client between two operations.
     pub think_us: u64,
     pub expiring_per_mille: u64,
-    /// Arguments of the module on every node.
-    pub settings: Vec<String>,
-    /// One more argument of the module for some nodes, by their number: a witness, a priority, no vote.
-    pub duties: BTreeMap<usize, &'static str>,
-    /// `busy-reply-threshold`: from then on a script lets its server read from other clients and write to them.
-    pub busy_ms: u64,
-    /// Clients, nodes and the replica talk TLS. No seed draws that.
-    pub tls: bool,
+    pub features: Features,
+    /// Sizes and times on every node that the shipped file leaves at their defaults.
+    pub tuning: Vec<(&'static str, u64)>,
+    pub backup_interval: &'static str,
+    /// A fault that cannot begin yet waits, with all later ones. Otherwise it is left out.
+    pub waits_for_faults: bool,
     pub rounds: Vec<Vec<Event>>,
 }
 
 impl Plan {
     pub fn draw(seed: u64, scale: &Scale) -> Plan {
+        let features = features::draw(&mut Random::new(seed, 2));
         let random = &mut Random::new(seed, 1);
         let nodes = *random.pick(&[3, 3, 5]);
         let nodes = scale.nodes.unwrap_or(nodes);
-        let election_timeout_ms = *random.pick(&[500, 1000, 1000]);
-        let settings = vec![
-            format!("log-segment-size={}", random.pick(&[64 << 10, 256 << 10, 4 << 20])),
-            format!("log-max-file-size={}", random.pick(&[100_000, 1_000_000, 128_000_000])),
-            format!("election-timeout={election_timeout_ms}"),
-            format!("request-timeout={}", election_timeout_ms / 5),
-            format!("log-scrub-rate={}", random.pick(&[0, 4 << 20])),
-            format!("read-lease={}", random.pick(&["no", "no", "yes"])),
-            // Drawn apart, so that older seeds keep the rest of their plan.
-            format!("follower-proxy={}", Random::new(seed, 2).pick(&["no", "yes"])),
-            format!("read-lease-ms={}", Random::new(seed, 32).pick(&[0, election_timeout_ms / 5])),
-            format!("share-config={}", if seed.is_multiple_of(2) { "yes" } else { "no" }),
+        let election_timeout_ms = *random.pick(&[400, 1000, 1000]);
+        let tuning = vec![
+            ("raft.log-segment-size", *random.pick(&[64 << 10, 256 << 10, 4 << 20])),
+            ("raft.log-max-file-size", *random.pick(&[100_000, 400_000, 128_000_000])),
+            ("raft.log-scrub-rate", *random.pick(&[0, 4 << 20])),
+            ("raft.election-timeout", election_timeout_ms),
+            ("raft.request-timeout", election_timeout_ms / 4),
+            ("raft.read-lease-ms", *random.pick(&[0, election_timeout_ms / 5])),
+            // From then on a script lets its server read from other clients and write to them.
+            ("busy-reply-threshold", *random.pick(&[5, 50, 5_000])),
         ];
-        let clients = random.between(scale.clients / 2 + 1, scale.clients) as usize;
-        let think_us = *random.pick(&[2_000, 5_000, 10_000]);
-        let expiring_per_mille = *random.pick(&[0, 100, 400]);
-        let draw_kinds = |kinds: &[&'static str], random: &mut Random| -> Vec<&str> {
-            kinds.iter().copied().filter(|_| random.chance(400)).collect()
-        };
-        let mut kinds = draw_kinds(&KINDS[..LATER_KINDS], random);
-        if kinds.is_empty() {
-            kinds.push("kill");
-        }
-        let mut rounds: Vec<_> =
-            (0..scale.rounds).map(|_| round(&kinds, &[800, 1_500, 3_000], nodes, scale, random)).collect();
-        // These faults have a schedule of their own, so they overlap with the others. They stop all clients, and are rarer.
-        let random = &mut Random::new(seed, 3);
-        let busy_ms = *random.pick(&[5, 50, 5_000]);
-        let kinds = draw_kinds(&KINDS[LATER_KINDS..ROTATION], random);
-        for events in rounds.iter_mut().filter(|_| !kinds.is_empty()) {
-            events.extend(round(&kinds, &[1_500, 3_000], nodes, scale, random));
-            events.sort_by_key(|event| event.at_ms);
-        }
-        let random = &mut Random::new(seed, 40);
-        let is_rotated = random.chance(700);
-        for events in rounds.iter_mut().filter(|_| is_rotated) {
-            events.extend(round(&KINDS[ROTATION..=ROTATION], &[800, 3_000], nodes, scale, random));
-            events.sort_by_key(|event| event.at_ms);
-        }
-        let duties = duties(seed, nodes);
-        Plan {
+        let clients = random.between(scale.clients / 2 + 1, scale.clients);
+        let mut plan = Plan {
             seed,
             nodes,
-            clients,
-            think_us,
-            expiring_per_mille,
-            settings,
-            duties,
-            busy_ms,
-            tls: false,
-            rounds,
+            clients: clients as usize,
+            think_us: clients * 1_000_000 / random.pick(&TASKS_PER_SECOND),
+            expiring_per_mille: *random.pick(&[0, 100, 400]),
+            features,
+            tuning,
+            backup_interval: *random.pick(&["5s", "20s", "1d"]),
+            waits_for_faults: false,
+            rounds: vec![Vec::new(); scale.rounds],
+        };
+        let (first, second) = KINDS.split_at(SECOND_SCHEDULE);
+        let is_shared = plan.has(Feature::SharedConfig);
+        for (kinds, periods_ms) in [(first, &[800, 1_500, 3_000][..]), (second, &[1_200, 2_500])] {
+            let possible =
+                kinds.iter().copied().filter(|it| is_shared || !["password", "setting"].contains(it));
+            let mut kinds: Vec<&str> = possible.filter(|_| random.chance(400)).collect();
+            if kinds.is_empty() {
+                kinds.push("kill");
+            }
+            for events in &mut plan.rounds {
+                events.extend(round(&kinds, periods_ms, nodes, scale, random));
+                events.sort_by_key(|event| event.at_ms);
+            }
+        }
+        plan
+    }
+
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    /// Node 0 founds the cluster, and node `nodes` is the first to join later.
+    pub fn duty(&self, node: usize) -> Option<Duty> {
+        match node {
+            1 if self.has(Feature::Witness) => Some(Duty::Witness),
+            2 if self.has(Feature::Priority) => Some(Duty::Preferred),
+            _ if self.has(Feature::NonVoters) && [3, self.nodes + 1].contains(&node) => Some(Duty::NoVote),
+            _ => None,
         }
     }
 
-    pub fn shares_users(&self) -> bool {
-        self.settings.iter().any(|setting| setting == "share-config=yes")
+    /// The settings of a node beside those of the shipped file.
+    pub fn settings_of(&self, node: usize) -> Vec<(&'static str, String)> {
+        let of_features = self.features.iter().flat_map(|feature| match feature {
+            Feature::Maxmemory => &cache::LIMIT[..],
+            Feature::Forwarding => &[("raft.follower-proxy", "yes")],
+            Feature::Leases => &[("raft.read-lease", "yes")],
+            Feature::Tls => &[("raft.tls-enabled", "yes")],
+            _ => &[],
+        });
+        let of_duty = self.duty(node).map(|duty| match duty {
+            Duty::Witness => ("raft.witness", "yes"),
+            Duty::Preferred => ("raft.priority", "1"),
+            Duty::NoVote => ("raft.voter", "no"),
+        });
+        let words = of_features.copied().chain(of_duty).map(|(name, value)| (name, value.to_owned()));
+        self.tuning.iter().map(|(name, number)| (*name, number.to_string())).chain(words).collect()
     }
 
     /// The kinds of faults that it has.
@@ -343,17 +428,8 @@ impl Plan {
     }
 }
 
-pub const WITNESS: &str = "witness=yes";
-pub const NO_VOTE: &str = "voter=no";
-
-/// Every third seed has duties. Node 0 founds the cluster, and node `nodes` is the first to join later.
-fn duties(seed: u64, nodes: usize) -> BTreeMap<usize, &'static str> {
-    let random = &mut Random::new(seed, 90);
-    let all = [(1, WITNESS, 800), (2, "priority=1", 600), (3, NO_VOTE, 600), (nodes + 1, NO_VOTE, 500)];
-    let drawn = all.into_iter().filter(|(.., per_mille)| seed % 3 == 2 && random.chance(*per_mille));
-    drawn.map(|(node, duty, _)| (node, duty)).collect()
-}
-
+/// The paces of all clients together. They leave most of a core to the servers, and to whatever runs beside them.
+const TASKS_PER_SECOND: [u64; 3] = [150, 300, 600];
 /// New nodes in one round; each is a process more on the machine.
 const MAX_JOINS_PER_ROUND: usize = 2;
 
@@ -386,17 +462,10 @@ impl fmt::Display for Plan {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             formatter,
-            "seed {}: {} nodes, {} clients, pauses of {} us, {} per mille expire, busy after {} ms, {}{}",
-            self.seed,
-            self.nodes,
-            self.clients,
-            self.think_us,
-            self.expiring_per_mille,
-            self.busy_ms,
-            self.settings.join(" "),
-            if self.tls { ", over TLS" } else { "" }
+            "seed {}: {} nodes, {} clients, pauses of {} us, {} per mille expire, a backup each {}",
+            self.seed, self.nodes, self.clients, self.think_us, self.expiring_per_mille, self.backup_interval,
         )?;
-        self.duties.iter().try_for_each(|(node, duty)| writeln!(formatter, "node {node}: {duty}"))?;
+        writeln!(formatter, "features: {:?}\ntuning: {:?}", self.features, self.tuning)?;
         for (number, events) in self.rounds.iter().enumerate() {
             writeln!(formatter, "round {number}")?;
             for event in events {

@@ -1,27 +1,32 @@
 //! One run: a fresh cluster, clients, rounds of faults, and what must hold after each.
 
 use std::fs;
+use std::panic::{catch_unwind, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use redisraft_sim::random::Random;
 
+use crate::cache;
 use crate::client::{Client, Habit};
+use crate::effects::{BACKUPS_REBUILT, DELETED_USERS, OVERDUE, READ_ON_REPLICA, REVOKED_LOGINS};
+use crate::features::Feature;
 use crate::fleet::Fleet;
-use crate::nemesis::{not_alive, Nemesis, NewClient};
-use crate::observer::Observer;
+use crate::judges::observer::Observer;
+use crate::judges::replica::Replica;
+use crate::judges::{backups, changes, logins, logs, silence, warden};
+use crate::nemesis::{Nemesis, NewClient};
 use crate::plan::{Event, Plan};
 use crate::record::Record;
-use crate::replica::Replica;
 use crate::session::Session;
 use crate::summary::Summary;
-use crate::violation::{Result, Violation};
-use crate::warden::Warden;
+use crate::threads::{lock, Worker};
+use crate::violation::{setup_failed, Result, Violation};
 use crate::workload::{Kind, Workload};
-use cluster::{damage, is_native, Connection};
+use cluster::{is_native, PATIENCE};
 
 /// Replies for which a client waits for so long, each client one of them: a patient one meets a leader that stood still.
 const REPLY_TIMEOUTS_MS: [u64; 3] = [700, 3_000, 8_000];
@@ -46,10 +51,6 @@ impl std::fmt::Display for Failure {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Runs a plan in a new directory below `parent`, which is removed if nothing is found.
 ///
 /// # Errors
@@ -57,14 +58,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub fn run(plan: &Plan, parent: &Path, bound: Duration, summary: &mut Summary) -> RunResult {
     let kept = parent.join(format!("chaos-{}-{}", plan.seed, std::process::id()));
     let failed = |violation| Failure { seed: plan.seed, violation, kept: kept.clone() };
-    let made = fs::create_dir_all(&kept);
-    made.map_err(|error| failed(Violation::Setup(format!("{}: {error}", kept.display()))))?;
-    let mut fleet = Fleet::start(&kept, plan).map_err(failed)?;
+    summary.add_plan(plan);
+    fs::create_dir_all(&kept).map_err(setup_failed(&kept.to_string_lossy())).map_err(failed)?;
+    let mut fleet = Fleet::spawn_all(&kept, plan).map_err(failed)?;
     let record = Arc::<Mutex<Record>>::default();
-    let result = Run::new(plan, &record, bound, summary).perform(&mut fleet);
+    let workload = Arc::new(Mutex::new(Workload::new(plan.expiring_per_mille)));
+    let mut run = Run { plan, record: &record, workload, bound };
+    let result = catch_unwind(AssertUnwindSafe(|| run.perform(&mut fleet, summary)));
+    let result = result.unwrap_or_else(|_| Err(Violation::Setup("the run itself has panicked".to_owned())));
     fleet.kill_all();
-    if let Err(violation) = result {
-        fleet.keep_logs(&kept);
+    // A crash explains more than what has followed from it.
+    if let Err(violation) = logs::find_crashes(&fleet).and(result) {
+        fleet.keep_logs();
         // What cannot be kept is missing; the run has failed already.
         let _ = fs::write(kept.join("plan.txt"), plan.to_string());
         let _ = fs::write(kept.join("history.txt"), lock(&record).text());
@@ -84,7 +89,12 @@ struct Run<'a> {
     record: &'a Arc<Mutex<Record>>,
     workload: Arc<Mutex<Workload>>,
     bound: Duration,
-    summary: &'a mut Summary,
+}
+
+/// The copies of the dataset outside the cluster.
+struct Copies {
+    replica: Option<Replica>,
+    reader: changes::Reader,
 }
 
 /// Clients at work.
@@ -99,45 +109,47 @@ impl Crowd {
     }
 
     /// Ends them; what the first of them that met something that may not be has met.
-    fn stop(self) -> Result<()> {
+    fn stop(mut self) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let results: Vec<Result<()>> =
-            self.threads.into_iter().map(|thread| thread.join().expect("a client failed")).collect();
+            self.threads.drain(..).map(|thread| thread.join().expect("a client failed")).collect();
         results.into_iter().collect()
     }
 }
 
-impl<'a> Run<'a> {
-    fn new(
-        plan: &'a Plan,
-        record: &'a Arc<Mutex<Record>>,
-        bound: Duration,
-        summary: &'a mut Summary,
-    ) -> Run<'a> {
-        let workload = Arc::new(Mutex::new(Workload::new(plan.expiring_per_mille)));
-        Run { plan, record, workload, bound, summary }
+impl Drop for Crowd {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Run<'_> {
+    fn perform(&mut self, fleet: &mut Fleet, summary: &mut Summary) -> Result<()> {
+        fleet.form()?;
+        let connection = fleet.roster.connect(fleet.port(0), PATIENCE);
+        summary.can_pause |= connection.is_some_and(|mut connection| is_native(&mut connection));
+        let observer = Observer::start(fleet.roster.clone());
+        let replica = fleet.has(Feature::ReplicationPort).then(|| Replica::start(fleet));
+        let copies = Copies { replica, reader: changes::Reader::start(fleet)? };
+        let new_client = self.clients_of_faults(fleet);
+        let mut nemesis = Nemesis::new(fleet, &observer, new_client, self.bound);
+        let mut rounds = self.plan.rounds.iter().enumerate();
+        let result =
+            rounds.try_for_each(|(number, events)| self.round(number, events, &mut nemesis, &copies));
+        let result = result.and_then(|()| self.judge_backups(nemesis.fleet));
+        summary.add_run(self.plan, &lock(self.record), &nemesis, &observer.view());
+        result?;
+        drop((observer, copies));
+        fleet.kill_all();
+        fleet.delete_rejected_snapshots();
+        logs::compare(&fleet.present().into_iter().map(|node| fleet.log(node)).collect::<Vec<_>>())
     }
 
-    fn perform(&mut self, fleet: &mut Fleet) -> Result<()> {
-        let native = Connection::open(fleet.port(0)).map(|mut connection| is_native(&mut connection));
-        self.summary.can_pause = native.map_err(|error| Violation::Setup(format!("node 0: {error}")))?;
-        let observer = Observer::start(fleet.roster.clone());
-        let replica = Replica::start(fleet);
-        let new_client = self.clients_of_faults(fleet);
-        let mut nemesis = Nemesis::new(fleet, &observer, new_client);
-        let mut result = Ok(());
-        for (number, events) in self.plan.rounds.iter().enumerate() {
-            result = self.round(number, events, &mut nemesis, &replica);
-            if result.is_err() {
-                break;
-            }
+    fn judge_backups(&self, fleet: &Fleet) -> Result<()> {
+        if fleet.has(Feature::Backups) {
+            fleet.effects.add(BACKUPS_REBUILT, backups::judge(fleet, self.bound)?);
         }
-        self.summary.add_run(self.plan, &lock(self.record), &nemesis, &observer.view());
-        result?;
-        drop((observer, replica));
-        fleet.kill_all();
-        fleet.check_logs()?;
-        compare_logs(&fleet.logs())
+        Ok(())
     }
 
     fn round(
@@ -145,28 +157,40 @@ impl<'a> Run<'a> {
         number: usize,
         events: &[Event],
         nemesis: &mut Nemesis,
-        replica: &Replica,
+        copies: &Copies,
     ) -> Result<()> {
+        let (roster, random) =
+            (nemesis.fleet.roster.clone(), |purpose| Random::new(self.plan.seed, purpose + number as u64));
         let crowd = self.start_clients(number, nemesis.fleet);
-        let random = Random::new(self.plan.seed, 500 + number as u64);
+        let session = Session::new(roster.clone(), random(400), Duration::from_secs(1), Arc::default());
+        let cache = cache::fill(session, self.plan.has(Feature::Maxmemory));
         let warden =
-            self.plan.shares_users().then(|| Warden::start(nemesis.fleet.roster.clone(), random, number));
+            self.plan.has(Feature::SharedConfig).then(|| warden::start(roster.clone(), random(500), number));
+        let intruder = logins::start(roster.clone());
         lock(self.record).start_listening();
         let played = nemesis.play(events, &|| crowd.is_over());
         let served = played.and_then(|()| self.serve(nemesis, &crowd));
         // What a client has met explains more than that the cluster does not serve.
-        let (met, deleted) = (crowd.stop(), warden.map(Warden::stop));
+        let (met, users) = (crowd.stop(), warden.map(Worker::stop));
         met?;
-        let deleted = deleted.transpose()?;
+        let users = users.transpose()?.unwrap_or_default();
         served?;
         nemesis.finish_errands()?;
+        nemesis.restore_all()?;
+        cache.stop();
         self.audit(nemesis.fleet)?;
-        self.converge(nemesis, replica)?;
-        if let Some(deleted) = deleted {
-            deleted.judge(nemesis.fleet)?;
-            self.summary.add_deleted_users(deleted.connections());
+        nemesis.converge()?;
+
+        let (fleet, bound) = (&*nemesis.fleet, self.bound);
+        fleet.effects.add(REVOKED_LOGINS, intruder.stop().judge(bound)?);
+        users.judge(fleet, bound)?;
+        fleet.effects.add(DELETED_USERS, users.tried);
+        lock(&nemesis.notes.settings).judge(fleet, bound)?;
+        fleet.effects.add(OVERDUE, silence::judge(&roster, bound)?);
+        if let Some(replica) = &copies.replica {
+            fleet.effects.add(READ_ON_REPLICA, replica.judge(fleet, bound)?);
         }
-        self.summary.add_replica_reads(replica.judge(nemesis.fleet)?);
+        copies.reader.judge(fleet, bound)?;
         lock(self.record).judge()
     }
 
@@ -212,17 +236,9 @@ impl<'a> Run<'a> {
 
     /// All faults are over: the cluster must answer again.
     fn serve(&self, nemesis: &mut Nemesis, crowd: &Crowd) -> Result<()> {
-        nemesis.heal();
+        nemesis.heal()?;
         let goal = lock(self.record).answers() + SERVED;
-        let deadline = Instant::now() + self.bound;
-        while lock(self.record).answers() < goal && !crowd.is_over() {
-            nemesis.tick()?;
-            if Instant::now() > deadline {
-                return Err(not_alive("service", self.bound, nemesis.fleet));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Ok(())
+        nemesis.await_service(&|| lock(self.record).answers() >= goal || crowd.is_over())
     }
 
     /// Writes once, then reads everything: what was acknowledged must be there.
@@ -232,7 +248,7 @@ impl<'a> Run<'a> {
         let fresh = lock(&self.workload).fresh_bundle();
         while !reader.write_all(fresh)? {
             if Instant::now() > deadline {
-                return Err(not_alive("answer to a last write", self.bound, fleet));
+                return Err(fleet.not_alive("answer to a last write", self.bound));
             }
         }
         for bundle in 0..lock(&self.workload).bundles() {
@@ -245,49 +261,10 @@ impl<'a> Run<'a> {
                     break;
                 }
                 if Instant::now() > deadline {
-                    return Err(not_alive("answer to a last read", self.bound, fleet));
+                    return Err(fleet.not_alive("answer to a last read", self.bound));
                 }
             }
         }
         Ok(())
     }
-
-    fn converge(&self, nemesis: &mut Nemesis, replica: &Replica) -> Result<()> {
-        let mut deadline = Instant::now() + self.bound;
-        while !nemesis.fleet.has_converged() || !replica.has_dataset_of(nemesis.fleet) {
-            nemesis.tick()?;
-            if Instant::now() > deadline {
-                return Err(not_alive(
-                    "agreement of all nodes and the external replica",
-                    self.bound,
-                    nemesis.fleet,
-                ));
-            }
-            nemesis.fleet.retire_removed();
-            if nemesis.join_again() {
-                deadline = Instant::now() + self.bound;
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        Ok(())
-    }
-}
-
-/// Every log is whole, and where two logs have entries in common, they are the same.
-fn compare_logs(logs: &[PathBuf]) -> Result<()> {
-    let run = |command: &str, directories: &[&PathBuf]| {
-        let paths = directories.iter().map(|path| path.to_str().expect("paths of a test are UTF-8"));
-        let arguments: Vec<&str> = std::iter::once(command).chain(paths).collect();
-        let output = damage::raftlog_tool(&arguments);
-        if output.status.success() {
-            return Ok(());
-        }
-        let text = [output.stdout, output.stderr].concat();
-        Err(Violation::Logs {
-            command: arguments.join(" "),
-            output: String::from_utf8_lossy(&text).into_owned(),
-        })
-    };
-    logs.iter().try_for_each(|log| run("verify", &[log]))?;
-    logs[1..].iter().try_for_each(|log| run("diff", &[&logs[0], log]))
 }

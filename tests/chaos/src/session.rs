@@ -1,52 +1,14 @@
 //! One connection of a client: it follows redirections, and knows of each request what became of it.
 
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use redisraft_sim::random::Random;
 
-use crate::tls::Tls;
-use cluster::{free_port, Connection, Value};
-
-/// The ports of all servers, which grow when a node joins.
-#[derive(Clone, Default)]
-pub struct Roster {
-    /// The plain port of each server, and the one that it announces to clients.
-    ports: Arc<Mutex<Vec<[u16; 2]>>>,
-    pub tls: Option<Tls>,
-}
-
-impl Roster {
-    pub fn new(tls: Option<Tls>) -> Roster {
-        Roster { tls, ..Roster::default() }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<[u16; 2]>> {
-        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Adds the server with this plain port, and returns the port that it must announce.
-    pub fn add(&self, port: u16) -> u16 {
-        let announced = if self.tls.is_some() { free_port() } else { port };
-        self.lock().push([port, announced]);
-        announced
-    }
-
-    /// The plain ports, on which the run itself asks and commands.
-    pub fn ports(&self) -> Vec<u16> {
-        self.lock().iter().map(|[port, _]| *port).collect()
-    }
-
-    /// The announced port of the server that has `port`.
-    pub fn announced(&self, port: u16) -> u16 {
-        self.lock().iter().find(|ports| ports.contains(&port)).map_or(port, |[_, announced]| *announced)
-    }
-
-    fn open(&self, port: u16) -> std::io::Result<Connection> {
-        self.tls.as_ref().map_or_else(|| Connection::open(port), |tls| tls.open(self.announced(port)))
-    }
-}
+use crate::roster::Roster;
+use cluster::{encode, Connection, Value};
 
 /// What became of a request.
 #[derive(Debug)]
@@ -61,7 +23,8 @@ pub enum Outcome {
 pub struct Session {
     roster: Roster,
     pub random: Random,
-    connection: Option<Connection>,
+    /// With the port of its server.
+    connection: Option<(u16, Connection)>,
     /// Where to connect next.
     next: Option<u16>,
     reply_timeout: Duration,
@@ -71,7 +34,11 @@ pub struct Session {
 }
 
 /// Longest pause before a refused request is sent again.
-const MAX_PAUSE_MS: u64 = 20;
+const MAX_PAUSE_MS: u64 = 60;
+/// How often [`Session::call`] sends a command that is refused.
+const ATTEMPTS: usize = 10;
+/// Of a thousand connections whose reply is overdue, so many stay open. The others are closed while they wait.
+const KEPT_OPEN_PER_MILLE: u64 = 700;
 
 impl Session {
     pub fn new(roster: Roster, random: Random, reply_timeout: Duration, stop: Arc<AtomicBool>) -> Session {
@@ -99,37 +66,50 @@ impl Session {
         (self.connection, self.next) = (None, Some(port));
     }
 
-    pub fn disconnect(&mut self) {
-        self.connection = None;
-    }
-
     /// Sends `request` once and waits for `count` replies.
     pub fn send(&mut self, request: &[u8], count: usize) -> Outcome {
-        let Some(connection) = self.connected() else { return Outcome::NotSent };
-        let replies = connection
-            .send_raw(request)
-            .and_then(|()| (0..count).map(|_| connection.receive()).collect::<std::io::Result<Vec<_>>>());
-        match replies {
-            Ok(replies) => Outcome::Replies(replies),
-            Err(_) => {
-                self.wander();
-                Outcome::Unknown
-            }
+        let Some((port, mut connection)) = self.connection.take().or_else(|| self.connect()) else {
+            return Outcome::NotSent;
+        };
+        if connection.send_raw(request).is_err() {
+            return Outcome::Unknown;
         }
-    }
-
-    fn connected(&mut self) -> Option<&mut Connection> {
-        if self.connection.is_none() {
-            let port = self.next.take().unwrap_or_else(|| *self.random.pick(&self.roster.ports()));
-            self.connection = self.roster.open(port).ok();
-            if let Some(connection) = &mut self.connection {
-                connection.set_timeout(self.reply_timeout).ok()?;
-                if self.readonly && connection.call(&["READONLY"]).is_err() {
-                    self.connection = None;
+        let mut replies = Vec::new();
+        while replies.len() < count {
+            match connection.receive() {
+                Ok(reply) => replies.push(reply),
+                Err(error) => {
+                    if error.kind() == ErrorKind::TimedOut && self.random.chance(KEPT_OPEN_PER_MILLE) {
+                        self.roster.overdue.add(port, connection, request, count - replies.len());
+                    }
+                    return Outcome::Unknown;
                 }
             }
         }
-        self.connection.as_mut()
+        self.connection = Some((port, connection));
+        Outcome::Replies(replies)
+    }
+
+    /// Sends one command, and follows refusals for a while. Returns `None` if its outcome is unknown, or nobody took it.
+    pub fn call(&mut self, command: &[&str]) -> Option<Value> {
+        for _ in 0..ATTEMPTS {
+            match self.send(&encode(command), 1) {
+                Outcome::Unknown => break,
+                Outcome::NotSent => self.redirect(""),
+                Outcome::Replies(replies) if is_refusal(&replies[0]) => self.redirect(&replies[0].text()),
+                Outcome::Replies(mut replies) => return replies.pop(),
+            }
+        }
+        None
+    }
+
+    fn connect(&mut self) -> Option<(u16, Connection)> {
+        let port = self.next.take().unwrap_or_else(|| *self.random.pick(&self.roster.ports()));
+        let mut connection = self.roster.connect_client(port, self.reply_timeout)?;
+        if self.readonly {
+            connection.call(&["READONLY"]).ok()?;
+        }
+        Some((port, connection))
     }
 
     /// After a refusal: goes where it points, or waits a little and tries any server.
@@ -145,7 +125,7 @@ impl Session {
 
 /// Errors that say: certainly not executed, not here or not now.
 pub fn is_refusal(reply: &Value) -> bool {
-    const REFUSALS: [&str; 8] = [
+    const REFUSALS: [&str; 9] = [
         "MOVED ",
         "CLUSTERDOWN",
         "LOADING",
@@ -153,22 +133,8 @@ pub fn is_refusal(reply: &Value) -> bool {
         "NOCLUSTER",
         "BUSY ",
         "EXECABORT",
+        "NOAUTH", // the cluster has just got its first password
         "MISCONF No majority",
     ];
     REFUSALS.iter().any(|prefix| reply.is_error(prefix))
-}
-
-/// Asks the server at `port` once, and waits for its reply for so long.
-pub fn ask(port: u16, line: &str, patience: Duration) -> Option<Value> {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    ask_words(port, &words, patience)
-}
-
-/// [`ask`] with arguments that may hold blanks.
-pub fn ask_words(port: u16, words: &[&str], patience: Duration) -> Option<Value> {
-    let deadline = Instant::now() + patience;
-    let mut connection = Connection::open(port).ok()?;
-    let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-    connection.set_timeout(left).ok()?;
-    connection.call(words).ok()
 }

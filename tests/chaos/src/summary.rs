@@ -4,15 +4,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::nemesis::{Counts, Nemesis, PAUSES};
-use crate::observer::View;
-use crate::plan::{Plan, KINDS};
+use crate::effects::{self, Counts, PAUSES};
+use crate::features::{self, Feature, Features};
+use crate::fleet::{former_module, has_io_threads};
+use crate::judges::observer::View;
+use crate::nemesis::Nemesis;
+use crate::plan::{Plan, KINDS, OTHER_RELEASE};
 use crate::record::Record;
 use crate::violation::{Result, Violation};
 
 #[derive(Default)]
 pub struct Summary {
     pub seeds: Vec<u64>,
+    /// The features of each of them.
+    features: Vec<Features>,
     /// The servers take `CLIENT PAUSE`, which Redis 7.0 refuses.
     pub can_pause: bool,
     answered: Counts,
@@ -50,54 +55,61 @@ const OPERATIONS: [&str; 12] = [
     "read members",
 ];
 
-const READ_ON_REPLICA: &str = "elements read on an external replica";
-
-/// What must have come of the faults of a long run.
-const EFFECTS: [&str; 24] = [
-    READ_ON_REPLICA,
-    "connections torn at a byte",
-    "connections cut",
-    "messages held back",
-    "messages that were late",
-    "syncs that failed",
-    "syncs that were slow",
-    "syncs that hung",
-    "writes that failed",
-    "writes without space",
-    "writes that were torn",
-    "times that were shifted",
-    "times of elections that were shifted",
-    "transfers that were made",
-    "compactions that were made",
-    "nodes that joined at once",
-    "nodes that were taken out",
-    "sleeps to their end",
-    "scripts to their end",
-    "slow scripts that have written",
-    "reloads that were made",
-    "rotations of the secret",
-    DELETED_USERS,
-    "commands that followers forwarded",
+/// What must have come of a long run, each with the kind of fault or the feature that brings it about.
+const EFFECTS: [(&str, &str); 38] = [
+    ("connections torn at a byte", "tear"),
+    ("connections cut", "partition"),
+    ("messages held back", "partition"),
+    ("messages that were late", "delay"),
+    ("syncs that failed", "failing disk"),
+    ("syncs that were slow", "slow disk"),
+    ("syncs that hung", "hanging disk"),
+    ("writes that failed", "failing disk"),
+    ("writes without space", "full disk"),
+    ("writes that were torn", "failing disk"),
+    ("times that were shifted", "clock jump"),
+    ("times of elections that were shifted", "clock drift"),
+    ("transfers that were made", "transfer"),
+    ("compactions that were made", "compaction"),
+    ("nodes that were taken out", "removal"),
+    ("sleeps to their end", "sleep"),
+    ("scripts to their end", "script"),
+    ("slow scripts that have written", "writing script"),
+    ("reloads that were made", "reload"),
+    ("rotations of the secret", "rotation"),
+    (PAUSES, "client pause"),
+    (effects::OVERDUE, "pause"),
+    (effects::REPLACED, "wiped disk"),
+    (effects::FLIPPED_IN_LOG, "damaged log"),
+    (effects::FLIPPED_IN_SNAPSHOT, "damaged snapshot"),
+    (effects::RESTORES, "restore"),
+    (effects::WHOLE_RESTORES, "whole restore"),
+    (effects::PASSWORDS, "password"),
+    (effects::REVOKED_LOGINS, "password"),
+    (effects::SETTINGS, "setting"),
+    (effects::CHANGES_MIRRORED, "kill"),
+    (effects::CHANGES_REREAD, "kill"),
+    (effects::JOINED_BY_SEEDS, "Seeds"),
+    (effects::BACKUPS_REBUILT, "Backups"),
+    (effects::DELETED_USERS, "SharedConfig"),
+    (effects::READ_ON_REPLICA, "ReplicationPort"),
+    (effects::EVICTED, "Maxmemory"),
+    (effects::FORWARDED, "Forwarding"),
 ];
 
-const DELETED_USERS: &str = "connections of deleted users that were tried";
-
 impl Summary {
-    pub fn add_deleted_users(&mut self, connections: u64) {
-        *self.effects.entry(DELETED_USERS).or_default() += connections;
-    }
-
-    pub fn add_replica_reads(&mut self, count: u64) {
-        *self.effects.entry(READ_ON_REPLICA).or_default() += count;
+    pub fn add_plan(&mut self, plan: &Plan) {
+        self.seeds.push(plan.seed);
+        self.features.push(plan.features.clone());
     }
 
     pub fn add_run(&mut self, plan: &Plan, record: &Record, nemesis: &Nemesis, view: &View) {
-        self.seeds.push(plan.seed);
         add(&mut self.answered, &record.answered);
         add(&mut self.unknown, &record.unknown);
         add(&mut self.refused, &record.refused);
         add(&mut self.done, &nemesis.done);
-        add(&mut self.effects, &nemesis.effects());
+        add(&mut self.effects, &nemesis.fleet.effects.counts());
+        add(&mut self.effects, &view.sums);
         for event in plan.rounds.iter().flatten() {
             *self.planned.entry(event.fault.kind()).or_default() += 1;
         }
@@ -124,7 +136,6 @@ impl Summary {
                 *self.effects.entry(name).or_default() += count;
             }
         }
-        *self.effects.entry("commands that followers forwarded").or_default() += view.commands_forwarded;
         self.leader_changes += view.leader_changes();
         if record.longest_silence > self.longest_silence {
             (self.longest_silence, self.longest_silence_seed) = (record.longest_silence, plan.seed);
@@ -136,26 +147,65 @@ impl Summary {
         self.answered.values().sum()
     }
 
+    /// How often this has come of the faults.
+    pub fn effect(&self, name: &str) -> u64 {
+        self.effects.get(name).copied().unwrap_or(0)
+    }
+
+    fn seeds_with(&self, features: &[Feature]) -> usize {
+        self.features.iter().filter(|on| features.iter().all(|feature| on.contains(feature))).count()
+    }
+
+    /// What a long run must have had and has not, each with the kind of fault or the feature that brings it about.
+    fn missing(&self) -> Vec<(String, String)> {
+        let kinds = KINDS.into_iter().filter(|kind| !self.done.contains_key(kind));
+        let kinds = kinds.filter(|kind| *kind != OTHER_RELEASE || !has_io_threads()).map(|kind| (kind, kind));
+        let effects = EFFECTS
+            .into_iter()
+            .filter(|(name, _)| self.effect(name) == 0 && (*name != PAUSES || self.can_pause));
+        let operations =
+            OPERATIONS.into_iter().filter(|it| !self.answered.contains_key(it)).map(|it| (it, "kill"));
+        let features = features::all().filter(|it| self.seeds_with(&[*it]) == 0).map(|it| format!("{it:?}"));
+        let named =
+            kinds.chain(effects).chain(operations).map(|(name, cause)| (name.to_owned(), cause.to_owned()));
+        named.chain(features.map(|name| (name.clone(), name))).collect()
+    }
+
+    /// Whether nothing is missing that can be had, or this plan may bring about some of it.
+    pub fn is_helped_by(&self, plan: &Plan) -> bool {
+        let mut causes: Vec<String> = self.missing().into_iter().map(|(_, cause)| cause).collect();
+        causes.retain(|cause| cause != OTHER_RELEASE || former_module().is_some());
+        let kinds = plan.kinds().into_iter().map(str::to_owned);
+        causes.is_empty()
+            || kinds.chain(plan.features.iter().map(|it| format!("{it:?}"))).any(|it| causes.contains(&it))
+    }
+
+    /// All in one line.
+    pub fn counts(&self, failures: usize) -> String {
+        format!(
+            "{} seeds, {failures} failed, {} faults of {} of {} kinds, {} changes of leader, {} operations answered",
+            self.seeds.len(),
+            self.done.values().sum::<u64>(),
+            self.done.len(),
+            KINDS.len(),
+            self.leader_changes,
+            self.answers()
+        )
+    }
+
     /// Says whether what was planned has happened. A `long` run must have had everything.
     ///
     /// # Errors
     /// Naming what has not.
     pub fn prove(&self, long: bool) -> Result<()> {
-        let missing = |counts: &Counts, names: &mut dyn Iterator<Item = &'static str>| {
-            names.filter(|name| counts.get(name).copied().unwrap_or(0) == 0).collect::<Vec<_>>()
-        };
-        let mut never: Vec<&str> = match long {
-            true => missing(&self.done, &mut KINDS.into_iter()),
-            // A short run has each fault once or twice: a single one may have found nobody to be done to.
-            false => Vec::new(),
-        };
-        if long {
-            never.extend(missing(&self.answered, &mut OPERATIONS.into_iter()));
-            never.extend(missing(
-                &self.effects,
-                &mut EFFECTS.into_iter().chain(self.can_pause.then_some(PAUSES)),
-            ));
-        }
+        // A short run has each fault once or twice: a single one may have found nobody to be done to.
+        let never = self.missing().into_iter().filter(|_| long).map(|(name, _)| match name.as_str() {
+            OTHER_RELEASE if former_module().is_none() => {
+                format!("{name} (FORMER_MODULE must name its module)")
+            }
+            _ => name,
+        });
+        let never: Vec<String> = never.collect();
         let fewest = 100 * self.seeds.len() as u64;
         if self.answers() < fewest {
             return Err(Violation::Vacuous(format!("{} answers, fewer than {fewest}", self.answers())));
@@ -198,6 +248,12 @@ impl fmt::Display for Summary {
             self.longest_silence.as_secs_f64(),
             self.longest_silence_seed
         )?;
+        writeln!(formatter, "features, on in so many of {} seeds", self.seeds.len())?;
+        features::all().try_for_each(|it| writeln!(formatter, "{:>10}  {it:?}", self.seeds_with(&[it])))?;
+        let pairs = features::all()
+            .flat_map(|one| features::all().filter(move |it| one < *it).map(move |it| [one, it]));
+        let rarest = pairs.min_by_key(|pair| self.seeds_with(pair)).expect("there are features");
+        writeln!(formatter, "{:>10}  the rarest pair: {rarest:?}", self.seeds_with(&rarest))?;
         let seeds: Vec<String> = self.seeds.iter().map(u64::to_string).collect();
         write!(formatter, "seeds: {}", seeds.join(" "))
     }

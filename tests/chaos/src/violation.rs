@@ -6,10 +6,8 @@ pub enum Violation {
     /// The run itself could not be made.
     #[error("cannot run: {0}")]
     Setup(String),
-    #[error("node {node} ended by itself, and no fault explains it")]
-    Ended { node: usize },
-    #[error("node {node} does not start again: it was given {seconds} s without any fault")]
-    DoesNotStart { node: usize, seconds: u64 },
+    #[error("node {node} ended by itself, and no fault explains it:\n{last_lines}")]
+    Ended { node: usize, last_lines: String },
     #[error("the log of the server {node} reports a crash: {line}")]
     Crash { node: usize, line: String },
     #[error("two leaders in term {term}: nodes {first} and {second}")]
@@ -34,8 +32,26 @@ pub enum Violation {
     Uncommitted { seen: String, found: String },
     #[error("the deletion of {user} was answered, and {what}")]
     DeletedUser { user: String, what: String },
+    #[error("the login of {login} was revoked before it was made, and {what}")]
+    RevokedLogin { login: String, what: String },
+    #[error("node {node} does not have the users or settings that the answered changes leave: {what}")]
+    Unshared { node: usize, what: String },
+    #[error("RAFT.CHANGES: {0}")]
+    Changes(String),
+    #[error(
+        "port {port} has neither answered nor closed a connection, {seconds} s after all faults: {request}"
+    )]
+    Silent { port: u16, request: String, seconds: u64 },
+    #[error("a restore was answered with {reply:?}, and its keys then had {found}")]
+    Restore { reply: String, found: String },
+    #[error("the backups of node {node}: {what}")]
+    Backups { node: usize, what: String },
     #[error("the run proves nothing: {0}")]
     Vacuous(String),
 }
 
 pub type Result<T> = std::result::Result<T, Violation>;
+
+pub fn setup_failed(what: &str) -> impl Fn(std::io::Error) -> Violation + '_ {
+    move |error| Violation::Setup(format!("{what}: {error}"))
+}

@@ -1,32 +1,108 @@
-//! A short run on real servers, with the same plans each time; `scripts/chaos.sh` draws new ones.
+//! Short runs on real servers, with the same plans each time; `scripts/chaos.sh` draws new ones.
 #![cfg(feature = "redis")]
 
-use std::path::Path;
-use std::time::Duration;
+mod controls;
 
-use redisraft_chaos::plan::{Plan, Scale};
+use std::path::Path;
+
+use cluster::{require, seconds, serial};
+use redisraft_chaos::effects;
+use redisraft_chaos::features::{self, Feature};
+use redisraft_chaos::fleet::former_module;
+use redisraft_chaos::plan::{Event, Fault, Plan, Scale, Scope, Stored, Target};
 use redisraft_chaos::round;
 use redisraft_chaos::summary::Summary;
 
-/// Plans with many kinds of faults, their number of nodes, and whether they talk TLS.
-const SEEDS: [(u64, usize, bool); 3] = [(2620, 3, false), (105, 5, false), (105, 3, true)];
 /// On a machine that is busy with other things, servers may take long to find back to each other.
-const BOUND: Duration = Duration::from_secs(120);
+const BOUND_SECONDS: u64 = 120;
+const FOLLOWER: Target = Target::Follower(0);
+
+/// A plan with the shipped features and these others. Each fault has the time of its beginning and its length in ms.
+fn written(seed: u64, nodes: usize, others: &[Feature], rounds: &[&[(u64, u64, Fault)]]) -> Plan {
+    let event = |&(at_ms, lasts_ms, fault): &(u64, u64, Fault)| Event { at_ms, lasts_ms, fault };
+    Plan {
+        seed,
+        nodes,
+        clients: 6,
+        think_us: 30_000,
+        expiring_per_mille: 100,
+        features: features::SHIPPED.iter().chain(others).copied().collect(),
+        tuning: vec![("raft.log-segment-size", 64 << 10), ("raft.election-timeout", 1000)],
+        backup_interval: "1d",
+        waits_for_faults: true,
+        rounds: rounds.iter().map(|events| events.iter().map(event).collect()).collect(),
+    }
+}
+
+/// Plays a plan, which must pass all judges and have these effects.
+fn play(plan: &Plan, effects: &[&str]) {
+    let _serial = serial(seconds(2 * BOUND_SECONDS));
+    println!("{plan}");
+    let (mut summary, directory) = (Summary::default(), Path::new(env!("CARGO_TARGET_TMPDIR")));
+    let result = round::run(plan, directory, seconds(BOUND_SECONDS), &mut summary);
+    println!("{summary}");
+    result.unwrap_or_else(|failure| panic!("{failure}"));
+    summary.prove(false).expect("the run proves something");
+    for effect in effects.iter().chain(&[effects::BACKUPS_REBUILT]) {
+        assert!(summary.effect(effect) > 0, "never happened: {effect}");
+    }
+}
+
+/// The leader stands still while the wiped node starts, so that node has the users of its files for a while.
+#[test]
+fn shipped_cluster_survives_a_new_password_and_a_wiped_disk() {
+    let rounds: [&[_]; 2] = [
+        &[
+            (0, 0, Fault::ChangePassword),
+            (0, 0, Fault::Rotate(FOLLOWER)),
+            (500, 500, Fault::Kill(Target::Leader)),
+        ],
+        &[(0, 100, Fault::Wipe(FOLLOWER)), (0, 2_000, Fault::Pause(Target::Leader))],
+    ];
+    play(&written(1, 3, &[], &rounds), &[effects::PASSWORDS, effects::REPLACED]);
+}
 
 #[test]
-#[ignore = "half a minute of faults: scripts/test.sh runs it by itself"]
-fn real_servers_keep_their_word_under_faults() {
-    let mut summary = Summary::default();
-    for (seed, nodes, tls) in SEEDS {
-        let scale =
-            Scale { nodes: Some(nodes), rounds: 1, round_ms: if tls { 6_000 } else { 12_000 }, clients: 6 };
-        let plan = Plan { tls, ..Plan::draw(seed, &scale) };
-        println!("{plan}");
-        let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        if let Err(failure) = round::run(&plan, directory, BOUND, &mut summary) {
-            panic!("{summary}\n{failure}");
-        }
-    }
-    println!("{summary}");
-    summary.prove(false).expect("the run proves something");
+#[ignore = "many seconds of faults: scripts/test.sh runs it by itself"]
+fn evicting_cluster_survives_restores_damage_and_the_former_release() {
+    require!(former_module().is_some(), "the module of the last release in FORMER_MODULE");
+    let rounds: [&[_]; 2] = [
+        &[
+            (0, 1_000, Fault::SwitchRelease(Target::Leader)),
+            (1_000, 0, Fault::ChangeSetting),
+            (2_000, 0, Fault::Restore(Scope::Pattern)),
+            (3_000, 500, Fault::Flip(Target::Leader, Stored::Records)),
+        ],
+        &[
+            (0, 1_500, Fault::Flip(FOLLOWER, Stored::Snapshot)),
+            (0, 0, Fault::Restore(Scope::All("TRANSACTION"))),
+        ],
+    ];
+    let plan = written(2, 3, &[Feature::Maxmemory, Feature::Forwarding], &rounds);
+    let effects = [
+        effects::SETTINGS,
+        effects::RESTORES,
+        effects::WHOLE_RESTORES,
+        effects::FLIPPED_IN_LOG,
+        effects::FLIPPED_IN_SNAPSHOT,
+    ];
+    play(&plan, &effects);
+}
+
+/// The faults of a seed, on the shipped features and these others.
+fn drawn(seed: u64, nodes: usize, round_ms: u64, others: &[Feature]) -> Plan {
+    let plan = Plan::draw(seed, &Scale { nodes: Some(nodes), rounds: 1, round_ms, clients: 6 });
+    Plan { features: features::SHIPPED.iter().chain(others).copied().collect(), ..plan }
+}
+
+#[test]
+#[ignore = "many seconds of faults: scripts/test.sh runs it by itself"]
+fn five_nodes_with_a_witness_survive_drawn_faults() {
+    play(&drawn(105, 5, 12_000, &[Feature::Witness, Feature::Forwarding, Feature::SharedBackupDir]), &[]);
+}
+
+#[test]
+#[ignore = "many seconds of faults: scripts/test.sh runs it by itself"]
+fn three_nodes_with_tls_and_leases_survive_drawn_faults() {
+    play(&drawn(2620, 3, 10_000, &[Feature::Tls, Feature::Leases]), &[]);
 }

@@ -1,19 +1,27 @@
 //! Does to the servers what the plan says, and takes it back when its time is over.
 
-use std::collections::BTreeMap;
+pub mod damage;
+mod operator;
+
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use redisraft_sim::random::Random;
+
 use crate::client::Client;
-use crate::fleet::Fleet;
-use crate::observer::Observer;
-use crate::plan::{DiskFault, Ending, Event, Fault, Manner, Moment, Paused, Shape, Target};
-use crate::session::{ask, ask_words};
+use crate::effects::{Counts, FLIPPED_IN_LOG, FLIPPED_IN_SNAPSHOT, OVERDUE, PAUSES};
+use crate::features::Feature;
+use crate::fleet::{former_module, has_io_threads, Fleet};
+use crate::judges::observer::Observer;
+use crate::judges::silence;
+use crate::plan::{DiskFault, Ending, Event, Fault, Manner, Moment, Paused, Scope, Shape, Stored, Target};
 use crate::shim::{Sync, Write};
-use crate::violation::{Result, Violation};
+use crate::threads::{lock, within};
+use crate::violation::Result;
 use cluster::Value;
+use operator::{Notes, Operator};
 
 const TICK: Duration = Duration::from_millis(20);
 /// How long a flapping link stays as it is.
@@ -25,9 +33,6 @@ const TORN_ONE_OF: u64 = 40;
 /// With fewer nodes none is taken out.
 const SMALLEST_CLUSTER: usize = 2;
 
-/// The effect of `CLIENT PAUSE`.
-pub const PAUSES: &str = "pauses of clients";
-
 /// Pairs of ids: what the first says to the second.
 type Pairs = Vec<(u64, u64)>;
 
@@ -36,6 +41,7 @@ enum Undo {
     Nothing,
     Start(usize),
     StartAll(Vec<usize>),
+    Restart(usize),
     Resume(usize),
     Heal(Pairs),
     Flap { pairs: Pairs, fault: cluster::Fault, next: Instant, cut: bool },
@@ -48,9 +54,6 @@ struct Active {
     undo: Undo,
 }
 
-/// Counts of what was done, and of what came of it.
-pub type Counts = BTreeMap<&'static str, u64>;
-
 /// Makes a client whose operations are part of the history.
 pub type NewClient = Box<dyn FnMut() -> Client>;
 
@@ -60,33 +63,41 @@ pub struct Nemesis<'a> {
     active: Vec<Active>,
     /// Faults by kind, when they could be done.
     pub done: Counts,
-    /// Administrators' commands that were answered as they should be.
-    effects: Arc<Mutex<Counts>>,
-    errands: Vec<JoinHandle<()>>,
+    pub notes: Arc<Notes>,
+    random: Random,
+    /// How long the cluster may take for anything after the faults.
+    bound: Duration,
+    /// Administrators' commands, and the clients of slow scripts that write.
+    errands: Vec<JoinHandle<Result<()>>>,
     new_client: NewClient,
-    /// The clients of slow scripts that write.
-    writers: Vec<JoinHandle<Result<()>>>,
+    /// A restore of all keys that waits for the end of the round.
+    whole_restore: Option<Scope>,
     /// Nodes that a leader said it has taken out, since the last look.
     removed: Arc<Mutex<Vec<usize>>>,
 }
 
 impl<'a> Nemesis<'a> {
-    pub fn new(fleet: &'a mut Fleet, observer: &'a Observer, new_client: NewClient) -> Nemesis<'a> {
+    pub fn new(
+        fleet: &'a mut Fleet,
+        observer: &'a Observer,
+        new_client: NewClient,
+        bound: Duration,
+    ) -> Nemesis<'a> {
+        let notes = Arc::<Notes>::default();
+        *lock(&notes.password) = fleet.roster.password();
         Nemesis {
+            random: Random::new(fleet.plan.seed, 6),
             fleet,
             observer,
             active: Vec::new(),
             done: Counts::new(),
-            effects: Arc::default(),
+            notes,
+            bound,
             errands: Vec::new(),
             new_client,
-            writers: Vec::new(),
+            whole_restore: None,
             removed: Arc::default(),
         }
-    }
-
-    pub fn effects(&self) -> Counts {
-        self.effects.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Plays one round, to the end of its last fault.
@@ -97,12 +108,18 @@ impl<'a> Nemesis<'a> {
         let started = Instant::now();
         let mut events = events.iter().peekable();
         while (events.peek().is_some() || !self.active.is_empty()) && !is_over() {
-            let due = |event: &&&Event| started.elapsed() >= Duration::from_millis(event.at_ms);
-            if let Some(event) = events.next_if(|event| due(&event)) {
+            if let Some(event) =
+                events.peek().filter(|it| started.elapsed() >= Duration::from_millis(it.at_ms))
+            {
                 if let Some(undo) = self.begin(&event.fault)? {
                     *self.done.entry(event.fault.kind()).or_default() += 1;
                     let until = Instant::now() + Duration::from_millis(event.lasts_ms);
                     self.active.push(Active { until, undo });
+                    events.next();
+                } else if !self.fleet.plan.waits_for_faults {
+                    events.next();
+                } else if started.elapsed() > self.bound {
+                    return Err(self.fleet.not_alive("occasion for a fault", self.bound));
                 }
             }
             self.tick()?;
@@ -120,7 +137,7 @@ impl<'a> Nemesis<'a> {
         for at in (0..self.active.len()).rev() {
             if self.active[at].until <= now {
                 let over = self.active.remove(at);
-                self.undo(over.undo);
+                self.undo(over.undo)?;
             } else if let Undo::Flap { pairs, fault, next, cut } = &mut self.active[at].undo {
                 if *next <= now {
                     (*cut, *next) = (!*cut, now + FLAP);
@@ -140,7 +157,7 @@ impl<'a> Nemesis<'a> {
 
     /// For every node that was taken out a new one comes.
     fn replace_removed(&mut self) -> Result<()> {
-        let removed = std::mem::take(&mut *self.removed.lock().unwrap_or_else(PoisonError::into_inner));
+        let removed = std::mem::take(&mut *lock(&self.removed));
         for node in removed {
             self.fleet.nodes[node].leaving = true;
             let new = self.fleet.spawn()?;
@@ -150,9 +167,12 @@ impl<'a> Nemesis<'a> {
     }
 
     /// Takes back all faults; every server is started.
-    pub fn heal(&mut self) {
+    ///
+    /// # Errors
+    /// When one cannot be.
+    pub fn heal(&mut self) -> Result<()> {
         for over in std::mem::take(&mut self.active) {
-            self.undo(over.undo);
+            self.undo(over.undo)?;
         }
         self.fleet.proxy.heal_all();
         for number in 0..self.fleet.nodes.len() {
@@ -160,24 +180,78 @@ impl<'a> Nemesis<'a> {
                 self.fleet.retire(number);
             }
             self.fleet.mend(number);
-            self.fleet.nodes[number].start_if_free();
         }
+        self.fleet.tend()
+    }
+
+    /// Looks after the servers until the clients are served.
+    ///
+    /// # Errors
+    /// When they are not within the bound.
+    pub fn await_service(&mut self, is_served: &dyn Fn() -> bool) -> Result<()> {
+        let deadline = Instant::now() + self.bound;
+        while !is_served() {
+            self.tick()?;
+            if Instant::now() > deadline {
+                return Err(self.fleet.not_alive("service", self.bound));
+            }
+            std::thread::sleep(TICK);
+        }
+        Ok(())
     }
 
     /// Waits for the administrators' commands and the slow scripts that are under way.
     ///
     /// # Errors
-    /// When the reply to a script cannot be explained.
+    /// When one of them has met what may not be, or is not done within the bound.
     pub fn finish_errands(&mut self) -> Result<()> {
-        for errand in std::mem::take(&mut self.errands) {
-            errand.join().expect("a thread that sends one command does not fail");
+        let deadline = Instant::now() + self.bound;
+        while let Some(errand) = self.errands.pop() {
+            while !errand.is_finished() {
+                self.tick()?;
+                if Instant::now() > deadline {
+                    return Err(self
+                        .fleet
+                        .not_alive("end of a restore, or of another task of the operator", self.bound));
+                }
+                std::thread::sleep(TICK);
+            }
+            errand.join().expect("an errand has panicked")?;
         }
-        let writers = std::mem::take(&mut self.writers).into_iter();
-        writers
-            .map(|writer| writer.join().expect("a client failed"))
-            .collect::<Vec<_>>()
-            .into_iter()
-            .collect()
+        Ok(())
+    }
+
+    /// Makes the restore of all keys, if the round had one. The clients of the history must have stopped.
+    ///
+    /// # Errors
+    /// As [`finish_errands`](Self::finish_errands).
+    pub fn restore_all(&mut self) -> Result<()> {
+        if let Some(scope) = self.whole_restore.take() {
+            // Every overdue write has had its effect by then, or will have none.
+            self.fleet.effects.add(OVERDUE, silence::judge(&self.fleet.roster, self.bound)?);
+            self.operate(move |operator| operator.restore(scope));
+        }
+        self.finish_errands()
+    }
+
+    /// Waits until all nodes are sound members with one dataset.
+    ///
+    /// # Errors
+    /// When they are not within the bound.
+    pub fn converge(&mut self) -> Result<()> {
+        let mut deadline = Instant::now() + self.bound;
+        while !self.fleet.has_converged() {
+            self.tick()?;
+            if Instant::now() > deadline {
+                return Err(self.fleet.not_alive("agreement of all nodes", self.bound));
+            }
+            if self.fleet.help_outsiders() {
+                deadline = Instant::now() + self.bound;
+            }
+            std::thread::sleep(5 * TICK);
+        }
+        self.fleet.note_convergence();
+        Ok(())
     }
 
     /// Nodes that are or may become members, the one that leads, or has led last, first.
@@ -207,15 +281,27 @@ impl<'a> Nemesis<'a> {
 
     /// Sends an administrator's command without waiting for what comes of it. A reply that begins as it should is counted.
     fn errand(&mut self, node: usize, command: &[&str], expected: &'static str, effect: &'static str) {
-        let port = self.fleet.port(node);
+        let (port, roster, effects) =
+            (self.fleet.port(node), self.fleet.roster.clone(), self.fleet.effects.clone());
         let words: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
-        let effects = Arc::clone(&self.effects);
         self.errands.push(std::thread::spawn(move || {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            if ask_words(port, &words, REPLY).is_some_and(|reply| reply.text().starts_with(expected)) {
-                *effects.lock().unwrap_or_else(PoisonError::into_inner).entry(effect).or_default() += 1;
-            }
+            let reply = roster.ask_words(port, &words, REPLY);
+            effects.add(effect, reply.is_some_and(|reply| reply.text().starts_with(expected)).into());
+            Ok(())
         }));
+    }
+
+    /// Begins a task of the operator, which goes on beside the later faults.
+    fn operate(&mut self, task: impl FnOnce(Operator) -> Result<()> + Send + 'static) -> Option<Undo> {
+        let operator = Operator {
+            roster: self.fleet.roster.clone(),
+            effects: self.fleet.effects.clone(),
+            notes: Arc::clone(&self.notes),
+            random: Random::new(self.random.draw(), 1),
+        };
+        self.errands.push(std::thread::spawn(move || task(operator)));
+        Some(Undo::Nothing)
     }
 
     /// `None`: nobody was there whom it could be done to.
@@ -250,7 +336,7 @@ impl<'a> Nemesis<'a> {
             Fault::CutLocal(target) => {
                 let node = self.resolve(target);
                 let server = &self.fleet.nodes[node].server;
-                let ask = |line: String| ask(server.port(), &line, Duration::from_millis(300));
+                let ask = |line: String| self.fleet.ask(node, &line, Duration::from_millis(300));
                 let kill = |whose| {
                     let mut filter = format!("TYPE {whose}");
                     // With I/O threads even a plain Redis 8.6 or 8.8 crashes if a replica is killed that has just connected.
@@ -280,7 +366,7 @@ impl<'a> Nemesis<'a> {
                 self.errand(node, &["RAFT.DEBUG", "COMPACT"], "OK", "compactions that were made");
                 Some(Undo::Nothing)
             }
-            Fault::Shutdown(target, ending) => self.shut_down(target, ending),
+            Fault::Shutdown(target, ending) => self.shut_down(self.resolve(target), ending),
             Fault::Sleep(target, sleep_ms) => {
                 let node = self.resolve(target);
                 let seconds = format!("{:.3}", sleep_ms as f64 / 1000.0);
@@ -321,14 +407,30 @@ impl<'a> Nemesis<'a> {
                 let node = self.resolve(target);
                 self.remove(node)
             }
+            Fault::Wipe(target) => self.wipe(target)?,
+            Fault::Flip(target, stored) => self.flip(target, stored),
+            Fault::Restore(scope @ Scope::All(_)) => {
+                self.whole_restore.replace(scope).is_none().then_some(Undo::Nothing)
+            }
+            Fault::Restore(scope) => self.operate(move |operator| operator.restore(scope)),
+            Fault::ChangePassword => self.operate(Operator::change_password),
+            Fault::ChangeSetting => {
+                let features = self.fleet.plan.features.clone();
+                self.operate(move |operator| operator.change_setting(&features))
+            }
+            Fault::SwitchRelease(target) => self.switch_release(target),
         })
     }
 
-    fn undo(&mut self, undo: Undo) {
+    fn undo(&mut self, undo: Undo) -> Result<()> {
         match undo {
             Undo::Nothing => {}
-            Undo::Start(node) => self.release(node),
-            Undo::StartAll(nodes) => nodes.into_iter().for_each(|node| self.release(node)),
+            Undo::Start(node) => self.release(node)?,
+            Undo::StartAll(nodes) => nodes.into_iter().try_for_each(|node| self.release(node))?,
+            Undo::Restart(node) => {
+                self.kill(node);
+                self.release(node)?;
+            }
             Undo::Resume(node) => {
                 let node = &mut self.fleet.nodes[node];
                 node.paused -= 1;
@@ -349,6 +451,69 @@ impl<'a> Nemesis<'a> {
             }
             Undo::Clock(node) => self.fleet.nodes[node].control.mend_clocks(),
         }
+        Ok(())
+    }
+
+    /// The node that is meant, if it is a sound member and only a minority of the voters would have lost data with it.
+    fn victim(&self, target: Target) -> Option<usize> {
+        let node = self.resolve(target);
+        (self.fleet.spare_disks > 0 && self.fleet.nodes[node].id.is_some()).then_some(node)
+    }
+
+    fn spend_disk(&mut self, node: usize, what: &str) {
+        self.fleet.spare_disks -= 1;
+        self.fleet.has_lost_data = true;
+        self.fleet.nodes[node].losses.push(what.to_owned());
+    }
+
+    fn wipe(&mut self, target: Target) -> Result<Option<Undo>> {
+        let Some(node) = self.victim(target) else { return Ok(None) };
+        self.spend_disk(node, "wiped");
+        self.kill(node);
+        self.fleet.wipe(node)?;
+        Ok(Some(Undo::Start(node)))
+    }
+
+    fn flip(&mut self, target: Target, stored: Stored) -> Option<Undo> {
+        let node = self.victim(target)?;
+        let log = self.fleet.log(node);
+        if matches!(stored, Stored::Records | Stored::Bookkeeping) {
+            self.fleet.nodes[node].server.kill();
+        }
+        let files = match stored {
+            Stored::Records | Stored::SealedRecords => {
+                damage::segments(&log, stored == Stored::SealedRecords)
+            }
+            Stored::Bookkeeping => damage::bookkeeping(&log),
+            Stored::Snapshot => {
+                if self.fleet.snapshot(node).is_none() {
+                    self.fleet.ask(node, "RAFT.DEBUG COMPACT", Duration::from_secs(1));
+                }
+                self.fleet.snapshot(node).and_then(|(_, dump)| damage::whole(dump)).into_iter().collect()
+            }
+        };
+        let flipped = damage::flip(&files, &mut self.random);
+        if let Some((path, offset)) = &flipped {
+            self.spend_disk(node, &format!("flipped {} at {offset}", path.display()));
+            let is_snapshot = stored == Stored::Snapshot;
+            self.fleet.effects.add(if is_snapshot { FLIPPED_IN_SNAPSHOT } else { FLIPPED_IN_LOG }, 1);
+            let name =
+                path.file_stem().filter(|_| is_snapshot).map(|name| name.to_string_lossy().into_owned());
+            self.fleet.nodes[node].damaged_snapshots.extend(name);
+        }
+        if matches!(stored, Stored::Records | Stored::Bookkeeping) {
+            self.kill(node);
+            return Some(Undo::Start(node));
+        }
+        flipped.map(|_| Undo::Restart(node))
+    }
+
+    fn switch_release(&mut self, target: Target) -> Option<Undo> {
+        let node = self.resolve(target);
+        former_module().filter(|_| !has_io_threads() && self.fleet.nodes[node].id.is_some())?;
+        let undo = self.shut_down(node, Ending::Signal)?;
+        self.fleet.nodes[node].starts_former_release ^= true;
+        Some(undo)
     }
 
     /// Another client queues a script before the slow one begins, and sends its `EXEC` in the middle of it.
@@ -358,20 +523,18 @@ impl<'a> Nemesis<'a> {
         slow.session.go_to(port);
         other.session.go_to(port);
         let (queued, await_queued) = channel::<()>();
-        self.writers.push(std::thread::spawn(move || {
+        self.errands.push(std::thread::spawn(move || {
             let meanwhile = || {
                 drop(queued);
                 std::thread::sleep(time / 2);
             };
             other.write_around(meanwhile).map(drop)
         }));
-        let effects = Arc::clone(&self.effects);
-        self.writers.push(std::thread::spawn(move || {
+        let effects = self.fleet.effects.clone();
+        self.errands.push(std::thread::spawn(move || {
             // The channel closes when the other client has queued its script, or has given up.
             await_queued.recv().unwrap_or_default();
-            let is_answered = slow.write_slowly(time, moment)?;
-            let mut effects = effects.lock().unwrap_or_else(PoisonError::into_inner);
-            *effects.entry("slow scripts that have written").or_default() += u64::from(is_answered);
+            effects.add("slow scripts that have written", slow.write_slowly(time, moment)?.into());
             Ok(())
         }));
     }
@@ -382,13 +545,13 @@ impl<'a> Nemesis<'a> {
     }
 
     /// One fault less keeps the process away. If it should have ended and has not, it is killed now.
-    fn release(&mut self, node: usize) {
-        let node = &mut self.fleet.nodes[node];
+    fn release(&mut self, number: usize) -> Result<()> {
+        let node = &mut self.fleet.nodes[number];
         node.down -= 1;
         if node.down == 0 {
             node.server.kill();
-            node.start_if_free();
         }
+        self.fleet.start_if_free(number)
     }
 
     fn pause(&mut self, target: Target) -> Option<Undo> {
@@ -401,8 +564,7 @@ impl<'a> Nemesis<'a> {
         Some(Undo::Resume(node))
     }
 
-    fn shut_down(&mut self, target: Target, ending: Ending) -> Option<Undo> {
-        let node = self.resolve(target);
+    fn shut_down(&mut self, node: usize, ending: Ending) -> Option<Undo> {
         if !self.is_running(node) {
             return None;
         }
@@ -420,39 +582,35 @@ impl<'a> Nemesis<'a> {
     fn remove(&mut self, node: usize) -> Option<Undo> {
         let (id, port) = (self.id(node)?, self.fleet.port(self.leader()));
         let staying = self.fleet.present().into_iter().filter(|node| !self.fleet.nodes[*node].leaving);
-        if self.fleet.nodes[node].leaving || staying.count() <= SMALLEST_CLUSTER {
+        if self.fleet.nodes[node].leaving || staying.count() <= SMALLEST_CLUSTER || self.fleet.has_lost_data {
             return None;
         }
         self.fleet.nodes[node].asked_to_go = true;
-        let (effects, removed) = (Arc::clone(&self.effects), Arc::clone(&self.removed));
-        self.errands.push(std::thread::spawn(move || {
-            let reply = ask(port, &format!("RAFT.NODE REMOVE {id}"), REPLY);
-            if reply.is_some_and(|reply| reply.is_ok()) {
-                removed.lock().unwrap_or_else(PoisonError::into_inner).push(node);
-                let mut effects = effects.lock().unwrap_or_else(PoisonError::into_inner);
-                *effects.entry("nodes that were taken out").or_default() += 1;
+        // Fewer voters may be left, of which fewer may lose their disks.
+        self.fleet.spare_disks = 0;
+        let removed = Arc::clone(&self.removed);
+        self.operate(move |Operator { roster, effects, .. }| {
+            if roster.ask(port, &format!("RAFT.NODE REMOVE {id}"), REPLY).is_some_and(|reply| reply.is_ok()) {
+                lock(&removed).push(node);
+                effects.add("nodes that were taken out", 1);
             }
-        }));
-        Some(Undo::Nothing)
+            Ok(())
+        })
     }
 
-    /// The new node asks to join as soon as it answers.
+    /// A new node without seeds is told to join as soon as it answers.
     fn join_when_ready(&mut self, node: usize) {
+        if self.fleet.has(Feature::Seeds) {
+            return;
+        }
         let (port, command) = (self.fleet.port(node), self.fleet.join_command(node));
-        let effects = Arc::clone(&self.effects);
-        self.errands.push(std::thread::spawn(move || {
-            let deadline = Instant::now() + REPLY;
-            while Instant::now() < deadline {
-                if ask(port, "PING", Duration::from_millis(500)).is_some() {
-                    let joined =
-                        ask(port, &command, REPLY).is_some_and(|reply| reply.text().starts_with("OK"));
-                    let mut effects = effects.lock().unwrap_or_else(PoisonError::into_inner);
-                    *effects.entry("nodes that joined at once").or_default() += u64::from(joined);
-                    return;
-                }
-                std::thread::sleep(TICK);
-            }
-        }));
+        self.operate(move |Operator { roster, effects, .. }| {
+            let connection = within(REPLY, || roster.connect(port, REPLY));
+            let reply = connection.and_then(|mut it| it.call(&command.split(' ').collect::<Vec<_>>()).ok());
+            effects
+                .add("nodes that joined at once", reply.is_some_and(|it| it.text().starts_with("OK")).into());
+            Ok(())
+        });
     }
 
     fn break_disk(&mut self, fault: &Fault) -> Undo {
@@ -476,7 +634,7 @@ impl<'a> Nemesis<'a> {
     fn shift_clock(&mut self, target: Target, offset_ms: i64, drift_ppm: i64) -> Undo {
         let node = self.resolve(target);
         // The one of elections goes back on no machine, and where leases rest on it, it does not jump either.
-        let jump_ms = if self.fleet.has_leases() { 0 } else { u32::try_from(offset_ms).unwrap_or(0) };
+        let jump_ms = if self.fleet.has(Feature::Leases) { 0 } else { u32::try_from(offset_ms).unwrap_or(0) };
         let control = &self.fleet.nodes[node].control;
         control.set_clock(offset_ms, drift_ppm);
         control.set_steady_clock(jump_ms, drift_ppm);
@@ -545,28 +703,4 @@ impl<'a> Nemesis<'a> {
             _ => self.apply(pairs, fault),
         }
     }
-
-    /// Nodes that are not part of the cluster yet ask again; whether one was taken in.
-    pub fn join_again(&mut self) -> bool {
-        let mut joined = false;
-        for node in self.fleet.present() {
-            let info = self.fleet.info(node);
-            let outside =
-                |info: &cluster::Info| info.get("raft_state").is_some_and(|state| state == "uninitialized");
-            if info.is_some_and(|info| outside(&info)) {
-                let said = self.fleet.join(node, Duration::from_secs(5));
-                if said.starts_with("OK") {
-                    let mut effects = self.effects.lock().unwrap_or_else(PoisonError::into_inner);
-                    *effects.entry("nodes that joined later").or_default() += 1;
-                    joined = true;
-                }
-            }
-        }
-        joined
-    }
-}
-
-/// What a run that is over says of a server that should be alive.
-pub fn not_alive(what: &'static str, bound: Duration, fleet: &Fleet) -> Violation {
-    Violation::NotAlive { what, seconds: bound.as_secs(), states: fleet.describe() }
 }

@@ -1,16 +1,16 @@
 //! Looks at all nodes all the time: who leads, and that no term has two leaders.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::session::{ask, Roster};
+use crate::effects::{Counts, EVICTED, FORWARDED};
+use crate::roster::Roster;
+use crate::threads::{lock, Worker};
 use crate::violation::Violation;
 use cluster::parse_info;
 
-const PERIOD: Duration = Duration::from_millis(50);
+const PERIOD: Duration = Duration::from_millis(120);
 /// A node that takes longer is passed over.
 const PATIENCE: Duration = Duration::from_millis(200);
 
@@ -23,10 +23,10 @@ pub struct View {
     pub ids: BTreeMap<usize, u64>,
     /// Who said last that it leads.
     pub leader: Option<usize>,
-    /// What each node's process has forwarded to a leader, when it was last asked.
-    forwarded: BTreeMap<usize, u64>,
-    /// Commands that were forwarded, by all.
-    pub commands_forwarded: u64,
+    /// The counters of each node's process, when it was last asked.
+    counters: BTreeMap<(usize, &'static str), u64>,
+    /// Their sums over all nodes and restarts.
+    pub sums: Counts,
     violation: Option<Violation>,
 }
 
@@ -44,10 +44,12 @@ impl View {
             return;
         }
         self.ids.insert(node, id);
-        let forwarded = number("raft_proxy_reqs").unwrap_or(0);
-        let before = self.forwarded.insert(node, forwarded).unwrap_or(0);
-        // A process that was started again counts anew.
-        self.commands_forwarded += forwarded.checked_sub(before).unwrap_or(forwarded);
+        for (field, effect) in [("raft_proxy_reqs", FORWARDED), ("evicted_keys", EVICTED)] {
+            let count = number(field).unwrap_or(0);
+            let before = self.counters.insert((node, effect), count).unwrap_or(0);
+            // A process that was started again counts anew.
+            *self.sums.entry(effect).or_default() += count.checked_sub(before).unwrap_or(count);
+        }
         if info.get("raft_role").is_none_or(|role| role != "leader") {
             return;
         }
@@ -64,47 +66,34 @@ impl View {
 /// A thread that looks, until it is dropped.
 pub struct Observer {
     view: Arc<Mutex<View>>,
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    _worker: Worker<()>,
 }
 
 impl Observer {
     pub fn start(roster: Roster) -> Observer {
-        let (view, stop) = (Arc::<Mutex<View>>::default(), Arc::<AtomicBool>::default());
-        let thread = {
-            let (view, stop) = (Arc::clone(&view), Arc::clone(&stop));
-            std::thread::spawn(move || {
-                while !stop.load(Ordering::Relaxed) {
-                    for (node, port) in roster.ports().into_iter().enumerate() {
-                        if let Some(reply) = ask(port, "INFO raft", PATIENCE) {
-                            view.lock().unwrap_or_else(PoisonError::into_inner).note(node, &reply.text());
-                        }
+        let view = Arc::<Mutex<View>>::default();
+        let seen = Arc::clone(&view);
+        let _worker = Worker::start(move |goes_on| {
+            while goes_on() {
+                for (node, port) in roster.ports().into_iter().enumerate() {
+                    if let Some(reply) = roster.ask(port, "INFO raft stats", PATIENCE) {
+                        lock(&seen).note(node, &reply.text());
                     }
-                    std::thread::sleep(PERIOD);
                 }
-            })
-        };
-        Observer { view, stop, thread: Some(thread) }
+                std::thread::sleep(PERIOD);
+            }
+        });
+        Observer { view, _worker }
     }
 
     pub fn view(&self) -> MutexGuard<'_, View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.view)
     }
 
     /// # Errors
     /// When what was seen may not be.
     pub fn check(&self) -> Result<(), Violation> {
         self.view().violation.clone().map_or(Ok(()), Err)
-    }
-}
-
-impl Drop for Observer {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            // It does nothing that could fail.
-            let _ = thread.join();
-        }
     }
 }
 
@@ -133,6 +122,6 @@ mod tests {
         for count in [0, 5, 7, 2] {
             view.note(0, &format!("raft_node_id:7\r\nraft_current_term:1\r\nraft_proxy_reqs:{count}\r\n"));
         }
-        assert_eq!(view.commands_forwarded, 9);
+        assert_eq!(view.sums[FORWARDED], 9);
     }
 }

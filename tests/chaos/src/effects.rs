@@ -1,0 +1,41 @@
+//! Counts of what came of the faults, and of what the judges have looked at.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use crate::threads::lock;
+
+pub type Counts = BTreeMap<&'static str, u64>;
+
+/// The counts of one run, shared by its threads.
+#[derive(Clone, Default)]
+pub struct Effects(Arc<Mutex<Counts>>);
+
+impl Effects {
+    pub fn add(&self, name: &'static str, count: u64) {
+        *lock(&self.0).entry(name).or_default() += count;
+    }
+
+    pub fn counts(&self) -> Counts {
+        lock(&self.0).clone()
+    }
+}
+
+pub const BACKUPS_REBUILT: &str = "datasets rebuilt from backups";
+pub const CHANGES_MIRRORED: &str = "mirrors of RAFT.CHANGES that were compared";
+pub const CHANGES_REREAD: &str = "entries of RAFT.CHANGES that were read twice";
+pub const DELETED_USERS: &str = "connections of deleted users that were tried";
+pub const EVICTED: &str = "keys that were evicted";
+pub const FLIPPED_IN_LOG: &str = "bytes flipped in logs";
+pub const FLIPPED_IN_SNAPSHOT: &str = "bytes flipped in snapshots";
+pub const FORWARDED: &str = "commands that followers forwarded";
+pub const JOINED_BY_SEEDS: &str = "nodes that joined by their seeds";
+pub const OVERDUE: &str = "overdue requests that got their reply or a close";
+pub const PASSWORDS: &str = "passwords that were changed";
+pub const PAUSES: &str = "pauses of clients";
+pub const READ_ON_REPLICA: &str = "elements read on an external replica";
+pub const REPLACED: &str = "wiped nodes that replaced themselves";
+pub const RESTORES: &str = "restores of some keys";
+pub const REVOKED_LOGINS: &str = "revoked logins that a node accepted and ended";
+pub const SETTINGS: &str = "shared settings that were changed";
+pub const WHOLE_RESTORES: &str = "restores of all keys";

@@ -1,0 +1,104 @@
+//! An operator's tasks that take several commands. Each is repeated at any node until it is done.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use redisraft_sim::random::Random;
+
+use crate::effects::{Effects, PASSWORDS, RESTORES, SETTINGS, WHOLE_RESTORES};
+use crate::features::Features;
+use crate::judges::restore;
+use crate::judges::settings::{self, Settings};
+use crate::plan::Scope;
+use crate::roster::{Change, Roster};
+use crate::session::Session;
+use crate::threads::lock;
+use crate::violation::Result;
+
+const PAUSE: Duration = Duration::from_millis(100);
+const REPLY: Duration = Duration::from_secs(3);
+
+/// What the operator's tasks share. Tasks of one kind wait for each other.
+#[derive(Default)]
+pub struct Notes {
+    pub settings: Mutex<Settings>,
+    /// The password of `default` whose change was last answered.
+    pub password: Mutex<Option<String>>,
+    restoring: Mutex<()>,
+}
+
+pub struct Operator {
+    pub roster: Roster,
+    pub effects: Effects,
+    pub notes: Arc<Notes>,
+    pub random: Random,
+}
+
+impl Operator {
+    /// Repeats `attempt` with the port of any node and a new name, until it succeeds or the run is over.
+    fn insist(
+        &self,
+        random: &mut Random,
+        mut attempt: impl FnMut(u16, String) -> Result<bool>,
+    ) -> Result<bool> {
+        while !self.roster.is_closed() {
+            if attempt(*random.pick(&self.roster.ports()), format!("{:x}", random.draw()))? {
+                return Ok(true);
+            }
+            std::thread::sleep(PAUSE);
+        }
+        Ok(false)
+    }
+
+    /// In the three steps of the manual. No command adds a password twice, because one of unknown outcome may come late.
+    pub fn change_password(self) -> Result<()> {
+        let (roster, random) = (&self.roster, &mut self.random.clone());
+        let mut present = lock(&self.notes.password);
+        let former = present.clone();
+        self.insist(random, |port, password| {
+            roster.propose(&password);
+            let is_made = roster.change(port, &format!("ACL SETUSER default >{password}")) == Change::Made;
+            if is_made {
+                roster.adopt(&password);
+                *present = Some(password);
+            }
+            Ok(is_made)
+        })?;
+        if let Some(former) = &former {
+            // It is an error to remove a password that is gone already.
+            let removal = format!("ACL SETUSER default >{former} <{former}");
+            self.insist(random, |port, _| Ok(roster.change(port, &removal) == Change::Made))?;
+        }
+        roster.revoke(former.map(|former| ("default".to_owned(), former)));
+        self.effects.add(PASSWORDS, (!roster.is_closed()).into());
+        Ok(())
+    }
+
+    pub fn change_setting(self, features: &Features) -> Result<()> {
+        let random = &mut self.random.clone();
+        let ((name, value), mut settings) = (settings::draw(features, random), lock(&self.notes.settings));
+        let is_made = self.insist(random, |port, _| {
+            let change = self.roster.change(port, &format!("CONFIG SET {name} {value}"));
+            settings.note(name, value, change);
+            Ok(change == Change::Made)
+        })?;
+        self.effects.add(SETTINGS, is_made.into());
+        Ok(())
+    }
+
+    pub fn restore(self, mut scope: Scope) -> Result<()> {
+        let _restoring = lock(&self.notes.restoring);
+        let mut session = Session::new(self.roster.clone(), self.random.clone(), REPLY, Arc::default());
+        let effect = if matches!(scope, Scope::All(_)) { WHOLE_RESTORES } else { RESTORES };
+        let is_restored = self.insist(&mut self.random.clone(), |port, name| {
+            let attempted =
+                restore::attempt(&self.roster, &mut session, port, scope, &format!("restored:{name}"));
+            if scope == Scope::PatternBeforeSnapshot {
+                scope = Scope::Pattern; // the node may have no backups
+            }
+            attempted
+        })?;
+        self.effects.add(effect, is_restored.into());
+        Ok(())
+    }
+}

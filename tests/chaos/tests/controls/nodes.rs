@@ -1,0 +1,143 @@
+//! The controls of the judges that look at a cluster.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use cluster::{millis, seconds, serial, wait_for, PATIENCE};
+use redisraft_chaos::features::Feature;
+use redisraft_chaos::fleet::Fleet;
+use redisraft_chaos::judges::observer::Observer;
+use redisraft_chaos::judges::replica::Replica;
+use redisraft_chaos::judges::settings::Settings;
+use redisraft_chaos::judges::warden::Users;
+use redisraft_chaos::judges::{backups, changes, logins, logs};
+use redisraft_chaos::nemesis::Nemesis;
+use redisraft_chaos::roster::Change;
+use tempfile::TempDir;
+
+use super::assert_found;
+use crate::written;
+
+/// The bound for a judge that must fail.
+const BRIEFLY: Duration = millis(100);
+
+fn formed(nodes: usize, others: &[Feature]) -> (Fleet, TempDir) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut fleet = Fleet::spawn_all(directory.path(), &written(1, nodes, others, &[])).unwrap();
+    fleet.form().unwrap();
+    (fleet, directory)
+}
+
+/// Runs a command at a node that is alone.
+#[track_caller]
+fn run(fleet: &Fleet, line: &str) {
+    let reply = fleet.ask(0, line, PATIENCE).unwrap();
+    assert!(!reply.is_error(""), "{line}: {reply}");
+}
+
+#[test]
+fn users_and_settings_that_contradict_the_answered_changes_are_found() {
+    let _serial = serial(seconds(120));
+    let (fleet, _directory) = formed(1, &[]);
+    run(&fleet, "ACL SETUSER app on");
+    let users = |kept: &str, deleted: &str| Users {
+        kept: vec![kept.into()],
+        deleted: vec![deleted.into()],
+        tried: 0,
+    };
+    users("app", "other").judge(&fleet, PATIENCE).unwrap();
+    assert_found(users("default", "app").judge(&fleet, BRIEFLY), "node 0 has it");
+    assert_found(users("other", "another").judge(&fleet, BRIEFLY), "it lacks other");
+    run(&fleet, &format!("SET {} other", logins::KEY));
+    assert_found(users("app", "other").judge(&fleet, BRIEFLY), "has its write");
+
+    run(&fleet, "CONFIG SET maxmemory-samples 7");
+    let mut settings = Settings::default();
+    settings.note("maxmemory-samples", "3", Change::Made);
+    settings.note("maxmemory-samples", "7", Change::Refused);
+    assert_found(settings.judge(&fleet, BRIEFLY), "was answered");
+    settings.note("maxmemory-samples", "7", Change::Unknown);
+    settings.judge(&fleet, PATIENCE).unwrap();
+}
+
+#[test]
+fn mirror_and_replica_with_other_data_are_found() {
+    let _serial = serial(seconds(120));
+    let (fleet, _directory) = formed(1, &[]);
+    let (reader, replica) = (changes::Reader::start(&fleet).unwrap(), Replica::start(&fleet));
+    run(&fleet, "RPUSH list shown");
+    reader.judge(&fleet, PATIENCE).unwrap();
+    assert_eq!(reader.mirror.connect().run("RPUSH list shown").integer(), 2);
+    assert_found(reader.judge(&fleet, BRIEFLY), "give another dataset");
+
+    wait_for("a read of the replica", PATIENCE, || replica.judge(&fleet, PATIENCE).unwrap() > 0);
+    let mut connection = replica.server.connect();
+    assert!(connection.run("CONFIG SET replica-read-only no").is_ok());
+    assert!(connection.run("SET extra key").is_ok());
+    assert_found(replica.judge(&fleet, seconds(2)), "agreement of the external replica");
+    assert_eq!(connection.run("RPUSH list uncommitted").integer(), 2);
+    let has_shown =
+        || replica.judge(&fleet, BRIEFLY).is_err_and(|it| it.to_string().contains("list 1 uncommitted"));
+    wait_for("the element to be found", PATIENCE, has_shown);
+}
+
+#[test]
+fn backups_that_are_stale_damaged_or_behind_are_found() {
+    let _serial = serial(seconds(120));
+    let (fleet, _directory) = formed(1, &[]);
+    run(&fleet, "SET key saved");
+    assert_eq!(backups::judge(&fleet, PATIENCE).unwrap(), 1);
+    run(&fleet, "CONFIG SET raft.backup-dir nowhere");
+    wait_for("backups to fail", PATIENCE, || {
+        fleet.info(0).is_some_and(|it| it["raft_backup_failing"] == "1")
+    });
+    run(&fleet, "SET key later");
+    let directory = fleet.backup_dir(0);
+    assert_found(backups::rebuild(&fleet, 0, &directory, BRIEFLY), "they rebuild another dataset");
+    assert_found(backups::judge(&fleet, seconds(2)), "they do not reach entry");
+
+    let folder = fs::read_dir(&directory).unwrap().next().unwrap().unwrap().path();
+    let mut files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let dump = files.find(|path| path.extension().is_some_and(|it| it == "rdb")).unwrap();
+    let mut bytes = fs::read(&dump).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&dump, bytes).unwrap();
+    assert_found(backups::rebuild(&fleet, 0, &directory, BRIEFLY), "damage");
+}
+
+#[test]
+fn crashed_node_and_damaged_or_different_logs_are_found() {
+    let _serial = serial(seconds(120));
+    let [(mut fleet, _one), (mut other, _other)] = [(); 2].map(|()| formed(1, &[]));
+    run(&fleet, "SET key in-the-first-log");
+    run(&other, "SET key another");
+    other.kill_all();
+    fleet.tend().and(logs::find_crashes(&fleet)).unwrap();
+    let pid = fleet.nodes[0].server.pid().unwrap().to_string();
+    assert!(Command::new("sh").args(["-c", "kill -ABRT $0", &pid]).status().unwrap().success());
+    wait_for("the crash", PATIENCE, || fleet.nodes[0].server.has_exited());
+    assert_found(fleet.tend(), "ended by itself");
+    assert_found(logs::find_crashes(&fleet), "reports a crash");
+
+    logs::compare(&[fleet.log(0), fleet.log(0)]).unwrap();
+    assert_found(logs::compare(&[fleet.log(0), other.log(0)]), "raftlog-tool diff");
+    cluster::damage::flip_bit(&fleet.log(0), b"in-the-first-log");
+    assert_found(logs::compare(&[fleet.log(0)]), "raftlog-tool verify");
+}
+
+#[test]
+fn nodes_that_differ_and_clients_that_are_not_served_are_found() {
+    let _serial = serial(seconds(120));
+    let (mut fleet, _directory) = formed(3, &[Feature::Witness]);
+    let observer = Observer::start(fleet.roster.clone());
+    let mut nemesis =
+        Nemesis::new(&mut fleet, &observer, Box::new(|| unreachable!("no script is slow")), BRIEFLY);
+    let is_written = |node| nemesis.fleet.ask(node, "SET key value", PATIENCE).is_some_and(|it| it.is_ok());
+    wait_for("a write", PATIENCE, || (0..3).any(is_written));
+    wait_for("convergence", PATIENCE, || nemesis.converge().is_ok());
+    // The witness now counts as a node that has applied the whole log, and has another dataset.
+    nemesis.fleet.plan.features.remove(&Feature::Witness);
+    assert_found(nemesis.converge(), "no agreement of all nodes");
+    assert_found(nemesis.await_service(&|| false), "no service");
+}
