@@ -18,6 +18,8 @@ pub(super) const HEADER_BYTES: usize = 33;
 const HEAD: u8 = 0;
 const SUMMARY: u8 = 255;
 const VERSION: u64 = 1;
+/// Far above any real index or second, and so low that no sum of them overflows.
+pub(super) const MAX_NUMBER: u64 = 1 << 62;
 const TICK_BYTES: usize = 24;
 const READ_BYTES: u64 = 256 << 10;
 
@@ -51,9 +53,13 @@ impl Summary {
         [record(salt, SUMMARY, self.last, self.term, &payload), offset.to_le_bytes().into()].concat()
     }
 
+    /// Returns `None` if it names what its file cannot hold.
     fn decode(record: &Record) -> Option<Summary> {
         let (crc, ticks) = record.payload.split_first_chunk().filter(|_| record.kind == SUMMARY)?;
         let ticks = decode_ticks(ticks);
+        if record.index > MAX_NUMBER || !ticks.iter().all(|tick| is_up_to(tick, record.index)) {
+            return None;
+        }
         let pairs = ticks.chunks_exact(2);
         let last = pairs.remainder().first().copied();
         let clock = Clock { last, runs: pairs.map(|pair| Run { from: pair[0], to: pair[1] }).collect() };
@@ -64,6 +70,11 @@ impl Summary {
 fn encode_ticks(ticks: impl IntoIterator<Item = Tick>) -> Vec<u8> {
     let words = ticks.into_iter().flat_map(|tick| [tick.index, tick.term, tick.second as u64]);
     words.flat_map(u64::to_le_bytes).collect()
+}
+
+/// Whether the tick can be of entry `last`, or of an earlier one.
+fn is_up_to(tick: &Tick, last: u64) -> bool {
+    tick.index <= last && tick.second.unsigned_abs() <= MAX_NUMBER
 }
 
 fn decode_ticks(bytes: &[u8]) -> Vec<Tick> {
@@ -164,7 +175,11 @@ impl Reader {
             Some(1) => Form::Whole,
             Some(_) => Form::Merged,
         };
-        Ok(Some(Head { cluster_id, tick: decode_ticks(rest).pop(), form }))
+        Ok(Some(Head {
+            cluster_id,
+            tick: decode_ticks(rest).pop().filter(|tick| is_up_to(tick, first)),
+            form,
+        }))
     }
 
     /// The next entry, which must be entry `index`. Returns `None` at the end of the entries, or of the file.

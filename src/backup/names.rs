@@ -1,6 +1,7 @@
 //! The names in a backup directory. A file with any other name is the operator's, and is never touched.
 
 use super::clock::Second;
+use super::entries::MAX_NUMBER;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::Timestamp;
@@ -53,15 +54,16 @@ impl Name {
         let (stem, extension) = text.split_once('.')?;
         let time =
             |text| Some(Offset::UTC.to_timestamp(DateTime::strptime(TIME, text).ok()?).ok()?.as_second());
+        let entry = |text: &str| text.parse().ok().filter(|index| *index <= MAX_NUMBER);
         let name = match (&stem.split('-').collect::<Vec<_>>()[..], extension) {
-            (["backup", at, index], "rdb") => Name::Dump { time: time(at)?, index: index.parse().ok()? },
+            (["backup", at, index], "rdb") => Name::Dump { time: time(at)?, index: entry(index)? },
             (["partial", at, node], "tmp") => Name::Partial { time: time(at)?, node: node.parse().ok()? },
             (["log", first, salt], "entries") => Name::Entries {
-                first: first.parse().ok().filter(|first| *first > 0)?,
+                first: entry(first).filter(|first| *first > 0)?,
                 salt: u32::from_str_radix(salt, 16).ok()?,
             },
             (["log", first, salt, node], "tmp") => Name::PartialEntries {
-                first: first.parse().ok()?,
+                first: entry(first)?,
                 salt: u32::from_str_radix(salt, 16).ok()?,
                 node: node.parse().ok()?,
             },
@@ -135,6 +137,7 @@ mod tests {
         for text in ["dump.rdb", "backup-20261223T000002Z-07.rdb", "backup-old-7.rdb", "log-8-a.entries"] {
             assert_eq!(Name::parse(text), None, "{text}");
         }
+        assert_eq!(Name::parse(&Name::Entries { first: u64::MAX, salt: 1 }.to_string()), None);
     }
 
     #[test]

@@ -78,7 +78,7 @@ pub fn flatten(input: &mut impl BufRead, words: &mut Vec<Vec<u8>>) -> io::Result
         };
         match (marker, number::<u64>(text)) {
             (b'-', _) => return Err(io::Error::other(String::from_utf8_lossy(text))),
-            (b'*', count) => open += count.unwrap_or(0),
+            (b'*', count) => open = count.unwrap_or(0).saturating_add(open),
             (b'$', None) => words.push(Vec::new()),
             (b'$', Some(length)) => {
                 let mut word = Vec::with_capacity(length.min(1 << 20) as usize);
@@ -201,6 +201,7 @@ mod tests {
         assert_eq!(words, [&b"\r\n"[..], b"-1", b""]);
         assert_eq!(flatten(&mut input, &mut words).unwrap_err().to_string(), "ERR no");
         assert!(flatten(&mut input, &mut words).is_err());
+        assert!(flatten(&mut &b"*2\r\n*18446744073709551615\r\n"[..], &mut words).is_err());
     }
 
     proptest! {

@@ -1,6 +1,6 @@
 //! The steps that need no valid map: those that describe the cluster, make it a group, or resume it.
 
-use super::{of_deployment, Context, Server, NO_GROUP};
+use super::{of_deployment, readable, Context, Server, NO_GROUP};
 use crate::groups::call::{elements, text, Failure, Words};
 use crate::groups::facts::Facts;
 use crate::node::capabilities::Capabilities;
@@ -57,7 +57,7 @@ pub fn take(server: &mut impl Server, context: &Context, step: &[&[u8]]) -> Resu
             }
             map.resume(cluster_id);
             map.set_nodes(context.nodes());
-            server.store(map);
+            server.store(readable(map)?);
             Vec::new()
         }
         _ => return Ok(None),

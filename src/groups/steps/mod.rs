@@ -142,7 +142,7 @@ impl Steps {
         let reply = self.change(server, context, &mut map, step);
         if map != *stored {
             assert_eq!(map.defect(), None, "{map:?}");
-            store(server, map);
+            store(server, readable(map)?);
         }
         reply
     }
@@ -236,6 +236,12 @@ impl Steps {
             text(context.now_us - *since_us >= OVERDUE_PAUSES * context.pause_us),
         ]
     }
+}
+
+/// Refuses a map that no node could read again, as one with a counter of another group at its limit.
+fn readable(map: Map) -> Result<Map, Failure> {
+    Map::decode(&map.encode()).map_err(|error| format!("the step is refused, as afterwards {error}"))?;
+    Ok(map)
 }
 
 /// Stores a map, and announces the lapses of the slots that it begins to serve (S10).

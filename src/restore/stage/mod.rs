@@ -25,7 +25,7 @@ use super::records::{fingerprint, hash, is_same, number, Record, SHOWN_BYTES};
 use super::retries::remember;
 use crate::server::once;
 use crate::server::slots::Map;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 pub const SEAL_KEY: &[u8] = b"__raft_restore__";
 /// A restore whose node is silent for this long is abandoned.
@@ -262,6 +262,12 @@ impl Stage {
                 return Err(format!("database {spare} can no longer serve for a swap: plan again"));
             }
             spares.insert(database, spare);
+        }
+        // Database 0 is never taken for sealed, and only a swap removes the seals.
+        let distinct: BTreeSet<u32> = spares.keys().chain(spares.values()).copied().collect();
+        let is_usable = |spare: &u32| *spare != 0 && scope == b"swap";
+        if distinct.len() != pairs.len() || !spares.values().all(is_usable) {
+            return Err(MALFORMED.into());
         }
         self.disturbed = None;
         for spare in spares.values() {

@@ -9,6 +9,8 @@ use crate::node::touched::name_of;
 
 /// The proof fails at a longer line, or at a longer channel or pattern that is written in pieces.
 const MAX_CARRIED_BYTES: usize = 64 << 10;
+/// Far above the length of any string or array, and so low that sums of lengths do not overflow.
+const MAX_LENGTH: usize = usize::MAX >> 24;
 /// So many bytes are added at a time to an incomplete beginning, unless that is longer.
 const STEP_BYTES: usize = 64;
 
@@ -98,7 +100,9 @@ fn length_in(line: &[u8]) -> Result<Option<usize>, Unproven> {
     };
     match line {
         [_, b'-', b'1', b'\r', b'\n'] => Ok(None),
-        [_, digits @ .., b'\r', b'\n'] => digits.iter().try_fold(0, add).map(Some).ok_or(Unproven),
+        [_, digits @ .., b'\r', b'\n'] => {
+            digits.iter().try_fold(0, add).filter(|length| *length <= MAX_LENGTH).map(Some).ok_or(Unproven)
+        }
         _ => Err(Unproven),
     }
 }
