@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Fuzzes what reads the network and the disk: scripts/fuzz.sh [--seconds N] [target ..]; all targets, 60 s each, if none
+# Fuzzes the parsers: scripts/fuzz.sh [--seconds N] [target ..]; all targets, 60 s each, if none
 # is named. What is new goes to target/fuzz/corpus, what fails to target/fuzz/artifacts; `fuzz.sh target file` runs a file.
 # A search runs as many targets at once as there are cores, or JOBS, and keeps their output in target/fuzz/logs.
 # scripts/fuzz.sh --replay: runs each input of fuzz/corpus/ and fuzz/found.tar.gz once and searches for no others; --smoke is
 # its old name. scripts/fuzz.sh --keep: adds what a search has found and reaches new code to fuzz/found.tar.gz.
-# scripts/fuzz.sh --lint: lints the targets and runs nothing.
+# scripts/fuzz.sh --lint: lints the package fuzz/ and runs nothing. The lints of the workspace cover all but its entry points.
 # Works with stable Rust; with nightly, `cargo fuzz run <target>` does the same with the address sanitizer.
 set -euo pipefail
 FOR_TESTS=1
@@ -32,22 +32,21 @@ if [ "${#targets[@]}" -eq 0 ]; then
     for file in fuzz/fuzz_targets/*.rs; do targets+=("$(basename "$file" .rs)"); done
 fi
 
-host="$(rustc -vV | sed -n 's/^host: //p')"
-flags=(--cfg fuzzing) profile=dev programs="target/fuzz/$host/debug"
-# Only a search pays for optimization, and for what cargo-fuzz passes without a sanitizer: coverage that libFuzzer understands.
-if [ -z "$replay$lint" ]; then
-    flags+=(-Cpasses=sancov-module) profile=release programs="target/fuzz/$host/release"
-    for argument in level=4 inline-8bit-counters pc-table trace-compares; do
-        flags+=("-Cllvm-args=-sanitizer-coverage-$argument")
-    done
-fi
-export RUSTFLAGS="${flags[*]}"
-# --target: the flags are for the targets, not for build scripts. Lints share them, so that libFuzzer is built once.
-build=(--profile "$profile" --manifest-path fuzz/Cargo.toml --target "$host" --target-dir target/fuzz)
 if [ -n "$lint" ]; then
-    exec cargo clippy "${build[@]}" --all-targets -- -D warnings
+    exec cargo clippy --manifest-path fuzz/Cargo.toml --target-dir target/fuzz --all-targets -- -D warnings
+elif [ -n "$replay" ] && [ "${#files[@]}" -eq 0 ]; then
+    exec cargo test --workspace --example corpus -- --exact "${targets[@]/#/replay::}"
 fi
-cargo build "${build[@]}" --bins
+
+# What cargo-fuzz passes without a sanitizer: coverage that libFuzzer understands.
+flags=(--cfg fuzzing -Cpasses=sancov-module)
+for argument in level=4 inline-8bit-counters pc-table trace-compares; do
+    flags+=("-Cllvm-args=-sanitizer-coverage-$argument")
+done
+host="$(rustc -vV | sed -n 's/^host: //p')"
+programs="target/fuzz/$host/release"
+# --target: the flags are for the targets, not for build scripts.
+RUSTFLAGS="${flags[*]}" cargo build --release --manifest-path fuzz/Cargo.toml --target "$host" --target-dir target/fuzz --bins
 
 # What earlier searches have found: thousands of small files, so they are kept in one.
 found=target/fuzz/found
@@ -81,15 +80,6 @@ done
 
 if [ "${#files[@]}" -gt 0 ]; then
     for target in "${targets[@]}"; do fuzz "$target" "${files[@]}"; done
-elif [ -n "$replay" ]; then
-    for target in "${targets[@]}"; do
-        mapfile -t inputs < <(find "fuzz/corpus/$target" "$found/$target" -type f)
-        if ! fuzz "$target" "${inputs[@]}" >"$logs/$target.replay.log" 2>&1; then
-            grep -B1 -v '^Running: \|^Executed ' "$logs/$target.replay.log"
-            exit 1
-        fi
-        echo "$target: ${#inputs[@]} inputs"
-    done
 elif [ -n "$keep" ]; then
     for target in "${targets[@]}"; do fuzz "$target" -merge=1 "$found/$target" "target/fuzz/corpus/$target"; done
     tar --sort=name --owner=0 --group=0 --mtime=@0 -C "$found" -cf - . | gzip -9n >fuzz/found.tar.gz

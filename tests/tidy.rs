@@ -266,6 +266,29 @@ fn every_symbol_outside_the_module_api_is_listed() {
     );
 }
 
+/// A parser is known by its name, so one with another name goes unnoticed.
+#[test]
+fn every_parser_has_a_fuzz_target() {
+    let list = fs::read_to_string(root().join("fuzz/parsers.txt")).expect("the list of parsers");
+    let lines = list.lines().filter(|line| !line.starts_with('#'));
+    let listed: Vec<_> = lines.map(|line| line.split_once(' ').expect("a file and a target")).collect();
+    for (path, target) in &listed {
+        assert!(root().join(path).is_file(), "fuzz/parsers.txt: there is no {path}");
+        let is_target = root().join(format!("fuzz/fuzz_targets/{target}.rs")).is_file();
+        assert!(is_target || target.starts_with("none: "), "fuzz/parsers.txt: there is no target {target}");
+    }
+    let all = sources().into_iter().chain(files("raftlog-tool/src", &[".rs"]));
+    for (path, text) in all.filter(|(path, _)| !path.contains("/tests")) {
+        let product = text.split("mod tests {").next().unwrap_or_default();
+        let parses = ["fn parse", "fn decode", "fn from_str"].iter().any(|start| product.contains(start));
+        let is_listed = listed.iter().any(|(file, _)| *file == path);
+        assert!(
+            !parses || is_listed,
+            "{path} has a parser: run it in a fuzz target, and name that in fuzz/parsers.txt"
+        );
+    }
+}
+
 #[test]
 fn nothing_is_left_over() {
     // Spelled in parts, so that this file is clean by its own measure.

@@ -1,9 +1,11 @@
-//! The commands in the payload of an entry, as `raftlog-tool` shows them.
+//! The commands in the payload of an entry, as `raftlog-tool` shows them, and as they are rewritten for a server.
 
-use crate::input::Input;
+use crate::input::{self, Input};
 use crate::memory::within;
 use crate::Seeds;
+use redisraft::node::server::feed::Feed;
 use redisraft::resp::encode_command;
+use redisraft::restore::replay::Replay;
 use redisraft::server::glob;
 
 /// The tool is a program, not a library: its reader is built here again.
@@ -12,6 +14,8 @@ use redisraft::server::glob;
 mod commands;
 #[path = "../../raftlog-tool/src/keys.rs"]
 mod keys;
+#[path = "../../raftlog-tool/src/pattern.rs"]
+mod pattern;
 
 use commands::{Effect, EffectWalk};
 
@@ -19,12 +23,12 @@ use commands::{Effect, EffectWalk};
 pub fn check(data: &[u8]) {
     let mut input = Input(data);
     keys::positions(2, |_| b"get"); // makes its table, once
-    within((64 << 10) + 64 * data.len(), || match input.u8() % 4 {
+    within((64 << 10) + 256 * data.len(), || match input.u8() % 4 {
         0 => {
             let length = usize::from(input.u8());
             pattern(input.bytes(length), input.rest());
         }
-        _ => payload(input.rest()),
+        _ => [payload, rewritten].iter().for_each(|check| check(input.rest())),
     });
 }
 
@@ -41,6 +45,39 @@ fn payload(bytes: &[u8]) {
         Some(broken) => assert!(broken.offset == passed && broken.reason.len() < 300),
         None => assert_eq!(passed, bytes.len()),
     }
+}
+
+/// The feed and an append-only file have whole commands, and those without a rule stay as they are and in order.
+fn rewritten(bytes: &[u8]) {
+    const REWRITTEN: [&str; 8] =
+        ["set", "mset", "hpersist", "hincrby", "hsetex", "xadd", "xidmprecord", "script"];
+    // The capture has parsed the commands of an entry, and the server has written them.
+    let (mut logged, mut payload) = (input::commands(bytes), Vec::new());
+    logged.retain(|words| !words.is_empty());
+    logged.iter().for_each(|words| encode_command(&mut payload, words));
+    let keeps_the_others = |output: &[u8], skipped_words: usize| {
+        let (written, mut again) = (input::commands(output), Vec::new());
+        written.iter().for_each(|words| encode_command(&mut again, words));
+        assert_eq!(again, output, "only whole commands are written");
+        let mut written = written.iter();
+        let has_rule =
+            |words: &[&[u8]]| REWRITTEN.iter().any(|name| words[0].eq_ignore_ascii_case(name.as_bytes()));
+        for words in logged.iter().filter(|words| !has_rule(words)) {
+            assert!(written.any(|it| it[skipped_words..] == words[..]), "{words:?} is lost");
+        }
+    };
+
+    let mut file = Vec::new();
+    Replay::default().write(&payload, |bytes| std::io::Write::write_all(&mut file, bytes)).expect("memory");
+    keeps_the_others(&file, 0);
+
+    let (mut feed, mut fed) = (Feed::new(b"token".into(), "id".into(), 0, 1), Vec::new());
+    feed.begin_chunk(vec![payload.into()], 1);
+    while !feed.is_between_chunks() {
+        fed.extend(feed.go_on().concat());
+    }
+    keeps_the_others(&fed, 1);
+    assert!(input::commands(&fed).iter().rev().skip(1).all(|words| words[0] == b"token"));
 }
 
 fn command(effect: &Effect) {
@@ -63,6 +100,10 @@ fn command(effect: &Effect) {
 fn pattern(pattern: &[u8], text: &[u8]) {
     const SHORT: usize = 10;
     let text = &text[..text.len().min(4096)];
+    let typed = String::from_utf8_lossy(pattern);
+    assert!(pattern::unescape(&typed) == typed.as_bytes() || typed.contains("\\x"));
+    let in_hex: String = text.iter().take(SHORT).map(|byte| format!("\\x{byte:02x}")).collect();
+    assert!(glob::Glob::new(&pattern::unescape(&in_hex)).matches(&text[..text.len().min(SHORT)]));
     let matches = glob::Glob::new(pattern).matches(text);
     if pattern.len() <= SHORT && text.len() <= SHORT && !pattern.contains(&b'[') {
         assert_eq!(matches, plainly(pattern, text), "{pattern:?} on {text:?}");
@@ -82,18 +123,17 @@ fn plainly(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 pub fn seeds() -> Seeds {
-    let commands = |commands: &[&str]| {
-        let mut bytes = vec![1];
-        for command in commands {
-            encode_command(&mut bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-        }
-        bytes
-    };
+    let commands = |commands: &[&str]| [vec![1], input::encoded(commands)].concat();
     vec![
         ("databases", commands(&["SELECT 3", "SET k v PXAT 5000", "SELECT 0"])),
         ("counted", commands(&["ZUNIONSTORE d 2 a b WEIGHTS 1 2", "EVAL script 99 k v", "LMPOP 1 l LEFT"])),
         ("store", commands(&["SORT l LIMIT 0 1 STORE d", "MSET a 1 b 2", "XGROUP CREATE s g 0"])),
         ("expiry", commands(&["RESTORE k 7 data ABSTTL", "EXPIREAT k 7", "BITOP AND d a b"])),
+        (
+            "fields",
+            commands(&["HPERSIST h FIELDS 1 f", "HSETEX h FXX FIELDS 1 f v", "HINCRBY h f 1", "DEL h"]),
+        ),
+        ("merged", commands(&["SET a 1", "SET b 2", "XADD s IDMP p m MAXLEN ~ 5 LIMIT 9 1-1 f v", "INCR a"])),
         ("broken", [&commands(&["DEL a"])[..], b"*2\r\n$3\r\nGET"].concat()),
         ("pattern", b"\x00\x05u?er*user:12".to_vec()),
     ]

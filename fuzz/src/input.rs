@@ -62,3 +62,44 @@ pub fn flip(bytes: &mut [u8], edits: &mut Input, count: u8) -> bool {
     }
     before != bytes
 }
+
+/// The words of one command, with a tab between two.
+pub fn words(command: &[u8]) -> Vec<&[u8]> {
+    command.split(|byte| *byte == b'\t').collect()
+}
+
+/// The first commands of a conversation, with `END_OF_COMMAND` between two. Each has a byte that names its sender.
+pub fn conversation(bytes: &[u8]) -> impl Iterator<Item = (u8, Vec<&[u8]>)> {
+    let commands = bytes.split(|byte| *byte == END_OF_COMMAND).filter_map(<[u8]>::split_first);
+    commands.take(24).map(|(sender, command)| (*sender, words(command)))
+}
+
+const END_OF_COMMAND: u8 = 0x1e;
+
+/// The input of a target with this form, whose [`conversation`] has these commands.
+pub fn conversation_seed(form: u8, commands: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    [vec![form], commands.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(&END_OF_COMMAND)].concat()
+}
+
+/// Commands in RESP, from lines with a blank between two words.
+pub fn encoded(commands: &[&str]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for command in commands {
+        redisraft::resp::encode_command(
+            &mut bytes,
+            &command.split(' ').map(str::as_bytes).collect::<Vec<_>>(),
+        );
+    }
+    bytes
+}
+
+/// The whole commands at the start of `bytes`.
+pub fn commands(mut bytes: &[u8]) -> Vec<Vec<&[u8]>> {
+    use redisraft::resp::{parse_command, Limits};
+    let (mut commands, mut ranges) = (Vec::new(), Vec::new());
+    while let Ok(Some(length)) = parse_command(bytes, &Limits::STREAM, &mut ranges) {
+        commands.push(ranges.iter().map(|range| &bytes[range.clone()]).collect());
+        bytes = &bytes[length..];
+    }
+    commands
+}

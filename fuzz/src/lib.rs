@@ -4,12 +4,15 @@
 //!
 //! `fuzz_targets/` has an entry point for each target here. `examples/corpus.rs` writes the corpus from real encodings.
 
+pub mod backup;
 pub mod capture;
 pub mod client;
 pub mod command;
 pub mod disk;
 pub mod effects;
+pub mod errors;
 pub mod feed;
+pub mod groups;
 pub mod handshake;
 pub mod index;
 pub mod input;
@@ -20,8 +23,12 @@ pub mod meta;
 pub mod record;
 pub mod recovery;
 pub mod reply;
+pub mod restore;
+pub mod server;
 pub mod settings;
 pub mod snapshot;
+pub mod subscriber;
+pub mod users;
 
 /// Files of the corpus: a name, and the bytes.
 pub type Seeds = Vec<(&'static str, Vec<u8>)>;

@@ -1,16 +1,9 @@
 //! Measures the memory that a piece of work allocates.
 
-use peak_alloc::PeakAlloc;
-
-#[global_allocator]
-static MEMORY: PeakAlloc = PeakAlloc;
-
-/// Does `work`. Panics if it held more than `limit_bytes` at once.
+/// Does `work`. Panics if this thread held more than `limit_bytes` at once for it.
 pub fn within<T>(limit_bytes: usize, work: impl FnOnce() -> T) -> T {
-    let before = MEMORY.current_usage();
-    MEMORY.reset_peak_usage();
-    let result = work();
-    let held = MEMORY.peak_usage().saturating_sub(before);
-    assert!(held <= limit_bytes, "{held} bytes of memory, at most {limit_bytes} are allowed");
-    result
+    let mut result = None;
+    let held = allocation_counter::measure(|| result = Some(work())).bytes_max;
+    assert!(held <= limit_bytes as u64, "{held} bytes of memory, at most {limit_bytes} are allowed");
+    result.expect("the work is done")
 }

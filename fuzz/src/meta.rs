@@ -1,5 +1,6 @@
-//! META and the headers of segments: checksummed blocks of 4 KiB.
+//! META and the headers of segments: checksummed blocks of 4 KiB. Also the file of a rotation.
 
+use crate::disk::MemoryDisk;
 use crate::input::Input;
 use crate::memory::within;
 use crate::Seeds;
@@ -7,7 +8,7 @@ use redisraft::log::meta::{choose, CopyState, Meta, META_BYTES};
 use redisraft::log::segment::{
     parse_file_name, segment_path, FileName, HeaderState, Owner, SegmentHeader, BLOCK_BYTES,
 };
-use redisraft::log::{HardState, LogError};
+use redisraft::log::{read_secrets, HardState, LogError, Secrets};
 use std::path::Path;
 
 /// A form, and what fills a block; its checksum is made right, as the fuzzer cannot.
@@ -16,9 +17,30 @@ pub fn check(data: &[u8]) {
     within((256 << 10) + 16 * data.len(), || match input.u8() % 4 {
         0 => meta(block(input.rest())),
         1 => header(block(input.rest())),
-        2 => names(input.rest()),
+        2 => [names, rotation].iter().for_each(|check| check(input.rest())),
         _ => copies(input),
     });
+}
+
+/// A file that is damaged, or of another log, adds no secret to that of META.
+fn rotation(bytes: &[u8]) {
+    const FILE_BYTES: usize = 76;
+    const USED: [u8; 32] = [7; 32];
+    let read = |file: &[u8]| {
+        let disk = MemoryDisk::of(&[("/log/ROTATION".into(), file.to_vec())].into());
+        read_secrets(&*disk, Path::new("/log"), USED).expect("memory can be read")
+    };
+    let Some(mut sealed) = bytes.get(..FILE_BYTES).map(<[u8]>::to_vec) else {
+        return assert_eq!(read(bytes), Secrets::One(USED));
+    };
+    let crc = crc32fast::hash(&[&sealed[..8], &sealed[12..]].concat());
+    sealed[8..12].copy_from_slice(&crc.to_le_bytes());
+    assert!(bytes.starts_with(&sealed) || read(bytes) == Secrets::One(USED));
+    let mut secrets = sealed[12..].chunks(32);
+    let is_own = sealed.starts_with(b"RRAFTROT") && secrets.clone().any(|secret| secret == USED);
+    let found = read(&sealed);
+    assert_eq!((found.used(), found.other().is_some()), (USED, is_own));
+    assert!(!is_own || secrets.all(|secret| found.accepts(secret.try_into().expect("a secret"))));
 }
 
 fn block(content: &[u8]) -> [u8; BLOCK_BYTES] {
@@ -135,6 +157,7 @@ pub fn seeds() -> Seeds {
         ("meta", [&[0][..], &meta[..160]].concat()),
         ("header", [&[1][..], &header.encode()[..100]].concat()),
         ("name", b"\x020000000012.log".to_vec()),
+        ("rotation", [&b"\x02RRAFTROT0000"[..], &[7; 32], &[8; 32]].concat()),
         ("one-copy", vec![3, 8, 0, 0, 0, 0, 0, 0, 0, 1, 100, 0, 4, 6]),
         ("both-copies", vec![3, 9, 0, 0, 0, 0, 0, 0, 0, 5, 100, 0, 4, 6]),
     ]

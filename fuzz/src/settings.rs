@@ -1,25 +1,34 @@
 //! Settings and addresses as users write them: arguments of the module, `CONFIG SET`, `host:port`, the members of a cluster
-//! that is recovered.
+//! that is recovered, configuration files, and the small files of a password, a pledge and trust settings.
 
+use crate::errors::one_short_line;
 use crate::input::Input;
 use crate::memory::within;
 use crate::Seeds;
+use redisraft::forming::PledgeFile;
+use redisraft::link::fuzz::trust;
+use redisraft::machine::saved_files::{cleaned, OwnLine};
 use redisraft::node::address::HostPort;
+use redisraft::node::settings::{overrides, password_file};
 use redisraft::node::settings::{Kind, Setting, Settings, Value, SETTINGS};
 use redisraft::recover::parse_members;
 use redisraft::server::config_lines::{self, Line};
+use redisraft::server::rewritten_config::Files;
 use redisraft::server::{ignored_commands, options};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// A form, and then an address, arguments with a zero byte between two, a setting and its value, the file that names members, or lines of a configuration file.
+/// A form, and then an address or a small file, arguments with a zero byte between two, a setting and its
+/// value, the file that names members, or lines of a configuration file.
 pub fn check(data: &[u8]) {
     let mut input = Input(data);
-    within((64 << 10) + 64 * data.len(), || match input.u8() % 5 {
-        0 => address(input.rest()),
+    within((64 << 10) + 128 * data.len(), || match input.u8() % 5 {
+        0 => [address, overridden, password, pledge, trust_settings]
+            .iter()
+            .for_each(|check| check(input.rest())),
         1 => arguments(input.rest()),
         3 => members(input.rest()),
-        4 => configuration(input.rest()),
+        4 => [configuration, rewritten].iter().for_each(|check| check(input.rest())),
         _ => value(input),
     });
 }
@@ -35,6 +44,93 @@ fn address(bytes: &[u8]) {
         }
         Err(error) => one_short_line(&error.to_string()),
     }
+}
+
+fn overridden(bytes: &[u8]) {
+    match overrides::parse(&String::from_utf8_lossy(bytes)) {
+        Ok(values) => {
+            assert!(!values.contains_key("raft.share-config") && !values.contains_key("requirepass"));
+            let shown: Vec<String> = values.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            assert_eq!(overrides::parse(&shown.join(",")).ok(), Some(values));
+        }
+        Err(error) => one_short_line(&error.to_string()),
+    }
+}
+
+fn password(bytes: &[u8]) {
+    match password_file::parse(bytes) {
+        Ok(password) => {
+            assert!(!password.is_empty() && !password.contains(['\r', '\n', '\0']));
+            assert_eq!(
+                String::from_utf8_lossy(bytes)
+                    .trim_start_matches('\u{feff}')
+                    .lines()
+                    .next()
+                    .map(|line| line.trim_end_matches('\r')),
+                Some(&password[..])
+            );
+        }
+        Err(error) => assert!(error.len() < 40 && !error.contains("hunter2"), "no error shows the contents"),
+    }
+}
+
+/// The checksum is made right, as the fuzzer cannot.
+fn pledge(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let sealed = format!("{text} {:08x}\n", crc32fast::hash(text.as_bytes()));
+    let expected = text.split_once(' ').filter(|(_, seed)| !seed.contains(' '));
+    assert_eq!(PledgeFile::parse(&sealed), expected.map(|(terms, seed)| (terms.into(), seed.into())));
+    assert_eq!(PledgeFile::parse(&format!("x{sealed}")), None, "damage is noticed");
+}
+
+fn trust_settings(section: &[u8]) {
+    let settings = trust::behind_certificate(section);
+    assert!(section.ends_with(settings));
+    if trust::allows(settings, trust::SERVER_AUTH)
+        && settings.len() > 1
+        && trust::behind_certificate(settings).is_empty()
+    {
+        assert!(
+            !trust::allows(&settings[..settings.len() - 1], trust::SERVER_AUTH),
+            "settings that are cut allow nothing"
+        );
+    }
+}
+
+/// The main file after `CONFIG REWRITE`. What stands before a zero byte is a file that it includes first.
+fn rewritten(bytes: &[u8]) {
+    let whole = String::from_utf8_lossy(bytes);
+    let (included, main) = whole.split_once('\0').unwrap_or(("", &whole));
+    let main: String = main.split('\n').take(20).flat_map(|line| [line, "\n"]).collect();
+    let read = |file: &str, text: &str| -> Vec<Line> {
+        (1..=20)
+            .zip(text.split('\n'))
+            .filter_map(|(number, line)| Line::parse(Path::new(file), number, line))
+            .collect()
+    };
+    let lines: Vec<Line> = read("included", included).into_iter().chain(read("main", &main)).collect();
+    config_lines::check_names(&lines).err().inspect(|error| one_short_line(error));
+    let files = Files { path: Path::new("main"), text: main.as_bytes(), lines: &lines };
+    assert!(files.overridden().len() <= lines.len());
+    let corrected =
+        String::from_utf8(files.corrected(&Settings::default(), &Settings::default())).expect("text");
+    let mut kept = corrected.split('\n');
+    let written_by_hand = main.split('\n').take_while(|line| !line.contains("# Generated by CONFIG REWRITE"));
+    for line in written_by_hand.filter(|line| !line.to_ascii_lowercase().contains("raft.")) {
+        assert!(kept.any(|it| it == line), "the operator's line {line:?} stays");
+    }
+
+    let module = OwnLine { path: "m.so".into(), arguments: "id=1".into() };
+    let clean = cleaned(main.as_bytes(), Some(&module)).unwrap_or(main.clone().into());
+    let loads = |text: &str| {
+        text.split('\n')
+            .filter(|line| {
+                line.split([' ', '\t', '\r', '\x0c']).take(2).eq(["loadmodule", "m.so"])
+                    && line.starts_with("loadmodule ")
+            })
+            .count()
+    };
+    assert_eq!(loads(&String::from_utf8_lossy(&clean)), loads(&main).min(1), "the module is loaded once");
 }
 
 fn members(text: &[u8]) {
@@ -67,11 +163,6 @@ fn configuration(bytes: &[u8]) {
     }
     config_lines::review(&lines, &mut settings).iter().for_each(|mistake| one_short_line(mistake));
     assert!(!ignored_commands::listed(&settings.ignored_commands).contains('#'));
-}
-
-fn one_short_line(text: &str) {
-    let before_list = text.rfind(": allowed are id, ").unwrap_or(text.len());
-    assert!(before_list < 1000 && !text.contains(['\r', '\n']), "{text:?}");
 }
 
 fn arguments(bytes: &[u8]) {
@@ -134,6 +225,15 @@ pub fn seeds() -> Seeds {
         ("secret", b"\x01cluster-password=hunter2".to_vec()),
         ("members", b"\x03# id\n7 10.0.0.3:6379 10.0.0.3:16379\nnew [::1]:6379\t[::1]:16379\n".to_vec()),
         ("lines", b"\x04raft.seeds a:1\nraft.seeds \"b:1\"\nraft.log-filename log # fast\n".to_vec()),
+        ("overrides", b"\x00maxmemory=1gb, raft.election-timeout=2s".to_vec()),
+        ("password", b"\x00\xef\xbb\xbfhunter2\r\n".to_vec()),
+        ("pledge", b"\x00a:1,b:1/2 a:1".to_vec()),
+        ("trust", [b"\x00\x30\x81\x01c\x30\x0c\x30\x0a\x06\x08", trust::SERVER_AUTH].concat()),
+        (
+            "rewritten",
+            b"\x04maxmemory 1gb\nrequirepass 'a'\nraft.seeds a:1\0loadmodule m.so\nport 1\n# Generated by CONFIG REWRITE\n\
+              maxmemory 1073741824\nuser default on\nraft.seeds \"b\\x3a1\"\nloadmodule m.so id=1".to_vec(),
+        ),
         ("time", set("join-timeout", "1h 1.5m")),
         ("memory", set("log-max-file-size", "64mb")),
         ("address", set("addr", "10.0.0.1:6379")),

@@ -11,7 +11,7 @@ pub fn find(directory: &Path) -> Option<u32> {
 }
 
 /// Lines such as `1: FLOCK  ADVISORY  WRITE 4711 fd:01:123456 0 EOF`: device numbers in hex.
-fn find_in(table: &str, device: u64, inode: u64) -> Option<u32> {
+pub fn find_in(table: &str, device: u64, inode: u64) -> Option<u32> {
     let major = (device >> 8 & 0xfff) | (device >> 32 & !0xfff);
     let minor = (device & 0xff) | (device >> 12 & !0xff & 0xffff_ffff);
     let file = format!("{major:02x}:{minor:02x}:{inode}");

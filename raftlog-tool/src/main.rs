@@ -19,6 +19,7 @@ mod keys;
 mod lock;
 mod meta;
 mod object;
+mod pattern;
 mod progress;
 mod recover;
 mod repair;

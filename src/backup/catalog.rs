@@ -48,11 +48,20 @@ pub struct Past {
 impl Catalog {
     /// `directory` is a `raft.backup-dir`, a copy of one, or one folder of it.
     pub fn read(directory: &Path, cluster_id: &str) -> Result<Catalog, BackupError> {
-        let names = SystemDisk.list(directory).map_err(BackupError::io("list", directory))?;
+        Catalog::read_from(Arc::new(SystemDisk), directory, cluster_id)
+    }
+
+    /// As [`Catalog::read`], on any disk.
+    pub fn read_from(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        cluster_id: &str,
+    ) -> Result<Catalog, BackupError> {
+        let names = disk.list(directory).map_err(BackupError::io("list", directory))?;
         let own = names.iter().filter(|name| names::cluster_of(name).is_some_and(|id| id == cluster_id));
         let (mut folders, mut without_backup) = (Vec::new(), Vec::new());
         for path in own.map(|name| directory.join(name)).chain([directory.into()]) {
-            let mut folder = Folder::new(Arc::new(SystemDisk), path, cluster_id);
+            let mut folder = Folder::new(disk.clone(), path, cluster_id);
             folder.refresh()?;
             if !folder.gaps().is_empty() {
                 // A listing may miss a file that gets its name meanwhile, and show the next one.

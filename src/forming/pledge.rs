@@ -29,9 +29,15 @@ impl PledgeFile {
             Err(error) => return Err(format!("cannot read {path}: {error}")),
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         };
+        let damaged = || format!("{path} is damaged: remove it, while this node can reach all of its seeds");
+        PledgeFile::parse(&text).map(Some).ok_or_else(damaged)
+    }
+
+    /// The terms and the seed in the contents of the file. Returns `None` if they are damaged.
+    pub fn parse(text: &str) -> Option<(String, String)> {
         match text.split(' ').collect::<Vec<_>>()[..] {
-            [terms, seed, _] if text == line(terms, seed) => Ok(Some((terms.into(), seed.into()))),
-            _ => Err(format!("{path} is damaged: remove it, while this node can reach all of its seeds")),
+            [terms, seed, _] if text == line(terms, seed) => Some((terms.into(), seed.into())),
+            _ => None,
         }
     }
 

@@ -35,3 +35,11 @@ pub mod orders;
 mod records;
 pub mod steps;
 pub mod users;
+
+/// For the targets of `fuzz/`.
+#[doc(hidden)]
+pub mod fuzz {
+    pub use crate::groups::facts::Facts;
+    pub use crate::groups::mover::backlog::Backlog;
+    pub use crate::groups::records::Record;
+}

@@ -1,5 +1,4 @@
-//! Entry points for the targets of `fuzz/`: the protocol of each link, without its socket. Only built with `--cfg
-//! fuzzing`.
+//! Entry points for the targets of `fuzz/`: the protocol of each link, without its socket.
 
 use super::dialogue::{Dialogue, Fate, Stage};
 use super::handshake::{fresh_nonce, hello, Caller, Incarnation, FIRST_VERSION};
@@ -9,6 +8,10 @@ use super::{capture, feed, frame, CaptureRequest, Event, Frame, OutFrame, PeerId
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 use std::time::Instant;
+
+pub use super::own_process::inode_of;
+pub use super::port_holder::is_listener;
+pub use super::tls::trust;
 
 /// The incarnation of both sides.
 const INCARNATION: Incarnation = 7;

@@ -32,7 +32,7 @@ mod event;
 mod feed;
 mod forwarding;
 mod frame;
-#[cfg(fuzzing)]
+#[doc(hidden)]
 pub mod fuzz;
 mod handshake;
 pub mod join;

@@ -27,7 +27,7 @@ pub(super) fn is_own_socket(remote: SocketAddr, local: SocketAddr) -> io::Result
 
 /// Inode of the socket with local address `from` and remote address `to`, in the text of /proc/net/tcp
 /// (proc(5)): `sl local rem st queues timer retransmits uid timeout inode ..`.
-fn inode_of(table: &str, from: SocketAddrV4, to: SocketAddrV4) -> Option<u64> {
+pub fn inode_of(table: &str, from: SocketAddrV4, to: SocketAddrV4) -> Option<u64> {
     let (from, to) = (as_in_table(from), as_in_table(to));
     table.lines().skip(1).find_map(|line| {
         let mut fields = line.split_ascii_whitespace().skip(1);

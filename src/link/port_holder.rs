@@ -14,7 +14,7 @@ pub(super) fn has_listener(port: u16) -> bool {
 }
 
 /// `sl local_address:port remote_address:port state ..`, the numbers hexadecimal.
-fn is_listener(line: &str, port: u16) -> bool {
+pub fn is_listener(line: &str, port: u16) -> bool {
     let mut words = line.split_whitespace().skip(1);
     let (local, state) = (words.next(), words.nth(1));
     let local_port = local.and_then(|local| u16::from_str_radix(local.rsplit(':').next()?, 16).ok());

@@ -51,6 +51,8 @@ pub use disk::file_in_use::is_used_here_only;
 pub use disk::{bad_blocks as medium, memory};
 pub use entry::{Entry, Kind};
 pub use error::{Hole, LogError};
+#[doc(hidden)] // for the fuzz target `meta`
+pub use format::rotation::read as read_secrets;
 pub use format::rotation::Secrets;
 pub use format::{index_file, meta, record, segment};
 pub use inline_writer::InlineWriter;

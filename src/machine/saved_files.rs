@@ -40,7 +40,7 @@ pub fn clean(path: &Path, module: Option<&OwnLine>) -> io::Result<()> {
 }
 
 /// Returns the cleaned text, or `None` if there is nothing to remove.
-fn cleaned(text: &[u8], module: Option<&OwnLine>) -> Option<Vec<u8>> {
+pub fn cleaned(text: &[u8], module: Option<&OwnLine>) -> Option<Vec<u8>> {
     let clean_line = |line: &[u8]| unquoted_number(line).unwrap_or_else(|| without_rights(line));
     let mut lines: Vec<Vec<u8>> = text.split(|byte| *byte == b'\n').map(clean_line).collect();
     if let Some(OwnLine { path, arguments }) = module {

@@ -12,3 +12,27 @@ pub struct ModuleValues {
     /// All zero if there are no such values.
     pub digest: Digest,
 }
+
+/// Parses the forty hexadecimal digits of `DEBUG DIGEST`.
+pub fn parse(text: &str) -> Option<Digest> {
+    let digits: Vec<u8> =
+        text.chars().map(|digit| digit.to_digit(16).map(|d| d as u8)).collect::<Option<_>>()?;
+    let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
+    bytes.try_into().ok().filter(|_| digits.len() == 2 * DIGEST_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_is_forty_digits() {
+        let text = "00ff".repeat(10);
+        assert_eq!(parse(&text), Some([0, 255].repeat(10).try_into().expect("twenty bytes")));
+        for wrong in
+            ["", "00", &text[1..], &format!("{text}0"), &text.replace('f', "g"), &format!("{text}00")]
+        {
+            assert_eq!(parse(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,13 +1,33 @@
 //! The commands with which a replica introduces itself, up to `PSYNC` or `SYNC`.
 
-use super::session::{Session, Wish};
 use super::HANDSHAKE_TIMEOUT;
 use crate::resp::{parse_command, Limits};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::time::Instant;
 
+/// The options that a replica has requested.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Wish {
+    /// `false` for `SYNC`, which is answered by the dump alone, without an id and offset.
+    pub is_psync: bool,
+    /// The replication id and offset that the replica has reached.
+    pub position: Option<(String, u64)>,
+    pub is_dump_only: bool,
+}
+
+/// A replica's connection, and the local server that knows its rights. An error text is the reply.
+pub trait Connection {
+    fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize>;
+    fn send(&mut self, bytes: &[u8]) -> io::Result<()>;
+    fn authenticate(&mut self, user: &str, password: &str) -> Result<String, String>;
+    /// Checks the password, `protected-mode` and the right to `PSYNC`.
+    fn check_rights(&self) -> Result<(), String>;
+    /// The reply to `INFO`, with the offset that a replica shows when it has everything.
+    fn info(&mut self) -> Result<String, String>;
+}
+
 /// Answers commands until the stream is requested by a user who has the right to it.
-pub(super) fn run(session: &mut Session) -> io::Result<Wish> {
+pub fn run(session: &mut impl Connection) -> io::Result<Wish> {
     let (deadline, mut input, mut wish) = (Instant::now() + HANDSHAKE_TIMEOUT, Vec::new(), Wish::default());
     loop {
         let words = read_command(session, &mut input, deadline)?;
@@ -58,7 +78,11 @@ fn configure(wish: &mut Wish, options: &[String]) -> Result<String, String> {
     Ok("+OK".into())
 }
 
-fn read_command(session: &mut Session, input: &mut Vec<u8>, deadline: Instant) -> io::Result<Vec<String>> {
+fn read_command(
+    session: &mut impl Connection,
+    input: &mut Vec<u8>,
+    deadline: Instant,
+) -> io::Result<Vec<String>> {
     let (limits, mut ranges, mut piece) = (Limits::UNAUTHENTICATED, Vec::new(), [0; 1024]);
     while Instant::now() < deadline {
         let error = match parse_command(input, &limits, &mut ranges) {
@@ -78,7 +102,7 @@ fn read_command(session: &mut Session, input: &mut Vec<u8>, deadline: Instant) -
                 .send(format!("-ERR Protocol error: {}\r\n", error.replace(['\r', '\n'], " ")).as_bytes())?;
             return Err(io::Error::other(error));
         }
-        match session.stream.read(&mut piece)? {
+        match session.receive(&mut piece)? {
             0 => return Err(ErrorKind::UnexpectedEof.into()),
             length => input.extend_from_slice(&piece[..length]),
         }

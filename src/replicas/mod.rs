@@ -4,7 +4,7 @@
 //! for one chunk of committed entries at a time (`src/node/timeline/replicas.rs`). So a slow replica takes neither
 //! memory nor time from the node: its backlog is the log on disk.
 
-mod handshake;
+pub mod handshake;
 mod session;
 
 use crate::link::join::JoinClient;

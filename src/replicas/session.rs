@@ -1,5 +1,6 @@
 //! One external replica: its rights, its dump, and its stream.
 
+use super::handshake::{Connection, Wish};
 use super::Port;
 use crate::link::join::JoinClient;
 use crate::link::BlockingStream;
@@ -9,7 +10,7 @@ use crate::node::bridge::ToRuntime;
 use crate::node::shared;
 use crate::resp;
 use crate::snapshot::{config_field, copy_with_config, Label};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{channel, RecvTimeoutError};
@@ -27,20 +28,10 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// A replica keeps its position after this error, and asks again.
 const TRY_AGAIN: &str = "NOMASTERLINK";
 
-/// The options that a replica has requested.
-#[derive(Default)]
-pub(super) struct Wish {
-    /// `false` for `SYNC`, which is answered by the dump alone, without an id and offset.
-    pub is_psync: bool,
-    /// The replication id and offset that the replica has reached.
-    pub position: Option<(String, u64)>,
-    pub is_dump_only: bool,
-}
-
 pub(super) struct Session<'p> {
     port: &'p Port,
     replica: u64,
-    pub stream: BlockingStream,
+    stream: BlockingStream,
     remote: SocketAddr,
     /// A client of the local server with the replica's credentials.
     user: JoinClient,
@@ -72,19 +63,6 @@ impl<'p> Session<'p> {
         }
     }
 
-    pub fn authenticate(&mut self, user: &str, password: &str) -> Result<String, String> {
-        self.user.credentials = Some((user.into(), password.into()));
-        match self.check_rights() {
-            Err(error) if !error.starts_with("NOPERM") => Err(error),
-            _ => Ok("+OK".into()),
-        }
-    }
-
-    /// Has the local server check the password, `protected-mode` and the right to `PSYNC`. The error is the reply.
-    pub fn check_rights(&self) -> Result<(), String> {
-        self.ask_for_rights("-1")
-    }
-
     /// With `confirm` the server asks the cluster as well, because it may not know yet that the user is deleted (N14).
     fn ask_for_rights(&self, how: &str) -> Result<(), String> {
         let origin = if self.remote.ip().to_canonical().is_loopback() { "local" } else { "remote" };
@@ -100,16 +78,6 @@ impl<'p> Session<'p> {
             }
             Ok(_) | Err(_) => Err(format!("{TRY_AGAIN} the server does not answer")),
         }
-    }
-
-    /// The reply to `INFO`, with the offset that a replica shows when it has everything.
-    pub fn info(&mut self) -> Result<String, String> {
-        let mut text = "# Replication\r\nrole:master\r\n".to_string();
-        let reply = self.ask(Request::Position, b"").map_err(|error| format!("{TRY_AGAIN} {error}"))?;
-        if let Reply::Position(Some((replid, offset))) = reply {
-            text += &format!("master_replid:{replid}\r\nmaster_repl_offset:{offset}\r\n");
-        }
-        Ok(format!("${}\r\n{text}", text.len()))
     }
 
     /// Serves the replica until it leaves, and logs why it did.
@@ -214,25 +182,6 @@ impl<'p> Session<'p> {
         }
     }
 
-    pub fn send(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        let mut alive_at = Instant::now();
-        while alive_at.elapsed() < TIMEOUT {
-            crate::halt::pass();
-            // A replica that loads its dump reads nothing, but sends empty lines.
-            if self.look()? {
-                alive_at = Instant::now();
-            }
-            match if bytes.is_empty() { self.stream.flush().map(|()| 0) } else { self.stream.write(bytes) } {
-                Ok(_) if bytes.is_empty() => return Ok(()),
-                Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(length) => (bytes, alive_at) = (&bytes[length..], Instant::now()),
-                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Err(io::Error::new(ErrorKind::TimedOut, format!("it has read nothing for {} s", TIMEOUT.as_secs())))
-    }
-
     /// Fails if the replica has left or has lost its rights. Returns whether it has sent anything.
     fn look(&mut self) -> io::Result<bool> {
         // Nothing is sent between a change of the shared users and the next check.
@@ -257,5 +206,51 @@ impl<'p> Session<'p> {
             self.checked_at = Some(Instant::now());
         }
         self.stream.discard_input()
+    }
+}
+
+impl Connection for Session<'_> {
+    fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.stream.read(buffer)
+    }
+
+    fn authenticate(&mut self, user: &str, password: &str) -> Result<String, String> {
+        self.user.credentials = Some((user.into(), password.into()));
+        match self.check_rights() {
+            Err(error) if !error.starts_with("NOPERM") => Err(error),
+            _ => Ok("+OK".into()),
+        }
+    }
+
+    fn check_rights(&self) -> Result<(), String> {
+        self.ask_for_rights("-1")
+    }
+
+    fn info(&mut self) -> Result<String, String> {
+        let mut text = "# Replication\r\nrole:master\r\n".to_string();
+        let reply = self.ask(Request::Position, b"").map_err(|error| format!("{TRY_AGAIN} {error}"))?;
+        if let Reply::Position(Some((replid, offset))) = reply {
+            text += &format!("master_replid:{replid}\r\nmaster_repl_offset:{offset}\r\n");
+        }
+        Ok(format!("${}\r\n{text}", text.len()))
+    }
+
+    fn send(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        let mut alive_at = Instant::now();
+        while alive_at.elapsed() < TIMEOUT {
+            crate::halt::pass();
+            // A replica that loads its dump reads nothing, but sends empty lines.
+            if self.look()? {
+                alive_at = Instant::now();
+            }
+            match if bytes.is_empty() { self.stream.flush().map(|()| 0) } else { self.stream.write(bytes) } {
+                Ok(_) if bytes.is_empty() => return Ok(()),
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(length) => (bytes, alive_at) = (&bytes[length..], Instant::now()),
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(io::Error::new(ErrorKind::TimedOut, format!("it has read nothing for {} s", TIMEOUT.as_secs())))
     }
 }

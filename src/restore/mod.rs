@@ -45,3 +45,12 @@ mod undo;
 pub use job::{Local, Restorer};
 pub use order::Order;
 pub use past::{Recipe, COPIED_SETTINGS};
+
+/// For the targets of `fuzz/`.
+#[doc(hidden)]
+pub mod fuzz {
+    pub use crate::restore::moment::{each_command, Moment, Search};
+    pub use crate::restore::plan::Facts;
+    pub use crate::restore::receipt::Receipt;
+    pub use crate::restore::records::{fingerprint, flatten, is_same, is_time_series, Record};
+}

@@ -544,7 +544,7 @@ fn exception(name: &str) -> Option<Class> {
 }
 
 /// Builds a reply of `COMMAND` from the lines of `tests/fixtures/command-*.txt`.
-#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
 pub fn tree_of(fixture: &str) -> Tree {
     let mut commands: Vec<Vec<Tree>> = Vec::new();
     for line in fixture.lines().filter(|line| !line.starts_with('#')) {

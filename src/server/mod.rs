@@ -3,6 +3,7 @@
 
 pub mod backups;
 pub mod changes;
+pub mod client_list;
 pub mod clients;
 pub mod cluster_views;
 pub mod commands;

@@ -4,7 +4,7 @@
 //! not do: the target's clock may have expired a key that the source has made persistent later.
 
 mod attempt;
-mod backlog;
+pub(super) mod backlog;
 
 use super::call::{bulks, first, text, words, Action, Failure, Machine, Outcome, To};
 use super::facts::Facts;

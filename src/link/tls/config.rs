@@ -1,6 +1,7 @@
 //! Reads the certificates and keys, and builds the configurations of both sides.
 
-use super::pem::{self, Certificate, CLIENT_AUTH, SERVER_AUTH};
+use super::pem::{self, Certificate};
+use super::trust::{CLIENT_AUTH, SERVER_AUTH};
 use super::{AskCallers, TlsFiles};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier};

@@ -16,6 +16,7 @@ mod lifetimes;
 mod pem;
 #[cfg(feature = "tls")]
 mod session;
+pub mod trust;
 
 use std::path::PathBuf;
 

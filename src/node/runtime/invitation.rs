@@ -268,7 +268,7 @@ fn decode(reply: Reply) -> Option<Invitation> {
 }
 
 /// For the fuzz target `reply`: the id, cluster id and members of an invitation.
-#[cfg(fuzzing)]
+#[doc(hidden)]
 pub fn invitation_of(reply: Reply) -> Option<(NodeId, String, Members)> {
     decode(reply).map(|invitation| (invitation.id, invitation.cluster_id, invitation.members))
 }

@@ -35,7 +35,7 @@ use crate::log::Kind;
 use crate::log::Log;
 use busy_poll::BusyPoll;
 use first_contact::FirstContact;
-#[cfg(fuzzing)]
+#[doc(hidden)]
 pub use invitation::invitation_of;
 use invitation::JoinResult;
 pub use log_disk::LogDisk;

@@ -21,7 +21,8 @@ pub fn read(path: &str) -> Result<String, String> {
         .map_err(|cause| format!("cannot use raft.cluster-password-file {}: {cause}", path.escape_debug()))
 }
 
-fn parse(bytes: &[u8]) -> Result<String, String> {
+/// The password in the contents of a file.
+pub fn parse(bytes: &[u8]) -> Result<String, String> {
     if bytes.len() > MAX_BYTES {
         return Err(format!("it is longer than {MAX_BYTES} bytes"));
     }

@@ -5,7 +5,7 @@
 //! `sys/internals/digest.rs` computes the same value in less memory, and `module_values.rs` reads what it leaves out.
 
 use crate::node::bridge::{Bridge, Epoch, ToNode};
-use crate::node::digest::{Digest, ModuleValues, DIGEST_BYTES};
+use crate::node::digest::{self, ModuleValues, DIGEST_BYTES};
 use crate::redis::dataset::module_values;
 use crate::redis::sys::api::fork::{self, Child};
 use crate::redis::sys::api::Ctx;
@@ -83,7 +83,7 @@ impl Digester {
             Ok((digest, opaque, mixer)) => (digest, module_values::read(ctx, mixer, &opaque)),
             Err(reason) => {
                 log::warn!("comparing by DEBUG DIGEST, which may copy the dataset: {reason}");
-                let digest = parse(&ctx.call(&["DEBUG", "DIGEST"])?.text()).ok_or(reason)?;
+                let digest = digest::parse(&ctx.call(&["DEBUG", "DIGEST"])?.text()).ok_or(reason)?;
                 (digest, (ModuleValues::default(), ["values of other modules".into()].into()))
             }
         };
@@ -106,29 +106,5 @@ impl Digester {
             (ModuleValues { readers, digest: of_values }, String::from_utf8_lossy(unseen).into());
         self.bridge.tell_raft(ToNode::ValuesRead { attempt, values, unseen });
         self.bridge.tell_raft(ToNode::Digested { attempt, digest: Ok(digest) });
-    }
-}
-
-/// Parses forty hexadecimal digits.
-fn parse(text: &str) -> Option<Digest> {
-    let digits: Vec<u8> =
-        text.chars().map(|digit| digit.to_digit(16).map(|d| d as u8)).collect::<Option<_>>()?;
-    let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
-    bytes.try_into().ok().filter(|_| digits.len() == 2 * DIGEST_BYTES)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_digest_is_forty_digits() {
-        let text = "00ff".repeat(10);
-        assert_eq!(parse(&text), Some([0, 255].repeat(10).try_into().expect("twenty bytes")));
-        for wrong in
-            ["", "00", &text[1..], &format!("{text}0"), &text.replace('f', "g"), &format!("{text}00")]
-        {
-            assert_eq!(parse(wrong), None, "{wrong}");
-        }
     }
 }

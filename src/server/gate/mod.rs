@@ -48,6 +48,13 @@ pub use orphans::MAX_ORPHANS;
 pub use outlet::{Outlet, Sockets};
 pub use parcel::{Parcel, Sent};
 
+/// For the targets of `fuzz/`.
+#[doc(hidden)]
+pub mod fuzz {
+    pub use super::messages::Messages;
+    pub use super::proof::Proof;
+}
+
 use super::dispatch::Admits;
 use crate::node::bridge::{Bridge, Epoch, FINAL_SEQUENCE};
 use crate::node::status::GateStats;

@@ -1,5 +1,9 @@
-//! What the module reads of its clients' commands: what a command is, whether it blocks, what scripts hide, `CLUSTER`, the Sentinel port.
+//! What the module reads of its clients' commands: what a command is, whether it blocks, what scripts hide, `CLUSTER`,
+//! `RAFT.ONCE`, `RAFT.CHANGES`, names of members, logins, and the ports for Sentinel clients and for replicas.
 
+mod replica;
+
+use crate::errors::one_short_line;
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::node::settings::Settings;
@@ -22,7 +26,7 @@ struct Known {
     flags: &'static str,
 }
 
-const FIXTURE: &str = include_str!("../../tests/fixtures/command-7.0.15.txt");
+const FIXTURE: &str = include_str!("../../../tests/fixtures/command-7.0.15.txt");
 
 /// The table of redis-server 7.0.15; subcommands follow their container.
 static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
@@ -53,6 +57,11 @@ pub fn check(data: &[u8]) {
         views(&words);
         once(&words);
         members(&words);
+        member_name(words[0]);
+        changes(&words);
+        logins(&words);
+        results(&words);
+        replica::check(&words);
     });
 }
 
@@ -63,6 +72,56 @@ fn members(words: &[&[u8]]) {
     assert!(!Join::parse(&words).is_ok_and(|join| join.addresses.is_empty()));
     assert!(Addition::parse(&words, Some(Invitation { lacks_tls: true, ..Invitation::default() })).is_err());
     assert!(Addition::parse(&words, None).is_err() || words.len() >= 2);
+}
+
+fn member_name(word: &[u8]) {
+    use redisraft::server::overview::names::Name;
+    match Name::parse(&String::from_utf8_lossy(word)).and_then(|name| name.find(&follower())) {
+        Ok(id) => assert!([1, 2].contains(&id)),
+        Err(error) => one_short_line(&error),
+    }
+}
+
+/// The words follow `RAFT.CHANGES`.
+fn changes(words: &[&[u8]]) {
+    use redisraft::node::bridge::changes::Wanted;
+    match redisraft::server::changes::parse(words) {
+        Ok(question) => {
+            let index = String::from_utf8_lossy(words[0]).parse::<u64>().ok().map(|index| index.max(1));
+            assert_eq!(if let Wanted::From(index) = question.wanted { Some(index) } else { None }, index);
+            let has = |option: &[u8]| words.iter().any(|word| word.eq_ignore_ascii_case(option));
+            assert!(question.count > 0 && (question.block_us == 0 || has(b"block")));
+        }
+        Err(error) => assert!(error.starts_with("ERR ") && error.len() < 400, "{error:?}"),
+    }
+}
+
+/// Each password by which the server may log a client in is seen.
+fn logins(words: &[&[u8]]) {
+    use redisraft::server::sharing::logins::Attempt;
+    let attempts = Attempt::all_of(|at| words.get(at).copied());
+    assert!(attempts.is_empty() || Attempt::is_made_by(words[0]));
+    let hello = [&[&b"HELLO"[..], b"3"], words, &[b"auth", b"ann", b"secret"]].concat();
+    let last = Attempt::Password { user: b"ann", password: b"secret" };
+    assert!(Attempt::all_of(|at| hello.get(at).copied()).contains(&last));
+}
+
+/// The module reads the words that a plan names, before the server has checked more than their number.
+fn results(words: &[&[u8]]) {
+    use redisraft::server::results::{may_need_plan, Plan, Planner};
+    use redisraft::server::slots::rules::Rule;
+    let name = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
+    if let Some(breach) = Rule::of(&name).and_then(|rule| rule.breach(words)) {
+        one_short_line(breach.error());
+    }
+    let Some(plan) = Planner::of(None).plan(|at| words.get(at).copied(), true) else { return };
+    assert!(may_need_plan(&name));
+    let places = match plan {
+        Plan::StoresList(key) | Plan::StoresSortedSet(key) => vec![key],
+        Plan::ChangesFields { fields, .. } => fields,
+        Plan::RemovesMembers | Plan::Trims { .. } => Vec::new(),
+    };
+    assert!(words.len() < 2 || places.iter().all(|at| (1..words.len()).contains(at)), "{places:?}");
 }
 
 /// Clients can write anything into the table of `RAFT.ONCE`. The words: client, sequence, a stored value, the command.
@@ -208,6 +267,17 @@ pub fn seeds() -> Seeds {
         ("script", "FUNCTION\nLOAD\nREPLACE\n#!lua name=a redis.set_repl(0)"),
         ("debugger", "SCRIPT\nDEBUG\nSYNC"),
         ("debugger-and-more", "SCRIPT\nDEBUG\nSYNC\nVALUES\n0\n5\n6"),
+        ("changes", "0\nCOUNT\n5\nBLOCK\n0\nHISTORY\nabc"),
+        ("member", "::1:5001@15001"),
+        ("login", "HELLO\n3\nAUTH\nann\nsecret"),
+        ("sort", "SORT\nk\nBY\nw*\nLIMIT\n0\n1\nSTORE\nd"),
+        ("fields", "HEXPIRE\nk\n5\nNX\nFIELDS\n2\na\nb"),
+        ("trim", "XTRIM\nk\nMAXLEN\n~\n5\nLIMIT\n9\nACKED"),
+        (
+            "replica",
+            "PING\nSYNC\nAUTH ann secret\nREPLCONF rdb-only 1 rdb-filter-only x\nINFO\nPSYNC id 15\n",
+        ),
+        ("replica-without-password", "AUTH wrong\nINFO\nPSYNC ? -1\n"),
         ("slots", "SLOTS"),
         ("sentinel", "HELLO 3\nSENTINEL REPLICAS mymaster\nPSUBSCRIBE [-+]s*\nUNSUBSCRIBE\nINFO\n"),
         ("replicas", "REPLICAS\nc356cbaed2f99a897958a23567ebe5bcd8a30831"),

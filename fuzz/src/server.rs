@@ -1,0 +1,147 @@
+//! What servers, seeds and the kernel answer: `INFO`, `CLIENT LIST`, `DEBUG DIGEST`, capabilities, and tables of `/proc`.
+
+use crate::input::Input;
+use crate::memory::within;
+use crate::Seeds;
+use redisraft::forming::Standing;
+use redisraft::link::fuzz::{inode_of, is_listener};
+use redisraft::node::capabilities::Capabilities;
+use redisraft::node::digest;
+use redisraft::node::server::Server;
+use redisraft::node::status::{State, Status};
+use redisraft::resp::{info_field, parse_reply};
+use redisraft::server::client_list::Client;
+use redisraft::server::import::Source;
+use redisraft::server::replication_views;
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+#[path = "../../raftlog-tool/src/holder.rs"]
+#[allow(dead_code)]
+mod holder;
+
+/// A form, and then a text or replies.
+pub fn check(data: &[u8]) {
+    let mut input = Input(data);
+    let (form, text) = (input.u8() % 6, String::from_utf8_lossy(input.rest()));
+    within((64 << 10) + 256 * data.len(), || match form {
+        0 => info(&text),
+        1 => client(&text),
+        2 => standing(&text),
+        3 => dataset_digest(&text),
+        4 => kernel_tables(&text),
+        _ => capabilities(input.rest()),
+    });
+}
+
+fn info(text: &str) {
+    let named = text.parse::<Server>().ok();
+    for server in Server::from_info(text).into_iter().chain(named) {
+        assert_eq!(server.to_string().parse(), Ok(server), "what is shown is the same server");
+    }
+
+    let source = Source { address: "source:1".into(), info: text.into() };
+    let has = |line: &str| text.lines().any(|it| it == line);
+    if let Ok(offset) = source.end_of("id") {
+        assert!(has("role:master") && has("master_replid:id"), "only the master of this stream is copied");
+        assert_eq!(source.check_copied(&("id".into(), offset)), Ok(()));
+        assert!(offset == 0 || source.check_copied(&("id".into(), offset - 1)).is_err());
+        assert_eq!(source.check_quiet(&source, "id"), Ok(()));
+    }
+    assert!(source.check_takeover().is_err() || Server::from_info(text).is_some());
+    assert!(
+        source.check_kind(Server::from_info(text)).is_err()
+            || info_field(text, "cluster_enabled") != Some("1")
+    );
+
+    // Only the sections Replication and Cluster are rewritten.
+    let shown = replication_views::info(text, &Status { state: State::Up, ..Status::default() }, true, false);
+    let others = |text: &str| {
+        let mut section = "";
+        let lines = text.split("\r\n").filter(|line| {
+            section = line.strip_prefix("# ").unwrap_or(section);
+            !["Replication", "Cluster"].contains(&section)
+        });
+        lines.map(String::from).collect::<Vec<_>>()
+    };
+    assert_eq!(others(&shown), others(text));
+}
+
+/// A client chooses its name, which has no blank. It cannot pass for another field.
+fn client(text: &str) {
+    let _ = text.lines().filter_map(Client::parse).count();
+    let name = text.replace(' ', "");
+    let line = format!("id=7 name={name} idle=3 flags=x qbuf=20 qbuf-free=9 argv-mem=1 cmd=EXEC user={name}");
+    let Client { id, flags, command, idle_s, input_bytes } = Client::parse(&line).expect("it has an id");
+    assert_eq!((id, &flags[..], &command[..], idle_s, input_bytes), (7, "x", "exec", 3, 21));
+}
+
+fn standing(text: &str) {
+    let Some(standing) = Standing::decode(text.as_bytes()) else { return };
+    // A carriage return at the end of a value counts as a part of the line's end.
+    if !text.contains('\r') {
+        assert_eq!(
+            Standing::decode(standing.encode().as_bytes()),
+            Some(standing),
+            "what is encoded comes back"
+        );
+    }
+}
+
+fn dataset_digest(text: &str) {
+    let is_digest = text.len() == 40 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let shown = digest::parse(text).map(|bytes| bytes.map(|byte| format!("{byte:02x}")).concat());
+    assert_eq!(shown, is_digest.then(|| text.to_ascii_lowercase()));
+}
+
+/// What is found stands in the table.
+fn kernel_tables(text: &str) {
+    let [from, to] = [0x1f90, 0x1f91].map(|port| SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port));
+    if let Some(inode) = inode_of(text, from, to) {
+        assert!(inode != 0 && [":1F90", ":1F91", &inode.to_string()].iter().all(|word| text.contains(word)));
+    }
+    assert!(!is_listener(text, 0x1f90) || text.contains("0A") && text.to_ascii_uppercase().contains("1F90"));
+    if let Some(process) = holder::find_in(text, 0xfd01, 12) {
+        assert!(["WRITE", "fd:01:12", &process.to_string()].iter().all(|word| text.contains(word)));
+    }
+}
+
+/// The replies of two servers to the questions of a joiner.
+fn capabilities(mut replies: &[u8]) {
+    let mut next = |_: &[&str]| {
+        let (reply, length) = parse_reply(replies).ok()??;
+        replies = &replies[length..];
+        Some(reply)
+    };
+    let (own, other) = (Capabilities::of(&mut next), Capabilities::of(&mut next));
+    assert_eq!(own.shortcoming(&own, true), None, "a server can hold its own dataset");
+    assert!(own.shortcoming(&other, false).is_none() || own.shortcoming(&other, true).is_some());
+    if own.databases.zip(other.databases).is_some_and(|(own, needed)| own < needed) {
+        assert!(own.shortcoming(&other, false).is_some());
+    }
+}
+
+pub fn seeds() -> Seeds {
+    let replies = |databases: u8| {
+        format!(
+            "*2\r\n$9\r\ndatabases\r\n$1\r\n{databases}\r\n*1\r\n*4\r\n+name\r\n+bf\r\n+path\r\n+/bf.so\r\n*0\r\n\
+             $10\r\n\x0c\x0012345678\r\n"
+        )
+    };
+    let seeds = [
+        (
+            "info",
+            "\x00# Server\r\nredis_version:7.2.4\r\nvalkey_version:9.1.0-rc1\r\n\r\n# Replication\r\nrole:master\r\n\
+             slave0:ip=h\r\nmaster_replid:id\r\nmaster_repl_offset:99\r\n\r\n# Cluster\r\ncluster_enabled:0\r\n",
+        ),
+        ("replica", "\x00role:slave\r\nmaster_replid:id\r\nmaster_repl_offset:99\r\n"),
+        ("version", "\x00redis 8.8.0"),
+        ("client", "\x01id=3 addr=127.0.0.1:1 name= idle=0 flags=N qbuf=26 argv-mem=10 cmd=client|list\n"),
+        ("standing", "\x02name:a\nfounds:no\nprocess:1\nterms:a:1/1\npledge:a:1\nstage:member\ndetail:id\n"),
+        ("digest", "\x030123456789abcdefABCD0123456789abcdefABCD"),
+        ("sockets", "\x04sl\n0: 00000000:1F90 00000000:1F91 01 0:0 0:0 0 0 0 4711 1"),
+        ("listener", "\x040: 0100007F:1F90 00000000:0000 0A 0:0"),
+        ("locks", "\x041: FLOCK  ADVISORY  WRITE 4711 fd:01:12 0 EOF"),
+        ("capabilities", &format!("\x05{}{}", replies(1), replies(2))),
+    ];
+    seeds.map(|(name, text)| (name, text.into())).into()
+}

@@ -1,0 +1,28 @@
+//! Reads the reply to `CLIENT LIST`.
+
+pub struct Client {
+    pub id: u64,
+    pub flags: String,
+    /// The name of the last command, in lower case.
+    pub command: String,
+    pub idle_s: u64,
+    /// The bytes in its input buffer, and those of the arguments that were taken from there.
+    pub input_bytes: usize,
+}
+
+impl Client {
+    /// Returns `None` for a line without an id.
+    pub fn parse(line: &str) -> Option<Client> {
+        let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name)).unwrap_or_default();
+        Some(Client {
+            id: field("id=").parse().ok()?,
+            flags: field("flags=").to_string(),
+            command: field("cmd=").to_ascii_lowercase(),
+            idle_s: field("idle=").parse().unwrap_or(0),
+            input_bytes: ["qbuf=", "argv-mem="]
+                .iter()
+                .map(|name| field(name).parse().unwrap_or(0))
+                .fold(0, usize::saturating_add),
+        })
+    }
+}
