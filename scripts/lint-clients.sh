@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints the programs in Java and Go of tests/clients/, and the Python of valkey-glide and of the client suites. CI runs this
+# Lints the Python, Java and Go of tests/clients/ and the client suites, and tests the judge of the clients. CI runs this
 # beside scripts/test.sh, which needs neither Java nor Go.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
@@ -8,7 +8,8 @@ tools="$PWD/target/lint"
 python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
 [ -x "$tools/ruff/bin/ruff" ] ||
     python3 -m pip install --quiet --root-user-action=ignore --disable-pip-version-check --target "$tools/ruff" ruff==0.17.8
-"$tools/ruff/bin/ruff" check --quiet --no-cache tests/client-suites tests/clients/programs/valkey_glide.py
+"$tools/ruff/bin/ruff" check --quiet --no-cache tests/client-suites tests/clients
+python3 -B -m unittest discover --quiet --start-directory tests/clients
 
 # javac runs with all its lints, as errors.
 REDISRAFT_SO=/dev/null scripts/clients.sh --install jedis lettuce-7 redisson

@@ -8,12 +8,10 @@ CELERY, RQ = ["python3", "celery_jobs.py"], ["python3", "rq_jobs.py"]
 # The subscriber of an ioredis 5 `Cluster` has no timeout, and stays at a host that has vanished.
 SOCKET_IO = ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", "ioredis@6.2.0"]
 CLUSTER_AND_PLAIN = {"default": ["cluster"], "proxy": ["plain"]}
-# A task that was on its way to a worker is lost, or comes back only after an hour.
-CELERY_LOSES = [f"*/{scenario}/lost" for scenario in ["kill", "cable"]]
 
 PROGRAMS = [
-    Program("celery", CELERY, {"proxy": ["plain"]}, pip=["celery[redis]==5.7.0"], known=CELERY_LOSES),
-    Program("rq", RQ, {"proxy": ["plain"]}, pip=["rq==3.1.0", REDIS_PY]),
+    Program("celery", CELERY, {"proxy": ["plain"]}, pip=["celery[redis]==5.7.0"], fragile=["LPUSH", "BRPOP"]),
+    Program("rq", RQ, {"proxy": ["plain"]}, pip=["rq==3.1.0", REDIS_PY], fragile=["RPUSH.{1,9}rq:queue.*EXEC", "BLMOVE"]),
     Program("bullmq", ["node", "bullmq_jobs.js"], CLUSTER_AND_PLAIN, npm=["bullmq@5.81.6"]),
     Program("redlock", ["node", "redlock_locks.js"], CLUSTER_AND_PLAIN, npm=["redlock@4.2.0", IOREDIS]),
     Program(
@@ -22,7 +20,7 @@ PROGRAMS = [
         CLUSTER_AND_PLAIN,
         npm=SOCKET_IO,
         least_node_version=20,
-        known=["*/restart/errors"],
+        fragile=["PUBLISH.*KEY"],
     ),
     # This version of redis-py sends nothing again, so every closed connection shows.
     Program(

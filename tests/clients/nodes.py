@@ -10,6 +10,7 @@ import time
 PATIENCE_S = 60
 MAX_REDIRECTIONS = 5
 PEER_PORT_DISTANCE = 10000
+SENTINEL_PORT = "sentinel-port={sentinel_port}"
 INSIDE = "REDISRAFT_PRIVATE_NETWORK"
 # The switch has a hardware address of its own, which would otherwise change when a cable is pulled.
 MAKE_NETWORK = """set -e
@@ -33,7 +34,7 @@ def enter_private_network():
     if INSIDE in os.environ:
         return True
     unshare = ["unshare", "--map-root-user", "--net", "--mount", "sh", "-c", MAKE_NETWORK, "sh"]
-    if subprocess.run([*unshare, "true"], capture_output=True).returncode == 0:
+    if subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode == 0:
         sys.stdout.flush()
         os.execvpe("unshare", [*unshare, sys.executable, *sys.argv], {**os.environ, INSIDE: "1"})
     return False
@@ -94,7 +95,7 @@ class Node:
     def __init__(self, number, port, directory, settings):
         self.number, self.port, self.sentinel_port = number, port, port + 1
         self.host = f"10.99.0.{number}" if INSIDE in os.environ else "127.0.0.1"
-        self.process = None
+        self.process, self.has_cable = None, True
         directory.mkdir()
         self.command = [
             *(["nsenter", f"--net=/run/netns/m{number}"] if INSIDE in os.environ else []),
@@ -113,6 +114,7 @@ class Node:
         if self.process:
             self.process.kill()
             self.process.wait()
+            self.process = None
 
     def shut_down(self):
         self.process.terminate()
@@ -120,13 +122,18 @@ class Node:
 
     def set_cable(self, state):
         subprocess.check_call(["ip", "link", "set", f"cable{self.number}", state])
+        self.has_cable = state == "up"
+
+    def is_reachable(self):
+        """False only after a fault that the test has caused: a server that ends by itself is still waited for."""
+        return self.process is not None and self.has_cable
 
     def call(self, line):
         return call((self.host, self.port), line)
 
-    def call_owner(self, line):
-        """As `call`, but follows redirections."""
-        address = (self.host, self.port)
+    def read_list(self, key):
+        """Follows redirections."""
+        address, line = (self.host, self.port), f"LRANGE {key} 0 -1"
         for _ in range(MAX_REDIRECTIONS):
             try:
                 return call(address, line)
@@ -146,7 +153,7 @@ class Node:
 
 class Cluster:
     def __init__(self, directory, settings, first=1):
-        port = free_ports(6)
+        port, self.has_sentinel_port = free_ports(6), SENTINEL_PORT in settings
         self.nodes = [Node(first + at, port + 2 * at, directory / f"node{first + at}", settings) for at in range(3)]
 
     def form(self):
@@ -156,16 +163,23 @@ class Cluster:
             node.call("RAFT.CLUSTER INIT" if node is first else f"RAFT.CLUSTER JOIN {first.host}:{first.port}")
         self.leader()
 
+    def addresses(self, _mode):
+        """The nodes and the Sentinels that a client is given."""
+        sentinels = [f"{node.host}:{node.sentinel_port if self.has_sentinel_port else node.port}" for node in self.nodes]
+        return ",".join(f"{node.host}:{node.port}" for node in self.nodes), ",".join(sentinels)
+
     def leader(self):
-        """Waits until all nodes serve, vote, reach each other and agree on a leader."""
+        """Waits until the reachable nodes serve, vote and agree on a leader. If those are all, they must reach each other."""
+        nodes = [node for node in self.nodes if node.is_reachable()]
 
         def is_ready(info):
             is_up = info.get("raft_state") == "up" and info["raft_num_voting_nodes"] == "3"
-            return is_up and not any("disconnected" in value or "failed=yes" in value for value in info.values())
+            misses_one = any("disconnected" in value or "failed=yes" in value for value in info.values())
+            return is_up and (nodes != self.nodes or not misses_one)
 
         def agreed():
-            named = {info["raft_leader_id"] if is_ready(info) else None for info in map(Node.info, self.nodes)}
-            return next((node for node in self.nodes if named == {str(node.number)}), None)
+            named = {info["raft_leader_id"] if is_ready(info) else None for info in map(Node.info, nodes)}
+            return next((node for node in nodes if named == {str(node.number)}), None)
 
         return wait_for("a leader of all nodes", agreed)
 

@@ -1,8 +1,10 @@
 """A client program: what it needs, and how it is started.
 
-A program gets NODES and SENTINELS (`host:port,..`), PERIOD_MS and TIMEOUT_MS in its environment, and its rows (`name/mode`)
-as its last arguments. For each row it repeats, for n = 1, 2, ..: one operation whose effect is `RPUSH {<row>} n`, the line
-`ok <row> <n>` or `error <row> <text>`, and a pause of PERIOD_MS. It is ended together with its process group.
+A program gets NODES and SENTINELS (`host:port,..`), PERIOD_MS, TIMEOUT_MS and PERMITS in its environment, and its rows
+(`name/mode`) as its last arguments. For each row it repeats, for n = 1, 2, ..: one operation whose effect is `RPUSH {<row>} n`,
+the line `ok <row> <n>` or `error <row> <text>`, and a pause of PERIOD_MS. After an error the row first waits for the file
+`$PERMITS/<row>`, and deletes it. The line `exit <row> <text>` reports an error of no operation, such as the end of a worker.
+A program is ended together with its process group.
 """
 
 import os
@@ -46,8 +48,8 @@ class Program:
     short: bool = False
     # Whether a group must give up an idle slot last: the library then closes its connections, also under a command.
     needs_idle_last_slot: bool = False
-    # Faults of the library itself, each named in docs/clients.md: patterns of `setup/mode/scenario/fault`.
-    known: list = field(default_factory=list)
+    # Patterns of the requests whose replies the control loses, if those are not the row's `RPUSH`. KEY is the row's key.
+    fragile: list = field(default_factory=list)
 
     @property
     def directory(self):
@@ -55,6 +57,10 @@ class Program:
 
     def modes_in(self, setup):
         return self.modes.get("default" if setup in ("groups", "stock") else setup)
+
+    def requests(self, mode, key_pattern):
+        push = r"RPUSH\r\n\$\d+\r\nKEY\r\n" + (".*EXEC" if mode.endswith("-multi") else "")
+        return [pattern.replace("KEY", key_pattern) for pattern in self.fragile or [push]]
 
     def missing_packages(self):
         """The Debian packages that must be installed first."""
@@ -113,5 +119,5 @@ class Program:
 
 
 def is_installed(package):
-    status = subprocess.run(["dpkg-query", "--show", "--showformat=${db:Status-Status}", package], capture_output=True)
-    return status.stdout == b"installed"
+    query = ["dpkg-query", "--show", "--showformat=${db:Status-Status}", package]
+    return subprocess.run(query, capture_output=True, check=False).stdout == b"installed"

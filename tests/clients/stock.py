@@ -39,6 +39,10 @@ class Stock:
         self.first.call("CLUSTER ADDSLOTSRANGE 0 16383")
         wait_for("the first shard", lambda: self.first.info()["cluster_state"] == "ok")
 
+    def addresses(self, _mode):
+        """It has no Sentinel clients."""
+        return (f"{self.first.host}:{self.first.port}",) * 2
+
     def leader(self):
         return self.first
 

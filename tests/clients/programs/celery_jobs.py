@@ -9,6 +9,8 @@ import row
 from celery import Celery
 
 app = Celery("celery_jobs", broker=row.URL)
+# The tasks that a worker holds when its connection breaks may come back only after an hour.
+app.conf.worker_prefetch_multiplier = 1
 push = app.task(job.push)
 
 
@@ -16,7 +18,7 @@ def supervise():
     worker = [sys.executable, "-m", "celery", "-A", "celery_jobs", "worker", "-c", "1", "--without-mingle"]
     while True:
         status = subprocess.call(worker, stdout=sys.stderr)
-        print(f"error {sys.argv[-1]} the worker has exited with {status}", flush=True)
+        print(f"exit {sys.argv[-1]} the worker has exited with {status}", flush=True)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,9 @@ from redis.retry import Retry
 from row import NODES
 
 client = redis.Redis(*NODES[0], retry=Retry(ConstantBackoff(0.1), 100))
+# Unlike RAFT.ONCE this also works on the stock servers of the control.
+PUSH_ONCE = "if redis.call('SET', KEYS[2], 1, 'NX') then redis.call('RPUSH', KEYS[1], ARGV[1]) end"
 
 
 def push(key, number):
-    client.execute_command("RAFT.ONCE", uuid.uuid4().hex, 1, "RPUSH", key, number)
+    client.eval(PUSH_ONCE, 2, key, key + uuid.uuid4().hex, number)

@@ -11,8 +11,7 @@ exports.connect = (kind, further = {}) => {
   return client.on('error', (error) => console.error(`${kind}: ${error}`));
 };
 
-// Returns a function that executes a command once, although ioredis sends unanswered commands again.
-exports.once = (redis) => {
-  const name = crypto.randomUUID(); let sequence = 0;
-  return (...command) => redis.call('RAFT.ONCE', name, ++sequence, ...command);
-};
+// Appends a value once, although ioredis sends unanswered commands again. So a doubled effect is the framework's.
+// Unlike RAFT.ONCE this also works on the stock servers of the control.
+const PUSH_ONCE = "if redis.call('SET', KEYS[2], 1, 'NX') then redis.call('RPUSH', KEYS[1], ARGV[1]) end";
+exports.pushOnce = (redis, key, value) => redis.eval(PUSH_ONCE, 2, key, key + crypto.randomUUID(), value);

@@ -43,6 +43,9 @@ function work(string $row): never {
         } catch (Throwable $error) {
             echo "error $row {$error->getMessage()}\n";
             $client = null;
+            while (!@unlink(getenv('PERMITS') . "/$row")) {
+                usleep(20000);
+            }
         }
         usleep(1000 * getenv('PERIOD_MS'));
     }

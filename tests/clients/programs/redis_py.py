@@ -7,6 +7,8 @@ import sys
 import threading
 import time
 
+from row import await_permit
+
 library = importlib.import_module(sys.argv[1])
 timeout = int(os.environ["TIMEOUT_MS"]) / 1000
 TIMEOUTS = {"socket_timeout": timeout, "socket_connect_timeout": timeout}
@@ -46,12 +48,12 @@ def work(row):
                 client.pipeline(transaction=True).rpush(key, number).llen(key).execute()
             else:
                 client.rpush(key, number)
-            line = f"ok {row} {number}\n"
-        except Exception as error:
-            line = f"error {row} {type(error).__name__}: {error}\n"
+            os.write(1, f"ok {row} {number}\n".encode())
+        except Exception as error:  # noqa: BLE001 - every kind is reported
+            os.write(1, f"error {row} {type(error).__name__}: {error}\n".encode())
+            await_permit(row)
             if must_renew:
                 client = None
-        os.write(1, line.encode())
         time.sleep(int(os.environ["PERIOD_MS"]) / 1000)
 
 

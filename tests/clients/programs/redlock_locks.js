@@ -1,12 +1,12 @@
 // redlock: two clients race to append a value unless it is there. Without mutual exclusion it is appended twice.
 const Redlock = require('redlock');
-const { connect, once } = require('./over_ioredis');
+const { connect, pushOnce } = require('./over_ioredis');
 
 const racer = (redis) => {
-  const [locks, call] = [new Redlock([redis], { retryCount: -1, retryDelay: 20, retryJitter: 10 }), once(redis)];
+  const locks = new Redlock([redis], { retryCount: -1, retryDelay: 20, retryJitter: 10 });
   return async (key, value) => {
     const lock = await locks.lock(`${key}:lock`, 10000);
-    if ((await redis.lindex(key, -1)) !== value) await call('RPUSH', key, value);
+    if ((await redis.lindex(key, -1)) !== value) await pushOnce(redis, key, value);
     await lock.unlock();
   };
 };

@@ -10,6 +10,13 @@ URL = "redis://{}:{}".format(*NODES[0])
 TIMEOUTS = dict.fromkeys(["socket_timeout", "socket_connect_timeout"], int(os.environ["TIMEOUT_MS"]) / 1000)
 
 
+def await_permit(row):
+    permit = f"{os.environ['PERMITS']}/{row}"
+    while not os.path.exists(permit):
+        time.sleep(0.02)
+    os.remove(permit)
+
+
 def run(push):
     """`push(key, number)` is one operation."""
     row = sys.argv[-1]
@@ -17,6 +24,7 @@ def run(push):
         try:
             push(f"{{{row}}}", number)
             print(f"ok {row} {number}", flush=True)
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - every kind is reported
             print(f"error {row} {type(error).__name__}: {error}", flush=True)
+            await_permit(row)
         time.sleep(int(os.environ["PERIOD_MS"]) / 1000)

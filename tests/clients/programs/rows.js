@@ -1,4 +1,5 @@
 // The loop of the Node.js libraries; tests/clients/program.py describes it.
+const { unlink } = require('node:fs/promises');
 const { setTimeout: sleep } = require('node:timers/promises');
 
 const addresses = (list) => list.split(',').map((one) => one.split(':')).map(([host, port]) => ({ host, port: +port }));
@@ -6,6 +7,10 @@ const addresses = (list) => list.split(',').map((one) => one.split(':')).map(([h
 exports.nodes = () => addresses(process.env.NODES);
 exports.sentinels = () => addresses(process.env.SENTINELS);
 exports.timeout = +process.env.TIMEOUT_MS;
+
+async function awaitPermit(row) {
+  while (await unlink(`${process.env.PERMITS}/${row}`).then(() => false, () => true)) await sleep(20);
+}
 
 // `connect(kind)` makes a client, and `push(client, key, value, inTransaction)` is one operation. With `discard(client)`,
 // a cluster client is replaced after each error.
@@ -23,6 +28,7 @@ exports.run = (connect, push, discard) => process.argv.slice(2).forEach(async (r
         discard(client).catch(console.error);
         client = undefined;
       }
+      await awaitPermit(row);
     }
     await sleep(+process.env.PERIOD_MS);
   }

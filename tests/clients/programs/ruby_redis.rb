@@ -13,6 +13,12 @@ def connect(mode)
   end
 end
 
+def await_permit(row)
+  permit = File.join(ENV['PERMITS'], row)
+  sleep(0.02) until File.exist?(permit)
+  File.delete(permit)
+end
+
 def work(row)
   client = connect(row.split('/').last)
   key = "{#{row}}"
@@ -25,6 +31,7 @@ def work(row)
     $stdout.syswrite("ok #{row} #{number}\n")
   rescue StandardError => e
     $stdout.syswrite("error #{row} #{e.class}: #{e}\n")
+    await_permit(row)
   ensure
     sleep(ENV['PERIOD_MS'].to_f / 1000)
   end

@@ -4,7 +4,7 @@ const { createServer } = require('node:http');
 const { createAdapter } = require('@socket.io/redis-adapter');
 const { Server } = require('socket.io');
 const { io } = require('socket.io-client');
-const { connect, once } = require('./over_ioredis');
+const { connect, pushOnce } = require('./over_ioredis');
 const { run, timeout } = require('./rows');
 
 const BROADCAST_LOST_MS = 6000;
@@ -22,10 +22,10 @@ async function serve(kind) {
 process.on('unhandledRejection', console.error);
 run(
   async (kind) => {
-    const [sender, receiver, call] = [await serve(kind), await serve(kind), once(connect(kind))];
+    const [sender, receiver, redis] = [await serve(kind), await serve(kind), connect(kind)];
     const client = io(`http://127.0.0.1:${receiver.httpServer.address().port}`);
     const arrivals = new events.EventEmitter();
-    client.on('push', (key, value) => call('RPUSH', key, value).then(() => arrivals.emit(value)));
+    client.on('push', (key, value) => pushOnce(redis, key, value).then(() => arrivals.emit(value)));
     await new Promise((resolve) => client.once('connect', resolve));
     // A broadcast is lost until the receiver has subscribed.
     const probes = setInterval(() => sender.emit('probe'), 100);

@@ -6,6 +6,7 @@ import os
 import sys
 
 import glide
+from row import await_permit
 
 TIMEOUT_MS = int(os.environ["TIMEOUT_MS"])
 NODES = [glide.NodeAddress(host, int(port)) for host, port in (node.split(":") for node in os.environ["NODES"].split(","))]
@@ -34,6 +35,7 @@ async def work(row):
             print("ok", row, number, flush=True)
         except glide.GlideError as error:
             print("error", row, repr(error), flush=True)
+            await asyncio.to_thread(await_permit, row)
         await asyncio.sleep(int(os.environ["PERIOD_MS"]) / 1000)
 
 

@@ -57,6 +57,9 @@ func work(row string) {
 			fmt.Println("ok", row, number)
 		} else {
 			fmt.Println("error", row, strings.ReplaceAll(err.Error(), "\n", " "))
+			for os.Remove(os.Getenv("PERMITS")+"/"+row) != nil {
+				time.Sleep(20 * time.Millisecond)
+			}
 		}
 		time.Sleep(period)
 	}

@@ -1,5 +1,7 @@
+import java.io.File;
 import java.util.Arrays;
 import java.util.List;
+import java.util.concurrent.locks.LockSupport;
 
 /** What the Java programs share: their environment, and the loop of a row. */
 final class Rows {
@@ -39,6 +41,9 @@ final class Rows {
                 System.out.println("ok " + row + " " + number);
             } catch (Exception error) {
                 System.out.println("error " + row + " " + error.toString().replace('\n', ' '));
+                while (!new File(System.getenv("PERMITS"), row).delete()) {
+                    LockSupport.parkNanos(20_000_000);
+                }
             }
         }
     }

@@ -25,7 +25,12 @@ async fn repeat(row: &str, mut push: impl AsyncFnMut(i64) -> Outcome) -> Outcome
     for number in 1.. {
         match push(number).await {
             Ok(()) => println!("ok {row} {number}"),
-            Err(error) => println!("error {row} {error}"),
+            Err(error) => {
+                println!("error {row} {error}");
+                while std::fs::remove_file(format!("{}/{row}", std::env::var("PERMITS")?)).is_err() {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            }
         }
         tokio::time::sleep(duration("PERIOD_MS")).await;
     }
