@@ -136,6 +136,9 @@ pub(super) fn about_name(index: u64, term: u64) -> String {
     format!("snapshot-{index}-{term}.about")
 }
 
+/// Ends the name of a damaged file that was set aside.
+pub(super) const DAMAGED: &str = ".damaged";
+
 /// The meaning of a snapshot's file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Name {
@@ -149,6 +152,8 @@ pub(super) enum Name {
     },
     /// An incomplete file.
     Temporary,
+    /// A file of a damaged snapshot that was set aside.
+    Damaged,
     Other,
 }
 
@@ -156,6 +161,9 @@ pub(super) fn parse_name(name: &str) -> Name {
     let Some(rest) = name.strip_prefix("snapshot-") else { return Name::Other };
     if rest.ends_with(".tmp") {
         return Name::Temporary;
+    }
+    if name.strip_suffix(DAMAGED).is_some_and(|stem| stem.ends_with(".rdb") || stem.ends_with(".about")) {
+        return Name::Damaged;
     }
     let position = |stem: &str| {
         let (index, term) = stem.split_once('-')?;
@@ -236,6 +244,7 @@ mod tests {
         assert_eq!(parse_name("snapshot-12-3.rdb"), Name::Rdb { index: 12, term: 3 });
         assert_eq!(parse_name("snapshot-12-3.about"), Name::About { index: 12, term: 3 });
         assert_eq!(parse_name("snapshot-12-3.rdb.tmp"), Name::Temporary);
+        assert_eq!(parse_name("snapshot-12-3.about.damaged"), Name::Damaged);
         for other in ["snapshot-012-3.rdb", "snapshot-+1-3.rdb", "snapshot-1.rdb", "META", "dump.rdb"] {
             assert_eq!(parse_name(other), Name::Other, "{other}");
         }

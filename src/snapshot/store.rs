@@ -1,6 +1,6 @@
 //! The snapshots of one directory.
 
-use super::about::{about_name, parse_name, rdb_name, About, Id, Name};
+use super::about::{about_name, parse_name, rdb_name, About, Id, Name, DAMAGED};
 use super::dump::DumpCheck;
 use super::error::SnapshotError;
 use super::job::{Done, Draft, Job};
@@ -38,6 +38,8 @@ pub struct Store {
     directory: PathBuf,
     cluster_id: String,
     newest: Option<About>,
+    /// The positions of the pairs that were found damaged when the store was opened.
+    damaged: Vec<(u64, u64)>,
     receiving: Option<Receiving>,
     readers: Readers,
     parts: Parts,
@@ -114,6 +116,7 @@ impl Store {
             directory: directory.to_path_buf(),
             cluster_id: cluster_id.to_string(),
             newest: None,
+            damaged: Vec::new(),
             receiving: None,
             readers: Readers::default(),
             parts: Parts::default(),
@@ -121,7 +124,7 @@ impl Store {
         }
     }
 
-    fn look_through(&self, depth: Depth) -> Result<Opened, SnapshotError> {
+    fn look_through(&mut self, depth: Depth) -> Result<Opened, SnapshotError> {
         let mut opened = Opened::default();
         let (disk, directory) = (self.disk.as_ref(), &self.directory);
         for (index, term) in positions(disk, directory)? {
@@ -131,10 +134,33 @@ impl Store {
                     break;
                 }
                 Err(error) if !error.is_damage() => return Err(error),
-                Err(error) => opened.damaged.push(error),
+                Err(error) => {
+                    // A snapshot of another cluster or of a later release may be intact.
+                    if matches!(error, SnapshotError::Damaged { .. } | SnapshotError::Io { .. }) {
+                        self.damaged.push((index, term));
+                    }
+                    opened.damaged.push(error);
+                }
             }
         }
         Ok(opened)
+    }
+
+    /// Renames the files of the damaged snapshots, so that they are no longer snapshots. The caller must have made sure
+    /// that it does without them. After an error the next start finds the damage again.
+    pub(crate) fn set_damaged_aside(&mut self) -> Result<(), SnapshotError> {
+        for (index, term) in std::mem::take(&mut self.damaged) {
+            // The sidecar comes last, because a start removes an RDB that has none.
+            for name in [rdb_name(index, term), about_name(index, term)] {
+                let (path, aside) = (self.directory.join(&name), self.directory.join(name + DAMAGED));
+                if self.disk.exists(&path) {
+                    self.disk.rename(&path, &aside).map_err(SnapshotError::io("rename", &path))?;
+                    self.sync_directory()?;
+                    log::warn!("{} is kept until the next snapshot", aside.display());
+                }
+            }
+        }
+        Ok(())
     }
 
     pub fn newest(&self) -> Option<&About> {
@@ -303,7 +329,8 @@ impl Store {
         self.disk.sync_directory(directory).map_err(SnapshotError::io("fsync", directory))
     }
 
-    /// Removes the other pairs, sidecars first: an RDB without one is not a snapshot.
+    /// Removes the other pairs, sidecars first: an RDB without one is not a snapshot. Also removes the files that were
+    /// set aside.
     fn remove_others(&mut self, keep: Id) -> Result<(), SnapshotError> {
         let others: Vec<_> = positions(self.disk.as_ref(), &self.directory)?
             .into_iter()
@@ -316,8 +343,11 @@ impl Store {
         if !others.is_empty() {
             self.sync_directory()?;
         }
-        for (index, term) in others {
-            let path = self.directory.join(rdb_name(index, term));
+        let mut files = names(self.disk.as_ref(), &self.directory)?;
+        files.retain(|name| parse_name(name) == Name::Damaged);
+        files.extend(others.into_iter().map(|(index, term)| rdb_name(index, term)));
+        for name in files {
+            let path = self.directory.join(name);
             if self.disk.exists(&path) {
                 let removed = self.removal.unlink(self.disk.as_ref(), &path);
                 removed.map_err(SnapshotError::io("remove", &path))?;
@@ -332,7 +362,7 @@ impl Store {
         let is_left = |name: &&String| match parse_name(name) {
             Name::Temporary => true,
             Name::Rdb { index, term } => !names.contains(&about_name(index, term)),
-            Name::About { .. } | Name::Other => false,
+            Name::About { .. } | Name::Damaged | Name::Other => false,
         };
         let left: Vec<PathBuf> = names.iter().filter(is_left).map(|name| self.directory.join(name)).collect();
         for path in &left {

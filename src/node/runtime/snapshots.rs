@@ -100,7 +100,7 @@ pub(super) fn open_beside(setup: &Setup, links: &Links, mut log: Log) -> Result<
 
 /// Opens the snapshots next to a newly opened log, and purges the holes that the newest one covers. Returns a
 /// position if the installation of a snapshot was interrupted. The caller must then restart the log at that position
-/// before using it.
+/// before using it. Damaged snapshots are set aside, unless the start fails.
 ///
 /// Fails on a disk error, or if no intact snapshot covers the entries before the log.
 pub fn beside(
@@ -110,7 +110,11 @@ pub fn beside(
 ) -> Result<(Store, Option<(u64, u64)>), Fatal> {
     // Skip the verification if nothing could replace the snapshot: it is verified anyway when the server loads it.
     let is_needed = log.base().0 > 0 && log.holes().is_empty();
-    beside_read(disk, directory, log, is_needed)
+    let (mut store, anew) = beside_read(disk, directory, log, is_needed)?;
+    if let Err(error) = store.set_damaged_aside() {
+        log::warn!("a damaged snapshot stays in its place: {error}");
+    }
+    Ok((store, anew))
 }
 
 fn beside_read(

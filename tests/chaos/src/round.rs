@@ -141,7 +141,6 @@ impl Run<'_> {
         result?;
         drop((observer, copies));
         fleet.kill_all();
-        fleet.delete_rejected_snapshots();
         logs::compare(&fleet.present().into_iter().map(|node| fleet.log(node)).collect::<Vec<_>>())
     }
 

@@ -233,7 +233,9 @@ impl Fleet {
         node.server.kill();
         (node.refused_before, node.joins_with) = (node.refused(), self.roster.password());
         let node = &self.nodes[number];
-        let former = former_module().filter(|_| node.starts_former_release);
+        // Release 0.3.0 leaves a damaged snapshot in its place, so such a node is upgraded.
+        let former =
+            former_module().filter(|_| node.starts_former_release && node.damaged_snapshots.is_empty());
         self.roster.set_release(number, former.is_some());
         self.install(number, node.ports, &former.unwrap_or_else(module_library), node.joins_with.as_deref())?;
         self.nodes[number].server.relaunch();
@@ -360,23 +362,6 @@ impl Fleet {
             self.start_if_free(number)?;
         }
         Ok(())
-    }
-
-    /// Deletes each snapshot that a fault has damaged, and that its node has reported and does without. The node leaves
-    /// such a file where it is until its next snapshot.
-    pub fn delete_rejected_snapshots(&self) {
-        for node in &self.nodes {
-            let text = node.server.log_text();
-            let reports =
-                text.lines().filter(|it| it.contains("It is not needed") || it.contains("is used instead"));
-            let dumps = reports.flat_map(|line| line.split(' ')).filter(|word| word.ends_with(".rdb"));
-            for dump in dumps.filter(|dump| node.losses.iter().any(|loss| loss.contains(dump))) {
-                // A later snapshot may have removed both files.
-                ["about", "rdb"]
-                    .iter()
-                    .for_each(|end| drop(fs::remove_file(Path::new(dump).with_extension(end))));
-            }
-        }
     }
 
     /// `kill -9` for all, for good.
