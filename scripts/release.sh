@@ -74,7 +74,7 @@ run_step() {
         echo "PROPTEST_RNG_SEED=$first"
         PROPTEST_RNG_SEED="$first" PROPTEST_CASES=2000 counted cargo test --workspace --no-fail-fast --lib --test log --test groups
         ;;
-    chaos-*) on "${1#chaos-}" scripts/chaos.sh --minutes 30 --first "$first" ;;
+    chaos-*) on "${1#chaos-}" scripts/chaos.sh --minutes 30 --keep-going --first "$first" ;;
     fuzz) scripts/fuzz.sh --seconds 300 ;;
     clients) on redis-8.8 scripts/clients.sh ;;
     client-suites) on redis-8.8 scripts/client-suites.sh ;;
