@@ -49,7 +49,7 @@ timed_checks() {
     # Debian has the source of Redis 8.0.
     check "tests of Redis itself" env REDIS_SERVER="$(server_of redis-8.0)" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 \
         scripts/redis-suite.sh unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr}
-    check "chaos" env REDIS_SERVER="$main" cargo test --workspace --test chaos -- --ignored --nocapture
+    check "chaos" env REDIS_SERVER="$main" cargo test --workspace --test chaos
     check "server tests on Redis 8.8" env REDIS_SERVER="$main" cargo test --workspace --test server
     # Debian 12 has Redis 7.0, on which the module executes each command itself.
     check "server tests on the installed server" env REDIS_SERVER="$(server_of installed)" cargo test --workspace --test server -- \
@@ -64,7 +64,7 @@ on_each_server=(commands:: failover::killing_the_leader gate:: leaks:: modules::
 # These only compute and depend on no clock, so they use the processor time that the timed checks leave.
 idle_checks() {
     renice -n 19 -p "$BASHPID" >/dev/null || true
-    check "other tests" cargo test --workspace --no-fail-fast --lib --bins --test chaos --test groups --test log --test tidy --test transcripts --example consensus --example corpus
+    check "other tests" cargo test --workspace --no-fail-fast --lib --bins --test groups --test log --test tidy --test transcripts --example consensus --example corpus
     check "examples in comments" cargo test --workspace --doc
     check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..330 --kept tests/sim/seeds.txt
     check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..15 --twice

@@ -63,7 +63,6 @@ fn shipped_cluster_survives_a_new_password_and_a_wiped_disk() {
 }
 
 #[test]
-#[ignore = "many seconds of faults: scripts/test.sh runs it by itself"]
 fn evicting_cluster_survives_restores_damage_and_the_former_release() {
     require!(former_module().is_some(), "the module of the last release in FORMER_MODULE");
     let rounds: [&[_]; 2] = [
@@ -96,13 +95,11 @@ fn drawn(seed: u64, nodes: usize, round_ms: u64, others: &[Feature]) -> Plan {
 }
 
 #[test]
-#[ignore = "many seconds of faults: scripts/test.sh runs it by itself"]
 fn five_nodes_with_a_witness_survive_drawn_faults() {
     play(&drawn(105, 5, 12_000, &[Feature::Witness, Feature::Forwarding, Feature::SharedBackupDir]), &[]);
 }
 
 #[test]
-#[ignore = "many seconds of faults: scripts/test.sh runs it by itself"]
 fn three_nodes_with_tls_and_leases_survive_drawn_faults() {
     play(&drawn(2620, 3, 10_000, &[Feature::Tls, Feature::Leases]), &[]);
 }
