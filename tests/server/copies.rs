@@ -167,14 +167,11 @@ fn the_old_unit_of_a_node_that_has_moved_harms_nobody() {
     cluster.finish(load);
 }
 
-/// `scripts/upgrade.sh` names the module of a release in `FORMER_MODULE`.
 #[test]
 fn during_an_upgrade_a_copy_harms_nobody_and_nodes_of_both_releases_move() {
     let _serial = serial(seconds(300));
-    let Some(former) = std::env::var_os("FORMER_MODULE") else {
-        return println!("not tested: FORMER_MODULE is not set");
-    };
-    let mut cluster = Cluster::start_with(&Options { library: Some(former.into()), ..options() });
+    let library = Some(crate::upgrade::former_module());
+    let mut cluster = Cluster::start_with(&Options { library, ..options() });
     let ports = [free_port(), free_port()];
     let load = Load::start(&[&cluster.ports()[..], &ports].concat(), 2);
     let volume = volume_of(cluster.server(0));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// The module whose command changes one server's dataset, past all others.
-fn stray_module(directory: &tempfile::TempDir) -> PathBuf {
+pub fn stray_module(directory: &tempfile::TempDir) -> PathBuf {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/digest/stray.c");
     let library = directory.path().join("stray.so");
     let output =

@@ -52,6 +52,7 @@ mod pause;
 mod pipelines;
 mod readonly;
 mod reads;
+mod recordings;
 mod recover;
 mod released;
 mod reload;

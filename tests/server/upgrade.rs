@@ -1,18 +1,27 @@
-//! A rolling upgrade from a released version while clients run that tolerate no errors. `scripts/upgrade.sh` builds
-//! that version and runs this test, which is skipped otherwise.
+//! Rolling upgrades from a released version: the last one, or that whose module `FORMER_MODULE` names.
+
+mod since_0_3;
 
 use cluster::strict::{verify, without_errors, Manner, Strict};
 use cluster::{millis, seconds, serial, wait_for, Cluster, Options, CALM};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+const LAST_RELEASE: &str = "bbd4133a";
+
+pub fn released_module(commit: &str) -> PathBuf {
+    built(Path::new(env!("CARGO_MANIFEST_DIR")).join("target/released").join(commit).join("libredisraft.so"))
+}
+
 /// The module of the version that the upgrade begins with.
-fn former_module() -> Option<PathBuf> {
-    let module = std::env::var_os("FORMER_MODULE").map(PathBuf::from);
-    if module.is_none() {
-        println!("not tested: scripts/upgrade.sh names the module of a released version in FORMER_MODULE");
-    }
-    module
+pub fn former_module() -> PathBuf {
+    std::env::var_os("FORMER_MODULE").map_or_else(|| released_module(LAST_RELEASE), |path| built(path.into()))
+}
+
+fn built(module: PathBuf) -> PathBuf {
+    module.canonicalize().unwrap_or_else(|error| {
+        panic!("{}: {error}; `scripts/upgrade.sh --build` builds the modules of releases", module.display())
+    })
 }
 
 /// Shuts the node down and starts it with the module of today, perhaps at another address.
@@ -63,7 +72,7 @@ fn lead(cluster: &mut Cluster, node: usize) {
 #[test]
 fn a_cluster_is_upgraded_node_by_node_and_no_client_notices() {
     let _serial = serial(seconds(400));
-    let Some(former) = former_module() else { return };
+    let former = former_module();
     let module_arguments = CALM.map(str::to_string).to_vec();
     let mut cluster =
         Cluster::start_with(&Options { library: Some(former), module_arguments, ..Options::default() });
@@ -111,7 +120,7 @@ fn a_cluster_is_upgraded_node_by_node_and_no_client_notices() {
 #[test]
 fn nodes_of_both_versions_forward_to_each_other_and_keep_the_table_of_raft_once() {
     let _serial = serial(seconds(400));
-    let Some(former) = former_module() else { return };
+    let former = former_module();
     let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|word| word.to_string()).collect();
     let mut cluster =
         Cluster::start_with(&Options { library: Some(former), module_arguments, ..Options::default() });
@@ -149,7 +158,7 @@ fn nodes_of_both_versions_forward_to_each_other_and_keep_the_table_of_raft_once(
 #[test]
 fn the_data_of_the_former_version_grows_to_two_groups() {
     let _serial = serial(seconds(120));
-    let Some(former) = former_module() else { return };
+    let former = former_module();
     let mut first = Cluster::start_with(&Options { size: 1, library: Some(former), ..Options::default() });
     for line in ["MSET foo 1 bar 2", "RAFT.DEBUG COMPACT", "APPEND foo 0"] {
         assert!(!first.client().run(line).is_error(""), "{line}");
@@ -163,7 +172,7 @@ fn the_data_of_the_former_version_grows_to_two_groups() {
 #[test]
 fn a_node_goes_back_to_the_former_version_with_what_it_has_stored_meanwhile() {
     let _serial = serial(seconds(400));
-    let Some(former) = former_module() else { return };
+    let former = former_module();
     let module_arguments = CALM.map(str::to_string).to_vec();
     let library = Some(former.clone());
     let mut cluster = Cluster::start_with(&Options { library, module_arguments, ..Options::default() });
@@ -185,7 +194,7 @@ fn a_node_goes_back_to_the_former_version_with_what_it_has_stored_meanwhile() {
 #[test]
 fn nodes_of_the_former_version_elect_nobody_while_a_shortened_lease_lasts() {
     let _serial = serial(seconds(400));
-    let Some(former) = former_module() else { return };
+    let former = former_module();
     let module_arguments = ["read-lease=yes", "election-timeout=4000"].map(str::to_owned).to_vec();
     let mut cluster =
         Cluster::start_with(&Options { library: Some(former), module_arguments, ..Options::default() });
@@ -210,9 +219,10 @@ fn nodes_of_the_former_version_elect_nobody_while_a_shortened_lease_lasts() {
 }
 
 #[test]
+#[ignore = "needs a release without groups: scripts/upgrade.sh runs it for those before 0.3"]
 fn the_former_version_is_never_a_member_of_a_group() {
     let _serial = serial(seconds(400));
-    let Some(former) = former_module() else { return };
+    let former = former_module();
     let (library, module_arguments) = (Some(former.clone()), vec!["election-timeout=3000".into()]);
     let mut cluster =
         Cluster::start_with(&Options { size: 2, library, module_arguments, ..Options::default() });

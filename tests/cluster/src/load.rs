@@ -150,7 +150,7 @@ fn count(client: &mut Client, count: &mut Count, command: &[&str]) -> bool {
 }
 
 fn set(client: &mut Client, account: &mut Account, number: i64) -> bool {
-    let key = format!("load:set:{}:{number}", account.worker);
+    let key = format!("load:set:{{{}}}:{number}", account.worker);
     match client.call(&["SET", &key, &key]) {
         Ok(reply) => {
             assert!(reply.is_ok(), "SET was answered with {reply}");

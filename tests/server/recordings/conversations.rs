@@ -1,0 +1,216 @@
+//! The calls between nodes and between groups. One story is played on the recorded directories: by the recorder with the
+//! module of the release, and by the test with that of today. Both must put the same bytes on the wire.
+
+use super::forms::{assert_proofs, form};
+use super::nodes::{files, Nodes, SOURCE, TARGET, WITNESS};
+use super::stored::SLOT;
+use super::tap::{address, peer_address, Call, Message};
+use super::{recording, RELEASES};
+use cluster::{seconds, serial, wait_for, PATIENCE};
+use redisraft::resp::Reply;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// A node that joins group `a`, and the two nodes that become group `c`.
+const JOINER: u8 = 4;
+const FOUNDER: u8 = 5;
+const SUPPORTER: u8 = 6;
+
+pub struct Story {
+    pub nodes: Nodes,
+    pub conversations: BTreeMap<&'static str, Vec<Call>>,
+}
+
+/// The name of a command, with its step.
+fn kind(call: &Call) -> String {
+    let words = call.request.words();
+    let step = match words[0] {
+        b"RAFT.NODE" | b"RAFT.RESTORING" => words[1],
+        b"RAFT.STEP" => words[2],
+        b"RAFT.USERS" => words[3],
+        _ => b"",
+    };
+    format!("{} {}", words[0].escape_ascii(), step.escape_ascii())
+}
+
+impl Story {
+    pub fn play(module: Option<PathBuf>, recording: &Path) -> Story {
+        let mut story = Story { nodes: Nodes::recorded(module, recording), conversations: BTreeMap::new() };
+        let handshake = story.nodes.tap.conversation(peer_address(WITNESS), "AUTH-RAFT", "OK");
+        story.conversations.insert("handshake", handshake);
+        story.finish_move();
+        story.join();
+        story.forward();
+        story.restore();
+        story.form_by_seeds();
+        story.grow();
+        let kept: BTreeSet<_> = story.conversations.values().flatten().map(kind).collect();
+        let sent: BTreeSet<_> = story.nodes.tap.all_calls().iter().map(kind).collect();
+        assert_eq!(
+            Vec::from_iter(sent.difference(&kept)),
+            [""; 0],
+            "the story must keep a call of each kind"
+        );
+        story
+    }
+
+    /// The secret of group `a`, as the joiner has got it.
+    pub fn secret(&self) -> Vec<u8> {
+        self.nodes.tap.call(address(SOURCE), "INVITE", "").reply.words()[1].to_vec()
+    }
+
+    /// Keeps the first call at `node` with each pair of texts in its request and its reply.
+    fn keep(&mut self, name: &'static str, node: u8, texts: &[(&str, &str)]) {
+        let calls = texts.iter().map(|(request, reply)| self.nodes.tap.call(address(node), request, reply));
+        self.conversations.entry(name).or_default().extend(calls);
+    }
+
+    /// Keeps all calls of a connection, up to the request with this text.
+    fn keep_connection(&mut self, name: &'static str, node: u8, request: &str) {
+        let calls = self.nodes.tap.conversation(address(node), request, "");
+        self.conversations.entry(name).or_default().extend(calls);
+    }
+
+    fn finish_move(&mut self) {
+        // The source asks about its fence before the target can tell.
+        self.nodes.tap.hold("/a HELLO");
+        self.nodes.start(TARGET, "");
+        self.keep("move", TARGET, &[("AUTH", ""), (" HELLO", ""), (" SYNC ", "")]);
+        self.nodes.tap.hold(" FENCE ");
+        self.nodes.calm(TARGET);
+        self.nodes.tap.wait_held();
+        self.nodes.order(SOURCE, "SET {m}late v");
+        self.nodes.order(SOURCE, "DEL {m}text:log");
+        self.nodes.tap.release();
+        let scans = ["0 0", "1 0", "2 0"].map(|cursor| format!(" SCAN {SLOT} {cursor}"));
+        self.keep("move", SOURCE, &[(" FACTS", ""), ("RAFT.CHANGES", "")]);
+        self.keep("move", SOURCE, &scans.each_ref().map(|scan| (scan.as_str(), "")));
+        self.keep(
+            "move",
+            SOURCE,
+            &[(" FENCE ", ""), ("RAFT.CHANGES", "{m}late"), (" STATES ", ""), (" SYNC ", "")],
+        );
+        self.nodes.until(SOURCE, "RAFT.SLOTS MOVES", " done");
+        self.keep("users", TARGET, &[(" PULL ", "SAME")]);
+
+        self.nodes.tap.hold(" SCAN ");
+        self.nodes.order(SOURCE, "RAFT.SLOTS MOVE 1-2 4-4 TO b");
+        let wish = self.nodes.tap.call(address(TARGET), " WANT ", "").request;
+        self.nodes.order(SOURCE, &format!("RAFT.SLOTS CANCEL {}", wish.words()[4].escape_ascii()));
+        self.nodes.tap.release();
+        self.keep("move", TARGET, &[(" WANT ", ""), (" CANCEL ", "")]);
+    }
+
+    fn join(&mut self) {
+        self.nodes.join(JOINER, SOURCE, "log-segment-size=64kb");
+        let questions =
+            ["STANDING", "GET databases", "MODULE LIST", "GET rdb-version", "FUNCTION DUMP", "RAFT.INFO"];
+        self.keep("join", SOURCE, &questions.map(|request| (request, "")));
+        self.keep("join", SOURCE, &[("INVITE", "ERR"), ("INVITE", "")]);
+        // These replies describe the server and its machine.
+        for call in &mut self.conversations.get_mut("join").unwrap()[1..questions.len()] {
+            call.reply = Message { bytes: b"$-1\r\n".into(), value: Reply::Nil };
+        }
+    }
+
+    fn forward(&mut self) {
+        self.nodes.until(JOINER, "CONFIG GET raft.sentinel-name", "shop");
+        let mut client = self.nodes.server(JOINER).connect();
+        let lines = "SET own:1 v; WATCH own:1; MULTI; APPEND own:1 w; EXEC; AUTH log log; GET own:1";
+        lines.split(';').for_each(|line| assert!(!client.run(line).is_error(""), "{line}"));
+        self.keep_connection("forwarding", SOURCE, "GET own:1");
+        self.nodes.order(JOINER, "PUBLISH news hello");
+        self.keep_connection("forwarding", SOURCE, "PUBLISH news");
+        self.keep("groups", TARGET, &[(" PUBLISH ", "")]);
+    }
+
+    fn restore(&mut self) {
+        let nodes = &self.nodes;
+        // The sweep of the moved keys must be over at the moment that is restored.
+        nodes.until(SOURCE, "RAFT.DEBUG EXEC EXISTS {m}late", "0");
+        nodes.until(SOURCE, "FLUSHALL", "OK");
+        nodes.order(SOURCE, "SET own:2 v");
+        nodes.until(JOINER, "RAFT.DEBUG EXEC GET own:2", "v");
+        nodes.tap.cut_at("RAFT.RESTORING ADD");
+        let confirmation = nodes.plan_restore(JOINER, "BEFORE-FLUSH");
+        assert!(nodes.server(JOINER).connect().run(&confirmation).is_error("ERR nothing was restored"));
+        nodes.order(JOINER, &nodes.plan_restore(JOINER, "BEFORE-FLUSH"));
+        // A node whose log is purged asks the others how far back they reach.
+        wait_for("the joiner to purge its log", PATIENCE, || {
+            nodes.order(SOURCE, &format!("SET filler {}", "x".repeat(70_000)));
+            let mut connection = nodes.server(JOINER).connect();
+            connection.run("RAFT.DEBUG COMPACT");
+            connection.run("RAFT.RESTORE ENTRY 1").text().contains("reaches back")
+        });
+        for last in ["FUNCTIONS", "END", "COMMIT", "REACH"] {
+            self.keep_connection("restore", SOURCE, &format!("RAFT.RESTORING {last}"));
+        }
+    }
+
+    fn form_by_seeds(&mut self) {
+        let arguments =
+            format!("seeds={},{} bootstrap=2 election-timeout=20000", address(FOUNDER), address(SUPPORTER));
+        [FOUNDER, SUPPORTER].into_iter().for_each(|node| self.nodes.start(node, &arguments));
+        self.keep("seeds", FOUNDER, &[("STANDING", "stage:fresh")]);
+        self.keep("seeds", SUPPORTER, &[("STANDING", &format!("pledge:{}", address(FOUNDER)))]);
+        self.nodes.until(SUPPORTER, "INFO raft", "raft_is_voting:yes");
+    }
+
+    fn grow(&mut self) {
+        self.nodes.order(FOUNDER, &format!("RAFT.GROUP JOIN c {}", address(SOURCE)));
+        self.keep("groups", SOURCE, &[(" MAP", ""), ("* FUNCTIONS", ""), (" ADMIT ", "")]);
+        self.keep("users", FOUNDER, &[(" PULL ", "OFF")]);
+        // The new group fetches the users from `a`, and only after it was asked itself.
+        self.nodes.kill(TARGET);
+        self.nodes.tap.hold(" a PULL ");
+        self.nodes.order(FOUNDER, "CONFIG SET raft.share-config yes");
+        self.keep("users", FOUNDER, &[(" PULL ", "NEW")]);
+        self.nodes.tap.release();
+        self.keep("users", SOURCE, &[(" PULL ", "deleted"), (" snapshot", "")]);
+        self.nodes.until(FOUNDER, "ACL USERS", "snapshot");
+        self.nodes.server(SOURCE).connect().run("ACL DELUSER log");
+        self.keep("users", FOUNDER, &[(" PUSH ", "OK")]);
+    }
+}
+
+pub fn write(to: &Path, name: &str, calls: &[Call]) {
+    let (requests, replies): (Vec<_>, Vec<_>) =
+        calls.iter().map(|call| (&call.request.bytes[..], &call.reply.bytes[..])).unzip();
+    fs::write(to.join(format!("{name}-dialler")), requests.concat()).unwrap();
+    fs::write(to.join(format!("{name}-acceptor")), replies.concat()).unwrap();
+}
+
+fn read(recording: &Path, name: &str) -> Vec<Call> {
+    let [requests, replies] = ["dialler", "acceptor"].map(|side| {
+        let mut bytes = fs::read(recording.join(format!("{name}-{side}"))).unwrap();
+        let messages = Message::take_all(&mut bytes);
+        assert!(bytes.is_empty(), "{name}-{side} ends with {} bytes that are no message", bytes.len());
+        messages
+    });
+    assert_eq!(requests.len(), replies.len(), "{name}");
+    requests.into_iter().zip(replies).map(|(request, reply)| Call { request, reply }).collect()
+}
+
+#[test]
+fn nodes_and_groups_call_and_answer_as_recorded() {
+    let _serial = serial(seconds(240));
+    for recording in RELEASES.map(recording) {
+        let story = Story::play(None, &recording);
+        let secret = story.secret();
+        assert_eq!(fs::read_to_string(recording.join("secret")).unwrap().trim(), super::forms::hex(&secret));
+        let name_of = |file: &PathBuf| Some(file.file_name()?.to_str()?.strip_suffix("-dialler")?.to_owned());
+        for name in files(&recording).iter().filter_map(name_of) {
+            let (recorded, own) = (read(&recording, &name), &story.conversations[&name[..]]);
+            assert_eq!(assert_proofs(&recorded, &secret), assert_proofs(own, &secret), "{name}");
+            for (number, (recorded, own)) in recorded.iter().zip(own).enumerate() {
+                let (recorded, own) = (form(recorded), form(own));
+                assert!(
+                    recorded == own,
+                    "call {number} of {name} differs\nrecorded: {recorded}\n   today: {own}"
+                );
+            }
+            assert_eq!(recorded.len(), own.len(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! What two runs of a conversation have in common, and the checks of the rest.
+//!
+//! A form has all bytes of a call but those that chance, the clock or the server's version decide. Of those, proofs are
+//! computed again, and maps and users must encode to the bytes that they were decoded from.
+
+use super::nodes::{SOURCE, WITNESS};
+use super::stored::CLUSTER_ID;
+use super::tap::{Call, Message};
+use hmac::{Hmac, Mac};
+use redisraft::node::shared::Items;
+use redisraft::resp::Reply;
+use redisraft::server::slots::Map;
+use std::collections::BTreeSet;
+
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub fn form(call: &Call) -> String {
+    let (mut request, mut reply) = (call.request.value.clone(), call.reply.value.clone());
+    match call.request.words()[..] {
+        [b"HELLO-RAFT", ..] => {
+            hide_hex(at(&mut request, 5));
+            (0..2).for_each(|position| hide_hex(at(&mut reply, position)));
+            hide_number(at(&mut reply, 2));
+        }
+        [b"AUTH-RAFT", ..] => {
+            hide_hex(at(&mut request, 1));
+            hide_number(at(&mut request, 2));
+        }
+        [b"RAFT.NODE", b"STANDING"] => edit_lines(&mut reply, |line| {
+            Some(if line.starts_with("process:") { "process:<name>" } else { line })
+        }),
+        [b"RAFT.FORWARD", b"PIPELINE"] | [b"RAFT.RESTORING", b"HELLO"] => hide_hex(&mut reply),
+        [b"RAFT.FORWARD", _, _, _] => hide_hex(at(&mut request, 3)),
+        [b"RAFT.STEP", _, b"WANT", ..] => hide_hex(at(&mut request, 4)),
+        [b"RAFT.STEP", _, b"CANCEL", _] => hide_hex(at(&mut request, 3)),
+        // The server decides which modules and commands there are.
+        [b"RAFT.STEP", _, b"FACTS"] => edit_lines(at(&mut reply, 0), |line| match line.split_once(' ') {
+            Some(("server", _)) => Some("server <version>"),
+            Some(("module", _)) => None,
+            Some(("keys", command)) => command.starts_with("mset ").then_some(line),
+            _ => Some(line),
+        }),
+        // Since 0.4 the reply has a third word, which 0.3 ignores.
+        [b"RAFT.STEP", _, b"STATES", ..] => elements(&mut reply).truncate(2),
+        [b"RAFT.CHANGES", ..] => {
+            elements(&mut request)[1..].iter_mut().for_each(hide_number);
+            hide_number(at(&mut reply, 0));
+            list_effects(at(&mut reply, 1));
+        }
+        [b"RAFT.USERS", _, _, b"PUSH", records] => {
+            let mut again = Vec::new();
+            Items::decode(records).expect("records of users").encode(&mut again);
+            assert_eq!(again, records);
+            *bytes(at(&mut request, 4)) = format!("<{} bytes of users>", records.len()).into();
+        }
+        [b"RAFT.RESTORING", b"PROOF" | b"BEGIN" | b"END", ..] => hide_hex(at(&mut request, 2)),
+        [b"RAFT.RESTORING", b"JOB", ..] => {
+            hide_hex(at(&mut request, 2));
+            hide_number(at(&mut request, 6));
+        }
+        // The dump of a stream has another form in each version of the server, and so another fingerprint.
+        [b"RAFT.RESTORING", b"COMPARE", _] => {
+            let records = Message::take_all(bytes(at(&mut request, 2)));
+            let shown = records.into_iter().map(|Message { mut value, .. }| {
+                if bytes(at(&mut value, 1)).starts_with(b"stream:") {
+                    bytes(at(&mut value, 3)).fill(0);
+                }
+                show(&value)
+            });
+            let sorted: BTreeSet<String> = shown.collect();
+            *bytes(at(&mut request, 2)) = Vec::from_iter(sorted).join(" ").into();
+        }
+        // The bytes of the staged dumps.
+        [b"RAFT.RESTORING", b"COMMIT", ..] => hide_number(at(&mut request, 2)),
+        // The second number is the server's memory.
+        [b"RAFT.RESTORING", b"FACTS"] => bytes(&mut reply)[8..16].fill(0),
+        _ => {}
+    }
+    format!("{} -> {}", show(&request), show(&reply))
+}
+
+fn elements(array: &mut Reply) -> &mut Vec<Reply> {
+    match array {
+        Reply::Array(elements) => elements,
+        other => panic!("no array: {other:?}"),
+    }
+}
+
+fn at(array: &mut Reply, position: usize) -> &mut Reply {
+    &mut elements(array)[position]
+}
+
+fn bytes(word: &mut Reply) -> &mut Vec<u8> {
+    match word {
+        Reply::Bulk(bytes) => bytes,
+        other => panic!("no bulk string: {other:?}"),
+    }
+}
+
+/// Keeps the length, and each byte that is no lower-case hexadecimal digit.
+fn hide_hex(word: &mut Reply) {
+    bytes(word)
+        .iter_mut()
+        .filter(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+        .for_each(|byte| *byte = b'x');
+}
+
+fn hide_number(value: &mut Reply) {
+    match value {
+        Reply::Integer(number) => *number = 0,
+        Reply::Bulk(word) if !word.is_empty() && word.iter().all(u8::is_ascii_digit) => {
+            *word = b"<number>".into()
+        }
+        other => panic!("no number: {other:?}"),
+    }
+}
+
+fn edit_lines(word: &mut Reply, edit: fn(&str) -> Option<&str>) {
+    let text = String::from_utf8(bytes(word).clone()).expect("text");
+    *bytes(word) = text.split('\n').filter_map(edit).collect::<Vec<_>>().join("\n").into();
+}
+
+/// Replaces the entries of `RAFT.CHANGES` by their distinct effects. Timing decides how often the map is written, and
+/// whether in a transaction.
+fn list_effects(entries: &mut Reply) {
+    let mut effects = Vec::new();
+    for entry in elements(entries) {
+        let [Reply::Integer(_), Reply::Array(of_entry)] = &mut elements(entry)[..] else {
+            panic!("no entry")
+        };
+        effects.append(of_entry);
+    }
+    effects.retain(|effect| ![r#"["MULTI"]"#, r#"["EXEC"]"#].contains(&&show(effect)[..]));
+    effects.sort_by_key(show);
+    effects.dedup_by_key(|effect| show(effect));
+    *entries = Reply::Array(effects);
+}
+
+fn show(value: &Reply) -> String {
+    match value {
+        Reply::Array(elements) => format!("[{}]", elements.iter().map(show).collect::<Vec<_>>().join(", ")),
+        Reply::Bulk(word) => show_word(word),
+        other => format!("{other:?}"),
+    }
+}
+
+fn show_word(word: &[u8]) -> String {
+    if Map::is_stored_in(word) {
+        let map = Map::decode(word).expect("a map");
+        assert_eq!(String::from_utf8_lossy(&map.encode()), String::from_utf8_lossy(word));
+        return format!("<map of {}>", map.name);
+    }
+    let checksum = |bytes| crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Redis, bytes).to_le_bytes();
+    if word.split_last_chunk().is_some_and(|(dump, sum)| dump.len() > 2 && checksum(dump) == *sum) {
+        return "<dump>".into();
+    }
+    // Records have the order of the server's hash table.
+    let mut rest = word.to_vec();
+    let mut records: Vec<_> = Message::take_all(&mut rest).iter().map(|record| show(&record.value)).collect();
+    records.sort();
+    match word.starts_with(b"*") && rest.is_empty() {
+        true => format!("<{}>", records.join(" ")),
+        false => format!("\"{}\"", word.escape_ascii()),
+    }
+}
+
+/// Computes each proof of the secret in a conversation again, without the module's code. Returns their number.
+pub fn assert_proofs(calls: &[Call], secret: &[u8]) -> usize {
+    let (mut nonce, mut count) = (Vec::new(), 0);
+    let mut check = |proof: &[u8], parts: &[&[u8]]| {
+        let mac = Hmac::<sha2::Sha256>::new_from_slice(secret).unwrap().chain_update(parts.concat());
+        assert_eq!(String::from_utf8_lossy(proof), hex(&mac.finalize().into_bytes()));
+        count += 1;
+    };
+    let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+    let number = |word: &[u8]| text(word).parse::<u64>().unwrap().to_le_bytes();
+    let unhex = |word: &[u8]| u128::from_str_radix(&text(word), 16).unwrap().to_be_bytes();
+    let [source, witness] = [SOURCE, WITNESS].map(|node| u64::from(node).to_le_bytes());
+    let (cluster, mut version, mut transcript) = (CLUSTER_ID.as_bytes(), 0u32, Vec::new());
+    for Call { request, reply } in calls {
+        let (user, database, proof) = match request.words()[..] {
+            [b"RAFT.FORWARD", user, database, proof] => (user, text(database).parse().unwrap(), proof),
+            [b"RAFT.RESTORING", b"PROOF", proof] => (&b"raft restorer"[..], 0i32, proof),
+            ref words => {
+                match *words {
+                    [b"RAFT.FORWARD", b"PIPELINE"] | [b"RAFT.RESTORING", b"HELLO"] => {
+                        nonce = reply.text().into()
+                    }
+                    [b"PING", highest] => version = text(highest).parse().unwrap(),
+                    [b"HELLO-RAFT", .., dialler_nonce] => {
+                        let [nonce, proof, incarnation] = reply.words()[..] else {
+                            panic!("{}", reply.text())
+                        };
+                        let nonces = [unhex(dialler_nonce), unhex(nonce)].concat();
+                        transcript =
+                            [&version.to_le_bytes()[..], &nonces, &source, &witness, &number(incarnation)]
+                                .concat();
+                        check(proof, &[b"accept", &transcript, cluster]);
+                    }
+                    [b"AUTH-RAFT", proof, incarnation] => {
+                        check(proof, &[b"dial", &transcript, &number(incarnation), cluster])
+                    }
+                    _ => {}
+                }
+                continue;
+            }
+        };
+        let length = (nonce.len() as u64).to_le_bytes();
+        check(proof, &[b"forward", cluster, &source, &length, &nonce, &database.to_le_bytes(), user]);
+    }
+    count
+}

@@ -1,0 +1,168 @@
+//! Servers behind a [`Tap`], each in a fresh or a recorded directory. A node's number is its id and its host.
+
+use super::tap::{address, peer_address, Tap};
+use cluster::{holds_within, peer_port, Client, Server, Setup, Value, PATIENCE};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
+
+/// The recorded deployment: group `a` has a node with a dataset and a witness, and group `b` has one node.
+pub const SOURCE: u8 = 1;
+pub const WITNESS: u8 = 2;
+pub const TARGET: u8 = 3;
+/// The names under which their logs are recorded.
+pub const LOGS: [(u8, &str); 3] = [(SOURCE, "raftlog"), (WITNESS, "witness"), (TARGET, "target")];
+
+/// A recording leaves out the zeros at the end of a segment.
+const SEGMENT_BYTES: u64 = 1 << 20;
+/// A later argument replaces one of the same name. With the long times a busy machine fails no step.
+const ARGUMENTS: &str =
+    "log-filename=raftlog log-segment-size=1mb election-timeout=1000 transfer-timeout=20000 \
+    disk-stall-limit=0 move-pause=60000 cluster-name=recorded cluster-user=peer cluster-password=secret";
+
+pub struct Nodes {
+    servers: BTreeMap<u8, Server>,
+    pub tap: Tap,
+    home: TempDir,
+    /// `None` for the module of today.
+    module: Option<PathBuf>,
+    pub server_arguments: String,
+}
+
+pub fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
+    entries.map(|entry| entry.unwrap().path()).collect()
+}
+
+/// Copies a directory, and lets `adjust` change each segment of a log.
+pub fn copy(from: &Path, to: &Path, adjust: fn(&mut Vec<u8>)) {
+    fs::create_dir_all(to).unwrap();
+    for file in files(from) {
+        let target = to.join(file.file_name().unwrap());
+        if file.is_dir() {
+            copy(&file, &target, adjust);
+            continue;
+        }
+        let mut bytes = fs::read(&file).unwrap();
+        if file.extension().is_some_and(|end| end == "log") {
+            adjust(&mut bytes);
+        }
+        fs::write(target, bytes).unwrap();
+    }
+}
+
+impl Nodes {
+    pub fn new(module: Option<PathBuf>) -> Nodes {
+        let server_arguments = "--user peer on >secret ~* &* +@all".into();
+        let home = tempfile::tempdir().unwrap();
+        Nodes { servers: BTreeMap::new(), tap: Tap::open(), home, module, server_arguments }
+    }
+
+    /// Starts group `a` from a recording. The log of [`TARGET`] is in place for its start.
+    pub fn recorded(module: Option<PathBuf>, recording: &Path) -> Nodes {
+        let mut nodes = Nodes::new(module);
+        for (node, name) in LOGS {
+            copy(&recording.join(name), &nodes.log(node), |bytes| bytes.resize(SEGMENT_BYTES as usize, 0));
+        }
+        nodes.start(WITNESS, "witness=yes");
+        nodes.start(SOURCE, "");
+        copy(&recording.join("undo"), &nodes.undo(SOURCE), |_| {});
+        nodes.calm(SOURCE);
+        nodes
+    }
+
+    pub fn directory(&self, node: u8) -> PathBuf {
+        self.home.path().join(node.to_string())
+    }
+
+    pub fn log(&self, node: u8) -> PathBuf {
+        self.directory(node).join("raftlog")
+    }
+
+    /// Where a node keeps what undoes its last restore.
+    pub fn undo(&self, node: u8) -> PathBuf {
+        self.directory(node).join(format!("raft-undo-{}", self.servers[&node].port()))
+    }
+
+    pub fn start(&mut self, node: u8, arguments: &str) {
+        self.kill(node);
+        fs::create_dir_all(self.directory(node)).unwrap();
+        let setup =
+            Setup::with_module().directory(&self.directory(node)).server_arguments(&self.server_arguments);
+        let (port, addr, peer_addr) = (setup.port, address(node), peer_address(node));
+        let listen = peer_port(port);
+        let all = format!(
+            "{ARGUMENTS} id={node} addr={addr} peer-addr={peer_addr} peer-listen=127.0.0.1:{listen} {arguments}"
+        );
+        let by_name: BTreeMap<_, _> =
+            all.split_whitespace().map(|it| (it.split('=').next(), it.into())).collect();
+        let setup =
+            Setup { module: Some(by_name.into_values().collect()), library: self.module.clone(), ..setup };
+        self.tap.route(addr, port);
+        self.tap.route(peer_addr, listen);
+        self.servers.insert(node, Server::start(setup));
+    }
+
+    pub fn kill(&mut self, node: u8) {
+        self.unroute(node);
+        self.servers.remove(&node);
+    }
+
+    pub fn shut_down(&mut self, node: u8) {
+        self.unroute(node);
+        self.servers.remove(&node).expect("a running node").terminate();
+    }
+
+    /// Another test may get the ports of a server that has ended.
+    fn unroute(&self, node: u8) {
+        self.tap.unroute(address(node));
+        self.tap.unroute(peer_address(node));
+    }
+
+    pub fn server(&self, node: u8) -> &Server {
+        &self.servers[&node]
+    }
+
+    /// Waits until the node leads, and keeps it leading.
+    pub fn calm(&self, node: u8) {
+        self.server(node).wait_leading();
+        self.order(node, "CONFIG SET raft.election-timeout 20000 raft.leader-wait-ms 60000");
+        self.server(node).wait_leading();
+    }
+
+    /// Runs a command that must succeed. It is sent again while the node refuses it for now.
+    #[track_caller]
+    pub fn order(&self, node: u8, line: &str) -> Value {
+        let mut client = Client::new(vec![self.server(node).port()]);
+        client.reply_timeout = 2 * PATIENCE;
+        let reply = client.call(&line.split_whitespace().collect::<Vec<_>>());
+        let reply = reply.unwrap_or_else(|failure| panic!("{line} at node {node}: {failure}"));
+        assert!(!reply.is_error(""), "{line} at node {node}: {reply}");
+        reply
+    }
+
+    /// Repeats a command until its reply has `part`, and returns that reply.
+    #[track_caller]
+    pub fn until(&self, node: u8, line: &str, part: &str) -> Value {
+        let (mut reply, words) = (Value::Nil, line.split_whitespace().collect::<Vec<_>>());
+        let has_come = holds_within(PATIENCE, || {
+            reply = self.server(node).connect().call(&words).unwrap_or(Value::Nil);
+            reply.text().contains(part)
+        });
+        assert!(has_come, "{line} at node {node}: {reply} instead of {part}");
+        reply
+    }
+
+    /// Plans a restore, as soon as that is allowed, and returns the command that confirms it.
+    pub fn plan_restore(&self, node: u8, moment: &str) -> String {
+        let plan = self.until(node, &format!("RAFT.RESTORE {moment}"), "RAFT.RESTORE CONFIRM");
+        plan.array().last().unwrap().text()
+    }
+
+    /// Makes `node` a voter of the cluster of `seed`.
+    pub fn join(&mut self, node: u8, seed: u8, arguments: &str) {
+        self.start(node, &format!("seeds={} {arguments}", address(seed)));
+        self.until(node, "INFO raft", "raft_is_voting:yes");
+    }
+}

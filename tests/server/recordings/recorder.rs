@@ -1,0 +1,91 @@
+//! Records a release into `tests/fixtures/released/`. The README there has the command.
+
+use super::conversations::{self, Story};
+use super::nodes::{copy, files, Nodes};
+use super::{forms, frames, recording, stored};
+use cluster::{seconds, serial, wait_for, PATIENCE};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Of each kind, one frame of each length is kept: the shortest ones, and the longest below the limit.
+const FRAMES_OF_A_KIND: usize = 12;
+const MAX_FRAME_BYTES: usize = 2048;
+
+#[test]
+#[ignore = "a program that records the release whose commit is in RELEASE"]
+fn record() {
+    let _serial = serial(seconds(300));
+    let release = std::env::var("RELEASE").expect("RELEASE names the commit of the release");
+    let (module, target) = (crate::upgrade::released_module(&release), recording(&release));
+    assert!(!target.join("frames").exists(), "{} is recorded already", target.display());
+    let server =
+        std::process::Command::new(cluster::redis_server()).arg("--version").output().unwrap().stdout;
+    let server = String::from_utf8_lossy(&server);
+    assert!(server.contains(" v=7.0."), "every server must load the dumps: set REDIS_SERVER to a Redis 7.0");
+
+    let scratch = tempfile::tempdir().unwrap();
+    let to = scratch.path();
+    stored::record(module.clone(), to);
+    let story = Story::play(Some(module.clone()), to);
+    story.conversations.iter().for_each(|(name, calls)| conversations::write(to, name, calls));
+    fs::write(to.join("secret"), forms::hex(&story.secret()) + "\n").unwrap();
+    let mut all = story.nodes.tap.frames();
+    drop(story);
+    all.extend(frames::record(module.clone()));
+    fs::write(to.join("frames"), select(all)).unwrap();
+    if !target.join("backups").exists() {
+        record_backups(module, to);
+    }
+    assert_anonymous(to);
+    copy(to, &target, |_| {});
+}
+
+fn select(all: Vec<(u8, Vec<u8>)>) -> Vec<u8> {
+    let mut kinds = BTreeMap::<u8, BTreeMap<usize, Vec<u8>>>::new();
+    for (kind, frame) in all.into_iter().filter(|(_, frame)| frame.len() < MAX_FRAME_BYTES) {
+        kinds.entry(kind).or_default().insert(frame.len(), frame);
+    }
+    let select = |mut frames: BTreeMap<usize, Vec<u8>>| {
+        let longest = frames.pop_last();
+        frames.into_iter().take(FRAMES_OF_A_KIND - 1).chain(longest).flat_map(|(_, frame)| frame)
+    };
+    kinds.into_values().flat_map(select).collect()
+}
+
+/// Two backups, and files of entries of a node that was shut down and of one that was killed.
+fn record_backups(module: PathBuf, to: &Path) {
+    let mut nodes = Nodes::new(Some(module));
+    let directory = nodes.directory(1).join("backups");
+    fs::create_dir_all(&directory).unwrap();
+    for (round, stop) in [Nodes::shut_down, Nodes::kill].into_iter().enumerate() {
+        nodes.start(1, "backup-dir=backups share-config=yes");
+        if round == 0 {
+            nodes.order(1, "RAFT.CLUSTER INIT");
+        }
+        nodes.order(1, "INCR rounds");
+        nodes.until(1, "RAFT.BACKUP NOW", "OK ");
+        nodes.order(1, &format!("SET after-backup:{round} v"));
+        let second = crate::restore::next_second();
+        wait_for("the entries to be saved", PATIENCE, || {
+            nodes
+                .server(1)
+                .field("raft_backup_covered_time")
+                .parse()
+                .is_ok_and(|saved: u64| saved + 1 >= second)
+        });
+        stop(&mut nodes, 1);
+    }
+    copy(&directory, &to.join("backups"), |_| {});
+}
+
+fn assert_anonymous(path: &Path) {
+    if path.is_dir() {
+        return files(path).iter().for_each(|file| assert_anonymous(file));
+    }
+    let text = String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
+    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    for name in [env!("CARGO_MANIFEST_DIR"), std::env::temp_dir().to_str().unwrap(), host.trim()] {
+        assert!(!text.contains(name), "{} names this machine: {name}", path.display());
+    }
+}

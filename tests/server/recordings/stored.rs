@@ -1,0 +1,149 @@
+//! The directories that a release has left in the middle of a move: how they are made, and what servers of today find there.
+
+use super::nodes::{copy, files, Nodes, LOGS, SOURCE, TARGET, WITNESS};
+use super::tap::address;
+use super::{recording, RELEASES};
+use cluster::{seconds, serial};
+use std::path::{Path, PathBuf};
+
+pub const CLUSTER_ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
+/// The slot that moves, which is that of the hash tag `{m}`.
+pub const SLOT: u16 = 15627;
+const LIBRARY: &str = "#!lua name=shop\nredis.register_function('price', function() return 7 end)";
+
+/// Each write is made before the snapshot and after it, with `#` replaced by `snapshot` and `log`. Then come a read, and its
+/// reply.
+const STAYING: [(&str, &str, &str); 6] = [
+    ("RPUSH list:# a b", "LRANGE list:# 0 -1", "a b"),
+    ("ZADD ranks:# 1.5 a", "ZSCORE ranks:# a", "1.5"),
+    ("XADD stream:# 5-1 f v", "XRANGE stream:# - +", "5-1 f v"),
+    ("RAFT.ONCE # 1 INCRBY count:# 5", "RAFT.ONCE # 1 INCRBY count:# 5", "5"),
+    ("ACL SETUSER # on ># ~own:* +get", "AUTH # #", "OK"),
+    ("ACL SETUSER peer +ping", "ACL DRYRUN # GET own:1", "OK"),
+];
+const MOVING: [(&str, &str, &str); 3] = [
+    ("SET {m}text:# v PXAT 9999999999999", "PEXPIRETIME {m}text:#", "9999999999999"),
+    ("HSET {m}hash:# f v", "HGETALL {m}hash:#", "f v"),
+    ("RAFT.ONCE m# 1 INCRBY {m}count:# 5", "RAFT.ONCE m# 1 INCRBY {m}count:# 5", "5"),
+];
+const PARTS: [&str; 2] = ["snapshot", "log"];
+
+/// Runs the deployment up to the moment at which the source has its fence and the target has copied the keys.
+pub fn record(module: PathBuf, to: &Path) {
+    let mut nodes = Nodes::new(Some(module));
+    for (node, id) in [(SOURCE, CLUSTER_ID), (TARGET, &"b".repeat(32))] {
+        nodes.start(node, "share-config=yes");
+        nodes.order(node, &format!("RAFT.CLUSTER INIT {id}"));
+    }
+    nodes.join(WITNESS, SOURCE, "share-config=yes witness=yes");
+    let write = |part| {
+        for (write, ..) in STAYING.iter().chain(&MOVING) {
+            nodes.order(SOURCE, &write.replace('#', part));
+        }
+    };
+    nodes.order(SOURCE, "ACL SETUSER deleted on >deleted");
+    assert_eq!(nodes.server(SOURCE).connect().call(&["FUNCTION", "LOAD", LIBRARY]).unwrap().text(), "shop");
+    nodes.order(SOURCE, "RAFT.GROUP INIT a");
+    nodes.order(TARGET, &format!("RAFT.GROUP JOIN b {}", address(SOURCE)));
+    nodes.until(TARGET, "ACL USERS", "deleted");
+    nodes.order(SOURCE, "CONFIG SET maxmemory-samples 7 raft.follower-proxy yes");
+    write("snapshot");
+    for node in [SOURCE, WITNESS, TARGET] {
+        nodes.until(node, "RAFT.DEBUG COMPACT", "OK");
+    }
+    write("log");
+    nodes.order(SOURCE, "ACL DELUSER deleted");
+    nodes.order(SOURCE, "CONFIG SET raft.sentinel-name shop");
+    (1..=20).for_each(|number| drop(nodes.order(SOURCE, &format!("SET key:{number} value:{number}"))));
+
+    nodes.order(SOURCE, "SET restored before");
+    let before = nodes.order(SOURCE, "RAFT.CHANGES").array()[0].integer() - 1;
+    nodes.order(SOURCE, "SET restored after");
+    nodes.order(SOURCE, &nodes.plan_restore(SOURCE, &format!("ENTRY {before} MATCH restored")));
+    copy(&nodes.undo(SOURCE), &to.join("undo"), |_| {});
+
+    nodes.tap.hold(" FENCE ");
+    nodes.order(SOURCE, &format!("RAFT.SLOTS MOVE {SLOT}-{SLOT} TO b"));
+    nodes.tap.wait_held();
+    nodes.tap.hold("RAFT.CHANGES");
+    nodes.tap.wait_held();
+    nodes.order(SOURCE, "CONFIG SET raft.transfer-timeout 100");
+    for (node, name) in LOGS.into_iter().rev() {
+        nodes.shut_down(node);
+        std::fs::remove_file(nodes.log(node).join("LOCK")).unwrap();
+        copy(&nodes.log(node), &to.join(name), |bytes| {
+            bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1))
+        });
+    }
+}
+
+#[track_caller]
+fn assert_reads(nodes: &Nodes, node: u8, table: &[(&str, &str, &str)]) {
+    for (part, (_, read, reply)) in PARTS.iter().flat_map(|part| table.iter().map(move |row| (part, row))) {
+        let read = read.replace('#', part);
+        assert_eq!(nodes.order(node, &read).text(), *reply, "{read} at node {node}");
+    }
+}
+
+#[track_caller]
+fn assert_configuration(nodes: &Nodes, node: u8) {
+    assert_eq!(nodes.until(node, "ACL USERS", "log").text(), "default log peer snapshot");
+    assert_eq!(nodes.order(node, "CONFIG GET maxmemory-samples").text(), "maxmemory-samples 7");
+    assert_eq!(nodes.order(node, "CONFIG GET raft.sentinel-name").text(), "raft.sentinel-name shop");
+}
+
+/// The command that undoes the recorded restore, without its name.
+fn undo(recording: &Path) -> String {
+    format!("UNDO {}", files(&recording.join("undo"))[0].file_stem().unwrap().display())
+}
+
+#[test]
+fn recorded_groups_have_their_data_and_finish_their_move() {
+    let _serial = serial(seconds(120));
+    for release in RELEASES {
+        let mut nodes = Nodes::recorded(None, &recording(release));
+        assert_reads(&nodes, SOURCE, &STAYING);
+        assert_eq!(nodes.order(SOURCE, "FCALL price 0").integer(), 7);
+        assert_eq!(nodes.order(SOURCE, "GET restored").text(), "before");
+        [SOURCE, WITNESS].into_iter().for_each(|node| assert_configuration(&nodes, node));
+
+        // The target may own the slot already, so the fence stands while it is down.
+        nodes.order(SOURCE, "CONFIG SET raft.leader-wait-ms 10");
+        for line in ["GET {m}text:log", "FLUSHALL"] {
+            let reply = nodes.server(SOURCE).connect().run(line);
+            assert!(reply.is_error("TRYAGAIN"), "{line}: {reply}");
+        }
+
+        nodes.start(TARGET, "");
+        nodes.until(SOURCE, "GET {m}text:log", &format!("MOVED {SLOT} {}", address(TARGET)));
+        assert_reads(&nodes, TARGET, &MOVING);
+        assert_eq!(nodes.order(TARGET, "ACL USERS").text(), "default log peer snapshot");
+        let refusal = format!("the slots {SLOT} have changed their owner");
+        nodes.until(SOURCE, &format!("RAFT.RESTORE {}", undo(&recording(release))), &refusal);
+    }
+}
+
+#[test]
+fn recorded_move_is_cancelled_and_recorded_restore_is_undone() {
+    let _serial = serial(seconds(120));
+    for release in RELEASES {
+        let mut nodes = Nodes::recorded(None, &recording(release));
+        nodes.tap.hold(" SCAN ");
+        nodes.start(TARGET, "");
+        let moves = nodes.order(SOURCE, "RAFT.SLOTS MOVES").text();
+        nodes.order(TARGET, &format!("RAFT.SLOTS CANCEL {}", moves.split(' ').nth(1).unwrap()));
+        nodes.tap.release();
+        assert_reads(&nodes, SOURCE, &MOVING);
+
+        // Without its files, the restore is found by its receipt in the log.
+        let undo = undo(&recording(release));
+        nodes.until(SOURCE, &format!("RAFT.RESTORE {undo}"), ".aof");
+        std::fs::remove_dir_all(nodes.undo(SOURCE)).unwrap();
+        nodes.order(SOURCE, &nodes.plan_restore(SOURCE, &undo));
+        assert_eq!(nodes.order(SOURCE, "GET restored").text(), "after");
+
+        // The witness has all that a node with a dataset needs.
+        nodes.start(WITNESS, "witness=no");
+        nodes.until(WITNESS, "DEBUG DIGEST", &nodes.order(SOURCE, "DEBUG DIGEST").text());
+    }
+}

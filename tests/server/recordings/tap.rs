@@ -1,0 +1,266 @@
+//! A proxy at the addresses of all nodes. It keeps what they send each other, and can hold a request back.
+//!
+//! The addresses are fixed, because recorded logs and maps name them. A test binds them all before it starts a node, so a
+//! node on a recorded directory dials only that test's own sockets. Other tests wait for the addresses meanwhile.
+
+use cluster::{millis, wait_for, PATIENCE};
+use redisraft::resp::{parse_long_reply, Reply};
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+
+const NODES: u8 = 8;
+
+/// Where clients and other groups reach a node.
+pub fn address(node: u8) -> SocketAddr {
+    ([127, 0, 3, node], 9300).into()
+}
+
+pub fn peer_address(node: u8) -> SocketAddr {
+    ([127, 0, 3, node], 9301).into()
+}
+
+/// A request, a reply or a frame.
+#[derive(Clone)]
+pub struct Message {
+    pub bytes: Vec<u8>,
+    pub value: Reply,
+}
+
+impl Message {
+    /// Takes the whole messages from the start of `bytes`.
+    pub fn take_all(bytes: &mut Vec<u8>) -> Vec<Message> {
+        let mut messages = Vec::new();
+        while let Ok(Some((value, length))) = parse_long_reply(bytes) {
+            messages.push(Message { bytes: bytes.drain(..length).collect(), value });
+        }
+        messages
+    }
+
+    /// All strings and numbers, joined by blanks.
+    pub fn text(&self) -> String {
+        text(&self.value)
+    }
+
+    pub fn words(&self) -> Vec<&[u8]> {
+        let Reply::Array(values) = &self.value else { panic!("no array: {}", self.text()) };
+        values
+            .iter()
+            .filter_map(|it| if let Reply::Bulk(word) = it { Some(&word[..]) } else { None })
+            .collect()
+    }
+}
+
+fn text(value: &Reply) -> String {
+    match value {
+        Reply::Status(text) | Reply::Error(text) => text.clone(),
+        Reply::Integer(number) => number.to_string(),
+        Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into(),
+        Reply::Nil => String::new(),
+        Reply::Array(values) => values.iter().map(text).collect::<Vec<_>>().join(" "),
+    }
+}
+
+#[derive(Clone)]
+pub struct Call {
+    pub request: Message,
+    pub reply: Message,
+}
+
+struct Connection {
+    to: SocketAddr,
+    requests: Vec<Message>,
+    replies: Vec<Message>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The port of 127.0.0.1 behind each address.
+    routes: BTreeMap<SocketAddr, u16>,
+    connections: Vec<Connection>,
+    /// Requests with this text wait.
+    held_text: Option<String>,
+    has_held: bool,
+    /// The held request ends its connection instead of arriving.
+    cuts: bool,
+    is_stopped: bool,
+}
+
+#[derive(Clone, Default)]
+struct Shared(Arc<Mutex<State>>);
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits while the request is held. Returns whether it may arrive.
+    fn admit(&self, request: &Message) -> bool {
+        let text = request.text();
+        loop {
+            let mut state = self.lock();
+            if state.is_stopped || state.held_text.as_ref().is_none_or(|held| !text.contains(held)) {
+                return true;
+            }
+            if std::mem::take(&mut state.cuts) {
+                state.held_text = None;
+                return false;
+            }
+            state.has_held = true;
+            drop(state);
+            thread::sleep(millis(5));
+        }
+    }
+
+    fn carry(&self, dialler: TcpStream, to: SocketAddr) {
+        let Some(port) = self.lock().routes.get(&to).copied() else { return };
+        let Ok(acceptor) = TcpStream::connect(("127.0.0.1", port)) else { return };
+        let mut state = self.lock();
+        let number = state.connections.len();
+        state.connections.push(Connection { to, requests: Vec::new(), replies: Vec::new() });
+        drop(state);
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                pump(&acceptor, &dialler, |reply| {
+                    self.lock().connections[number].replies.push(reply.clone());
+                    true
+                })
+            });
+            pump(&dialler, &acceptor, |request| {
+                self.lock().connections[number].requests.push(request.clone());
+                self.admit(request)
+            });
+        });
+    }
+}
+
+/// Carries messages until a side ends or `admit` refuses one, and then closes both sides.
+fn pump(mut from: &TcpStream, mut to: &TcpStream, admit: impl Fn(&Message) -> bool) {
+    let (mut bytes, mut chunk) = (Vec::new(), [0; 1 << 14]);
+    let _ = to.set_nodelay(true);
+    while let Ok(length @ 1..) = from.read(&mut chunk) {
+        bytes.extend(&chunk[..length]);
+        if !Message::take_all(&mut bytes).iter().all(|it| admit(it) && to.write_all(&it.bytes).is_ok()) {
+            break;
+        }
+    }
+    let _ = [from, to].map(|side| side.shutdown(Shutdown::Both));
+}
+
+pub struct Tap {
+    shared: Shared,
+    listening: Option<JoinHandle<()>>,
+}
+
+impl Tap {
+    pub fn open() -> Tap {
+        let bind = |address: SocketAddr| {
+            let mut listener = None;
+            wait_for(&format!("{address} to be free"), 5 * PATIENCE, || {
+                listener = TcpListener::bind(address).ok();
+                listener.is_some()
+            });
+            listener.inspect(|it| it.set_nonblocking(true).unwrap()).unwrap()
+        };
+        let listeners: Vec<_> =
+            (1..=NODES).flat_map(|node| [address(node), peer_address(node)]).map(bind).collect();
+        let shared = Shared::default();
+        let own = shared.clone();
+        let listening = thread::spawn(move || {
+            while !own.lock().is_stopped {
+                for listener in &listeners {
+                    while let Ok((dialler, _)) = listener.accept() {
+                        let (own, to) = (own.clone(), listener.local_addr().unwrap());
+                        thread::spawn(move || own.carry(dialler, to));
+                    }
+                }
+                thread::sleep(millis(5));
+            }
+        });
+        Tap { shared, listening: Some(listening) }
+    }
+
+    pub fn route(&self, address: SocketAddr, port: u16) {
+        self.shared.lock().routes.insert(address, port);
+    }
+
+    pub fn unroute(&self, address: SocketAddr) {
+        self.shared.lock().routes.remove(&address);
+    }
+
+    /// From now on the requests with this text wait, and no others.
+    pub fn hold(&self, text: &str) {
+        let mut state = self.shared.lock();
+        (state.held_text, state.has_held) = (Some(text.into()), false);
+    }
+
+    pub fn wait_held(&self) {
+        let text = self.shared.lock().held_text.clone().expect("a text");
+        wait_for(&format!("a request with '{text}'"), PATIENCE, || self.shared.lock().has_held);
+    }
+
+    pub fn release(&self) {
+        self.shared.lock().held_text = None;
+    }
+
+    /// Ends the connection of the next request with this text.
+    pub fn cut_at(&self, text: &str) {
+        let mut state = self.shared.lock();
+        (state.held_text, state.cuts) = (Some(text.into()), true);
+    }
+
+    /// The calls of each connection to a wanted address.
+    fn calls(&self, is_wanted: impl Fn(SocketAddr) -> bool) -> Vec<Vec<Call>> {
+        let calls = |it: &Connection| {
+            let pairs = it.requests.iter().cloned().zip(it.replies.iter().cloned());
+            pairs.map(|(request, reply)| Call { request, reply }).collect()
+        };
+        self.shared.lock().connections.iter().filter(|it| is_wanted(it.to)).map(calls).collect()
+    }
+
+    /// All calls so far at the ports for clients.
+    pub fn all_calls(&self) -> Vec<Call> {
+        self.calls(|to| to.port() == address(1).port()).concat()
+    }
+
+    /// Waits for a call at `to` whose request and reply have these texts. Returns the calls of its connection up to it.
+    pub fn conversation(&self, to: SocketAddr, request: &str, reply: &str) -> Vec<Call> {
+        let is_it = |call: &Call| {
+            let is_refused = matches!(call.reply.value, Reply::Error(_)) && !reply.starts_with("ERR");
+            !is_refused && call.request.text().contains(request) && call.reply.text().contains(reply)
+        };
+        let mut found = None;
+        wait_for(&format!("'{request}' to be answered with '{reply}' at {to}"), PATIENCE, || {
+            let connections = self.calls(|it| it == to);
+            found =
+                connections.iter().find_map(|calls| Some(calls[..=calls.iter().position(is_it)?].to_vec()));
+            found.is_some()
+        });
+        found.unwrap()
+    }
+
+    /// The last call of that [`Tap::conversation`].
+    pub fn call(&self, to: SocketAddr, request: &str, reply: &str) -> Call {
+        self.conversation(to, request, reply).pop().unwrap()
+    }
+
+    /// All frames so far, each with its kind.
+    pub fn frames(&self) -> Vec<(u8, Vec<u8>)> {
+        let frame = |message: &Message| match message.words()[..] {
+            [b"RAFT", kind, _, _] => {
+                Some((std::str::from_utf8(kind).ok()?.parse().ok()?, message.bytes.clone()))
+            }
+            _ => None,
+        };
+        self.shared.lock().connections.iter().flat_map(|it| &it.requests).filter_map(frame).collect()
+    }
+}
+
+impl Drop for Tap {
+    fn drop(&mut self) {
+        self.shared.lock().is_stopped = true;
+        self.listening.take().map(JoinHandle::join);
+    }
+}
