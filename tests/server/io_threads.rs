@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::Duration;
 
+use cluster::load::Load;
 use cluster::{encode, fetched_server, millis, parse_info, require, seconds, serial, slow_script, wait_for};
-use cluster::{server_name, Cluster, Connection, Fault, Options, Value, CALM};
+use cluster::{server_name, Cluster, Connection, Fault, Options, Value, CALM, PATIENCE};
 
 use crate::sockets::client::{bulk, Client};
 use crate::sockets::Transports;
@@ -167,6 +168,23 @@ fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
     on_valkey(|cluster| {
         let leader = cluster.leader();
         overlap_on(cluster, leader, &["PUBSUB CHANNELS", "PING"], &["", "PONG"]);
+    });
+}
+
+/// Valkey forgets a command that a thread parses while its client is protected, as the master is during a step of the self-test.
+#[test]
+fn unchecked_server_tests_itself_while_a_thread_reads_the_feed() {
+    on_server(Some(fetched_server("valkey-unchecked")), |cluster| {
+        let (load, follower) = (Load::start(&cluster.ports(), 2), cluster.follower());
+        for _ in 0..5 {
+            cluster.kill(follower);
+            load.wait_for_more(20);
+            cluster.restart(follower);
+            wait_for("the self-test", PATIENCE, || {
+                cluster.field(follower, "raft_self_test").starts_with("passed")
+            });
+        }
+        cluster.verify_on_all_nodes(&load.stop());
     });
 }
 

@@ -5,7 +5,7 @@ use crate::machine::addresses::Binds;
 use crate::redis::clients::gate;
 use crate::redis::config::tls;
 use crate::redis::sys::api::{client_list, Ctx, Done};
-use crate::redis::sys::internals::symbols;
+use crate::redis::sys::internals::{io_jobs, symbols};
 use crate::redis::sys::output::{self, yielding};
 use crate::resp::Part;
 use crate::server::self_test::{Outcome, Step};
@@ -37,6 +37,9 @@ fn enter_event_loop(ctx: &Ctx) -> Outcome {
         return Outcome::Later;
     }
     let master = client_list::of_type(ctx, "master").pop().map_or(0, |master| master.id);
+    if io_jobs::has_unseen_input(master) {
+        return Outcome::Later;
+    }
     match symbols::shield(master, || yielding::is_seen(ctx)) {
         true => Outcome::Done,
         false => Outcome::Unseen,

@@ -92,6 +92,12 @@ pub(in crate::redis::sys) fn is_being_read(client: Client) -> bool {
     JOBS.get().is_some_and(|jobs| !is_idle(client, jobs.read_state))
 }
 
+/// [`is_being_read`] by id. Such a client must not be protected while the server handles events: Valkey would forget the
+/// command that the thread has parsed, and panic at the next one.
+pub fn has_unseen_input(id: u64) -> bool {
+    Client::find(id).is_some_and(is_being_read)
+}
+
 /// Waits for a thread that writes to the client, and frees the replies that it has written. The server finishes the job
 /// later, as one that has written nothing. The caller must not have the gate's lock, which the thread may need.
 #[inline]
