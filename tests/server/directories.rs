@@ -68,6 +68,7 @@ fn lone_node_whose_log_is_removed_keeps_its_data_and_acknowledges_no_write() {
     writer.send(&["SET", "after", "1"]).expect("sent");
     wait_for("the outage", PATIENCE, || server.log_text().contains("New writes are refused"));
     assert_eq!(server.field("raft_commit_index"), commit);
+    cluster::require!(server.field("raft_server_checked") == "yes", "reads that pass a held write");
     assert_eq!(server.connect().run("GET before").text(), "1");
 }
 

@@ -98,6 +98,7 @@ fn planned_work_logs_no_warning_and_no_debug_output() {
         line.contains("<raft>")
             && !line.contains("shutting down: without ")
             && !line.contains("one more failure stops") // a restart that took ten seconds
+            && !line.contains("this server is newer than any")
             && [" # <", " { ", "Some("].iter().any(|mark| line.contains(mark))
     };
     assert_eq!(text.lines().filter(is_loud).collect::<Vec<_>>(), [""; 0]);

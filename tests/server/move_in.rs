@@ -308,11 +308,11 @@ fn a_quiet_life_gives_no_reason_for_a_warning() {
     wait_for("the value", PATIENCE, || cluster.client().run("GET k").text() == "v");
     for node in 0..3 {
         let text = cluster.server(node).log_text();
-        // Stopping all nodes does use up the margin.
-        let is_of_margin =
-            |line: &str| line.contains("shutting down: without") || line.contains("one more failure");
+        // Stopping all nodes does use up the margin, and one server of the matrix is unchecked.
+        let expected = ["shutting down: without", "one more failure", "this server is newer than any"];
+        let is_expected = |line: &str| expected.iter().any(|text| line.contains(text));
         let own: Vec<&str> =
-            text.lines().filter(|line| line.contains("<raft>") && !is_of_margin(line)).collect();
+            text.lines().filter(|line| line.contains("<raft>") && !is_expected(line)).collect();
         assert!(own.len() > 3, "{text}");
         let is_odd =
             |line: &&&str| line.contains(" # ") || line.contains(['{', '}']) || line.contains("Some(");

@@ -80,6 +80,7 @@ fn read_on(cluster: &Cluster, leader: usize, held: &str) -> Connection {
 fn full_disks(size: usize, full: &[usize]) {
     require!(can_mount(), "the right to mount");
     let mut cluster = start(size);
+    require!(cluster.field(0, "raft_server_checked") == "yes", "reads that pass a held write");
     assert!(cluster.client().run("SET before 1").is_ok());
     assert_eq!(cluster.client().run("RAFT.ONCE c 1 INCR once").integer(), 1);
     cluster.wait_converged();

@@ -139,15 +139,49 @@ fn a_cache_on_a_follower_stays_fresh_whichever_node_leads() {
     }
 }
 
+fn start_with_other_module() -> Cluster {
+    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let arguments = CALM.iter().chain(&["follower-proxy=yes", "leader-wait-ms=60000"]);
+    let module_arguments = arguments.map(|it| it.to_string()).collect();
+    let server_arguments = Some(format!("--loadmodule {}", library.display()));
+    Cluster::start_with(&Options { module_arguments, server_arguments, ..Options::default() })
+}
+
+fn tracks_other_modules(cluster: &Cluster) -> bool {
+    is_native(&mut cluster.connect(0)) && cluster.field(0, "raft_server_checked") == "yes"
+}
+
+/// Such a read runs outside the client's own command, where the server does not know whose read it is.
+#[test]
+fn reads_of_other_modules_are_tracked_when_they_have_waited_for_a_leader() {
+    let _serial = serial(seconds(120));
+    let mut cluster = start_with_other_module();
+    require!(tracks_other_modules(&cluster), "native commands on a checked server");
+    let (old, successor) = (cluster.leader(), cluster.follower());
+    let behind = 3 - old - successor;
+    cluster.kill(behind);
+    assert!(cluster.connect(old).run("SET key old").is_ok());
+    cluster.kill(old);
+    set_election_timeout(&cluster, successor, 2000);
+    wait_for("the leader to be missed", seconds(60), || cluster.field(successor, "raft_leader_id") == "-1");
+    assert!(cluster.connect(successor).run("CONFIG SET raft.follower-proxy no").is_ok());
+    let mut cache = Cache::open(&cluster, successor, "");
+    cache.data.send(&["OTHER.GET", "key"]).expect("sent");
+    wait_for("the read to wait", seconds(60), || {
+        cluster.connect(successor).run("INFO clients").text().contains("blocked_clients:1")
+    });
+    cluster.restart(behind);
+    assert_eq!(cache.data.receive().expect("the value").text(), "old");
+    cache.skip_invalidations();
+    assert!(cluster.client().repeat(&["SET", "key", "new"]).is_ok());
+    cache.await_invalidation("key");
+}
+
 #[test]
 fn reads_of_other_modules_and_of_raft_once_are_tracked_on_each_node() {
     let _serial = serial(seconds(120));
-    require!(cluster::server_name() != "redis-7.0", "native commands");
-    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
-    let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|it| it.to_string()).collect();
-    let server_arguments = Some(format!("--loadmodule {}", library.display()));
-    let options = Options { module_arguments, server_arguments, ..Options::default() };
-    let mut cluster = Cluster::start_with(&options);
+    let mut cluster = start_with_other_module();
+    require!(tracks_other_modules(&cluster), "native commands on a checked server");
     for node in [cluster.leader(), cluster.follower()] {
         let mut cache = Cache::open(&cluster, node, "");
         for (read, key) in

@@ -48,6 +48,9 @@ fn is_here(place: &str) -> bool {
     match place.split_once('-') {
         Some(("redis" | "valkey", _)) => place == server_name(),
         Some(("without", kind)) => !read("/proc/filesystems").split_whitespace().any(|known| known == kind),
+        Some(("no", "ipv6")) => {
+            !std::fs::read_to_string("/proc/net/if_inet6").is_ok_and(|all| all.contains(" lo"))
+        }
         None if place == "unprivileged" => !is_privileged(),
         None if place == "diskless" => is_diskless(),
         _ => panic!("tests/excused.txt names the unknown place '{place}'"),
