@@ -289,6 +289,59 @@ fn every_parser_has_a_fuzz_target() {
     }
 }
 
+/// The name of each test in `text` whose own body has a `return` without a value. Helpers and closures may have one.
+fn tests_that_return(text: &str) -> Vec<&str> {
+    let tests = text.split("#[test]\n").skip(1).filter_map(|rest| {
+        let (name, body) = rest.split_once("fn ")?.1.split_once('(')?;
+        let depth = rest.len() - rest.trim_start().len();
+        let end = format!("\n{}}}", " ".repeat(depth));
+        // A statement of the test itself, or of a block of its own such as `if`, is at most two levels deeper.
+        let mut lines = body.split(&end).next()?.lines().filter(|line| {
+            let indent = line.len() - line.trim_start().len();
+            indent <= depth + 4 || (indent == depth + 8 && line.trim_start().starts_with("return"))
+        });
+        let returns = ["return;", "return }", "return println!", "return eprintln!"];
+        lines.any(|line| returns.iter().any(|text| code(line).contains(text))).then_some(name)
+    });
+    tests.collect()
+}
+
+#[test]
+fn no_test_passes_without_having_run() {
+    for (path, text) in ["src", "tests", "raftlog-tool"].into_iter().flat_map(|it| files(it, &[".rs"])) {
+        assert_eq!(tests_that_return(&text), [""; 0], "{path}: state the precondition with `require!`");
+        for line in text.lines().filter(|line| line.trim_start().starts_with("#[ignore")) {
+            let is_explained =
+                line.contains("scripts/") || line.contains("a measurement") || line.contains("a program");
+            assert!(is_explained, "{path}: name the script that runs the test: {line}");
+        }
+    }
+}
+
+#[test]
+fn every_excused_test_exists() {
+    let list = files("tests/excused.txt", &[""]).remove(0).1;
+    let tests = [sources(), files("tests", &[".rs"])].concat();
+    for test in list.lines().filter(|line| !line.is_empty() && !line.starts_with(['#', '['])) {
+        let (module, name) = test.rsplit_once("::").expect("a module and a test");
+        let (module, name) =
+            (format!("/{}", module.trim_end_matches("::tests").replace("::", "/")), format!("fn {name}()"));
+        let exists = tests.iter().any(|(path, text)| path.contains(&module) && text.contains(&name));
+        assert!(exists, "tests/excused.txt: there is no test {test}");
+    }
+}
+
+#[test]
+fn scripts_and_tests_name_the_same_last_release() {
+    let script = files("scripts/prepare.sh", &[""]).remove(0).1;
+    let commit = script.lines().find_map(|line| line.strip_prefix("LAST_RELEASE=")).expect("a commit");
+    let tests = files("tests/server/upgrade.rs", &[""]).remove(0).1;
+    assert!(
+        tests.contains(&format!("LAST_RELEASE: &str = \"{commit}\"")),
+        "tests/server/upgrade.rs: not {commit}"
+    );
+}
+
 #[test]
 fn nothing_is_left_over() {
     // Spelled in parts, so that this file is clean by its own measure.
@@ -629,6 +682,8 @@ fn the_checks_see_what_they_look_for() {
         prose("a\n| b |\n    c\n```\nd\n```\n* e").map(|(_, line)| line).collect::<Vec<_>>(),
         ["a", "* e"]
     );
+    let tests = "#[test]\nfn a() {\n    if x {\n        return;\n    }\n}\n#[test]\nfn b() {\n}\nfn c() {\n    return;\n}";
+    assert_eq!(tests_that_return(tests), ["a"]);
     assert_eq!(rows("| `a` | b\\|c |\ntext"), [["`a`", "b/c"]]);
     assert_eq!(literals("add(\n    \"x\", 1); add(format!(\"y{i}\"))", "add("), ["x", "y"]);
 }
