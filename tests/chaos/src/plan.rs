@@ -297,7 +297,7 @@ impl Fault {
             }
             "damaged snapshot" => Fault::Flip(target, Stored::Snapshot),
             "restore" => Fault::Restore(*random.pick(&[Scope::Pattern, Scope::PatternBeforeSnapshot])),
-            "whole restore" => Fault::Restore(Scope::All(*random.pick(&["TRANSACTION", "SWAP"]))),
+            "whole restore" => Fault::Restore(Scope::All(random.pick::<&str>(&["TRANSACTION", "SWAP"]))),
             "password" => Fault::ChangePassword,
             "setting" => Fault::ChangeSetting,
             OTHER_RELEASE => Fault::SwitchRelease(target),
@@ -368,7 +368,7 @@ impl Plan {
             expiring_per_mille: *random.pick(&[0, 100, 400]),
             features,
             tuning,
-            backup_interval: *random.pick(&["5s", "20s", "1d"]),
+            backup_interval: random.pick::<&str>(&["5s", "20s", "1d"]),
             waits_for_faults: false,
             rounds: vec![Vec::new(); scale.rounds],
         };
