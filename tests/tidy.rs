@@ -682,7 +682,7 @@ fn the_checks_see_what_they_look_for() {
         prose("a\n| b |\n    c\n```\nd\n```\n* e").map(|(_, line)| line).collect::<Vec<_>>(),
         ["a", "* e"]
     );
-    let tests = "#[test]\nfn a() {\n    if x {\n        return;\n    }\n}\n#[test]\nfn b() {\n}\nfn c() {\n    return;\n}";
+    let tests = "#[test]\nfn a() {\n    if x {\n        return\x3b\n    }\n}\n#[test]\nfn b() {\n}\nfn c() {\n    return\x3b\n}";
     assert_eq!(tests_that_return(tests), ["a"]);
     assert_eq!(rows("| `a` | b\\|c |\ntext"), [["`a`", "b/c"]]);
     assert_eq!(literals("add(\n    \"x\", 1); add(format!(\"y{i}\"))", "add("), ["x", "y"]);

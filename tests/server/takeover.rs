@@ -110,11 +110,14 @@ fn a_master_under_load_is_taken_over_without_a_loss_or_a_second_load() {
     assert!(!since_fence.contains("is given the whole dataset") && !since_fence.contains("log opened"));
     drop(old);
     publisher.join().unwrap();
-    if keys > 100_000 {
-        return; // a large dataset would not arrive at another node within the harness's patience
+    // A large dataset would not arrive at another node within the harness's patience.
+    if keys <= 100_000 {
+        assert_the_log_holds_the_takeover(&mut cluster, answered);
     }
+}
 
-    // The other node has only the dump and the log, and so has this one after a crash.
+/// The other node has only the dump and the log, and so has the first one after a crash.
+fn assert_the_log_holds_the_takeover(cluster: &mut Cluster, answered: i64) {
     assert!(cluster.join(1, 0).is_ok());
     cluster.wait_voting(2);
     wait_for("the last expiry", PATIENCE, || {
