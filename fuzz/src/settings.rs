@@ -202,6 +202,11 @@ fn value(mut input: Input) {
         Ok(value) => {
             let shown = match (&value, setting.kind) {
                 (Value::Choice(choice), Kind::Enum { names, .. }) => names[*choice].to_string(),
+                (Value::Number(_), _) => {
+                    let mut settings = Settings::default();
+                    setting.write(&mut settings, value.clone()).expect("what is parsed is within bounds");
+                    setting.shown(&settings).to_string()
+                }
                 (value, _) => value.to_string(),
             };
             assert_eq!(setting.parse(&shown), Ok(value), "what is shown is the same value");

@@ -52,8 +52,11 @@ impl Dataset for Leader {
         Ok(self.0.get(&(database, key.into())).cloned())
     }
 
-    fn field(&mut self, _: u32, _: &[u8], _: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        Ok(Some(b"5 1 :1\r\n".into()))
+    fn field(&mut self, database: u32, _: &[u8], _: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        match database < DATABASES {
+            true => Ok(Some(b"5 1 :1\r\n".into())),
+            false => Err(format!("the leader cannot run HGET in database {database}")),
+        }
     }
 
     fn scan(&mut self, database: u32, _: u64, pattern: &[u8]) -> Result<(u64, Vec<Vec<u8>>), String> {
