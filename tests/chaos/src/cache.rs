@@ -5,8 +5,12 @@ use std::time::Duration;
 use crate::session::Session;
 use crate::threads::Worker;
 
-/// The `maxmemory` of a run with that feature. Only keys with a time to live are evicted, as the history allows.
-pub const LIMIT: [(&str, &str); 2] = [("maxmemory", "20mb"), ("maxmemory-policy", "volatile-lru")];
+/// The limit of a run with that feature, as `CONFIG GET` shows it.
+pub const MAXMEMORY: &str = "20971520";
+/// A limit that holds the whole cache twice.
+pub const ROOM_FOR_A_SWAP: &str = "400000000";
+/// Only keys with a time to live are evicted, as the history allows.
+pub const LIMIT: [(&str, &str); 2] = [("maxmemory", MAXMEMORY), ("maxmemory-policy", "volatile-lru")];
 /// A value of this length fills that in about three seconds.
 const LARGE_BYTES: usize = 256 << 10;
 const SMALL_BYTES: usize = 100;

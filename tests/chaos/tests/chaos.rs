@@ -43,6 +43,8 @@ fn play(plan: &Plan, effects: &[&str]) {
     println!("{summary}");
     result.unwrap_or_else(|failure| panic!("{failure}"));
     summary.prove(false).expect("the run proves something");
+    let lack = summary.prove(true).expect_err("one plan does not have all that a long run must have");
+    assert!(lack.to_string().contains("never happened: "), "{lack}");
     for effect in effects.iter().chain(&[effects::BACKUPS_REBUILT]) {
         assert!(summary.effect(effect) > 0, "never happened: {effect}");
     }

@@ -17,6 +17,10 @@ use cluster::{Server, Setup};
 /// When one does not reach the last entry within `bound`, or fails [`rebuild`].
 pub fn judge(fleet: &Fleet, bound: Duration) -> Result<u64> {
     let mut nodes = fleet.with_dataset();
+    if fleet.has(Feature::Maxmemory) {
+        // An idle leader still evicts when its buffers grow, and that would change the dataset after the export.
+        nodes.iter().for_each(|node| drop(fleet.ask(*node, "CONFIG SET maxmemory 0", bound)));
+    }
     if fleet.has(Feature::SharedBackupDir) {
         nodes.truncate(1);
     }

@@ -21,8 +21,24 @@ const CHANGE: &str =
 /// The backups lack the writes of the last second or two.
 const UNTIL_SAVED: Duration = Duration::from_millis(2_500);
 
-/// Writes keys that begin with `prefix`, changes them, and asks the node at `port` to return to the first state. Returns
-/// whether it has said that they were restored.
+pub enum Outcome {
+    Restored,
+    /// The plan or its confirmation was refused for want of memory.
+    NoRoom,
+    /// It was refused for another reason, or nobody knows what came of it.
+    Failed,
+}
+
+impl Outcome {
+    fn of_refusal(reply: &str) -> Outcome {
+        match reply.contains("raise maxmemory") {
+            true => Outcome::NoRoom,
+            false => Outcome::Failed,
+        }
+    }
+}
+
+/// Writes keys that begin with `prefix`, changes them, and asks the node at `port` to return to the first state.
 ///
 /// # Errors
 /// When the keys contradict the reply.
@@ -32,10 +48,10 @@ pub fn attempt(
     port: u16,
     scope: Scope,
     prefix: &str,
-) -> Result<bool> {
+) -> Result<Outcome> {
     let keys = NAMES.map(|name| format!("{prefix}:{name}"));
     let keys = keys.each_ref().map(String::as_str);
-    let Some(entry) = write_twice(session, keys) else { return Ok(false) };
+    let Some(entry) = write_twice(session, keys) else { return Ok(Outcome::Failed) };
     if scope == Scope::PatternBeforeSnapshot {
         roster.ask(port, "RAFT.DEBUG COMPACT ASYNC 1", PATIENCE);
         std::thread::sleep(UNTIL_SAVED);
@@ -46,13 +62,16 @@ pub fn attempt(
     };
     // A follower may not have heard of that entry's commit yet.
     roster.ask(port, "RAFT.CHANGES", PATIENCE);
-    let Some(Value::Array(plan)) = roster.ask(port, &order, PATIENCE) else { return Ok(false) };
+    let plan = match roster.ask(port, &order, PATIENCE) {
+        Some(Value::Array(plan)) => plan,
+        refusal => return Ok(refusal.map_or(Outcome::Failed, |it| Outcome::of_refusal(&it.text()))),
+    };
     let confirmation = plan.last().map(Value::text).unwrap_or_default();
     let reply = roster.ask(port, &confirmation, PATIENCE).map(|reply| reply.text()).unwrap_or_default();
     let read = [&["MGET"], &keys[..]].concat();
     match within(PATIENCE, || if roster.is_closed() { Some(None) } else { session.call(&read).map(Some) }) {
-        Some(Some(found)) => judge(&reply, &found.text()),
-        _ => Ok(false),
+        Some(Some(found)) if judge(&reply, &found.text())? => Ok(Outcome::Restored),
+        _ => Ok(Outcome::of_refusal(&reply)),
     }
 }
 

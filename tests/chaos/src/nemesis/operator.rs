@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use redisraft_sim::random::Random;
 
+use crate::cache;
 use crate::effects::{Effects, PASSWORDS, RESTORES, SETTINGS, WHOLE_RESTORES};
 use crate::features::Features;
-use crate::judges::restore;
+use crate::judges::restore::{self, Outcome};
 use crate::judges::settings::{self, Settings};
 use crate::plan::Scope;
 use crate::roster::{Change, Roster};
@@ -75,29 +76,41 @@ impl Operator {
     }
 
     pub fn change_setting(self, features: &Features) -> Result<()> {
-        let random = &mut self.random.clone();
-        let ((name, value), mut settings) = (settings::draw(features, random), lock(&self.notes.settings));
-        let is_made = self.insist(random, |port, _| {
-            let change = self.roster.change(port, &format!("CONFIG SET {name} {value}"));
-            settings.note(name, value, change);
-            Ok(change == Change::Made)
-        })?;
+        let (name, value) = settings::draw(features, &mut self.random.clone());
+        let is_made = self.set(name, value)?;
         self.effects.add(SETTINGS, is_made.into());
         Ok(())
     }
 
+    fn set(&self, name: &'static str, value: &'static str) -> Result<bool> {
+        let mut settings = lock(&self.notes.settings);
+        self.insist(&mut self.random.clone(), |port, _| {
+            let change = self.roster.change(port, &format!("CONFIG SET {name} {value}"));
+            settings.note(name, value, change);
+            Ok(change == Change::Made)
+        })
+    }
+
+    /// If the cache leaves no room for it, `maxmemory` is raised meanwhile, as the refusal advises.
     pub fn restore(self, mut scope: Scope) -> Result<()> {
         let _restoring = lock(&self.notes.restoring);
         let mut session = Session::new(self.roster.clone(), self.random.clone(), REPLY, Arc::default());
         let effect = if matches!(scope, Scope::All(_)) { WHOLE_RESTORES } else { RESTORES };
+        let mut has_raised_limit = false;
         let is_restored = self.insist(&mut self.random.clone(), |port, name| {
-            let attempted =
-                restore::attempt(&self.roster, &mut session, port, scope, &format!("restored:{name}"));
+            let outcome =
+                restore::attempt(&self.roster, &mut session, port, scope, &format!("restored:{name}"))?;
             if scope == Scope::PatternBeforeSnapshot {
                 scope = Scope::Pattern; // the node may have no backups
             }
-            attempted
+            if matches!(outcome, Outcome::NoRoom) {
+                has_raised_limit = self.set("maxmemory", cache::ROOM_FOR_A_SWAP)?;
+            }
+            Ok(matches!(outcome, Outcome::Restored))
         })?;
+        if has_raised_limit {
+            self.set("maxmemory", cache::MAXMEMORY)?;
+        }
         self.effects.add(effect, is_restored.into());
         Ok(())
     }
