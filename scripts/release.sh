@@ -44,6 +44,7 @@ long_checks() {
     mapfile -t names < <(git grep -hA1 '^#\[ignore.*release\.sh long' tests | sed -n 's/^fn \(\w*\).*/::\1/p')
     make_room_for_tests
     cargo clippy --workspace --all-targets --no-default-features -- -D warnings &&
+        scripts/fuzz.sh --lint &&
         cargo test --workspace --no-fail-fast --tests -- --ignored "${names[@]}" &&
         FULL=1 cargo test --workspace --test server -- failover:: partition:: leadership:: replicas:: snapshot:: leaks::search
 }
