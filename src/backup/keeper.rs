@@ -19,12 +19,12 @@ use super::room::{Need, Room, Space};
 use super::schedule::{self, patience_for_entries, Schedule, Turn};
 use super::scrub::Scrub;
 use super::writer::{Dump, Writer};
-use crate::log::disk::Disk;
 use crate::log::Entry;
 use crate::node::bridge::backups::{Place, Report, View};
 use crate::node::status::backups::{Listed, Listing};
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,16 +38,13 @@ const OBSTACLE_PATIENCE: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The node and the clocks. `bridge/backups.rs` of the node describes the requests.
-pub(super) trait Source {
+pub trait Source {
     /// Returns `None` if there is nothing to back up.
     fn look(&self, report: Option<Report>) -> Option<View>;
     fn entries(&self, wanted: RangeInclusive<u64>) -> Vec<Entry>;
     fn dump(&self, wanted: u64) -> Result<Option<Dump>, BackupError>;
-    /// What reads and writes in `directory`.
-    fn disk(&self, directory: &Directory) -> Arc<dyn Disk>;
-    fn free_bytes(&self, directory: &Directory) -> Option<u64>;
-    /// Whether the log is on the same file system.
-    fn is_beside_log(&self, directory: &Directory) -> bool;
+    /// `mount` is that of the directory which `path` has named before, and becomes that of this one.
+    fn open(&self, path: &Path, mount: &mut Option<Mount>) -> Result<Rc<dyn Directory>, BackupError>;
     /// The files that restores have doubted since the last call.
     fn take_doubted(&self) -> Vec<PathBuf>;
     /// Monotonic.
@@ -55,7 +52,7 @@ pub(super) trait Source {
     fn wall_clock(&self) -> Second;
 }
 
-pub(super) struct Keeper<S> {
+pub struct Keeper<S> {
     source: S,
     /// The server's `dir`.
     home: PathBuf,
@@ -78,7 +75,7 @@ struct Attempt {
 struct State {
     view: View,
     report: Report,
-    directory: Option<Directory>,
+    directory: Option<Rc<dyn Directory>>,
     /// When entries were last saved, and why that failed.
     saved_at: Duration,
     entries_failure: Option<String>,
@@ -121,7 +118,7 @@ impl<S: Source> Keeper<S> {
 
     /// Opens the folder unless it is open, in the directory that the path names now.
     fn open(&mut self) -> Result<(), BackupError> {
-        if let Some(Err(displaced)) = self.state.directory.as_ref().map(|it| it.opened.check()) {
+        if let Some(Err(displaced)) = self.state.directory.as_ref().map(|it| it.check()) {
             log::warn!("raft.backup-dir {displaced}. The backups that were taken so far are not moved");
             (self.writer, self.state) = (None, State { view: self.state.view.clone(), ..State::default() });
         }
@@ -129,10 +126,9 @@ impl<S: Source> Keeper<S> {
             let Place { directory, cluster_id, history, node } = &self.state.view.place;
             let path = self.home.join(directory);
             self.state.directory = None;
-            let directory = Directory::open(&path, self.mount.as_ref())?;
-            self.writer =
-                Some(Writer::open(self.source.disk(&directory), &path, cluster_id, *history, *node)?);
-            (self.mount, self.state.directory) = (Some(directory.mount.clone()), Some(directory));
+            let directory = self.source.open(&path, &mut self.mount)?;
+            self.writer = Some(Writer::open(directory.disk(), &path, cluster_id, *history, *node)?);
+            self.state.directory = Some(directory);
         }
         Ok(())
     }
@@ -327,8 +323,7 @@ impl State {
         need: Need,
         bytes: u64,
     ) -> Result<(), BackupError> {
-        let (mut room, space, mut looked_at) =
-            (std::mem::take(&mut self.room), self.space(source), source.now());
+        let (mut room, space, mut looked_at) = (std::mem::take(&mut self.room), self.space(), source.now());
         let result = room.make(writer, (need, bytes), (&space, source.now()), &mut |_| {
             if source.now() - looked_at >= PERIOD {
                 looked_at = source.now();
@@ -340,12 +335,12 @@ impl State {
     }
 
     /// A function that measures the directory's disk.
-    fn space<'s, S: Source>(&self, source: &'s S) -> impl Fn() -> Space + 's {
+    fn space(&self) -> impl Fn() -> Space {
         let (directory, reserve) =
             (self.directory.clone().expect("a writer has its directory"), self.view.reserve_bytes);
         move || Space {
-            free: source.free_bytes(&directory).unwrap_or(u64::MAX),
-            reserve: if source.is_beside_log(&directory) { reserve } else { 0 },
+            free: directory.free_bytes().unwrap_or(u64::MAX),
+            reserve: if directory.is_beside_log() { reserve } else { 0 },
         }
     }
 
@@ -387,7 +382,7 @@ impl State {
     /// In a shared folder that is left to the node that saves the entries.
     fn merge(&mut self, source: &impl Source, writer: &mut Writer) {
         if self.end(&writer.folder).is_some_and(|end| self.own_end == Some(end.index)) {
-            let (mut merger, space) = (std::mem::take(&mut self.merger), self.space(source));
+            let (mut merger, space) = (std::mem::take(&mut self.merger), self.space());
             merger.run(writer, source.now(), |bytes| space().lack(bytes) == 0, &mut |it| {
                 self.between(source, it)
             });

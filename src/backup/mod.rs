@@ -40,8 +40,10 @@ mod writer;
 
 pub use catalog::{Catalog, Entries, Moment, Past};
 pub use clock::{utc, Second, Span};
+pub use directory::{Directory, Mount};
 pub use error::BackupError;
 pub use folder::{Backup, Folder, Reach};
 pub use gaps::Gap;
+pub use keeper::{Keeper, Source};
 pub use thread::LocalNode;
 pub use writer::{Dump, Writer};

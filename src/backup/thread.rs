@@ -1,18 +1,17 @@
 //! The backup thread, which alone touches `raft.backup-dir`. It sleeps while that is not set.
 
 use super::clock::Second;
-use super::directory::Directory;
+use super::directory::{Directory, Mount, SystemDirectory};
 use super::error::BackupError;
 use super::keeper::{Keeper, Source};
 use super::writer::Dump;
-use crate::log::disk::{Disk, Mode, SystemDisk};
+use crate::log::disk::{Disk, SystemDisk};
 use crate::log::Entry;
 use crate::node::bridge::backups::{Report, Request, View};
 use crate::node::bridge::{Bridge, ToRuntime};
-use crate::node::shared;
 use std::ops::RangeInclusive;
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::mpsc::{channel, Sender};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,12 +28,14 @@ impl LocalNode {
     /// Starts the thread. A relative `raft.backup-dir` is below `home`.
     pub fn start_backups(self, home: PathBuf) -> Result<(), String> {
         let alarm = self.bridge.backup_alarm();
-        let mut keeper = Keeper::new(self, home);
         // The bridge, which the keeper holds, has the other end of the alarm. So a wait cannot fail.
-        let run = move || loop {
-            match keeper.round() {
-                Some(pause) => alarm.recv_timeout(pause).unwrap_or_default(),
-                None => alarm.recv().unwrap_or_default(),
+        let run = move || {
+            let mut keeper = Keeper::new(self, home);
+            loop {
+                match keeper.round() {
+                    Some(pause) => alarm.recv_timeout(pause).unwrap_or_default(),
+                    None => alarm.recv().unwrap_or_default(),
+                }
             }
         };
         let thread = std::thread::Builder::new().name("raft-backup".into()).spawn(run);
@@ -59,24 +60,12 @@ impl Source for LocalNode {
     }
 
     fn dump(&self, wanted: u64) -> Result<Option<Dump>, BackupError> {
-        let Some(base) = self.ask(|reply| Request::Snapshot(wanted, reply)) else { return Ok(None) };
-        let path = self.log_directory.join(base.about.file_name());
-        let file = self.disk.open(&path, Mode::Read).map_err(BackupError::io("open", &path))?;
-        let written = base.time_ms.map(|time_ms| (time_ms / 1000) as Second);
-        let config = shared::backed_up(&base.about.members).to_vec();
-        Ok(Some(Dump { file, path, id: base.about.id, written, config }))
+        let base = self.ask(|reply| Request::Snapshot(wanted, reply));
+        base.map(|base| Dump::open(&base, &*self.disk, &self.log_directory)).transpose()
     }
 
-    fn disk(&self, directory: &Directory) -> Arc<dyn Disk> {
-        directory.opened.clone()
-    }
-
-    fn free_bytes(&self, directory: &Directory) -> Option<u64> {
-        directory.free_bytes()
-    }
-
-    fn is_beside_log(&self, directory: &Directory) -> bool {
-        self.log_directory.metadata().is_ok_and(|about| about.dev() == directory.device)
+    fn open(&self, path: &Path, mount: &mut Option<Mount>) -> Result<Rc<dyn Directory>, BackupError> {
+        Ok(Rc::new(SystemDirectory::open(path, mount, &self.log_directory)?))
     }
 
     fn take_doubted(&self) -> Vec<PathBuf> {

@@ -9,6 +9,8 @@ use super::names::{self, Name};
 use super::room::on_disk;
 use crate::log::disk::{parent_of, Disk, FileHandle, Mode};
 use crate::log::Entry;
+use crate::node::bridge::replicas::Base;
+use crate::node::shared;
 use crate::snapshot::{config_field, copy_with_config, Id, Label, Removal, STEP_PAUSE};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,6 +33,17 @@ pub struct Dump {
     pub written: Option<Second>,
     /// The shared users and settings, as `shared::backed_up` gives them.
     pub config: Vec<u8>,
+}
+
+impl Dump {
+    /// Opens the snapshot `base`, which is beside the log.
+    pub fn open(base: &Base, disk: &dyn Disk, log_directory: &Path) -> Result<Dump, BackupError> {
+        let path = log_directory.join(base.about.file_name());
+        let file = disk.open(&path, Mode::Read).map_err(BackupError::io("open", &path))?;
+        let written = base.time_ms.map(|time_ms| (time_ms / 1000) as Second);
+        let config = shared::backed_up(&base.about.members).to_vec();
+        Ok(Dump { file, path, id: base.about.id, written, config })
+    }
 }
 
 /// Names the folder of a temporary file. Each attempt has another name, and each new text of a failure is logged.

@@ -1,9 +1,9 @@
 //! A stage for the backup thread. The node, the clocks and the size of the disk are played, and the files are real.
 
-use super::super::directory::Directory;
-use super::super::keeper::{Keeper, Source};
+use super::super::directory::SystemDirectory;
 use super::faulty::{Faults, FaultyDisk};
 use super::*;
+use crate::log::disk::Displaced;
 use crate::node::bridge::backups::{Place, Report, View};
 use crate::node::status::backups::Listing;
 use std::cell::{Cell, RefCell};
@@ -67,16 +67,8 @@ impl Source for Rc<Played> {
         Ok(Some(dump(self.stage.home.path(), self.stage.last(), 1, Some(self.stage.time()))))
     }
 
-    fn disk(&self, directory: &Directory) -> Arc<dyn Disk> {
-        Arc::new(FaultyDisk(self.faults.clone(), directory.opened.clone()))
-    }
-
-    fn free_bytes(&self, _: &Directory) -> Option<u64> {
-        self.stage.capacity.get().map(|capacity| capacity.saturating_sub(self.stage.used()))
-    }
-
-    fn is_beside_log(&self, _: &Directory) -> bool {
-        true
+    fn open(&self, path: &Path, mount: &mut Option<Mount>) -> Result<Rc<dyn Directory>, BackupError> {
+        Ok(Rc::new(PlayedDirectory(SystemDirectory::open(path, mount, path)?, self.clone())))
     }
 
     fn take_doubted(&self) -> Vec<PathBuf> {
@@ -89,6 +81,26 @@ impl Source for Rc<Played> {
 
     fn wall_clock(&self) -> Second {
         self.stage.time() + self.stage.clock_error.get()
+    }
+}
+
+struct PlayedDirectory(SystemDirectory, Rc<Played>);
+
+impl Directory for PlayedDirectory {
+    fn disk(&self) -> Arc<dyn Disk> {
+        Arc::new(FaultyDisk(self.1.faults.clone(), self.0.disk()))
+    }
+
+    fn check(&self) -> Result<(), Displaced> {
+        self.0.check()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.1.stage.capacity.get().map(|capacity| capacity.saturating_sub(self.1.stage.used()))
+    }
+
+    fn is_beside_log(&self) -> bool {
+        true
     }
 }
 
