@@ -75,6 +75,8 @@ pub struct Folder {
     pub unusable: BTreeMap<PathBuf, String>,
     /// The files that have a note of damage beside them, or had it before they were removed.
     pub(super) noted: BTreeSet<PathBuf>,
+    /// A file may have got its name without a sync after it, so a loss of power may take it away.
+    pub(super) needs_sync: bool,
     /// The names that need no other look.
     seen: HashSet<String>,
 }
@@ -93,6 +95,7 @@ impl Folder {
             retentions,
             unusable,
             noted,
+            needs_sync: false,
             seen,
         }
     }

@@ -144,6 +144,7 @@ impl<S: Source> Keeper<S> {
         let (source, state) = (&self.source, &mut self.state);
         let result = opened.and_then(|()| {
             let writer = self.writer.as_mut().expect("it was just opened");
+            writer.sync_names();
             let is_level = state.read(source, writer)?;
             state.remove_leftovers(source, writer);
             state.save_entries(source, writer, is_level);
@@ -190,7 +191,11 @@ impl State {
             last_time: last_time.unwrap_or(0) as u64,
             failure: failures.into_iter().flatten().next().cloned().or(gap).unwrap_or_default(),
             is_busy: self.attempt.is_some(),
-            saved: if self.is_log_short { Some(self.view.commit) } else { end.map(|end| end.index) },
+            saved: match folder {
+                _ if self.is_log_short => Some(self.view.commit),
+                Some(Folder { needs_sync: true, .. }) => self.report.saved,
+                _ => end.map(|end| end.index),
+            },
             outcome: self.report.outcome.take(),
         };
         self.look(source);

@@ -181,6 +181,8 @@ impl Writer {
         let path = directory.join(names::folder(cluster_id, history));
         disk.create_directory(&path).map_err(BackupError::io("create", &path))?;
         disk.sync_directory(directory).map_err(BackupError::io("sync", directory))?;
+        // The last process may have died between a rename and its sync.
+        disk.sync_directory(&path).map_err(BackupError::io("sync", &path))?;
         Ok(Writer {
             folder: Folder::new(disk, path, cluster_id),
             node,
@@ -205,7 +207,7 @@ impl Writer {
             disk.sync_directory(&folder).map_err(BackupError::io("sync", &folder))?;
             Ok(Backup { path, ..backup })
         });
-        self.unwritten = 0;
+        (self.unwritten, self.folder.needs_sync) = (0, stored.is_err());
         // The first failure is the one to report.
         stored.inspect_err(|_| drop(disk.remove(&partial)))
     }
@@ -257,7 +259,16 @@ impl Writer {
 
     /// Finishes the file of entries that is being written.
     pub fn complete(&mut self) -> Result<(), BackupError> {
-        self.log.take().map_or(Ok(()), |log| log.finish(&mut || ()))
+        let Some(log) = self.log.take() else { return Ok(()) };
+        let finished = log.finish(&mut || ());
+        self.folder.needs_sync = finished.is_err();
+        finished
+    }
+
+    /// Makes up for a sync of the folder that has failed. The file stays meanwhile, as another node may continue it.
+    pub(super) fn sync_names(&mut self) {
+        let Folder { disk, path, needs_sync, .. } = &mut self.folder;
+        *needs_sync = *needs_sync && disk.sync_directory(path).is_err();
     }
 
     /// Verifies a backup in whose favour others are to go. Returns `false` if it is damaged, which is noted.

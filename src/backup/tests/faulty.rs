@@ -13,11 +13,13 @@ pub struct Faults {
     pub is_full: AtomicBool,
     /// Each write flips a bit.
     pub lies: AtomicBool,
+    pub cannot_sync_names: AtomicBool,
 }
 
 impl Faults {
     pub fn none() -> Arc<Faults> {
-        Arc::new(Faults { steps_left: i64::MAX.into(), is_full: false.into(), lies: false.into() })
+        let (is_full, lies, cannot_sync_names) = Default::default();
+        Arc::new(Faults { steps_left: i64::MAX.into(), is_full, lies, cannot_sync_names })
     }
 
     fn step(&self) -> io::Result<()> {
@@ -39,7 +41,10 @@ impl Disk for FaultyDisk {
     }
 
     fn sync_directory(&self, _: &Path) -> io::Result<()> {
-        self.0.step()
+        match self.0.cannot_sync_names.load(SeqCst) {
+            true => Err(io::ErrorKind::TimedOut.into()),
+            false => self.0.step(),
+        }
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {

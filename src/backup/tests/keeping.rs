@@ -24,6 +24,20 @@ fn the_schedule_covers_the_retention_and_leaves_other_files_alone() {
 }
 
 #[test]
+fn entries_count_as_saved_only_when_the_name_of_their_file_is_durable() {
+    let stage = Stage::new();
+    let mut node = stage.start(1);
+    stage.pass(5, &mut [&mut node]);
+    node.faults.cannot_sync_names.store(true, SeqCst);
+    stage.pass(3, &mut [&mut node]);
+    assert!(node.failure().starts_with("cannot sync"), "{}", node.failure());
+    assert_eq!(node.played.report.borrow().saved, Some(10));
+    node.faults.cannot_sync_names.store(false, SeqCst);
+    stage.pass(1, &mut [&mut node]);
+    assert_eq!((node.played.report.borrow().saved, node.failure()), (Some(18), String::new()));
+}
+
+#[test]
 fn a_restart_takes_no_backup_and_leaves_no_gap() {
     let stage = Stage::new();
     stage.pass(5, &mut [&mut stage.start(1)]);
