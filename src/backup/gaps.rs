@@ -2,8 +2,8 @@
 //!
 //! * K8 The end of a chain is taken for the end of the history only if no file shows a later entry.
 //!
-//! A file shows an entry by its content, by its name, or by ending early. Nothing shows that the newest files are
-//! missing altogether, as a copy that was made earlier looks the same.
+//! A file shows an entry by its content, by its name, or by ending early. If the newest one ends early, it may have led
+//! beyond any backup. Nothing shows that the newest files are missing altogether, as an earlier copy looks the same.
 
 use super::clock::{utc, Second};
 use super::error::BackupError;
@@ -58,7 +58,21 @@ impl Folder {
             _ => None,
         });
         let usable = self.backups.iter().map(|it| it.index).chain(self.logs.iter().map(|it| it.last_known));
-        usable.chain(unusable).max().unwrap_or(0)
+        let after_backups = self.newest_if_cut().and(self.backups.last()).map(|backup| backup.index + 1);
+        usable.chain(unusable).chain(after_backups).max().unwrap_or(0)
+    }
+
+    /// A file of entries whose end is unknown, and whose first lost entry is beyond those of all other files.
+    fn newest_if_cut(&self) -> Option<&PathBuf> {
+        let held = self.logs.iter().filter(|log| log.holds(log.first)).map(|log| log.summary.last).max();
+        let cut = self.logs.iter().filter(|log| log.is_end_unknown).map(|log| (&log.path, log.last_known));
+        let unread = self.unusable.keys().filter_map(|path| match Name::of(path)? {
+            Name::Entries { first, .. } if self.logs.iter().all(|log| log.path != *path) => {
+                Some((path, first))
+            }
+            _ => None,
+        });
+        cut.chain(unread).find(|(_, lost)| Some(*lost) > held).map(|(path, _)| path)
     }
 
     /// The last entry of the folder, if it can be restored (K8). The folder has a backup.
@@ -87,12 +101,13 @@ impl Folder {
         let cut = later().find(|log| log.first <= from).map(|log| &log.path);
         let begins_here =
             |path: &&PathBuf| matches!(Name::of(path), Some(Name::Entries { first, .. }) if first == from);
+        let newest = || self.newest_if_cut().filter(|_| next_backup.is_none() && resumes.is_none());
         Some(Gap {
             folder: self.path.clone(),
             missing: from..=resumes.map_or(last, |first| last.min(first - 1)),
             time: end.tick.map(|tick| tick.second),
             next_backup,
-            file: cut.or_else(|| self.unusable.keys().find(begins_here)).cloned(),
+            file: cut.or_else(|| self.unusable.keys().find(begins_here)).or_else(newest).cloned(),
         })
     }
 

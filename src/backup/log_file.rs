@@ -19,6 +19,8 @@ pub(super) struct LogFile {
     pub summary: Summary,
     /// The last entry that the file is known to have had. It is beyond the summary's if the file is cut or damaged.
     pub last_known: u64,
+    /// It ends early and has no summary, so it may have had any number of entries after `last_known`.
+    pub is_end_unknown: bool,
     /// Where reading continues, unless the file is complete.
     pub offset: Option<u64>,
     /// It has a note of damage, so it ends at its first bad entry, whatever its summary says.
@@ -38,6 +40,7 @@ impl LogFile {
             tick_before: None,
             summary,
             last_known: first,
+            is_end_unknown: true,
             offset: Some(0),
             is_noted,
         }
@@ -45,7 +48,7 @@ impl LogFile {
 
     /// A file that was written with this summary.
     pub fn complete(path: PathBuf, first: u64, salt: u32, summary: Summary) -> LogFile {
-        LogFile { summary, offset: None, ..LogFile::new(path, first, salt, false) }
+        LogFile { summary, is_end_unknown: false, offset: None, ..LogFile::new(path, first, salt, false) }
     }
 
     pub fn holds(&self, index: u64) -> bool {
@@ -86,6 +89,7 @@ impl LogFile {
         let summary = reader.summary()?;
         if let Some(summary) = summary.as_ref().filter(|_| offset == 0 && !self.is_noted) {
             (self.summary, self.last_known, self.offset) = (summary.clone(), summary.last, None);
+            self.is_end_unknown = false;
             return Ok(true);
         }
         let ends_in_damage = loop {
@@ -100,7 +104,7 @@ impl LogFile {
         };
         let had_more = ends_in_damage || self.form != Form::Growing;
         let last = summary.as_ref().map_or(self.summary.last + u64::from(had_more), |summary| summary.last);
-        self.last_known = last.max(self.first);
+        (self.last_known, self.is_end_unknown) = (last.max(self.first), had_more && summary.is_none());
         if self.is_noted || summary.as_ref() == Some(&self.summary) {
             self.offset = None;
         }

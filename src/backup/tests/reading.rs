@@ -210,6 +210,28 @@ fn later_backup_ends_a_gap_unless_it_is_cut() {
 }
 
 #[test]
+fn newest_file_that_ends_before_a_backup_may_have_led_beyond_it() {
+    let damages: [fn(&Path); 3] = [
+        |path| std::fs::write(path, "").unwrap(),
+        |path| std::fs::write(path, &std::fs::read(path).unwrap()[..120]).unwrap(),
+        |path| flip(path, 3),
+    ];
+    for damage in damages {
+        let (directory, mut writer, paths) = three_files();
+        writer.store(&dump(directory.0.path(), 15, 1, Some(103)), 103, &mut |_| ()).unwrap();
+        damage(&paths[2]);
+        let error = directory.catalog().folders[0].last_entry().unwrap_err().to_string();
+        assert!(
+            error.starts_with(&format!("{} is cut or damaged at entry 16", paths[2].display())),
+            "{error}"
+        );
+        writer.append(&Reach::of_dump(15, 1, Some(103)), &entries(16, "w")).unwrap();
+        writer.complete().unwrap();
+        assert_eq!(directory.catalog().folders[0].last_entry().unwrap(), 16);
+    }
+}
+
+#[test]
 fn folder_that_has_lost_its_only_backup_is_not_overlooked() {
     let (directory, writer, _) = three_files();
     std::fs::remove_file(&files(&writer.folder.path, ".rdb")[0]).unwrap();
