@@ -236,6 +236,26 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
         &["message of a script heard", "plain message passed a held batch", "subscriber cut off"],
     ),
     (Feature::Digests, &["datasets compared"]),
+    (
+        Feature::Backups,
+        &[
+            "backup asked for",
+            "backup damaged",
+            "backup directory fails",
+            "backup directory is full",
+            "backup found damaged",
+            "backup removed",
+            "backups have a gap",
+            "backups resumed",
+            "crashed inside a backup",
+            "cut backup reported",
+            "empty backup reported",
+            "entry rebuilt from backups",
+            "missing backup reported",
+            "rotten backup reported",
+            "time rebuilt from backups",
+        ],
+    ),
 ];
 
 /// What is too rare to be expected of a few hundred seeds.
@@ -292,6 +312,7 @@ pub const OF_FEATURES_IN_GROUPS: &[(Feature, &[&str])] = &[
     (Feature::Eviction, &["eviction committed", "key evicted that another group serves"]),
     (Feature::Forming, &["cluster formed under faults"]),
     (Feature::Duties, &["witness leads"]),
+    (Feature::Backups, &["entry rebuilt from backups"]),
     (Feature::Habits, &["forwarded command answered"]),
     (Feature::Leases, &["read under a lease"]),
     (Feature::Readonly, &["read at a follower stopped for its slot"]),

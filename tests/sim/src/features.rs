@@ -49,6 +49,7 @@ features! {
     Eviction, "eviction", 250, "servers that evict keys at their maxmemory";
     Messages, "messages", 400, "subscribers, who hear the messages of scripts and of clients";
     Forming, "forming", 200, "empty nodes that form the cluster from their seeds";
+    Backups, "backups", 250, "nodes that keep backups, in directories of their own or in a shared one";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.

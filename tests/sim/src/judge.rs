@@ -4,7 +4,7 @@ use crate::coverage;
 use crate::disk::was_injected;
 use crate::eviction::{Evictions, EVICTIONS};
 use crate::messages::Messages;
-use crate::redis::dataset::Dataset;
+use crate::redis::dataset::{each_command, Dataset};
 use crate::redis::Applied;
 use crate::store::Store;
 use redisraft::consensus::{Index, Role, Term};
@@ -14,7 +14,6 @@ use redisraft::node::members::Members;
 use redisraft::node::shared::Change;
 use redisraft::node::timeline::Timestamp;
 use redisraft::node::Node;
-use redisraft::resp;
 use redisraft::snapshot::About;
 use std::collections::BTreeMap;
 
@@ -47,6 +46,8 @@ pub struct Judge {
     ends: Vec<u64>,
     /// Entries that changed the membership, and what they made it.
     members: BTreeMap<Index, Members>,
+    /// The entries that are timestamps, and their seconds.
+    pub seconds: BTreeMap<Index, i64>,
     pub shared: crate::sharing::Committed,
     /// For each entry, when a node first knew it to be committed.
     committed_us: Vec<u64>,
@@ -165,7 +166,8 @@ impl Judge {
     fn check_offset(&mut self, entry: &Entry) {
         let end = self.ends.last().unwrap_or(&0) + entry.payload.len() as u64;
         self.ends.push(end);
-        if let Some(Timestamp { origin, offset, .. }) = Timestamp::decode(&entry.payload) {
+        if let Some(Timestamp { origin, offset, time_ms }) = Timestamp::decode(&entry.payload) {
+            self.seconds.insert(entry.index, (time_ms / 1000) as i64);
             let origin = redisraft::node::timeline::origin::entry(origin);
             assert_eq!(offset, end - self.ends[origin as usize - 1], "the offset in entry {}", entry.index);
             if self.decided[origin as usize].term < entry.term {
@@ -178,29 +180,17 @@ impl Judge {
         self.check_offset(entry);
         let at_us = self.committed_us[entry.index as usize - 1];
         if entry.kind == Kind::Normal {
-            let (mut at, mut db, mut ranges) = (0, 0, Vec::new());
-            while at < entry.payload.len() {
-                let parsed = resp::parse_command(&entry.payload[at..], &resp::Limits::STREAM, &mut ranges);
-                let used = parsed.ok().flatten().expect("an entry is whole commands");
-                let words: Vec<&[u8]> =
-                    ranges.iter().map(|range| &entry.payload[at..][range.clone()]).collect();
-                match words[0] {
-                    b"SELECT" => {
-                        db = std::str::from_utf8(words[1]).expect("digits").parse().expect("a database")
+            each_command(&entry.payload, |db, words| match words[0] {
+                b"PUBLISH" => self.messages.committed(words[2], at_us),
+                b"MULTI" | b"EXEC" | b"PING" => {}
+                _ => {
+                    if EVICTIONS.contains(&words[0]) {
+                        self.evictions.take((entry.index, at_us), words[1], &self.reference);
                     }
-                    b"PUBLISH" => self.messages.committed(words[2], at_us),
-                    b"MULTI" | b"EXEC" | b"PING" => {}
-                    _ => {
-                        if EVICTIONS.contains(&words[0]) {
-                            self.evictions.take((entry.index, at_us), words[1], &self.reference);
-                        }
-                        self.reference.apply(db, &words);
-                        self.effects.iter_mut().for_each(|effects| effects.push((db, call::words(&words))));
-                    }
+                    self.reference.apply(db, words);
+                    self.effects.iter_mut().for_each(|effects| effects.push((db, call::words(words))));
                 }
-                at += used;
-            }
-            assert_eq!(db, 0, "an entry ends in database 0");
+            });
         }
         if entry.kind == Kind::Membership {
             let members = Members::decode(&entry.payload).expect("a membership");
@@ -247,6 +237,16 @@ impl Judge {
             let digest = Dataset::of(dump).digest();
             assert_eq!(digest, self.digest(index), "the dump of entry {index} holds another dataset");
         }
+    }
+
+    /// Whether this is the committed entry of its index.
+    pub fn is_decided(&self, entry: &Entry) -> bool {
+        self.decided.get(entry.index as usize - 1) == Some(&Decided::of(entry))
+    }
+
+    /// The length of a dump of the committed dataset.
+    pub fn dump_bytes(&self) -> u64 {
+        self.reference.dump().len() as u64
     }
 
     /// Digest of the dataset after entry `index`.

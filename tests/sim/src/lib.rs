@@ -1,4 +1,4 @@
-//! Deterministic simulation of whole clusters. Consensus, driver, wire format and log run unchanged in one thread.
+//! Deterministic simulation of whole clusters. Consensus, driver, wire format and log run unchanged, one step at a time.
 //! The network, disks, clocks, servers and clients are simulated from one seed, so a failure repeats exactly.
 //!
 //! ```text
@@ -11,8 +11,8 @@
 //!      `-----------'--> judge <-------'
 //! ```
 //!
-//! * Real code: `redisraft::{consensus, node, log, snapshot, resp}`, and the dispatch, forwarding, gate, pause and
-//!   roles of `redisraft::server`.
+//! * Real code: `redisraft::{consensus, node, log, snapshot, resp, backup}`, and the dispatch, forwarding, gate,
+//!   pause and roles of `redisraft::server`.
 //! * Models: the server and its calls into the module (`redis/`), the local links, the raft thread's loop
 //!   (`process.rs`), machines, network, disks and clients.
 //! * A seed has two phases. The first injects faults. In the second the cluster must converge and answer within a
@@ -20,6 +20,7 @@
 //! * Each seed draws which features of the product are on (`features.rs`). With `groups` it has several clusters,
 //!   which move slots to each other (`groups/`).
 
+pub mod backups;
 pub mod client;
 pub mod clock;
 pub mod copies;
@@ -62,6 +63,7 @@ pub mod simulation;
 pub mod snapshots;
 pub mod store;
 pub mod tally;
+pub mod threads;
 pub mod trace;
 pub mod traffic;
 pub mod wire;

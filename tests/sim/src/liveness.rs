@@ -12,6 +12,7 @@ use redisraft::consensus::NodeId;
 const CONVERGE_US: u64 = 20_000_000;
 /// Clients go on asking for so long.
 const BUSY_US: u64 = 1_000_000;
+const LOOK_PERIOD_US: u64 = 100_000;
 
 impl Simulation {
     /// Runs the seed from its first event to the last question.
@@ -34,6 +35,7 @@ impl Simulation {
         self.judge.evictions.add_to(&mut self.history);
         self.history.judge();
         self.judge.messages.judge();
+        self.await_backups();
         self.tempt_leader();
     }
 
@@ -42,6 +44,7 @@ impl Simulation {
         let now_us = self.plan.fault_us;
         self.network.heal();
         self.end_crashed_servers();
+        self.backups.heal();
         self.plan.backlog_bytes = ENOUGH_BACKLOG_BYTES;
         self.plan.sync_us = self.plan.sync_us.min(SHORT_SYNC_US);
         for one in 0..self.machines.len() {
@@ -66,6 +69,17 @@ impl Simulation {
                 None => self.queue.after(0, Event::Start { host }),
             }
             self.plan_turns(host);
+        }
+    }
+
+    /// Runs until `missing` finds nothing. It is asked only now and then, so it may be slow.
+    pub fn converge(&mut self, extra_us: u64, missing: impl Fn(&mut Simulation) -> Option<String>) {
+        let mut time_us = self.now_us();
+        let end_us = time_us + CONVERGE_US + extra_us;
+        while let Some(missing) = missing(self) {
+            assert!(time_us < end_us, "no convergence after healing: {missing}\n{}", self.describe());
+            time_us += LOOK_PERIOD_US;
+            self.run_until(time_us, |_| false);
         }
     }
 

@@ -1,5 +1,6 @@
 //! One machine: its disk and its clock outlive the processes on it.
 
+use crate::backups;
 use crate::clock::Clock;
 use crate::coverage;
 use crate::disk::{was_injected, Content, Crash, SimDisk};
@@ -104,6 +105,8 @@ fn settings(plan: &Plan, id: NodeId) -> Settings {
         disk_stall_limit_ms: plan.disk_stall_limit_ms,
         main_stall_limit_ms: plan.main_stall_limit_ms,
         replace_lost_nodes: plan.loses_disks_from_us.is_some(),
+        backup_interval_secs: plan.backups.interval_secs,
+        backup_retention_secs: plan.backups.retention_secs,
         ..Settings::default()
     }
 }
@@ -128,6 +131,7 @@ impl Machine {
             settings: Arc::new(Settings {
                 persist: !plan.in_memory.contains(&host),
                 witness: plan.duties.witnesses.contains(&host),
+                backup_dir: if plan.takes_backups(host) { backups::DIRECTORY } else { "" }.into(),
                 ..settings(plan, id)
             }),
             raft_at_us: u64::MAX,
@@ -214,8 +218,7 @@ impl Machine {
 
     /// Makes the log of a node of the cluster; `first`: its first entry, if it is there from the beginning.
     pub fn create_log(&mut self, plan: &Plan, id: NodeId, first: Option<Entry>) -> Result<Store, LogError> {
-        let cluster_id = plan.group.map_or("c", |group| group.name).repeat(32);
-        let identity = Identity { cluster_id, node_id: id, secret: [7; 32] };
+        let identity = Identity { cluster_id: plan.cluster_id(), node_id: id, secret: [7; 32] };
         let mut store = Store::create(&self.disk, identity, Machine::options(plan))?;
         if let Some(first) = first {
             let hard_state = Some(HardState { term: 1, vote: None });
@@ -483,7 +486,9 @@ impl Simulation {
             return;
         }
         let machine = &mut self.machines[host];
-        let Some(process) = machine.process.take() else { return };
+        let Some(mut process) = machine.process.take() else { return };
+        process.threads.end_all();
+        self.backups.crash(host, crash);
         log::info!("machine {host} crashes: {crash:?}");
         if crash == Crash::Power {
             coverage::mark("loss of power");

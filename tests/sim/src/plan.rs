@@ -1,6 +1,7 @@
 //! Swarm testing (Groce et al. 2012): each seed first draws which faults exist at all, and how often. A run in which
 //! everything fails a little finds less than many runs that each overdo a few things.
 
+use crate::backups::BackupPlan;
 use crate::duties::DutyPlan;
 use crate::features::{Feature, Features};
 use crate::groups::plan::GroupPlan;
@@ -207,6 +208,7 @@ pub struct Plan {
     /// Machines whose first processes have an older server than the others, and how many. Empty: all servers are the same.
     pub old_servers: BTreeMap<Host, u64>,
     pub duties: DutyPlan,
+    pub backups: BackupPlan,
     /// The cluster is one of a deployment.
     pub group: Option<GroupPlan>,
 }
@@ -241,6 +243,7 @@ const LEASE: u64 = 61;
 const LEASE_SWITCHES: u64 = 70;
 const HABITS: u64 = 62;
 const DUTIES: u64 = 90;
+const BACKUPS: u64 = 300;
 
 /// A fifth of the election timeout, about a heartbeat, and the whole election timeout.
 pub const LEASES_MS: [u64; 4] = [20, 60, 0, 1000];
@@ -248,6 +251,10 @@ pub const LEASES_MS: [u64; 4] = [20, 60, 0, 1000];
 impl Plan {
     pub fn is_unable(&self, host: Host) -> bool {
         self.unable.is_some_and(|(unable, _)| unable == host)
+    }
+
+    pub fn cluster_id(&self) -> String {
+        self.group.map_or("c", |group| group.name).repeat(32)
     }
 
     pub fn has(&self, feature: Feature) -> bool {
@@ -303,6 +310,7 @@ impl Plan {
             read_lease_ms: *Random::new(seed, LEASE).pick(&LEASES_MS),
             lease_switch_per_mille: 0,
             duties: DutyPlan::default(),
+            backups: BackupPlan::default(),
             in_memory: BTreeSet::new(),
             loses_disks_from_us: None,
             former_lives: BTreeMap::new(),
@@ -368,6 +376,9 @@ impl Plan {
         }
         if plan.has(Feature::Duties) {
             plan.duties = DutyPlan::draw(&plan, &mut Random::new(seed, DUTIES));
+        }
+        if plan.has(Feature::Backups) {
+            plan.backups = BackupPlan::draw(calm, &mut Random::new(seed, BACKUPS));
         }
         plan
     }

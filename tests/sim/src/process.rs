@@ -8,6 +8,7 @@ use crate::redis::dump::DATA_DIRECTORY;
 use crate::redis::{Delivery, Kill, Outcome, Server, Turn};
 use crate::snapshots::Worker;
 use crate::store::{Store, DIRECTORY};
+use crate::threads::Threads;
 use crate::wire::Wire;
 use crate::world::SimWorld;
 use bytes::Bytes;
@@ -51,6 +52,7 @@ pub struct Process {
     pub wires: BTreeMap<(Caller, NodeId), Wire>,
     pub settings: Arc<Settings>,
     pub feed_token: Vec<u8>,
+    pub threads: Threads,
     /// The last write that the node was told to be durable.
     durable_told: u64,
     /// The commit index that the judge has seen.
@@ -89,6 +91,7 @@ impl Process {
             wires: BTreeMap::new(),
             settings,
             feed_token,
+            threads: Threads::default(),
             durable_told: 0,
             judged: 0,
             stalls: (0, 0),
@@ -223,7 +226,10 @@ impl Process {
             (Some(node), ToRaft::Runtime(ToRuntime::Configure(settings))) => {
                 node.on_settings(&mut self.world, settings)?
             }
-            (None, ToRaft::Runtime(ToRuntime::Configure(_))) => {}
+            (Some(node), ToRaft::Runtime(ToRuntime::Backup(request))) => {
+                node.on_backup_request(&mut self.world, request)?
+            }
+            (None, ToRaft::Runtime(ToRuntime::Configure(_) | ToRuntime::Backup(_))) => {}
             (_, ToRaft::Links(message)) => self.for_links.push(message),
             (_, message) => panic!("not part of the simulation: {message:?}"),
         }
@@ -236,6 +242,7 @@ impl Process {
         let (id, cluster_id) = (node.id(), node.cluster_id().to_string());
         let leader_addr = node.where_to_go();
         node.retire(&mut self.world);
+        self.threads.end_all(); // the simulated disk may be wiped under their open files
         self.world.feed_close();
         self.world.capture_stop();
         self.world.snapshots = None;

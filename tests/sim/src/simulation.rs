@@ -1,5 +1,6 @@
 //! The simulation: machines, their network and their clients, moved by one queue of events.
 
+use crate::backups::Backups;
 use crate::client::{Client, Workload};
 use crate::copies::Copies;
 use crate::coverage;
@@ -167,6 +168,14 @@ pub enum Event {
         answer: Answer,
     },
     Audit,
+    /// A thread of `threads.rs` goes on after its wait of this number.
+    ThreadTurn {
+        host: Host,
+        life: u64,
+        wait: u64,
+    },
+    /// A fault of a backup directory, or a look at one.
+    Backups,
 }
 
 fn clients(plan: &Plan) -> Vec<Client> {
@@ -180,6 +189,7 @@ pub struct Simulation {
     pub machines: Vec<Machine>,
     pub copies: Copies,
     pub forming: Forming,
+    pub backups: Backups,
     pub network: Network,
     pub judge: Judge,
     pub history: History,
@@ -197,6 +207,7 @@ pub struct Simulation {
     pub reading: Random,
     pub losing: Random,
     pub assigning: Random,
+    pub waking: Random,
     pub worst: Worst,
     pub administrators: crate::sharing::Administrators,
     /// The rolling restart under way.
@@ -228,6 +239,7 @@ impl Simulation {
             machines,
             copies: Copies::default(),
             forming: Forming::new(seed, &plan),
+            backups: Backups::new(seed, &plan),
             judge: Judge::default(),
             history: History::default(),
             clients: clients(&plan),
@@ -242,6 +254,7 @@ impl Simulation {
             reading: Random::new(seed, 30),
             losing: Random::new(seed, 81),
             assigning: Random::new(seed, 92),
+            waking: Random::new(seed, 302),
             worst: Worst::new(seed),
             rolling: None,
             healed: false,
@@ -266,6 +279,9 @@ impl Simulation {
             simulation.queue.at(0, Event::EditUsers);
         }
         simulation.queue.at(1_000_000, Event::MatchLogs);
+        if simulation.plan.has(Feature::Backups) {
+            simulation.queue.at(0, Event::Backups);
+        }
         if let Some(at_us) = simulation.plan.loses_disks_from_us {
             simulation.queue.at(at_us, Event::DiskLost);
         }
@@ -356,6 +372,8 @@ impl Simulation {
             Event::Invite { to, joiner, life } => self.invite(to, joiner, life),
             Event::Invited { joiner, life, answer } => self.invited(joiner, life, answer),
             Event::Audit => self.audit(),
+            Event::ThreadTurn { host, life, wait } => self.thread_turn(host, life, wait),
+            Event::Backups => self.visit_backups(),
         }
     }
 
@@ -418,7 +436,9 @@ impl Simulation {
         let local_us = machine.clock.local_us(now_us);
         let listeners = self.listeners(host);
         let (versions, vacant) = (self.versions(host), self.vacant(host));
+        let wall_clock_ms = self.plan.has(Feature::Backups).then(|| self.wall_clock_ms(host));
         let process = self.machines[host].process.as_mut().expect("checked above");
+        process.world.wall_clock_ms = wall_clock_ms;
         process.world.link(&listeners);
         process.world.vacant = vacant;
         process.world.versions.extend(versions); // as on the last link that was up
@@ -435,6 +455,8 @@ impl Simulation {
                 self.flush(host);
                 self.serve_forwarder(host);
                 self.retire_if_removed(host);
+                self.start_backups(host);
+                self.wake_threads(host);
                 if look_again {
                     self.machines[host].process.as_ref().expect("goes on").world.wake_raft.set();
                 }

@@ -50,6 +50,8 @@ pub struct SimWorld {
     /// What this process's clock shows during the turn.
     pub now_us: u64,
     pub logs_timestamps: bool,
+    /// The wall clock, in seeds whose machines must roughly agree on it.
+    pub wall_clock_ms: Option<u64>,
     pub random: Random,
     pub bridge: Arc<Bridge>,
     pub wake_raft: Wake,
@@ -100,6 +102,7 @@ impl SimWorld {
         SimWorld {
             now_us: 0,
             logs_timestamps: false,
+            wall_clock_ms: None,
             random,
             bridge: Arc::new(Bridge::new(wake_raft.closure(), wake_main.closure())),
             wake_raft,
@@ -169,7 +172,7 @@ impl World for SimWorld {
 
     /// The wall clock runs fast, so that a short run has idle periods.
     fn wall_clock_ms(&self) -> Option<u64> {
-        self.logs_timestamps.then_some(self.now_us / 50)
+        self.logs_timestamps.then_some(self.wall_clock_ms.unwrap_or(self.now_us / 50))
     }
 
     fn fresh_replid(&mut self) -> String {

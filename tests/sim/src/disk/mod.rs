@@ -186,6 +186,26 @@ impl SimDisk {
         state.find(path).map_or(Vec::new(), |content| state.contents[content].live.clone())
     }
 
+    /// The path and the length of each file.
+    pub fn lengths(&self) -> Vec<(String, u64)> {
+        let state = self.state();
+        let length = |content: &usize| state.contents[*content].live.len() as u64;
+        state.names.iter().map(|(name, content)| (name.clone(), length(content))).collect()
+    }
+
+    /// The bytes that the files take, each in whole blocks.
+    pub fn used_bytes(&self) -> u64 {
+        let state = self.state();
+        let length = |content: &usize| state.contents[*content].live.len() as u64;
+        state.names.values().map(|content| length(content).next_multiple_of(unreadable::BLOCK_BYTES)).sum()
+    }
+
+    /// The paths that a loss of power may take away.
+    pub fn unsynced_names(&self) -> Vec<String> {
+        let state = self.state();
+        state.names.keys().filter(|name| !state.durable_names.contains_key(*name)).cloned().collect()
+    }
+
     /// The machine, or the process, stops while the disk is at work.
     pub fn crash(&self, crash: Crash) {
         let state = &mut *self.state();

@@ -29,6 +29,11 @@ impl Deployment {
         assert_eq!(served, usize::from(COUNT), "some slots have no owner\n{}", self.describe());
         self.groups.iter_mut().for_each(|group| group.judge.evictions.add_to(&mut self.history));
         self.history.judge();
+        let wanted: Vec<u64> = self.groups.iter().map(|group| group.judge.committed()).collect();
+        let patience_us = self.groups.iter().map(|group| group.plan.backup_patience_us()).max();
+        self.converge_within(CONVERGE_US + patience_us.expect("there are groups"), |it| {
+            it.groups.iter_mut().zip(&wanted).find_map(|(group, index)| group.lacks_backup(*index))
+        });
     }
 
     fn heal(&mut self) {
@@ -47,7 +52,11 @@ impl Deployment {
 
     /// Runs until nothing is missing.
     fn converge(&mut self, missing: impl Fn(&mut Deployment) -> Option<String>) {
-        let end_us = self.now_us() + CONVERGE_US;
+        self.converge_within(CONVERGE_US, missing);
+    }
+
+    fn converge_within(&mut self, time_us: u64, missing: impl Fn(&mut Deployment) -> Option<String>) {
+        let end_us = self.now_us() + time_us;
         while let Some(missing) = missing(self) {
             assert!(self.now_us() < end_us, "no convergence after healing: {missing}\n{}", self.describe());
             self.run_for(LOOK_PERIOD_US);

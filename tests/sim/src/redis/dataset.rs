@@ -3,7 +3,10 @@
 use crate::coverage;
 use crate::eviction::EVICTIONS;
 use crc_fast::CrcAlgorithm;
+use redisraft::resp;
+use redisraft::snapshot::split_config;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
 
 /// Database of the registers and counters; the lists are in another, so that streams must select.
 pub const TEXT_DB: u32 = 0;
@@ -28,6 +31,8 @@ type Key = (u32, Vec<u8>);
 pub const RDB_HEAD: &[u8] = b"REDIS0009";
 pub const TEXT_TAG: u8 = 1;
 const LIST_TAG: u8 = 2;
+/// The label of a backup begins so, and only the end follows it.
+const LABEL_TAG: u8 = 0xfa;
 const END_TAG: u8 = 0xff;
 
 /// A dataset. Every command either works or is a defect: the workload knows the types of its keys.
@@ -61,7 +66,32 @@ fn number(bytes: &[u8]) -> u64 {
     std::str::from_utf8(bytes).ok().and_then(|text| text.parse().ok()).expect("a number that was written")
 }
 
+/// Visits the commands of an entry other than `SELECT`, each with its database.
+pub fn each_command(payload: &[u8], mut visit: impl FnMut(u32, &[&[u8]])) {
+    let (mut at, mut db, mut ranges) = (0, 0, Vec::new());
+    while at < payload.len() {
+        let parsed = resp::parse_command(&payload[at..], &resp::Limits::STREAM, &mut ranges);
+        let used = parsed.ok().flatten().expect("an entry is whole commands");
+        let words: Vec<&[u8]> = ranges.iter().map(|range| &payload[at..][range.clone()]).collect();
+        match words[0] {
+            b"SELECT" => db = number(words[1]) as u32,
+            _ => visit(db, &words),
+        }
+        at += used;
+    }
+    assert_eq!(db, 0, "an entry ends in database 0");
+}
+
 impl Dataset {
+    /// Executes the commands of an entry.
+    pub fn replay(&mut self, payload: &[u8]) {
+        each_command(payload, |db, words| {
+            if !matches!(words[0], b"MULTI" | b"EXEC" | b"PING") {
+                self.apply(db, words);
+            }
+        });
+    }
+
     /// The same for the same contents, however they came to be.
     pub fn digest(&self) -> u64 {
         self.digest
@@ -109,7 +139,9 @@ impl Dataset {
         let checksum = u64::from_le_bytes(*checksum);
         let found = crc_fast::checksum(CrcAlgorithm::Crc64Redis, bytes);
         assert!([0, found].contains(&checksum), "a damaged dump is loaded");
-        let mut at = RDB_HEAD.len();
+        let mut items = Vec::new();
+        split_config(bytes).and_then(|(_, mut rest)| rest.read_to_end(&mut items)).expect("it is in memory");
+        let (bytes, mut at) = (&items, RDB_HEAD.len());
         let mut take = |length: usize| {
             at += length;
             &bytes[at - length..at]
@@ -117,7 +149,7 @@ impl Dataset {
         let number = |bytes: &[u8]| u32::from_le_bytes(bytes.try_into().expect("four bytes"));
         loop {
             let tag = take(1)[0];
-            if tag == END_TAG {
+            if tag == END_TAG || tag == LABEL_TAG {
                 return;
             }
             let db = number(take(4));

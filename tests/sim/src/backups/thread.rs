@@ -1,0 +1,80 @@
+//! Models `src/backup/thread.rs`: joins the real [`Keeper`] to a simulated node, volume and clock.
+
+use super::volume::Volume;
+use crate::disk::SimDisk;
+use crate::store::DIRECTORY;
+use crate::threads::{self, Wait, SPEED};
+use redisraft::backup::{BackupError, Directory, Dump, Keeper, Mount, Second, Source};
+use redisraft::log::Entry;
+use redisraft::node::bridge::backups::{Report, Request, View};
+use redisraft::node::bridge::{Bridge, ToRuntime};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::mpsc::{channel, Sender, TryRecvError};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub struct LocalNode {
+    pub bridge: Arc<Bridge>,
+    pub log_disk: SimDisk,
+    pub volume: Volume,
+}
+
+impl LocalNode {
+    /// Each pause is `slowness` times as long as the keeper wishes, because each round makes a file that all later
+    /// rounds list.
+    pub fn keep_backups(self, slowness: u64) {
+        let mut keeper = Keeper::new(self, "/".into());
+        while !threads::is_dead() {
+            let pause = keeper.round().unwrap_or(Duration::from_secs(1));
+            threads::wait(Wait::Time(pause.as_micros() as u64 * slowness / SPEED));
+        }
+    }
+
+    fn ask<T>(&self, mut wait: Wait, request: impl FnOnce(Sender<T>) -> Request) -> Option<T> {
+        let (sender, receiver) = channel();
+        if !threads::is_dead() {
+            self.bridge.tell_raft(ToRuntime::Backup(request(sender)));
+        }
+        loop {
+            threads::wait(std::mem::replace(&mut wait, Wait::Node));
+            match receiver.try_recv() {
+                _ if threads::is_dead() => return None,
+                Err(TryRecvError::Empty) => {}
+                reply => return reply.ok(),
+            }
+        }
+    }
+}
+
+impl Source for LocalNode {
+    fn look(&self, report: Option<Report>) -> Option<View> {
+        self.ask(report.clone().map_or(Wait::Node, Wait::Reported), |reply| Request::Look(report, reply))
+    }
+
+    fn entries(&self, wanted: RangeInclusive<u64>) -> Vec<Entry> {
+        self.ask(Wait::Node, |reply| Request::Entries(wanted, reply)).unwrap_or_default()
+    }
+
+    fn dump(&self, wanted: u64) -> Result<Option<Dump>, BackupError> {
+        let base = self.ask(Wait::Node, |reply| Request::Snapshot(wanted, reply));
+        base.map(|base| Dump::open(&base, &self.log_disk, Path::new(DIRECTORY))).transpose()
+    }
+
+    fn open(&self, _: &Path, _: &mut Option<Mount>) -> Result<Rc<dyn Directory>, BackupError> {
+        Ok(Rc::new(self.volume.clone()))
+    }
+
+    fn take_doubted(&self) -> Vec<PathBuf> {
+        self.bridge.doubted_backups.take()
+    }
+
+    fn now(&self) -> Duration {
+        threads::now()
+    }
+
+    fn wall_clock(&self) -> Second {
+        threads::wall_clock()
+    }
+}
