@@ -19,7 +19,9 @@ pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(listener.into())
 }
 
-fn bound(address: SocketAddr) -> io::Result<OwnedFd> {
+/// The socket of [`listen`] before it listens. It is public for `tests/link/`.
+#[doc(hidden)]
+pub fn bound(address: SocketAddr) -> io::Result<OwnedFd> {
     let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     let listener = socket::socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
     socket::setsockopt(&listener, sockopt::ReuseAddr, &true)?;
@@ -96,20 +98,5 @@ impl Listener {
 
     pub fn is_due(&self, now: Instant) -> bool {
         self.retry_at.is_some_and(|retry_at| retry_at <= now)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::net::{Ipv4Addr, Ipv6Addr};
-
-    /// A socket for both families would collide with the one that holds the port on IPv4.
-    #[test]
-    fn the_ipv6_wildcard_leaves_ipv4_alone() {
-        cluster::require!(std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok(), "IPv6");
-        let v4 = listen((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
-        let port = v4.local_addr().expect("its address").port();
-        bound((Ipv6Addr::UNSPECIFIED, port).into()).expect("the same port on IPv6");
     }
 }

@@ -60,7 +60,7 @@ pub use frame::{Frame, FrameParser, OutFrame};
 pub use handshake::{is_cluster_id, Caller, Incarnation, PeerIdentity};
 pub use handshake::{FIRST_VERSION, INCARNATIONS_VERSION, NO_INCARNATION, PROTOCOL_VERSION};
 pub use links::{LinkConfig, Links};
-pub use listener::{listen, listen_nonblocking};
+pub use listener::{bound, listen, listen_nonblocking};
 pub use probe::{Entrance, Probe};
 pub use resolve::{by_the_system, Resolve};
 pub use tls::{AskCallers, Encryption, KeyShare, Tls, TlsFiles};

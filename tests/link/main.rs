@@ -11,6 +11,7 @@ mod forward;
 mod handshake;
 mod join;
 mod kill;
+mod listener;
 mod local;
 mod peers;
 mod redis;
