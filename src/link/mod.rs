@@ -55,7 +55,9 @@ pub use capture_buffer::CaptureBuffer;
 pub use dial::PeerStats;
 pub use error::{LinkError, Rejection, Rejections};
 pub use event::Event;
-pub use forwarding::{challenge, proof, proven_secret, Forward, Forwarded, Guise, Outcome, DECLINED};
+pub use forwarding::{
+    challenge, proof, proven_secret, Forward, Forwarded, Guise, Outcome, DECLINED, ONLY_FOR_NODES,
+};
 pub use frame::{Frame, FrameParser, OutFrame};
 pub use handshake::{is_cluster_id, Caller, Incarnation, PeerIdentity};
 pub use handshake::{FIRST_VERSION, INCARNATIONS_VERSION, NO_INCARNATION, PROTOCOL_VERSION};

@@ -147,6 +147,21 @@ fn only_what_may_have_been_executed_is_of_unknown_outcome() {
 }
 
 #[test]
+fn a_command_is_not_sent_to_a_restarted_node_at_the_address_of_the_leader() {
+    for cause in ["", ": that is not its secret"] {
+        let (mut node, (listener, address)) = (Node::new(1), listen());
+        node.links.forward(request(1, 1, &address));
+        let mut server = accept_from(&listener, &mut node);
+        server.expect(&mut node, GREETING);
+        server.send(format!("${}\r\n{NONCE}\r\n", NONCE.len()).as_bytes());
+        server.until(&mut node, |input| input.ends_with(b"\r\n") && input.len() > 64);
+        server.send(format!("-ERR RAFT.FORWARD is for the nodes of this cluster{cause}\r\n").as_bytes());
+        let found = outcome(&mut node, 1);
+        assert!(matches!(found, Outcome::NotSent(_)), "{found:?}");
+    }
+}
+
+#[test]
 fn a_connection_that_was_closed_meanwhile_is_made_anew_unless_the_server_kept_something_for_it() {
     let (mut node, (listener, address)) = (Node::new(1), listen());
     for continues in [true, false] {

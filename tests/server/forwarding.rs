@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 
 use cluster::{encode, holds_within, millis, seconds, serial, wait_for, Cluster, Connection, Options, Value};
-use redisraft::link::{proof, Guise, PeerIdentity};
+use redisraft::link::{proof, Guise, PeerIdentity, ONLY_FOR_NODES};
 
 /// Sends the commands in one piece.
 fn send_all(connection: &mut Connection, lines: &[impl AsRef<str>]) {
@@ -507,17 +507,35 @@ fn a_message_reaches_all_subscribers_from_any_node_with_default_settings() {
     assert!((1..=16).contains(&shared), "{shared} connections");
 }
 
+fn identity_of(cluster: &Cluster, node: usize) -> PeerIdentity {
+    PeerIdentity {
+        cluster_id: cluster.field(node, "raft_dbid"),
+        node_id: cluster.id(node),
+        secret: redisraft::log::Reader::open(&cluster.log_directory(node)).unwrap().meta().secret,
+        other_secret: None,
+    }
+}
+
+/// A former leader that has just been restarted may not have the cluster's users yet.
+#[test]
+fn only_the_leader_refuses_an_unknown_user_for_good() {
+    let _serial = serial(seconds(120));
+    let mut cluster = steady();
+    for (node, refusal) in [(cluster.serving_leader(), "NOPERM"), (cluster.follower(), ONLY_FOR_NODES)] {
+        let (identity, mut connection) = (identity_of(&cluster, node), cluster.connect(node));
+        let nonce = connection.run("RAFT.FORWARD PIPELINE").text();
+        let guise = Guise { user: b"bob".to_vec(), ..Guise::publisher() };
+        let proof = proof(&identity, identity.node_id, nonce.as_bytes(), &guise);
+        let reply = connection.run(&format!("RAFT.FORWARD bob 0 {proof}"));
+        assert!(reply.is_error(refusal) && reply.text().contains("'bob'"), "{reply}");
+    }
+}
+
 #[test]
 fn the_secret_gives_only_the_right_to_publish_with_default_settings() {
     let _serial = serial(seconds(120));
     let cluster = Cluster::start(1);
-    let secret = redisraft::log::Reader::open(&cluster.log_directory(0)).unwrap().meta().secret;
-    let identity = PeerIdentity {
-        cluster_id: cluster.field(0, "raft_dbid"),
-        node_id: cluster.id(0),
-        secret,
-        other_secret: None,
-    };
+    let identity = identity_of(&cluster, 0);
     let mut admin = cluster.connect(0);
     assert!(admin.run("CONFIG SET requirepass secret").is_ok());
     let mut node = cluster.connect(0);

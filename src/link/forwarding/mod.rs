@@ -30,6 +30,10 @@ use std::time::{Duration, Instant};
 /// The answer of a server without `follower-proxy`, in every release.
 pub const DECLINED: &str = "ERR this node takes no forwarded commands: its raft.follower-proxy is no";
 
+/// How a server's answer begins, in every release, if it is not the node that the proof is for, or does not know that yet. A node
+/// that was restarted or wiped has the address of the leader until the others have elected a new one.
+pub const ONLY_FOR_NODES: &str = "ERR RAFT.FORWARD is for the nodes of this cluster";
+
 /// An address that has failed is not tried again for this long.
 const REST: Duration = Duration::from_millis(100);
 

@@ -12,7 +12,7 @@
 //! release refuses that word. It is asked again without it, and is sent one command at a time.
 
 use super::proof::{proof, Guise};
-use super::{event, DECLINED};
+use super::{event, DECLINED, ONLY_FOR_NODES};
 use crate::limits::Secret;
 use crate::link::reactor::{Reactor, Readiness};
 use crate::link::socket::{Filled, Socket};
@@ -278,6 +278,7 @@ impl Session {
             (Step::Touching, _) => {
                 self.guise = Some(Guise { leaves_untouched: !accepted.leaves_untouched, ..accepted })
             }
+            (_, Reply::Error(text)) if text.starts_with(ONLY_FOR_NODES) => return Err(Failure::Broken(text)),
             (_, Reply::Error(text)) => {
                 let is_declined = text == DECLINED || wanted.is_publisher() && !self.is_pipelined;
                 return Err(Failure::Answered(if is_declined {

@@ -1,7 +1,7 @@
 //! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server (`link/forwarding/proof.rs`), and its errands
 //! (`server/forwarding/library.rs`).
 
-use crate::link::{challenge, proven_secret, Guise, DECLINED};
+use crate::link::{challenge, proven_secret, Guise, DECLINED, ONLY_FOR_NODES};
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::ModuleUser;
@@ -34,11 +34,11 @@ fn admit(
     let nodes = &state.forwarding.nodes;
     let (client, identity) = (ctx.client_id(), state.bridge.identity());
     let (Some(nonce), Some(identity), Some(database)) = (nodes.nonce(client), identity, database) else {
-        return Err("ERR RAFT.FORWARD is for the nodes of this cluster".into());
+        return Err(ONLY_FOR_NODES.into());
     };
     let guise = Guise { user: user.to_vec(), database, resp3: false, leaves_untouched: false };
     let Some(secret) = proven_secret(&identity, nonce.as_bytes(), &guise, proof) else {
-        return Err("ERR RAFT.FORWARD is for the nodes of this cluster: that is not its secret".into());
+        return Err(format!("{ONLY_FOR_NODES}: that is not its secret"));
     };
     if !guise.is_publisher() && !module_settings::current().follower_proxy {
         return Err(DECLINED.into());
@@ -52,7 +52,10 @@ fn admit(
     let acl_user = guise.acl_user().filter(|_| has_shared || !guise.is_publisher());
     if !acl_user.map_or_else(|| become_publisher(ctx), |name| ctx.become_user(name, || {})) {
         let user = String::from_utf8_lossy(acl_user.unwrap_or(user));
-        return Err(format!("NOPERM the leader does not know the user '{user}', or has it disabled"));
+        return Err(match state.gate.admits().leads() {
+            true => format!("NOPERM the leader does not know the user '{user}', or has it disabled"),
+            false => format!("{ONLY_FOR_NODES}: this one does not lead, and does not know the user '{user}'"),
+        });
     }
     nodes.admit(client, secret, guise.is_publisher());
     Ok(ctx.reply_status("OK"))
@@ -66,7 +69,7 @@ fn become_publisher(ctx: &Ctx) -> bool {
 /// `RAFT.FORWARD GIVE <script>` and `RAFT.FORWARD FETCH <hash>`.
 fn run_errand(ctx: &Ctx, state: &'static Serving, verb: &Str, argument: &[u8]) -> Result<Done, String> {
     if !state.forwarding.nodes.is_proven(ctx.client_id()) {
-        return Err("ERR RAFT.FORWARD is for the nodes of this cluster".into());
+        return Err(ONLY_FOR_NODES.into());
     }
     if !module_settings::current().follower_proxy {
         return Err(DECLINED.into());
