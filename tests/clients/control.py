@@ -84,7 +84,7 @@ class Control:
         for kind in range(max(map(len, requests.values()), default=0)):
             losses = {row.name: Loss(patterns[kind], closes) for row, patterns in requests.items() if kind < len(patterns)}
             for server in (self.shard, self.plain, self.master):
-                server.relay.losses = list(losses.values())
+                server.relay.lose(list(losses.values()))
             for name, loss in losses.items():
                 wait_for(f"a request of {name} that matches {loss.pattern}", lambda loss=loss: loss.has_happened)
             yield

@@ -23,7 +23,16 @@ class Relay:
     def __init__(self, host, port, server_port):
         self.server, self.listener = (host, server_port), socket.create_server((host, port))
         self.losses, self.lock = [], threading.Lock()
+        # What each connected client has sent while a loss was pending.
+        self.requests = {}
         threading.Thread(target=self.accept, daemon=True).start()
+
+    def lose(self, losses):
+        """Only requests that arrive from now on can match."""
+        with self.lock:
+            self.losses = losses
+            for requests in self.requests.values():
+                requests.clear()
 
     def accept(self):
         with contextlib.suppress(OSError):
@@ -31,7 +40,8 @@ class Relay:
                 threading.Thread(target=self.serve, args=[self.listener.accept()[0]], daemon=True).start()
 
     def serve(self, client):
-        requests = bytearray()
+        with self.lock:
+            requests = self.requests[client] = bytearray()
         with contextlib.suppress(OSError), client, socket.create_connection(self.server) as server:
             for end in (client, server):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -42,6 +52,8 @@ class Relay:
                         requests += request
                 server.sendall(request)
             server.shutdown(socket.SHUT_RDWR)
+        with self.lock:
+            del self.requests[client]
 
     def pass_replies(self, server, client, requests):
         with contextlib.suppress(OSError):
