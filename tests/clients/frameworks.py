@@ -10,7 +10,7 @@ SOCKET_IO = ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adap
 CLUSTER_AND_PLAIN = {"default": ["cluster"], "proxy": ["plain"]}
 
 PROGRAMS = [
-    Program("celery", CELERY, {"proxy": ["plain"]}, pip=["celery[redis]==5.7.0"], fragile=["LPUSH", "BRPOP"]),
+    Program("celery", CELERY, {"proxy": ["plain"]}, pip=["celery[redis]==5.7.0"], fragile=["LPUSH", "BRPOP"], hangs_at="ZREM.*EXEC"),
     Program("rq", RQ, {"proxy": ["plain"]}, pip=["rq==3.1.0", REDIS_PY], fragile=["RPUSH.{1,9}rq:queue.*EXEC", "BLMOVE"]),
     Program("bullmq", ["node", "bullmq_jobs.js"], CLUSTER_AND_PLAIN, npm=["bullmq@5.81.6"]),
     Program("redlock", ["node", "redlock_locks.js"], CLUSTER_AND_PLAIN, npm=["redlock@4.2.0", IOREDIS]),

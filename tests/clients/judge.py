@@ -84,6 +84,8 @@ class Judge:
         return {kind: int(count) for count, kind in map(str.split, stated)}
 
     def failures(self, row, setup, scenario, outcome):
+        if scenario == "untuned":
+            return [] if outcome.stuck else [f"{row} at {setup}/{scenario} is not stuck, although the manual says so"]
         found = ["is stuck"] if outcome.stuck else []
         if setup != "control":
             found += self.excesses(row, setup, scenario, outcome)

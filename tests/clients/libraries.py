@@ -27,6 +27,7 @@ LETTUCE = {
     "sentinel": ["cluster", "cluster-scan", "sentinel"],
     "proxy": ["cluster", "cluster-scan", "sentinel", "plain"],
 }
+REFRESH = r"CLUSTER\r\n\$5\r\nNODES"
 REDISSON = {**modes(), "default": ["cluster", "cluster-multi", "cluster-lock"]}
 GLIDE = {"default": ["cluster", "cluster-multi"], "sentinel": ["cluster"], "proxy": ["cluster", "plain", "plain-multi"]}
 
@@ -44,8 +45,8 @@ PROGRAMS = [
     Program("phpredis", ["php", "phpredis.php"], modes(), apt=["php-cli", "php-redis"]),
     Program("ruby-redis", ["ruby", "ruby_redis.rb"], modes(), apt=["ruby", "ruby-redis"]),
     Program("jedis", ["WithJedis"], NO_CLUSTER_MULTI, maven="redis.clients:jedis:8.0.2"),
-    Program("lettuce-7", ["WithLettuce"], LETTUCE, maven="io.lettuce:lettuce-core:7.9.0.RELEASE"),
-    Program("lettuce-6", ["WithLettuce"], LETTUCE, maven="io.lettuce:lettuce-core:6.8.2.RELEASE"),
+    Program("lettuce-7", ["WithLettuce"], LETTUCE, maven="io.lettuce:lettuce-core:7.9.0.RELEASE", hangs_at=REFRESH),
+    Program("lettuce-6", ["WithLettuce"], LETTUCE, maven="io.lettuce:lettuce-core:6.8.2.RELEASE", hangs_at=REFRESH),
     Program("redisson", ["WithRedisson"], REDISSON, maven="org.redisson:redisson:4.8.0", needs_idle_last_slot=True),
     Program("go-redis", [TARGET / "go"], modes(), build=GO),
     Program("rueidis", [TARGET / "go"], modes(), build=GO),

@@ -50,6 +50,9 @@ class Program:
     needs_idle_last_slot: bool = False
     # Patterns of the requests whose replies the control loses, if those are not the row's `RPUSH`. KEY is the row's key.
     fragile: list = field(default_factory=list)
+    # The pattern of a request at which a crash makes the library hang. The program has a setting against that, unless
+    # UNTUNED is in its environment.
+    hangs_at: str = ""
 
     @property
     def directory(self):

@@ -22,7 +22,7 @@ class Loss:
 class Relay:
     def __init__(self, host, port, server_port):
         self.server, self.listener = (host, server_port), socket.create_server((host, port))
-        self.losses, self.lock = [], threading.Lock()
+        self.losses, self.silent, self.lock = [], [], threading.Lock()
         # What each connected client has sent while a loss was pending.
         self.requests = {}
         threading.Thread(target=self.accept, daemon=True).start()
@@ -62,6 +62,8 @@ class Relay:
                 client.sendall(reply)
             if not loss or loss.closes:
                 client.shutdown(socket.SHUT_RDWR)
+            else:
+                self.silent.append(client)
 
     def loss_of(self, requests, reply):
         with self.lock:
@@ -74,6 +76,13 @@ class Relay:
                     return loss
         return None
 
+    def close_silent(self):
+        """Closes the connections whose replies were lost."""
+        for client in self.silent:
+            with contextlib.suppress(OSError):
+                client.shutdown(socket.SHUT_RDWR)
+
     def stop(self):
-        self.listener.shutdown(socket.SHUT_RDWR)
+        with contextlib.suppress(OSError):
+            self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()

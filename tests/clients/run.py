@@ -2,7 +2,8 @@
 
 Each cell of the table is `errors / longest gap in seconds / lost / doubled`. The run fails for a stuck client, and for more errors,
 doubled or lost effects than docs/clients.md states under "Bounds". Each run begins with the setup `control`, which must show
-on stock servers each double and loss that is stated for its programs and scenarios. Gaps are not judged.
+on stock servers each double and loss that is stated for its programs and scenarios, and each hang that a setting
+avoids. Gaps are not judged.
 """
 
 import argparse
@@ -16,12 +17,12 @@ from collections import Counter
 
 import frameworks
 import libraries
-from control import Control
+from control import Control, Crash
 from judge import CONTROLS, MANUAL, Judge, control_of
 from load import Load
 from nodes import INSIDE, PATIENCE_S, SENTINEL_PORT, Cluster, Groups, Refused, enter_private_network
 from program import TARGET
-from scenarios import ALL, RESIZES, SCENARIOS, transfers
+from scenarios import ALL, HANGS, RESIZES, SCENARIOS, transfers
 from stock import Stock
 
 PROGRAMS = libraries.PROGRAMS + frameworks.PROGRAMS
@@ -49,6 +50,11 @@ def runs(setups, programs, scenarios):
     for control in CONTROLS:
         if control in needed or "control" in setups:
             yield "control", f"control-{control}", [(program, needs_control(program, control)) for program in programs], [control]
+    if "closed" in needed or "control" in setups:
+        # The first mode of a library is its plainest.
+        hanging = [(program, next(iter(program.modes.values()))[:1]) for program in programs if program.hangs_at]
+        for scenario in HANGS:
+            yield "control", f"control-{scenario}", hanging, [scenario]
     for setup in setups:
         chosen = [(program, program.modes_in(setup)) for program in programs]
         if setup in SHARDED:
@@ -76,9 +82,12 @@ def run(name, setup, programs, scenarios, options):
     settings = SETUPS[setup] + ([] if needs_timeouts else UNHURRIED)
     if options.short and setup == "groups":
         settings.append("move-pause=60000")  # In CI a machine that stands still must not fail a move.
-    cluster = SERVERS.get(setup, Cluster)(directory, settings + options.set)
+    servers = Crash if scenarios[0] in HANGS else SERVERS.get(setup, Cluster)
+    cluster = servers(directory, settings + options.set)
     load = Load(cluster, directory)
     environment = {"PERIOD_MS": str(options.period_ms), "TIMEOUT_MS": "2000" if needs_timeouts else "600000"}
+    if "untuned" in scenarios:
+        environment["UNTUNED"] = "1"
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(cluster.stop)
         cleanup.callback(load.stop)

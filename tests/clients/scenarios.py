@@ -5,6 +5,9 @@ import time
 from load import REFRESH_S
 from nodes import Groups
 
+# A library without its setting must hang for this long. Lettuce goes on after 60 s.
+HANG_S = 20
+
 
 def steady(_cluster, load):
     for _ in range(5):
@@ -97,6 +100,18 @@ def failover(control, load):
         load.recover_from_fault()
 
 
+def tuned(crash, load):
+    """A server dies under the request at which a library can hang. The program has the setting against that."""
+    crash.strike(load)
+    load.recover_from_fault()
+
+
+def untuned(crash, load):
+    """The same, for a program that was started without the setting."""
+    crash.strike(load)
+    load.wait_recovered(HANG_S)
+
+
 def by_name(*scenarios):
     return {scenario.__name__: scenario for scenario in scenarios}
 
@@ -104,4 +119,5 @@ def by_name(*scenarios):
 SCENARIOS = by_name(steady, transfers, restart, kill, cable)
 # Each of these needs the one before.
 RESIZES = by_name(grow, swap, shrink)
-ALL = SCENARIOS | RESIZES | by_name(closed, failover)
+HANGS = by_name(untuned, tuned)
+ALL = SCENARIOS | RESIZES | HANGS | by_name(closed, failover)

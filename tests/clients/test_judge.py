@@ -68,6 +68,11 @@ class Verdicts(unittest.TestCase):
         for place in ["default/kill", "default/start", "control/start"]:
             self.assertEqual(self.verdict("reports/cluster", place, stuck=True), ["is stuck"])
 
+    def test_a_library_must_hang_without_its_setting_and_must_not_with_it(self):
+        self.assertEqual(self.verdict("queue/plain", "control/untuned", stuck=True), [])
+        self.assertEqual(self.verdict("queue/plain", "control/untuned"), ["is not stuck, although the manual says so"])
+        self.assertEqual(self.verdict("queue/plain", "control/tuned", stuck=True), ["is stuck"])
+
     def test_a_stated_double_or_loss_needs_the_control_and_has_a_bound(self):
         for kind in ["doubled", "lost"]:
             self.assertEqual(self.verdict("queue/plain", "proxy/kill", **{kind: 1}), [f"has 1 {kind}, and the bound is 0"])
@@ -155,6 +160,7 @@ class Manual(unittest.TestCase):
         def names(setup, scenario):
             return [name for _, name, _, scenarios in runs([setup], PROGRAMS, [scenario]) if scenarios]
 
-        self.assertEqual(names("proxy", "kill"), ["control-closed", "control-failover", "proxy"])
-        self.assertEqual(names("default", "cable"), ["control-closed", "default-cable"])
+        hangs = ["control-untuned", "control-tuned"]
+        self.assertEqual(names("proxy", "kill"), ["control-closed", "control-failover", *hangs, "proxy"])
+        self.assertEqual(names("default", "cable"), ["control-closed", *hangs, "default-cable"])
         self.assertEqual(names("default", "transfers"), ["default"])

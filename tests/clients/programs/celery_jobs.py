@@ -1,5 +1,6 @@
 """Celery with one node as its broker: a producer, and a worker that is restarted. Each exit of the worker is an error."""
 
+import os
 import subprocess
 import sys
 import threading
@@ -11,6 +12,8 @@ from celery import Celery
 app = Celery("celery_jobs", broker=row.URL)
 # The tasks that a worker holds when its connection breaks may come back only after an hour.
 app.conf.worker_prefetch_multiplier = 1
+# A task whose acknowledgement fails stays among those for good, and the worker takes no other. This sends it again.
+app.conf.broker_transport_options = {"retry_on_timeout": "UNTUNED" not in os.environ}
 push = app.task(job.push)
 
 

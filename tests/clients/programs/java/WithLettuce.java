@@ -3,6 +3,7 @@ import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisCommandTimeoutException;
 import io.lettuce.core.RedisURI;
 import io.lettuce.core.SocketOptions;
+import io.lettuce.core.TimeoutOptions;
 import io.lettuce.core.cluster.ClusterClientOptions;
 import io.lettuce.core.cluster.ClusterTopologyRefreshOptions;
 import io.lettuce.core.cluster.RedisClusterClient;
@@ -13,6 +14,9 @@ import java.util.concurrent.atomic.AtomicReference;
 /** Lettuce. The mode {@code cluster-scan} also sends commands without keys. */
 final class WithLettuce {
     private static final Duration TIMEOUT = Duration.ofMillis(Rows.TIMEOUT_MS);
+    // A refresh of the topology that meets a crash waits for the timeout of the URIs, and no other one starts meanwhile.
+    private static final Duration REFRESH_TIMEOUT = Duration.ofMillis(Math.min(Rows.TIMEOUT_MS, 10_000));
+    private static final boolean UNTUNED = System.getenv("UNTUNED") != null;
     private static final SocketOptions SOCKET = SocketOptions.builder().connectTimeout(TIMEOUT).build();
 
     private WithLettuce() {}
@@ -21,10 +25,10 @@ final class WithLettuce {
         Rows.run(rows, mode -> mode.startsWith("cluster") ? cluster(mode) : single(mode));
     }
 
-    private static RedisURI uri(String text) {
+    private static RedisURI uri(String text, Duration timeout) {
         RedisURI uri = RedisURI.create(text);
-        uri.setTimeout(TIMEOUT);
-        uri.getSentinels().forEach(sentinel -> sentinel.setTimeout(TIMEOUT));
+        uri.setTimeout(timeout);
+        uri.getSentinels().forEach(sentinel -> sentinel.setTimeout(timeout));
         return uri;
     }
 
@@ -35,15 +39,22 @@ final class WithLettuce {
                 .adaptiveRefreshTriggersTimeout(Duration.ofMillis(100))
                 .refreshTriggersReconnectAttempts(1)
                 .enablePeriodicRefresh(Duration.ofSeconds(1)) // A timeout is no trigger.
+                // The URI of a discovered node has a timeout of 60 s, which spreads to the other URIs.
+                .dynamicRefreshSources(UNTUNED)
                 .build();
     }
 
     private static Rows.Push cluster(String mode) {
-        var client = RedisClusterClient.create(Rows.addresses("NODES").stream().map(node -> uri("redis://" + node)).toList());
+        Duration seedTimeout = UNTUNED ? RedisURI.DEFAULT_TIMEOUT_DURATION : REFRESH_TIMEOUT;
+        var seeds = Rows.addresses("NODES").stream().map(node -> uri("redis://" + node, seedTimeout)).toList();
+        var client = RedisClusterClient.create(seeds);
         // Commands wait for a dead node for as long as the topology has it.
         var options = ClusterClientOptions.builder().nodeFilter(node -> !node.is(NodeFlag.FAIL));
+        options.timeoutOptions(TimeoutOptions.enabled(TIMEOUT));
         client.setOptions(options.socketOptions(SOCKET).topologyRefreshOptions(refresh()).build());
-        var commands = client.connect().sync();
+        var connection = client.connect();
+        connection.setTimeout(TIMEOUT);
+        var commands = connection.sync();
         return (key, number) -> {
             if (mode.endsWith("-scan")) {
                 commands.scan();
@@ -56,7 +67,8 @@ final class WithLettuce {
 
     private static Rows.Push single(String mode) {
         String sentinels = "redis-sentinel://" + System.getenv("SENTINELS") + "#mymaster";
-        var client = RedisClient.create(uri(mode.startsWith("sentinel") ? sentinels : "redis://" + Rows.addresses("NODES").get(0)));
+        String address = mode.startsWith("sentinel") ? sentinels : "redis://" + Rows.addresses("NODES").get(0);
+        var client = RedisClient.create(uri(address, TIMEOUT));
         client.setOptions(ClientOptions.builder().socketOptions(SOCKET).build());
         var connection = new AtomicReference<>(client.connect());
         return (key, number) -> {
