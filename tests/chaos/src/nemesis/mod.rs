@@ -298,6 +298,7 @@ impl<'a> Nemesis<'a> {
             roster: self.fleet.roster.clone(),
             effects: self.fleet.effects.clone(),
             notes: Arc::clone(&self.notes),
+            features: self.fleet.plan.features.clone(),
             random: Random::new(self.random.draw(), 1),
         };
         self.errands.push(std::thread::spawn(move || task(operator)));
@@ -414,10 +415,7 @@ impl<'a> Nemesis<'a> {
             }
             Fault::Restore(scope) => self.operate(move |operator| operator.restore(scope)),
             Fault::ChangePassword => self.operate(Operator::change_password),
-            Fault::ChangeSetting => {
-                let features = self.fleet.plan.features.clone();
-                self.operate(move |operator| operator.change_setting(&features))
-            }
+            Fault::ChangeSetting => self.operate(Operator::change_setting),
             Fault::SwitchRelease(target) => self.switch_release(target),
         })
     }

@@ -7,7 +7,7 @@ use redisraft_sim::random::Random;
 
 use crate::cache;
 use crate::effects::{Effects, PASSWORDS, RESTORES, SETTINGS, WHOLE_RESTORES};
-use crate::features::Features;
+use crate::features::{Feature, Features};
 use crate::judges::restore::{self, Outcome};
 use crate::judges::settings::{self, Settings};
 use crate::plan::Scope;
@@ -33,6 +33,7 @@ pub struct Operator {
     pub effects: Effects,
     pub notes: Arc<Notes>,
     pub random: Random,
+    pub features: Features,
 }
 
 impl Operator {
@@ -75,8 +76,8 @@ impl Operator {
         Ok(())
     }
 
-    pub fn change_setting(self, features: &Features) -> Result<()> {
-        let (name, value) = settings::draw(features, &mut self.random.clone());
+    pub fn change_setting(self) -> Result<()> {
+        let (name, value) = settings::draw(&self.features, &mut self.random.clone());
         let is_made = self.set(name, value)?;
         self.effects.add(SETTINGS, is_made.into());
         Ok(())
@@ -89,6 +90,17 @@ impl Operator {
             settings.note(name, value, change);
             Ok(change == Change::Made)
         })
+    }
+
+    /// Without shared settings, a node that is missed keeps its limit, and one that restarts has that of its file.
+    fn set_maxmemory(&self, bytes: &'static str) -> Result<()> {
+        if self.features.contains(&Feature::SharedConfig) {
+            return self.set("maxmemory", bytes).map(drop);
+        }
+        for port in self.roster.ports() {
+            self.roster.ask(port, &format!("CONFIG SET maxmemory {bytes}"), REPLY);
+        }
+        Ok(())
     }
 
     /// If the cache leaves no room for it, `maxmemory` is raised meanwhile, as the refusal advises.
@@ -104,12 +116,13 @@ impl Operator {
                 scope = Scope::Pattern; // the node may have no backups
             }
             if matches!(outcome, Outcome::NoRoom) {
-                has_raised_limit = self.set("maxmemory", cache::ROOM_FOR_A_SWAP)?;
+                self.set_maxmemory(cache::ROOM_FOR_A_SWAP)?;
+                has_raised_limit = true;
             }
             Ok(matches!(outcome, Outcome::Restored))
         })?;
         if has_raised_limit {
-            self.set("maxmemory", cache::MAXMEMORY)?;
+            self.set_maxmemory(cache::MAXMEMORY)?;
         }
         self.effects.add(effect, is_restored.into());
         Ok(())
