@@ -12,7 +12,9 @@ use redisraft_sim::random::Random;
 
 use crate::cache;
 use crate::client::{Client, Habit};
-use crate::effects::{BACKUPS_REBUILT, DELETED_USERS, OVERDUE, READ_ON_REPLICA, REVOKED_LOGINS};
+use crate::effects::{
+    BACKUPS_REBUILT, DELETED_USERS, FLIPPED_IN_LOG, OVERDUE, READ_ON_REPLICA, REVOKED_LOGINS,
+};
 use crate::features::Feature;
 use crate::fleet::Fleet;
 use crate::judges::observer::Observer;
@@ -141,7 +143,8 @@ impl Run<'_> {
         result?;
         drop((observer, copies));
         fleet.kill_all();
-        logs::compare(&fleet.present().into_iter().map(|node| fleet.log(node)).collect::<Vec<_>>())
+        let flipped = fleet.effects.counts().get(FLIPPED_IN_LOG).copied().unwrap_or(0);
+        logs::compare(&fleet.present().into_iter().map(|node| fleet.log(node)).collect::<Vec<_>>(), flipped)
     }
 
     fn judge_backups(&self, fleet: &Fleet) -> Result<()> {

@@ -18,20 +18,32 @@ pub fn find_crashes(fleet: &Fleet) -> Result<()> {
     Ok(())
 }
 
+/// `flipped` bits were flipped in these logs. One in a record that is no longer needed stays until its segment is reused.
+///
 /// # Errors
-/// When a log is damaged, or two logs have different entries at one index.
-pub fn compare(logs: &[impl AsRef<Path>]) -> Result<()> {
+/// When a log has any other damage, or two logs have different entries at one index.
+pub fn compare(logs: &[impl AsRef<Path>], mut flipped: u64) -> Result<()> {
     let logs: Vec<&str> =
         logs.iter().map(|it| it.as_ref().to_str().expect("a path of a test is UTF-8")).collect();
-    let run = |arguments: &[&str]| {
-        let output = raftlog_tool(arguments);
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or(Violation::Logs { command: arguments.join(" "), output: text })
-    };
-    logs.iter().try_for_each(|log| run(&["verify", log]))?;
-    logs[1..].iter().try_for_each(|log| run(&["diff", logs[0], log]))
+    for log in &logs {
+        let Some(output) = failure_of(&["verify", log]) else { continue };
+        let damage: Vec<&str> = output.lines().filter(|line| line.starts_with("damage:")).collect();
+        let is_harmless = !damage.is_empty() && damage.iter().all(|it| it.ends_with("so nothing is missing"));
+        match flipped.checked_sub(damage.len() as u64).filter(|_| is_harmless) {
+            Some(rest) => flipped = rest,
+            None => return Err(Violation::Logs { command: format!("verify {log}"), output }),
+        }
+    }
+    logs[1..].iter().try_for_each(|log| {
+        let arguments = ["diff", logs[0], log];
+        failure_of(&arguments)
+            .map_or(Ok(()), |output| Err(Violation::Logs { command: arguments.join(" "), output }))
+    })
+}
+
+/// What `raftlog-tool` has printed, if it fails.
+fn failure_of(arguments: &[&str]) -> Option<String> {
+    let output = raftlog_tool(arguments);
+    (!output.status.success())
+        .then(|| String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }

@@ -120,10 +120,10 @@ fn crashed_node_and_damaged_or_different_logs_are_found() {
     assert_found(fleet.tend(), "ended by itself");
     assert_found(logs::find_crashes(&fleet), "reports a crash");
 
-    logs::compare(&[fleet.log(0), fleet.log(0)]).unwrap();
-    assert_found(logs::compare(&[fleet.log(0), other.log(0)]), "raftlog-tool diff");
+    logs::compare(&[fleet.log(0), fleet.log(0)], 0).unwrap();
+    assert_found(logs::compare(&[fleet.log(0), other.log(0)], 0), "raftlog-tool diff");
     cluster::damage::flip_bit(&fleet.log(0), b"in-the-first-log");
-    assert_found(logs::compare(&[fleet.log(0)]), "raftlog-tool verify");
+    assert_found(logs::compare(&[fleet.log(0)], 1), "raftlog-tool verify");
 }
 
 #[test]
