@@ -192,6 +192,17 @@ fn unsafe_stands_only_where_it_may() {
     }
 }
 
+/// See `without_links` in `src/backup/directory.rs`.
+#[test]
+fn the_module_frees_no_memory_of_the_c_library() {
+    for (path, text) in sources().into_iter().filter(|(path, _)| !path.contains("/tests")) {
+        for line in text.lines().take_while(|line| *line != "mod tests {") {
+            let is_allocating = |word| ["canonicalize", "realpath", "strdup"].contains(&word);
+            assert!(!words(code(line)).any(is_allocating), "{path}: this crashes some servers: {line}");
+        }
+    }
+}
+
 #[test]
 fn imports_point_one_way() {
     for (path, text) in sources() {

@@ -7,8 +7,11 @@ use super::error::BackupError;
 use crate::log::disk::{Disk, Displaced, OpenDirectory};
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+
+/// As many symbolic links as Linux follows in one path.
+const MAX_LINKS: u32 = 40;
 
 pub trait Directory {
     /// What reads and writes in it.
@@ -38,7 +41,7 @@ impl SystemDirectory {
     /// `mount` is that of the directory which `path` has named before, and becomes that of this one.
     pub fn open(path: &Path, mount: &mut Option<Mount>, log_directory: &Path) -> Result<Self, BackupError> {
         let mut open = || {
-            let (opened, path) = (Arc::new(OpenDirectory::at(path)?), path.canonicalize()?);
+            let (opened, path) = (Arc::new(OpenDirectory::at(path)?), without_links(path, MAX_LINKS)?);
             let device = path.metadata()?.dev();
             let is_on_device = |path: &&Path| path.metadata().is_ok_and(|about| about.dev() == device);
             let point = path.ancestors().take_while(is_on_device).last().unwrap_or(&path).to_path_buf();
@@ -76,5 +79,45 @@ impl Directory for SystemDirectory {
 
     fn free_bytes(&self) -> Option<u64> {
         self.opened.space().ok().filter(|space| space.total_bytes > 0).map(|space| space.free_bytes)
+    }
+}
+
+/// The same as `Path::canonicalize`, which frees memory that the C library has allocated. In Debian's Valkey 8.1 that
+/// library uses the server's allocator and the module does not, so the server would crash.
+fn without_links(path: &Path, links_left: u32) -> io::Result<PathBuf> {
+    let mut resolved = PathBuf::new();
+    for component in std::path::absolute(path)?.components() {
+        if component == Component::ParentDir {
+            resolved.pop();
+            continue;
+        }
+        let next = resolved.join(component);
+        resolved = match next.is_symlink() {
+            true if links_left == 0 => return Err(nix::errno::Errno::ELOOP.into()),
+            true => without_links(&resolved.join(next.read_link()?), links_left - 1)?,
+            false => next,
+        };
+    }
+    Ok(resolved)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn links_are_resolved_as_by_the_system() {
+        let home = tempfile::tempdir().unwrap();
+        let at = |name: &str| home.path().join(name);
+        std::fs::create_dir_all(at("disk/backups")).unwrap();
+        symlink(at("disk/backups"), at("absolute")).unwrap();
+        symlink("../absolute", at("disk/relative")).unwrap();
+        symlink("loop", at("loop")).unwrap();
+        let paths = ["disk/./backups/", "absolute", "absolute/..", "disk/relative/../relative"].map(at);
+        for path in paths.into_iter().chain([".", "..", "/..", "/"].map(PathBuf::from)) {
+            assert_eq!(without_links(&path, MAX_LINKS).unwrap(), path.canonicalize().unwrap(), "{path:?}");
+        }
+        assert!(without_links(&at("loop"), MAX_LINKS).is_err());
     }
 }
