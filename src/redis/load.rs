@@ -227,12 +227,7 @@ fn start(
         founding: Founding::new(links.feed_port()),
         groups: Groups::new(Desk::new(&setup, bridge.clone(), module_settings::current)),
         reload: Default::default(),
-        restorer: Box::leak(Box::new(Restorer::new(
-            &setup,
-            bridge.clone(),
-            Path::new(&directory),
-            child::tie,
-        ))),
+        restorer: Restorer::new(&setup, bridge.clone(), Path::new(&directory), child::tie),
         restoring: Default::default(),
         shutdown: Default::default(),
         tls_enabled: Cell::new(setup.settings.tls_enabled),

@@ -23,7 +23,8 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{channel, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 /// How often a thread that waits asks whether it is still wanted.
 pub const PERIOD: Duration = Duration::from_millis(50);
@@ -36,7 +37,7 @@ pub type Check<'a> = &'a dyn Fn() -> Result<(), String>;
 
 /// Reads this node's committed entries as an external replica does. The log is kept from the next entry on.
 pub struct OwnLog {
-    node: &'static Restorer,
+    node: Arc<Restorer>,
     reader: u64,
     pub first: u64,
     /// All writes that were answered before the log was opened are among the entries up to this one.
@@ -44,11 +45,13 @@ pub struct OwnLog {
 }
 
 impl OwnLog {
-    pub fn open(node: &'static Restorer) -> Result<OwnLog, String> {
+    pub fn open(node: &Arc<Restorer>) -> Result<OwnLog, String> {
         /// External replicas count from 0.
         static READERS: AtomicU64 = AtomicU64::new(u64::MAX);
-        let mut log = OwnLog { node, reader: READERS.fetch_sub(1, Ordering::Relaxed), first: 0, last: 0 };
-        let Reply::Held { first, last } = log.ask(Request::Hold, &patient("the leader's entries"))? else {
+        let mut log =
+            OwnLog { node: node.clone(), reader: READERS.fetch_sub(1, Ordering::Relaxed), first: 0, last: 0 };
+        let Reply::Held { first, last } = log.ask(Request::Hold, &patient(node, "the leader's entries"))?
+        else {
             unreachable!("the reply to Hold")
         };
         (log.first, log.last) = (first, last);
@@ -60,7 +63,7 @@ impl OwnLog {
         self.node.bridge.tell_raft(ToRuntime::Replica { replica: self.reader, request, reply });
         loop {
             check()?;
-            match receiver.recv_timeout(PERIOD) {
+            match self.node.receive(&receiver, PERIOD) {
                 Ok(Reply::Refused(reason)) => return Err(reason.into()),
                 Ok(reply) => return Ok(reply),
                 Err(RecvTimeoutError::Timeout) => {}
@@ -87,7 +90,7 @@ impl OwnLog {
         mut visit: impl FnMut(u64, &[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
         while from < end {
-            let patient = patient(&format!("entry {from}"));
+            let patient = patient(&self.node, &format!("entry {from}"));
             for payload in
                 self.entries(from, &|| check().and_then(|()| patient()))?.iter().take((end - from) as usize)
             {
@@ -100,7 +103,7 @@ impl OwnLog {
 
     /// The dumps that this log continues, newest first.
     pub fn bases(&self) -> Result<Vec<Base>, String> {
-        let Restorer { disk, log_directory, bridge, .. } = self.node;
+        let Restorer { disk, log_directory, bridge, .. } = &*self.node;
         let found = survey(&**disk, log_directory, &bridge.status().cluster_id, Depth::Length);
         // A snapshot may be replaced at any time, but stays readable once it is open.
         let open = |about: crate::snapshot::About| {
@@ -119,9 +122,9 @@ impl Drop for OwnLog {
     }
 }
 
-fn patient(awaited: &str) -> impl Fn() -> Result<(), String> {
-    let (since, reason) = (Instant::now(), format!("this node cannot read {awaited}: ask another one"));
-    move || if since.elapsed() < PATIENCE { Ok(()) } else { Err(reason.clone()) }
+fn patient<'n>(node: &'n Restorer, awaited: &str) -> impl Fn() -> Result<(), String> + 'n {
+    let (since, reason) = (node.platform.now(), format!("this node cannot read {awaited}: ask another one"));
+    move || if node.platform.now() - since < PATIENCE { Ok(()) } else { Err(reason.clone()) }
 }
 
 pub struct Dump {
@@ -174,7 +177,7 @@ pub struct Past {
 
 /// Tries this node's undo, its log, and then its `backups`.
 pub fn write(
-    node: &'static Restorer,
+    node: &Arc<Restorer>,
     target: &Target,
     backups: &str,
     tape: &mut Tape,
@@ -183,7 +186,8 @@ pub fn write(
     let catalog = || match (backups, node.bridge.status()) {
         ("", status) => Err(none_here(&status)),
         (_, status) => {
-            Catalog::read(&node.home.join(backups), &status.cluster_id).map_err(|error| error.to_string())
+            Catalog::read_from(node.platform.backup_disk(), &node.home.join(backups), &status.cluster_id)
+                .map_err(|error| error.to_string())
         }
     };
     let moment = match target {
@@ -253,7 +257,7 @@ fn doubting(node: &Restorer) -> impl Fn(BackupError) -> String + '_ {
 
 /// Names the member that reaches back furthest, if that is far enough. Where the moment's entry is unknown, it must reach
 /// further than this node.
-fn further_back(node: &'static Restorer, moment: &Moment, cut: Option<Cut>) -> String {
+fn further_back(node: &Restorer, moment: &Moment, cut: Option<Cut>) -> String {
     let status = node.bridge.status();
     let needed = match (moment, cut) {
         (Moment::Entry(index), _) => Some(*index),
@@ -429,7 +433,7 @@ fn of_backup(node: &Restorer, path: &Path, tape: &mut Tape) -> Result<Past, Stri
 }
 
 fn of_log(
-    node: &'static Restorer,
+    node: &Arc<Restorer>,
     moment: &Moment,
     tape: &mut Tape,
     check: Check,
@@ -442,7 +446,7 @@ fn of_log(
         search.take(payload);
         Ok(())
     })?;
-    let found = search.finish(jiff::Timestamp::now().as_second())?;
+    let found = search.finish(node.platform.wall_clock())?;
     let begins = |found: &Found| bases.iter().find(|base| found.can_begin_with(base.index, base.begun()));
     let Some((found, base)) = found.as_ref().and_then(|found| Some((found, begins(found)?))) else {
         let since = bases.last().and_then(Base::begun).or(search.earliest());

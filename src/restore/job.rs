@@ -6,8 +6,9 @@ use super::files::{Scratch, Tape};
 use super::history::{self, Check, PERIOD};
 use super::leader::{Failure, Leader};
 use super::order::Wish;
-use super::past::{PastServer, Recipe, INPUT};
+use super::past::{PastServer, Recipe, PAST_FILE};
 use super::plan::{Difference, Facts, Plan, Way, DELETE_BYTES, RESTORE_BYTES};
+use super::platform::{Platform, System};
 use super::records::{fingerprint, hash, is_time_series, shown, Record};
 use super::retries::Retries;
 use super::stage::{scope, MISSING, SAME};
@@ -20,13 +21,12 @@ use crate::node::shared::Warrant;
 use crate::server::modules::MODULE_TYPE;
 use std::collections::HashSet;
 use std::fs::File;
-use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{channel, Sender};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 /// How long a plan can be confirmed.
@@ -46,12 +46,21 @@ pub struct Restorer {
     pub(super) home: PathBuf,
     /// What `home` named at the start.
     opened_home: Result<OpenDirectory, String>,
-    pub(super) server: SocketAddr,
-    pub(super) server_in_tls: bool,
+    pub(super) port: u16,
     release: Option<Server>,
-    /// Makes a program end with the thread that starts it.
-    tie: fn(&mut Command),
+    pub(super) platform: Box<dyn Platform>,
     desk: Mutex<Desk<Sender<Ticket>>>,
+}
+
+/// The files and the server of a node.
+pub struct Site {
+    /// The disk of the log.
+    pub disk: Arc<dyn Disk>,
+    pub log_directory: PathBuf,
+    /// The server's `dir`.
+    pub home: PathBuf,
+    pub port: u16,
+    pub release: Option<Server>,
 }
 
 /// What the main thread knows when a plan is asked for.
@@ -63,20 +72,31 @@ pub struct Local {
 }
 
 impl Restorer {
-    pub fn new(setup: &Setup, bridge: Arc<Bridge>, home: &Path, tie: fn(&mut Command)) -> Restorer {
-        Scratch::remove_all(home, setup.server.port());
-        Restorer {
-            bridge,
-            disk: setup.disk.clone(),
-            log_directory: setup.log_directory.clone(),
-            home: home.into(),
-            opened_home: OpenDirectory::at(home).map_err(super::files::failed("open", home)),
-            server: setup.server,
-            server_in_tls: setup.server_in_tls,
-            release: setup.server_release,
-            tie,
-            desk: Mutex::default(),
-        }
+    /// `tie` makes a program end with the thread that starts it.
+    pub fn new(setup: &Setup, bridge: Arc<Bridge>, home: &Path, tie: fn(&mut Command)) -> Arc<Restorer> {
+        let Setup { server, server_in_tls, server_release: release, .. } = *setup;
+        let system = System { bridge: bridge.clone(), server, server_in_tls, tie, started: Instant::now() };
+        let (disk, log_directory) = (setup.disk.clone(), setup.log_directory.clone());
+        let site = Site { disk, log_directory, home: home.into(), port: server.port(), release };
+        Restorer::on(Box::new(system), site, bridge)
+    }
+
+    pub fn on(platform: Box<dyn Platform>, site: Site, bridge: Arc<Bridge>) -> Arc<Restorer> {
+        let Site { disk, log_directory, home, port, release } = site;
+        Scratch::remove_all(&home, port);
+        let opened_home = OpenDirectory::at(&home).map_err(super::files::failed("open", &home));
+        let desk = Mutex::default();
+        Arc::new(Restorer { bridge, disk, log_directory, home, opened_home, port, release, platform, desk })
+    }
+
+    pub(super) fn receive<T>(&self, from: &Receiver<T>, timeout: Duration) -> Result<T, RecvTimeoutError> {
+        let mut received = None;
+        self.platform.wait(timeout, &mut |time| from.recv_timeout(time).map(|it| received = Some(it)))?;
+        Ok(received.expect("the wait has succeeded"))
+    }
+
+    fn spawn(&self, name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), String> {
+        self.platform.spawn(name, Box::new(work)).map_err(|error| format!("cannot start a thread: {error}"))
     }
 
     /// The directory for the files of restores, unless its path has come to name another one.
@@ -101,19 +121,15 @@ impl Restorer {
     }
 
     /// Answers `ticket` with the plan, when it is made.
-    pub fn plan(&'static self, wish: Wish, local: Local, ticket: Ticket) {
+    pub fn plan(self: &Arc<Self>, wish: Wish, local: Local, ticket: Ticket) {
         let begin = || {
-            let random = || getrandom::u64().map_err(|error| format!("no random number: {error}"));
+            let random = || self.platform.random();
             let id = format!("{:08x}", random()? as u32);
             let token = u128::from(random()?) << 64 | u128::from(random()?);
             self.desk().begin(&id)?;
             let claim = Claim { id: id.clone(), warrant: local.warrant.clone(), is_confirmed: false, token };
-            let job = Job { node: self, claim };
-            let started = std::thread::Builder::new()
-                .name("raft-restore".into())
-                .spawn(move || job.run(wish, local, ticket));
-            started
-                .map_err(|error| format!("cannot start a thread: {error}"))
+            let job = Job { node: self.clone(), claim };
+            self.spawn("raft-restore", move || job.run(wish, local, ticket))
                 .inspect_err(|reason| self.desk().end(&id, reason))
         };
         if let Err(reason) = begin() {
@@ -131,7 +147,7 @@ impl Restorer {
 }
 
 struct Job {
-    node: &'static Restorer,
+    node: Arc<Restorer>,
     claim: Claim,
 }
 
@@ -177,7 +193,7 @@ impl Job {
             return self.end(ticket, Err(CANCELLED.into()));
         }
         self.node.bridge.answer(ticket, Answer::Text(text));
-        let confirmed = confirmation.recv_timeout(VALIDITY).or_else(|_| {
+        let confirmed = self.node.receive(&confirmation, VALIDITY).or_else(|_| {
             self.node.desk().expire(&self.claim.id);
             confirmation.recv()
         });
@@ -213,18 +229,18 @@ impl Job {
     }
 
     /// The voucher is sent anew each time, as a frame may be lost. The desk's lock keeps those of two jobs in order.
-    fn connect(&self) -> Result<Leader, Failure> {
+    fn connect(&self) -> Result<Leader<'_>, Failure> {
         let desk = self.node.desk();
         if desk.wants(&self.claim.id) {
             self.node.bridge.tell_raft(ToNode::Vouch(self.claim.voucher()));
         }
         drop(desk);
-        Leader::connect(self.node, &self.claim)
+        Leader::connect(&self.node, &self.claim)
     }
 
     /// Runs a step that may be repeated, with whichever node leads.
-    fn insist(&self, leader: &mut Option<Leader>, words: &[&[u8]]) -> Result<Vec<u8>, String> {
-        let since = Instant::now();
+    fn insist<'j>(&'j self, leader: &mut Option<Leader<'j>>, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+        let (platform, since) = (&self.node.platform, self.node.platform.now());
         loop {
             self.check()?;
             let connected = leader.take().map_or_else(|| self.connect(), Ok);
@@ -233,7 +249,7 @@ impl Job {
                     *leader = Some(connected);
                     return Ok(reply);
                 }
-                Err(Failure::Passing(_)) if since.elapsed() < PATIENCE => std::thread::sleep(PERIOD),
+                Err(Failure::Passing(_)) if platform.now() - since < PATIENCE => platform.sleep(PERIOD),
                 Err(failure) => return Err(failure.into()),
             }
         }
@@ -252,11 +268,11 @@ impl Job {
     }
 
     fn prepare(&self, wish: Wish, local: &Local) -> Result<Prepared, String> {
-        let (node, check): (_, Check) = (self.node, &|| self.check());
+        let (node, check): (_, Check) = (&self.node, &|| self.check());
         self.check_members()?;
         self.report("The past is being read.");
-        let scratch = Scratch::new(node.own_home()?, node.server.port(), &self.claim.id)?;
-        let mut input = Tape::create(scratch.0.join(INPUT), false)?;
+        let scratch = Scratch::new(node.own_home()?, node.port, &self.claim.id)?;
+        let mut input = Tape::create(scratch.0.join(PAST_FILE), false)?;
         let past = history::write(node, &wish.target, &local.backups, &mut input, check)?;
         input.finish()?;
         let pattern = match (past.pattern, wish.pattern) {
@@ -273,7 +289,7 @@ impl Job {
         let databases = Facts::decode(&ask(&[b"FACTS"])?).ok_or(UNREADABLE)?.databases;
         self.report("A second server is loading the past.");
         let mut records = Tape::create(scratch.0.join("records"), false)?;
-        let mut server = PastServer::start(&scratch, &local.recipe, node.tie, check)?;
+        let mut server = PastServer::new(node.platform.load_past(&scratch.0, &local.recipe, check)?);
         drop(scratch);
         let map = server.map()?.map_or(Vec::new(), |map| map.encode());
         ask(&[b"SLOTS", &map])?;
@@ -317,31 +333,29 @@ impl Job {
         let (id, unchanged) = (&self.claim.id, |reason: String| format!("nothing was restored: {reason}"));
         self.check_members().map_err(unchanged)?;
         self.report("The present is being saved, for an undo.");
-        let recorder = Recorder::begin(self.node, id, &|| self.check()).map_err(unchanged)?;
+        let recorder = Recorder::begin(&self.node, id, &|| self.check()).map_err(unchanged)?;
         let spares: Vec<u32> = prepared.plan.spares.values().copied().collect();
-        let is_over = AtomicBool::new(false);
-        let goes_on = || {
-            (!is_over.load(Ordering::Relaxed))
-                .then_some(())
-                .ok_or("its receipt has not reached this node".to_string())
+        let (is_over, recorded) = (Arc::new(AtomicBool::new(false)), Arc::new(OnceLock::new()));
+        let (own_id, must_end, outcome) = (id.clone(), is_over.clone(), recorded.clone());
+        let goes_on = move || match must_end.load(Ordering::Relaxed) {
+            true => Err("its receipt has not reached this node".into()),
+            false => Ok(()),
         };
+        let record = move || drop(outcome.set(recorder.finish(&own_id, &spares, &goes_on)));
+        self.node.spawn("raft-undo", record).map_err(unchanged)?;
         let mut has_committed = false;
-        let (sent, outcome) = std::thread::scope(|threads| {
-            let thread = std::thread::Builder::new().name("raft-undo".into());
-            let recording = thread.spawn_scoped(threads, || recorder.finish(id, &spares, &goes_on));
-            let recording =
-                recording.map_err(|error| unchanged(format!("cannot start a thread: {error}")))?;
-            let sent = self.send(prepared, &|| recording.is_finished(), &mut has_committed);
-            // U3: whichever receipt comes first is the outcome.
-            let is_decided = sent.is_ok() || self.insist(&mut None, &[b"END", id.as_bytes()]).is_ok();
-            let since = Instant::now();
-            while !recording.is_finished() && (is_decided || has_committed) && since.elapsed() < PATIENCE {
-                std::thread::sleep(PERIOD / 10);
+        let sent = self.send(prepared, &|| recorded.get().is_some(), &mut has_committed);
+        // U3: whichever receipt comes first is the outcome.
+        let is_decided = sent.is_ok() || self.insist(&mut None, &[b"END", id.as_bytes()]).is_ok();
+        let (platform, since) = (&self.node.platform, self.node.platform.now());
+        loop {
+            if let Some(outcome) = recorded.get() {
+                return conclude(id, sent, has_committed, outcome.clone());
             }
-            is_over.store(true, Ordering::Relaxed);
-            Ok::<_, String>((sent, recording.join().expect("a panic ends the process")))
-        })?;
-        conclude(id, sent, has_committed, outcome)
+            let is_awaited = (is_decided || has_committed) && platform.now() - since < PATIENCE;
+            is_over.store(!is_awaited, Ordering::Relaxed);
+            platform.sleep(PERIOD / 10);
+        }
     }
 
     /// Returns the leader's summary. `has_committed` is set once the transaction may have reached it.

@@ -19,7 +19,7 @@
 //! * U4 The transaction is sent only while this node records what undoes it.
 //!
 //! `door.rs` says who may take the leader's steps, and `ownership.rs` what they may do in a group. `gaps.rs` finds what a
-//! node lacks of the past.
+//! node lacks of the past. `platform.rs` has the clocks, threads and connections, which the simulator replaces.
 
 mod desk;
 pub mod door;
@@ -34,6 +34,7 @@ mod order;
 mod ownership;
 mod past;
 mod plan;
+pub mod platform;
 mod program;
 mod receipt;
 mod records;
@@ -42,9 +43,9 @@ mod retries;
 pub mod stage;
 mod undo;
 
-pub use job::{Local, Restorer};
+pub use job::{Local, Restorer, Site};
 pub use order::Order;
-pub use past::{Recipe, COPIED_SETTINGS};
+pub use past::{Recipe, COPIED_SETTINGS, PAST_FILE};
 
 /// For the targets of `fuzz/`.
 #[doc(hidden)]

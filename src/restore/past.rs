@@ -3,9 +3,10 @@
 //! It is this server's own program with the other modules, but without this one. It listens only on a Unix socket in a
 //! private directory, and the kernel ends it with the thread that has started it.
 
-use super::files::{failed, Scratch};
+use super::files::failed;
 use super::history::{Check, PERIOD};
 use super::ownership::{map_in, was_own, MAP_DATABASE};
+use super::platform::Stream;
 use super::program;
 use super::records::{flatten, number, Record};
 use super::retries::Retries;
@@ -24,7 +25,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The name of the file that the server loads.
-pub const INPUT: &str = "appendonly.aof";
+pub const PAST_FILE: &str = "appendonly.aof";
 /// The settings that decide what a command of the log does, or how a value is encoded. The last are those of modules.
 pub const COPIED_SETTINGS: [&str; 13] = [
     "databases",
@@ -102,10 +103,29 @@ impl Drop for Process {
     }
 }
 
-pub struct PastServer {
-    stream: BufReader<UnixStream>,
+/// The connection to a second server, which ends with it.
+pub struct Running {
+    socket: UnixStream,
     _process: Process,
 }
+
+impl Read for Running {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.socket.read(bytes)
+    }
+}
+
+impl Write for Running {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.socket.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.socket.flush()
+    }
+}
+
+pub struct PastServer(BufReader<Box<dyn Stream>>);
 
 /// Why the server has ended, by the end of its log and the first bytes of its input.
 fn explain(log: &str, magic: &[u8]) -> String {
@@ -127,42 +147,41 @@ fn explain(log: &str, magic: &[u8]) -> String {
     }
 }
 
-impl PastServer {
-    /// Starts the server, and waits until it has loaded [`INPUT`]. It needs its directory no longer then.
-    pub fn start(
-        Scratch(home): &Scratch,
-        recipe: &Recipe,
-        tie: fn(&mut Command),
-        check: Check,
-    ) -> Result<PastServer, String> {
-        let (mut magic, unwritable) = (Vec::new(), failed("write to", home));
-        File::open(home.join(INPUT))
-            .and_then(|file| file.take(9).read_to_end(&mut magic))
-            .map_err(failed("read", home))?;
-        fs::write(home.join("conf"), recipe.text()).map_err(&unwritable)?;
-        let log = File::create(home.join("log")).map_err(&unwritable)?;
-        let mut command = program::command(recipe.code_address, home)?;
-        command.arg("./conf").env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
-        tie(command.stdout(log.try_clone().map_err(&unwritable)?).stderr(log));
-        let mut process =
-            Process(command.spawn().map_err(|error| format!("cannot start a second server: {error}"))?);
-        // If memory runs out, the kernel ends this one first.
-        let _ = fs::write(format!("/proc/{}/oom_score_adj", process.0.id()), "1000");
-        // The path of a socket must be short.
-        let directory = File::open(home).map_err(failed("open", home))?;
-        let socket = format!("/proc/self/fd/{}/socket", directory.as_raw_fd());
-        while matches!(process.0.try_wait(), Ok(None)) {
-            check()?;
-            match connect(Path::new(&socket)) {
-                Ok(stream) => return Ok(PastServer { stream, _process: process }),
-                Err(_) => std::thread::sleep(PERIOD),
-            }
+/// Starts the server, and waits until it has loaded [`PAST_FILE`]. It needs its directory no longer then.
+pub fn start(home: &Path, recipe: &Recipe, tie: fn(&mut Command), check: Check) -> Result<Running, String> {
+    let (mut magic, unwritable) = (Vec::new(), failed("write to", home));
+    File::open(home.join(PAST_FILE))
+        .and_then(|file| file.take(9).read_to_end(&mut magic))
+        .map_err(failed("read", home))?;
+    fs::write(home.join("conf"), recipe.text()).map_err(&unwritable)?;
+    let log = File::create(home.join("log")).map_err(&unwritable)?;
+    let mut command = program::command(recipe.code_address, home)?;
+    command.arg("./conf").env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
+    tie(command.stdout(log.try_clone().map_err(&unwritable)?).stderr(log));
+    let mut process =
+        Process(command.spawn().map_err(|error| format!("cannot start a second server: {error}"))?);
+    // If memory runs out, the kernel ends this one first.
+    let _ = fs::write(format!("/proc/{}/oom_score_adj", process.0.id()), "1000");
+    // The path of a socket must be short.
+    let directory = File::open(home).map_err(failed("open", home))?;
+    let socket = format!("/proc/self/fd/{}/socket", directory.as_raw_fd());
+    while matches!(process.0.try_wait(), Ok(None)) {
+        check()?;
+        match connect(Path::new(&socket)) {
+            Ok(socket) => return Ok(Running { socket, _process: process }),
+            Err(_) => std::thread::sleep(PERIOD),
         }
-        Err(explain(&String::from_utf8_lossy(&fs::read(home.join("log")).unwrap_or_default()), &magic))
+    }
+    Err(explain(&String::from_utf8_lossy(&fs::read(home.join("log")).unwrap_or_default()), &magic))
+}
+
+impl PastServer {
+    pub fn new(stream: Box<dyn Stream>) -> PastServer {
+        PastServer(BufReader::with_capacity(1 << 16, stream))
     }
 
     fn ask(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Vec<u8>>, String> {
-        ask(&mut self.stream, commands)
+        ask(&mut self.0, commands)
             .map_err(|error| format!("the server that holds the past has failed: {error}"))
     }
 
@@ -264,15 +283,15 @@ impl PastServer {
 }
 
 /// Fails while the server is loading.
-fn connect(socket: &Path) -> io::Result<BufReader<UnixStream>> {
+fn connect(socket: &Path) -> io::Result<UnixStream> {
     let stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.set_write_timeout(Some(TIMEOUT))?;
-    let mut stream = BufReader::with_capacity(1 << 16, stream);
-    ask(&mut stream, &[vec![b"DBSIZE"]]).map(|_| stream)
+    ask(&mut BufReader::new(&stream), &[vec![b"DBSIZE"]])?;
+    Ok(stream)
 }
 
-fn ask(stream: &mut BufReader<UnixStream>, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Vec<u8>>> {
+fn ask(stream: &mut BufReader<impl Stream>, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Vec<u8>>> {
     let (mut bytes, mut words) = (Vec::new(), Vec::new());
     commands.iter().for_each(|command| encode_command(&mut bytes, command));
     stream.get_mut().write_all(&bytes)?;

@@ -12,9 +12,10 @@ use super::records::number;
 use crate::log::disk::{Disk, Mode, SystemDisk};
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 fn directory(node: &Restorer) -> PathBuf {
-    node.home.join(format!("raft-undo-{}", node.server.port()))
+    node.home.join(format!("raft-undo-{}", node.port))
 }
 
 /// What is kept of an entry, and the receipt of restore `id` if the entry has it.
@@ -38,6 +39,7 @@ fn sift(payload: &[u8], id: &str, spares: &[u32]) -> (Vec<u8>, Option<Receipt>) 
 }
 
 /// How a restore has ended, by this node's committed log.
+#[derive(Clone)]
 pub enum Outcome {
     /// With the reason if its undo could not be kept.
     Done(Result<(), String>),
@@ -45,7 +47,7 @@ pub enum Outcome {
 }
 
 pub struct Recorder {
-    node: &'static Restorer,
+    node: Arc<Restorer>,
     log: OwnLog,
     next: u64,
     scratch: Scratch,
@@ -54,14 +56,14 @@ pub struct Recorder {
 
 impl Recorder {
     /// Records all that is committed so far.
-    pub fn begin(node: &'static Restorer, id: &str, check: Check) -> Result<Recorder, String> {
-        let scratch = Scratch::new(node.own_home()?, node.server.port(), &format!("{id}-undo"))?;
+    pub fn begin(node: &Arc<Restorer>, id: &str, check: Check) -> Result<Recorder, String> {
+        let scratch = Scratch::new(node.own_home()?, node.port, &format!("{id}-undo"))?;
         let (mut tape, log) = (Tape::create(scratch.0.join("aof"), true)?, OwnLog::open(node)?);
         let base =
             log.bases()?.into_iter().next().ok_or("this node has no snapshot that its log continues")?;
         base.write(&mut tape)?;
         log.read((base.index + 1, log.last + 1), check, |_, payload| tape.write_commands(payload))?;
-        Ok(Recorder { node, next: base.index.max(log.last) + 1, log, scratch, tape })
+        Ok(Recorder { node: node.clone(), next: base.index.max(log.last) + 1, log, scratch, tape })
     }
 
     /// Follows the log up to the receipt. What is written to the `spares` is left out.
@@ -84,11 +86,11 @@ impl Recorder {
 
     /// Puts the files in the place of those of the restore before.
     fn keep(self, receipt: &Receipt) -> Result<(), String> {
-        let (crc, id, directory) = (self.tape.crc(), &receipt.id, directory(self.node));
+        let (crc, id, directory) = (self.tape.crc(), &receipt.id, directory(&self.node));
         self.tape.finish()?;
         let mut about = Tape::create(self.scratch.0.join("about"), true)?;
         about.write(
-            &[format!("{crc} {} ", jiff::Timestamp::now().as_second()).as_bytes(), &receipt.key()].concat(),
+            &[format!("{crc} {} ", self.node.platform.wall_clock()).as_bytes(), &receipt.key()].concat(),
         )?;
         about.finish()?;
         self.node.own_home()?;

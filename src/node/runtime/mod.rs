@@ -10,7 +10,7 @@ mod invitation;
 mod keyring;
 mod leftovers;
 mod log_disk;
-mod replicas;
+pub mod replicas;
 mod retire;
 mod snapshots;
 mod start;

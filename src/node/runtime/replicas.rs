@@ -1,27 +1,25 @@
 //! Answers the threads of external replicas. Each has one request at a time, which waits here until it can be met.
 
-use super::world::RealWorld;
 use crate::consensus::Index;
 use crate::node::bridge::replicas::{Chunk, Reply, Request};
 use crate::node::timeline::replicas::Resume;
-use crate::node::{Fatal, Node};
+use crate::node::{Fatal, Node, World};
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
-use std::time::{Duration, Instant};
 
 /// How long a new replica waits for a leader, or for this node to reach its offset.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PATIENCE_US: u64 = 5_000_000;
 
 struct Waiting {
     request: Request,
     reply: Sender<Reply>,
-    since: Instant,
+    since_us: Option<u64>,
     /// The entry that was current when the replica came.
     wanted: Option<Index>,
 }
 
 #[derive(Default)]
-pub(super) struct Replicas {
+pub struct Replicas {
     waiting: BTreeMap<u64, Waiting>,
     /// The last entry that each replica with a stream of this node has been sent.
     sent: BTreeMap<u64, Index>,
@@ -29,7 +27,7 @@ pub(super) struct Replicas {
 
 impl Replicas {
     pub fn ask(&mut self, replica: u64, request: Request, reply: Sender<Reply>) {
-        self.waiting.insert(replica, Waiting { request, reply, since: Instant::now(), wanted: None });
+        self.waiting.insert(replica, Waiting { request, reply, since_us: None, wanted: None });
     }
 
     pub fn forget(&mut self, replica: u64) {
@@ -38,7 +36,7 @@ impl Replicas {
     }
 
     /// Without a node all requests are dropped, which ends their replicas.
-    pub fn pump(&mut self, node: Option<&mut Node>, world: &mut RealWorld) -> Result<(), Fatal> {
+    pub fn pump(&mut self, node: Option<&mut Node>, world: &mut impl World) -> Result<(), Fatal> {
         let Some(node) = node else {
             *self = Replicas::default();
             return Ok(());
@@ -75,13 +73,14 @@ impl Replicas {
     }
 }
 
-fn start(waiting: &mut Waiting, node: &mut Node, world: &mut RealWorld) -> Result<Option<Reply>, Fatal> {
-    let is_late = waiting.since.elapsed() >= PATIENCE;
+fn start(waiting: &mut Waiting, node: &mut Node, world: &mut impl World) -> Result<Option<Reply>, Fatal> {
+    let now_us = world.now_us();
+    let is_late = now_us - *waiting.since_us.get_or_insert(now_us) >= PATIENCE_US;
     let Some(current) = node.current_index() else {
         return Ok(is_late.then_some(Reply::Refused("this node hears no leader, so its data may be old")));
     };
     if matches!(waiting.request, Request::Start(None)) {
-        waiting.since = Instant::now(); // a dump may take long, and outlast an election
+        waiting.since_us = Some(now_us); // a dump may take long, and outlast an election
     }
     let wanted = current.min(*waiting.wanted.get_or_insert(current));
     if node.raft().commit() < wanted {

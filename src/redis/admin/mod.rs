@@ -40,7 +40,7 @@ pub struct Admin {
     pub founding: founding::Founding,
     pub groups: groups::Groups,
     pub reload: reload::Reload,
-    pub restorer: &'static crate::restore::Restorer,
+    pub restorer: std::sync::Arc<crate::restore::Restorer>,
     pub restoring: restoring::Restoring,
     pub shutdown: shutdown::Shutdown,
     /// The value of `raft.tls-enabled` that was last sent to the links.

@@ -31,7 +31,7 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
     if let Some(error) = lack_of_dataset(&state.serving.bridge.status()) {
         return Ok(ctx.reply_error(error));
     }
-    let restorer = state.restorer;
+    let restorer = &state.restorer;
     Ok(match order {
         Order::Status => match restorer.status() {
             (plan, true) => {

@@ -461,7 +461,7 @@ fn rewrite(
             changes.push((record, old));
         }
     }
-    let mut surplus: BTreeMap<u32, HashSet<Vec<u8>>> = BTreeMap::new();
+    let mut surplus: BTreeMap<u32, BTreeSet<Vec<u8>>> = BTreeMap::new();
     for database in facts.sizes.keys() {
         let mut next = Some(0);
         while let Some(cursor) = next {
@@ -492,7 +492,7 @@ fn rewrite(
         let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
         keys.chunks(KEYS_PER_DELETE).for_each(|keys| data.delete(*database, keys));
     }
-    let deleted: usize = surplus.values().map(HashSet::len).sum();
+    let deleted: usize = surplus.values().map(BTreeSet::len).sum();
     let overwritten = changes.iter().filter(|(_, old)| old.is_some()).count();
     Ok(format!(
         "{deleted} keys deleted, {overwritten} overwritten, {} brought back",
