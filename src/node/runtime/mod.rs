@@ -360,7 +360,9 @@ impl Runtime {
                     node.on_settings(&mut self.world, settings)?;
                 }
             }
-            (_, ToRuntime::Replica { replica, request, reply }) => self.replicas.ask(replica, request, reply),
+            (node, ToRuntime::Replica { replica, request, reply }) => {
+                self.replicas.ask(node.as_mut(), replica, request, reply)
+            }
             (_, ToRuntime::ReplicaGone { replica }) => self.replicas.forget(replica),
             (Some(node), ToRuntime::Backup(request)) => node.on_backup_request(&mut self.world, request)?,
             (None, ToRuntime::Backup(_)) => {}

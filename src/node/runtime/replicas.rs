@@ -16,6 +16,8 @@ struct Waiting {
     since_us: Option<u64>,
     /// The entry that was current when the replica came.
     wanted: Option<Index>,
+    /// For [`Request::Hold`]: the request for its read index.
+    read: Option<u64>,
 }
 
 #[derive(Default)]
@@ -26,8 +28,9 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    pub fn ask(&mut self, replica: u64, request: Request, reply: Sender<Reply>) {
-        self.waiting.insert(replica, Waiting { request, reply, since_us: None, wanted: None });
+    pub fn ask(&mut self, node: Option<&mut Node>, replica: u64, request: Request, reply: Sender<Reply>) {
+        let read = node.filter(|_| matches!(request, Request::Hold)).map(Node::want_read_index);
+        self.waiting.insert(replica, Waiting { request, reply, since_us: None, wanted: None, read });
     }
 
     pub fn forget(&mut self, replica: u64) {
@@ -82,7 +85,16 @@ fn start(waiting: &mut Waiting, node: &mut Node, world: &mut impl World) -> Resu
     if matches!(waiting.request, Request::Start(None)) {
         waiting.since_us = Some(now_us); // a dump may take long, and outlast an election
     }
-    let wanted = current.min(*waiting.wanted.get_or_insert(current));
+    // A follower that lags does not know what it lacks.
+    let wanted = match waiting.read.map(|request| node.read_index(request)) {
+        Some(None) => {
+            return Ok(
+                is_late.then_some(Reply::Refused("no leader has confirmed that this node is up to date"))
+            )
+        }
+        Some(Some(index)) => *waiting.wanted.get_or_insert(index),
+        None => current.min(*waiting.wanted.get_or_insert(current)),
+    };
     if node.raft().commit() < wanted {
         return Ok(node.is_stalled().then_some(Reply::Refused("this node's disk or main thread is stalled")));
     }

@@ -51,6 +51,15 @@ impl Node {
         is_heard.then(|| self.raft.last().index.max(self.reports.lag.leader_commit))
     }
 
+    /// Asks the leader for an index that covers all answered writes. Returns the number for [`Node::read_index`].
+    pub(crate) fn want_read_index(&mut self) -> u64 {
+        self.server.follower_reads.want_index()
+    }
+
+    pub(crate) fn read_index(&self, request: u64) -> Option<Index> {
+        self.server.follower_reads.index_for(request)
+    }
+
     /// The newest snapshot, if it holds entry `wanted`. Otherwise one is made as soon as the server has that entry.
     pub fn base_for_replica<W: World>(
         &mut self,
