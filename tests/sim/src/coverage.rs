@@ -256,6 +256,24 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
             "time rebuilt from backups",
         ],
     ),
+    (
+        Feature::Restores,
+        &[
+            "crashed inside a restore",
+            "nothing was restored",
+            "restore undone",
+            "restored although the leader's reply was lost",
+            "restored at a follower",
+            "restored at the leader",
+            "restored by a pattern",
+            "restored by a swap",
+            "restored by a transaction",
+            "restored to a time",
+            "spare database swept",
+            "step of a restore arrived after its connection broke",
+            "undo compared",
+        ],
+    ),
 ];
 
 /// What is too rare to be expected of a few hundred seeds.
@@ -270,6 +288,8 @@ pub const RARE: &[&str] = &[
     "older log noticed",
     "part of a snapshot refused",
     "regrouped while members change",
+    "restore of unknown outcome",
+    "restored from backups",
     "stale segment put back",
 ];
 

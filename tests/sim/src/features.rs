@@ -50,6 +50,7 @@ features! {
     Messages, "messages", 400, "subscribers, who hear the messages of scripts and of clients";
     Forming, "forming", 200, "empty nodes that form the cluster from their seeds";
     Backups, "backups", 250, "nodes that keep backups, in directories of their own or in a shared one";
+    Restores, "restores", 400, "administrators who return the cluster to a past moment";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.
@@ -59,6 +60,7 @@ const EXCLUSIONS: &[(Feature, Feature, &str)] = {
         (Groups, Upgrade, "the first release has no groups"),
         (Groups, Servers, "a move to an older server is refused, so the last move could not succeed"),
         (Groups, Messages, "the model of a group passes no messages on to other groups"),
+        (Groups, Restores, "the judges of a deployment do not follow keys back in time"),
         (Users, Upgrade, "the first release shares no users"),
         (Duties, Upgrade, "the first release has no duties, and learns of none"),
         (Forming, Upgrade, "the first release has no seeds"),

@@ -111,18 +111,7 @@ impl History {
 
     /// Panics unless every bundle is linearizable.
     pub fn judge(&self) {
-        for (bundle, events) in &self.bundles {
-            let found = match judge(events) {
-                Verdict::Linearizable => {
-                    coverage::mark("bundle is linearizable");
-                    continue;
-                }
-                Verdict::Undecided => "is too hard to judge",
-                Verdict::Impossible => "is not linearizable",
-            };
-            let lines: Vec<String> = events.iter().map(|event| format!("  {event:?}")).collect();
-            panic!("bundle {bundle} {found}:\n{}", lines.join("\n"));
-        }
+        self.bundles.iter().for_each(|(bundle, events)| judge_bundle(&format!("bundle {bundle}"), events));
     }
 
     fn may_expire(&mut self, bundle: u32, step: &Step, sent_us: u64) {
@@ -132,4 +121,15 @@ impl History {
             self.bundles.entry(bundle).or_default().push(event);
         }
     }
+}
+
+/// Panics unless the events are linearizable.
+pub fn judge_bundle(name: &str, events: &[Event]) {
+    let found = match judge(events) {
+        Verdict::Linearizable => return coverage::mark("bundle is linearizable"),
+        Verdict::Undecided => "is too hard to judge",
+        Verdict::Impossible => "is not linearizable",
+    };
+    let lines: Vec<String> = events.iter().map(|event| format!("  {event:?}")).collect();
+    panic!("{name} {found}:\n{}", lines.join("\n"));
 }

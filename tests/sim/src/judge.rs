@@ -7,6 +7,7 @@ use crate::messages::Messages;
 use crate::redis::dataset::{each_command, Dataset};
 use crate::redis::Applied;
 use crate::store::Store;
+use bytes::Bytes;
 use redisraft::consensus::{Index, Role, Term};
 use redisraft::groups::call::{self, Words};
 use redisraft::log::{Entry, Kind, LogError, RecordInfo};
@@ -54,6 +55,8 @@ pub struct Judge {
     pub evictions: Evictions,
     pub messages: Messages,
     pub leader_changes: u64,
+    /// With restores: the commands of each entry, and when it was committed.
+    pub entries: Option<Vec<(Bytes, u64)>>,
     /// In a deployment: the committed effects that its umpire has not seen yet, each with its database.
     pub effects: Option<Vec<(u32, Words)>>,
 }
@@ -179,6 +182,10 @@ impl Judge {
     fn apply(&mut self, entry: &Entry) {
         self.check_offset(entry);
         let at_us = self.committed_us[entry.index as usize - 1];
+        if let Some(entries) = &mut self.entries {
+            entries
+                .push((if entry.kind == Kind::Normal { entry.payload.clone() } else { Bytes::new() }, at_us));
+        }
         if entry.kind == Kind::Normal {
             each_command(&entry.payload, |db, words| match words[0] {
                 b"PUBLISH" => self.messages.committed(words[2], at_us),
@@ -244,9 +251,9 @@ impl Judge {
         self.decided.get(entry.index as usize - 1) == Some(&Decided::of(entry))
     }
 
-    /// The length of a dump of the committed dataset.
-    pub fn dump_bytes(&self) -> u64 {
-        self.reference.dump().len() as u64
+    /// The committed dataset.
+    pub fn dataset(&self) -> &Dataset {
+        &self.reference
     }
 
     /// Digest of the dataset after entry `index`.

@@ -11,8 +11,8 @@
 //!      `-----------'--> judge <-------'
 //! ```
 //!
-//! * Real code: `redisraft::{consensus, node, log, snapshot, resp, backup}`, and the dispatch, forwarding, gate,
-//!   pause and roles of `redisraft::server`.
+//! * Real code: `redisraft::{consensus, node, log, snapshot, resp, backup, restore}`, and the dispatch, forwarding,
+//!   gate, pause and roles of `redisraft::server`.
 //! * Models: the server and its calls into the module (`redis/`), the local links, the raft thread's loop
 //!   (`process.rs`), machines, network, disks and clients.
 //! * A seed has two phases. The first injects faults. In the second the cluster must converge and answer within a
@@ -55,6 +55,7 @@ pub mod queue;
 pub mod random;
 pub mod redis;
 pub mod restarts;
+pub mod restores;
 pub mod restoring;
 pub mod runner;
 pub mod shapes;

@@ -33,6 +33,7 @@ impl Simulation {
             panic!("no convergence within {CONVERGE_US} us after healing: {missing}\n{}", self.describe());
         }
         self.judge.evictions.add_to(&mut self.history);
+        self.judge_restores();
         self.history.judge();
         self.judge.messages.judge();
         self.await_backups();
@@ -187,7 +188,7 @@ impl Simulation {
                 return Some(format!("the server of machine {host} holds another dataset"));
             }
         }
-        None
+        self.unfinished_restore()
     }
 
     /// One line for each machine.

@@ -249,6 +249,11 @@ impl Machine {
         Ok(Worker::new(snapshots, self.disk.clone()))
     }
 
+    /// The wall clock by which keys expire.
+    pub fn server_clock_ms(&self, now_us: u64) -> u64 {
+        now_us / 1000 + self.wall_skew_ms
+    }
+
     /// A new process with nothing but a server.
     fn new_process(&mut self, plan: &Plan, now_us: u64, store: Option<Store>) -> Process {
         self.life += 1;

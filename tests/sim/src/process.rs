@@ -14,12 +14,15 @@ use crate::world::SimWorld;
 use bytes::Bytes;
 use redisraft::consensus::{NodeId, Position};
 use redisraft::link::Caller;
+use redisraft::link::PeerIdentity;
 use redisraft::node::address::Addresses;
 use redisraft::node::bridge::{ToLinks, ToMain, ToRaft, ToRuntime};
 use redisraft::node::requests::without_node;
+use redisraft::node::runtime::replicas::Replicas;
 use redisraft::node::settings::Settings;
 use redisraft::node::status::{HandoverStatus, State, Status};
 use redisraft::node::{runtime, Fatal, Node, Start, World};
+use redisraft::restore::Restorer;
 use redisraft::snapshot::{Done, Job};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -53,6 +56,10 @@ pub struct Process {
     pub settings: Arc<Settings>,
     pub feed_token: Vec<u8>,
     pub threads: Threads,
+    /// From its first `RAFT.RESTORE` on.
+    pub restorer: Option<Arc<Restorer>>,
+    /// The restores that read the log.
+    replicas: Replicas,
     /// The last write that the node was told to be durable.
     durable_told: u64,
     /// The commit index that the judge has seen.
@@ -92,6 +99,8 @@ impl Process {
             settings,
             feed_token,
             threads: Threads::default(),
+            restorer: None,
+            replicas: Replicas::default(),
             durable_told: 0,
             judged: 0,
             stalls: (0, 0),
@@ -113,6 +122,13 @@ impl Process {
         let (entries, members) = runtime::read_back(log, snapshot.as_ref())?;
         let (index, term) = log.base();
         let identity = self.world.store().identity().clone();
+        let (cluster_id, node_id, secret) = (identity.cluster_id.clone(), identity.node_id, identity.secret);
+        self.world.bridge.set_identity(Some(PeerIdentity {
+            cluster_id,
+            node_id,
+            secret,
+            other_secret: None,
+        }));
         let start = Start {
             id: identity.node_id,
             cluster_id: identity.cluster_id,
@@ -165,7 +181,7 @@ impl Process {
         for message in messages {
             self.on_message(message)?;
         }
-        let Some(node) = &mut self.node else { return Ok(()) };
+        let Some(node) = &mut self.node else { return self.replicas.pump(None, &mut self.world) };
         let durable = self.world.store().durable()?;
         if durable > self.durable_told {
             self.durable_told = durable;
@@ -181,7 +197,11 @@ impl Process {
             }
             // The log may have begun anew, and its writes count from the beginning.
         }
-        node.turn(&mut self.world)
+        node.turn(&mut self.world)?;
+        match self.world.is_dead() {
+            true => Ok(()),
+            false => self.replicas.pump(Some(node), &mut self.world),
+        }
     }
 
     /// Moves what has arrived on the capture link, and tells of its end.
@@ -230,6 +250,10 @@ impl Process {
                 node.on_backup_request(&mut self.world, request)?
             }
             (None, ToRaft::Runtime(ToRuntime::Configure(_) | ToRuntime::Backup(_))) => {}
+            (node, ToRaft::Runtime(ToRuntime::Replica { replica, request, reply })) => {
+                self.replicas.ask(node.as_mut(), replica, request, reply)
+            }
+            (_, ToRaft::Runtime(ToRuntime::ReplicaGone { replica })) => self.replicas.forget(replica),
             (_, ToRaft::Links(message)) => self.for_links.push(message),
             (_, message) => panic!("not part of the simulation: {message:?}"),
         }
@@ -243,6 +267,7 @@ impl Process {
         let leader_addr = node.where_to_go();
         node.retire(&mut self.world);
         self.threads.end_all(); // the simulated disk may be wiped under their open files
+        self.world.bridge.set_identity(None);
         self.world.feed_close();
         self.world.capture_stop();
         self.world.snapshots = None;

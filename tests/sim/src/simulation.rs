@@ -20,6 +20,7 @@ use crate::random::Random;
 use crate::redis::dump::Child;
 use crate::redis::{Delivery, Reply, Request};
 use crate::restarts::Rolling;
+use crate::restores::{Happening, Restores};
 use crate::trace;
 use crate::worst::Worst;
 use redisraft::consensus::{NodeId, Role};
@@ -176,6 +177,7 @@ pub enum Event {
     },
     /// A fault of a backup directory, or a look at one.
     Backups,
+    Restore(Happening),
 }
 
 fn clients(plan: &Plan) -> Vec<Client> {
@@ -190,6 +192,8 @@ pub struct Simulation {
     pub copies: Copies,
     pub forming: Forming,
     pub backups: Backups,
+    /// After `machines`, whose threads use its directory until they are dropped.
+    pub restores: Restores,
     pub network: Network,
     pub judge: Judge,
     pub history: History,
@@ -240,6 +244,7 @@ impl Simulation {
             copies: Copies::default(),
             forming: Forming::new(seed, &plan),
             backups: Backups::new(seed, &plan),
+            restores: Restores::new(seed, &plan),
             judge: Judge::default(),
             history: History::default(),
             clients: clients(&plan),
@@ -281,6 +286,10 @@ impl Simulation {
         simulation.queue.at(1_000_000, Event::MatchLogs);
         if simulation.plan.has(Feature::Backups) {
             simulation.queue.at(0, Event::Backups);
+        }
+        if simulation.plan.has(Feature::Restores) {
+            simulation.judge.entries = Some(Vec::new());
+            simulation.queue.at(500_000, Event::Restore(Happening::Order));
         }
         if let Some(at_us) = simulation.plan.loses_disks_from_us {
             simulation.queue.at(at_us, Event::DiskLost);
@@ -374,6 +383,7 @@ impl Simulation {
             Event::Audit => self.audit(),
             Event::ThreadTurn { host, life, wait } => self.thread_turn(host, life, wait),
             Event::Backups => self.visit_backups(),
+            Event::Restore(happening) => self.on_restore(happening),
         }
     }
 
@@ -436,7 +446,8 @@ impl Simulation {
         let local_us = machine.clock.local_us(now_us);
         let listeners = self.listeners(host);
         let (versions, vacant) = (self.versions(host), self.vacant(host));
-        let wall_clock_ms = self.plan.has(Feature::Backups).then(|| self.wall_clock_ms(host));
+        let has_threads = self.plan.has(Feature::Backups) || self.plan.has(Feature::Restores);
+        let wall_clock_ms = has_threads.then(|| self.wall_clock_ms(host));
         let process = self.machines[host].process.as_mut().expect("checked above");
         process.world.wall_clock_ms = wall_clock_ms;
         process.world.link(&listeners);
@@ -671,7 +682,7 @@ impl Simulation {
         }
         trace::set_machine(host);
         let local_us = machine.clock.local_us(now_us);
-        let wall_ms = now_us / 1000 + machine.wall_skew_ms;
+        let wall_ms = machine.server_clock_ms(now_us);
         let process = machine.process.as_mut().expect("checked above");
         let version = process.server.users.state.version;
         if process.server.users.host.is_none() && self.plan.has(Feature::Users) {

@@ -39,6 +39,7 @@ struct Clocks {
     true_us: u64,
     local_us: u64,
     wall_ms: u64,
+    server_ms: u64,
 }
 
 /// A thread's own end of its channels.
@@ -89,6 +90,11 @@ pub fn now() -> Duration {
 /// The wall clock of the calling thread, in seconds.
 pub fn wall_clock() -> i64 {
     (own(|own| own.clocks.wall_ms).expect("a simulated thread") / 1000) as i64
+}
+
+/// The clock by which the keys of the calling thread's machine expire.
+pub fn server_clock_ms() -> u64 {
+    own(|own| own.clocks.server_ms).expect("a simulated thread")
 }
 
 struct Thread {
@@ -164,7 +170,8 @@ impl Simulation {
     pub fn thread_turn(&mut self, host: Host, life: u64, wait: u64) {
         let (true_us, wall_ms) = (self.now_us(), self.wall_clock_ms(host));
         let machine = &mut self.machines[host];
-        let clocks = Clocks { host, true_us, local_us: machine.clock.local_us(true_us), wall_ms };
+        let (local_us, server_ms) = (machine.clock.local_us(true_us), machine.server_clock_ms(true_us));
+        let clocks = Clocks { host, true_us, local_us, wall_ms, server_ms };
         let (paused_until_us, is_crashing) = (machine.paused_until_us, machine.disk.is_crashing());
         let Some(Process { threads, .. }) = machine.process_of(life).filter(|_| !is_crashing) else { return };
         let Some(at) = threads.running.iter().position(|thread| thread.wait == wait) else { return };
@@ -176,11 +183,13 @@ impl Simulation {
         thread.turns.send(clocks).expect("it waits for its turn");
         let Ok(wanted) = thread.waits.recv() else {
             threads.running.remove(at).end();
+            self.serve_restores();
             return self.plan_turns(host);
         };
         threads.waits += 1;
         (thread.wait, thread.awaits_node) = (threads.waits, matches!(wanted, Wait::Node | Wait::Reported(_)));
         let next = Event::ThreadTurn { host, life, wait: thread.wait };
+        self.serve_restores();
         match wanted {
             Wait::Time(time_us) => self.queue.after(time_us, next),
             Wait::Node => {}

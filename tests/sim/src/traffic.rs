@@ -109,6 +109,7 @@ impl Simulation {
     /// All connections to a machine are reset; replies under way may still arrive.
     pub fn connections_broken(&mut self, host: Host) {
         self.forwarders_broken(host);
+        self.lines_broken(host);
         self.visitors.notices.extend(self.plan.group.map(|_| (host, Notice::Ended)));
         let broken: Vec<(u64, usize)> =
             self.connections.iter().filter(|(_, to)| to.0 == host).map(|(id, to)| (*id, to.2)).collect();
@@ -132,6 +133,8 @@ impl Simulation {
             self.queue.at(at_us, Event::ToClient { client, delivery });
         } else if let Some(&link) = self.visitors.links.get(&connection) {
             self.visitors.notices.push((host, Notice::Sent { link, delivery }));
+        } else if let Some(line) = self.line_of(connection) {
+            self.deliver_to_restore(line, delivery);
         } else {
             self.deliver_to_forwarder(connection, delivery, self.now_us() + delay_us);
         }
@@ -139,6 +142,7 @@ impl Simulation {
 
     fn answer(&mut self, host: Host, ticket: u64, answer: Answer) {
         self.edit_answered(host, ticket, &answer);
+        self.restore_answered(host, ticket, &answer);
         let now_us = self.now_us();
         if self.machines[host].transfers.remove(&ticket) {
             coverage::mark(if answer == Answer::Ok { "leadership handed over" } else { "transfer refused" });

@@ -193,7 +193,7 @@ impl Simulation {
     fn reaches(&mut self, host: Host, wanted: Index) -> Result<(), String> {
         let process = self.machines[host].process.as_ref().expect("it has a node");
         let (store, plan) = (self.backups.store(host), &self.plan.backups);
-        let dump_bytes = self.judge.dump_bytes();
+        let dump_bytes = self.judge.dataset().dump().len() as u64;
         store.volume.grow_to(if plan.is_beside_log { u64::MAX } else { 2 * dump_bytes + SPARE_BYTES });
         if plan.interval_secs == DAY_SECS {
             // The scrub would take a day to find these.

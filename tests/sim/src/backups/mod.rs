@@ -133,6 +133,10 @@ impl Backups {
         &mut self.stores[if self.is_shared { 0 } else { host }]
     }
 
+    pub fn volume(&mut self, host: Host) -> Volume {
+        self.store(host).volume.clone()
+    }
+
     /// A shared directory is on another machine.
     pub fn crash(&mut self, host: Host, crash: Crash) {
         self.reports.remove(&host);
@@ -179,7 +183,7 @@ impl Simulation {
         let machine = &mut self.machines[host];
         let process = machine.process.as_mut().expect("it had a turn");
         if process.node.is_some() && self.plan.takes_backups(host) && !process.threads.has_backup_thread {
-            let (bridge, volume) = (process.world.bridge.clone(), self.backups.store(host).volume.clone());
+            let (bridge, volume) = (process.world.bridge.clone(), self.backups.volume(host));
             let node = LocalNode { bridge, log_disk: machine.disk.clone(), volume };
             let slowness = self.plan.backups.slowness;
             process.threads.spawn(move || node.keep_backups(slowness));
@@ -189,7 +193,7 @@ impl Simulation {
 
     /// A thread of `host` is about to change its backup directory. Returns how long that takes.
     pub fn disturb_backup(&mut self, host: Host) -> u64 {
-        let (volume, plan) = (self.backups.store(host).volume.clone(), self.plan.backups.clone());
+        let (volume, plan) = (self.backups.volume(host), self.plan.backups.clone());
         let random = &mut self.backups.random;
         if self.healed {
             return plan.disk_us;
@@ -219,7 +223,7 @@ impl Simulation {
         self.queue.after(self.backups.random.below(2 * period_us), Event::Backups);
         let host = *self.backups.random.pick(&hosts);
         self.judge_backups(host);
-        let volume = self.backups.store(host).volume.clone();
+        let volume = self.backups.volume(host);
         let (plan, random) = (&self.plan.backups, &mut self.backups.random);
         volume.disk.set_full(random.chance(plan.full_per_mille));
         if let Some((path, how)) =

@@ -78,7 +78,7 @@ impl Umpire {
             b"SET" if arrives && effect.len() > 3 => {}
             _ if map.served().contains(slot) => {}
             name if EVICTIONS.contains(&name) => {}
-            b"DEL" if matches!(keys.dump_key(effect[1]), Some((_, Some(_)))) => {
+            b"DEL" if matches!(keys.dump_key(0, effect[1]), Some((_, Some(_)))) => {
                 coverage::mark("key expired on its way")
             }
             _ => panic!("S1: group {name} writes {key}, whose slot it does not serve"),
@@ -132,8 +132,8 @@ impl Umpire {
             self.groups.iter().find(has_fence).expect("S5: slots arrive from behind their fence");
         let target = &self.groups[group].keys;
         for key in keys_in(source, &arrival.slots).chain(keys_in(target, &arrival.slots)) {
-            match (source.dump_key(key), target.dump_key(key)) {
-                (Some((_, Some(at_ms))), None) if at_ms < LASTING_MS || kept.dump_key(key).is_none() => {}
+            match (source.dump_key(0, key), target.dump_key(0, key)) {
+                (Some((_, Some(at_ms))), None) if at_ms < LASTING_MS || kept.dump_key(0, key).is_none() => {}
                 (left, arrived) => {
                     assert_eq!(left, arrived, "S5: {} has changed on its way", key.escape_ascii())
                 }

@@ -48,6 +48,10 @@ impl Server {
             let reply = self.step(id, &words[1..], is_own, turn);
             return self.reply(id, call.number, reply);
         }
+        if words[0] == b"RAFT.RESTORING" {
+            let reply = self.restore_step(id, &words[1..], turn);
+            return self.reply(id, call.number, reply);
+        }
         self.calls.readers.insert(id);
         self.connections.get_mut(&id).expect("it asks").reads_changes = Some(call.number);
         turn.bridge.tell_raft(ToNode::Changes(call, changes::parse(&words[1..]).expect("a question")));
@@ -158,7 +162,7 @@ impl steps::Server for Local<'_, '_> {
     }
 
     fn peek(&mut self, key: &[u8]) -> Option<Peek> {
-        let (dump, expiry) = self.server.dataset.dump_key(key)?;
+        let (dump, expiry) = self.server.dataset.dump_key(0, key)?;
         Some(Peek { expiry, string_bytes: dump.strip_prefix(&[TEXT_TAG]).map(<[u8]>::len) })
     }
 
@@ -173,7 +177,7 @@ impl steps::Server for Local<'_, '_> {
         Ok(match *command {
             [b"SCAN", cursor, ..] => page(self.scan(parse(cursor).expect("a cursor"))),
             [b"HSCAN", ..] => page((0, Vec::new())),
-            [b"DUMP", key] => dataset.dump_key(key).map_or(Nil, |(dump, _)| Bulk(dump)),
+            [b"DUMP", key] => dataset.dump_key(0, key).map_or(Nil, |(dump, _)| Bulk(dump)),
             [b"MGET", ref keys @ ..] => {
                 array(keys.iter().flat_map(|key| dataset.bytes(0, key)).map(Vec::from).collect())
             }

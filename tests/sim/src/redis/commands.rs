@@ -58,7 +58,7 @@ pub enum Step {
     WatchOnly,
     Multi,
     Exec,
-    /// `RAFT.STEP` or `RAFT.CHANGES`, by a thread of the server's own process or of another one.
+    /// `RAFT.STEP`, `RAFT.CHANGES` or `RAFT.RESTORING`, by a thread of the server's own process or of another one.
     Call {
         words: Words,
         is_own: bool,

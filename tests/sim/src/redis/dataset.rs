@@ -34,6 +34,8 @@ const LIST_TAG: u8 = 2;
 /// The label of a backup begins so, and only the end follows it.
 const LABEL_TAG: u8 = 0xfa;
 const END_TAG: u8 = 0xff;
+/// In the place of the version and the checksum of a `DUMP`, which a restore leaves out when it compares two.
+pub const DUMP_FOOTER: &[u8] = &[0; 10];
 
 /// A dataset. Every command either works or is a defect: the workload knows the types of its keys.
 #[derive(Clone, Debug, Default)]
@@ -133,6 +135,27 @@ impl Dataset {
         dataset
     }
 
+    /// What an append-only file holds: perhaps a dump, and then commands.
+    pub fn of_append_only(file: &[u8]) -> Dataset {
+        let ends_dump = |length: &usize| {
+            let Some((dump @ [.., END_TAG], checksum)) = file[..*length].split_last_chunk() else {
+                return false;
+            };
+            matches!(file.get(*length), None | Some(b'*'))
+                && [0, crc_fast::checksum(CrcAlgorithm::Crc64Redis, dump)]
+                    .contains(&u64::from_le_bytes(*checksum))
+        };
+        let (mut dataset, mut commands) = (Dataset::default(), file.to_vec());
+        if file.starts_with(RDB_HEAD) {
+            let length = (0..=file.len()).find(ends_dump).expect("a damaged dump is loaded");
+            dataset.load(commands.drain(..length).as_slice());
+        }
+        // The file may end in the middle of an entry.
+        resp::encode_command(&mut commands, &[b"SELECT", b"0"]);
+        dataset.replay(&commands);
+        dataset
+    }
+
     /// Takes in what a dump holds. As [`Dataset::of`].
     pub fn load(&mut self, bytes: &[u8]) {
         let (bytes, checksum) = bytes.split_last_chunk().expect("a dump ends with a checksum");
@@ -206,6 +229,17 @@ impl Dataset {
         before.is_some()
     }
 
+    /// Empties a database, and returns its items.
+    fn take_all(&mut self, db: u32) -> Vec<(Vec<u8>, Item)> {
+        let items: Vec<_> = self.items_in(db).map(|((_, key), item)| (key.clone(), item.clone())).collect();
+        items.iter().for_each(|(key, _)| _ = self.replace((db, key.clone()), None));
+        items
+    }
+
+    fn items_in(&self, db: u32) -> impl Iterator<Item = (&Key, &Item)> {
+        self.items.range((db, Vec::new())..(db + 1, Vec::new()))
+    }
+
     /// Runs one write; the number is what Redis would reply.
     pub fn apply(&mut self, db: u32, words: &[&[u8]]) -> u64 {
         if words[0] == b"PUBLISH" {
@@ -219,6 +253,16 @@ impl Dataset {
         if words[0] == b"UNLINK" || EVICTIONS.contains(&words[0]) {
             return words[1..].iter().map(|key| self.apply(db, &[b"DEL", key])).sum();
         }
+        if words[0] == b"FLUSHDB" {
+            return self.take_all(db).len() as u64;
+        }
+        if let [b"SWAPDB", one, other] = words {
+            let (one, other) = (number(one) as u32, number(other) as u32);
+            for (db, items) in [(other, self.take_all(one)), (one, self.take_all(other))] {
+                items.into_iter().for_each(|(key, item)| _ = self.replace((db, key), Some(item)));
+            }
+            return 1;
+        }
         let key = (db, words[1].to_vec());
         let present = self.items.get(&key).map(|item| &item.value);
         let text = |text: Vec<u8>| Item { value: Value::Text(text), expires_at_ms: None };
@@ -229,7 +273,7 @@ impl Dataset {
                 1
             }
             (b"RESTORE", _) => {
-                let value = match words[3] {
+                let value = match words[3].strip_suffix(DUMP_FOOTER).unwrap_or(words[3]) {
                     [TEXT_TAG, text @ ..] => Value::Text(text.to_vec()),
                     [LIST_TAG, list @ ..] => {
                         Value::List(list.split(|byte| *byte == b',').map(Vec::from).collect())
@@ -279,12 +323,16 @@ impl Dataset {
 
     /// The keys of database 0.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.items.keys().take_while(|(db, _)| *db == 0).map(|(_, key)| &key[..])
+        self.keys_in(0)
     }
 
-    /// `DUMP` of a key in database 0, and when it expires.
-    pub fn dump_key(&self, key: &[u8]) -> Option<(Vec<u8>, Option<u64>)> {
-        let item = self.items.get(&(0, key.to_vec()))?;
+    pub fn keys_in(&self, db: u32) -> impl Iterator<Item = &[u8]> {
+        self.items_in(db).map(|((_, key), _)| &key[..])
+    }
+
+    /// `DUMP` of a key without its footer, and when it expires.
+    pub fn dump_key(&self, db: u32, key: &[u8]) -> Option<(Vec<u8>, Option<u64>)> {
+        let item = self.items.get(&(db, key.to_vec()))?;
         let dump = match &item.value {
             Value::Text(text) => [&[TEXT_TAG], &text[..]].concat(),
             Value::List(list) => [vec![LIST_TAG], list.join(&b',')].concat(),
@@ -300,9 +348,9 @@ impl Dataset {
         keys
     }
 
-    /// The keys with a time to live. All are in database 0.
+    /// The keys of database 0 with a time to live.
     pub fn volatile_keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.volatile.iter().map(|(_, (_, key))| &key[..])
+        self.volatile.iter().filter(|(_, (db, _))| *db == 0).map(|(_, (_, key))| &key[..])
     }
 
     pub fn len(&self) -> usize {

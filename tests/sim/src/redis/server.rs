@@ -11,6 +11,7 @@ use super::maxmemory::Maxmemory;
 use super::output::{client, Output, TIGHT};
 use super::reads::Reads;
 use super::replica::{Applied, Applying, Link, Replica};
+use super::restoring::Restoring;
 use super::roles::Host;
 use super::slots::Group;
 use super::stream::Stream;
@@ -150,6 +151,7 @@ pub struct Server {
     pub(super) clients: Clients,
     pub(super) group: Group,
     pub calls: Calls,
+    pub(super) restoring: Option<Restoring>,
     pub(super) habits: Habits,
     /// Draws what [`Habits`] brings.
     pub(super) random: Random,
@@ -232,6 +234,7 @@ impl Server {
             clients,
             group,
             calls,
+            restoring: plan.has(Feature::Restores).then(Restoring::default),
             habits: plan.habits,
             random: Random::new(random.clone().draw(), 60),
             maxmemory: plan
@@ -364,7 +367,8 @@ impl Server {
         if self.paused_until_us <= turn.now_us {
             self.paused_until_us = 0;
         }
-        if turn.now_us >= self.cron_at_us {
+        let is_cron = turn.now_us >= self.cron_at_us;
+        if is_cron {
             self.cron_at_us = turn.now_us + CRON_PERIOD_US;
         }
         self.turns_again = false;
@@ -375,6 +379,9 @@ impl Server {
         self.saver.poll(turn.bridge);
         self.serve_subscriber(turn);
         self.timers(turn);
+        if is_cron {
+            self.look_at_restores(turn);
+        }
         self.go_on_evicting(turn);
         self.end_pause_if_due(turn);
         self.run_postponed(turn);

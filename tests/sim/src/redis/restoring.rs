@@ -1,0 +1,154 @@
+//! Models `src/redis/admin/restoring.rs`: joins the real door and stage of `RAFT.RESTORING` to the simulated server.
+
+use super::commands::{Master, Reply};
+use super::keyspace;
+use super::server::{Server, Turn};
+use crate::coverage;
+use crate::threads::SPEED;
+use redisraft::node::bridge::Bridge;
+use redisraft::node::shared::Warrant;
+use redisraft::node::status::Status;
+use redisraft::resp;
+use redisraft::restore::door::{Door, Situation, Verdict, OWN};
+use redisraft::restore::stage::{self, Caller, Stage, Written};
+use redisraft::server::dispatch::Admits;
+use redisraft::server::gate::Shows;
+use std::cell::RefCell;
+use std::sync::Arc;
+
+#[derive(Default)]
+pub struct Restoring {
+    door: Door,
+    stage: Stage,
+}
+
+impl Server {
+    fn can_write(&self) -> bool {
+        self.gate.admits() == Admits::All && !self.is_paused() && self.pause.is_none()
+    }
+
+    pub(super) fn restore_step(&mut self, client: u64, words: &[&[u8]], turn: &Turn) -> Reply {
+        let mut restoring = self.restoring.take().expect("the seed has restores");
+        let reply = self.take_step(&mut restoring, client, words, turn);
+        self.restoring = Some(restoring);
+        Reply::Called(reply.map_or_else(resp::Reply::Error, resp::Reply::Bulk))
+    }
+
+    fn take_step(
+        &mut self,
+        Restoring { door, stage }: &mut Restoring,
+        client: u64,
+        words: &[&[u8]],
+        turn: &Turn,
+    ) -> Result<Vec<u8>, String> {
+        let node = Situation {
+            identity: &turn.bridge.identity().ok_or(OWN)?,
+            status: &turn.bridge.status(),
+            can_write: self.can_write(),
+            warrant: &|name| Some(Warrant { user: name.into(), rights: 0 }),
+        };
+        match door.judge(client, words, &node)? {
+            Verdict::Reply(reply) => Ok(reply),
+            Verdict::Proven => Ok(Vec::new()),
+            Verdict::Pass => {
+                self.hold(client, Shows::Anything, &[]);
+                self.expire(turn.wall_ms);
+                let caller = Caller { client, epoch: self.gate.epoch(), now_us: turn.now_us * SPEED };
+                self.in_transaction(turn, |local| stage.step(local, caller, words))
+                    .map_err(|reason| format!("ERR {reason}"))
+            }
+        }
+    }
+
+    /// Clears away what a restore has left.
+    pub(super) fn look_at_restores(&mut self, turn: &Turn) {
+        let Some(mut restoring) = self.restoring.take() else { return };
+        let connected: Vec<u64> = self.connections.keys().copied().collect();
+        let is_connected = |client| connected.contains(&client);
+        let (epoch, now_us, offset) = (self.gate.epoch(), turn.now_us * SPEED, self.stream.offset);
+        restoring.door.forget_closed(is_connected);
+        if !self.gate.leads() {
+            restoring.stage.forget();
+        } else if self.can_write() && restoring.stage.is_due(epoch, now_us, is_connected) {
+            self.in_transaction(turn, |local| {
+                restoring.stage.sweep_if_due(local, epoch, now_us, is_connected)
+            });
+        }
+        if self.stream.offset > offset {
+            coverage::mark("spare database swept");
+        }
+        self.restoring = Some(restoring);
+    }
+
+    fn in_transaction<T>(&mut self, turn: &Turn, work: impl FnOnce(&mut Local) -> T) -> T {
+        let evicted = self.maxmemory.as_ref().map_or(0, |maxmemory| maxmemory.evicted);
+        self.stream.begin_transaction();
+        let master = Master { dataset: &mut self.dataset, stream: &mut self.stream, wall_ms: turn.wall_ms };
+        let result = work(&mut Local { master: RefCell::new(master), bridge: turn.bridge, evicted });
+        self.stream.end_transaction();
+        result
+    }
+}
+
+/// The server during a step.
+struct Local<'a> {
+    master: RefCell<Master<'a>>,
+    bridge: &'a Bridge,
+    evicted: u64,
+}
+
+impl stage::Server for Local<'_> {
+    fn call<T>(
+        &self,
+        db: u32,
+        replicates: bool,
+        words: &[&[u8]],
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
+        let master = &mut *self.master.borrow_mut();
+        Some(match *words {
+            _ if !replicates => read(&keyspace::read(master.dataset, db, words)),
+            [b"RESTORE", key, _, _, b"ABSTTL"] if master.dataset.dump_key(db, key).is_some() => {
+                read(b"-BUSYKEY\r\n")
+            }
+            _ => read(format!(":{}\r\n", master.write(db, words)).as_bytes()),
+        })
+    }
+
+    fn has(&self, name: &str) -> bool {
+        name != "ft._list"
+    }
+
+    fn sizes(&self) -> Vec<u64> {
+        keyspace::sizes(self.master.borrow().dataset)
+    }
+
+    fn string(&self, db: u32, key: &[u8]) -> Option<Vec<u8>> {
+        self.master.borrow().dataset.bytes(db, key).map(Vec::from)
+    }
+
+    fn info(&self, _: &str, field: &str) -> Option<String> {
+        (field == "total_system_memory").then(|| u32::MAX.to_string())
+    }
+
+    /// No client selects a spare database.
+    fn written(&self) -> Written {
+        Written::new()
+    }
+
+    fn evictions(&self) -> u64 {
+        self.evicted
+    }
+
+    fn replicate_deletion(&self, key: &[u8]) {
+        self.master.borrow_mut().stream.propagate(0, &[b"DEL", key]);
+    }
+
+    fn status(&self) -> Arc<Status> {
+        self.bridge.status()
+    }
+
+    fn stall_limit_ms(&self) -> u64 {
+        0
+    }
+}
