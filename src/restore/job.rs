@@ -3,7 +3,7 @@
 use super::desk::Desk;
 use super::door::Claim;
 use super::files::{Scratch, Tape};
-use super::history::{self, Check, PERIOD};
+use super::history::{self, Check, OwnLog, PERIOD};
 use super::leader::{Failure, Leader};
 use super::order::Wish;
 use super::past::{PastServer, Recipe, PAST_FILE};
@@ -12,7 +12,7 @@ use super::platform::{Platform, System};
 use super::records::{fingerprint, hash, is_time_series, shown, Record};
 use super::retries::Retries;
 use super::stage::{scope, MISSING, SAME};
-use super::undo::{Outcome, Recorder};
+use super::undo::{Filling, Outcome, Recorder};
 use crate::log::disk::{Disk, OpenDirectory};
 use crate::node::bridge::{Answer, Bridge, Ticket, ToNode};
 use crate::node::runtime::Setup;
@@ -334,17 +334,18 @@ impl Job {
         self.check_members().map_err(unchanged)?;
         self.report("The present is being saved, for an undo.");
         let recorder = Recorder::begin(&self.node, id, &|| self.check()).map_err(unchanged)?;
-        let spares: Vec<u32> = prepared.plan.spares.values().copied().collect();
+        let filling = Arc::new(OnceLock::new());
         let (is_over, recorded) = (Arc::new(AtomicBool::new(false)), Arc::new(OnceLock::new()));
-        let (own_id, must_end, outcome) = (id.clone(), is_over.clone(), recorded.clone());
+        let (own_id, left_out, must_end, outcome) =
+            (id.clone(), filling.clone(), is_over.clone(), recorded.clone());
         let goes_on = move || match must_end.load(Ordering::Relaxed) {
             true => Err("its receipt has not reached this node".into()),
             false => Ok(()),
         };
-        let record = move || drop(outcome.set(recorder.finish(&own_id, &spares, &goes_on)));
+        let record = move || drop(outcome.set(recorder.finish(&own_id, &left_out, &goes_on)));
         self.node.spawn("raft-undo", record).map_err(unchanged)?;
         let mut has_committed = false;
-        let sent = self.send(prepared, &|| recorded.get().is_some(), &mut has_committed);
+        let sent = self.send(prepared, &filling, &|| recorded.get().is_some(), &mut has_committed);
         // U3: whichever receipt comes first is the outcome.
         let is_decided = sent.is_ok() || self.insist(&mut None, &[b"END", id.as_bytes()]).is_ok();
         let (platform, since) = (&self.node.platform, self.node.platform.now());
@@ -362,6 +363,7 @@ impl Job {
     fn send(
         &self,
         prepared: &Prepared,
+        filling: &OnceLock<Filling>,
         has_no_undo: &dyn Fn() -> bool,
         has_committed: &mut bool,
     ) -> Result<String, String> {
@@ -381,6 +383,10 @@ impl Job {
                 .map(|it| it.to_string().into()),
         );
         leader.step(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        if let Some(log) = (plan.way == Way::Swap).then(|| OwnLog::open(&self.node).ok()).flatten() {
+            filling
+                .get_or_init(|| Filling { spares: plan.spares.values().copied().collect(), after: log.last });
+        }
         let mut piece = Vec::new();
         for offset in (0..*length).step_by(STEP_BYTES as usize).take_while(|_| !has_no_undo()) {
             self.report(&format!("{} % of the past were sent to the leader.", offset * 100 / length));

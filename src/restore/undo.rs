@@ -12,10 +12,17 @@ use super::records::number;
 use crate::log::disk::{Disk, Mode, SystemDisk};
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 fn directory(node: &Restorer) -> PathBuf {
     node.home.join(format!("raft-undo-{}", node.port))
+}
+
+/// What a swap writes to its spare databases, which its undo does not need.
+pub struct Filling {
+    pub spares: Vec<u32>,
+    /// An entry at or after its `BEGIN`. Before that another restore may have filled these databases, and swapped them in.
+    pub after: u64,
 }
 
 /// What is kept of an entry, and the receipt of restore `id` if the entry has it.
@@ -66,10 +73,11 @@ impl Recorder {
         Ok(Recorder { node: node.clone(), next: base.index.max(log.last) + 1, log, scratch, tape })
     }
 
-    /// Follows the log up to the receipt. What is written to the `spares` is left out.
-    pub fn finish(mut self, id: &str, spares: &[u32], check: Check) -> Result<Outcome, String> {
+    /// Follows the log up to the receipt. The `filling` is left out once it is known.
+    pub fn finish(mut self, id: &str, filling: &OnceLock<Filling>, check: Check) -> Result<Outcome, String> {
         loop {
             for payload in self.log.entries(self.next, check)? {
+                let spares = filling.get().filter(|it| it.after < self.next).map_or(&[][..], |it| &it.spares);
                 let (kept, receipt) = sift(&payload, id, spares);
                 let written = self.tape.write_commands(&kept);
                 match receipt {
