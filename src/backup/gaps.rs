@@ -3,9 +3,10 @@
 //! * K8 The end of a chain is taken for the end of the history only if no file shows a later entry.
 //!
 //! A file shows an entry by its content, by its name, or by ending early. If the newest one ends early, it may have led
-//! beyond any backup. Nothing shows that the newest files are missing altogether, as an earlier copy looks the same.
+//! beyond all backups and other files. Nothing shows that the newest files are missing, as an earlier copy looks the same.
 
 use super::clock::{utc, Second};
+use super::entries::Form;
 use super::error::BackupError;
 use super::folder::{Folder, Reach};
 use super::names::Name;
@@ -58,13 +59,16 @@ impl Folder {
             _ => None,
         });
         let usable = self.backups.iter().map(|it| it.index).chain(self.logs.iter().map(|it| it.last_known));
-        let after_backups = self.newest_if_cut().and(self.backups.last()).map(|backup| backup.index + 1);
-        usable.chain(unusable).chain(after_backups).max().unwrap_or(0)
+        let beyond = self.newest_if_cut().and_then(|_| self.chains().pop()).map(|(_, end)| end.index + 1);
+        usable.chain(unusable).chain(beyond).max().unwrap_or(0)
     }
 
-    /// A file of entries whose end is unknown, and whose first lost entry is beyond those of all other files.
+    /// A file of entries whose end is unknown, if no file begins after what is left of it, and no merged one replaces it.
     fn newest_if_cut(&self) -> Option<&PathBuf> {
-        let held = self.logs.iter().filter(|log| log.holds(log.first)).map(|log| log.summary.last).max();
+        let is_followed = |lost: u64| {
+            let mut others = self.logs.iter().filter(|log| log.holds(log.first));
+            others.any(|log| log.first >= lost || log.form == Form::Merged && log.holds(lost))
+        };
         let cut = self.logs.iter().filter(|log| log.is_end_unknown).map(|log| (&log.path, log.last_known));
         let unread = self.unusable.keys().filter_map(|path| match Name::of(path)? {
             Name::Entries { first, .. } if self.logs.iter().all(|log| log.path != *path) => {
@@ -72,7 +76,7 @@ impl Folder {
             }
             _ => None,
         });
-        cut.chain(unread).find(|(_, lost)| Some(*lost) > held).map(|(path, _)| path)
+        cut.chain(unread).find(|(_, lost)| !is_followed(*lost)).map(|(path, _)| path)
     }
 
     /// The last entry of the folder, if it can be restored (K8). The folder has a backup.

@@ -232,6 +232,15 @@ fn newest_file_that_ends_before_a_backup_may_have_led_beyond_it() {
 }
 
 #[test]
+fn cut_file_may_have_led_beyond_one_that_overlaps_it() {
+    let (directory, mut writer, paths) = three_files();
+    writer.append(&Reach::of_dump(13, 1, None), &entries(14, "w 103")).unwrap();
+    writer.complete().unwrap();
+    std::fs::write(&paths[2], "").unwrap();
+    assert_eq!(gaps(&directory), [(16..=16, None)]);
+}
+
+#[test]
 fn folder_that_has_lost_its_only_backup_is_not_overlooked() {
     let (directory, writer, _) = three_files();
     std::fs::remove_file(&files(&writer.folder.path, ".rdb")[0]).unwrap();

@@ -113,17 +113,23 @@ impl Simulation {
         let lost = intact.entries().into_iter().flatten().find(|index| !covers(&catalog, *index));
         // A crash of release 0.3 may leave a file without its head, so such a file shows only by the entries that are lost.
         let is_headless = volume.disk.contents_of(Path::new(&path)).len() < HEAD_BYTES;
-        let is_shown = |lost: &Index| {
+        let is_followed = |lost: &Index| {
             let mut firsts = volume.disk.lengths().into_iter().filter_map(|(path, _)| first_entry(&path));
-            how != Damage::Missing || firsts.any(|first| first > *lost)
+            firsts.any(|first| first > *lost)
         };
-        let lost = lost.filter(|lost| first_entry(&path).is_some() && is_shown(lost));
+        let lost =
+            lost.filter(|lost| first_entry(&path).is_some() && (how != Damage::Missing || is_followed(lost)));
         if is_headless && lost.is_none() && !found.iter().any(|line| line.contains(&path)) {
             return;
         }
         let is_told = is_headless || found.iter().any(|line| line.contains(&path));
         assert!(is_told, "K8: {path} is {how:?}, and verification says {found:?}");
-        // An export reads no more than it needs, and looks only at the gaps.
+        // An export looks only at the gaps. A file that begins inside the damaged one passes for its successor.
+        let is_overlapped = |lost: &Index| {
+            let mut firsts = volume.disk.lengths().into_iter().filter_map(|(path, _)| first_entry(&path));
+            !is_followed(lost) && firsts.any(|first| Some(first) > first_entry(&path))
+        };
+        let lost = lost.filter(|lost| !is_overlapped(lost));
         let shows = |gap: Gap, lost| gap.missing.contains(&lost) || gap.file == Some(path.clone().into());
         let is_gap = |lost| catalog.folders.iter().flat_map(Folder::gaps).any(|gap| shows(gap, lost));
         assert!(
