@@ -86,9 +86,7 @@ fn both_versions_share_a_directory_of_backups_and_restore_each_others() {
     }
     order(&cluster, 1, "RPUSH list last");
     let second = next_second() as i64;
-    wait_for("the entries to be saved", PATIENCE, || {
-        cluster.number(1, "raft_backup_covered_time") >= second - 1
-    });
+    wait_for("the entries to be saved", PATIENCE, || cluster.number(1, "raft_backup_covered_time") >= second);
     for node in 0..2 {
         let info = cluster.info(node);
         assert_eq!(
