@@ -212,9 +212,8 @@ fn a_deleted_user_gets_no_data_and_no_message_through_a_follower_that_lags() {
         (users(&mut at_follower).len(), at_follower.run("RAFT.DEBUG EXEC GET k").text()),
         (3, "new".into())
     );
-    let log = cluster.log_directory(0);
-    wait_for("the leader to abandon the restore", PATIENCE, || {
-        String::from_utf8_lossy(&raftlog_tool(&["dump", log.to_str().unwrap()]).stdout).contains("abandoned")
+    wait_for("the refusal of the restore", PATIENCE, || {
+        cluster.server_at(2).log_text().contains("nothing was restored")
     });
 
     cluster.proxy().heal_all();
@@ -224,7 +223,7 @@ fn a_deleted_user_gets_no_data_and_no_message_through_a_follower_that_lags() {
         assert_eq!(connection.receive().ok().filter(|reply| !reply.is_error("")), None);
     }
     wait_for("the restore's end", PATIENCE, || {
-        at_follower.run("RAFT.RESTORE STATUS").text().contains("has no right")
+        at_follower.run("RAFT.RESTORE STATUS").text().contains("no leader has confirmed")
     });
     assert_eq!(admin.run("GET k").text(), "new");
     assert_eq!(setting(&mut at_follower, "raft.ignored-commands"), "dbsize");
