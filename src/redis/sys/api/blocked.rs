@@ -129,7 +129,7 @@ impl Blocked {
 
 unsafe extern "C" fn resume(ctx: *mut RedisModuleCtx, argv: Argv, argc: c_int) -> c_int {
     let woken = &*api!(RedisModule_GetBlockedClientPrivateData)(ctx).cast::<Woken>();
-    woken.1.take().map(|then| then(Ctx::enter(ctx), Str::all(argv, argc)));
+    woken.1.take().map(|then| Str::with_all(argv, argc, |words| then(Ctx::enter(ctx), words)));
     OK
 }
 

@@ -18,15 +18,21 @@ impl Str {
         &*pointer.cast()
     }
 
+    /// Lends out a copy of the array: Valkey 8.1 overwrites an argument in it that is redacted. The string lives on.
+    ///
     /// # Safety
     /// `argv` has `argc` such strings, or is null.
-    pub(in crate::redis::sys) unsafe fn all<'a>(
+    pub(in crate::redis::sys) unsafe fn with_all<T>(
         argv: *mut *mut RedisModuleString,
         argc: c_int,
-    ) -> &'a [&'a Str] {
-        match argv.is_null() {
-            true => &[],
-            false => std::slice::from_raw_parts(argv.cast(), argc as usize),
+        work: impl FnOnce(&[&Str]) -> T,
+    ) -> T {
+        const FEW: usize = 16;
+        let count = if argv.is_null() { 0 } else { argc as usize };
+        let word = |position| Str::at(*argv.add(position));
+        match count {
+            1..=FEW => work(&std::array::from_fn::<_, FEW, _>(|at| word(at.min(count - 1)))[..count]),
+            _ => work(&Vec::from_iter((0..count).map(word))),
         }
     }
 

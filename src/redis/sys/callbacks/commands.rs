@@ -10,7 +10,8 @@ unsafe extern "C" fn run<F: Fn(&Ctx, &[&Str]) -> Done + Stateless>(
     argv: *mut *mut RedisModuleString,
     argc: c_int,
 ) -> c_int {
-    conjure::<F>()(Ctx::enter(ctx), Str::all(argv, argc));
+    let ctx = Ctx::enter(ctx);
+    Str::with_all(argv, argc, |words| conjure::<F>()(ctx, words));
     OK
 }
 

@@ -37,7 +37,7 @@ pub unsafe fn on_load(
     };
     let failure = if init(c"raft") {
         logger::install();
-        let Err(reason) = load(Ctx::enter(ctx), Str::all(argv, argc)) else { return OK };
+        let Err(reason) = Str::with_all(argv, argc, |words| load(Ctx::enter(ctx), words)) else { return OK };
         format!("raft cannot be loaded: {}", reason.replace(['\r', '\n'], " "))
     } else if info::is_starting(Ctx::enter(ctx))
         && [c"raft-again", c"raft-again-2", c"raft-again-3"].into_iter().any(init)
