@@ -595,7 +595,11 @@ fn a_leader_whose_main_thread_hangs_is_succeeded() {
         let mut busy = cluster.connect(leader);
         // The server does not answer others that it is busy.
         assert!(busy.run("CONFIG SET busy-reply-threshold 60000").is_ok());
-        let loops = slow_script(seconds(8), "return redis.call('SET', 'busy', 'x')");
+        // A script can measure only CPU time, of which a busy machine gives it little. So it watches its node.
+        let loops = format!(
+            "while redis.call('INFO', 'raft'):find('raft_role:leader') do for _ = 1, 1e5 do end end {}",
+            slow_script(seconds(1), "return redis.call('SET', 'busy', 'x')")
+        );
         let command = if script { ["EVAL", &loops, "0"] } else { ["DEBUG", "SLEEP", "8"] };
         let asked = Instant::now();
         busy.send(&command).expect("the socket takes it");
