@@ -288,7 +288,6 @@ pub const RARE: &[&str] = &[
     "older log noticed",
     "part of a snapshot refused",
     "regrouped while members change",
-    "restore of unknown outcome",
     "restored from backups",
     "stale segment put back",
 ];

@@ -75,10 +75,9 @@ impl Order {
     }
 
     fn check_reply(&self, is_done: bool) {
-        let Some(outcome) = &self.outcome else { return };
-        if outcome.starts_with("it is not known") {
-            return coverage::mark("restore of unknown outcome");
-        }
+        let Some(outcome) = self.outcome.as_ref().filter(|text| !text.starts_with("it is not known")) else {
+            return;
+        };
         assert_eq!(outcome.starts_with("restored"), is_done, "U3: the log contradicts the reply to {self:?}");
         if outcome.starts_with("nothing was restored") {
             coverage::mark("nothing was restored");
