@@ -71,6 +71,7 @@ impl Simulation {
         disk.move_directory(Path::new(crate::store::DIRECTORY), Path::new(&archive));
         machine.promise = Some(promise);
         let life = machine.life;
+        self.abandon_restores(host);
         self.join_after(REST_US, host, life);
     }
 }

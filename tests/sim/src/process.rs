@@ -267,6 +267,7 @@ impl Process {
         let leader_addr = node.where_to_go();
         node.retire(&mut self.world);
         self.threads.end_all(); // the simulated disk may be wiped under their open files
+        self.restorer = None;
         self.world.bridge.set_identity(None);
         self.world.feed_close();
         self.world.capture_stop();

@@ -166,6 +166,14 @@ impl Simulation {
         }
     }
 
+    /// The simulator ends the threads of a node that is removed, so its orders end as in a crash.
+    pub fn abandon_restores(&mut self, host: Host) {
+        const NO_LIFE: u64 = 0;
+        let orders = self.restores.orders.iter_mut().filter(|order| order.host == host);
+        orders.for_each(|order| order.life = NO_LIFE);
+        self.serve_restores();
+    }
+
     fn await_laggard(&mut self, until_us: u64) {
         let current = |machine: &Machine| machine.process.as_ref()?.node.as_ref()?.current_index();
         let lags = |machine| current(machine).is_some_and(|index| index + 2 < self.judge.committed());
