@@ -692,7 +692,14 @@ impl Simulation {
         }
         let outcome = process.main_turn(local_us, wall_ms, &mut self.random);
         if self.healed {
-            process.server.check_held(local_us);
+            // Some plans send one entry in each round trip.
+            let backlog = process
+                .node
+                .as_ref()
+                .map_or(0, |node| node.raft().last().index.saturating_sub(node.raft().commit()));
+            process
+                .server
+                .check_held(local_us, backlog * (2 * self.plan.network.delay_us + self.plan.sync_us));
         }
         let node = process.node.as_ref().map_or(0, |node| node.id());
         self.hear_messages(host);

@@ -313,9 +313,11 @@ impl Server {
     }
 
     /// For the time after all faults: whatever was held before has had the same time to be released or failed.
-    pub fn check_held(&mut self, now_us: u64) {
-        let healed_us = *self.healed_us.get_or_insert(now_us);
-        let held_us = self.gate.held_since_us().map_or(0, |at_us| now_us - at_us.max(healed_us));
+    /// That time begins once the entries that the faults have left can be committed, which takes `backlog_us`.
+    pub fn check_held(&mut self, now_us: u64, backlog_us: u64) {
+        let healed_us = *self.healed_us.get_or_insert(now_us + backlog_us);
+        let held_us =
+            self.gate.held_since_us().map_or(0, |at_us| now_us.saturating_sub(at_us.max(healed_us)));
         assert!(held_us < MAX_HELD_US, "a batch is held for {held_us} us, and nothing is wrong");
     }
 
