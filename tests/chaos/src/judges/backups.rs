@@ -24,7 +24,11 @@ pub fn judge(fleet: &Fleet, bound: Duration) -> Result<u64> {
     if fleet.has(Feature::SharedBackupDir) {
         nodes.truncate(1);
     }
-    let committed = within(bound, || fleet.info(nodes[0])?.get("raft_commit_index")?.parse::<u64>().ok());
+    // `INFO` is published with a delay, and may lack the last write.
+    let committed = within(bound, || {
+        let end = fleet.ask(nodes[0], "RAFT.CHANGES", INFO_PATIENCE).filter(|it| !it.is_error(""))?;
+        u64::try_from(end.array()[0].integer() - 1).ok()
+    });
     let committed = committed.ok_or_else(|| fleet.not_alive("commit index", bound))?;
     for node in nodes.iter().copied() {
         let list =
