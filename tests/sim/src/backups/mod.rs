@@ -90,7 +90,9 @@ impl Plan {
     }
 
     pub fn takes_backups(&self, host: Host) -> bool {
-        let is_drawn = self.backups.hosts >> host & 1 == 1 || self.founders == 1 && host == 0;
+        // The hosts of copies have numbers beyond the bits.
+        let is_drawn =
+            self.backups.hosts.wrapping_shr(host as u32) & 1 == 1 || self.founders == 1 && host == 0;
         self.has(Feature::Backups) && is_drawn && !self.duties.witnesses.contains(&host)
     }
 }
