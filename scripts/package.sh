@@ -54,6 +54,7 @@ dpkg-deb --extract "$out"/redis-raft_*.deb "$generated/tree"
 tar --create --gzip --file "$out/$name.tar.gz" --owner 0 --group 0 --sort name --exclude systemd \
     --directory "$generated/tree" --transform "s,^usr,$name," usr
 
-cargo package --quiet --locked --allow-dirty --no-verify --package redisraft --package raftlog-tool
+cargo package --quiet --locked --allow-dirty --no-verify --package redisraft-consensus --package redisraft-resp \
+    --package redisraft-storage --package redisraft --package raftlog-tool
 mv target/package/*.crate "$out/"
 (cd "$out" && sha256sum -- * >SHA256SUMS && ls -lh)

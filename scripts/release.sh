@@ -11,7 +11,7 @@ FOR_TESTS=1
 table=docs/internals/release.md
 logs=target/release-logs
 # A change of these files outdates every row.
-product=(src raftlog-tool/src raftlog-tool/Cargo.toml build.rs Cargo.toml Cargo.lock packaging monitoring)
+product=(src crates raftlog-tool/src raftlog-tool/Cargo.toml build.rs Cargo.toml Cargo.lock packaging monitoring)
 
 steps=(suite long upgrades)
 for server in installed $(scripts/servers.sh --list); do

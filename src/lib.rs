@@ -6,22 +6,21 @@
 //! See docs/internals/architecture.md.
 #![deny(unsafe_code)]
 
+pub use redisraft_consensus as consensus;
+pub use redisraft_consensus::random;
+pub use redisraft_resp as resp;
+pub use redisraft_storage::{halt, log, snapshot};
+
 pub mod backup;
-pub mod consensus;
 pub mod forming;
 pub mod groups;
-pub mod halt;
 pub mod limits;
 pub mod link;
-pub mod log;
 pub mod machine;
 pub mod node;
-pub mod random;
 pub mod recover;
 #[cfg(feature = "redis")]
 mod redis;
 pub mod replicas;
-pub mod resp;
 pub mod restore;
 pub mod server;
-pub mod snapshot;

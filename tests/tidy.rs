@@ -14,11 +14,7 @@ const MAX_LINES: usize = 900;
 const MAX_COLUMNS: usize = 120;
 
 /// What each room of `src/` may name of the crate besides itself, `halt`, `limits` and `random`. A room that is not listed is `lib.rs`.
-const ARROWS: [(&str, &[&str]); 15] = [
-    ("consensus", &[]),
-    ("resp", &[]),
-    ("log", &["resp"]),
-    ("snapshot", &["log"]),
+const ARROWS: &[(&str, &[&str])] = &[
     ("link", &["resp"]),
     ("node", &["consensus", "log", "link", "resp", "snapshot"]),
     ("backup", &["node", "log", "snapshot"]),
@@ -49,9 +45,9 @@ const ARROWS: [(&str, &[&str]); 15] = [
     ),
 ];
 
-/// The lower layers of `src/log/`. Each may name only those before it; the other files of `src/log/` lie above them all.
+/// The lower layers of `crates/storage/src/log/`. Each may name only those before it; the other files of `crates/storage/src/log/` lie above them all.
 const LOG_LAYERS: [&str; 8] = ["limits", "entry", "error", "stats", "disk", "format", "reading", "writing"];
-/// Plain definitions of `src/log/mod.rs`, which every layer may name.
+/// Plain definitions of `crates/storage/src/log/mod.rs`, which every layer may name.
 const LOG_COMMON: [&str; 3] = ["HardState", "SharedNotify", "lock"];
 
 /// What the two threads and the peers exchange in `src/node/`. Each may name only those before it, so none names the
@@ -76,7 +72,8 @@ const NODE_LAYERS: [&str; 13] = [
 const REDIS_LAYERS: [&str; 7] = ["sys", "config", "acl", "clients", "dataset", "admin", "views"];
 
 /// The only places with `unsafe`: the FFI, mapping a file, and asking for a lease of one.
-const UNSAFE_ALLOWED: [&str; 3] = ["src/redis/sys/", "src/log/disk/map.rs", "src/log/disk/file_in_use.rs"];
+const UNSAFE_ALLOWED: [&str; 3] =
+    ["src/redis/sys/", "crates/storage/src/log/disk/map.rs", "crates/storage/src/log/disk/file_in_use.rs"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -105,7 +102,7 @@ fn files(directory: &str, ends: &[&str]) -> Vec<(String, String)> {
 }
 
 fn sources() -> Vec<(String, String)> {
-    let found = files("src", &[".rs"]);
+    let found = [files("src", &[".rs"]), files("crates", &[".rs"])].concat();
     assert!(found.len() > 5, "the sources were not found below {}", root().display());
     found
 }
@@ -219,16 +216,17 @@ fn imports_point_one_way() {
 }
 
 /// Checks that each of the `layers` of a room names only the layers up to itself, and the `common` definitions.
-fn check_layers(room: &str, layers: &[&str], common: &[&str]) {
+fn check_layers(folder: &str, layers: &[&str], common: &[&str]) {
+    let room = folder.rsplit('/').next().expect("a name");
     for (level, layer) in layers.iter().enumerate() {
-        let found = [format!("src/{room}/{layer}"), format!("src/{room}/{layer}.rs")]
+        let found = [format!("{folder}/{layer}"), format!("{folder}/{layer}.rs")]
             .map(|path| files(&path, &[".rs"]))
             .concat();
-        assert!(!found.is_empty(), "src/{room}/ has no {layer}");
+        assert!(!found.is_empty(), "{folder}/ has no {layer}");
         for (path, text) in found {
             // The file is read as if the room were the root of a crate.
             let text = text.replace("crate::", "outer::").replace(&format!("outer::{room}::"), "crate::");
-            for name in named_modules(&path.replace(&format!("src/{room}/"), "src/"), &text) {
+            for name in named_modules(&path.replace(folder, "src"), &text) {
                 let fine = layers[..=level].iter().chain(common).any(|allowed| *allowed == name);
                 assert!(fine, "{path}: {layer} may not name {room}::{name}");
             }
@@ -237,18 +235,21 @@ fn check_layers(room: &str, layers: &[&str], common: &[&str]) {
 }
 
 #[test]
-fn imports_inside_the_log_point_one_way() {
-    check_layers("log", &LOG_LAYERS, &LOG_COMMON);
+fn imports_inside_the_storage_point_one_way() {
+    for (path, text) in files("crates/storage/src/log", &[".rs"]) {
+        assert!(!text.contains("crate::snapshot"), "{path}: the log may not name snapshots");
+    }
+    check_layers("crates/storage/src/log", &LOG_LAYERS, &LOG_COMMON);
 }
 
 #[test]
 fn the_bridge_and_the_frames_lie_below_the_node() {
-    check_layers("node", &NODE_LAYERS, &[]);
+    check_layers("src/node", &NODE_LAYERS, &[]);
 }
 
 #[test]
 fn imports_inside_the_module_point_one_way() {
-    check_layers("redis", &REDIS_LAYERS, &[]);
+    check_layers("src/redis", &REDIS_LAYERS, &[]);
 }
 
 #[test]
@@ -319,7 +320,9 @@ fn tests_that_return(text: &str) -> Vec<&str> {
 
 #[test]
 fn no_test_passes_without_having_run() {
-    for (path, text) in ["src", "tests", "raftlog-tool"].into_iter().flat_map(|it| files(it, &[".rs"])) {
+    for (path, text) in
+        ["src", "crates", "tests", "raftlog-tool"].into_iter().flat_map(|it| files(it, &[".rs"]))
+    {
         assert_eq!(tests_that_return(&text), [""; 0], "{path}: state the precondition with `require!`");
         for line in text.lines().filter(|line| line.trim_start().starts_with("#[ignore")) {
             let is_explained =
@@ -358,7 +361,7 @@ fn nothing_is_left_over() {
     // Spelled in parts, so that this file is clean by its own measure.
     let marks = [["TO", "DO"], ["FIX", "ME"], ["dbg", "!("], ["todo", "!("], ["unimplemented", "!("]]
         .map(|parts| parts.concat());
-    for directory in ["src", "tests", "raftlog-tool", "examples", "scripts", "docs"] {
+    for directory in ["src", "crates", "tests", "raftlog-tool", "examples", "scripts", "docs"] {
         for (path, text) in files(directory, &[".rs", ".sh", ".md", ".toml"]) {
             for (number, line) in text.lines().enumerate() {
                 for mark in &marks {
@@ -515,7 +518,8 @@ fn pages_that_the_code_names_exist() {
 fn code_that_the_documents_name_exists() {
     let mut functions = 0;
     for (page, text) in files("docs", &[".md"]) {
-        for name in text.split('`').filter(|span| span.starts_with("src/") && !span.contains([' ', '*'])) {
+        let is_source = |span: &&str| span.starts_with("src/") || span.starts_with("crates/");
+        for name in text.split('`').filter(is_source).filter(|span| !span.contains([' ', '*'])) {
             let (path, function) = name.split_once("::").unwrap_or((name, ""));
             assert!(root().join(path).exists(), "{page}: there is no {path}");
             if !function.is_empty() {
@@ -682,10 +686,10 @@ fn the_help_lists_the_commands_of_the_reference() {
 #[test]
 fn the_checks_see_what_they_look_for() {
     let named = |path: &str, text: &str| named_modules(path, text);
-    assert_eq!(named("src/consensus/core.rs", "use crate::log::Store;"), ["log"]);
-    assert_eq!(named("src/consensus/core.rs", "use super::super::log;"), ["log"]);
-    assert_eq!(named("src/consensus/mod.rs", "use super::{log::{Store, Sync}, limits};"), ["log", "limits"]);
-    assert_eq!(named("src/consensus/core.rs", "use super::message; // crate::log"), Vec::<String>::new());
+    assert_eq!(named("src/link/peer.rs", "use crate::log::Store;"), ["log"]);
+    assert_eq!(named("src/link/peer.rs", "use super::super::log;"), ["log"]);
+    assert_eq!(named("src/link/mod.rs", "use super::{log::{Store, Sync}, limits};"), ["log", "limits"]);
+    assert_eq!(named("src/link/peer.rs", "use super::message; // crate::log"), Vec::<String>::new());
     assert_eq!(named("src/link/mod.rs", "let x = crate::node::start();"), ["node"]);
     assert!(words(code("    let x = unsafe { y };")).any(|word| word == "unsafe"));
     assert!(!words(code("#![deny(unsafe_code)] // unsafe")).any(|word| word == "unsafe"));

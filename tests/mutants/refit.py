@@ -45,7 +45,8 @@ def matcher(one, other):
 
 class Sources:
     def __init__(self):
-        paths = sorted(path for folder in ("src", "raftlog-tool/src") for path in Path(folder).rglob("*.rs"))
+        folders = ("src", "crates", "raftlog-tool/src")
+        paths = sorted(path for folder in folders for path in Path(folder).rglob("*.rs"))
         self.files = {str(path): Code(path.read_text()) for path in paths}
         self.places = defaultdict(list)
         for path, code in self.files.items():

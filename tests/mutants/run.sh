@@ -30,10 +30,10 @@ fits() {
     apply "$1" "$root" --dry-run
 }
 
-# The invariants in the headers of src/, the steps of "Order of writes" (W), and the checks of the handshake (H).
+# The invariants in the headers of the sources, the steps of "Order of writes" (W), and the checks of the handshake (H).
 promises() {
     {
-        grep -rh '^//!' "$root/src" | grep -Eow '[BCDFGIKNPRSVE][0-9]+'
+        grep -rh '^//!' "$root/src" "$root/crates" | grep -Eow '[BCDFGIKNPRSVE][0-9]+'
         sed -n '/^## Order of writes/,/^## /s/^\([0-9]\+\)\. .*/W\1/p' "$root/docs/internals/log-format.md"
         grep -Eow 'H[0-9]+' "$root/docs/internals/architecture.md"
     } | sort -u
@@ -45,7 +45,7 @@ promises_with_a_mutant() {
 
 # Whether the last word of a patch's `Test:` can match the name of a test or of its module.
 names_a_test() {
-    local test filter start='' places=("$root/src" "$root/tests/sim/src")
+    local test filter start='' places=("$root/src" "$root/crates" "$root/tests/sim/src")
     test="$(header "$1" Test)"
     [[ "$test" =~ --(lib|test\ [^ ]+)\ ([^ ]+)$ ]] || return 0
     filter="${BASH_REMATCH[2]%::}"

@@ -19,13 +19,15 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
-/// Appended to `src/lib.rs`.
+/// The crates that get a [`SWITCH`]. The others use that of the first.
+const ROOTS: [&str; 4] = [".", "crates/consensus", "crates/resp", "crates/storage"];
 const SWITCH: &str = r#"
+extern crate std;
 extern crate self as redisraft;
 
 #[inline]
 pub fn is_mutant(name: &str) -> bool {
-    static CHOSEN: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    static CHOSEN: std::sync::OnceLock<std::string::String> = std::sync::OnceLock::new();
     CHOSEN.get_or_init(|| std::env::var("REDISRAFT_MUTANT").unwrap_or_default()) == name
 }
 "#;
@@ -177,7 +179,11 @@ fn main() -> io::Result<()> {
     for (path, source) in sources {
         fs::write(path, source.woven())?;
     }
-    fs::write("src/lib.rs", fs::read_to_string("src/lib.rs")? + SWITCH)
+    for root in ROOTS {
+        let path = Path::new(root).join("src/lib.rs");
+        fs::write(&path, fs::read_to_string(&path)? + SWITCH)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,0 +1,6 @@
+//! The bounds of what the core sends and accepts.
+
+/// Most entries in one AppendEntries message.
+pub const MAX_ENTRIES_PER_MESSAGE: usize = 1024;
+/// Longest payload of one log entry.
+pub const MAX_ENTRY_BYTES: usize = (1 << 30) - (1 << 16);
