@@ -17,6 +17,7 @@ pub mod groups;
 pub mod limits;
 pub mod link;
 pub mod machine;
+pub mod model;
 pub mod node;
 pub mod recover;
 #[cfg(feature = "redis")]

@@ -21,3 +21,7 @@ pub const LONG_COMMAND_BYTES: usize = 256 << 10;
 pub const MAX_UNAUTHENTICATED_LINKS: usize = 256;
 /// Most bytes queued to one peer. A single frame may exceed it when nothing else is queued.
 pub const MAX_PEER_QUEUE_BYTES: usize = 64 << 20;
+
+/// Most parts of a snapshot that are asked for at once, and their bytes.
+pub const MAX_SNAPSHOT_PARTS: u64 = 1024;
+pub const MAX_SNAPSHOT_PART_BYTES: u64 = 64 << 20;

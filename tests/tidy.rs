@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use redisraft::link::Rejections;
-use redisraft::node::settings::{Kind, Setting, Value, SETTINGS};
+use redisraft::model::settings::{Kind, Setting, Value, SETTINGS};
 use redisraft::server::help;
 
 /// No source file is longer.

@@ -8,7 +8,7 @@ use crc_fast::CrcAlgorithm;
 use redisraft::backup::{BackupError, Catalog, Dump, Moment, Reach, Writer};
 use redisraft::log::disk::{Disk, FileHandle, Mode};
 use redisraft::log::{Entry, Kind};
-use redisraft::node::timeline::Timestamp;
+use redisraft::model::timestamp::Timestamp;
 use redisraft::snapshot::{config_field, copy_with_config, split_config, Id, Label};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};

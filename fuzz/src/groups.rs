@@ -7,7 +7,7 @@ use crate::Seeds;
 use redisraft::groups::fuzz::{Backlog, Facts, Record};
 use redisraft::groups::orders::{Order, Request};
 use redisraft::groups::steps::{Context, Peek, Server, Steps};
-use redisraft::node::status::Status;
+use redisraft::model::status::Status;
 use redisraft::resp::{key_slot, parse_reply, Reply};
 use redisraft::server::slots::migrations::{translate, Translation};
 use redisraft::server::slots::{check_name, Arrival, Group, Hidden, Map, Slots, COUNT};

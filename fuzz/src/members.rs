@@ -2,7 +2,7 @@
 
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::node::members::{needs_groups, Members};
+use redisraft::model::members::{needs_groups, Members};
 use redisraft::resp::encode_command;
 
 /// The payload of a membership entry.

@@ -8,7 +8,7 @@ use redisraft::consensus::{Body, Message, Position};
 use redisraft::link::fuzz::{received, sent};
 use redisraft::link::{self, OutFrame};
 use redisraft::log::{Entry, Kind, Secrets};
-use redisraft::node::address::Addresses;
+use redisraft::model::address::Addresses;
 use redisraft::node::frames::{
     entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, Frame, MembershipFrame, Presence, PresenceFrame,
     ReadFrame, ReadRequest, RotationFrame, Sealed, SnapshotFrame, WireError,

@@ -5,7 +5,9 @@ use crate::input::{conversation, conversation_seed, words, Input};
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::machine::saved_files::{cleaned, own_rules, GRANTED};
-use redisraft::node::shared::{self, rules, Change, Edit, Items, RequestId, Scope, State, Word, SWITCH};
+use redisraft::model::shared_config::{
+    self, rules, Change, Edit, Items, RequestId, Scope, State, Word, SWITCH,
+};
 use redisraft::resp::{parse_reply, Reply};
 use redisraft::server::sharing::gossip::{serve, Served};
 use redisraft::server::sharing::{edit, is_shared, mistakes, users_of_file, Census, Server};
@@ -24,7 +26,10 @@ pub fn check(data: &[u8]) {
 }
 
 fn change(bytes: &[u8]) {
-    assert!(bytes.ends_with(shared::behind_members(bytes)) && bytes.ends_with(shared::backed_up(bytes)));
+    assert!(
+        bytes.ends_with(shared_config::behind_members(bytes))
+            && bytes.ends_with(shared_config::backed_up(bytes))
+    );
     let Some(change) = Change::behind_members(bytes) else { return };
     assert_eq!(Change::decode(&change.encode()).as_ref(), Some(&change), "what is encoded comes back");
     let mut state = group();

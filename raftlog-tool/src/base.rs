@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use redisraft::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use redisraft::machine::existing_data::shared_config;
-use redisraft::node::shared::Change;
+use redisraft::model::shared_config::Change;
 use redisraft::restore::replay::Replay;
 use redisraft::snapshot::Label;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use redisraft::log::record::RecordType;
 use redisraft::log::ReadRecord;
-use redisraft::node::members::Members;
+use redisraft::model::members::Members;
 use serde::Serialize;
 
 use crate::effects::EffectWalk;

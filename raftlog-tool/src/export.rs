@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use redisraft::backup::{utc, BackupError, Catalog, Moment, Past};
 use redisraft::log::record::RecordType;
 use redisraft::log::Kind;
-use redisraft::node::shared::Change;
+use redisraft::model::shared_config::Change;
 
 use crate::backups;
 use crate::base::Base;

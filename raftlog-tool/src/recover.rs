@@ -10,7 +10,7 @@ use redisraft::limits::{CLUSTER_ID_BYTES, SECRET_BYTES};
 use redisraft::log::directory::{Directory, OWN, RECOVERED};
 use redisraft::log::disk::{Disk, SystemDisk};
 use redisraft::log::{Identity, Options};
-use redisraft::node::members::{Member, Members};
+use redisraft::model::members::{Member, Members};
 use redisraft::recover::{self as recovery, Beginning, Found, RecoverError, Recovered};
 use serde::Serialize;
 

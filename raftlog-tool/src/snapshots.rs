@@ -4,7 +4,7 @@ use std::path::Path;
 
 use redisraft::log::disk::SystemDisk;
 use redisraft::log::meta::Meta;
-use redisraft::node::members::Members;
+use redisraft::model::members::Members;
 use redisraft::snapshot::{survey, About, Depth, SnapshotError};
 use serde::Serialize;
 use serde_json::{json, Value};

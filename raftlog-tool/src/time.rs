@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use jiff::Timestamp;
 use redisraft::log::record::RecordType;
 use redisraft::log::ReadRecord;
-use redisraft::node::timeline;
+use redisraft::model::timestamp;
 use redisraft::restore::given_time::{zone, GivenTime};
 
 use crate::failure::{despite_damage, Failure};
@@ -31,11 +31,11 @@ impl Clock {
         if read.record.record_type != RecordType::Normal {
             return None;
         }
-        if let Some(timestamp) = timeline::Timestamp::decode(read.record.payload) {
+        if let Some(timestamp) = timestamp::Timestamp::decode(read.record.payload) {
             self.last = Timestamp::from_second((timestamp.time_ms / 1000) as i64)
                 .ok()
                 .map(|time| (header.term, time));
-        } else if read.hole.is_some() && header.length as usize == timeline::Timestamp::BYTES {
+        } else if read.hole.is_some() && header.length as usize == timestamp::Timestamp::BYTES {
             self.last = None;
         }
         self.last.filter(|(term, _)| *term == header.term).map(|(_, time)| time)
@@ -44,7 +44,7 @@ impl Clock {
 
 /// Whether an entry holds the leader's clock instead of writes.
 pub fn is_timestamp(payload: &[u8]) -> bool {
-    timeline::Timestamp::decode(payload).is_some()
+    timestamp::Timestamp::decode(payload).is_some()
 }
 
 /// Says on stderr how the value of `flag` was understood.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use redisraft::log::disk::{Disk, Mode, SystemDisk};
 use redisraft::machine::existing_data::shared_config;
-use redisraft::node::shared::{Change, State};
+use redisraft::model::shared_config::{Change, State};
 use redisraft::snapshot::{config_field, copy_with_config, Id, Label};
 
 use crate::base;

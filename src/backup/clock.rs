@@ -5,7 +5,7 @@
 //! if the clock went back, or if a write between them has no time, as under a leader of release 0.1.
 
 use crate::log::{Entry, Kind};
-use crate::node::timeline::Timestamp;
+use crate::model::timestamp::Timestamp;
 use std::fmt;
 
 /// Seconds since 1970.

@@ -9,8 +9,8 @@ use super::names::{self, Name};
 use super::room::on_disk;
 use crate::log::disk::{parent_of, Disk, FileHandle, Mode};
 use crate::log::Entry;
-use crate::node::bridge::replicas::Base;
-use crate::node::shared;
+use crate::model::bridge::replicas::Base;
+use crate::model::shared_config;
 use crate::snapshot::{config_field, copy_with_config, Id, Label, Removal, STEP_PAUSE};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ pub struct Dump {
     pub id: Id,
     /// The leader's clock at its last write.
     pub written: Option<Second>,
-    /// The shared users and settings, as `shared::backed_up` gives them.
+    /// The shared users and settings, as `shared_config::backed_up` gives them.
     pub config: Vec<u8>,
 }
 
@@ -41,7 +41,7 @@ impl Dump {
         let path = log_directory.join(base.about.file_name());
         let file = disk.open(&path, Mode::Read).map_err(BackupError::io("open", &path))?;
         let written = base.time_ms.map(|time_ms| (time_ms / 1000) as Second);
-        let config = shared::backed_up(&base.about.members).to_vec();
+        let config = shared_config::backed_up(&base.about.members).to_vec();
         Ok(Dump { file, path, id: base.about.id, written, config })
     }
 }

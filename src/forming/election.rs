@@ -1,7 +1,7 @@
 //! Decides the next step of a fresh node from the answers of its seeds. `mod.rs` has the rules.
 
 use super::{Stage, Standing};
-use crate::node::settings::check_cluster_name;
+use crate::model::settings::check_cluster_name;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The standing of each seed, or why it is unknown.

@@ -27,8 +27,8 @@ pub use standing::{Stage, Standing};
 pub use traces::Traces;
 
 use crate::link::join::JoinClient;
-use crate::node::address;
-use crate::node::settings::Settings;
+use crate::model::address;
+use crate::model::settings::Settings;
 use crate::resp::Reply;
 
 /// The settings that all electors must share. Pledges hold only under the terms under which they were made.

@@ -1,7 +1,7 @@
 //! What decides whether one group can hold the keys of another.
 
 use super::call::{parse, Failure};
-use crate::node::server::{can_follow, Server};
+use crate::model::version::{can_follow, Server};
 
 /// Sent as lines of a name and a value. Unknown names are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -6,8 +6,8 @@
 use super::call::{Failure, To};
 use super::desk::Desk;
 use super::line::Line;
-use crate::node::bridge::Relay;
-use crate::node::server::messages::is_message;
+use crate::model::bridge::Relay;
+use crate::model::touched::is_message;
 use crate::resp::{parse_command, Limits};
 use crate::server::slots::Map;
 use bytes::Bytes;

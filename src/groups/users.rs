@@ -2,9 +2,9 @@
 
 use crate::limits::MAX_SHARED_BYTES;
 use crate::link::join::{request, JoinClient};
-use crate::node::bridge::{Answer, Bridge, Ticket};
-use crate::node::settings::Settings;
-use crate::node::shared::Items;
+use crate::model::bridge::{Answer, Bridge, Ticket};
+use crate::model::settings::Settings;
+use crate::model::shared_config::Items;
 use crate::resp::Reply;
 use crate::server::sharing::gossip::{Callee, Pulled, NEW, OFF, SAME};
 use std::sync::mpsc::{channel, Receiver};

@@ -1,7 +1,7 @@
 //! This node's addresses: where the server listens, where the node listens for peers, and the address it announces.
 
-use crate::node::address::HostPort;
-use crate::node::settings::Settings;
+use crate::model::address::HostPort;
+use crate::model::settings::Settings;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 
 const LOOPBACK: &str = "127.0.0.1";

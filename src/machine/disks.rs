@@ -2,9 +2,9 @@
 //! A thread asks, because a stalled disk may block the calls.
 
 use crate::log::disk::{Displaced, OpenDirectory};
-use crate::node::bridge::findings::Hazard;
-use crate::node::bridge::Bridge;
-use crate::node::runtime::LogDisk;
+use crate::model::bridge::findings::Hazard;
+use crate::model::bridge::Bridge;
+use crate::model::log_disk::LogDisk;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,7 +3,7 @@
 //! With the module, a server loads only its dump. It ignores an append-only file, a dump not named `dbfilename`, and a
 //! dump that appeared after startup. `RAFT.CLUSTER INIT` looks for these in the server's `dir`.
 
-use crate::node::shared::Change;
+use crate::model::shared_config::Change;
 use crate::snapshot::{split_config, DumpHead};
 use std::fs::{self, File};
 use std::io::Read;

@@ -1,10 +1,10 @@
 //! Looks at what only a new connection or a restart needs: free descriptors, the password's file, and the node's name.
 
 use super::addresses;
-use crate::node::bridge::findings::Hazard;
-use crate::node::bridge::Bridge;
-use crate::node::settings::Settings;
-use crate::node::status::outlook::Obstacle;
+use crate::model::bridge::findings::Hazard;
+use crate::model::bridge::Bridge;
+use crate::model::settings::Settings;
+use crate::model::status::outlook::Obstacle;
 use nix::errno::Errno;
 use nix::sys::resource::{getrlimit, Resource};
 use std::fs;

@@ -9,9 +9,6 @@ pub const MAX_UNWRITTEN_BYTES: u64 = 64 << 20;
 pub const MAX_MESSAGE_BYTES: u64 = 16 << 20;
 /// Largest segment of a log in memory, in bytes.
 pub const MEMORY_SEGMENT_MAX_BYTES: u64 = 4 << 20;
-/// Most parts of a snapshot that are asked for at once, and their bytes.
-pub const MAX_SNAPSHOT_PARTS: u64 = 1024;
-pub const MAX_SNAPSHOT_PART_BYTES: u64 = 64 << 20;
 /// Lost entries that are asked for at once, and their bytes; a single one may exceed them.
 pub const HEAL_WINDOW_ENTRIES: usize = 16;
 pub const HEAL_WINDOW_BYTES: u64 = 2 << 20;

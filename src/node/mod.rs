@@ -40,17 +40,10 @@
 //! * N6 A follower read runs on a dataset that equals the log at one committed position. That position is at or after
 //!   an index which a leader confirmed after the read arrived.
 
-pub mod address;
-pub mod bridge;
-pub mod capabilities;
-pub mod clock;
-pub mod digest;
-pub mod duty;
 mod fatal;
 pub mod frames;
 mod leadership;
 mod limits;
-pub mod members;
 mod membership;
 mod outputs;
 mod peers;
@@ -60,17 +53,12 @@ pub mod requests;
 pub mod rotation;
 pub mod runtime;
 pub mod server;
-pub mod settings;
-pub mod shared;
 mod sharing;
 mod snapshots;
-pub mod status;
 mod stored_entries;
 #[cfg(test)]
 mod tests;
 pub mod timeline;
-pub mod touched;
-mod version;
 mod world;
 
 use crate::consensus::{
@@ -78,12 +66,14 @@ use crate::consensus::{
 };
 use crate::link::Caller;
 use crate::log::{Entry, HardState, Secrets};
+use crate::model::address::Addresses;
 use crate::node::limits::MAX_MESSAGE_BYTES;
 use crate::snapshot::About;
-use address::Addresses;
 use frames::{Frame, MembershipFrame, Payload};
 use leadership::Leadership;
 use members::Members;
+// `recover` has promised these types under this path.
+pub use crate::model::members;
 use membership::{ClusterMembership, Needs};
 use peers::Peers;
 use repair::Repair;
@@ -97,7 +87,7 @@ use report::Reports;
 pub use stored_entries::StoredEntries;
 pub use world::{Damage, World};
 
-use settings::Settings;
+use crate::model::settings::Settings;
 use std::sync::Arc;
 
 /// The identity and stored state with which a node starts.

@@ -1,10 +1,11 @@
 //! Steps the consensus core and carries out its outputs.
 
 use super::frames::Frame;
-use super::members::Members;
-use super::{bridge, Fatal, Node, World};
+use super::{Fatal, Node, World};
 use crate::consensus::{Body, EntryMeta, Input, Message, NodeId, Output, Role, Source, Write};
 use crate::log::{Entry, HardState, Kind, LogError, WriteRequest};
+use crate::model::bridge;
+use crate::model::members::Members;
 use bytes::Bytes;
 
 impl Node {

@@ -1,11 +1,11 @@
 //! Collects counters and latencies, and publishes them as the node's [`Status`].
 
-use super::status::{
-    Connection, HandoverStatus, Latency, LogStatus, MemberStatus, StageLatencies, State, Status,
-};
 use super::{Node, World};
 use crate::consensus::{Index, NodeId, Role, Term};
-use hdrhistogram::Histogram;
+use crate::model::latencies::Times;
+use crate::model::status::{
+    Connection, HandoverStatus, Latency, LogStatus, MemberStatus, StageLatencies, State, Status,
+};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -65,36 +65,6 @@ impl Stage {
 
     fn latency(&self) -> Option<Latency> {
         self.times.latency()
-    }
-}
-
-/// Durations in microseconds.
-pub struct Times {
-    histogram: Histogram<u64>,
-    total_us: u64,
-}
-
-impl Default for Times {
-    fn default() -> Times {
-        Times { histogram: Histogram::new_with_max(60_000_000, 2).expect("bounds are valid"), total_us: 0 }
-    }
-}
-
-impl Times {
-    pub fn record(&mut self, time_us: u64) {
-        self.histogram.saturating_record(time_us);
-        self.total_us += time_us;
-    }
-
-    /// Returns `None` when nothing was recorded.
-    pub fn latency(&self) -> Option<Latency> {
-        (!self.histogram.is_empty()).then(|| Latency {
-            p50_us: self.histogram.value_at_quantile(0.5),
-            p99_us: self.histogram.value_at_quantile(0.99),
-            max_us: self.histogram.max(),
-            count: self.histogram.len(),
-            total_us: self.total_us,
-        })
     }
 }
 
@@ -333,7 +303,7 @@ impl Node {
     fn member_statuses<W: World>(&self, world: &mut W) -> Vec<MemberStatus> {
         let last = self.raft.last().index;
         let leads = self.raft.role() == Role::Leader;
-        let status = |(id, member): (&NodeId, &super::members::Member)| {
+        let status = |(id, member): (&NodeId, &crate::model::members::Member)| {
             let link = world.peer_report(*id);
             let progress = self.raft.progress().find(|(peer, _)| peer == id).map(|(_, known)| known);
             let matched = match *id == self.id {

@@ -1,7 +1,7 @@
 //! Dispatches the main thread's messages to the node, for both the runtime and the simulator.
 
-use super::bridge::{changes, Answer, Bridge, ToMain, ToNode};
 use super::{Fatal, Node, World};
+use crate::model::bridge::{changes, Answer, Bridge, ToMain, ToNode};
 use crate::snapshot::Job;
 
 impl Node {

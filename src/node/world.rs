@@ -1,13 +1,14 @@
 //! The boundary between a node and its surroundings. The runtime, the unit tests and the simulator each implement it.
 
-use super::bridge::Bridge;
 use super::frames::{kinds, Encoded, Frame};
 use super::limits::MAX_UNWRITTEN_BYTES;
+use super::report;
 use super::rotation::Keyring;
-use super::{report, server};
 use crate::consensus::{NodeId, Position};
 use crate::link::{Caller, Incarnation, FIRST_VERSION, PROTOCOL_VERSION};
 use crate::log::{Entry, Hole, LogError, WriteRequest};
+use crate::model::bridge::Bridge;
+use crate::model::version::Server;
 use crate::snapshot::Job;
 use bytes::Bytes;
 
@@ -29,7 +30,7 @@ pub trait World {
     }
 
     /// The server that this node runs in, if it is one that the module knows.
-    fn server(&self) -> Option<server::Server> {
+    fn server(&self) -> Option<Server> {
         None
     }
 

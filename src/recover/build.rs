@@ -6,7 +6,7 @@ use crate::log::disk::{Disk, Mode};
 use crate::log::{
     Entry, HardState, Identity, InlineWriter, Kind, Log, LogError, Options, ReadRecord, Reader, WriteRequest,
 };
-use crate::node::members::{needs_groups, Members};
+use crate::model::members::{needs_groups, Members};
 use crate::snapshot::{About, Done, Job, SnapshotError, Store};
 use bytes::Bytes;
 use std::ops::ControlFlow;

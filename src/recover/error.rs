@@ -4,7 +4,7 @@ use super::members_file::MembersFileError;
 use crate::consensus::NodeId;
 use crate::log::meta::META_NAME;
 use crate::log::LogError;
-use crate::node::members::MembersError;
+use crate::model::members::MembersError;
 use crate::snapshot::SnapshotError;
 use std::io;
 use std::path::{Path, PathBuf};

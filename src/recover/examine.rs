@@ -5,7 +5,7 @@ use crate::consensus::NodeId;
 use crate::log::disk::Disk;
 use crate::log::record::RecordType;
 use crate::log::{HardState, LogError, ReadRecord, Reader, Torn};
-use crate::node::members::Members;
+use crate::model::members::Members;
 use crate::snapshot::{survey, About, Depth, SnapshotError};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

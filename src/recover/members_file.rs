@@ -11,8 +11,8 @@
 //! `new` stands for such a one.
 
 use crate::consensus::NodeId;
-use crate::node::address::HostPort;
-use crate::node::settings::shortened;
+use crate::model::address::HostPort;
+use crate::model::settings::shortened;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,6 @@
 //! The table of the module's commands.
 
-use crate::node::bridge::ToNode;
+use crate::model::bridge::ToNode;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{Form, LONG_MS};
 use crate::redis::admin::{self, debug, denied, groups, membership, restore, restoring, rights, shutdown};
@@ -127,7 +127,7 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         state.serving.roles.has_dataset();
         slots::read_if_stale(state.serving);
         if state.feed_errors.check(ctx, || state.serving.bridge.status().is_voting()) {
-            state.serving.bridge.tell_raft(crate::node::bridge::ToNode::NotExecuted { through: index });
+            state.serving.bridge.tell_raft(crate::model::bridge::ToNode::NotExecuted { through: index });
         } else if !state.feed_errors.are_met() {
             state.serving.bridge.set_applied(index);
         }

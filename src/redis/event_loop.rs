@@ -1,8 +1,8 @@
 //! Callbacks of the server's event loop: each turn handles the raft thread's messages and closes a batch.
 
 use crate::halt;
-use crate::node::bridge::{ToLinks, ToMain, ToRuntime};
-use crate::node::settings::Settings;
+use crate::model::bridge::{ToLinks, ToMain, ToRuntime};
+use crate::model::settings::Settings;
 use crate::redis::acl;
 use crate::redis::admin::{group_users, logins, restoring, tickets};
 use crate::redis::clients::{forwarding, guests, listeners, send_away, slots};

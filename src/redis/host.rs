@@ -1,7 +1,7 @@
 //! Performs the steps of a role change on the real server. `server/roles.rs` decides when.
 
-use crate::node::bridge::{Epoch, ToNode};
-use crate::node::clock;
+use crate::model::bridge::{Epoch, ToNode};
+use crate::model::clock;
 use crate::redis::admin::{restoring, tickets};
 use crate::redis::clients::{blocking, forwarding, send_away, slots, transactions};
 use crate::redis::config::{module_settings, server_settings};

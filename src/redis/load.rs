@@ -7,12 +7,14 @@ use crate::link::{LinkConfig, Links};
 use crate::machine::addresses::{self, Binds};
 use crate::machine::disks;
 use crate::machine::lookout::Lookout;
-use crate::node::address::{Addresses, HostPort};
-use crate::node::bridge::{Bridge, ToMain};
-use crate::node::clock;
-use crate::node::runtime::{find_log, Found, LogDisk, Runtime, Setup};
-use crate::node::server::Server;
-use crate::node::settings::{foreign_is_ignored, Settings};
+use crate::model::address::{Addresses, HostPort};
+use crate::model::bridge::{Bridge, ToMain};
+use crate::model::clock;
+use crate::model::log_disk::LogDisk;
+use crate::model::settings::{foreign_is_ignored, Settings};
+use crate::model::setup::Setup;
+use crate::model::version::Server;
+use crate::node::runtime::{find_log, Found, Runtime};
 use crate::redis::admin::groups::{Groups, OWN_USER};
 use crate::redis::admin::{
     existing_data, founding::Founding, import::Import, seeds::Seeds, sharing::Sharing, Admin,

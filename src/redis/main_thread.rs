@@ -1,6 +1,6 @@
 //! The module's state, which the entry points hand out in parts.
 
-use crate::node::bridge::Bridge;
+use crate::model::bridge::Bridge;
 use crate::redis::admin::Admin;
 use crate::redis::clients::Serving;
 use crate::redis::dataset::digest::Digester;

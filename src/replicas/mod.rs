@@ -10,7 +10,7 @@ mod session;
 use crate::link::join::JoinClient;
 use crate::link::{listen, BlockingStream};
 use crate::log::disk::Disk;
-use crate::node::bridge::{Bridge, ToRuntime};
+use crate::model::bridge::{Bridge, ToRuntime};
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;

@@ -17,8 +17,8 @@ use super::gaps::unbroken_after;
 use super::records::{number, shown};
 use crate::limits::Secret;
 use crate::link::{challenge, proven_secret, Guise, PeerIdentity};
-use crate::node::shared::Warrant;
-use crate::node::status::Status;
+use crate::model::shared_config::Warrant;
+use crate::model::status::Status;
 use crate::resp::encode_command;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
@@ -170,8 +170,8 @@ fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String>
 mod tests {
     use super::*;
     use crate::link::proof;
-    use crate::node::status::backups::Listing;
-    use crate::node::status::MemberStatus;
+    use crate::model::status::backups::Listing;
+    use crate::model::status::MemberStatus;
 
     const IDENTITY: PeerIdentity =
         PeerIdentity { cluster_id: String::new(), node_id: 1, secret: [7; 32], other_secret: None };

@@ -7,7 +7,7 @@ use super::job::Restorer;
 use super::platform::Connection;
 use super::records::number;
 use crate::link::proof;
-use crate::node::status::MemberStatus;
+use crate::model::status::MemberStatus;
 use crate::resp::Reply;
 use std::time::Duration;
 

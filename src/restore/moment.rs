@@ -3,7 +3,7 @@
 use super::given_time::zone;
 use super::receipt::Receipt;
 use super::records::number;
-use crate::node::timeline::Timestamp;
+use crate::model::timestamp::Timestamp;
 use crate::resp::{parse_command, Limits};
 use jiff::tz::TimeZone;
 use std::ops::Range;

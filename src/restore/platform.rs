@@ -4,7 +4,7 @@ use super::history::Check;
 use super::past::{self, Recipe};
 use crate::link::join::{Conversation, JoinClient};
 use crate::log::disk::{Disk, SystemDisk};
-use crate::node::bridge::Bridge;
+use crate::model::bridge::Bridge;
 use crate::resp::Reply;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;

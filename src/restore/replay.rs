@@ -13,7 +13,7 @@
 //! Every other logged command sets or removes a time without looking at the clock, or is logged by its result
 //! (`server/results.rs`). That includes `RESTORE`, and the dump at the start of the file.
 
-use crate::node::server::stream_options::{is_option, StreamOptions};
+use crate::model::stream_options::{is_option, StreamOptions};
 use crate::resp::{encode_command, parse_command, Limits};
 use crate::server::commands::lets_fields_expire;
 use std::ops::{Range, RangeInclusive};

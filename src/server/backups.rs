@@ -1,8 +1,8 @@
 //! The reply of `RAFT.BACKUP LIST`. It comes from the published status, so it never waits for a disk.
 
 use super::tree::Tree;
-use crate::node::status::backups::{Listed, Listing};
-use crate::node::status::Status;
+use crate::model::status::backups::{Listed, Listing};
+use crate::model::status::Status;
 
 /// One line for each backup and for each run of covered times and entries. Its first word says which it is.
 /// `is_on` tells whether `raft.backup-dir` is set, which the status may not show yet.

@@ -1,7 +1,7 @@
 //! The words and the replies of `RAFT.CHANGES`. `node/timeline/changes.rs` has its rules.
 
 use super::views::{NO_CLUSTER, NO_LEADER};
-use crate::node::bridge::changes::{Outcome, Question, Wanted};
+use crate::model::bridge::changes::{Outcome, Question, Wanted};
 use crate::resp::{self, CommandWalk, Limits};
 use bytes::Bytes;
 

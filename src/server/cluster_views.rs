@@ -8,9 +8,9 @@ use super::views::{
     bulk, echo, endpoint, error, help, node_name, offset, shard_name, unknown_subcommand, with_dataset,
     with_leader, wrong_arguments, Answer, LOADING, NOT_SUPPORTED, NO_CLUSTER, WITNESS,
 };
-use crate::node::address::HostPort;
-use crate::node::server::{Kind, Server};
-use crate::node::status::{MemberStatus, State, Status};
+use crate::model::address::HostPort;
+use crate::model::status::{MemberStatus, State, Status};
+use crate::model::version::{Kind, Server};
 use crate::resp::key_slot;
 use std::collections::BTreeMap;
 

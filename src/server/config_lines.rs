@@ -5,8 +5,8 @@
 
 use super::options;
 use super::staged_settings::Mask;
-use crate::node::address;
-use crate::node::settings::{before_comment, shortened, Kind, Setting, Settings, Unit, Value, COMMENT};
+use crate::model::address;
+use crate::model::settings::{before_comment, shortened, Kind, Setting, Settings, Unit, Value, COMMENT};
 use std::fmt;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! The verdicts of `RAFT.HEALTH` on one node; `overview/` has those on the cluster. An error says why not.
 
-use crate::node::status::vitals::MAX_LAG_MS;
-use crate::node::status::{Connection, MemberStatus, Role, State, Status};
+use crate::model::status::vitals::MAX_LAG_MS;
+use crate::model::status::{Connection, MemberStatus, Role, State, Status};
 
 /// The raft thread publishes a status each second. It waits for the disk only while it replaces its log.
 const MAX_SILENCE_US: u64 = 60_000_000;

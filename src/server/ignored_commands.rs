@@ -1,7 +1,7 @@
 //! Reads `raft.ignored-commands`. Each name in it weakens the guarantee, so a word that is no name must not pass.
 
 use super::tree::Tree;
-use crate::node::settings::{shortened, COMMENT};
+use crate::model::settings::{shortened, COMMENT};
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').flat_map(str::split_whitespace)

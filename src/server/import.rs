@@ -2,8 +2,8 @@
 //!
 //! A copy holds every answered write only if its source is the master, stays the master, and answers no further write.
 
-use crate::node::server::{Kind, Server};
-use crate::node::timeline::Timestamp;
+use crate::model::timestamp::Timestamp;
+use crate::model::version::{Kind, Server};
 use crate::resp::info_field;
 
 /// The length of a master's ping. Every write is longer.

@@ -12,8 +12,8 @@
 //! redirection there. The library sends no `lib-name`, and is known only if the application names its connections after it.
 
 use super::sentinel::Policy;
-use crate::node::settings::{SentinelClients, Settings};
-use crate::node::status::{Role, State, Status};
+use crate::model::settings::{SentinelClients, Settings};
+use crate::model::status::{Role, State, Status};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Name {

@@ -4,7 +4,7 @@
 //! it. Such a node therefore disconnects them, and their libraries subscribe elsewhere or drop their caches.
 
 use super::glob::Glob;
-use crate::node::status::{Role, State, Status};
+use crate::model::status::{Role, State, Status};
 
 /// A node keeps its listeners for this many election timeouts without news. It delivers the messages of a shorter gap
 /// late, when it catches up.
@@ -85,7 +85,7 @@ pub fn begins_to_listen<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::status::MemberStatus;
+    use crate::model::status::MemberStatus;
 
     const PATIENCE_US: u64 = PATIENCE_TIMEOUTS * 400_000;
 

@@ -3,10 +3,10 @@
 use super::overview::names::{parse_id, Name};
 use super::{cluster_views, routing};
 use crate::limits::CLUSTER_ID_BYTES;
-use crate::node::address::{Addresses, HostPort};
-use crate::node::bridge::{Ticket, ToNode, ToRaft, ToRuntime};
-use crate::node::shared::{JOINER_IS_TOO_OLD, JOINS_SHARING};
-use crate::node::status::Status;
+use crate::model::address::{Addresses, HostPort};
+use crate::model::bridge::{Ticket, ToNode, ToRaft, ToRuntime};
+use crate::model::shared_config::{JOINER_IS_TOO_OLD, JOINS_SHARING};
+use crate::model::status::Status;
 
 /// With a former id the cluster would serve by a map that may be outdated, or pass for the original.
 pub const ID_OF_GROUP: &str =

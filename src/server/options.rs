@@ -1,6 +1,6 @@
 //! The arguments of `loadmodule`: `key=value`, `raft-key=value`, `key value`, `--raft.key value`, in any case.
 
-use crate::node::settings::{
+use crate::model::settings::{
     shortened, Kind, Setting, SettingsError, Syntax, Value, COMMENT, FOREIGN, SETTINGS,
 };
 use std::fmt;

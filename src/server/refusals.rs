@@ -4,7 +4,7 @@ use super::commands::Class;
 use super::listeners::{begins_to_listen, needs_the_log};
 use super::scripts;
 use super::views::{NOT_SUPPORTED, REMOVED, WITNESS};
-use crate::node::status::Status;
+use crate::model::status::Status;
 
 /// `DEBUG` subcommands that change neither the dataset nor the replication stream. Their replies describe this node's
 /// own dataset and are not linearizable.

@@ -5,7 +5,7 @@
 
 use super::tree::Tree;
 use super::views::{bulk, endpoint, followers, is_healthy, offset, shard_name};
-use crate::node::status::{MemberStatus, State, Status};
+use crate::model::status::{MemberStatus, State, Status};
 
 /// Beginnings of the lines of `INFO replication` that describe the server's own link.
 const REPLACED: [&str; 9] = [
@@ -128,7 +128,7 @@ fn replica_lines(status: &Status) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::status::Role;
+    use crate::model::status::Role;
     use crate::server::views::sample::status;
 
     const OWN: &str = "# Replication\r\nrole:master\r\nconnected_slaves:1\r\nslave0:ip=127.0.0.1,port=0\r\n\

@@ -11,8 +11,8 @@
 //!
 //! `redis/clients/results.rs` reads the results. `node/server/translator.rs` has the cases that a follower can correct by itself.
 
-use crate::node::server::stream_options::{is_option, StreamOptions};
-use crate::node::server::{Kind, Server};
+use crate::model::stream_options::{is_option, StreamOptions};
+use crate::model::version::{Kind, Server};
 use std::collections::HashSet;
 
 /// How to find and replicate the result of a command. Numbers are positions of its words.

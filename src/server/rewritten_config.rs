@@ -7,8 +7,8 @@
 //! After the correction the files give the running values, and the main file repeats nothing of an included one.
 
 use super::config_lines::{words, Line};
-use crate::node::address;
-use crate::node::settings::{Kind, Setting, Settings, Unit, Value, SETTINGS};
+use crate::model::address;
+use crate::model::settings::{Kind, Setting, Settings, Unit, Value, SETTINGS};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;

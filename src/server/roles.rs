@@ -18,7 +18,7 @@
 //! * R2: Nothing is added to the replication stream while clients are paused, because the server would abort.
 //! * R3: No command is executed between the hand-over of a leadership and the end of the pause.
 
-use crate::node::bridge::{Epoch, ToNode};
+use crate::model::bridge::{Epoch, ToNode};
 use std::cell::Cell;
 
 /// The server operations that a change of role needs. All calls are synchronous.

@@ -1,6 +1,6 @@
 //! Where a data command goes on a node whose gate is not open: the client is sent on, or waits.
 
-use crate::node::status::{State, Status};
+use crate::model::status::{State, Status};
 
 /// The treatment of a command on a node whose gate is not open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@
 
 use super::gate::{Outlet, Sockets};
 use crate::link::{Entrance, Probe};
-use crate::node::bridge::{Bridge, SelfTest};
+use crate::model::bridge::{Bridge, SelfTest};
 use crate::resp::encode_command;
 use std::io;
 use std::sync::Arc;

@@ -8,7 +8,7 @@
 //! one only if it differs from the current value. So each secret is shown as a distinct [`Mask`], and staging a mask
 //! restores its secret. `CONFIG REWRITE` also writes the mask, and `rewritten_config.rs` takes it out again.
 
-use crate::node::settings::{Setting, Settings, SettingsError, Value};
+use crate::model::settings::{Setting, Settings, SettingsError, Value};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -124,7 +124,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::settings::{Kind, SETTINGS};
+    use crate::model::settings::{Kind, SETTINGS};
 
     fn setting(name: &str) -> &'static Setting {
         Setting::find(name).unwrap_or_else(|| panic!("no setting {name}"))

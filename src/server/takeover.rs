@@ -17,7 +17,7 @@
 //! * T2: The cluster is made only of a dataset that holds every write before the fence, all of it durable.
 //! * T3: If a Sentinel watches, it has named the source as its master just before the fence.
 
-use crate::node::runtime::takeover::Report;
+use crate::model::bridge::takeover::Report;
 
 /// A Sentinel says hello every 2 s.
 const HELLO_MS: u64 = 10_000;

@@ -10,7 +10,7 @@
 
 use super::commands::Class;
 use super::scripts;
-use crate::node::status::Status;
+use crate::model::status::Status;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 /// A follower that needs longer to execute a committed entry is behind.
@@ -179,7 +179,7 @@ impl Flushes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::status::MemberStatus;
+    use crate::model::status::MemberStatus;
 
     #[test]
     fn a_mode_that_the_server_may_refuse_tracks_no_fewer_keys() {

@@ -4,8 +4,8 @@
 //! while none is known, because clients keep an empty or stale answer for a long time.
 
 use super::tree::Tree;
-use crate::node::address::HostPort;
-use crate::node::status::{Connection, MemberStatus, State, Status};
+use crate::model::address::HostPort;
+use crate::model::status::{Connection, MemberStatus, State, Status};
 use sha2::{Digest, Sha256};
 
 pub const NO_CLUSTER: &str =
@@ -110,7 +110,7 @@ pub fn echo(word: &[u8]) -> String {
 #[cfg(test)]
 pub(super) mod sample {
     use super::*;
-    use crate::node::status::{LogStatus, Role};
+    use crate::model::status::{LogStatus, Role};
     use crate::server::slots::{Group, Map, Node, Slots};
 
     pub const CLUSTER_ID: &str = "0123456789abcdef0123456789abcdef";

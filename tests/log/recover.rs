@@ -11,7 +11,7 @@ use bytes::Bytes;
 use cluster::require;
 use redisraft::log::disk::{Disk, SystemDisk};
 use redisraft::log::{Entry, HardState, Identity, Kind, Log, LogError, Options, WriteRequest};
-use redisraft::node::members::{Member, Members};
+use redisraft::model::members::{Member, Members};
 use redisraft::recover::{self, Beginning, Found, RecoverError, Recovered};
 use redisraft::snapshot::{Done, Draft, Job, Store};
 

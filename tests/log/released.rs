@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use redisraft::log::disk::SystemDisk;
 use redisraft::log::{Entry, Kind, Log, Options, WriteRequest};
-use redisraft::node::members::Members;
+use redisraft::model::members::Members;
 use redisraft::node::runtime::read_back;
 use redisraft::snapshot::Store;
 use std::fs;

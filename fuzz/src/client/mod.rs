@@ -6,8 +6,8 @@ mod replica;
 use crate::errors::one_short_line;
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::node::settings::Settings;
-use redisraft::node::status::{MemberStatus, State, Status};
+use redisraft::model::settings::Settings;
+use redisraft::model::status::{MemberStatus, State, Status};
 use redisraft::resp::encode_command;
 use redisraft::server::commands::{tree_of, Class, CommandTable};
 use redisraft::server::sentinel::events::Event;
@@ -84,7 +84,7 @@ fn member_name(word: &[u8]) {
 
 /// The words follow `RAFT.CHANGES`.
 fn changes(words: &[&[u8]]) {
-    use redisraft::node::bridge::changes::Wanted;
+    use redisraft::model::bridge::changes::Wanted;
     match redisraft::server::changes::parse(words) {
         Ok(question) => {
             let index = String::from_utf8_lossy(words[0]).parse::<u64>().ok().map(|index| index.max(1));

@@ -6,7 +6,7 @@ use crate::errors::one_short_line;
 use crate::input::{commands, encoded, words, Input};
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::node::timeline::Timestamp;
+use redisraft::model::timestamp::Timestamp;
 use redisraft::resp::{parse_reply, Reply};
 use redisraft::restore::fuzz::{
     each_command, fingerprint, flatten, is_same, is_time_series, Facts, Moment, Receipt, Record, Search,

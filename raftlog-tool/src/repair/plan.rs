@@ -11,7 +11,7 @@ use redisraft::log::segment::{
     index_path, parse_file_name, segment_path, FileName, HeaderState, SegmentHeader, SEGMENT_HEADER_BYTES,
 };
 use redisraft::log::{LogError, ReadRecord, Reader, Rewrite, ScanEnd, Torn};
-use redisraft::node::members::Members;
+use redisraft::model::members::Members;
 use serde::Serialize;
 
 use super::files;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use redisraft::backup::{Dump, Writer};
 use redisraft::log::disk::{Disk, Mode, SystemDisk};
 use redisraft::log::{Entry, Kind};
-use redisraft::node::timeline::Timestamp;
+use redisraft::model::timestamp::Timestamp;
 use redisraft::snapshot::Id;
 
 use crate::support::*;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use redisraft::log::{HardState, Kind, Log, Options, WriteRequest};
-use redisraft::node::members::{Member, Members};
+use redisraft::model::members::{Member, Members};
 
 use crate::support::*;
 

@@ -1,7 +1,7 @@
 //! Times in `dump`, `find`, `stat` and `export`.
 
 use redisraft::log::Kind;
-use redisraft::node::timeline::Timestamp;
+use redisraft::model::timestamp::Timestamp;
 
 use crate::support::*;
 

@@ -10,7 +10,7 @@ mod stage;
 use super::*;
 use crate::log::disk::{Disk, Mode, SystemDisk};
 use crate::log::{Entry, Kind};
-use crate::node::timeline::Timestamp;
+use crate::model::timestamp::Timestamp;
 use crate::snapshot::Id;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The replies of `RAFT.GROUP LIST` and `RAFT.SLOTS MOVES`: lines for people.
 
-use crate::node::status::Status;
+use crate::model::status::Status;
 use crate::server::slots::{Group, Map, Move, MoveState};
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -9,7 +9,7 @@ pub use lists::{describe, List};
 pub use run::run;
 pub use survey::{Found, Survey};
 
-use crate::node::address::HostPort;
+use crate::model::address::HostPort;
 use crate::server::slots::{check_name, Slots};
 use crate::server::views::echo;
 use std::collections::BTreeMap;

@@ -7,8 +7,8 @@ use crate::groups::call::{first, map_in, text, Failure, To, Words};
 use crate::groups::desk::{random_name, Desk, SLICE_PERIOD};
 use crate::groups::facts::Facts;
 use crate::groups::line::Line;
-use crate::node::bridge::Answer;
-use crate::node::settings::SentinelClients;
+use crate::model::bridge::Answer;
+use crate::model::settings::SentinelClients;
 use crate::server::slots::{Map, MoveState, Slots};
 use std::time::{Duration, Instant};
 

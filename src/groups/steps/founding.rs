@@ -3,7 +3,7 @@
 use super::{of_deployment, readable, Context, Server, NO_GROUP};
 use crate::groups::call::{elements, text, Failure, Words};
 use crate::groups::facts::Facts;
-use crate::node::capabilities::Capabilities;
+use crate::model::capabilities::Capabilities;
 use crate::resp::Reply;
 use crate::server::slots::rules::{sparing_policy, POLICY};
 use crate::server::slots::{check_name, Map, DATABASE};
@@ -159,5 +159,5 @@ pub fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
 }
 
 fn word(reply: &Reply) -> Option<String> {
-    crate::node::capabilities::text(reply)
+    crate::model::capabilities::text(reply)
 }

@@ -25,7 +25,7 @@ pub use founding::check_commands;
 pub use source::{FIRST_CURSOR, SLICE_KEYS};
 
 use super::call::{parse, text, Failure, Words};
-use crate::node::status::Status;
+use crate::model::status::Status;
 use crate::resp::Reply;
 use crate::server::slots::{check_name, Ending, Hidden, Lapse, Map, Node};
 use std::ffi::CStr;

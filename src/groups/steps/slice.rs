@@ -7,7 +7,7 @@ use super::founding::field;
 use super::{Peek, Server};
 use crate::groups::call::{elements, text, Failure};
 use crate::groups::records::{Form, Record};
-use crate::node::capabilities::module_names;
+use crate::model::capabilities::module_names;
 use crate::resp::Reply;
 use crate::server::modules::MODULE_TYPE;
 use crate::server::views::echo;

@@ -4,7 +4,7 @@ use super::fields::Fields;
 use super::kinds::{COMPARE, DIFFERS, DIGEST, RENEW, VALUES};
 use super::{Encoded, WireError};
 use crate::consensus::{Index, Position};
-use crate::node::digest::{Digest, ModuleValues, DIGEST_BYTES};
+use crate::model::digest::{Digest, ModuleValues, DIGEST_BYTES};
 use bytes::Bytes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 //! The text has one `key=value` per line. Unknown keys are ignored, so a new fact needs no new protocol version.
 
 use crate::consensus::Index;
-use crate::node::duty::Duty;
-use crate::node::status::backups::BackupFacts;
-use crate::node::status::outlook::{Certificate, Obstacle, Outlook};
-use crate::node::version::Server;
+use crate::model::duty::Duty;
+use crate::model::status::backups::BackupFacts;
+use crate::model::status::outlook::{Certificate, Obstacle, Outlook};
+use crate::model::version::Server;
 
 /// Longest `trouble`, in bytes.
 const MAX_TROUBLE_BYTES: usize = 1024;

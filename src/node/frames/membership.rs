@@ -4,7 +4,7 @@
 use super::kinds::{ADDRESS_OF, FACTS, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
 use super::{Encoded, Facts, WireError};
 use crate::consensus::NodeId;
-use crate::node::address::{Addresses, HostPort};
+use crate::model::address::{Addresses, HostPort};
 use bytes::Bytes;
 
 /// Longest reason that is sent, in bytes.

@@ -17,10 +17,10 @@ mod sharing;
 mod snapshot;
 mod vitals;
 
-use super::members::MembersError;
 use crate::consensus::Message;
 use crate::limits::MAX_ENTRIES_PER_MESSAGE;
 use crate::log::Entry;
+use crate::model::members::MembersError;
 use bytes::Bytes;
 pub use comparison::ComparisonFrame;
 pub use entry::EntryFrame;

@@ -5,8 +5,8 @@ use super::kinds::{DUPLICATE, PRESENCE};
 use super::membership::{format_addresses, parse_addresses, END};
 use super::{vitals, Encoded, WireError};
 use crate::consensus::{Index, Position};
-use crate::node::address::Addresses;
-use crate::node::status::vitals::Vitals;
+use crate::model::address::Addresses;
+use crate::model::status::vitals::Vitals;
 use bytes::Bytes;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

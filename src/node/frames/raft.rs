@@ -8,7 +8,7 @@ use super::kinds::*;
 use super::{Encoded, Payload, WireError};
 use crate::consensus::{Body, EntryKind, EntryMeta, Message};
 use crate::log::{Entry, Kind};
-use crate::node::members::Members;
+use crate::model::members::Members;
 use std::sync::Arc;
 
 /// `entries` holds the entries of an `Append` in order, and is empty for other messages.

@@ -4,8 +4,8 @@ use super::fields::Fields;
 use super::kinds::{CONFIG_ASK, CONFIG_CHECK, CONFIG_CHECKED, CONFIG_OUTCOME, CONFIG_PROFILE};
 use super::{Encoded, WireError};
 use crate::consensus::Term;
-use crate::node::shared::profile::Profile;
-use crate::node::shared::{Edit, Items, RequestId, Scope, Warrant};
+use crate::model::shared_config::profile::Profile;
+use crate::model::shared_config::{Edit, Items, RequestId, Scope, Warrant};
 use bytes::Bytes;
 
 /// In place of the number of deleted users.

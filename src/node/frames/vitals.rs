@@ -2,7 +2,7 @@
 
 use super::fields::Fields;
 use super::WireError;
-use crate::node::status::vitals::{Flaw, Vitals};
+use crate::model::status::vitals::{Flaw, Vitals};
 
 /// Stands for a number that is not known.
 const UNKNOWN: u64 = u64::MAX;

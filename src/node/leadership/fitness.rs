@@ -8,7 +8,7 @@
 //! Elections do not ask, so a cluster whose nodes all have one trouble still has a leader.
 
 use crate::consensus::NodeId;
-use crate::node::status::vitals::Flaw;
+use crate::model::status::vitals::Flaw;
 use crate::node::{Node, World};
 
 /// The better comes last.

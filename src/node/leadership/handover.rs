@@ -26,7 +26,7 @@ use super::fitness::Fitness;
 use super::watchdog::Stalls;
 use super::Leadership;
 use crate::consensus::{Index, Input, NodeId, PeerProgress, Role, Term};
-use crate::node::bridge::{Answer, Ticket, ToMain, LEADS_ON};
+use crate::model::bridge::{Answer, Ticket, ToMain, LEADS_ON};
 use crate::node::{Fatal, Node, World};
 
 /// The target is close enough when one round of catching up takes at most this long. Clients then wait about as long

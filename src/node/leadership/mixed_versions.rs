@@ -10,32 +10,15 @@
 
 use super::backoff::Backoff;
 use crate::consensus::{NodeId, Role};
+use crate::model::version::can_follow;
+use crate::model::version::Server;
 use crate::node::frames::Facts;
-use crate::node::server::{Kind, Server};
 use crate::node::{Node, World};
 
 /// How often a leader checks the versions.
 const LOOK_US: u64 = 100_000;
 /// Shortest time between two hand-overs for this reason.
 const PAUSE_US: u64 = 5_000_000;
-
-/// Whether `follower` executes all that `leader` replicates.
-///
-/// | follower | leader | |
-/// |---|---|---|
-/// | the same release or a newer one | of the same kind | yes: servers go on executing what older ones replicate |
-/// | an older one | of the same kind | perhaps not: Redis 8.6 replicates `HINCRBYFLOAT` as `HSETEX`, which is unknown below 8.0 |
-/// | Valkey | Redis up to 7.2 | yes: Valkey is a fork of Redis 7.2 |
-/// | Valkey | Redis since 7.4 | perhaps not: fields of hashes that expire, vector sets |
-/// | Redis | Valkey | perhaps not: Valkey has added commands of its own |
-pub fn can_follow(follower: Server, leader: Server) -> bool {
-    let release = |server: Server| (server.version[0], server.version[1]);
-    match (follower.kind, leader.kind) {
-        (Kind::Valkey, Kind::Redis) => release(leader) <= (7, 2),
-        (Kind::Redis, Kind::Valkey) => false,
-        (Kind::Redis, Kind::Redis) | (Kind::Valkey, Kind::Valkey) => release(follower) >= release(leader),
-    }
-}
 
 #[derive(Default)]
 pub(crate) struct MixedVersions {
@@ -126,29 +109,5 @@ impl Node {
             )
         });
         ranked.filter(|(behind, ..)| *behind < limit).min().map(|(.., id)| id)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn who_can_follow_whom() {
-        for (follower, leader, can) in [
-            ("redis 7.0.15", "redis 7.0.15", true),
-            ("redis 7.0.6", "redis 7.0.15", true),
-            ("redis 8.8.0", "redis 7.0.15", true),
-            ("redis 7.0.15", "redis 8.8.0", false),
-            ("redis 8.0.2", "redis 8.6.1", false),
-            ("valkey 9.1.0", "valkey 8.0.1", true),
-            ("valkey 8.0.1", "valkey 8.1.1", false),
-            ("valkey 8.0.1", "redis 7.2.4", true),
-            ("valkey 9.1.0", "redis 7.4.0", false),
-            ("redis 8.8.0", "valkey 8.0.1", false),
-        ] {
-            let parsed = |text: &str| text.parse::<Server>().expect(text);
-            assert_eq!(can_follow(parsed(follower), parsed(leader)), can, "{follower} behind {leader}");
-        }
     }
 }

@@ -12,7 +12,7 @@
 
 use super::backoff::Backoff;
 use crate::consensus::{NodeId, PeerProgress, Role};
-use crate::node::status::outlook::Obstacle;
+use crate::model::status::outlook::Obstacle;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 

@@ -13,7 +13,7 @@
 
 use super::backoff::Backoff;
 use crate::consensus::WriteId;
-use crate::node::settings::Settings;
+use crate::model::settings::Settings;
 use std::collections::VecDeque;
 
 /// How often the main thread is pinged. Waking an idle server at this rate costs almost nothing.

@@ -9,8 +9,8 @@
 use super::claims::rank;
 use super::history::History;
 use crate::consensus::{Index, NodeId, Position};
-use crate::node::address::Addresses;
-use crate::node::members::Members;
+use crate::model::address::Addresses;
+use crate::model::members::Members;
 use std::collections::BTreeMap;
 
 /// The limit on announcements from non-members. It exceeds the number of nodes that can join while one is away.
@@ -136,7 +136,7 @@ impl AddressBook {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::members::Member;
+    use crate::model::members::Member;
 
     fn member(peer_address: &str) -> Member {
         let address = "host:5000".into();

@@ -9,7 +9,7 @@
 use super::address_book::Basis;
 use crate::consensus::{NodeId, Role};
 use crate::link::NO_INCARNATION;
-use crate::node::address::Addresses;
+use crate::model::address::Addresses;
 use crate::node::frames::MembershipFrame;
 use crate::node::{Node, World};
 

@@ -8,7 +8,7 @@
 use super::address_book::Basis;
 use crate::consensus::{NodeId, Position};
 use crate::link::{Caller, NO_INCARNATION};
-use crate::node::address::Addresses;
+use crate::model::address::Addresses;
 use crate::node::frames::Presence;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;

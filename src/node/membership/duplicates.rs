@@ -10,9 +10,9 @@
 use super::claims::PATIENCE_US;
 use crate::consensus::NodeId;
 use crate::link::INCARNATIONS_VERSION;
-use crate::node::address::Addresses;
+use crate::model::address::Addresses;
+use crate::model::members::Members;
 use crate::node::frames::{Frame, PresenceFrame};
-use crate::node::members::Members;
 use crate::node::{Node, World};
 use std::collections::{BTreeMap, BTreeSet};
 

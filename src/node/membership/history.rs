@@ -2,7 +2,7 @@
 
 use crate::consensus::{Index, NodeId};
 use crate::limits::MAX_USED_IDS;
-use crate::node::members::Members;
+use crate::model::members::Members;
 use crate::snapshot::About;
 use std::collections::BTreeSet;
 

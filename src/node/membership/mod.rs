@@ -31,12 +31,12 @@ mod removal;
 mod removed;
 mod replacement;
 
-use super::address::Addresses;
 use super::frames::MembershipFrame;
-use super::members::{Member, Members};
-use super::settings::Settings;
 use super::{Node, World};
 use crate::consensus::{Index, NodeId};
+use crate::model::address::Addresses;
+use crate::model::members::{Member, Members};
+use crate::model::settings::Settings;
 use address_book::AddressBook;
 pub(super) use changes::random_id;
 use changes::Changes;

@@ -3,7 +3,7 @@
 use super::changes::Change;
 use super::ClusterMembership;
 use crate::consensus::NodeId;
-use crate::node::address::Addresses;
+use crate::model::address::Addresses;
 
 /// The new addresses of a member.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@
 //! they take no such entry, snapshot or invitation, and do not start on one. Every later membership repeats the line.
 
 use crate::consensus::Index;
-use crate::node::members::{needs_groups, Members};
+use crate::model::members::{needs_groups, Members};
 use crate::node::{Node, World};
 
 /// The version of the peer protocol of the first release that has groups.

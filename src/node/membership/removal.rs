@@ -11,7 +11,7 @@
 use super::changes::{too_many, AskedBy, Change, Removal};
 use super::ClusterMembership;
 use crate::consensus::{NodeId, PeerProgress, Role};
-use crate::node::bridge::{Answer, Ticket};
+use crate::model::bridge::{Answer, Ticket};
 use crate::node::frames::MembershipFrame;
 use crate::node::{Node, World};
 

@@ -5,10 +5,10 @@
 //! of a removed node have no other effect.
 
 use crate::consensus::NodeId;
-use crate::node::address::Addresses;
-use crate::node::bridge::Answer;
+use crate::model::address::Addresses;
+use crate::model::bridge::Answer;
+use crate::model::members::Members;
 use crate::node::frames::{Frame, MembershipFrame};
-use crate::node::members::Members;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 

@@ -20,7 +20,7 @@
 
 use super::removal::Obstacle;
 use crate::consensus::NodeId;
-use crate::node::members::Member;
+use crate::model::members::Member;
 use crate::node::{Node, World};
 
 /// What the leader knows of a member with a log on disk, whose peer address a joiner has.

@@ -10,10 +10,10 @@
 
 use super::Peers;
 use crate::consensus::{Index, NodeId};
-use crate::node::duty::Duty;
+use crate::model::duty::Duty;
+use crate::model::status::backups::BackupFacts;
+use crate::model::status::outlook::Outlook;
 use crate::node::frames::{Facts, MembershipFrame};
-use crate::node::status::backups::BackupFacts;
-use crate::node::status::outlook::Outlook;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 

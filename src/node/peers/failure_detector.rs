@@ -8,9 +8,10 @@
 //! A silent leader is noticed sooner, and clients are not redirected to it while the silence lasts.
 
 use crate::consensus::{NodeId, Position};
+use crate::model::bridge;
+use crate::model::settings::Settings;
 use crate::node::frames::{EntryFrame, Frame};
-use crate::node::settings::Settings;
-use crate::node::{bridge, Node, World};
+use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// The probe fetches this entry, which does not exist. Nodes of every release reply to it.

@@ -1,9 +1,9 @@
 //! This node's own [`Outlook`]: the findings of the other threads, and what the raft thread sees of the server.
 
 use crate::consensus::NodeId;
-use crate::node::bridge::findings::{Findings, Hazard};
-use crate::node::status::outlook::{Obstacle, Outlook};
-use crate::node::status::vitals::MAX_LAG_MS;
+use crate::model::bridge::findings::{Findings, Hazard};
+use crate::model::status::outlook::{Obstacle, Outlook};
+use crate::model::status::vitals::MAX_LAG_MS;
 use crate::node::{Node, World};
 
 #[derive(Default)]

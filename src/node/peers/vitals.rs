@@ -3,9 +3,9 @@
 use super::presences::SILENCE_US;
 use crate::consensus::{NodeId, Role};
 use crate::link::Incarnation;
+use crate::model::status::vitals::{Flaw, Told, Vitals, MAX_LAG_MS};
 use crate::node::frames::kinds;
 use crate::node::limits::MEMORY_SEGMENT_MAX_BYTES;
-use crate::node::status::vitals::{Flaw, Told, Vitals, MAX_LAG_MS};
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //! warning is repeated at growing intervals.
 
 use crate::consensus::{NodeId, Role};
-use crate::node::members::Member;
+use crate::model::members::Member;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 

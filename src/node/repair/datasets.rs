@@ -21,11 +21,12 @@
 //! Witnesses have no dataset, and do not count. Two nodes beside one thus find a difference, but cannot tell who is right.
 
 use crate::consensus::{Index, Input, NodeId, Position, Role};
-use crate::node::bridge::{Answer, Ticket, ToMain};
-use crate::node::digest::ModuleValues;
+use crate::model::bridge::{Answer, Ticket, ToMain};
+use crate::model::digest::Digest;
+use crate::model::digest::ModuleValues;
+use crate::model::status::ComparisonStatus;
+use crate::model::version::Server;
 use crate::node::frames::{kinds, ComparisonFrame, Frame};
-use crate::node::server::{Digest, Server};
-use crate::node::status::ComparisonStatus;
 use crate::node::{Fatal, Node, World};
 use std::collections::{BTreeMap, BTreeSet};
 

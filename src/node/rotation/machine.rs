@@ -3,9 +3,9 @@
 use super::keyring::{name, seal, unseal, KeyShare, Keyring};
 use crate::consensus::{NodeId, Term};
 use crate::log::Secrets;
-use crate::node::bridge::{Answer, Ticket};
+use crate::model::bridge::{Answer, Ticket};
+use crate::model::origin;
 use crate::node::frames::{PublicKey, RotationFrame, Sealed, SecretNames};
-use crate::node::timeline::origin;
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long a leader lets a request wait for a member.

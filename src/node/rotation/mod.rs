@@ -33,12 +33,12 @@ pub(super) mod tests;
 pub use keyring::{KeyShare, Keyring};
 pub(super) use machine::Rotation;
 
-use super::bridge::{Answer, Ticket};
 use super::frames::{Frame, RotationFrame};
 use super::{Node, World};
 use crate::consensus::{NodeId, Role};
 use crate::link::NO_INCARNATION;
 use crate::log::Secrets;
+use crate::model::bridge::{Answer, Ticket};
 use machine::{Effect, View};
 
 impl Node {

@@ -6,9 +6,9 @@ use super::{KeyShare, Keyring};
 use crate::consensus::{NodeId, Term};
 use crate::limits::Secret;
 use crate::log::Secrets;
-use crate::node::bridge::{Answer, Ticket};
+use crate::model::bridge::{Answer, Ticket};
+use crate::model::origin;
 use crate::node::frames::{Frame, PublicKey, RotationFrame};
-use crate::node::timeline::origin;
 use crate::random::split_mix;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,7 +7,7 @@ use super::invitation::{used_up, withdraw, OPEN_IT, PORT_TIMEOUT};
 use super::{start, Runtime};
 use crate::consensus::NodeId;
 use crate::link::join::{try_port, JoinClient};
-use crate::node::bridge::{Answer, Bridge, Ticket, ToMain, ToNode};
+use crate::model::bridge::{Answer, Bridge, Ticket, ToMain, ToNode};
 use crate::node::{Node, World};
 use std::sync::mpsc::{channel, Receiver};
 use std::sync::Arc;

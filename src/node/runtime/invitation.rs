@@ -6,11 +6,11 @@ use crate::consensus::NodeId;
 use crate::limits::SECRET_BYTES;
 use crate::link::is_cluster_id;
 use crate::link::join::{try_port, JoinClient, JoinError};
-use crate::node::address::Addresses;
-use crate::node::capabilities::Capabilities;
-use crate::node::members::Members;
-use crate::node::settings::check_cluster_name;
-use crate::node::shared::{JOINER_IS_TOO_OLD, JOINS_SHARING};
+use crate::model::address::Addresses;
+use crate::model::capabilities::Capabilities;
+use crate::model::members::Members;
+use crate::model::settings::check_cluster_name;
+use crate::model::shared_config::{JOINER_IS_TOO_OLD, JOINS_SHARING};
 use crate::resp::{info_field, Reply};
 use std::time::{Duration, Instant};
 
@@ -276,7 +276,7 @@ pub fn invitation_of(reply: Reply) -> Option<(NodeId, String, Members)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::members::Member;
+    use crate::model::members::Member;
     use std::io::{Read, Write};
     use std::net::TcpListener;
 

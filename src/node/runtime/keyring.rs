@@ -4,7 +4,7 @@ use super::world::RealWorld;
 use crate::limits::Secret;
 use crate::link::{self, PeerIdentity};
 use crate::log::Secrets;
-use crate::node::bridge::ToMain;
+use crate::model::bridge::ToMain;
 use crate::node::frames::PublicKey;
 use crate::node::rotation::{KeyShare, Keyring};
 

@@ -9,7 +9,6 @@ mod first_contact;
 mod invitation;
 mod keyring;
 mod leftovers;
-mod log_disk;
 pub mod replicas;
 mod retire;
 mod snapshots;
@@ -17,59 +16,34 @@ mod start;
 pub mod takeover;
 mod world;
 
-use super::address::Addresses;
-use super::bridge::{Answer, Bridge, ToLinks, ToMain, ToNode, ToRaft, ToRuntime};
 use super::frames::Payload;
 use super::limits::DELIVERED_CACHE_BYTES;
 use super::requests::without_node;
-use super::settings::Settings;
-use super::shared::Change;
 use super::sharing::Ledger;
 pub use super::snapshots::dump_name;
-use super::status::{LogStatus, State, Status};
 use super::{Fatal, Node, World};
 use crate::consensus::Role;
 use crate::halt::AtWork;
 use crate::link::{Event, Links};
 use crate::log::Kind;
 use crate::log::Log;
+use crate::model::bridge::{Answer, Bridge, ToLinks, ToMain, ToNode, ToRaft, ToRuntime};
+use crate::model::setup::Setup;
+use crate::model::shared_config::Change;
+use crate::model::status::{LogStatus, State, Status};
 use busy_poll::BusyPoll;
 use first_contact::FirstContact;
 #[doc(hidden)]
 pub use invitation::invitation_of;
 use invitation::JoinResult;
-pub use log_disk::LogDisk;
 pub use snapshots::beside;
 use snapshots::{OnDisk, Worker};
 pub use start::{check, read_back};
 use start::{Founding, Joining};
-use std::path::PathBuf;
 use std::sync::mpsc::{channel, Receiver, Sender};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use world::RealWorld;
-
-/// The configuration of the raft thread, made when the module is loaded.
-pub struct Setup {
-    pub settings: Arc<Settings>,
-    /// Directory of the log, absolute.
-    pub log_directory: PathBuf,
-    /// The disk of the log, which is memory with `raft.persist no`.
-    pub disk: Arc<LogDisk>,
-    /// The addresses that this node announces.
-    pub addresses: Addresses,
-    /// Where the local server listens.
-    pub server: std::net::SocketAddr,
-    /// The server's kind and version, if the module recognises it.
-    pub server_release: Option<super::server::Server>,
-    /// The users and settings in the dump that the server has loaded, if that is a backup with such.
-    pub restored_config: Option<Change>,
-    /// The local server is reached over TLS, because it has no other port.
-    pub server_in_tls: bool,
-    /// The secrets that let the capture link and the feed pass the command filter. Only this process knows them.
-    pub capture_secret: String,
-    pub feed_token: Vec<u8>,
-}
 
 /// An existing log. It is opened while the module loads, so that damage makes the load fail.
 pub struct Found(OnDisk);

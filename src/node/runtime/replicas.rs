@@ -1,7 +1,7 @@
 //! Answers the threads of external replicas. Each has one request at a time, which waits here until it can be met.
 
 use crate::consensus::Index;
-use crate::node::bridge::replicas::{Chunk, Reply, Request};
+use crate::model::bridge::replicas::{Chunk, Reply, Request};
 use crate::node::timeline::replicas::Resume;
 use crate::node::{Fatal, Node, World};
 use std::collections::BTreeMap;

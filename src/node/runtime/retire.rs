@@ -1,11 +1,12 @@
 //! Retires a removed node: its log is moved aside, and the process continues without a node.
 
 use super::snapshots::Worker;
-use super::{Runtime, Setup};
+use super::Runtime;
 use crate::log::directory::{Directory, RECOVERED};
 use crate::log::disk::Disk;
-use crate::node::bridge::ToMain;
-use crate::node::status::{State, Status};
+use crate::model::bridge::ToMain;
+use crate::model::setup::Setup;
+use crate::model::status::{State, Status};
 use crate::node::World;
 use std::io;
 use std::path::Path;

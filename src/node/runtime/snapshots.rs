@@ -1,10 +1,11 @@
 //! The thread of the snapshot store, which keeps slow file work off the raft thread. This file also reconciles the
 //! snapshots with the log at start.
 
-use super::{start, Setup};
+use super::start;
 use crate::link::Links;
 use crate::log::disk::Disk;
 use crate::log::Log;
+use crate::model::setup::Setup;
 use crate::node::Fatal;
 use crate::snapshot::{About, Done, Job, SnapshotError, Store, STEP_PAUSE};
 use mio::Waker;

@@ -6,21 +6,23 @@ use super::leftovers::half_written_dumps;
 use super::retire::put_away;
 use super::snapshots::{OnDisk, Worker};
 use super::world::random_hex;
-use super::{snapshots, takeover, Runtime, Setup};
+use super::{snapshots, takeover, Runtime};
 use crate::consensus::{EntryMeta, NodeId, Position};
 use crate::limits::SECRET_BYTES;
 use crate::link::join::JoinClient;
 use crate::link::{Links, PeerIdentity};
 use crate::log::{Entry, HardState, Hole, Identity, Kind, Log, LogError, Options, WriteRequest};
-use crate::node::bridge::{Answer, Ticket, ToMain};
-use crate::node::capabilities::Capabilities;
+use crate::model::bridge::{Answer, Ticket, ToMain};
+use crate::model::capabilities::Capabilities;
+use crate::model::members::{Member, Members};
+use crate::model::setup::Setup;
+use crate::model::shared_config;
+use crate::model::status::State;
 use crate::node::frames::entry_meta;
 use crate::node::limits::MEMORY_SEGMENT_MAX_BYTES;
-use crate::node::members::{Member, Members};
 use crate::node::membership::random_id;
 use crate::node::snapshots::dump_name;
-use crate::node::status::State;
-use crate::node::{shared, Fatal, Node, Start, StoredEntries, World};
+use crate::node::{Fatal, Node, Start, StoredEntries, World};
 use crate::snapshot::{About, Done, Draft, Job, Store};
 use bytes::Bytes;
 use mio::Waker;
@@ -519,7 +521,7 @@ pub fn read_back(log: &Log, snapshot: Option<&About>) -> Result<ReadBack, Fatal>
                 let entry = log.read(index)?;
                 let meta = entry_meta(&entry)?;
                 // An entry with a change of the shared configuration only repeats the members.
-                if shared::behind_members(&entry.payload).is_empty() {
+                if shared_config::behind_members(&entry.payload).is_empty() {
                     members.push((index, Members::decode(&entry.payload).expect("entry_meta decoded it")));
                 }
                 meta

@@ -1,20 +1,22 @@
 //! The real world: mio sockets, the log on disk, the monotonic clock.
 
 use super::snapshots::Worker;
-use super::{start, Setup};
+use super::start;
 use crate::consensus::{NodeId, Position};
 use crate::link::{Caller, CaptureRequest, Incarnation, Links, OutFrame};
 use crate::log::{Entry, Hole, Log, LogError, Secrets, WriteRequest};
-use crate::node::bridge::findings::Hazard;
-use crate::node::bridge::Bridge;
+use crate::model::bridge::findings::Hazard;
+use crate::model::bridge::Bridge;
+use crate::model::clock;
+use crate::model::settings::Settings;
+use crate::model::setup::Setup;
+use crate::model::status::Latency;
+use crate::model::version::Server;
 use crate::node::frames::Encoded;
 use crate::node::limits::ENTRY_TARGET_BYTES;
 use crate::node::report::{LogReport, PeerReport};
 use crate::node::rotation::Keyring;
-use crate::node::server::Server;
-use crate::node::settings::Settings;
-use crate::node::status::Latency;
-use crate::node::{clock, Damage, World};
+use crate::node::{Damage, World};
 use crate::snapshot::Job;
 use bytes::Bytes;
 use std::net::SocketAddr;
@@ -342,7 +344,7 @@ mod tests {
             restored_config: None,
             settings: Arc::new(careless()),
             log_directory: directory.to_path_buf(),
-            disk: Arc::new(super::super::LogDisk::new(directory, true)),
+            disk: Arc::new(crate::model::log_disk::LogDisk::new(directory, true)),
             addresses: Default::default(),
             server: (Ipv4Addr::LOCALHOST, 1).into(),
             server_release: None,

@@ -13,12 +13,12 @@
 //! A long command is copied and checksummed piece by piece as it arrives. Doing that at once for a gigabyte would
 //! delay this thread's heartbeats by a second.
 
-use super::messages::is_message;
 use super::moves::{self, HiddenSlots};
 use crate::limits::{LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
-use crate::node::bridge::FINAL_SEQUENCE;
+use crate::model::bridge::FINAL_SEQUENCE;
+use crate::model::touched::is_message;
+use crate::model::touched::Words;
 use crate::node::limits::ENTRY_TARGET_BYTES;
-use crate::node::touched::Words;
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Deref, Range};

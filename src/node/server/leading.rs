@@ -7,7 +7,7 @@ use super::LocalServer;
 use crate::consensus::{Input, Position, Role};
 use crate::limits::MAX_ENTRY_BYTES;
 use crate::log::{Entry, Kind};
-use crate::node::bridge::{Epoch, SelfTest, ToMain, FINAL_SEQUENCE};
+use crate::model::bridge::{Epoch, SelfTest, ToMain, FINAL_SEQUENCE};
 use crate::node::{Fatal, Node, World};
 
 /// How often Redis is told how far its stream was read.

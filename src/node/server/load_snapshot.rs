@@ -13,7 +13,7 @@ use super::feed::{Feed, EMPTY_RDB};
 use super::role::{Following, ServerRole};
 use super::LocalServer;
 use crate::consensus::Index;
-use crate::node::bridge::ToMain;
+use crate::model::bridge::ToMain;
 use crate::node::{Fatal, Node, World};
 use crate::snapshot::{Id, Job, SnapshotError};
 use bytes::Bytes;

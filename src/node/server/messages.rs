@@ -6,10 +6,6 @@ use crate::consensus::{Index, Position, Term};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-pub fn is_message(name: &[u8]) -> bool {
-    name.eq_ignore_ascii_case(b"PUBLISH") || name.eq_ignore_ascii_case(b"SPUBLISH")
-}
-
 /// In the order in which they were proposed.
 #[derive(Default)]
 pub struct Messages(VecDeque<(Position, Bytes)>);

@@ -12,7 +12,6 @@ pub mod moves;
 mod outage;
 mod questions;
 mod role;
-pub mod stream_options;
 mod translator;
 mod witness;
 
@@ -21,11 +20,6 @@ pub(crate) use batches::Held;
 use follower_reads::FollowerReads;
 use outage::Outage;
 use role::{Idle, ServerRole};
-
-pub use super::capabilities;
-pub use super::digest::{Digest, DIGEST_BYTES};
-pub use super::leadership::mixed_versions::can_follow;
-pub use super::version::{Kind, Server};
 
 /// The state of the server that this node runs in.
 pub(super) struct LocalServer {

@@ -8,7 +8,7 @@
 //! answered before it, and before the uncommitted ones.
 
 use crate::consensus::Index;
-use crate::node::bridge::ToMain;
+use crate::model::bridge::ToMain;
 use crate::node::{Node, World};
 
 /// A shorter time without a commit is no outage, whatever the setting says.

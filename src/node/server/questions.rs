@@ -4,8 +4,8 @@ use super::feed::Feed;
 use super::role::{Following, Idle, ServerRole};
 use super::LocalServer;
 use crate::consensus::Index;
-use crate::node::bridge::Epoch;
-use crate::node::timeline::Timestamp;
+use crate::model::bridge::Epoch;
+use crate::model::timestamp::Timestamp;
 
 impl LocalServer {
     /// Whether clients are served: the server is a master, and its stream is being read.

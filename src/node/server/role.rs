@@ -15,8 +15,8 @@ use super::capture::Capture;
 use super::feed::Feed;
 use super::load_snapshot::{Attempts, Loading};
 use crate::consensus::Index;
-use crate::node::bridge::Epoch;
-use crate::node::timeline::Timestamp;
+use crate::model::bridge::Epoch;
+use crate::model::timestamp::Timestamp;
 
 /// The exact position of the dataset, in the log and in the server's replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,8 +16,8 @@
 //! Each call does a bounded amount of work, however long an entry is. Long commands are shared with the log, not
 //! copied.
 
-use super::stream_options::StreamOptions;
 use crate::limits::LONG_COMMAND_BYTES;
+use crate::model::stream_options::StreamOptions;
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
@@ -271,7 +271,7 @@ fn idempotent(command: &[u8], args: &[Range<usize>]) -> Option<StreamOptions> {
 }
 
 fn is_message(command: &[u8], args: &[Range<usize>]) -> bool {
-    args.first().is_some_and(|name| super::messages::is_message(&command[name.clone()]))
+    args.first().is_some_and(|name| crate::model::touched::is_message(&command[name.clone()]))
 }
 
 /// The encoded key and value of a short `SET` without options, or `None` for any other command.

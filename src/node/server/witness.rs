@@ -17,7 +17,7 @@ use super::feed::{EMPTY_RDB, PING};
 use super::following::PING_PERIOD_US;
 use super::role::{Idle, ServerRole};
 use super::LocalServer;
-use crate::node::bridge::ToMain;
+use crate::model::bridge::ToMain;
 use crate::node::{Fatal, Node, World};
 use bytes::Bytes;
 

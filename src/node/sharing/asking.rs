@@ -5,9 +5,9 @@
 
 use super::RESEND_US;
 use crate::consensus::Term;
-use crate::node::bridge::{Answer, Bridge, Ticket, ToMain};
+use crate::model::bridge::{Answer, Bridge, Ticket, ToMain};
+use crate::model::shared_config::{Change, Edit, RequestId, ToServer, SWITCH};
 use crate::node::frames::{Made, Outcome, SharingFrame};
-use crate::node::shared::{Change, Edit, RequestId, ToServer, SWITCH};
 use crate::node::{Node, World};
 use std::collections::VecDeque;
 

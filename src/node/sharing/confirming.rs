@@ -4,8 +4,8 @@
 //! a change that came after a login does not count against it.
 
 use crate::consensus::Index;
-use crate::node::bridge::ToMain;
-use crate::node::shared::ToServer;
+use crate::model::bridge::ToMain;
+use crate::model::shared_config::ToServer;
 use crate::node::{Node, World};
 use std::collections::VecDeque;
 

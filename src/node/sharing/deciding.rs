@@ -6,8 +6,8 @@
 use super::RESEND_US;
 use crate::consensus::{Input, NodeId, Role, Term};
 use crate::log::{Entry, Kind};
+use crate::model::shared_config::{Change, Decision, Edit, Items, RequestId};
 use crate::node::frames::{Made, Outcome, SharingFrame};
-use crate::node::shared::{Change, Decision, Edit, Items, RequestId};
 use crate::node::{Fatal, Node, World};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

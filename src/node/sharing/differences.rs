@@ -5,8 +5,8 @@
 //! evicted a key or admitted a user. It leads if no other voter can, or if its predecessor has chosen it.
 
 use crate::consensus::{NodeId, PeerProgress, Term};
+use crate::model::shared_config::profile::{self, Difference, Party, Profile, Values, BEING_READ, USERS};
 use crate::node::frames::{kinds, Facts, Frame, SharingFrame};
-use crate::node::shared::profile::{self, Difference, Party, Profile, Values, BEING_READ, USERS};
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
@@ -129,7 +129,7 @@ impl Node {
         // A member may have gone back to an earlier release.
         let reports = |id: NodeId| world.peer_version(id) >= kinds::since(kinds::CONFIG_PROFILE);
         differences.of_peers.retain(|id, _| members.contains_key(id) && reports(*id));
-        let party = |(id, member): (&NodeId, &crate::node::members::Member)| {
+        let party = |(id, member): (&NodeId, &crate::model::members::Member)| {
             let profile =
                 if *id == self.id { differences.own.as_ref() } else { differences.of_peers.get(id) }?;
             Some(Party { id: *id, votes: member.voting, leads: self.raft.leader() == Some(*id), profile })

@@ -13,8 +13,8 @@
 
 use crate::consensus::Index;
 use crate::log::Entry;
-use crate::node::bridge::{Bridge, ToMain};
-use crate::node::shared::{Change, State, ToServer, SWITCH};
+use crate::model::bridge::{Bridge, ToMain};
+use crate::model::shared_config::{Change, State, ToServer, SWITCH};
 use crate::snapshot::About;
 use std::collections::VecDeque;
 use std::sync::Arc;

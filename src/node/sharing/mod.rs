@@ -27,12 +27,12 @@ mod ledger;
 
 pub use ledger::Ledger;
 
-use super::bridge::ToMain;
 use super::frames::{Frame, SharingFrame};
-use super::shared::profile::COMPARED;
-use super::shared::{Check, FromServer, ToServer};
 use super::{Fatal, Node, World};
 use crate::consensus::{NodeId, Role};
+use crate::model::bridge::ToMain;
+use crate::model::shared_config::profile::COMPARED;
+use crate::model::shared_config::{Check, FromServer, ToServer};
 use asking::Asking;
 use deciding::Deciding;
 use differences::Differences;

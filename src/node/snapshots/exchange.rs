@@ -12,10 +12,10 @@
 use super::window::Window;
 use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::limits::MAX_PEER_QUEUE_BYTES;
+use crate::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
+use crate::model::members::Members;
+use crate::model::settings::Settings;
 use crate::node::frames::{Frame, SnapshotFrame};
-use crate::node::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
-use crate::node::members::Members;
-use crate::node::settings::Settings;
 use crate::node::{Fatal, Node, World};
 use crate::snapshot::{About, Id, Job, SnapshotError};
 use bytes::Bytes;

@@ -6,7 +6,7 @@
 
 use super::Snapshots;
 use crate::consensus::Index;
-use crate::node::bridge::Answer;
+use crate::model::bridge::Answer;
 use crate::node::frames::{ComparisonFrame, Frame};
 use crate::node::{Node, World};
 

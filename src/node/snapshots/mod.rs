@@ -24,10 +24,10 @@ mod exchange;
 mod fetching;
 mod window;
 
-use super::bridge::{Answer, Ticket, ToMain};
-use super::status::SnapshotStatus;
 use super::{Fatal, Node, World};
 use crate::consensus::{Index, NodeId, PeerProgress, Position, Role};
+use crate::model::bridge::{Answer, Ticket, ToMain};
+use crate::model::status::SnapshotStatus;
 use crate::snapshot::{About, Done, Draft, Id, Job, SnapshotError};
 use bytes::Bytes;
 use exchange::SnapshotTransfers;

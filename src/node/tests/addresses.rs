@@ -2,7 +2,7 @@
 
 use super::changing::{here, notice, notices};
 use super::{Driven, OWN};
-use crate::node::address::Addresses;
+use crate::model::address::Addresses;
 use crate::node::frames::MembershipFrame;
 
 fn there(id: u64, port: u16) -> MembershipFrame {

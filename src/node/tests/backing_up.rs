@@ -1,10 +1,10 @@
 //! The node's side of backups. Each test plays the backup thread.
 
 use super::*;
-use crate::node::bridge::backups::{Report, Request, View};
-use crate::node::bridge::Answer;
+use crate::model::bridge::backups::{Report, Request, View};
+use crate::model::bridge::Answer;
+use crate::model::status::backups::BackupFacts;
 use crate::node::frames::{Facts, MembershipFrame};
-use crate::node::status::backups::BackupFacts;
 use std::sync::mpsc::channel;
 
 fn leader_with_backups() -> Driven {

@@ -2,8 +2,8 @@
 
 use super::{Driven, OWN};
 use crate::consensus::Body;
-use crate::node::address::Addresses;
-use crate::node::bridge::{Answer, ToMain};
+use crate::model::address::Addresses;
+use crate::model::bridge::{Answer, ToMain};
 use crate::node::frames::{Frame, MembershipFrame};
 
 fn add(node: &mut Driven, ticket: u64, id: u64) {

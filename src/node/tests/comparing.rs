@@ -3,9 +3,9 @@
 use super::snapshots::about;
 use super::*;
 use crate::consensus::Role;
-use crate::node::bridge::Answer;
+use crate::model::bridge::Answer;
+use crate::model::digest::Digest;
 use crate::node::frames::{ComparisonFrame, Frame, SnapshotFrame};
-use crate::node::server::Digest;
 use crate::snapshot::{Done, Job};
 
 const RIGHT: Digest = [1; 20];

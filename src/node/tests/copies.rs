@@ -4,7 +4,7 @@ use super::changing::{here, notices};
 use super::{effects, members, membership_entry, Driven, PaperWorld, OWN};
 use crate::consensus::{Body, Message, NodeId, Position, Role};
 use crate::link::{Caller, NO_INCARNATION};
-use crate::node::address::Addresses;
+use crate::model::address::Addresses;
 use crate::node::frames::{Facts, Frame, MembershipFrame, Presence, PresenceFrame};
 use bytes::Bytes;
 

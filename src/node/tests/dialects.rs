@@ -1,8 +1,8 @@
 //! Tests with peers of the first releases, whose notices differ in form under one protocol version.
 
 use super::{Driven, OWN};
-use crate::node::address::Addresses;
-use crate::node::bridge::{Answer, ToMain, ToNode};
+use crate::model::address::Addresses;
+use crate::model::bridge::{Answer, ToMain, ToNode};
 use crate::node::frames::kinds::{ADDRESS_OF, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
 use crate::node::frames::{kinds, MembershipFrame};
 use bytes::Bytes;

@@ -5,11 +5,11 @@ use super::installing::serve;
 use super::snapshots::about;
 use super::*;
 use crate::consensus::Role;
-use crate::node::bridge::Answer;
-use crate::node::duty::Duty;
+use crate::model::bridge::Answer;
+use crate::model::duty::Duty;
+use crate::model::status::vitals::{Flaw, Vitals};
 use crate::node::frames::{ComparisonFrame, Facts, MembershipFrame, Presence, PresenceFrame, SnapshotFrame};
 use crate::node::server::feed::{EMPTY_RDB, PING};
-use crate::node::status::vitals::{Flaw, Vitals};
 use crate::node::Fatal;
 use crate::snapshot::{Done, Job, SnapshotError};
 

@@ -3,12 +3,12 @@
 use super::changing::{notice, notices};
 use super::*;
 use crate::consensus::Role;
-use crate::node::bridge::findings::Hazard;
-use crate::node::bridge::Answer;
-use crate::node::duty::Duty;
+use crate::model::bridge::findings::Hazard;
+use crate::model::bridge::Answer;
+use crate::model::duty::Duty;
+use crate::model::status::outlook::{Obstacle, Outlook};
+use crate::model::status::vitals::{Flaw, Vitals};
 use crate::node::frames::{Facts, MembershipFrame, Presence, PresenceFrame};
-use crate::node::status::outlook::{Obstacle, Outlook};
-use crate::node::status::vitals::{Flaw, Vitals};
 
 /// What a peer says of itself.
 #[derive(Clone, Debug, Default)]

@@ -3,7 +3,7 @@
 use super::{effects, members, membership_entry, stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::Body;
 use crate::consensus::{Message, Position};
-use crate::node::bridge::{Answer, ToMain};
+use crate::model::bridge::{Answer, ToMain};
 use crate::node::frames::{entry_meta, Frame};
 use bytes::Bytes;
 

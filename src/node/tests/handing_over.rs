@@ -2,8 +2,8 @@
 
 use super::{effects, stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::{Body, Input, NodeId, Position};
-use crate::node::address::Addresses;
-use crate::node::bridge::{Answer, ToMain};
+use crate::model::address::Addresses;
+use crate::model::bridge::{Answer, ToMain};
 
 const WRITE: [&str; 2] = ["SET a 1", "RAFT.MARK 1 1"];
 

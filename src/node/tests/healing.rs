@@ -73,7 +73,7 @@ impl Driven {
         self.turn();
     }
 
-    fn log_status(&mut self) -> crate::node::status::LogStatus {
+    fn log_status(&mut self) -> crate::model::status::LogStatus {
         self.node.report_now(&mut self.world);
         self.world.bridge.status().log.clone()
     }

@@ -3,8 +3,8 @@
 use super::snapshots::{about, forked_leader, read_parts, restarted};
 use super::*;
 use crate::consensus::Role;
+use crate::limits::MAX_SNAPSHOT_PARTS;
 use crate::node::frames::{EntryFrame, Frame, SnapshotFrame};
-use crate::node::limits::MAX_SNAPSHOT_PARTS;
 use crate::snapshot::{About, Done, Id, Job};
 
 /// Serves the parts that the node requests from `from` until it stops. Returns their number.

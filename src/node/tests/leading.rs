@@ -2,8 +2,8 @@
 
 use super::{stream, Driven, OFFSET, REPLID};
 use crate::consensus::Body;
-use crate::node::bridge::ToMain;
-use crate::node::touched::name_of;
+use crate::model::bridge::ToMain;
+use crate::model::touched::name_of;
 
 #[test]
 fn a_write_is_released_when_its_entry_is_committed() {
@@ -170,7 +170,7 @@ fn the_gate_is_not_opened_before_the_dataset_is_the_whole_log() {
 
 #[test]
 fn the_gate_is_not_opened_before_the_self_test_has_passed() {
-    use crate::node::bridge::SelfTest;
+    use crate::model::bridge::SelfTest;
     let mut node = Driven::start(&[1, 2, 3]);
     node.world.bridge.set_self_test(SelfTest::Running);
     node.connect_feed();

@@ -2,8 +2,8 @@
 
 use super::changing::notice;
 use super::{Driven, Fed};
-use crate::node::address::Addresses;
-use crate::node::duty::Duty;
+use crate::model::address::Addresses;
+use crate::model::duty::Duty;
 use crate::node::frames::{Facts, MembershipFrame};
 
 const LEARNER: u64 = 9;

@@ -2,8 +2,8 @@
 
 use super::{settings, Driven, OFFSET};
 use crate::consensus::Body;
-use crate::node::bridge::ToMain;
-use crate::node::settings::Settings;
+use crate::model::bridge::ToMain;
+use crate::model::settings::Settings;
 use std::sync::Arc;
 
 fn configure(driven: &mut Driven, read_lease: bool) {

@@ -3,7 +3,7 @@
 use super::changing::notice;
 use super::Driven;
 use crate::consensus::NodeId;
-use crate::node::bridge::ToMain;
+use crate::model::bridge::ToMain;
 use crate::node::frames::{Facts, MembershipFrame};
 
 const OLD: &str = "redis 7.0.15";

@@ -31,14 +31,14 @@ mod standing_still;
 mod vitals;
 mod world;
 
-use super::address::Addresses;
-use super::bridge::{Epoch, ToMain, FINAL_SEQUENCE};
 use super::frames::{entry_meta, Encoded, Frame};
-use super::members::{Member, Members};
-use super::settings::Settings;
 use super::{Node, Start};
 use crate::consensus::{Body, Message, NodeId, Position};
 use crate::log::{Entry, HardState, Kind};
+use crate::model::address::Addresses;
+use crate::model::bridge::{Epoch, ToMain, FINAL_SEQUENCE};
+use crate::model::members::{Member, Members};
+use crate::model::settings::Settings;
 use crate::resp;
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Tests of the line `NEEDS groups` in memberships.
 
 use super::*;
-use crate::node::bridge::Answer;
-use crate::node::members::needs_groups;
+use crate::model::bridge::Answer;
+use crate::model::members::needs_groups;
 use crate::snapshot::About;
 
 fn ask(leader: &mut Driven) {

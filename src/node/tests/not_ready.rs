@@ -3,7 +3,7 @@
 use super::standing_still::pass_until_told;
 use super::{stream, Driven};
 use crate::consensus::{Body, NodeId, Role};
-use crate::node::bridge::{Answer, ToMain};
+use crate::model::bridge::{Answer, ToMain};
 
 /// Everything is committed, and the local server has executed nothing of it.
 fn idle_leader() -> Driven {

@@ -1,7 +1,7 @@
 //! Tests of what the readers of `RAFT.CHANGES` are given, and when.
 
 use super::*;
-use crate::node::bridge::changes::{Call, Outcome, Question, Wanted};
+use crate::model::bridge::changes::{Call, Outcome, Question, Wanted};
 use crate::node::frames::ReadFrame;
 
 impl Driven {

@@ -4,10 +4,10 @@ use super::{settings, Driven};
 use crate::consensus::Position;
 use crate::link::Caller;
 use crate::log::Secrets;
-use crate::node::address::Addresses;
-use crate::node::bridge::{Answer, ToMain};
+use crate::model::address::Addresses;
+use crate::model::bridge::{Answer, ToMain};
+use crate::model::settings::Settings;
 use crate::node::frames::{Frame, Presence, PresenceFrame};
-use crate::node::settings::Settings;
 use bytes::Bytes;
 use std::sync::Arc;
 

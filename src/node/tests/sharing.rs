@@ -4,11 +4,11 @@ use super::world::PaperWorld;
 use super::{effects, members, membership_entry, settings, Driven};
 use crate::consensus::{Body, NodeId};
 use crate::log::{Entry, Kind};
-use crate::node::bridge::{Answer, ToMain, ToNode};
+use crate::model::bridge::{Answer, ToMain, ToNode};
+use crate::model::settings::Settings;
+use crate::model::shared_config::profile::Profile;
+use crate::model::shared_config::{Change, Edit, FromServer, RequestId, Scope, ToServer, SWITCH};
 use crate::node::frames::{Frame, Made, Outcome, SharingFrame};
-use crate::node::settings::Settings;
-use crate::node::shared::profile::Profile;
-use crate::node::shared::{Change, Edit, FromServer, RequestId, Scope, ToServer, SWITCH};
 use std::sync::Arc;
 
 fn edit(scope: Scope, user: &str) -> Edit {
@@ -198,7 +198,7 @@ fn nothing_behind_a_change_is_fed_before_the_server_has_it() {
     follower.pass(1);
     assert!(!follower.fed_text().contains("secret"));
     let chunk = follower.node.chunk_for_replica(&follower.world, 4).unwrap();
-    assert_eq!(chunk, crate::node::bridge::replicas::Chunk::Entries(Vec::new()));
+    assert_eq!(chunk, crate::model::bridge::replicas::Chunk::Entries(Vec::new()));
     follower.server_says(FromServer::Applied);
     let fed = follower.fed_text();
     assert!(fed.contains("secret") && !fed.contains("user2"), "{fed}");

@@ -1,8 +1,8 @@
 //! Tests of making and loading snapshots.
 
 use super::*;
-use crate::node::address::Addresses;
-use crate::node::bridge::Answer;
+use crate::model::address::Addresses;
+use crate::model::bridge::Answer;
 use crate::node::frames::{Frame, SnapshotFrame};
 use crate::node::server::feed::EMPTY_RDB;
 use crate::snapshot::{About, Done, Draft, Id, Job, SnapshotError};

@@ -2,7 +2,7 @@
 
 use super::{stream, Driven, Fed, OFFSET, REPLID};
 use crate::consensus::{Body, NodeId, Role};
-use crate::node::bridge::ToMain;
+use crate::model::bridge::ToMain;
 use crate::node::frames::Encoded;
 
 const WRITE: [&str; 2] = ["SET a 1", "RAFT.MARK 1 1"];

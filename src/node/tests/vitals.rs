@@ -1,9 +1,9 @@
 //! What a node tells its peers of its condition, and how long it believes what they tell.
 
 use super::*;
+use crate::model::status::vitals::{Flaw, Told, Vitals};
+use crate::model::status::Connection;
 use crate::node::frames::{Presence, PresenceFrame};
-use crate::node::status::vitals::{Flaw, Told, Vitals};
-use crate::node::status::Connection;
 
 impl Driven {
     /// The vitals in the next presence for node 2, which answers all that it is sent.

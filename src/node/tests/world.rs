@@ -3,11 +3,11 @@
 use crate::consensus::{NodeId, Position};
 use crate::link::{Caller, Incarnation, FIRST_VERSION, NO_INCARNATION, PROTOCOL_VERSION};
 use crate::log::{Entry, Hole, LogError, WriteRequest};
-use crate::node::bridge::Bridge;
+use crate::model::bridge::Bridge;
+use crate::model::version::Server;
 use crate::node::frames::{kinds, Encoded};
 use crate::node::report::{LogReport, PeerReport};
 use crate::node::rotation::{tests::Disk, Keyring};
-use crate::node::server::Server;
 use crate::node::{Damage, World};
 use crate::snapshot::Job;
 use bytes::Bytes;

@@ -3,12 +3,12 @@
 //!
 //! * K4 The backup thread is given only committed entries, and snapshots of them.
 
-use super::origin;
 use crate::consensus::{Index, NodeId};
 use crate::log::{Entry, LogError};
-use crate::node::bridge::backups::{Place, Report, Request, View};
-use crate::node::bridge::{Answer, Ticket};
-use crate::node::status::backups::{BackupFacts, BackupStatus};
+use crate::model::bridge::backups::{Place, Report, Request, View};
+use crate::model::bridge::{Answer, Ticket};
+use crate::model::origin;
+use crate::model::status::backups::{BackupFacts, BackupStatus};
 use crate::node::{Fatal, Node, World};
 use std::ops::RangeInclusive;
 

@@ -6,11 +6,12 @@
 //!   server has the users of that index (N13). So the reader gets each write that was answered before its call, and a user
 //!   that was deleted before it gets nothing.
 
-use super::{origin, Timestamp};
 use crate::consensus::Index;
 use crate::log::{Kind, LogError};
-use crate::node::bridge::changes::{Call, Outcome, Question, Wanted};
-use crate::node::bridge::ToMain;
+use crate::model::bridge::changes::{Call, Outcome, Question, Wanted};
+use crate::model::bridge::ToMain;
+use crate::model::origin;
+use crate::model::timestamp::Timestamp;
 use crate::node::{Fatal, Node, World};
 use std::collections::{BTreeMap, VecDeque};
 

@@ -9,11 +9,10 @@
 
 pub(super) mod backups;
 pub(super) mod changes;
-pub mod origin;
 pub mod replicas;
-mod timestamp;
 
-pub use timestamp::Timestamp;
+use crate::model::origin;
+use crate::model::timestamp::Timestamp;
 
 use super::{Fatal, Node, World};
 use crate::consensus::Index;

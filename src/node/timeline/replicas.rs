@@ -5,10 +5,10 @@
 //!
 //! * N9 An external replica is sent only committed entries, and snapshots of them.
 
-use super::Timestamp;
 use crate::consensus::Index;
 use crate::log::{Kind, LogError};
-use crate::node::bridge::replicas::{Base, Chunk, Cursor};
+use crate::model::bridge::replicas::{Base, Chunk, Cursor};
+use crate::model::timestamp::Timestamp;
 use crate::node::{Fatal, Node, World};
 use crate::snapshot::About;
 use bytes::Bytes;

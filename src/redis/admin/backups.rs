@@ -1,6 +1,6 @@
 //! `RAFT.BACKUP NOW` and `RAFT.BACKUP LIST`.
 
-use crate::node::bridge::ToNode;
+use crate::model::bridge::ToNode;
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};

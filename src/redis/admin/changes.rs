@@ -2,8 +2,8 @@
 //!
 //! Readers have no tickets, because a change of role waits for those, and `BLOCK` may last for ever.
 
-use crate::node::bridge::changes::{Call, Outcome};
-use crate::node::bridge::{Bridge, ToNode};
+use crate::model::bridge::changes::{Call, Outcome};
+use crate::model::bridge::{Bridge, ToNode};
 use crate::redis::acl;
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::clients::wait;

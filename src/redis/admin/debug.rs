@@ -1,6 +1,6 @@
 //! `RAFT.DEBUG`.
 
-use crate::node::bridge::ToNode;
+use crate::model::bridge::ToNode;
 use crate::redis::admin::{rights, tickets, Admin};
 use crate::redis::clients::{calls, data};
 use crate::redis::sys::api::{Ctx, Done, Str};

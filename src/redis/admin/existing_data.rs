@@ -1,7 +1,7 @@
 //! The data that a server has before it is in a cluster: in memory, and in files that it has not loaded.
 
 use crate::machine::existing_data::{self, LoadedDump, Places};
-use crate::node::shared::Change;
+use crate::model::shared_config::Change;
 use crate::redis::sys::api::{info, Ctx};
 use crate::server::tree::Tree;
 use std::sync::OnceLock;

@@ -3,8 +3,8 @@
 //! The server becomes a replica of the feed *before* it is dumped. A replica neither expires nor evicts keys, so its
 //! dataset still equals the dump when that has become the first snapshot.
 
-use crate::node::bridge::{Answer, Ticket};
-use crate::node::status::State;
+use crate::model::bridge::{Answer, Ticket};
+use crate::model::status::State;
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::sys::api::{info, timers, Ctx};
 use crate::server::roles::Host;

@@ -1,9 +1,9 @@
 //! Joins `server/sharing/gossip.rs` and `spreading.rs` to this group's log, and to the calls of other groups.
 
 use crate::groups::users::{self, Caller};
-use crate::node::bridge::{Answer, Ticket, ToNode};
-use crate::node::clock;
-use crate::node::shared::{Edit, Items};
+use crate::model::bridge::{Answer, Ticket, ToNode};
+use crate::model::clock;
+use crate::model::shared_config::{Edit, Items};
 use crate::redis::admin::sharing::TIMEOUT_MS;
 use crate::redis::admin::tickets::{self, Form};
 use crate::redis::admin::{logins, Admin};

@@ -3,8 +3,8 @@
 use crate::groups::desk::Desk;
 use crate::groups::orders::{Order, Request};
 use crate::groups::steps::{check_commands, Context, Peek, Server, Steps, NO_GROUP};
-use crate::node::bridge::ToNode;
-use crate::node::clock;
+use crate::model::bridge::ToNode;
+use crate::model::clock;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
 use crate::redis::admin::{group_users, migrations, Admin};

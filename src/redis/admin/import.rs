@@ -4,10 +4,10 @@
 //! The source is asked on the main thread. That delays no writer, because a server outside any cluster takes no writes.
 
 use crate::link::join::JoinClient;
-use crate::node::address::HostPort;
+use crate::model::address::HostPort;
+use crate::model::capabilities::Capabilities;
+use crate::model::settings::shortened;
 use crate::node::runtime::takeover::HELLO_CHANNEL;
-use crate::node::server::capabilities::Capabilities;
-use crate::node::settings::shortened;
 use crate::redis::acl;
 use crate::redis::admin::takeover::Takeover;
 use crate::redis::admin::{founding, Admin};

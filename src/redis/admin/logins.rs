@@ -1,7 +1,7 @@
 //! Tells `server/sharing/logins.rs` what the server's clients do, and carries its verdicts out.
 
-use crate::node::bridge::{Answer, Ticket, ToNode};
-use crate::node::shared::{Change, FromServer, Word};
+use crate::model::bridge::{Answer, Ticket, ToNode};
+use crate::model::shared_config::{Change, FromServer, Word};
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;

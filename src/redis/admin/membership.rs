@@ -1,8 +1,8 @@
 //! The administrative commands `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`.
 
 use super::tickets::{Form, GRACE_MS, LONG_MS, SUBSCRIBED};
-use crate::node::bridge::{ToNode, ToRuntime};
-use crate::node::status::{Role, State};
+use crate::model::bridge::{ToNode, ToRuntime};
+use crate::model::status::{Role, State};
 use crate::redis::admin::{existing_data, founding, rights, tickets, Admin};
 use crate::redis::clients::wait;
 use crate::redis::config::module_settings;

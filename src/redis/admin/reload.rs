@@ -3,7 +3,7 @@
 //! The server's own commands would drop expired keys on this node alone. So the node rolls back as it does after a lost leadership,
 //! and leads on. The caller cannot stay blocked while its server is a replica: it has its reply, but is pinned at the gate until the end.
 
-use crate::node::bridge::ToNode;
+use crate::model::bridge::ToNode;
 use crate::redis::acl;
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::clients::Serving;

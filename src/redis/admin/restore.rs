@@ -1,6 +1,6 @@
 //! `RAFT.RESTORE`: checks the caller, and hands the order to `src/restore/`.
 
-use crate::node::shared::Warrant;
+use crate::model::shared_config::Warrant;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
 use crate::redis::admin::{logins, rights, Admin};

@@ -1,7 +1,7 @@
 //! `RAFT.RESTORING`: joins `src/restore/door.rs` and `src/restore/stage/` to the leader's server.
 
-use crate::node::clock;
-use crate::node::status::Status;
+use crate::model::clock;
+use crate::model::status::Status;
 use crate::redis::admin::{restore, Admin};
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;

@@ -1,6 +1,6 @@
 //! Carries out the verdicts of `server/sharing/rights.rs`.
 
-use crate::node::bridge::{Answer, Ticket, ToNode, ToRaft};
+use crate::model::bridge::{Answer, Ticket, ToNode, ToRaft};
 use crate::redis::admin::sharing::TIMEOUT_MS;
 use crate::redis::admin::tickets::{self, Form};
 use crate::redis::admin::{logins, Admin};

@@ -3,9 +3,9 @@
 
 use crate::forming::{self, PledgeFile, Stage, Standing, Step, Traces};
 use crate::link::join::JoinClient;
-use crate::node::bridge::{Answer, Ticket, ToRuntime};
-use crate::node::settings::Settings;
-use crate::node::status::State;
+use crate::model::bridge::{Answer, Ticket, ToRuntime};
+use crate::model::settings::Settings;
+use crate::model::status::State;
 use crate::redis::admin::{existing_data, Admin};
 use crate::redis::clients::wait;
 use crate::redis::config::{module_settings, tls};

@@ -1,10 +1,10 @@
 //! Joins `server/sharing/` to the server and to the raft thread.
 
 use crate::machine::saved_files::GRANTED;
-use crate::node::bridge::{Answer, Ticket, ToNode};
-use crate::node::clock;
-use crate::node::server::Server as Release;
-use crate::node::shared::{Change, Edit, FromServer, Scope, ToServer, Warrant, Word};
+use crate::model::bridge::{Answer, Ticket, ToNode};
+use crate::model::clock;
+use crate::model::shared_config::{Change, Edit, FromServer, Scope, ToServer, Warrant, Word};
+use crate::model::version::Server as Release;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form};
 use crate::redis::admin::{group_users, logins, Admin};

@@ -15,8 +15,8 @@
 //! * Between the hand-over and the end, clients are sent to the successor.
 //! * Inside a script that is too slow, where the server takes only `SHUTDOWN NOSAVE`, it runs as it is.
 
-use crate::node::bridge::{Answer, Ticket, ToNode, LEADS_ON};
-use crate::node::status::outlook::Obstacle;
+use crate::model::bridge::{Answer, Ticket, ToNode, LEADS_ON};
+use crate::model::status::outlook::Obstacle;
 use crate::redis::acl;
 use crate::redis::admin::Admin;
 use crate::redis::clients::forwarding;

@@ -4,10 +4,10 @@
 //! take it for a failure.
 
 use super::tickets::{Form, LONG_MS};
-use crate::node::address::HostPort;
-use crate::node::bridge::{Answer, Ticket, ToRuntime};
-use crate::node::clock;
-use crate::node::runtime::takeover::{Request, SharedReport};
+use crate::model::address::HostPort;
+use crate::model::bridge::takeover::{Request, SharedReport};
+use crate::model::bridge::{Answer, Ticket, ToRuntime};
+use crate::model::clock;
 use crate::redis::admin::import::{self, Remote};
 use crate::redis::admin::{founding, tickets, Admin};
 use crate::redis::config::server_settings;

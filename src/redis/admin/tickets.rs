@@ -1,6 +1,6 @@
 //! Requests of administrators. Each blocks its client until the raft thread answers.
 
-use crate::node::bridge::{Answer, Bridge, Ticket, ToNode, ToRaft};
+use crate::model::bridge::{Answer, Bridge, Ticket, ToNode, ToRaft};
 use crate::redis::admin::Admin;
 use crate::redis::clients::wait;
 use crate::redis::sys::api::blocked::Blocked;

@@ -5,7 +5,7 @@
 //! command's keys, and the command is retried whenever one becomes ready. The reply is held like any other. A command
 //! that can succeed by the passing of time (`XREADGROUP .. CLAIM`) is also retried periodically.
 
-use crate::node::bridge::Bridge;
+use crate::model::bridge::Bridge;
 use crate::redis::clients::{calls, data, redirect, tracking, Serving};
 use crate::redis::sys::api::blocked::{self, WaitsForKeys};
 use crate::redis::sys::api::{self, timers, Ctx, Done, How, OwnedStr, Str};

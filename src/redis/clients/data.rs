@@ -3,9 +3,9 @@
 //! On the leader the command is executed at once, and its reply is held by the gate. Elsewhere it is redirected;
 //! where no leader is known it waits. An error is sent only for a command that was not executed.
 
-use crate::node::clock;
-use crate::node::status::Status;
-use crate::node::touched::name_of;
+use crate::model::clock;
+use crate::model::status::Status;
+use crate::model::touched::name_of;
 use crate::redis::acl;
 use crate::redis::clients::{
     blocking, calls, foreign, forwarding, once, redirect, slots, tracking, transactions, wait, Serving,

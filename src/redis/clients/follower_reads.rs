@@ -7,7 +7,7 @@
 //!
 //! Invariant: these clients are blocked only while this node follows, because `REPLICAOF` fails every blocked client.
 
-use crate::node::bridge::Bridge;
+use crate::model::bridge::Bridge;
 use crate::redis::acl;
 use crate::redis::clients::{calls, data, send_away, slots, wait, Serving};
 use crate::redis::config::module_settings;

@@ -1,8 +1,8 @@
 //! The main thread's side of the gate: reports commands, ends batches, and closes clients. `output/` has the sockets.
 
-use crate::node::bridge::{Bridge, Epoch};
-use crate::node::clock;
-use crate::node::status::GateStats;
+use crate::model::bridge::{Bridge, Epoch};
+use crate::model::clock;
+use crate::model::status::GateStats;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, Ctx};
 use crate::redis::sys::internals::marks;

@@ -1,6 +1,6 @@
 //! Lets probes and backups into a server at its `maxclients`. `server/guests.rs` has the rules.
 
-use crate::node::clock;
+use crate::model::clock;
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::timers;
 use crate::redis::sys::internals::{placeholder, sender};

@@ -1,7 +1,7 @@
 //! Disconnects and refuses clients that only listen. `server/listeners.rs` decides when.
 
-use crate::node::clock;
-use crate::node::status::State;
+use crate::model::clock;
+use crate::model::status::State;
 use crate::redis::clients::{send_away, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done};

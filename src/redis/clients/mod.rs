@@ -24,8 +24,8 @@ pub mod tracking;
 pub mod transactions;
 pub mod wait;
 
-use crate::node::bridge::Bridge;
-use crate::node::server::Server;
+use crate::model::bridge::Bridge;
+use crate::model::version::Server;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, info, users, Ctx, OwnedStr, Str};
 use crate::redis::sys::output;

@@ -1,6 +1,6 @@
 //! Runs a write of another module with the [`Care`] that it needs. See `server/modules.rs`.
 
-use crate::node::touched::name_of;
+use crate::model::touched::name_of;
 use crate::redis::clients::results::{ask, integer, replicate};
 use crate::redis::clients::{foreign, Serving};
 use crate::redis::sys::api::{self, CallReply, Ctx, How, OwnedStr, Str};

@@ -3,7 +3,7 @@
 //! The command is registered as a write with the keys of the inner command. So it waits for a leader, is redirected, forwarded,
 //! queued and held like any other, and its handler runs inside `RAFT <command>` on the leader.
 
-use crate::node::touched::name_of;
+use crate::model::touched::name_of;
 use crate::redis::acl;
 use crate::redis::clients::{calls, Serving};
 use crate::redis::config::module_settings;

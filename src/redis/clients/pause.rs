@@ -4,7 +4,7 @@
 //! because a pause of writes may let them run: `server/pause.rs` keeps track of them. The pause ends with the leadership, and with
 //! any hand-over that has sealed the gate.
 
-use crate::node::bridge::Bridge;
+use crate::model::bridge::Bridge;
 use crate::redis::clients::gate::Gate;
 use crate::redis::clients::redirect;
 use crate::redis::sys::api::{self, timers, Ctx};

@@ -2,8 +2,8 @@
 //! those are no longer supported. A defect in commands called by a module affects only the commands that run inside
 //! this module.
 
-use crate::node::server::stream_options::is_option;
-use crate::node::server::{Kind, Server};
+use crate::model::stream_options::is_option;
+use crate::model::version::{Kind, Server};
 use crate::redis::clients::results;
 use crate::redis::sys::api::{CallReply, Ctx, How, Str};
 use crate::redis::sys::internals::{io_jobs, thread_reads, unparsed_input};

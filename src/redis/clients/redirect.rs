@@ -1,7 +1,7 @@
 //! The errors that send a client to the leader, or say that there is none.
 
-use crate::node::bridge::Bridge;
-use crate::node::status::Status;
+use crate::model::bridge::Bridge;
+use crate::model::status::Status;
 use crate::redis::clients::{forwarding, send_away, slots, Serving};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::resp::key_slot;

@@ -1,7 +1,7 @@
 //! `CLIENT TRACKING` on the real server. `server/tracking.rs` has the rules.
 
-use crate::node::bridge::Bridge;
-use crate::node::clock;
+use crate::model::bridge::Bridge;
+use crate::model::clock;
 use crate::redis::clients::gate::Gate;
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{self, Ctx, Str};

@@ -10,7 +10,7 @@
 //! is disconnected when this node becomes the leader. The server frees a client only at the end of the turn: until then one of its
 //! waiting commands may be woken, and must not run either.
 
-use crate::node::status::State;
+use crate::model::status::State;
 use crate::redis::acl;
 use crate::redis::clients::wait::{self, Patience};
 use crate::redis::clients::{data, lone_multi, redirect, slots, Serving};

@@ -1,8 +1,8 @@
 //! Keeps the dates of the certificates in use among the node's findings.
 
 use crate::link::{Lifetime, Lifetimes, TlsFiles};
-use crate::node::bridge::Bridge;
-use crate::node::status::outlook::{Audience, Certificate, Obstacle, Outlook, Part, Validity};
+use crate::model::bridge::Bridge;
+use crate::model::status::outlook::{Audience, Certificate, Obstacle, Outlook, Part, Validity};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 

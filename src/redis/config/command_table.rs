@@ -1,6 +1,6 @@
 //! Reads the server's commands into a table.
 
-use crate::node::settings::Settings;
+use crate::model::settings::Settings;
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::command_flags;
 use crate::server::commands::{renamed, CommandTable};

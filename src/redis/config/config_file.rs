@@ -1,7 +1,7 @@
 //! Reads the server's configuration file, because the module API reveals neither unknown settings nor the file and line
 //! of a setting.
 
-use crate::node::settings::SETTINGS;
+use crate::model::settings::SETTINGS;
 use crate::redis::sys::api::{info, logger, Ctx};
 use crate::redis::sys::process;
 pub use crate::server::config_lines::Line;

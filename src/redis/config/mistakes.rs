@@ -1,6 +1,6 @@
 //! Acts on mistakes in the settings that the server lets pass, and that earlier releases let pass too.
 
-use crate::node::settings::Settings;
+use crate::model::settings::Settings;
 use crate::redis::sys::api::Ctx;
 use crate::server::ignored_commands;
 

@@ -5,7 +5,7 @@
 //!
 //! Times and sizes are registered as strings, because the server's own numbers take no `1s` or `1.5gb`.
 
-use crate::node::settings::{
+use crate::model::settings::{
     foreign_is_ignored, password_file, Kind, Setting, Settings, Unit, Value, FOREIGN, SETTINGS,
 };
 use crate::redis::config::mistakes;

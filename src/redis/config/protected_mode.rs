@@ -1,6 +1,6 @@
 //! The server's `protected-mode`, which refuses other machines.
 
-use crate::node::address::HostPort;
+use crate::model::address::HostPort;
 use crate::redis::sys::api::Ctx;
 use crate::server::tree::Tree;
 use std::net::IpAddr;

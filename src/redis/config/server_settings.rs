@@ -1,6 +1,6 @@
 //! The server settings that the module controls while it runs, and those with which it refuses to load.
 
-use crate::node::server::Kind;
+use crate::model::version::Kind;
 use crate::redis::config::{descriptors, module_settings, removed};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::notifications;

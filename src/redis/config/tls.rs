@@ -1,10 +1,10 @@
 //! Configures TLS for the links between nodes from the server's own `tls-*` settings.
 
 use crate::link::{AskCallers, Encryption, Tls, TlsFiles};
-use crate::node::bridge::findings::Hazard;
-use crate::node::bridge::{Bridge, ToLinks};
-use crate::node::settings::Settings;
-use crate::node::status::outlook::Audience;
+use crate::model::bridge::findings::Hazard;
+use crate::model::bridge::{Bridge, ToLinks};
+use crate::model::settings::Settings;
+use crate::model::status::outlook::Audience;
 use crate::redis::config::{certificates, module_settings};
 use crate::redis::sys::api::Ctx;
 use std::collections::BTreeSet;

@@ -4,8 +4,8 @@
 //! when. It reads the whole dataset, so it runs in a forked child, which returns the digest through a pipe.
 //! `sys/internals/digest.rs` computes the same value in less memory, and `module_values.rs` reads what it leaves out.
 
-use crate::node::bridge::{Bridge, Epoch, ToNode};
-use crate::node::digest::{self, ModuleValues, DIGEST_BYTES};
+use crate::model::bridge::{Bridge, Epoch, ToNode};
+use crate::model::digest::{self, ModuleValues, DIGEST_BYTES};
 use crate::redis::dataset::module_values;
 use crate::redis::sys::api::fork::{self, Child};
 use crate::redis::sys::api::Ctx;

@@ -1,6 +1,6 @@
 //! Reads the values of other modules that the server's digest leaves out, in the digest's child.
 
-use crate::node::digest::{Digest, ModuleValues, DIGEST_BYTES};
+use crate::model::digest::{Digest, ModuleValues, DIGEST_BYTES};
 use crate::redis::clients::results::ask;
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::digest::{Mixer, Opaque};

@@ -5,7 +5,7 @@
 //! `LASTSAVE` work as usual, except that the server runs only one child at a time.
 
 use crate::log::disk::{Disk, OpenDirectory};
-use crate::node::bridge::{Bridge, Epoch, ToNode};
+use crate::model::bridge::{Bridge, Epoch, ToNode};
 use crate::redis::sys::api::{fork, info, timers, Ctx};
 use crate::redis::sys::internals::symbols;
 use std::cell::RefCell;

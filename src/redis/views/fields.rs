@@ -1,9 +1,9 @@
 //! Gathers the values of `INFO raft` and `RAFT.INFO`. `server/info/` has the fields.
 
 use crate::machine::disks;
-use crate::node::bridge::Bridge;
-use crate::node::clock;
-use crate::node::status::GateStats;
+use crate::model::bridge::Bridge;
+use crate::model::clock;
+use crate::model::status::GateStats;
 use crate::redis::config::certificates;
 use crate::redis::sys::output;
 use crate::redis::views::{health, topology, Views};

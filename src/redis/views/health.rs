@@ -1,8 +1,8 @@
 //! `RAFT.HEALTH`, for probes, load balancers and scripts, and `RAFT.STATUS`. Neither ever waits.
 
-use crate::node::bridge::findings::Hazard;
-use crate::node::clock;
-use crate::node::status::Status;
+use crate::model::bridge::findings::Hazard;
+use crate::model::clock;
+use crate::model::status::Status;
 use crate::redis::admin::Admin;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::views::Views;

@@ -2,8 +2,8 @@
 //!
 //! `CLIENT PAUSE` is none: a follower refuses it, and a pause ends with the leadership.
 
-use crate::node::clock;
-use crate::node::status::outlook::Obstacle;
+use crate::model::clock;
+use crate::model::status::outlook::Obstacle;
 use crate::redis::admin::Admin;
 use crate::redis::sys::api::info::Section;
 use crate::redis::sys::api::Ctx;

@@ -1,9 +1,9 @@
 //! Sentinel clients on the data port: the `SENTINEL` command and its events.
 
-use crate::node::bridge::Bridge;
-use crate::node::clock;
-use crate::node::settings::SentinelClients;
-use crate::node::status::Role;
+use crate::model::bridge::Bridge;
+use crate::model::clock;
+use crate::model::settings::SentinelClients;
+use crate::model::status::Role;
 use crate::redis::clients::wait::{self, Patience};
 use crate::redis::clients::{gate, send_away, Serving};
 use crate::redis::config::module_settings;

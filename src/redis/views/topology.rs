@@ -1,7 +1,7 @@
 //! Commands that describe the cluster, which the filter wraps as `RAFT.TOPOLOGY <command>`.
 
-use crate::node::bridge::Bridge;
-use crate::node::status::{State, Status};
+use crate::model::bridge::Bridge;
+use crate::model::status::{State, Status};
 use crate::redis::acl;
 use crate::redis::clients::send_away;
 use crate::redis::clients::wait::{self, Patience};

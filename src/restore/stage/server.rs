@@ -1,7 +1,7 @@
 //! The [`Dataset`] of a real server, as commands.
 
 use super::{seal, Dataset, Value, Written, SEAL_KEY};
-use crate::node::status::Status;
+use crate::model::status::Status;
 use crate::restore::ownership::{map_in, MAP_DATABASE};
 use crate::restore::plan::Facts;
 use crate::restore::records::{flatten, number};

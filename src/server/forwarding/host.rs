@@ -1,8 +1,8 @@
 //! What forwarding asks of the real or the simulated server.
 
 use crate::link::Guise;
-use crate::node::bridge::ToLinks;
-use crate::node::status::Status;
+use crate::model::bridge::ToLinks;
+use crate::model::status::Status;
 use crate::server::commands::Class;
 use crate::server::dispatch::Admits;
 use std::sync::Arc;

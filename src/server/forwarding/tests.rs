@@ -3,8 +3,8 @@
 use super::pipeline::encode;
 use super::*;
 use crate::link::{Forward, Forwarded, Guise, Outcome};
-use crate::node::bridge::ToLinks;
-use crate::node::status::{MemberStatus, State, Status};
+use crate::model::bridge::ToLinks;
+use crate::model::status::{MemberStatus, State, Status};
 use crate::server::dispatch::Admits;
 use std::rc::Rc;
 use std::sync::Arc;

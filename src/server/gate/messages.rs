@@ -3,7 +3,7 @@
 //! A client's plain `PUBLISH` is such a message: its words came from the client, which has seen only committed data. The
 //! filter sees the command before the server may refuse it, so it counts once the stream has grown by it.
 
-use crate::node::touched::name_of;
+use crate::model::touched::name_of;
 use crate::resp::write_bulk;
 use rustc_hash::FxHashMap;
 

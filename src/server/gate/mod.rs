@@ -56,8 +56,8 @@ pub mod fuzz {
 }
 
 use super::dispatch::Admits;
-use crate::node::bridge::{Bridge, Epoch, FINAL_SEQUENCE};
-use crate::node::status::GateStats;
+use crate::model::bridge::{Bridge, Epoch, FINAL_SEQUENCE};
+use crate::model::status::GateStats;
 use bounds::Kept;
 use connection::Connection;
 use messages::Messages;

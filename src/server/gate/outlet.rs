@@ -5,7 +5,7 @@
 
 use super::orphans::Orphans;
 use super::{Gate, Sent, Socket};
-use crate::node::clock;
+use crate::model::clock;
 use std::os::fd::OwnedFd;
 use std::sync::{Condvar, Mutex, MutexGuard};
 

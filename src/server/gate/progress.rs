@@ -1,7 +1,7 @@
 //! Which batches are committed and confirmed, and whether bytes with a given need may leave.
 
-use crate::node::bridge::{Bridge, Epoch};
-use crate::node::report::Times;
+use crate::model::bridge::{Bridge, Epoch};
+use crate::model::latencies::Times;
 use std::collections::VecDeque;
 
 /// Numbers the batches of a process from 1. Each turn of the event loop is one, even if it executes nothing.

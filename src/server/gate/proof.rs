@@ -5,7 +5,7 @@
 //! not taken for an earlier plain one with the same words.
 
 use super::messages::{Channel, Messages, Number};
-use crate::node::touched::name_of;
+use crate::model::touched::name_of;
 
 /// The proof fails at a longer line, or at a longer channel or pattern that is written in pieces.
 const MAX_CARRIED_BYTES: usize = 64 << 10;

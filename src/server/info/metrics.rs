@@ -2,7 +2,7 @@
 //! that it does not know.
 
 use super::Field;
-use crate::node::status::{Role, State, Status};
+use crate::model::status::{Role, State, Status};
 use crate::server::views::is_healthy;
 
 /// Fields that hold a text while something is wrong. Their twins are 1 then.

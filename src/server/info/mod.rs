@@ -2,10 +2,10 @@
 
 pub mod metrics;
 
-use crate::node::address::HostPort;
-use crate::node::bridge::SelfTest;
-use crate::node::status::outlook::{Outlook, Validity};
-use crate::node::status::{GateStats, Latency, MemberStatus, Status};
+use crate::model::address::HostPort;
+use crate::model::bridge::SelfTest;
+use crate::model::status::outlook::{Outlook, Validity};
+use crate::model::status::{GateStats, Latency, MemberStatus, Status};
 use crate::replicas;
 use crate::server::slots::{check::Checker, rules::Breach};
 use crate::server::slots::{Map, MoveState};
@@ -294,7 +294,7 @@ pub fn to_text(fields: &[Field]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::status::{Connection, LogStatus, Role, State};
+    use crate::model::status::{Connection, LogStatus, Role, State};
 
     /// The fields in the order in which they were released.
     const DOCUMENTED: &str = "version git_sha1 dbid node_id state role is_voting is_witness voted_for leader_id current_term \

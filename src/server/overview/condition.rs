@@ -1,8 +1,8 @@
 //! The condition of one member, from this node's link to it, its own account, and the leader's.
 
 use super::margin::Worth;
-use crate::node::status::vitals::Flaw;
-use crate::node::status::{Connection, MemberStatus, Status};
+use crate::model::status::vitals::Flaw;
+use crate::model::status::{Connection, MemberStatus, Status};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {

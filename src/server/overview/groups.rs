@@ -3,7 +3,7 @@
 use super::count;
 use super::map::{map as tree_map, number, text};
 use super::table::wrapped;
-use crate::node::status::Status;
+use crate::model::status::Status;
 use crate::server::slots::{Group, Map};
 use crate::server::tree::Tree;
 use crate::server::views::bulk;

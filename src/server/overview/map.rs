@@ -1,7 +1,7 @@
 //! `RAFT.STATUS MAP`, for programs. What is not known is a null.
 
 use super::{Overview, Seen};
-use crate::node::status::outlook::{Certificate, Obstacle, Validity};
+use crate::model::status::outlook::{Certificate, Obstacle, Validity};
 use crate::server::tree::Tree;
 use crate::server::views::{bulk, node_name};
 

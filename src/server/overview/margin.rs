@@ -4,7 +4,7 @@
 //! such a voter is the number of links that it can lose. Any `k` voters may fail if `k + 1` voters that can lead have a
 //! slack of `k`: one of them survives, and has lost `k` links at most. While all links work this bound is exact.
 
-use crate::node::status::NodeId;
+use crate::model::status::NodeId;
 
 /// What a voter is good for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

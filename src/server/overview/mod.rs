@@ -14,8 +14,8 @@ pub mod table;
 mod tests;
 pub mod watch;
 
-use crate::node::status::vitals::{Flaw, Vitals};
-use crate::node::status::{MemberStatus, NodeId, Status};
+use crate::model::status::vitals::{Flaw, Vitals};
+use crate::model::status::{MemberStatus, NodeId, Status};
 use condition::Condition;
 use margin::{Voter, Worth};
 

@@ -1,7 +1,7 @@
 //! The ways in which an administrator names a member.
 
-use crate::node::address::HostPort;
-use crate::node::status::{MemberStatus, NodeId, Status};
+use crate::model::address::HostPort;
+use crate::model::status::{MemberStatus, NodeId, Status};
 use crate::server::views::{echo, endpoint, node_name};
 
 /// The length of a node's name in `CLUSTER NODES`.

@@ -2,8 +2,8 @@
 
 use super::condition::Condition;
 use super::{Overview, Seen};
-use crate::node::status::outlook::Validity;
-use crate::node::status::NodeId;
+use crate::model::status::outlook::Validity;
+use crate::model::status::NodeId;
 
 impl Overview<'_> {
     fn about_certificate(&self, seen: &Seen, is_wanted: fn(Validity) -> bool) -> Option<String> {

@@ -5,8 +5,8 @@
 
 use super::condition::Condition;
 use super::{count, Overview, Seen};
-use crate::node::status::backups::BackupFacts;
-use crate::node::status::outlook::{date, Validity};
+use crate::model::status::backups::BackupFacts;
+use crate::model::status::outlook::{date, Validity};
 use crate::server::tree::Tree;
 
 /// At a terminal `redis-cli` puts four more columns before each line, as in `12) `.

@@ -3,8 +3,8 @@
 use super::table::{duration, size, MAX_COLUMNS};
 use super::watch::{at_shutdown, Watch};
 use super::*;
-use crate::node::status::vitals::Told;
-use crate::node::status::{Connection, Role, State};
+use crate::model::status::vitals::Told;
+use crate::model::status::{Connection, Role, State};
 use crate::server::tree::Tree;
 use log::Level;
 

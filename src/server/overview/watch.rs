@@ -1,7 +1,7 @@
 //! What the server's log says about the margin.
 
 use super::Overview;
-use crate::node::status::{Role, Status};
+use crate::model::status::{Role, Status};
 use log::Level;
 
 /// The time between two looks.

@@ -1,6 +1,6 @@
 //! Sentinel's pub/sub events, derived from successive statuses of this node.
 
-use crate::node::status::Status;
+use crate::model::status::Status;
 use crate::server::views::{endpoint, followers, is_healthy};
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ fn host_and_port(address: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::status::Connection;
+    use crate::model::status::Connection;
     use crate::server::views::sample::status;
 
     #[test]

@@ -9,7 +9,7 @@ pub mod port;
 pub mod session;
 pub mod views;
 
-use crate::node::settings::{SentinelClients, Settings};
+use crate::model::settings::{SentinelClients, Settings};
 use crate::server::tree::Tree;
 use crate::server::views::Answer;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 
 use crate::halt::AtWork;
 use crate::link::listen_nonblocking;
-use crate::node::bridge::Bridge;
-use crate::node::settings::Settings;
+use crate::model::bridge::Bridge;
+use crate::model::settings::Settings;
 use crate::server::listeners::Watch;
 use crate::server::sentinel::events::Observer;
 use crate::server::sentinel::session::Session;

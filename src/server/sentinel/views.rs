@@ -1,7 +1,7 @@
 //! The replies of `SENTINEL`, with the fields of Redis Sentinel 7.0 in their order.
 
-use crate::node::settings::Settings;
-use crate::node::status::{MemberStatus, Status};
+use crate::model::settings::Settings;
+use crate::model::status::{MemberStatus, Status};
 use crate::server::tree::Tree;
 use crate::server::views::{
     bulk, echo, endpoint, error, followers, help, is_healthy, node_name, offset, unknown_subcommand,

@@ -4,10 +4,10 @@
 //! So those rights are compared only among servers of one release, and the rest among all.
 
 use super::Server;
-use crate::node::server::Server as Release;
-use crate::node::shared::profile::{Values, USERS};
-use crate::node::shared::rules::{self, part, shortest, Part};
-use crate::node::shared::Word;
+use crate::model::shared_config::profile::{Values, USERS};
+use crate::model::shared_config::rules::{self, part, shortest, Part};
+use crate::model::shared_config::Word;
+use crate::model::version::Server as Release;
 use crate::resp::Reply;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};

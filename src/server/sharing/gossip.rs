@@ -1,4 +1,4 @@
-//! How groups come to agree on their users (`node/shared/stamps.rs`) while no client waits.
+//! How groups come to agree on their users (`model/shared_config/stamps.rs`) while no client waits.
 //!
 //! | `RAFT.USERS deployment group ..` | at | reply |
 //! |---|---|---|
@@ -9,8 +9,8 @@
 //! a group that was down may not know the other's password yet. A suspended group only pulls, as it may be a clone.
 
 use super::Local;
-use crate::node::bridge::Answer;
-use crate::node::shared::{Edit, Items, Scope, State, Word, SWITCH};
+use crate::model::bridge::Answer;
+use crate::model::shared_config::{Edit, Items, Scope, State, Word, SWITCH};
 use crate::server::slots::Map;
 use crate::server::views::echo;
 use std::collections::BTreeMap;

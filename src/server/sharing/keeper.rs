@@ -1,6 +1,6 @@
 //! Decides who carries out a change of users or shared settings at this node, so that `OK` means that it will last.
 
-use crate::node::status::State;
+use crate::model::status::State;
 
 const WAS_REMOVED: &str =
     "this node was removed from its cluster, and nothing was changed: send this to a member";

@@ -3,10 +3,12 @@
 //! A server that refuses a user's rules gets that user without any right: leaving a rule out might grant too much.
 
 use super::{Census, Server};
-use crate::node::settings::overrides::{self, OVERRIDES};
-use crate::node::settings::{Setting, Settings};
-use crate::node::shared::profile::{Values, AS_SHARED, COMPARED, NOT_AS_SHARED, OVERRIDDEN, USERS};
-use crate::node::shared::{rules, Change, Edit, Items, Scope, State, Warrant, Word, SETTINGS, SWITCH};
+use crate::model::settings::overrides::{self, OVERRIDES};
+use crate::model::settings::{Setting, Settings};
+use crate::model::shared_config::profile::{Values, AS_SHARED, COMPARED, NOT_AS_SHARED, OVERRIDDEN, USERS};
+use crate::model::shared_config::{
+    rules, Change, Edit, Items, Scope, State, Warrant, Word, SETTINGS, SWITCH,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// No server knows this rule. `ACL SETUSER` changes nothing unless all rules are valid, and names the first that is not.

@@ -9,8 +9,8 @@
 
 use super::commands::DEFAULT;
 use super::Local;
-use crate::node::shared::rules::{self, Part};
-use crate::node::shared::{State, Word};
+use crate::model::shared_config::rules::{self, Part};
+use crate::model::shared_config::{State, Word};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
 
@@ -242,7 +242,7 @@ fn credentials<'s>(state: &'s State, name: &[u8]) -> Option<Vec<&'s Word>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::shared::{Change, Items, Stamp, User, SWITCH};
+    use crate::model::shared_config::{Change, Items, Stamp, User, SWITCH};
     use crate::resp::Reply;
     use crate::server::sharing::Server;
 

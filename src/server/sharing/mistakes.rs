@@ -3,7 +3,7 @@
 //! Only a `CONFIG SET` is checked. Files, the log and backups may hold any value that an earlier release has taken. A
 //! number with a unit is taken as it is meant.
 
-use crate::node::settings::{Setting, Value};
+use crate::model::settings::{Setting, Value};
 use std::collections::BTreeMap;
 
 const ELECTION: &str = "raft.election-timeout";

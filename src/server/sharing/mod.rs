@@ -16,7 +16,7 @@ pub use commands::{breaks_listing, edit, is_about_users, is_shared, opens_data, 
 pub use local::Local;
 pub use survey::{Circumstances, Survey};
 
-use crate::node::shared::Word;
+use crate::model::shared_config::Word;
 use crate::resp::Reply;
 
 /// Takes the place of the command's name. `EXEC` could not wait for the cluster.

@@ -4,8 +4,8 @@
 //! and the command begins when that is committed.
 
 use super::commands::DEFAULT;
-use crate::node::shared::{Edit, Scope, Warrant};
-use crate::node::status::{NodeId, Status};
+use crate::model::shared_config::{Edit, Scope, Warrant};
+use crate::model::status::{NodeId, Status};
 use crate::server::routing::leader_elsewhere;
 
 pub const CHANGED: &str =

@@ -4,9 +4,9 @@
 //! then builds on them. Of two changes of one user that cross, the one that is outranked gets an error.
 
 use super::gossip::{Callee, CONFLICT, OFF};
-use crate::node::bridge::Answer;
-use crate::node::shared::{Edit, Items, Scope, State, Word, SWITCH};
-use crate::node::status::{self, Status};
+use crate::model::bridge::Answer;
+use crate::model::shared_config::{Edit, Items, Scope, State, Word, SWITCH};
+use crate::model::status::{self, Status};
 use crate::server::slots::Map;
 
 const CROSSED: &str =

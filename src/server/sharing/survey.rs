@@ -1,10 +1,10 @@
 //! Decides when the server's own users and settings are read, and keeps the values that are compared among nodes.
 
 use super::{Census, Local, Server};
-use crate::node::server::Server as Release;
-use crate::node::settings::overrides::OVERRIDES;
-use crate::node::shared::profile::{Values, BEING_READ, COMPARED, USERS};
-use crate::node::shared::{Edit, Word, SETTINGS};
+use crate::model::settings::overrides::OVERRIDES;
+use crate::model::shared_config::profile::{Values, BEING_READ, COMPARED, USERS};
+use crate::model::shared_config::{Edit, Word, SETTINGS};
+use crate::model::version::Server as Release;
 use std::collections::BTreeSet;
 
 /// Reading takes at most one part in this many of the main thread's time.

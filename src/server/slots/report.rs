@@ -1,7 +1,7 @@
 //! What a group tells the others about itself: its nodes, and the moves towards it.
 
 use super::set::Slots;
-use crate::node::status::{MemberStatus, Status};
+use crate::model::status::{MemberStatus, Status};
 use crate::server::views::{echo, followers, is_healthy};
 
 const MAX_NAME_BYTES: usize = 64;

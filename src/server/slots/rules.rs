@@ -1,7 +1,7 @@
 //! What a group refuses whichever slots it owns, and the commands that reach further than their keys.
 
 use super::span::Span;
-use crate::node::server::stream_options::is_option;
+use crate::model::stream_options::is_option;
 
 /// The reason why a command cannot run on several groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::shared::Shared;
 use super::{Answer, Setup, Way, PAUSE_US};
 use redisraft::groups::call::{Action, Failure, To, Words};
 use redisraft::groups::steps::{Context, Steps};
-use redisraft::node::status::{MemberStatus, Status};
+use redisraft::model::status::{MemberStatus, Status};
 use redisraft::resp::Reply;
 
 #[derive(Clone, Hash)]

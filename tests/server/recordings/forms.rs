@@ -7,7 +7,7 @@ use super::nodes::{SOURCE, WITNESS};
 use super::stored::CLUSTER_ID;
 use super::tap::{Call, Message};
 use hmac::{Hmac, Mac};
-use redisraft::node::shared::Items;
+use redisraft::model::shared_config::Items;
 use redisraft::resp::Reply;
 use redisraft::server::slots::Map;
 use std::collections::BTreeSet;

@@ -13,7 +13,7 @@ use crate::simulation::{Event, Simulation};
 use crate::trace;
 use redisraft::consensus::{Index, NodeId, Role};
 use redisraft::link::{Caller, Incarnation};
-use redisraft::node::address::Addresses;
+use redisraft::model::address::Addresses;
 use redisraft::node::frames::{kinds, Encoded};
 use std::collections::BTreeMap;
 

@@ -9,8 +9,8 @@ use crate::plan::Plan;
 use crate::random::Random;
 use crate::simulation::Simulation;
 use redisraft::consensus::Role;
-use redisraft::node::settings::Settings;
-use redisraft::node::status::outlook::Obstacle;
+use redisraft::model::settings::Settings;
+use redisraft::model::status::outlook::Obstacle;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

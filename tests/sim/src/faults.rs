@@ -9,8 +9,8 @@ use crate::plan::Weights;
 use crate::redis::Kill;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::NodeId;
-use redisraft::node::bridge::{ToNode, ToRuntime};
-use redisraft::node::settings::Settings;
+use redisraft::model::bridge::{ToNode, ToRuntime};
+use redisraft::model::settings::Settings;
 use std::sync::Arc;
 
 type Fault = fn(&mut Simulation, Host);

@@ -9,7 +9,7 @@ use crate::random::Random;
 use crate::redis::{Delivery, Reply, Request};
 use crate::simulation::{Event, Simulation};
 use redisraft::link::{Forward, Forwarded, Outcome};
-use redisraft::node::bridge::{ToLinks, ToMain};
+use redisraft::model::bridge::{ToLinks, ToMain};
 use std::collections::BTreeMap;
 
 /// How long the replies of a former leader are awaited, and those of one that cannot be reached.

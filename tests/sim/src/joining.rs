@@ -6,8 +6,8 @@ use crate::machine::disk_error;
 use crate::network::Host;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::NodeId;
-use redisraft::node::bridge::{Answer, ToNode};
-use redisraft::node::members::Members;
+use redisraft::model::bridge::{Answer, ToNode};
+use redisraft::model::members::Members;
 use redisraft::node::Fatal;
 
 /// Pause before somebody else is asked.

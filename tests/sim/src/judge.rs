@@ -11,9 +11,9 @@ use bytes::Bytes;
 use redisraft::consensus::{Index, Role, Term};
 use redisraft::groups::call::{self, Words};
 use redisraft::log::{Entry, Kind, LogError, RecordInfo};
-use redisraft::node::members::Members;
-use redisraft::node::shared::Change;
-use redisraft::node::timeline::Timestamp;
+use redisraft::model::members::Members;
+use redisraft::model::shared_config::Change;
+use redisraft::model::timestamp::Timestamp;
 use redisraft::node::Node;
 use redisraft::snapshot::About;
 use std::collections::BTreeMap;
@@ -171,7 +171,7 @@ impl Judge {
         self.ends.push(end);
         if let Some(Timestamp { origin, offset, time_ms }) = Timestamp::decode(&entry.payload) {
             self.seconds.insert(entry.index, (time_ms / 1000) as i64);
-            let origin = redisraft::node::timeline::origin::entry(origin);
+            let origin = redisraft::model::origin::entry(origin);
             assert_eq!(offset, end - self.ends[origin as usize - 1], "the offset in entry {}", entry.index);
             if self.decided[origin as usize].term < entry.term {
                 coverage::mark("offsets continued by another leader");

@@ -6,7 +6,7 @@ use crate::network::Host;
 use crate::plan::LEASES_MS;
 use crate::simulation::Simulation;
 use redisraft::consensus::{Raft, Role};
-use redisraft::node::settings::Settings;
+use redisraft::model::settings::Settings;
 
 impl Simulation {
     /// `CONFIG SET` of `raft.read-lease`, `raft.read-lease-ms` and `raft.election-timeout` on one node. A follower may thus

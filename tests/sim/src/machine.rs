@@ -18,11 +18,10 @@ use bytes::Bytes;
 use redisraft::consensus::{Membership, NodeId};
 use redisraft::link::{FIRST_VERSION, PROTOCOL_VERSION};
 use redisraft::log::{Entry, HardState, Identity, Kind, LogError, Options, Recovery, WriteRequest};
-use redisraft::node;
-use redisraft::node::address::Addresses;
-use redisraft::node::bridge::Ticket;
-use redisraft::node::members::{Member, Members};
-use redisraft::node::settings::Settings;
+use redisraft::model::address::Addresses;
+use redisraft::model::bridge::Ticket;
+use redisraft::model::members::{Member, Members};
+use redisraft::model::settings::Settings;
 use redisraft::node::{runtime, Fatal};
 use redisraft::snapshot::{About, SnapshotError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -175,7 +174,7 @@ impl Machine {
     }
 
     /// What the node believes to run in. All of these execute the same here.
-    fn server(&self, plan: &Plan) -> Option<node::server::Server> {
+    fn server(&self, plan: &Plan) -> Option<redisraft::model::version::Server> {
         let lives = plan.old_servers.get(&self.host)?;
         let release = if self.life <= *lives { "redis 7.0.15" } else { "redis 8.8.0" };
         Some(release.parse().expect("a server"))

@@ -4,7 +4,7 @@ use crate::coverage;
 use crate::network::Host;
 use crate::simulation::Simulation;
 use redisraft::consensus::NodeId;
-use redisraft::node::bridge::{Answer, ToNode};
+use redisraft::model::bridge::{Answer, ToNode};
 use std::path::Path;
 
 /// Pause before a node that was removed joins anew.

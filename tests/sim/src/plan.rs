@@ -7,7 +7,7 @@ use crate::features::{Feature, Features};
 use crate::groups::plan::GroupPlan;
 use crate::network::Host;
 use crate::random::Random;
-use redisraft::node::settings::Settings;
+use redisraft::model::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Of a replication stream: more than is written while a replica connects.

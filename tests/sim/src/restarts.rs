@@ -7,7 +7,7 @@ use crate::network::Host;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::Role;
 use redisraft::log::segment::FORMAT_VERSION;
-use redisraft::node::bridge::{Ticket, ToNode};
+use redisraft::model::bridge::{Ticket, ToNode};
 
 // With a second version, half of the machines must write the former one during such a restart.
 const _: () = assert!(FORMAT_VERSION == 1);

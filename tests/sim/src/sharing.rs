@@ -4,8 +4,8 @@ use crate::coverage::mark;
 use crate::network::Host;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::Index;
-use redisraft::node::bridge::{Answer, Bridge, Ticket, ToNode};
-use redisraft::node::shared::{Change, Edit, FromServer, Scope, State, ToServer, Word, SWITCH};
+use redisraft::model::bridge::{Answer, Bridge, Ticket, ToNode};
+use redisraft::model::shared_config::{Change, Edit, FromServer, Scope, State, ToServer, Word, SWITCH};
 use redisraft::server::sharing::logins::Logins;
 use std::collections::BTreeMap;
 

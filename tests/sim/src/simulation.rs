@@ -25,7 +25,7 @@ use crate::trace;
 use crate::worst::Worst;
 use redisraft::consensus::{NodeId, Role};
 use redisraft::link::{Caller, Incarnation, OutFrame, INCARNATIONS_VERSION, NO_INCARNATION};
-use redisraft::node::bridge::Answer;
+use redisraft::model::bridge::Answer;
 use redisraft::node::frames::kinds;
 use redisraft::node::Fatal;
 use std::collections::BTreeMap;

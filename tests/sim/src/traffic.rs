@@ -6,7 +6,7 @@ use crate::groups::visitors::Notice;
 use crate::network::Host;
 use crate::redis::{Delivery, Request};
 use crate::simulation::{Event, Simulation};
-use redisraft::node::bridge::Answer;
+use redisraft::model::bridge::Answer;
 
 impl Simulation {
     /// A client may ask now.

@@ -8,12 +8,13 @@ mod tail;
 
 use super::snapshots::Worker;
 use super::start::{self, first_draft};
-use super::{Runtime, Setup};
+use super::Runtime;
 use crate::log::disk::{Disk, Mode};
 use crate::log::{HardState, Log, LogError, Options, WriteRequest};
-use crate::node::bridge::findings::Hazard;
-pub use crate::node::bridge::takeover::{Report, Request, SharedReport};
-use crate::node::bridge::{Answer, Ticket};
+use crate::model::bridge::findings::Hazard;
+use crate::model::bridge::takeover::{Report, Request, SharedReport};
+use crate::model::bridge::{Answer, Ticket};
+use crate::model::setup::Setup;
 use crate::node::limits::MAX_UNWRITTEN_BYTES;
 use crate::node::snapshots::dump_name;
 use crate::node::{Fatal, World};

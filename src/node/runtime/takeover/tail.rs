@@ -1,8 +1,8 @@
 //! Turns the replication stream of an import's source into log entries, from the offset of the dump on.
 
-use super::Report;
 use crate::limits::MAX_ENTRY_BYTES;
 use crate::log::{Entry, Kind};
+use crate::model::bridge::takeover::Report;
 use crate::node::server::capture::{Capture, Effects, Piece};
 use crate::resp::{encode_command, parse_command, Limits};
 

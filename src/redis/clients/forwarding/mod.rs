@@ -6,7 +6,8 @@ pub mod mirror;
 pub use leader_side::forward_command;
 
 use crate::link::Guise;
-use crate::node::{clock, status::Status};
+use crate::model::clock;
+use crate::model::status::Status;
 use crate::redis::acl;
 use crate::redis::clients::wait::Patience;
 use crate::redis::clients::{data, listeners, redirect, tracking, Serving};

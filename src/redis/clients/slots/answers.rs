@@ -2,7 +2,7 @@
 
 use super::adapted;
 use super::command::{span_of, with_words};
-use crate::node::touched::name_of;
+use crate::model::touched::name_of;
 use crate::redis::acl;
 use crate::redis::clients::wait::{self, Patience};
 use crate::redis::clients::{data, redirect, Serving};

@@ -11,7 +11,7 @@ pub use answers::{answer_aborted, answer_exec, answer_local, answer_read, answer
 pub use cache::{keep_policy, prepare_fence, read_again, read_if_stale, store};
 pub use command::{span_of, with_filtered};
 
-use crate::node::settings::Settings;
+use crate::model::settings::Settings;
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{Ctx, OwnedStr, Str};
 use crate::server::slots::check::{Checker, Outcome};

@@ -1,8 +1,8 @@
 //! What the module learns from the server's `INFO`.
 
 use super::Ctx;
-use crate::node::capabilities::Capabilities;
-use crate::node::server::Server;
+use crate::model::capabilities::Capabilities;
+use crate::model::version::Server;
 use crate::resp::info_field;
 use redis_module::raw::RedisModuleServerInfoData;
 use std::ffi::CStr;

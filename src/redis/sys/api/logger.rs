@@ -1,6 +1,6 @@
 //! Writes the messages of the `log` crate to the server's log.
 
-use crate::node::settings::{LogLevel, Settings, Trace};
+use crate::model::settings::{LogLevel, Settings, Trace};
 use crate::server::log_lines;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::ffi::{CStr, CString};

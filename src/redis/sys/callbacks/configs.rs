@@ -1,6 +1,6 @@
 //! Module configs: settings that the server reads from its file and command line, and serves in `CONFIG`.
 
-use crate::node::settings::Value;
+use crate::model::settings::Value;
 use crate::redis::sys::api::{api, lock, Ctx, Locked, OwnedStr, Str, ERR, OK};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use std::cell::RefCell;

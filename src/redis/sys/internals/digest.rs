@@ -8,7 +8,7 @@
 //! That digest leaves out the values of a module that has no function for it. Their keys are returned as [`Opaque`].
 
 use super::function;
-use crate::node::server::{Digest, DIGEST_BYTES};
+use crate::model::digest::{Digest, DIGEST_BYTES};
 use crate::redis::sys::api::{api, fork::Child, Str};
 use redis_module::raw;
 use std::collections::BTreeMap;

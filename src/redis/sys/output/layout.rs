@@ -8,7 +8,7 @@
 //!
 //! [`Client::connection`] verifies the layout on each connection before the gate relies on it.
 
-use crate::node::server::{Kind, Server};
+use crate::model::version::{Kind, Server};
 use crate::redis::sys::internals::{function, io_jobs, symbol, symbols};
 use std::cell::RefCell;
 use std::collections::BTreeSet;

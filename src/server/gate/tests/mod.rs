@@ -3,8 +3,8 @@
 mod subscribers;
 
 use super::*;
-use crate::node::bridge::{ToNode, ToRaft};
-use crate::node::touched::{name_of, Words};
+use crate::model::bridge::{ToNode, ToRaft};
+use crate::model::touched::{name_of, Words};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{channel, Receiver, Sender};
 use std::sync::Mutex;

@@ -19,7 +19,7 @@
 use super::rules::{Breach, Rule};
 use super::span::Span;
 use super::Standing;
-use crate::node::settings::SlotRules;
+use crate::model::settings::SlotRules;
 use crate::server::clients::{Client, Clients, Transaction};
 use crate::server::commands::{Class, Known, Step};
 use std::cell::{Cell, RefCell};

@@ -16,7 +16,7 @@ use crate::simulation::Simulation;
 use redisraft::backup::{BackupError, Catalog, Directory, Folder, Gap, Moment};
 use redisraft::consensus::Index;
 use redisraft::log::Kind;
-use redisraft::node::bridge::backups::Report;
+use redisraft::model::bridge::backups::Report;
 use std::path::Path;
 
 /// The room that backups need beside two dumps.

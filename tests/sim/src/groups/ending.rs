@@ -4,7 +4,7 @@ use super::desk::Job;
 use super::Deployment;
 use crate::client::Client;
 use crate::redis::{slot_of, Step, FIRST_TAGGED};
-use redisraft::node::settings::Settings;
+use redisraft::model::settings::Settings;
 use redisraft::server::slots::{Map, COUNT};
 
 /// Less than the rest of an idle mover, so that a missed change of the map shows.

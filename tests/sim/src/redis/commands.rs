@@ -6,7 +6,7 @@
 use super::dataset::{Dataset, LIST_DB, TEXT_DB};
 use super::stream::Stream;
 use redisraft::groups::call::Words;
-use redisraft::node::touched::name_of;
+use redisraft::model::touched::name_of;
 use redisraft::resp;
 use redisraft::server::commands::{self, Class, Known};
 use redisraft::server::gate::Shows;

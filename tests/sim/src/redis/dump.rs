@@ -3,8 +3,8 @@
 
 use super::dataset::Dataset;
 use crate::coverage;
-use redisraft::node::bridge::{Bridge, Epoch, ToNode};
-use redisraft::node::server::DIGEST_BYTES;
+use redisraft::model::bridge::{Bridge, Epoch, ToNode};
+use redisraft::model::digest::DIGEST_BYTES;
 use std::path::{Path, PathBuf};
 
 /// Where the server keeps its dumps, on every machine.

@@ -5,7 +5,7 @@ use super::output::client;
 use super::server::{Role, Server, Turn, LEADER_WAIT_US};
 use super::slots::Checked;
 use crate::coverage;
-use redisraft::node::bridge::changes::Call;
+use redisraft::model::bridge::changes::Call;
 use redisraft::server::commands::{Class, Known};
 use redisraft::server::dispatch::{self, dispatch, Exec, Fact, Verdict};
 use redisraft::server::gate::Shows;

@@ -6,7 +6,7 @@ use super::roles::Host;
 use super::server::{Server, Turn};
 use crate::coverage;
 use redisraft::link::Guise;
-use redisraft::node::status::{State, Status};
+use redisraft::model::status::{State, Status};
 use redisraft::server::commands::Known;
 use redisraft::server::dispatch::Admits;
 use redisraft::server::forwarding::{self, Call, Effect, Fact, Forwarding, Handles, Route};

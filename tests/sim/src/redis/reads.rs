@@ -6,7 +6,7 @@ use super::dataset::Dataset;
 use super::slots::Group;
 use crate::coverage;
 use redisraft::consensus::Index;
-use redisraft::node::bridge::Bridge;
+use redisraft::model::bridge::Bridge;
 use std::collections::VecDeque;
 
 pub struct Pending {

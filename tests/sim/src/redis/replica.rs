@@ -10,7 +10,7 @@ use crate::links::{FeedItem, FeedLink};
 use crate::plan::Inability;
 use crate::random::Random;
 use bytes::{Buf, Bytes, BytesMut};
-use redisraft::node::bridge::{Bridge, ToNode};
+use redisraft::model::bridge::{Bridge, ToNode};
 use redisraft::resp;
 use redisraft::server::clients::Clients;
 

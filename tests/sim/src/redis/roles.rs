@@ -6,7 +6,7 @@ use super::subscriber::{Subscriber, SUBSCRIBER};
 use crate::coverage;
 use crate::links::CaptureStage;
 use crate::process::RaftEvent;
-use redisraft::node::bridge::{Epoch, ToMain, ToNode};
+use redisraft::model::bridge::{Epoch, ToMain, ToNode};
 use redisraft::server::gate::Failed;
 use redisraft::server::roles;
 use redisraft::server::routing::leader_elsewhere;

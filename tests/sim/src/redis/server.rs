@@ -24,7 +24,7 @@ use crate::links::{CaptureStage, Links};
 use crate::plan::{Habits, Inability, Plan};
 use crate::process::RaftEvent;
 use crate::random::Random;
-use redisraft::node::bridge::{Answer, Bridge, Ticket};
+use redisraft::model::bridge::{Answer, Bridge, Ticket};
 use redisraft::server::clients::Clients;
 use redisraft::server::gate::{Gate, Limits, Mark, Parcel, Socket};
 use redisraft::server::pause::Postponed;

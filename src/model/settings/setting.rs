@@ -1,7 +1,7 @@
 //! One setting: what it accepts, and how it says why a value is refused.
 
 use super::{Settings, SettingsError, Unit, MAX_SEEDS, SETTINGS};
-use crate::node::address::{self, AddressError, HostPort};
+use crate::model::address::{self, AddressError, HostPort};
 use std::fmt;
 
 /// The value of one setting, detached from its field.

@@ -4,7 +4,7 @@
 //! nothing can be committed.
 
 use super::{shortened, Setting, Settings, SettingsError};
-use crate::node::shared::{SETTINGS, SWITCH};
+use crate::model::shared_config::{SETTINGS, SWITCH};
 use std::collections::BTreeMap;
 
 pub const OVERRIDES: &str = "raft.override-config";

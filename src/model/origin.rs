@@ -25,7 +25,7 @@ pub fn successor(old: &Secret, mut random: Secret) -> Secret {
 }
 
 /// The origin of a stream whose offsets count from entry `index`.
-pub(super) fn at(secret: &[u8], index: Index) -> u64 {
+pub fn at(secret: &[u8], index: Index) -> u64 {
     let hash = Sha256::new().chain_update("origin").chain_update(&secret[..HISTORY_BYTES]).finalize();
     let mark = u64::from_le_bytes(hash[..8].try_into().expect("eight bytes"));
     MARKED | mark & !ENTRY_BITS | entry(index)
@@ -33,7 +33,7 @@ pub(super) fn at(secret: &[u8], index: Index) -> u64 {
 
 /// Whether a leader may continue this stream. It may not if the log was recovered from another cluster. A stream of
 /// release 0.2 is continued, so that an upgrade costs no replica a full resync.
-pub(super) fn is_own(secret: &[u8], origin: u64) -> bool {
+pub fn is_own(secret: &[u8], origin: u64) -> bool {
     origin & MARKED == 0 || origin == at(secret, origin)
 }
 

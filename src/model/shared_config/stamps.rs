@@ -158,7 +158,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::shared::RequestId;
+    use crate::model::shared_config::RequestId;
     use proptest::prelude::*;
 
     impl State {

@@ -89,6 +89,24 @@ fn version(text: &str) -> Option<[u32; 3]> {
     Some([major.parse().ok()?, minor.parse().ok()?, patch.parse().ok()?])
 }
 
+/// Whether `follower` executes all that `leader` replicates.
+///
+/// | follower | leader | |
+/// |---|---|---|
+/// | the same release or a newer one | of the same kind | yes: servers go on executing what older ones replicate |
+/// | an older one | of the same kind | perhaps not: Redis 8.6 replicates `HINCRBYFLOAT` as `HSETEX`, which is unknown below 8.0 |
+/// | Valkey | Redis up to 7.2 | yes: Valkey is a fork of Redis 7.2 |
+/// | Valkey | Redis since 7.4 | perhaps not: fields of hashes that expire, vector sets |
+/// | Redis | Valkey | perhaps not: Valkey has added commands of its own |
+pub fn can_follow(follower: Server, leader: Server) -> bool {
+    let release = |server: Server| (server.version[0], server.version[1]);
+    match (follower.kind, leader.kind) {
+        (Kind::Valkey, Kind::Redis) => release(leader) <= (7, 2),
+        (Kind::Redis, Kind::Valkey) => false,
+        (Kind::Redis, Kind::Redis) | (Kind::Valkey, Kind::Valkey) => release(follower) >= release(leader),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -120,6 +138,25 @@ mod tests {
         assert_eq!(Server::from_info("redis_version:unstable\r\n"), None);
         for text in ["", "redis", "redis 7", "redis 7.0", "memcached 1.6.9", "redis 7.0.x", "redis -1.0.0"] {
             assert_eq!(text.parse::<Server>(), Err(()), "{text}");
+        }
+    }
+
+    #[test]
+    fn who_can_follow_whom() {
+        for (follower, leader, can) in [
+            ("redis 7.0.15", "redis 7.0.15", true),
+            ("redis 7.0.6", "redis 7.0.15", true),
+            ("redis 8.8.0", "redis 7.0.15", true),
+            ("redis 7.0.15", "redis 8.8.0", false),
+            ("redis 8.0.2", "redis 8.6.1", false),
+            ("valkey 9.1.0", "valkey 8.0.1", true),
+            ("valkey 8.0.1", "valkey 8.1.1", false),
+            ("valkey 8.0.1", "redis 7.2.4", true),
+            ("valkey 9.1.0", "redis 7.4.0", false),
+            ("redis 8.8.0", "valkey 8.0.1", false),
+        ] {
+            let parsed = |text: &str| text.parse::<Server>().expect(text);
+            assert_eq!(can_follow(parsed(follower), parsed(leader)), can, "{follower} behind {leader}");
         }
     }
 }

@@ -11,7 +11,7 @@ use super::address::Addresses;
 use super::capabilities::Capabilities;
 use super::digest::Digest;
 use super::settings::Settings;
-use super::shared::{Edit, FromServer, ToServer};
+use super::shared_config::{Edit, FromServer, ToServer};
 use super::status::Status;
 use super::touched::{Touched, Words};
 use crate::consensus::{Index, NodeId};
@@ -54,7 +54,7 @@ impl From<ToRuntime> for ToRaft {
     }
 }
 
-/// A message for the [`super::Node`]. One with a ticket must also be listed in [`super::requests::without_node`].
+/// A message for the [`crate::node::Node`]. One with a ticket must also be listed in [`crate::node::requests::without_node`].
 #[derive(Debug)]
 pub enum ToNode {
     /// The leadership must be confirmed after batch `sequence`, whether or not that is committed.

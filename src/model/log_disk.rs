@@ -39,14 +39,14 @@ impl LogDisk {
     }
 
     /// Holds the directory that the path names now.
-    pub(super) fn hold(&self) -> Result<(), String> {
+    pub fn hold(&self) -> Result<(), String> {
         let directory = OpenDirectory::at(&self.path).map_err(|error| self.failed("open", error))?;
         *self.held() = Some(Arc::new(directory));
         Ok(())
     }
 
     /// Makes and holds the directory of a new log. Fails if there is a log, which is then none of this process's.
-    pub(super) fn hold_vacant(&self) -> Result<(), String> {
+    pub fn hold_vacant(&self) -> Result<(), String> {
         if self.memory.is_some() {
             return Ok(());
         }
@@ -59,7 +59,7 @@ impl LogDisk {
     }
 
     /// Fails if a log has appeared since the start.
-    pub(super) fn check_vacant(&self) -> Result<(), String> {
+    pub fn check_vacant(&self) -> Result<(), String> {
         match self.memory.is_none() && Log::exists_on(self, &self.path) {
             false => Ok(()),
             true => Err(format!(
@@ -78,12 +78,12 @@ impl LogDisk {
     }
 
     /// Whether a log in the directory is this process's own.
-    pub(super) fn is_held(&self) -> bool {
+    pub fn is_held(&self) -> bool {
         self.memory.is_some() || self.held().is_some()
     }
 
     /// Lets the directory go, and returns it for the last steps.
-    pub(super) fn release(&self) -> Option<Arc<OpenDirectory>> {
+    pub fn release(&self) -> Option<Arc<OpenDirectory>> {
         self.held().take()
     }
 

@@ -12,7 +12,7 @@ pub use units::Unit;
 
 use super::address;
 use super::duty::Duty;
-use super::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
+use crate::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
 use field::{Choices, Field};
 use std::fmt;
 

@@ -131,6 +131,10 @@ impl Touched {
     }
 }
 
+pub fn is_message(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"PUBLISH") || name.eq_ignore_ascii_case(b"SPUBLISH")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@
 //! (`shared/mod.rs`).
 
 use super::address::Addresses;
-use super::shared::{self, Change};
+use super::shared_config::{self, Change};
 use crate::consensus::{Membership, NodeId};
 use crate::resp;
 use std::collections::BTreeMap;
@@ -85,7 +85,7 @@ impl Members {
         let (mut at, mut args) = (0, Vec::new());
         while at < bytes.len() {
             let malformed = MembersError::Malformed { offset: at, length: bytes.len() };
-            if bytes[at..].starts_with(shared::START) {
+            if bytes[at..].starts_with(shared_config::START) {
                 return Change::decode(&bytes[at..]).map(|_| Members(members)).ok_or(malformed);
             }
             if !members.is_empty() && bytes[at..].starts_with(NEEDS_GROUPS) {
@@ -109,7 +109,7 @@ impl Members {
 pub fn needs_groups(mut payload: &[u8]) -> bool {
     while !payload.starts_with(NEEDS_GROUPS) {
         match resp::parse_command(payload, &resp::Limits::PEER, &mut Vec::new()) {
-            Ok(Some(used)) if !payload.starts_with(shared::START) => payload = &payload[used..],
+            Ok(Some(used)) if !payload.starts_with(shared_config::START) => payload = &payload[used..],
             _ => return false,
         }
     }

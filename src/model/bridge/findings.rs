@@ -1,6 +1,6 @@
 //! What other threads find out about the node's machine and server. The raft thread makes its [`Outlook`] of that.
 
-use crate::node::status::outlook::{Certificate, Obstacle, Outlook};
+use crate::model::status::outlook::{Certificate, Obstacle, Outlook};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};

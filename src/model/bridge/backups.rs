@@ -4,7 +4,7 @@ use super::replicas::Base;
 use super::Ticket;
 use crate::consensus::{Index, NodeId};
 use crate::log::Entry;
-use crate::node::status::backups::Listing;
+use crate::model::status::backups::Listing;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;

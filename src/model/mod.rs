@@ -1,0 +1,21 @@
+//! The types that the driver, the main thread and their helpers exchange: members, settings, the status, and the bridge
+//! between the threads. Nothing here names the driver in `node/`.
+
+pub mod address;
+pub mod bridge;
+pub mod capabilities;
+pub mod clock;
+pub mod digest;
+pub mod duty;
+pub mod latencies;
+pub mod log_disk;
+pub mod members;
+pub mod origin;
+pub mod settings;
+pub mod setup;
+pub mod shared_config;
+pub mod status;
+pub mod stream_options;
+pub mod timestamp;
+pub mod touched;
+pub mod version;
