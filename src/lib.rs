@@ -1,27 +1,62 @@
 //! redis-raft: a module that makes a group of stock `redis-server` processes one linearizable Redis.
 //!
-//! Imports between the modules go in one direction:
-//! `redis -> {machine -> server -> replicas, forming} -> node -> {consensus, snapshot -> log, link -> resp}`,
-//! `{backup, recover} -> node`, `redis -> restore -> {server, backup}`, `redis -> groups -> server`.
-//! See docs/internals/architecture.md.
+//! These five modules are the crate's API. Their public items keep their paths and signatures in every release.
+//!
+//! | module | subject | also a crate |
+//! |---|---|---|
+//! | [`consensus`] | Raft as a pure state machine | `redisraft-consensus` |
+//! | [`log`] | the log on disk | `redisraft-storage` |
+//! | [`snapshot`] | snapshots on disk | `redisraft-storage` |
+//! | [`resp`] | parsing and writing RESP | `redisraft-resp` |
+//! | [`recover`] | a new cluster from the files of one node | |
+//!
+//! The other modules are public for the project's own tool and tests, and change without notice.
+//! docs/internals/architecture.md describes them.
 #![deny(unsafe_code)]
 
+#[doc(inline)]
 pub use redisraft_consensus as consensus;
-pub use redisraft_consensus::random;
+#[doc(inline)]
 pub use redisraft_resp as resp;
-pub use redisraft_storage::{halt, log, snapshot};
-
-pub mod backup;
-pub mod forming;
-pub mod groups;
-pub mod limits;
-pub mod link;
-pub mod machine;
-pub mod model;
-pub mod node;
+#[doc(inline)]
+pub use redisraft_storage::{log, snapshot};
 pub mod recover;
+
+#[doc(hidden)]
+pub use {redisraft_consensus::random, redisraft_storage::halt};
+
+#[doc(hidden)]
+pub mod admin;
+#[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
+pub mod config;
+#[doc(hidden)]
+pub mod forming;
+#[doc(hidden)]
+pub mod groups;
+#[doc(hidden)]
+pub mod limits;
+#[doc(hidden)]
+pub mod link;
+#[doc(hidden)]
+pub mod machine;
+#[doc(hidden)]
+pub mod model;
+#[doc(hidden)]
+pub mod node;
+#[doc(hidden)]
+pub mod replay;
+#[doc(hidden)]
+pub mod replicas;
+#[doc(hidden)]
+pub mod restore;
+#[doc(hidden)]
+pub mod server;
+#[doc(hidden)]
+pub mod text;
+#[doc(hidden)]
+pub mod views;
+
 #[cfg(feature = "redis")]
 mod redis;
-pub mod replicas;
-pub mod restore;
-pub mod server;

@@ -6,67 +6,42 @@ use std::path::{Path, PathBuf};
 
 use redisraft::link::Rejections;
 use redisraft::model::settings::{Kind, Setting, Value, SETTINGS};
-use redisraft::server::help;
+use redisraft::views::help;
 
 /// No source file is longer.
 const MAX_LINES: usize = 900;
 /// Where the prose of the docs wraps.
 const MAX_COLUMNS: usize = 120;
 
-/// What each room of `src/` may name of the crate besides itself, `halt`, `limits` and `random`. A room that is not listed is `lib.rs`.
+/// The folders of `src/`, from the bottom up. Each may name the other crates, `limits`, itself, and those that it lists.
 const ARROWS: &[(&str, &[&str])] = &[
-    ("link", &["resp"]),
-    ("node", &["consensus", "log", "link", "resp", "snapshot"]),
-    ("backup", &["node", "log", "snapshot"]),
-    ("recover", &["node", "consensus", "log", "snapshot"]),
-    ("server", &["replicas", "node", "link", "resp"]),
-    ("machine", &["server", "node", "log", "snapshot"]),
-    ("restore", &["server", "backup", "node", "link", "log", "resp", "snapshot"]),
-    ("groups", &["server", "node", "link", "resp"]),
-    ("forming", &["node", "link", "log", "resp"]),
-    ("replicas", &["node", "link", "log", "resp", "snapshot"]),
-    (
-        "redis",
-        &[
-            "machine",
-            "restore",
-            "groups",
-            "server",
-            "forming",
-            "replicas",
-            "backup",
-            "node",
-            "consensus",
-            "log",
-            "link",
-            "resp",
-            "snapshot",
-        ],
-    ),
+    ("text", &[]),
+    ("link", &["text"]),
+    ("model", &["text", "link"]),
+    ("node", &["text", "link", "model"]),
+    ("backup", &["text", "model"]),
+    ("recover", &["text", "model"]),
+    ("machine", &["text", "model"]),
+    ("forming", &["text", "link", "model"]),
+    ("replicas", &["text", "link", "model"]),
+    ("replay", &["text", "model"]),
+    ("config", &["text", "model", "replay"]),
+    ("server", &["text", "link", "model", "replay"]),
+    ("views", &["text", "link", "model", "replicas", "server"]),
+    ("admin", &["text", "link", "model", "forming", "server", "views"]),
+    ("groups", &["text", "link", "model", "replay", "server", "views"]),
+    ("restore", &["text", "link", "model", "backup", "replay", "server"]),
 ];
+/// What every folder may name. `src/redis/` lies above all folders, and may name them all.
+const COMMON: [&str; 7] = ["consensus", "halt", "limits", "log", "random", "resp", "snapshot"];
+
+/// What the peers exchange. It names neither the node nor one of its components.
+const NODE_LAYERS: [&str; 2] = ["limits", "frames"];
 
 /// The lower layers of `crates/storage/src/log/`. Each may name only those before it; the other files of `crates/storage/src/log/` lie above them all.
 const LOG_LAYERS: [&str; 8] = ["limits", "entry", "error", "stats", "disk", "format", "reading", "writing"];
 /// Plain definitions of `crates/storage/src/log/mod.rs`, which every layer may name.
 const LOG_COMMON: [&str; 3] = ["HardState", "SharedNotify", "lock"];
-
-/// What the two threads and the peers exchange in `src/node/`. Each may name only those before it, so none names the
-/// node or one of its components.
-const NODE_LAYERS: [&str; 13] = [
-    "limits",
-    "address",
-    "shared",
-    "members",
-    "duty",
-    "settings",
-    "touched",
-    "digest",
-    "version",
-    "capabilities",
-    "status",
-    "frames",
-    "bridge",
-];
 
 /// The layers of `src/redis/` below its entry points. Each may name only those before it, so none names the global state.
 const REDIS_LAYERS: [&str; 7] = ["sys", "config", "acl", "clients", "dataset", "admin", "views"];
@@ -171,6 +146,12 @@ fn no_source_file_is_too_long() {
 }
 
 #[test]
+fn the_way_of_a_command_has_few_loose_files() {
+    let loose: Vec<_> = paths("src/server").into_iter().filter(|path| path.split('/').count() == 3).collect();
+    assert!(loose.len() <= 20, "give a subject of these a folder, or move it out: {loose:?}");
+}
+
+#[test]
 fn every_source_file_says_first_what_it_is() {
     for (path, text) in sources() {
         assert!(text.starts_with("//! "), "{path} does not open with a `//!` comment");
@@ -205,11 +186,14 @@ fn imports_point_one_way() {
     for (path, text) in sources() {
         let room =
             path.strip_prefix("src/").and_then(|path| path.split_once('/')).map_or("", |(room, _)| room);
-        let Some((_, allowed)) = ARROWS.iter().find(|(name, _)| *name == room) else { continue };
+        if ["", "redis"].contains(&room) {
+            continue;
+        }
+        let arrows = ARROWS.iter().find(|(name, _)| *name == room);
+        let (_, allowed) = arrows.unwrap_or_else(|| panic!("add src/{room}/ to ARROWS"));
         for module in named_modules(&path, &text) {
-            let fine = module == room
-                || ["halt", "limits", "random"].contains(&module.as_str())
-                || allowed.contains(&module.as_str());
+            let fine =
+                module == room || COMMON.contains(&module.as_str()) || allowed.contains(&module.as_str());
             assert!(fine, "{path}: {room} may not name {module}");
         }
     }
@@ -243,7 +227,7 @@ fn imports_inside_the_storage_point_one_way() {
 }
 
 #[test]
-fn the_bridge_and_the_frames_lie_below_the_node() {
+fn the_frames_lie_below_the_node() {
     check_layers("src/node", &NODE_LAYERS, &[]);
 }
 
@@ -604,7 +588,7 @@ fn literals(source: &str, call: &str) -> Vec<String> {
 
 #[test]
 fn every_info_field_is_in_the_reference() {
-    let source = fs::read_to_string(root().join("src/server/info/mod.rs")).expect("the fields of INFO");
+    let source = fs::read_to_string(root().join("src/views/info/mod.rs")).expect("the fields of INFO");
     let source = source.split("#[cfg(test)]").next().expect("the part before the tests");
     let mut fields: Vec<String> = ["fields.add(", "fields.add_known(", "fields.add_flag("]
         .iter()
@@ -670,7 +654,7 @@ fn the_help_lists_the_commands_of_the_reference() {
     let mut listed: Vec<String> = help::COMMANDS.iter().map(|(form, _)| form.replace('|', "/")).collect();
     documented.sort_unstable();
     listed.sort_unstable();
-    assert_eq!(listed, documented, "src/server/help.rs must have the forms of docs/reference.md");
+    assert_eq!(listed, documented, "src/views/help.rs must have the forms of docs/reference.md");
 
     let sources = files("src/redis", &[".rs"]);
     let registered: Vec<String> = sources.iter().flat_map(|(_, source)| literals(source, "c")).collect();

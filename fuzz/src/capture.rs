@@ -5,7 +5,7 @@ use crate::memory::within;
 use crate::Seeds;
 use redisraft::link::fuzz::Capture as Link;
 use redisraft::link::CaptureRequest;
-use redisraft::node::server::capture::{Capture, CaptureError, Mark, Piece};
+use redisraft::node::replication::capture::{Capture, CaptureError, Mark, Piece};
 use redisraft::resp::{encode_command, parse_command, Limits};
 
 /// Handshake or stream, length of a piece, and then what arrives.

@@ -3,10 +3,10 @@
 use crate::input::{self, Input};
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::node::server::feed::Feed;
+use redisraft::node::replication::feed::Feed;
+use redisraft::replay::append_only::Replay;
 use redisraft::resp::encode_command;
-use redisraft::restore::replay::Replay;
-use redisraft::server::glob;
+use redisraft::text::glob;
 
 /// The tool is a program, not a library: its reader is built here again.
 #[path = "../../raftlog-tool/src/effects.rs"]

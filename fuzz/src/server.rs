@@ -3,6 +3,7 @@
 use crate::input::Input;
 use crate::memory::within;
 use crate::Seeds;
+use redisraft::admin::import::Source;
 use redisraft::forming::Standing;
 use redisraft::link::fuzz::{inode_of, is_listener};
 use redisraft::model::capabilities::Capabilities;
@@ -11,8 +12,7 @@ use redisraft::model::status::{State, Status};
 use redisraft::model::version::Server;
 use redisraft::resp::{info_field, parse_reply};
 use redisraft::server::client_list::Client;
-use redisraft::server::import::Source;
-use redisraft::server::replication_views;
+use redisraft::views::replication;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 #[path = "../../raftlog-tool/src/holder.rs"]
@@ -54,7 +54,7 @@ fn info(text: &str) {
     );
 
     // Only the sections Replication and Cluster are rewritten.
-    let shown = replication_views::info(text, &Status { state: State::Up, ..Status::default() }, true, false);
+    let shown = replication::info(text, &Status { state: State::Up, ..Status::default() }, true, false);
     let others = |text: &str| {
         let mut section = "";
         let lines = text.split("\r\n").filter(|line| {

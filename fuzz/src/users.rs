@@ -4,13 +4,13 @@ use crate::errors::one_short_line;
 use crate::input::{conversation, conversation_seed, words, Input};
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::machine::saved_files::{cleaned, own_rules, GRANTED};
+use redisraft::config::saved_files::{cleaned, own_rules, GRANTED};
 use redisraft::model::shared_config::{
     self, rules, Change, Edit, Items, RequestId, Scope, State, Word, SWITCH,
 };
 use redisraft::resp::{parse_reply, Reply};
-use redisraft::server::sharing::gossip::{serve, Served};
-use redisraft::server::sharing::{edit, is_shared, mistakes, users_of_file, Census, Server};
+use redisraft::server::shared_config::gossip::{serve, Served};
+use redisraft::server::shared_config::{edit, is_shared, mistakes, users_of_file, Census, Server};
 use redisraft::server::slots::Map;
 
 /// A form, and then a change, commands, the rules of a user, an ACL file, or a reply of `ACL GETUSER`.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use redisraft::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use redisraft::machine::existing_data::shared_config;
 use redisraft::model::shared_config::Change;
-use redisraft::restore::replay::Replay;
+use redisraft::replay::append_only::Replay;
 use redisraft::snapshot::Label;
 
 use crate::failure::Failure;

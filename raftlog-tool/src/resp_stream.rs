@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
+use redisraft::replay::append_only::Replay;
 use redisraft::resp::encode_command;
-use redisraft::restore::replay::Replay;
 
 use crate::effects::Effect;
 

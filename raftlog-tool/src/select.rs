@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use jiff::Timestamp;
 use redisraft::log::record::RecordType;
 use redisraft::restore::given_time::GivenTime;
-use redisraft::server::glob::Glob;
+use redisraft::text::glob::Glob;
 
 use crate::effects::{Effect, EffectWalk};
 use crate::failure::{despite_damage, Failure};

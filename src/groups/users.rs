@@ -1,4 +1,4 @@
-//! The calls of `RAFT.USERS` at another group (`server/sharing/gossip.rs`). Each blocks a thread of its own.
+//! The calls of `RAFT.USERS` at another group (`server/shared_config/gossip.rs`). Each blocks a thread of its own.
 
 use crate::limits::MAX_SHARED_BYTES;
 use crate::link::join::{request, JoinClient};
@@ -6,7 +6,7 @@ use crate::model::bridge::{Answer, Bridge, Ticket};
 use crate::model::settings::Settings;
 use crate::model::shared_config::Items;
 use crate::resp::Reply;
-use crate::server::sharing::gossip::{Callee, Pulled, NEW, OFF, SAME};
+use crate::server::shared_config::gossip::{Callee, Pulled, NEW, OFF, SAME};
 use std::sync::mpsc::{channel, Receiver};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

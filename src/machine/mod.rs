@@ -4,4 +4,3 @@ pub mod addresses;
 pub mod disks;
 pub mod existing_data;
 pub mod lookout;
-pub mod saved_files;

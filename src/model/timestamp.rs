@@ -35,6 +35,28 @@ impl Timestamp {
 }
 
 #[cfg(test)]
+pub mod sample {
+    use super::*;
+
+    /// The payload of an entry. `@7` is a timestamp, and `;` separates commands. In a word `~` stands for a blank.
+    pub fn entry(text: &str) -> Vec<u8> {
+        if let Some(second) = text.strip_prefix('@') {
+            return Timestamp { time_ms: second.parse::<u64>().unwrap() * 1000 + 999, origin: 0, offset: 0 }
+                .encode();
+        }
+        let mut payload = Vec::new();
+        for command in text.split_terminator(';') {
+            let words: Vec<String> = command.split_whitespace().map(|word| word.replace('~', " ")).collect();
+            crate::resp::encode_command(
+                &mut payload,
+                &words.iter().map(String::as_bytes).collect::<Vec<_>>(),
+            );
+        }
+        payload
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::resp::{parse_command, Limits};

@@ -1,7 +1,7 @@
 //! The errors that end the process.
 
 use super::frames::WireError;
-use super::server::capture::CaptureError;
+use super::replication::capture::CaptureError;
 use crate::log::{Hole, LogError};
 use crate::snapshot::SnapshotError;
 use std::path::PathBuf;

@@ -48,12 +48,12 @@ mod membership;
 mod outputs;
 mod peers;
 mod repair;
+pub mod replication;
 pub mod report;
 pub mod requests;
 pub mod rotation;
 pub mod runtime;
-pub mod server;
-mod sharing;
+mod shared_config;
 mod snapshots;
 mod stored_entries;
 #[cfg(test)]
@@ -77,9 +77,9 @@ pub use crate::model::members;
 use membership::{ClusterMembership, Needs};
 use peers::Peers;
 use repair::Repair;
+use replication::LocalServer;
 use rotation::Rotation;
-use server::LocalServer;
-use sharing::{Ledger, Sharing};
+use shared_config::{Ledger, Sharing};
 use snapshots::Snapshots;
 
 pub use fatal::Fatal;

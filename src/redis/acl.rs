@@ -4,10 +4,10 @@
 //! `ACL SETUSER` (the filter appends them), and within `ACL LOAD`, before any other command can run. These rights allow
 //! nothing by themselves, because the inner command is checked against the same user before it runs.
 
-use crate::machine::saved_files::GRANTED;
+use crate::config::saved_files::GRANTED;
+use crate::model::tree::Tree;
 use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{self, Ctx, OwnedStr, Str};
-use crate::server::tree::Tree;
 
 /// Gives every user the rights of [`GRANTED`].
 pub fn grant(ctx: &Ctx) {

@@ -16,10 +16,11 @@ use crate::redis::sys::callbacks::Stateless;
 use crate::redis::sys::internals::sender;
 use crate::redis::views::{fields, health, sentinel, topology};
 use crate::restore::door::KEYS_FOLLOW;
-use crate::server::info::to_text;
+use crate::server::guests;
 use crate::server::self_test::Step;
-use crate::server::sharing::rights::Act;
-use crate::server::{guests, help};
+use crate::server::shared_config::rights::Act;
+use crate::views::help;
+use crate::views::info::to_text;
 use std::ffi::CStr;
 
 const ANYTIME: &CStr = c"allow-stale allow-loading deny-script";

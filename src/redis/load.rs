@@ -1,6 +1,9 @@
 //! Loading the module: everything is checked before anything is started, and a load that fails says why in one line.
 
+use crate::admin::membership;
 use crate::backup::LocalNode;
+use crate::config::config_lines;
+use crate::config::options::Arguments;
 use crate::forming::{PledgeFile, Traces};
 use crate::groups::desk::Desk;
 use crate::link::{LinkConfig, Links};
@@ -35,17 +38,14 @@ use crate::redis::sys::output;
 use crate::redis::sys::process::{self, child, crash, signals};
 use crate::redis::views::{fields, Views};
 use crate::redis::{commands, event_loop};
+use crate::replay::feed_errors::FeedErrors;
 use crate::replicas;
 use crate::restore::Restorer;
 use crate::server::commands::CommandTable;
-use crate::server::config_lines;
-use crate::server::feed_errors::FeedErrors;
 use crate::server::gate::{self, Limits};
-use crate::server::info::Field;
-use crate::server::membership;
-use crate::server::options::Arguments;
 use crate::server::self_test::Tester;
-use crate::server::sentinel::port::SentinelPort;
+use crate::views::info::Field;
+use crate::views::sentinel::port::SentinelPort;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use std::cell::{Cell, RefCell};
 use std::net::TcpListener;

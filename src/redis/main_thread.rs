@@ -8,7 +8,7 @@ use crate::redis::filter::Filter;
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::Locked;
 use crate::redis::views::Views;
-use crate::server::feed_errors::FeedErrors;
+use crate::replay::feed_errors::FeedErrors;
 use nix::sys::eventfd::EventFd;
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, OnceLock};

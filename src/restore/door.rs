@@ -14,12 +14,13 @@
 //!   the job may lag.
 
 use super::gaps::unbroken_after;
-use super::records::{number, shown};
+use super::records::shown;
 use crate::limits::Secret;
 use crate::link::{challenge, proven_secret, Guise, PeerIdentity};
 use crate::model::shared_config::Warrant;
 use crate::model::status::Status;
 use crate::resp::encode_command;
+use crate::text::number;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::ffi::CStr;

@@ -1,7 +1,7 @@
 //! The files of a restore, in the server's directory.
 
-use super::replay::Replay;
 use crate::log::disk::FileHandle;
+use crate::replay::append_only::Replay;
 use nix::sys::statvfs::fstatvfs;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufWriter, Write};

@@ -17,7 +17,7 @@ use crate::log::Kind;
 use crate::model::bridge::replicas::{Chunk, Reply, Request};
 use crate::model::bridge::ToRuntime;
 use crate::model::origin;
-use crate::server::backups::none_here;
+use crate::model::status::backups::none_here;
 use crate::snapshot::{survey, Depth, DumpHead, Label};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};

@@ -18,7 +18,7 @@ use crate::model::bridge::{Answer, Bridge, Ticket, ToNode};
 use crate::model::setup::Setup;
 use crate::model::shared_config::Warrant;
 use crate::model::version::{can_follow, Server};
-use crate::server::modules::MODULE_TYPE;
+use crate::replay::modules::MODULE_TYPE;
 use std::collections::HashSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;

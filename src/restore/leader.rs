@@ -5,10 +5,10 @@
 use super::door::{guise, Claim};
 use super::job::Restorer;
 use super::platform::Connection;
-use super::records::number;
 use crate::link::proof;
 use crate::model::status::MemberStatus;
 use crate::resp::Reply;
+use crate::text::number;
 use std::time::Duration;
 
 const NAME: &[u8] = b"RAFT.RESTORING";

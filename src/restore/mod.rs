@@ -38,7 +38,6 @@ pub mod platform;
 mod program;
 mod receipt;
 mod records;
-pub mod replay;
 mod retries;
 pub mod stage;
 mod undo;

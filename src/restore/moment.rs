@@ -2,9 +2,9 @@
 
 use super::given_time::zone;
 use super::receipt::Receipt;
-use super::records::number;
 use crate::model::timestamp::Timestamp;
 use crate::resp::{parse_command, Limits};
+use crate::text::number;
 use jiff::tz::TimeZone;
 use std::ops::Range;
 
@@ -232,25 +232,9 @@ impl Search {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
-
-    /// `@7` is a timestamp, and `;` separates commands. In a word `~` stands for a blank.
-    pub fn entry(text: &str) -> Vec<u8> {
-        if let Some(second) = text.strip_prefix('@') {
-            return Timestamp { time_ms: second.parse::<u64>().unwrap() * 1000 + 999, origin: 0, offset: 0 }
-                .encode();
-        }
-        let mut payload = Vec::new();
-        for command in text.split_terminator(';') {
-            let words: Vec<String> = command.split_whitespace().map(|word| word.replace('~', " ")).collect();
-            crate::resp::encode_command(
-                &mut payload,
-                &words.iter().map(String::as_bytes).collect::<Vec<_>>(),
-            );
-        }
-        payload
-    }
+    use crate::model::timestamp::sample::entry;
 
     /// The first entry is number 11, and it is second 100.
     fn search(moment: Moment, entries: &[&str]) -> Result<Option<Found>, String> {

@@ -3,7 +3,8 @@
 use super::given_time::GivenTime;
 use super::moment::Moment;
 use super::plan::Way;
-use super::records::{number, shown};
+use super::records::shown;
+use crate::text::number;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;

@@ -1,7 +1,8 @@
 //! The keys of the past as they are stored and sent, and the comparison of two values.
 
+use crate::replay::modules::MODULE_TYPE;
 use crate::resp::{encode_command, parse_command, Limits};
-use crate::server::modules::MODULE_TYPE;
+use crate::text::number;
 use crc_fast::{checksum, CrcAlgorithm};
 use std::io::{self, BufRead, Read};
 
@@ -49,10 +50,6 @@ impl<'a> Record<'a> {
         }
         Ok((records, at))
     }
-}
-
-pub fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
-    std::str::from_utf8(word).ok()?.parse().ok()
 }
 
 /// A name in quotes, on one line.

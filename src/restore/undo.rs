@@ -8,8 +8,8 @@ use super::history::{Check, OwnLog, Past};
 use super::job::Restorer;
 use super::moment::{each_command, local};
 use super::receipt::Receipt;
-use super::records::number;
 use crate::log::disk::{Disk, Mode, SystemDisk};
+use crate::text::number;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -140,7 +140,7 @@ pub fn write(node: &Restorer, id: &str, tape: &mut Tape) -> Result<Option<Past>,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restore::moment::tests::entry;
+    use crate::model::timestamp::sample::entry;
 
     #[test]
     fn all_is_kept_up_to_the_transaction_but_the_filling_of_spare_databases() {

@@ -6,11 +6,13 @@
 //! (two with a subcommand) and no allocation.
 
 use super::gate::Shows;
-use super::modules::{Care, Fed};
 use super::proofs;
+use super::scripts;
 use super::slots::rules::Rule;
-pub use super::tree::Tree;
-use super::{results, scripts};
+pub use crate::model::tree::Tree;
+use crate::replay::field_expiry::lets_fields_expire;
+use crate::replay::modules::{Care, Fed};
+use crate::replay::results;
 use rustc_hash::FxHashMap;
 
 /// How the module handles a command.
@@ -165,22 +167,6 @@ impl Known {
         let last = if last < 0 { count.checked_add_signed(last as isize)? } else { last as usize };
         Some((first..=last.min(count - 1)).step_by(step))
     }
-}
-
-/// Whether a command may give hash fields a time to live, or restore a hash with such fields.
-pub fn lets_fields_expire(name: &[u8]) -> bool {
-    [
-        &b"hexpire"[..],
-        b"hpexpire",
-        b"hexpireat",
-        b"hpexpireat",
-        b"hsetex",
-        b"hgetex",
-        b"restore",
-        b"restore-asking",
-    ]
-    .iter()
-    .any(|known| name.eq_ignore_ascii_case(known))
 }
 
 /// Whether the command needs the filter's slow path: commands that run or load scripts, let fields expire, or are

@@ -11,7 +11,7 @@
 //! **Redisson** reads no reply of a transaction but that of `EXEC`, and does not follow `-EXECABORT`. So a group repeats the
 //! redirection there. The library sends no `lib-name`, and is known only if the application names its connections after it.
 
-use super::sentinel::Policy;
+use super::sentinel_policy::Policy;
 use crate::model::settings::{SentinelClients, Settings};
 use crate::model::status::{Role, State, Status};
 

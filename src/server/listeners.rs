@@ -3,8 +3,8 @@
 //! They send no command that could be redirected, and cannot tell a quiet cluster from a node that is no longer part of
 //! it. Such a node therefore disconnects them, and their libraries subscribe elsewhere or drop their caches.
 
-use super::glob::Glob;
 use crate::model::status::{Role, State, Status};
+use crate::text::glob::Glob;
 
 /// A node keeps its listeners for this many election timeouts without news. It delivers the messages of a shorter gap
 /// late, when it catches up.

@@ -3,7 +3,7 @@
 use super::commands::Class;
 use super::listeners::{begins_to_listen, needs_the_log};
 use super::scripts;
-use super::views::{NOT_SUPPORTED, REMOVED, WITNESS};
+use crate::model::errors::{NOT_SUPPORTED, REMOVED, WITNESS};
 use crate::model::status::Status;
 
 /// `DEBUG` subcommands that change neither the dataset nor the replication stream. Their replies describe this node's

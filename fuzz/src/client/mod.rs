@@ -8,14 +8,16 @@ use crate::memory::within;
 use crate::Seeds;
 use redisraft::model::settings::Settings;
 use redisraft::model::status::{MemberStatus, State, Status};
+use redisraft::model::tree::Tree;
+use redisraft::replay::vector_sets;
 use redisraft::resp::encode_command;
 use redisraft::server::commands::{tree_of, Class, CommandTable};
-use redisraft::server::sentinel::events::Event;
-use redisraft::server::sentinel::session::{Session, MAX_BUFFER_BYTES};
-use redisraft::server::sentinel::views::{Port, View};
-use redisraft::server::tree::Tree;
-use redisraft::server::views::Answer;
-use redisraft::server::{cluster_views, scripts, vector_sets};
+use redisraft::server::scripts;
+use redisraft::views::cluster;
+use redisraft::views::sentinel::events::Event;
+use redisraft::views::sentinel::session::{Session, MAX_BUFFER_BYTES};
+use redisraft::views::sentinel::views::{Port, View};
+use redisraft::views::Answer;
 use std::sync::LazyLock;
 
 /// A line of the server's table: its words, flags joined by commas.
@@ -66,7 +68,7 @@ pub fn check(data: &[u8]) {
 }
 
 fn members(words: &[&[u8]]) {
-    use redisraft::server::membership::{Addition, Init, Invitation, Join};
+    use redisraft::admin::membership::{Addition, Init, Invitation, Join};
     let words: Vec<String> = words.iter().take(8).map(|word| String::from_utf8_lossy(word).into()).collect();
     assert!(!Init::parse(&words).is_ok_and(|init| init.force && init.takeover));
     assert!(!Join::parse(&words).is_ok_and(|join| join.addresses.is_empty()));
@@ -75,7 +77,7 @@ fn members(words: &[&[u8]]) {
 }
 
 fn member_name(word: &[u8]) {
-    use redisraft::server::overview::names::Name;
+    use redisraft::views::overview::names::Name;
     match Name::parse(&String::from_utf8_lossy(word)).and_then(|name| name.find(&follower())) {
         Ok(id) => assert!([1, 2].contains(&id)),
         Err(error) => one_short_line(&error),
@@ -85,7 +87,7 @@ fn member_name(word: &[u8]) {
 /// The words follow `RAFT.CHANGES`.
 fn changes(words: &[&[u8]]) {
     use redisraft::model::bridge::changes::Wanted;
-    match redisraft::server::changes::parse(words) {
+    match redisraft::admin::changes::parse(words) {
         Ok(question) => {
             let index = String::from_utf8_lossy(words[0]).parse::<u64>().ok().map(|index| index.max(1));
             assert_eq!(if let Wanted::From(index) = question.wanted { Some(index) } else { None }, index);
@@ -98,7 +100,7 @@ fn changes(words: &[&[u8]]) {
 
 /// Each password by which the server may log a client in is seen.
 fn logins(words: &[&[u8]]) {
-    use redisraft::server::sharing::logins::Attempt;
+    use redisraft::server::shared_config::logins::Attempt;
     let attempts = Attempt::all_of(|at| words.get(at).copied());
     assert!(attempts.is_empty() || Attempt::is_made_by(words[0]));
     let hello = [&[&b"HELLO"[..], b"3"], words, &[b"auth", b"ann", b"secret"]].concat();
@@ -108,7 +110,7 @@ fn logins(words: &[&[u8]]) {
 
 /// The module reads the words that a plan names, before the server has checked more than their number.
 fn results(words: &[&[u8]]) {
-    use redisraft::server::results::{may_need_plan, Plan, Planner};
+    use redisraft::replay::results::{may_need_plan, Plan, Planner};
     use redisraft::server::slots::rules::Rule;
     let name = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
     if let Some(breach) = Rule::of(&name).and_then(|rule| rule.breach(words)) {
@@ -223,7 +225,7 @@ fn follower() -> Status {
 /// `CLUSTER <words ..>`, asked of nodes that know a leader, know none, and belong to no cluster.
 fn views(words: &[&[u8]]) {
     let mut status = follower();
-    let ask = |status: &Status| cluster_views::answer(status, None, words, false);
+    let ask = |status: &Status| cluster::answer(status, None, words, false);
     let led = ask(&status);
     assert_ne!(led, Answer::Wait, "a leader is known");
     status.leader_id = None;

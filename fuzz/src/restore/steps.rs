@@ -9,8 +9,8 @@ use redisraft::model::status::{MemberStatus, Status};
 use redisraft::restore::door::{guise, Claim, Door, Situation, Verdict};
 use redisraft::restore::fuzz::Facts;
 use redisraft::restore::stage::{is_kept, seal, Caller, Dataset, Stage, Value, Written, SEAL_KEY};
-use redisraft::server::glob::Glob;
 use redisraft::server::slots::Map;
+use redisraft::text::glob::Glob;
 use std::collections::BTreeMap;
 
 const DATABASES: u32 = 6;

@@ -8,7 +8,7 @@ use crate::groups::records::Record;
 use crate::groups::steps::{FIRST_CURSOR, SLICE_KEYS};
 use crate::resp::Reply;
 use crate::server::slots::{Arrival, Ending, Map};
-use crate::server::views::echo;
+use crate::text::echo;
 
 /// The log is read after so many slices of the scan, so that the source can purge it.
 const SLICES_BETWEEN_READS: u32 = 64;

@@ -11,7 +11,7 @@ pub use survey::{Found, Survey};
 
 use crate::model::address::HostPort;
 use crate::server::slots::{check_name, Slots};
-use crate::server::views::echo;
+use crate::text::echo;
 use std::collections::BTreeMap;
 
 #[derive(Debug, PartialEq)]
@@ -103,7 +103,7 @@ fn name_of(word: &[u8]) -> Result<String, String> {
 /// The forms of a command, or of one of its subcommands, as `RAFT.HELP` has them.
 fn usage(command: &str, subcommand: &[u8]) -> String {
     let forms = |start: String| {
-        let forms = crate::server::help::COMMANDS.iter().map(|(form, _)| *form);
+        let forms = crate::views::help::COMMANDS.iter().map(|(form, _)| *form);
         forms.filter(|form| form.starts_with(&start)).collect::<Vec<_>>().join("; ")
     };
     match forms(format!("{command} {}", echo(subcommand))) {

@@ -8,9 +8,9 @@ use super::{Peek, Server};
 use crate::groups::call::{elements, text, Failure};
 use crate::groups::records::{Form, Record};
 use crate::model::capabilities::module_names;
+use crate::replay::modules::MODULE_TYPE;
 use crate::resp::Reply;
-use crate::server::modules::MODULE_TYPE;
-use crate::server::views::echo;
+use crate::text::echo;
 
 const MAX_BYTES: usize = 256 << 10;
 /// Work is counted in strings.

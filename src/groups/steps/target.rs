@@ -6,7 +6,7 @@ use crate::groups::records::{Form, Record};
 use crate::resp::{key_slot, Reply};
 use crate::server::once;
 use crate::server::slots::{check_name, Ending, Lapse, Map, Slots};
-use crate::server::views::echo;
+use crate::text::echo;
 
 /// How often the progress of a move is written to the map.
 const PROGRESS_PERIOD_US: u64 = 1_000_000;

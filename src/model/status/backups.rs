@@ -1,5 +1,6 @@
 //! A node's backups, as plain data.
 
+use super::Status;
 use crate::consensus::Index;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,4 +50,20 @@ pub struct BackupStatus {
     pub facts: BackupFacts,
     /// `None` until the directory has been read.
     pub listing: Option<Arc<Listing>>,
+}
+
+/// Why this node has no backups, and which members do.
+pub fn none_here(status: &Status) -> String {
+    let others = status
+        .members
+        .iter()
+        .filter(|member| member.id != status.node_id && member.backup.interval_secs != 0);
+    match others.map(|member| member.addr.as_str()).collect::<Vec<_>>().join(" or ") {
+        _ if status.members.is_empty() => "this node is not a member of a cluster".into(),
+        others if others.is_empty() && status.duty.is_witness => {
+            "this node is a witness: set raft.backup-dir on another node".into()
+        }
+        others if others.is_empty() => "this node has no raft.backup-dir: set it to a directory".into(),
+        others => format!("this node has no raft.backup-dir: ask {others}"),
+    }
 }

@@ -4,7 +4,7 @@
 //! some of that. It would only burn CPU while nobody waits, while the answers take long, or under a load that keeps the
 //! threads awake anyway. So the thread polls only for a batch that follows many lone and quick ones.
 
-use crate::node::server::Held;
+use crate::node::replication::Held;
 
 /// The longest time of polling for one batch. A batch that takes longer is slow.
 const POLL_US: u64 = 1_000;

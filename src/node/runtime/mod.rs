@@ -19,7 +19,7 @@ mod world;
 use super::frames::Payload;
 use super::limits::DELIVERED_CACHE_BYTES;
 use super::requests::without_node;
-use super::sharing::Ledger;
+use super::shared_config::Ledger;
 pub use super::snapshots::dump_name;
 use super::{Fatal, Node, World};
 use crate::consensus::Role;

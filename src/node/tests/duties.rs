@@ -9,7 +9,7 @@ use crate::model::bridge::Answer;
 use crate::model::duty::Duty;
 use crate::model::status::vitals::{Flaw, Vitals};
 use crate::node::frames::{ComparisonFrame, Facts, MembershipFrame, Presence, PresenceFrame, SnapshotFrame};
-use crate::node::server::feed::{EMPTY_RDB, PING};
+use crate::node::replication::feed::{EMPTY_RDB, PING};
 use crate::node::Fatal;
 use crate::snapshot::{Done, Job, SnapshotError};
 

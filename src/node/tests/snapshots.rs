@@ -4,7 +4,7 @@ use super::*;
 use crate::model::address::Addresses;
 use crate::model::bridge::Answer;
 use crate::node::frames::{Frame, SnapshotFrame};
-use crate::node::server::feed::EMPTY_RDB;
+use crate::node::replication::feed::EMPTY_RDB;
 use crate::snapshot::{About, Done, Draft, Id, Job, SnapshotError};
 use std::path::PathBuf;
 

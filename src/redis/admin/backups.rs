@@ -1,10 +1,11 @@
 //! `RAFT.BACKUP NOW` and `RAFT.BACKUP LIST`.
 
 use crate::model::bridge::ToNode;
+use crate::model::status::backups::none_here;
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
-use crate::server::backups;
+use crate::views::backups;
 
 pub fn backup_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let is = |name: &[u8]| words.len() == 2 && words[1].bytes().eq_ignore_ascii_case(name);
@@ -12,7 +13,7 @@ pub fn backup_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
     match () {
         _ if is(b"list") => ctx.reply_tree(&backups::list(&status, is_on)),
         _ if is(b"now") && is_on => tickets::ask(ctx, state, |ticket| ToNode::BackUp { ticket }),
-        _ if is(b"now") => ctx.reply_error(&format!("ERR {}", backups::none_here(&status))),
+        _ if is(b"now") => ctx.reply_error(&format!("ERR {}", none_here(&status))),
         _ => ctx.reply_error("ERR RAFT.BACKUP takes NOW or LIST"),
     }
 }

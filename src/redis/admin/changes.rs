@@ -2,17 +2,17 @@
 //!
 //! Readers have no tickets, because a change of role waits for those, and `BLOCK` may last for ever.
 
+use crate::admin::changes;
 use crate::model::bridge::changes::{Call, Outcome};
 use crate::model::bridge::{Bridge, ToNode};
+use crate::model::errors::LOADING;
 use crate::redis::acl;
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::clients::wait;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::placeholder;
-use crate::server::changes;
 use crate::server::roles::Roles;
-use crate::server::views::LOADING;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 
 use crate::machine::existing_data::{self, LoadedDump, Places};
 use crate::model::shared_config::Change;
+use crate::model::tree::Tree;
 use crate::redis::sys::api::{info, Ctx};
-use crate::server::tree::Tree;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,4 @@
-//! Joins `server/sharing/gossip.rs` and `spreading.rs` to this group's log, and to the calls of other groups.
+//! Joins `server/shared_config/gossip.rs` and `spreading.rs` to this group's log, and to the calls of other groups.
 
 use crate::groups::users::{self, Caller};
 use crate::model::bridge::{Answer, Ticket, ToNode};
@@ -9,8 +9,8 @@ use crate::redis::admin::tickets::{self, Form};
 use crate::redis::admin::{logins, Admin};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
-use crate::server::sharing::gossip::{self, Callee, Gossip, Pulled, Served};
-use crate::server::sharing::spreading::Spreading;
+use crate::server::shared_config::gossip::{self, Callee, Gossip, Pulled, Served};
+use crate::server::shared_config::spreading::Spreading;
 use crate::server::slots::Map;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

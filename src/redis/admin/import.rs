@@ -1,11 +1,13 @@
 //! Moving in from a live server: before `RAFT.CLUSTER INIT`, this server may be a plain replica of another one.
-//! `server/import.rs` judges that source.
+//! `admin/import.rs` judges that source.
 //!
 //! The source is asked on the main thread. That delays no writer, because a server outside any cluster takes no writes.
 
+use crate::admin::import::{Position, Source};
 use crate::link::join::JoinClient;
 use crate::model::address::HostPort;
 use crate::model::capabilities::Capabilities;
+use crate::model::errors::LOADING;
 use crate::model::settings::shortened;
 use crate::node::runtime::takeover::HELLO_CHANNEL;
 use crate::redis::acl;
@@ -15,8 +17,6 @@ use crate::redis::clients::{send_away, wait};
 use crate::redis::config::tls;
 use crate::redis::sys::api::{info, Ctx, Done, Str};
 use crate::resp::Reply;
-use crate::server::import::{Position, Source};
-use crate::server::views::LOADING;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Tells `server/sharing/logins.rs` what the server's clients do, and carries its verdicts out.
+//! Tells `server/shared_config/logins.rs` what the server's clients do, and carries its verdicts out.
 
 use crate::model::bridge::{Answer, Ticket, ToNode};
 use crate::model::shared_config::{Change, FromServer, Word};
@@ -10,8 +10,8 @@ use crate::redis::sys::api::{self, client_list, timers, Ctx, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output;
-use crate::server::sharing::logins::{Attempt, Connections};
-use crate::server::sharing::Local;
+use crate::server::shared_config::logins::{Attempt, Connections};
+use crate::server::shared_config::Local;
 use std::cell::RefCell;
 use std::time::Duration;
 

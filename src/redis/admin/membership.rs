@@ -1,17 +1,17 @@
 //! The administrative commands `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`.
 
 use super::tickets::{Form, GRACE_MS, LONG_MS, SUBSCRIBED};
+use crate::admin::membership::{for_leader, shown, Addition, Init, Invitation, Join, Refusal, ID_OF_GROUP};
 use crate::model::bridge::{ToNode, ToRuntime};
 use crate::model::status::{Role, State};
 use crate::redis::admin::{existing_data, founding, rights, tickets, Admin};
 use crate::redis::clients::wait;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, info, Ctx, Done, Str};
-use crate::server::membership::{for_leader, shown, Addition, Init, Invitation, Join, Refusal, ID_OF_GROUP};
-use crate::server::overview::names::Name;
-use crate::server::overview::Overview;
-use crate::server::sharing::rights::Act;
+use crate::server::shared_config::rights::Act;
 use crate::server::slots;
+use crate::views::overview::names::Name;
+use crate::views::overview::Overview;
 
 type Outcome = Result<Done, Refusal>;
 

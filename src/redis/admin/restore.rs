@@ -1,6 +1,8 @@
 //! `RAFT.RESTORE`: checks the caller, and hands the order to `src/restore/`.
 
+use crate::model::errors::NO_CLUSTER;
 use crate::model::shared_config::Warrant;
+use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
 use crate::redis::admin::{logins, rights, Admin};
@@ -11,8 +13,6 @@ use crate::redis::sys::internals::symbols;
 use crate::restore::door::rights_probe;
 use crate::restore::{Local, Order, Recipe, COPIED_SETTINGS};
 use crate::server::refusals::lack_of_dataset;
-use crate::server::tree::Tree;
-use crate::server::views::NO_CLUSTER;
 
 pub fn restore_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     run(ctx, state, words).unwrap_or_else(|reason| ctx.reply_error(&format!("ERR {reason}")))

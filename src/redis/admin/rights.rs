@@ -1,11 +1,11 @@
-//! Carries out the verdicts of `server/sharing/rights.rs`.
+//! Carries out the verdicts of `server/shared_config/rights.rs`.
 
 use crate::model::bridge::{Answer, Ticket, ToNode, ToRaft};
 use crate::redis::admin::sharing::TIMEOUT_MS;
 use crate::redis::admin::tickets::{self, Form};
 use crate::redis::admin::{logins, Admin};
 use crate::redis::sys::api::{Ctx, Done, Str};
-use crate::server::sharing::rights::{self, Act, Verdict, CHANGED};
+use crate::server::shared_config::rights::{self, Act, Verdict, CHANGED};
 
 /// As [`tickets::issue`], once the caller's rights are confirmed.
 pub fn issue<M: Into<ToRaft>>(

@@ -1,6 +1,6 @@
-//! Joins `server/sharing/` to the server and to the raft thread.
+//! Joins `server/shared_config/` to the server and to the raft thread.
 
-use crate::machine::saved_files::GRANTED;
+use crate::config::saved_files::GRANTED;
 use crate::model::bridge::{Answer, Ticket, ToNode};
 use crate::model::clock;
 use crate::model::shared_config::{Change, Edit, FromServer, Scope, ToServer, Warrant, Word};
@@ -12,8 +12,8 @@ use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, client_list, info, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::resp::Reply;
-use crate::server::sharing::keeper::{Keeper, Situation};
-use crate::server::sharing::{self, mistakes, spreading, Census, Circumstances, Local, Server, Survey};
+use crate::server::shared_config::keeper::{Keeper, Situation};
+use crate::server::shared_config::{self, mistakes, spreading, Census, Circumstances, Local, Server, Survey};
 use std::cell::{Ref, RefCell};
 use std::ffi::CStr;
 use std::time::Duration;
@@ -148,24 +148,24 @@ impl Sharing {
     /// the server.
     pub fn takes(&self, state: &Admin, command: &[&Str]) -> bool {
         let words = bytes(command);
-        let is_shared = sharing::is_shared(&words, true)
+        let is_shared = shared_config::is_shared(&words, true)
             && match self.keeper(state) {
                 Keeper::Server => false,
-                Keeper::ClusterOnceShared => sharing::is_shared(&words, false),
+                Keeper::ClusterOnceShared => shared_config::is_shared(&words, false),
                 Keeper::Cluster | Keeper::Nobody(_) => true,
             };
-        is_shared || api::is_since_7_2() && sharing::breaks_listing(&words)
+        is_shared || api::is_since_7_2() && shared_config::breaks_listing(&words)
     }
 
     /// Whether the cluster must confirm the rights to this `CONFIG SET`.
     pub fn guards(&self, command: &[&Str]) -> bool {
-        self.is_on() && sharing::opens_data(&bytes(command))
+        self.is_on() && shared_config::opens_data(&bytes(command))
     }
 
     /// Whether the filter wraps the command. Notes a change of users that is left to the server, which has no event for it.
     pub fn sees(&self, state: &Admin, command: &[&Str], client: Option<u64>) -> bool {
         let is_taken = self.takes(state, command) || self.guards(command);
-        if !is_taken && sharing::is_about_users(&bytes(command)) {
+        if !is_taken && shared_config::is_about_users(&bytes(command)) {
             let queuing = client.filter(|id| api::is_in_transaction(*id));
             self.survey.borrow_mut().note_command(&bytes(command), queuing);
         }
@@ -271,7 +271,7 @@ impl Sharing {
     fn edit(&self, ctx: &Ctx, command: &[&Str]) -> Result<Edit, String> {
         if !command[1].is("load") {
             let is_new = |name: &[u8]| User::named(OwnedStr::new(name)).is_none();
-            let edit = sharing::edit(&bytes(command), ctx.opens_channels(), is_new)?;
+            let edit = shared_config::edit(&bytes(command), ctx.opens_channels(), is_new)?;
             let shared = |name: &str| self.local.borrow().state().settings.get(name).cloned();
             mistakes::check(&edit.items.settings, |name| shared(name).or_else(|| ctx.setting(name)))?;
             return Ok(edit);
@@ -280,7 +280,7 @@ impl Sharing {
             ctx.setting("aclfile").filter(|path| !path.is_empty()).ok_or("this server has no aclfile")?;
         let text = std::fs::read(&path)
             .map_err(|error| format!("Error loading ACLs, opening file '{path}': {error}"))?;
-        let users = sharing::users_of_file(text.split(|byte| *byte == b'\n'), ctx.opens_channels());
+        let users = shared_config::users_of_file(text.split(|byte| *byte == b'\n'), ctx.opens_channels());
         let users = users.map_err(|error| format!("{path}:{error}"))?;
         Ok(Edit::of_users(Scope::AllUsers, users.into_iter().map(|(name, rules)| (name, Some(rules)))))
     }

@@ -24,7 +24,7 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
 use crate::redis::sys::output::{self, Pinned};
 use crate::redis::sys::process::signals;
-use crate::server::overview::watch;
+use crate::views::overview::watch;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 

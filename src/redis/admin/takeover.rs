@@ -1,9 +1,10 @@
-//! Carries out `RAFT.CLUSTER INIT TAKEOVER` on the source and on this server. `server/takeover.rs` decides when.
+//! Carries out `RAFT.CLUSTER INIT TAKEOVER` on the source and on this server. `admin/takeover.rs` decides when.
 //!
 //! The source is fenced with `min-replicas-to-write`. Unlike a pause, that never ends by itself, and Sentinel does not
 //! take it for a failure.
 
 use super::tickets::{Form, LONG_MS};
+use crate::admin::takeover::{Host, Stage};
 use crate::model::address::HostPort;
 use crate::model::bridge::takeover::{Request, SharedReport};
 use crate::model::bridge::{Answer, Ticket, ToRuntime};
@@ -13,7 +14,6 @@ use crate::redis::admin::{founding, tickets, Admin};
 use crate::redis::config::server_settings;
 use crate::redis::sys::api::{info, timers, Ctx, Done};
 use crate::server::roles;
-use crate::server::takeover::{Host, Stage};
 use std::cell::RefCell;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;

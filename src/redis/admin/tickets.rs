@@ -1,13 +1,13 @@
 //! Requests of administrators. Each blocks its client until the raft thread answers.
 
 use crate::model::bridge::{Answer, Bridge, Ticket, ToNode, ToRaft};
+use crate::model::errors::{LOADING, NO_LEADER};
+use crate::model::tree::Tree;
 use crate::redis::admin::Admin;
 use crate::redis::clients::wait;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{timers, Ctx, Done, Str};
 use crate::resp::Part;
-use crate::server::tree::Tree;
-use crate::server::views::{LOADING, NO_LEADER};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::time::Duration;
@@ -166,7 +166,7 @@ fn refuse_while_loading(ctx: &Ctx, bridge: &Bridge, form: Form) -> Done {
     let status = bridge.status();
     match (form, crate::server::routing::leader_elsewhere(&status)) {
         (Form::Done | Form::Added | Form::Invitation, Some(address)) => {
-            ctx.reply_error(&crate::server::cluster_views::moved(0, address))
+            ctx.reply_error(&crate::model::errors::moved(0, address))
         }
         _ => ctx.reply_error(LOADING),
     }
@@ -193,7 +193,7 @@ fn send(ctx: &Ctx, answer: &Answer, form: Form) -> Done {
             ctx.reply_part(Part::Integer(*id as i64));
             ctx.reply_status(cluster_id)
         }
-        (Answer::Moved { address }, _) => ctx.reply_error(&crate::server::cluster_views::moved(0, address)),
+        (Answer::Moved { address }, _) => ctx.reply_error(&crate::model::errors::moved(0, address)),
         (Answer::NoLeader, _) => ctx.reply_error(NO_LEADER),
         (Answer::Refused(reason), _) => ctx.reply_error(&format!("ERR {reason}")),
         (Answer::Outdated, _) => ctx.reply_error("NOPERM this user has lost the right to this command meanwhile"),

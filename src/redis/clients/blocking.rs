@@ -6,16 +6,16 @@
 //! that can succeed by the passing of time (`XREADGROUP .. CLAIM`) is also retried periodically.
 
 use crate::model::bridge::Bridge;
+use crate::model::errors::moved;
+use crate::model::tree::Tree;
 use crate::redis::clients::{calls, data, redirect, tracking, Serving};
 use crate::redis::sys::api::blocked::{self, WaitsForKeys};
 use crate::redis::sys::api::{self, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
 use crate::resp::Part;
 use crate::server::clients::Clients;
-use crate::server::cluster_views::moved;
 use crate::server::slots::errors;
 use crate::server::slots::span::Span;
-use crate::server::tree::Tree;
 use redis_module::raw::KeyType;
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};

@@ -3,7 +3,7 @@
 use crate::redis::acl;
 use crate::redis::clients::{forwarding, module_writes, slots, Serving};
 use crate::redis::sys::api::{CallReply, Ctx, How, Str};
-use crate::server::vector_sets::unthreaded;
+use crate::replay::vector_sets::unthreaded;
 use crate::server::{once, scripts};
 use std::time::Instant;
 

@@ -4,8 +4,10 @@
 //! where no leader is known it waits. An error is sent only for a command that was not executed.
 
 use crate::model::clock;
+use crate::model::errors::{NO_CLUSTER, NO_LEADER, REMOVED};
 use crate::model::status::Status;
 use crate::model::touched::name_of;
+use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::clients::{
     blocking, calls, foreign, forwarding, once, redirect, slots, tracking, transactions, wait, Serving,
@@ -19,8 +21,6 @@ use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{self, Turn};
 use crate::server::gate::Shows;
 use crate::server::routing::{self, Elsewhere, ReadsHere};
-use crate::server::tree::Tree;
-use crate::server::views::{NO_CLUSTER, NO_LEADER, REMOVED};
 pub fn raft_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
     if words.get(1).is_some_and(|word| word.bytes().eq_ignore_ascii_case(b"migrate")) {
         hide_password(ctx, words);

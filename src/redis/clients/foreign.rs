@@ -20,7 +20,7 @@ use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, client_list, script, CallReply, Ctx, Done, How, Str};
 use crate::redis::sys::output;
-use crate::server::modules::{Awaited, MAX_WAIT_US};
+use crate::replay::modules::{Awaited, MAX_WAIT_US};
 use crate::server::slots::span::Span;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

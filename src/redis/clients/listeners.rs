@@ -1,12 +1,12 @@
 //! Disconnects and refuses clients that only listen. `server/listeners.rs` decides when.
 
 use crate::model::clock;
+use crate::model::errors::REMOVED;
 use crate::model::status::State;
 use crate::redis::clients::{send_away, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done};
 use crate::server::listeners::Reason;
-use crate::server::views::REMOVED;
 
 /// Looks at the node's status in each turn of the server's cron. A standing timer would do as well, but the server would
 /// name it as the reason why the module cannot be unloaded.

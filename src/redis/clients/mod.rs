@@ -36,7 +36,7 @@ use crate::server::forwarding::Forwarding;
 use crate::server::guests::Guests;
 use crate::server::listeners::Watch;
 use crate::server::roles::Roles;
-use crate::server::sharing::logins::Logins;
+use crate::server::shared_config::logins::Logins;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl Serving {
         self.shares_users.get() || module_settings::current().share_config
     }
 
-    /// Whether nothing may be sent to the leader in this client's name yet: see `server/sharing/logins.rs`.
+    /// Whether nothing may be sent to the leader in this client's name yet: see `server/shared_config/logins.rs`.
     pub fn awaits_login(&self, client: u64) -> bool {
         !self.logins.borrow().is_confirmed(client) && self.may_share_users()
     }

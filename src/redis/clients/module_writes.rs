@@ -1,11 +1,11 @@
-//! Runs a write of another module with the [`Care`] that it needs. See `server/modules.rs`.
+//! Runs a write of another module with the [`Care`] that it needs. See `replay/modules.rs`.
 
 use crate::model::touched::name_of;
+use crate::model::tree::Tree;
 use crate::redis::clients::results::{ask, integer, replicate};
 use crate::redis::clients::{foreign, Serving};
 use crate::redis::sys::api::{self, CallReply, Ctx, How, OwnedStr, Str};
-use crate::server::modules::{place_of_time, Care, Logs, Sequel, CORRECTION, NEEDS, SMALL_BYTES};
-use crate::server::tree::Tree;
+use crate::replay::modules::{place_of_time, Care, Logs, Sequel, CORRECTION, NEEDS, SMALL_BYTES};
 use redis_module::raw::KeyType;
 use std::cell::RefCell;
 use std::collections::HashSet;

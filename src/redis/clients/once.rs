@@ -3,6 +3,7 @@
 //! The command is registered as a write with the keys of the inner command. So it waits for a leader, is redirected, forwarded,
 //! queued and held like any other, and its handler runs inside `RAFT <command>` on the leader.
 
+use crate::config::removed_commands::ONCE_NEEDS;
 use crate::model::touched::name_of;
 use crate::redis::acl;
 use crate::redis::clients::{calls, Serving};
@@ -11,7 +12,6 @@ use crate::redis::sys::api::{CallReply, Ctx, Done, How, OwnedStr, Str};
 use crate::server::commands::{Class, Tree};
 use crate::server::gate::Shows;
 use crate::server::once::{inner, is_named, Request, Usage, DAMAGED, INNER, KEYS, USAGE};
-use crate::server::removed::ONCE_NEEDS;
 use std::ffi::CStr;
 use std::time::SystemTime;
 

@@ -1,11 +1,11 @@
-//! Runs a command that has a [`Plan`], and puts its result into the replication stream. See `server/results.rs`.
+//! Runs a command that has a [`Plan`], and puts its result into the replication stream. See `replay/results.rs`.
 //!
 //! The clock stands still within one command, so the reads before and after it see the same keys and fields as expired.
 
 use crate::redis::sys::api::{CallReply, Ctx, How, OwnedStr, Str};
+use crate::replay::results::{field_effects, removed, Field, Plan};
 use crate::resp::{parse_part, Part};
 use crate::server::commands::Tree;
-use crate::server::results::{field_effects, removed, Field, Plan};
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};
 

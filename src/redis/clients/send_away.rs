@@ -7,7 +7,7 @@ use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
 use crate::server::clients::Clients;
 use crate::server::library::Library;
-use crate::server::sentinel::Policy;
+use crate::server::sentinel_policy::Policy;
 use std::collections::HashSet;
 
 /// The server's own words, which clients compare.

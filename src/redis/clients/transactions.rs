@@ -10,6 +10,7 @@
 //! is disconnected when this node becomes the leader. The server frees a client only at the end of the turn: until then one of its
 //! waiting commands may be woken, and must not run either.
 
+use crate::model::errors::moved;
 use crate::model::status::State;
 use crate::redis::acl;
 use crate::redis::clients::wait::{self, Patience};
@@ -19,10 +20,9 @@ use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output;
 use crate::server::clients::Clients;
-use crate::server::cluster_views::moved;
 use crate::server::commands::{Class, Step};
 use crate::server::routing::leader_elsewhere;
-use crate::server::views::Answer;
+use crate::views::Answer;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,6 @@
 //! Clients that wait for a leader, or at a fence: a failover or a move is a short pause to them, not an error.
 
+use crate::model::errors::{LOADING, NO_LEADER};
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
@@ -7,7 +8,7 @@ use crate::redis::sys::api::{timers, Ctx, Done, Str};
 use crate::server::clients::Clients;
 use crate::server::roles::Roles;
 use crate::server::slots::errors;
-use crate::server::views::{Answer, LOADING, NO_LEADER};
+use crate::views::Answer;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Reads the server's commands into a table.
 
+use crate::config::ignored_commands;
 use crate::model::settings::Settings;
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::command_flags;
 use crate::server::commands::{renamed, CommandTable};
-use crate::server::ignored_commands;
 
 pub fn read(ctx: &Ctx, settings: &Settings) -> Result<CommandTable, String> {
     let ignored = ignored_commands::listed(&settings.ignored_commands);

@@ -17,7 +17,7 @@ const MODULES_OWN: u64 =
 fn modules_own() -> u64 {
     let settings = module_settings::current();
     MODULES_OWN
-        + u64::from(settings.sentinel_port != 0) * crate::server::sentinel::port::MAX_CONNECTIONS as u64
+        + u64::from(settings.sentinel_port != 0) * crate::views::sentinel::port::MAX_CONNECTIONS as u64
         + u64::from(settings.replication_port != 0) * 4 * crate::replicas::MAX_CONNECTIONS
 }
 

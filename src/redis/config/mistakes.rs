@@ -1,8 +1,8 @@
 //! Acts on mistakes in the settings that the server lets pass, and that earlier releases let pass too.
 
+use crate::config::ignored_commands;
 use crate::model::settings::Settings;
 use crate::redis::sys::api::Ctx;
-use crate::server::ignored_commands;
 
 /// Refuses the load of a node without a log. A member starts with a warning, because an upgrade must not stop it.
 pub fn at_load(

@@ -1,8 +1,8 @@
-//! Checks at load which commands `rename-command` has removed. `server/removed.rs` says what follows from that.
+//! Checks at load which commands `rename-command` has removed. `config/removed_commands.rs` says what follows from that.
 
+use crate::config::removed_commands::{refusal, warnings, SETTINGS_FOR_UNLINK};
 use crate::redis::sys::api::Ctx;
 use crate::server::commands::Tree;
-use crate::server::removed::{refusal, warnings, SETTINGS_FOR_UNLINK};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static LACKS_UNLINK: AtomicBool = AtomicBool::new(false);

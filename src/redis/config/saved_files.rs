@@ -1,10 +1,10 @@
-//! Runs `ACL SAVE` and `CONFIG REWRITE`. `machine/saved_files.rs` cleans what they write.
+//! Runs `ACL SAVE` and `CONFIG REWRITE`. `config/saved_files.rs` cleans what they write.
 
-use crate::machine::saved_files::{clean, own_rules, replace, OwnLine, GRANTED};
+use crate::config::rewritten_config::Files;
+use crate::config::saved_files::{clean, own_rules, replace, OwnLine, GRANTED};
+use crate::model::tree::Tree;
 use crate::redis::config::{config_file, module_settings, server_settings};
 use crate::redis::sys::api::{Ctx, Done, How, Str};
-use crate::server::rewritten_config::Files;
-use crate::server::tree::Tree;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -44,7 +44,7 @@ pub fn save(ctx: &Ctx, command: &[&Str]) -> Done {
     reply.forward(ctx)
 }
 
-/// Makes the configuration files give the running settings (`server/rewritten_config.rs`).
+/// Makes the configuration files give the running settings (`config/rewritten_config.rs`).
 fn correct(path: &Path) {
     let (lines, running, given) =
         (config_file::lines(path), module_settings::current(), module_settings::given());

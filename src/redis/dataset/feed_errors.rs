@@ -1,8 +1,8 @@
-//! The real server for `server/feed_errors.rs`.
+//! The real server for `replay/feed_errors.rs`.
 
 use crate::redis::config::server_settings;
 use crate::redis::sys::api::{info, Ctx};
-use crate::server::feed_errors::Host;
+use crate::replay::feed_errors::Host;
 
 impl Host for Ctx {
     fn replicated_errors(&self) -> u64 {

@@ -1,11 +1,11 @@
 //! Reads the values of other modules that the server's digest leaves out, in the digest's child.
 
 use crate::model::digest::{Digest, ModuleValues, DIGEST_BYTES};
+use crate::model::tree::Tree;
 use crate::redis::clients::results::ask;
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::digest::{Mixer, Opaque};
-use crate::server::modules::Reading;
-use crate::server::tree::Tree;
+use crate::replay::modules::Reading;
 use std::collections::BTreeSet;
 
 /// The most samples of a series that are read at once.

@@ -3,7 +3,8 @@
 use crate::redis::clients::{forwarding, gate, slots, Serving};
 use crate::redis::sys::api::{self, users, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
-use crate::server::commands::{self, Step};
+use crate::replay::field_expiry::lets_fields_expire;
+use crate::server::commands::Step;
 use crate::server::dispatch::{self, Exec, Fact};
 use crate::server::gate::Hears;
 use crate::server::pause::Ending;
@@ -50,7 +51,7 @@ pub fn note(state: &'static Serving, command: &Filtered) {
             note_tracking(state, command)
         }
         _ if count > 2 && (is(b"client") || is(b"config")) => note_library(state, command),
-        _ if commands::lets_fields_expire(name) => state.quirks.has_field_expiry.set(true),
+        _ if lets_fields_expire(name) => state.quirks.has_field_expiry.set(true),
         _ => {}
     }
 }

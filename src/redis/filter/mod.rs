@@ -3,7 +3,7 @@
 //! | command | becomes |
 //! |---|---|
 //! | from the feed: `<token> SET k v` | `SET k v`, native: the log is never intercepted again |
-//! | from the feed: a correction after a write of another module | `RAFT.EFFECT TRY RESTORE ..`: see `server/modules.rs` |
+//! | from the feed: a correction after a write of another module | `RAFT.EFFECT TRY RESTORE ..`: see `replay/modules.rs` |
 //! | from the feed of a learner, after an error | `PING` |
 //! | a data command during an import | the same: the server is a plain replica, see `import.rs` |
 //! | a data command, on a leader whose server identifies the sender | the same, and its reply is held: see `server/dispatch/mod.rs` |
@@ -23,7 +23,7 @@
 //! | on a group: `CLUSTER MIGRATESLOTS` and its like | `RAFT.SLOTS CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `server/guests.rs` |
-//! | of a client whose login has ended | a name that the server refuses: see `server/sharing/logins.rs` |
+//! | of a client whose login has ended | a name that the server refuses: see `server/shared_config/logins.rs` |
 //! | one that the check of its slot does not let pass | `RAFT <command>`, which waits, redirects or refuses |
 //! | the same in a script or another module | `RAFT.CHECKED ..`, by [`see_all`] |
 //! | a name with a zero byte in it | `RAFT.DENIED ..`, by [`see_all`] |
@@ -40,7 +40,7 @@ mod facts;
 mod mirror;
 mod slots;
 
-use crate::machine::saved_files::GRANTED;
+use crate::config::saved_files::GRANTED;
 use crate::redis::admin::logins;
 use crate::redis::clients::slots::{doubt, inside};
 use crate::redis::clients::{data, effect, forwarding, listeners, lone_multi, redirect, Serving};
@@ -50,18 +50,18 @@ use crate::redis::sys::api::{self, users, OwnedStr, Str};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::io_jobs;
 use crate::redis::sys::output::{self, Client};
+use crate::replay::modules::is_correction;
 use crate::resp::key_slot;
 use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{dispatch, postponed, while_busy, Fact, Verdict};
 use crate::server::forwarding::Word;
 use crate::server::gate::Shows;
-use crate::server::modules::is_correction;
 use crate::server::once;
 use crate::server::refusals::denial;
-use crate::server::replication_views::changes_info;
-use crate::server::sharing::IN_TRANSACTION;
+use crate::server::shared_config::IN_TRANSACTION;
 use crate::server::slots::migrations::is_migration;
 use crate::server::slots::{check::Pass, span::Span, KEY};
+use crate::views::replication::changes_info;
 use std::cell::Cell;
 
 pub struct Filter {

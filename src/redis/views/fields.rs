@@ -1,4 +1,4 @@
-//! Gathers the values of `INFO raft` and `RAFT.INFO`. `server/info/` has the fields.
+//! Gathers the values of `INFO raft` and `RAFT.INFO`. `views/info/` has the fields.
 
 use crate::machine::disks;
 use crate::model::bridge::Bridge;
@@ -7,8 +7,8 @@ use crate::model::status::GateStats;
 use crate::redis::config::certificates;
 use crate::redis::sys::output;
 use crate::redis::views::{health, topology, Views};
-use crate::server::info::{self, Build, Field};
-use crate::server::overview::Overview;
+use crate::views::info::{self, Build, Field};
+use crate::views::overview::Overview;
 
 fn build() -> Build {
     Build {

@@ -6,9 +6,9 @@ use crate::model::status::Status;
 use crate::redis::admin::Admin;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::views::Views;
-use crate::server::health;
-use crate::server::overview::names::Name;
-use crate::server::overview::{groups, map, table, Overview};
+use crate::views::health;
+use crate::views::overview::names::Name;
+use crate::views::overview::{groups, map, table, Overview};
 
 pub fn health_command(ctx: &Ctx, state: &Admin, words: &[&Str]) -> Done {
     let status = state.serving.bridge.status();

@@ -7,7 +7,7 @@ pub mod sentinel;
 pub mod topology;
 
 use crate::redis::admin::Admin;
-use crate::server::overview::watch::Watch;
+use crate::views::overview::watch::Watch;
 use std::cell::RefCell;
 use std::sync::Arc;
 

@@ -10,9 +10,9 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
 use crate::redis::views::topology;
 use crate::server::gate::{Message, Origin};
-use crate::server::sentinel::events::Observer;
-use crate::server::sentinel::views::{Port, View};
-use crate::server::sentinel::{Asker, PROBE_TIME};
+use crate::views::sentinel::events::Observer;
+use crate::views::sentinel::views::{Port, View};
+use crate::views::sentinel::{Asker, PROBE_TIME};
 use std::cell::{Cell, RefCell};
 
 /// How often the status is searched for events other than a new leader.

@@ -1,7 +1,9 @@
 //! Commands that describe the cluster, which the filter wraps as `RAFT.TOPOLOGY <command>`.
 
 use crate::model::bridge::Bridge;
+use crate::model::errors::NO_CLUSTER;
 use crate::model::status::{State, Status};
+use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::clients::send_away;
 use crate::redis::clients::wait::{self, Patience};
@@ -9,10 +11,9 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::{CallReply, Ctx, Done, How, Str};
 use crate::redis::views::{fields, Views};
 use crate::server::commands::Class;
-use crate::server::info::metrics;
-use crate::server::tree::Tree;
-use crate::server::views::{Answer, NO_CLUSTER};
-use crate::server::{cluster_views, replication_views};
+use crate::views::info::metrics;
+use crate::views::Answer;
+use crate::views::{cluster, replication};
 
 /// `words`: `RAFT.TOPOLOGY` and the wrapped command.
 pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], patience: Patience) -> Done {
@@ -24,7 +25,7 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], patience: Patience)
         let settings = module_settings::current();
         let stands_in = state.clients.get(ctx.client_id()).library.is_shown_a_master(&status, &settings);
         return replace_reply(ctx, &words[1..], |own| {
-            Some(Tree::Verbatim(replication_views::info(
+            Some(Tree::Verbatim(replication::info(
                 &own.text(),
                 &status,
                 settings.info_cluster_enabled,
@@ -33,7 +34,7 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], patience: Patience)
         });
     }
     if name == b"role" {
-        return replace_reply(ctx, &words[1..], |_| replication_views::role(&status));
+        return replace_reply(ctx, &words[1..], |_| replication::role(&status));
     }
     if !matches!(state.look_up(&words[1..]).class, Class::Cluster | Class::ReadonlyMode) {
         return ctx.reply_error("ERR RAFT.TOPOLOGY is the module's own: send the command as it is");
@@ -47,7 +48,7 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], patience: Patience)
             let arguments: Vec<&[u8]> = arguments.iter().map(|word| word.bytes()).collect();
             let map = state.slots.map();
             let mut answer =
-                cluster_views::answer(&status, map.as_deref(), &arguments, announces_tls(ctx, &status));
+                cluster::answer(&status, map.as_deref(), &arguments, announces_tls(ctx, &status));
             if let (Answer::Now(Tree::Verbatim(text)), [subcommand]) = (&mut answer, &arguments[..]) {
                 if subcommand.eq_ignore_ascii_case(b"info") {
                     text.push_str(&metrics::lines(&fields::all(views), &status));

@@ -21,10 +21,11 @@ pub use watch::{Watch, Written};
 use super::ownership::{self, MAP_DATABASE, ONLY_FIRST_DATABASE};
 use super::plan::{Facts, DELETE_BYTES, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RESTORE_BYTES};
 use super::receipt::Receipt;
-use super::records::{fingerprint, hash, is_same, number, Record, SHOWN_BYTES};
+use super::records::{fingerprint, hash, is_same, Record, SHOWN_BYTES};
 use super::retries::remember;
 use crate::server::once;
 use crate::server::slots::Map;
+use crate::text::number;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 pub const SEAL_KEY: &[u8] = b"__raft_restore__";

@@ -4,8 +4,9 @@ use super::{seal, Dataset, Value, Written, SEAL_KEY};
 use crate::model::status::Status;
 use crate::restore::ownership::{map_in, MAP_DATABASE};
 use crate::restore::plan::Facts;
-use crate::restore::records::{flatten, number};
+use crate::restore::records::flatten;
 use crate::server::slots::{self, Map};
+use crate::text::number;
 use std::sync::Arc;
 
 /// What the module can ask of the server that it runs in.

@@ -1,8 +1,8 @@
 //! The leader's steps on a model of its server.
 
 use super::*;
-use crate::server::glob::Glob;
 use crate::server::slots::{Fence, Slots, KEY};
+use crate::text::glob::Glob;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {

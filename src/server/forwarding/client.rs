@@ -9,7 +9,7 @@ use super::pool::Kind;
 use super::slot::Slot;
 use super::transaction::{Place, Verb};
 use crate::link::Guise;
-use crate::server::cluster_views::moved;
+use crate::model::errors::moved;
 use crate::server::commands::Class;
 use bytes::Bytes;
 use std::cell::RefCell;

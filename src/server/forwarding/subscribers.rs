@@ -1,7 +1,7 @@
 //! The reply to a forwarded `PUBLISH` also counts the subscribers of this node, who get the message from the log.
 
 use crate::resp::{parse_part, Part, ReplyEnd};
-use crate::server::glob::Glob;
+use crate::text::glob::Glob;
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::collections::{HashMap, HashSet};
 

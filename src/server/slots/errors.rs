@@ -2,7 +2,7 @@
 
 use super::check::Stop;
 use super::Map;
-use crate::server::cluster_views::moved;
+use crate::model::errors::moved;
 
 const MOVING: &str = "TRYAGAIN slots are moving to or from this group, so nothing was flushed";
 

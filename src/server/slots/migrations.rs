@@ -7,8 +7,10 @@
 //! | `GETSLOTMIGRATIONS`, `MIGRATION STATUS`, `MIGRATION CANCEL` | either | `MOVES`, `CANCEL` |
 
 use super::{Map, Move, MoveState, Slots};
-use crate::server::tree::Tree;
-use crate::server::views::{bulk, echo, node_name};
+use crate::model::topology::node_name;
+use crate::model::tree::bulk;
+use crate::model::tree::Tree;
+use crate::text::echo;
 
 /// Each subcommand with its arguments.
 const FORMS: [(&str, &str); 4] = [
@@ -181,7 +183,7 @@ fn as_redis(map: &Map, (target, it): (&str, &Move)) -> Tree {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::views::sample::map;
+    use crate::server::slots::sample::map;
     use proptest::prelude::*;
 
     fn ask(map: &Map, line: &str) -> Result<Translation, String> {

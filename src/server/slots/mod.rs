@@ -34,3 +34,21 @@ pub use map::{Arrival, Ending, Fence, Map, Standing, DATABASE, KEY, MAX_GROUPS};
 pub use owners::{Owners, Range};
 pub use report::{check_name, Group, Move, MoveState, Node};
 pub use set::{Slots, COUNT};
+
+#[cfg(test)]
+pub mod sample {
+    use super::*;
+    use crate::model::topology::sample::{status, CLUSTER_ID};
+
+    /// Group `a` is that of [`status`]. Group `b` has the slots 100-199 and 300, and `c` has none.
+    pub fn map() -> Map {
+        let mut map = Map::new("d", "a", CLUSTER_ID, Node::all(&status(), &status().members[2]));
+        for name in ["b", "c"] {
+            let (addr, peer_addr) = (format!("{name}:1"), format!("{name}:2"));
+            let nodes = vec![Node { id: 2, addr, peer_addr, has_arrived: true, is_healthy: true }];
+            map.groups.insert(name.into(), Group { cluster_id: name.into(), nodes, ..Group::default() });
+        }
+        map.owners = map.owners.with(&Slots::of([(100, 199), (300, 300)]), "b", 2);
+        map
+    }
+}

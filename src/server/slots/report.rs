@@ -2,7 +2,8 @@
 
 use super::set::Slots;
 use crate::model::status::{MemberStatus, Status};
-use crate::server::views::{echo, followers, is_healthy};
+use crate::model::topology::{followers, is_healthy};
+use crate::text::echo;
 
 const MAX_NAME_BYTES: usize = 64;
 

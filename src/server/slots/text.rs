@@ -11,7 +11,7 @@
 //! ```
 
 use super::{check_name, Arrival, Fence, Group, Map, Move, MoveState, Node, Owners, Range};
-use crate::server::views::echo;
+use crate::text::echo;
 use std::str::{FromStr, Split};
 
 /// How a map of any format begins. It is random, because in a cluster without groups a client may use the map's key.

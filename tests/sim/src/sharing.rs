@@ -6,7 +6,7 @@ use crate::simulation::{Event, Simulation};
 use redisraft::consensus::Index;
 use redisraft::model::bridge::{Answer, Bridge, Ticket, ToNode};
 use redisraft::model::shared_config::{Change, Edit, FromServer, Scope, State, ToServer, Word, SWITCH};
-use redisraft::server::sharing::logins::Logins;
+use redisraft::server::shared_config::logins::Logins;
 use std::collections::BTreeMap;
 
 /// The mean time between two requests.

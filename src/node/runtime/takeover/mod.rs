@@ -1,4 +1,4 @@
-//! The raft thread's part of `RAFT.CLUSTER INIT TAKEOVER`, whose steps are in `server/takeover.rs`.
+//! The raft thread's part of `RAFT.CLUSTER INIT TAKEOVER`, whose steps are in `admin/takeover.rs`.
 //!
 //! The server's dump becomes the snapshot of entry 1. The source's stream since the fork is read from the local server
 //! over the capture link, and becomes the entries from 2 on. Until both are complete the directory holds the file

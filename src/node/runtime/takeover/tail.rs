@@ -3,7 +3,7 @@
 use crate::limits::MAX_ENTRY_BYTES;
 use crate::log::{Entry, Kind};
 use crate::model::bridge::takeover::Report;
-use crate::node::server::capture::{Capture, Effects, Piece};
+use crate::node::replication::capture::{Capture, Effects, Piece};
 use crate::resp::{encode_command, parse_command, Limits};
 
 /// The channel on which Sentinels tell each other their master.

@@ -2,6 +2,7 @@
 //! (`server/forwarding/library.rs`).
 
 use crate::link::{challenge, proven_secret, Guise, DECLINED, ONLY_FOR_NODES};
+use crate::model::tree::Tree;
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::ModuleUser;
@@ -9,7 +10,6 @@ use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
 use crate::server::forwarding::Nodes;
 use crate::server::scripts::{hides_writes, HIDES_WRITES};
 use crate::server::slots::rules::Breach;
-use crate::server::tree::Tree;
 use std::ffi::CStr;
 
 /// The rights of [`Guise::publisher`]. The forwarding node has checked those of its client.

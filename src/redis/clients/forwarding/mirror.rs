@@ -1,12 +1,12 @@
 //! Mirrors the scripts and the patterns of this node's server. The filter sees their commands before the server has accepted them, so
 //! the server is asked at the end of the turn.
 
+use crate::model::tree::Tree;
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, users, Ctx, How};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::server::forwarding::{hash_of, Hash, Patterns, Use};
-use crate::server::tree::Tree;
 use std::cell::RefCell;
 
 enum Doubt {

@@ -2,13 +2,13 @@
 
 use super::adapted;
 use super::command::{span_of, with_words};
+use crate::model::errors::moved;
 use crate::model::touched::name_of;
 use crate::redis::acl;
 use crate::redis::clients::wait::{self, Patience};
 use crate::redis::clients::{data, redirect, Serving};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::resp::Part;
-use crate::server::cluster_views::moved;
 use crate::server::commands::{Class, Known, Step};
 use crate::server::dispatch::{self, Turn};
 use crate::server::gate::Shows;

@@ -5,7 +5,7 @@ use crate::redis::clients::{blocking, Serving};
 use crate::redis::sys::api::{self, client_list, timers, Ctx, How};
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
-use crate::server::modules::MAX_WAIT_US;
+use crate::replay::modules::MAX_WAIT_US;
 use crate::server::slots::check::Layout;
 use crate::server::slots::rules::{sparing_policy, POLICY};
 use crate::server::slots::span::Span;

@@ -1,6 +1,6 @@
 //! Keeps the events of hidden keys from clients, and tells the capture their slots (`server/slots/hidden.rs`).
 
-use crate::node::server::moves;
+use crate::node::replication::moves;
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{Ctx, OwnedStr};
 use crate::redis::sys::internals::marks;

@@ -1,8 +1,8 @@
 //! Calls commands of the server, and reads their replies.
 
 use super::{lock, Ctx, Done, OwnedStr, Str};
+use crate::model::tree::Tree;
 use crate::resp::{parse_reply, Reply};
-use crate::server::tree::Tree;
 use redis_module::raw::{self, RedisModuleCallReply, RedisModuleCtx};
 use std::ffi::{c_char, c_void, CStr, CString};
 use std::marker::PhantomData;

@@ -1,7 +1,7 @@
 //! Writes the messages of the `log` crate to the server's log.
 
 use crate::model::settings::{LogLevel, Settings, Trace};
-use crate::server::log_lines;
+use crate::text::log_lines;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;

@@ -4,9 +4,9 @@
 //! The flag is learned from three commands of this module: the first has it, and the others have the same flags without it.
 
 use super::function;
+use crate::model::tree::Tree;
 use crate::redis::sys::api::lock;
 use crate::server::proofs;
-use crate::server::tree::Tree;
 use std::ffi::{c_char, CStr, CString};
 
 /// The flags lie within the first words of a `struct redisCommand`, which has more than 30.

@@ -2,7 +2,7 @@
 //! moves stand between the marks.
 
 use cluster::{Client, Value};
-use redisraft::node::server::moves;
+use redisraft::node::replication::moves;
 use redisraft::resp::key_slot;
 use redisraft::server::once;
 use redisraft::server::slots::{Map, KEY};

@@ -5,7 +5,7 @@ use crate::coverage;
 use crate::eviction::{EVICTIONS, LASTING_MS};
 use crate::redis::dataset::{Dataset, MAP_DB};
 use redisraft::groups::call::Words;
-use redisraft::node::server::moves;
+use redisraft::node::replication::moves;
 use redisraft::resp::key_slot;
 use redisraft::server::slots::{Arrival, Map, Slots};
 

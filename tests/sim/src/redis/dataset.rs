@@ -391,7 +391,7 @@ mod tests {
         let loaded = Dataset::of(&other.dump());
         assert_eq!((loaded.digest(), loaded.items), (other.digest(), other.items));
         assert_eq!(
-            Dataset::of(redisraft::node::server::feed::EMPTY_RDB).digest(),
+            Dataset::of(redisraft::node::replication::feed::EMPTY_RDB).digest(),
             Dataset::default().digest()
         );
         one.clear();

@@ -2,7 +2,7 @@
 
 use super::dataset::{fnv, Dataset, DUMP_FOOTER};
 use redisraft::resp::encode_command;
-use redisraft::server::glob::Glob;
+use redisraft::text::glob::Glob;
 
 pub const DATABASES: u32 = 16;
 /// A whole scan takes so many calls.

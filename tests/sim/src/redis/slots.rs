@@ -6,7 +6,7 @@ use super::server::{Server, Turn, LEADER_WAIT_US};
 use crate::coverage;
 use redisraft::model::bridge::Bridge;
 use redisraft::model::touched::name_of;
-use redisraft::node::server::moves;
+use redisraft::node::replication::moves;
 use redisraft::server::clients::Clients;
 use redisraft::server::commands::Known;
 use redisraft::server::gate::Shows;

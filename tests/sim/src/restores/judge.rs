@@ -17,7 +17,7 @@ use crate::redis::dataset::{each_command, Dataset, LIST_DB, TEXT_DB};
 use crate::redis::keyspace::DATABASES;
 use crate::simulation::Simulation;
 use redisraft::consensus::Index;
-use redisraft::server::glob::Glob;
+use redisraft::text::glob::Glob;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The id of a receipt, and whether it says "done".

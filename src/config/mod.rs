@@ -1,0 +1,10 @@
+//! Reads and reviews the configuration: the module's arguments, the server's files, and what `CONFIG` is about to set.
+//! `redis/config/` applies the results.
+
+pub mod config_lines;
+pub mod ignored_commands;
+pub mod options;
+pub mod removed_commands;
+pub mod rewritten_config;
+pub mod saved_files;
+pub mod staged_settings;

@@ -1,0 +1,32 @@
+//! The error replies that several folders give or recognize.
+
+use super::address::HostPort;
+
+pub const NO_CLUSTER: &str =
+    "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
+pub const REMOVED: &str = "NOCLUSTER This node was removed from its cluster";
+pub const NO_LEADER: &str = "CLUSTERDOWN No raft leader";
+pub const WITNESS: &str = "ERR this node is a witness, and has no dataset: ask another node";
+/// The server's own text for this error.
+pub const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+pub const NOT_SUPPORTED: &str = "ERR not supported: replication is managed by raft";
+
+/// The redirection to `addr` (`host:port`) for a key of `slot`.
+pub fn moved(slot: u16, addr: &str) -> String {
+    match HostPort::parse(addr) {
+        // Redis writes IPv6 addresses here without brackets; clients split at the last colon.
+        Ok(address) => format!("MOVED {slot} {}:{}", address.host, address.port),
+        Err(_) => format!("MOVED {slot} {addr}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn redirections() {
+        assert_eq!(moved(42, "localhost:5001"), "MOVED 42 localhost:5001");
+        assert_eq!(moved(0, "[::1]:5001"), "MOVED 0 ::1:5001");
+    }
+}

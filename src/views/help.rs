@@ -1,0 +1,75 @@
+//! The reply of `RAFT.HELP`. `tests/tidy.rs` holds this list against the registered commands and the reference.
+
+use crate::model::tree::Tree;
+
+/// Each form of a command, written as in the reference, and what it does.
+pub const COMMANDS: &[(&str, &str)] = &[
+    ("RAFT.STATUS [MAP]", "Show all members, and how many more may fail. MAP: for programs."),
+    ("RAFT.HEALTH [READY|LIVE|LEADER]", "Answer a probe of this node with that word, or with an error."),
+    ("RAFT.HEALTH CLUSTER", "Answer 'healthy' if there is a leader and all members are ready."),
+    (
+        "RAFT.HEALTH WITHOUT [node ..]",
+        "Tell whether the cluster serves if these nodes stop; by default this one.",
+    ),
+    ("RAFT.INFO", "Show the fields of INFO raft."),
+    ("RAFT.CLUSTER INIT [id]", "Create a cluster with this server as its only member."),
+    ("RAFT.CLUSTER INIT [id] FORCE", "Do so even if there is data that the server has not loaded."),
+    ("RAFT.CLUSTER INIT [id] TAKEOVER", "Do so in the place of the master that this server copies."),
+    ("RAFT.CLUSTER JOIN host:port [host:port ..] [FORCE]", "Join the cluster of any of these nodes."),
+    ("RAFT.NODE REMOVE node [DRYRUN]", "Remove a member. DRYRUN: only tell what would be left."),
+    (
+        "RAFT.NODE ADD id host:port [peer host:port]",
+        "Register a node before it joins. JOIN does this by itself.",
+    ),
+    ("RAFT.TRANSFER_LEADER [node]", "Let another node lead."),
+    ("RAFT.ROTATE_SECRET", "Give all members a new secret, and make the former one worthless."),
+    (
+        "RAFT.RESTORE BEFORE-FLUSH|TIME time|ENTRY index|BACKUP file|UNDO id [MATCH pattern] [BY way]",
+        "Plan a return of the cluster to that state, and show what it would discard.",
+    ),
+    ("RAFT.RESTORE CONFIRM id|CANCEL|STATUS", "Carry the plan out, drop it, or show how far it is."),
+    (
+        "RAFT.ONCE client sequence command ..",
+        "Execute the command once, and answer a retry with the first reply.",
+    ),
+    (
+        "RAFT.CHANGES [index] [COUNT n] [BLOCK ms] [HISTORY name]",
+        "Show the next index, and the committed writes from this one on.",
+    ),
+    ("RAFT.CHANGES HISTORY", "Name the history that these indexes belong to."),
+    ("RAFT.GROUP INIT name [FORCE]", "Make this cluster the first group of a deployment, with all slots."),
+    (
+        "RAFT.GROUP JOIN name host:port [host:port ..]",
+        "Make this empty cluster a group of that deployment, without slots.",
+    ),
+    ("RAFT.GROUP LIST", "Show the groups, their slots, and their trouble."),
+    ("RAFT.GROUP LEAVE", "Take this group out, once it owns no slot."),
+    ("RAFT.GROUP RESUME [host:port ..] [FORCE]", "Let this group serve again after a restore or a recovery."),
+    ("RAFT.GROUP FORGET name", "Take out a group that is lost, once it owns no slot."),
+    (
+        "RAFT.SLOTS BALANCE [name=weight ..] [DRYRUN|WAIT]",
+        "Even out the slots. WAIT: answer when they have moved.",
+    ),
+    ("RAFT.SLOTS MOVE from-to .. TO name [WAIT]", "Move these slots to that group."),
+    ("RAFT.SLOTS MOVES", "Show the open moves with their progress, and the last that have ended."),
+    ("RAFT.SLOTS CANCEL move ..", "End these moves."),
+    ("RAFT.SLOTS TAKE from-to .. FORCE", "Own the slots of a lost group, without its keys."),
+    ("RAFT.SLOTS DISCARD from-to ..", "Delete the keys of slots that this group has lost without a move."),
+    ("RAFT.BACKUP NOW", "Take a backup into raft.backup-dir."),
+    ("RAFT.BACKUP LIST", "List the backups, and the times that they cover."),
+    ("RAFT.USERS ..", "Exchange users with another group. Only groups send this."),
+    ("RAFT.DEBUG COMPACT [ASYNC 0|1]", "Make a snapshot now, and purge the log."),
+    ("RAFT.DEBUG DIGEST", "Compare the datasets of all nodes."),
+    ("RAFT.DEBUG EXEC command ..", "Read this node's own dataset, which may be stale."),
+    ("RAFT.HELP", "Print this help."),
+];
+
+const NOTES: [&str; 2] = [
+    "A node is named by its id, by host:port, or by its id in CLUSTER NODES.",
+    "If a command answers MOVED, give redis-cli the option -c.",
+];
+
+pub fn reply() -> Tree {
+    let commands = COMMANDS.iter().flat_map(|(form, effect)| [form.to_string(), format!("    {effect}")]);
+    Tree::Array(commands.chain(NOTES.map(String::from)).map(Tree::Status).collect())
+}
