@@ -4,8 +4,8 @@ use crate::errors::one_short_line;
 use crate::input::{conversation, conversation_seed, encoded, words, Input};
 use crate::memory::within;
 use crate::Seeds;
+use redisraft::groups::admin::{AdminCommand, Request};
 use redisraft::groups::fuzz::{Backlog, Facts, Record};
-use redisraft::groups::orders::{Order, Request};
 use redisraft::groups::steps::{Context, Peek, Server, Steps};
 use redisraft::model::status::Status;
 use redisraft::resp::{key_slot, parse_reply, Reply};
@@ -165,11 +165,11 @@ fn steps(bytes: &[u8]) {
 fn order(words: &[&[u8]]) {
     for request in [Request::of_group(words), Request::of_slots(words)] {
         match request {
-            Ok(Request::Order(Order::Move { slots, target, .. })) => {
+            Ok(Request::AdminCommand(AdminCommand::Move { slots, target, .. })) => {
                 assert!(check_name(target.as_bytes()).is_ok());
                 named_slots(&slots);
             }
-            Ok(Request::Order(Order::Take(slots))) => {
+            Ok(Request::AdminCommand(AdminCommand::Take(slots))) => {
                 assert!(words[words.len() - 1].eq_ignore_ascii_case(b"force"), "only FORCE loses keys");
                 named_slots(&slots);
             }

@@ -10,7 +10,7 @@ use redisraft::model::shared_config::{
 };
 use redisraft::resp::{parse_reply, Reply};
 use redisraft::server::shared_config::gossip::{serve, Served};
-use redisraft::server::shared_config::{edit, is_shared, mistakes, users_of_file, Census, Server};
+use redisraft::server::shared_config::{edit, is_shared, mistakes, users_of_file, AclScan, Server};
 use redisraft::server::slots::Map;
 
 /// A form, and then a change, commands, the rules of a user, an ACL file, or a reply of `ACL GETUSER`.
@@ -174,10 +174,10 @@ impl Server for Describes {
 fn described_user(bytes: &[u8]) {
     let Ok(Some((reply, _))) = parse_reply(bytes) else { return };
     let server = Describes(reply);
-    let mut census = Census::new(&server, &GRANTED, &[]);
-    census.read(&server, 1);
-    assert!(census.is_complete());
-    assert!(census.users().flat_map(|(_, rules)| rules).all(|rule| !rule.is_empty() && rule != b"alldbs"));
+    let mut acl_scan = AclScan::new(&server, &GRANTED, &[]);
+    acl_scan.read(&server, 1);
+    assert!(acl_scan.is_complete());
+    assert!(acl_scan.users().flat_map(|(_, rules)| rules).all(|rule| !rule.is_empty() && rule != b"alldbs"));
 }
 
 pub fn seeds() -> Seeds {

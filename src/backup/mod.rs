@@ -16,7 +16,7 @@
 //! * K2 So does a file of entries, which is closed by then and never changes. One that is cut serves up to the cut.
 //! * K3 A moment is rebuilt from one dump and an unbroken run of entries, all verified, or it is refused.
 //!
-//! [`Catalog`] reads a directory, and [`Writer`] fills it, when `keeper.rs` says so. docs/internals/log-format.md has the bytes.
+//! [`Catalog`] reads a directory, and [`Writer`] fills it, when `worker.rs` says so. docs/internals/log-format.md has the bytes.
 
 mod catalog;
 mod clock;
@@ -25,7 +25,6 @@ mod entries;
 mod error;
 mod folder;
 mod gaps;
-mod keeper;
 mod log_file;
 mod merge;
 mod names;
@@ -36,6 +35,7 @@ mod scrub;
 #[cfg(test)]
 mod tests;
 mod thread;
+mod worker;
 mod writer;
 
 pub use catalog::{Catalog, Entries, Moment, Past};
@@ -44,6 +44,6 @@ pub use directory::{Directory, Mount};
 pub use error::BackupError;
 pub use folder::{Backup, Folder, Reach};
 pub use gaps::Gap;
-pub use keeper::{Keeper, Source};
 pub use thread::LocalNode;
+pub use worker::{BackupWorker, Source};
 pub use writer::{Dump, Writer};

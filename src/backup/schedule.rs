@@ -15,7 +15,7 @@ const SKEW: Second = 300;
 /// The time between the turns of two nodes. It suffices for one to learn that the other has begun.
 const TURN: Duration = Duration::from_secs(2);
 /// A node waits for its peers for half an interval, but at least this long.
-const LEAST_PATIENCE: Duration = Duration::from_secs(10);
+const MIN_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(900);
 
@@ -70,13 +70,13 @@ impl Turn {
             // Even the first node waits, to see whether the peer's backup is in its own directory.
             self.at = now + TURN * (rank + 1);
         }
-        let patience = Duration::from_secs(schedule.interval as u64 / 2).max(LEAST_PATIENCE);
-        now >= self.at.min(self.since + patience)
+        let timeout = Duration::from_secs(schedule.interval as u64 / 2).max(MIN_TIMEOUT);
+        now >= self.at.min(self.since + timeout)
     }
 }
 
 /// For how long a node leaves committed entries to another one that may share its directory.
-pub(super) fn patience_for_entries(rank: u32) -> Duration {
+pub(super) fn timeout_for_entries(rank: u32) -> Duration {
     Duration::from_secs(3) + TURN * rank
 }
 

@@ -3,7 +3,7 @@
 use super::clock::Second;
 use super::directory::{Directory, Mount, SystemDirectory};
 use super::error::BackupError;
-use super::keeper::{Keeper, Source};
+use super::worker::{BackupWorker, Source};
 use super::writer::Dump;
 use crate::log::disk::{Disk, SystemDisk};
 use crate::log::Entry;
@@ -28,11 +28,11 @@ impl LocalNode {
     /// Starts the thread. A relative `raft.backup-dir` is below `home`.
     pub fn start_backups(self, home: PathBuf) -> Result<(), String> {
         let alarm = self.bridge.backup_alarm();
-        // The bridge, which the keeper holds, has the other end of the alarm. So a wait cannot fail.
+        // The bridge, which the worker holds, has the other end of the alarm. So a wait cannot fail.
         let run = move || {
-            let mut keeper = Keeper::new(self, home);
+            let mut worker = BackupWorker::new(self, home);
             loop {
-                match keeper.round() {
+                match worker.round() {
                     Some(pause) => alarm.recv_timeout(pause).unwrap_or_default(),
                     None => alarm.recv().unwrap_or_default(),
                 }

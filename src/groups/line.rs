@@ -1,8 +1,8 @@
 //! A connection to a leader, which finds the next one when that is lost. Blocking.
 
 use super::call::{bulks, text, Failure, Outcome, To, Words, BROKEN};
-use super::desk::Desk;
 use super::steps::recipient;
+use super::workers::GroupWorkers;
 use crate::link::join::{moved_to, Conversation, JoinClient, JoinError};
 use crate::model::errors::NO_CLUSTER;
 use crate::resp::Reply;
@@ -22,7 +22,7 @@ const WINDOW_STEPS: usize = 2;
 const WINDOW_BYTES: usize = 4 << 20;
 
 pub struct Line {
-    desk: &'static Desk,
+    workers: &'static GroupWorkers,
     to: To,
     timeout: Duration,
     open: Option<Open>,
@@ -44,14 +44,14 @@ fn passing(reason: impl ToString) -> Failure {
 }
 
 impl Line {
-    pub fn new(desk: &'static Desk, to: To) -> Line {
+    pub fn new(workers: &'static GroupWorkers, to: To) -> Line {
         let timeout = if to == To::Own { LONG_TIMEOUT } else { USUAL_TIMEOUT };
-        Line { desk, to, timeout, open: None }
+        Line { workers, to, timeout, open: None }
     }
 
     /// For steps that carry keys.
-    pub fn patient(desk: &'static Desk, to: To) -> Line {
-        Line { timeout: LONG_TIMEOUT, ..Line::new(desk, to) }
+    pub fn patient(workers: &'static GroupWorkers, to: To) -> Line {
+        Line { timeout: LONG_TIMEOUT, ..Line::new(workers, to) }
     }
 
     /// Connects now. Unlike that of a step, a failure of this has changed nothing.
@@ -121,10 +121,10 @@ impl Line {
     /// Where the leader may be, the likeliest first.
     fn addresses(&self) -> Vec<String> {
         match &self.to {
-            To::Own => vec![self.desk.server.to_string()],
+            To::Own => vec![self.workers.server.to_string()],
             To::Address(address) => vec![address.clone()],
             To::Group(name) => {
-                let map = self.desk.map();
+                let map = self.workers.map();
                 let group = map.as_ref().and_then(|map| map.groups.get(name));
                 group.iter().flat_map(|group| &group.nodes).map(|node| node.addr.clone()).collect()
             }
@@ -155,15 +155,15 @@ impl Line {
     }
 
     fn greet(&self, address: &str) -> Result<Open, Failure> {
-        let desk = self.desk;
-        let encryption = desk.bridge.encryption().ok_or_else(|| passing("the node is stopping"))?;
+        let workers = self.workers;
+        let encryption = workers.bridge.encryption().ok_or_else(|| passing("the node is stopping"))?;
         let (tls, login) = match self.to {
             To::Own => {
-                let login = vec!["RAFT.CAPTURE".into(), desk.capture_secret.clone()];
-                (encryption.tls().filter(|_| desk.server_in_tls), Some(login))
+                let login = vec!["RAFT.CAPTURE".into(), workers.capture_secret.clone()];
+                (encryption.tls().filter(|_| workers.server_in_tls), Some(login))
             }
             _ => {
-                let login = (desk.settings)()
+                let login = (workers.settings)()
                     .credentials()?
                     .map(|(user, password)| vec!["AUTH".into(), user, password]);
                 (encryption.required(), login)
@@ -171,7 +171,7 @@ impl Line {
         };
         let recipient = match &self.to {
             To::Group(name) => {
-                recipient(desk.map().as_deref().ok_or_else(|| passing("this node does not lead"))?, name)
+                recipient(workers.map().as_deref().ok_or_else(|| passing("this node does not lead"))?, name)
             }
             _ => "*".into(),
         };

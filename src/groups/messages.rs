@@ -4,8 +4,8 @@
 //! thread of its own, so one that is slow delays neither the others nor a client.
 
 use super::call::{Failure, To};
-use super::desk::Desk;
 use super::line::Line;
+use super::workers::GroupWorkers;
 use crate::model::bridge::Relay;
 use crate::model::touched::is_message;
 use crate::resp::{parse_command, Limits};
@@ -20,7 +20,7 @@ const QUEUE_BYTES: usize = 32 << 20;
 const ENTRY_OVERHEAD: usize = 256;
 const STEP_MESSAGES: usize = 4096;
 /// How long messages wait for a leader of the other group, and how long a thread waits for messages.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
@@ -47,19 +47,19 @@ struct Queues {
     filled: Condvar,
 }
 
-pub fn relay(desk: &'static Desk) -> Relay {
+pub fn relay(workers: &'static GroupWorkers) -> Relay {
     let queues = Arc::new(Queues::default());
     Box::new(move |entry| {
         let is_member =
-            |map: &Arc<Map>| !map.own().has_left && !map.is_suspended(&desk.bridge.status().cluster_id);
-        let Some(map) = desk.map().filter(is_member) else { return };
+            |map: &Arc<Map>| !map.own().has_left && !map.is_suspended(&workers.bridge.status().cluster_id);
+        let Some(map) = workers.map().filter(is_member) else { return };
         let mut by_group = queues.lock();
         for (name, _) in map.others() {
             let start = || {
                 let (queues, name) = (queues.clone(), name.to_string());
                 std::thread::Builder::new()
                     .name("raft-messages".into())
-                    .spawn(move || queues.serve(desk, &name))
+                    .spawn(move || queues.serve(workers, &name))
             };
             if by_group.contains_key(name) || start().is_ok() {
                 by_group.entry(name.into()).or_default().push(&entry);
@@ -76,15 +76,15 @@ impl Queues {
 
     /// Waits for entries. After `None` the thread must end.
     fn take(&self, name: &str) -> Option<Queue> {
-        let waited = self.filled.wait_timeout_while(self.lock(), PATIENCE, |it| it[name].entries.is_empty());
+        let waited = self.filled.wait_timeout_while(self.lock(), TIMEOUT, |it| it[name].entries.is_empty());
         let (mut by_group, _) = waited.expect("no holder of this lock can panic");
         let queue = by_group.remove(name).filter(|queue| !queue.entries.is_empty())?;
         by_group.insert(name.into(), Queue::default());
         Some(queue)
     }
 
-    fn serve(&self, desk: &'static Desk, name: &str) {
-        let (mut line, mut was_losing) = (Line::new(desk, To::Group(name.into())), false);
+    fn serve(&self, workers: &'static GroupWorkers, name: &str) {
+        let (mut line, mut was_losing) = (Line::new(workers, To::Group(name.into())), false);
         while let Some(Queue { entries, has_overflowed, .. }) = self.take(name) {
             let words: Vec<&[u8]> = entries.iter().flat_map(|entry| messages_in(entry)).collect();
             let sent = words
@@ -110,7 +110,7 @@ fn send(mut step: impl FnMut(&[&[u8]]) -> Result<(), Failure>, messages: &[&[u8]
         crate::halt::pass();
         match step(&[b"HELLO"]).map(|()| step(&[&[&b"PUBLISH"[..]], messages].concat())) {
             Ok(sent) if !sent.as_ref().is_err_and(is_refusal) => return sent,
-            Ok(Err(failure)) | Err(failure) if since.elapsed() >= PATIENCE => return Err(failure),
+            Ok(Err(failure)) | Err(failure) if since.elapsed() >= TIMEOUT => return Err(failure),
             _ => std::thread::sleep(PAUSE),
         }
     }

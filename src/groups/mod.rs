@@ -19,22 +19,22 @@
 //! |---|---|---|
 //! | `steps/` | what a leader does for each step | no |
 //! | `mover/` | brings slots here, and drives the sweep | no |
-//! | `envoy.rs` | exchanges maps with one other group | no |
-//! | `orders/` | `RAFT.GROUP` and `RAFT.SLOTS` | `run.rs` |
+//! | `map_sync.rs` | exchanges maps with one other group | no |
+//! | `admin/` | `RAFT.GROUP` and `RAFT.SLOTS` | `run.rs` |
 //! | `messages.rs`, `users.rs` | pass messages and users on to other groups | yes |
-//! | `line.rs`, `desk.rs` | the connections, and the threads that run all this | yes |
+//! | `line.rs`, `workers.rs` | the connections, and the threads that run all this | yes |
 
+pub mod admin;
 pub mod call;
-pub mod desk;
-pub mod envoy;
 mod facts;
 pub mod line;
+pub mod map_sync;
 mod messages;
 pub mod mover;
-pub mod orders;
 mod records;
 pub mod steps;
 pub mod users;
+pub mod workers;
 
 /// For the targets of `fuzz/`.
 #[doc(hidden)]

@@ -42,7 +42,7 @@ impl Caller {
     fn new(bridge: &Bridge, settings: &Settings, callee: Callee) -> Result<Caller, String> {
         let tls = bridge.encryption().ok_or("this node is stopping")?.required().cloned();
         // The other leader may wait once for a slow member.
-        let timeout = Duration::from_micros(2 * settings.server_patience_us());
+        let timeout = Duration::from_micros(2 * settings.server_timeout_us());
         Ok(Caller { client: JoinClient { tls, credentials: settings.credentials()?, timeout }, callee })
     }
 

@@ -120,7 +120,7 @@ pub enum ToNode {
     ReaderGone {
         client: u64,
     },
-    /// Tell the peers the voucher of this node's restore; empty if it has none.
+    /// Tell the peers the job token of this node's restore; empty if it has none.
     Vouch(String),
     /// Rebuild the dataset of this leadership from the snapshot and the log.
     Reload {

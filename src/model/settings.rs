@@ -11,7 +11,7 @@ pub use setting::{before_comment, shortened, Kind, Setting, Syntax, Value, COMME
 pub use units::Unit;
 
 use super::address;
-use super::duty::Duty;
+use super::node_role::NodeRole;
 use crate::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
 use field::{Choices, Field};
 use std::fmt;
@@ -76,8 +76,8 @@ pub enum SettingsError {
     TooFewSeeds { bootstrap: u64, seeds: u64 },
     #[error("bootstrap {bootstrap} would let the {seeds} seeds form two clusters: it must be at least {least}, or 0")]
     BootstrapTooSmall { bootstrap: u64, seeds: u64, least: u64 },
-    #[error("{duty} and {other} exclude each other: {why}")]
-    AgainstDuty { duty: &'static str, other: &'static str, why: &'static str },
+    #[error("{node_role} and {other} exclude each other: {why}")]
+    AgainstNodeRole { node_role: &'static str, other: &'static str, why: &'static str },
     #[error("override-config: '{pair}' is not allowed: {why}")]
     Override { pair: String, why: &'static str },
 }
@@ -102,8 +102,8 @@ impl Settings {
     }
 
     /// How long to wait for the local server or for a membership change: at least two election timeouts.
-    pub fn server_patience_us(&self) -> u64 {
-        (2 * self.election_timeout_ms).max(MIN_SERVER_PATIENCE_MS) * 1000
+    pub fn server_timeout_us(&self) -> u64 {
+        (2 * self.election_timeout_ms).max(MIN_SERVER_TIMEOUT_MS) * 1000
     }
 
     /// The lease that this node asks for when it leads, or 0. It is never longer than the election timeout.
@@ -171,26 +171,26 @@ impl Settings {
         self.follower_proxy && !self.witness
     }
 
-    pub fn duty(&self) -> Duty {
-        Duty { is_witness: self.witness, declines_vote: !self.voter, priority: self.priority }
+    pub fn node_role(&self) -> NodeRole {
+        NodeRole { is_witness: self.witness, declines_vote: !self.voter, priority: self.priority }
     }
 
     /// Refuses what a witness, or a node without a vote, cannot do.
-    fn validate_duty(&self) -> Result<(), SettingsError> {
+    fn validate_node_role(&self) -> Result<(), SettingsError> {
         const NO_DATASET: &str = "a witness has no dataset; set that on the other nodes only";
         const NEVER_LEADS: &str = "such a node never stays the leader; leave priority at 0";
-        let (other, why) = match self.duty() {
-            Duty { is_witness: false, declines_vote: false, .. } => return Ok(()),
-            Duty { priority: 1.., .. } => ("priority", NEVER_LEADS),
-            Duty { is_witness: false, .. } => return Ok(()),
+        let (other, why) = match self.node_role() {
+            NodeRole { is_witness: false, declines_vote: false, .. } => return Ok(()),
+            NodeRole { priority: 1.., .. } => ("priority", NEVER_LEADS),
+            NodeRole { is_witness: false, .. } => return Ok(()),
             _ if !self.persist => ("persist no", "a witness is there for its disk; leave persist at yes"),
             _ if !self.voter => ("voter no", "a witness is there for its vote; leave voter at yes"),
             _ if self.replication_port != 0 => ("replication-port", NO_DATASET),
             _ if !self.backup_dir.is_empty() => ("backup-dir", NO_DATASET),
             _ => return Ok(()),
         };
-        Err(SettingsError::AgainstDuty {
-            duty: if self.witness { "witness yes" } else { "voter no" },
+        Err(SettingsError::AgainstNodeRole {
+            node_role: if self.witness { "witness yes" } else { "voter no" },
             other,
             why,
         })
@@ -220,7 +220,7 @@ impl Settings {
         if !self.persist && self.id != 0 {
             return Err(SettingsError::IdInMemory { id: self.id });
         }
-        self.validate_duty()?;
+        self.validate_node_role()?;
         self.validate_timeouts()?;
         self.validate_overrides()?;
         let (bootstrap, seeds) = (self.bootstrap, address::list(&self.seeds).len() as u64);
@@ -328,7 +328,7 @@ const SNAPSHOT_COUNT: u64 = 32;
 const LONG_ELECTION_TIMEOUT_MS: u64 = 1000;
 /// On a busy machine a server can take this long for a few milliseconds of work, however short the election timeout
 /// is.
-const MIN_SERVER_PATIENCE_MS: u64 = 2000;
+const MIN_SERVER_TIMEOUT_MS: u64 = 2000;
 
 /// One line per setting: documentation, field, type, name, what it accepts, flags.
 macro_rules! settings {

@@ -3,10 +3,10 @@
 //! A fact that cannot be known is `None`; it is shown as `-1`, never guessed.
 
 pub mod backups;
+pub mod health;
 pub mod outlook;
-pub mod vitals;
 
-use super::duty::Duty;
+use super::node_role::NodeRole;
 use super::version::Server;
 pub use crate::consensus::NodeId;
 use crate::consensus::{self, Index, Term};
@@ -106,7 +106,7 @@ pub struct MemberStatus {
     /// `false` = learner.
     pub voting: bool,
     /// What the member has last said that it is for.
-    pub duty: Duty,
+    pub node_role: NodeRole,
     pub connection: Connection,
     /// The member has not answered for an election timeout, even if its connection is open.
     pub failed: bool,
@@ -124,8 +124,8 @@ pub struct MemberStatus {
     pub differs: String,
     /// What the member has last said of its backups.
     pub backup: backups::BackupFacts,
-    /// See `restore/door.rs`; empty if the member runs no restore.
-    pub restore_voucher: String,
+    /// See `restore/auth.rs`; empty if the member runs no restore.
+    pub job_token: String,
     /// Known on a leader only.
     pub match_index: Option<Index>,
     /// Entries that the member does not have yet. Known on a leader only.
@@ -136,13 +136,13 @@ pub struct MemberStatus {
     pub executed_index: Option<Index>,
     /// The member's problem as its leader sees it; empty if none is known.
     pub trouble: String,
-    pub told: vitals::Told,
+    pub told: health::Told,
 }
 
 impl MemberStatus {
     /// Whether the member has a vote or wants none, so that it is not merely catching up.
     pub fn has_arrived(&self) -> bool {
-        self.voting || self.duty.declines_vote
+        self.voting || self.node_role.declines_vote
     }
 }
 
@@ -252,7 +252,7 @@ pub struct Status {
     pub cluster_id: String,
     /// 0 before the node has an id.
     pub node_id: NodeId,
-    pub duty: Duty,
+    pub node_role: NodeRole,
     /// Why this node's server cannot hold the dataset of the log; empty if there is no problem.
     pub trouble: String,
     /// One line about two processes that have one id; empty while none are known.
@@ -300,7 +300,7 @@ impl Status {
 
     /// The leader as clients are told of it: a member that is not silent, and no witness (V4).
     pub fn leader(&self) -> Option<&MemberStatus> {
-        self.heard_leader().filter(|leader| !leader.duty.is_witness)
+        self.heard_leader().filter(|leader| !leader.node_role.is_witness)
     }
 
     /// The leader, if it is a member and not silent.
@@ -310,7 +310,7 @@ impl Status {
 
     /// Whether this node leads, and clients belong here (V4).
     pub fn is_master(&self) -> bool {
-        self.role == Role::Leader && !self.duty.is_witness
+        self.role == Role::Leader && !self.node_role.is_witness
     }
 
     /// Whether this node is a voter.

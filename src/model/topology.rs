@@ -33,7 +33,7 @@ pub fn followers<'a>(status: &'a Status, leader: &'a MemberStatus) -> impl Itera
 
 /// The members that clients are told of (V4).
 pub fn with_dataset(status: &Status) -> impl Iterator<Item = &MemberStatus> {
-    status.members.iter().filter(|member| !member.duty.is_witness)
+    status.members.iter().filter(|member| !member.node_role.is_witness)
 }
 
 /// A member's replication offset, which is an index of the log. A follower knows only its own, and shows 0 for the others.

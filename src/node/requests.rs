@@ -27,7 +27,7 @@ impl Node {
             ToNode::BackUp { ticket } => self.on_back_up(world, ticket),
             ToNode::Changes(call, question) => self.on_reader(world, call, question),
             ToNode::ReaderGone { client } => self.readers.forget(client),
-            ToNode::Vouch(voucher) => self.on_vouch(world, voucher),
+            ToNode::Vouch(job_token) => self.on_vouch(world, job_token),
             ToNode::Reload { epoch } => self.server.on_reload(epoch),
             ToNode::Compare { ticket } => self.on_compare(world, ticket),
             ToNode::ValuesRead { attempt, values, unseen } => self.on_values(world, attempt, values, unseen),

@@ -4,7 +4,7 @@ use crate::model::bridge::ToNode;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{Form, LONG_MS};
 use crate::redis::admin::{self, debug, denied, groups, membership, restore, restoring, rights, shutdown};
-use crate::redis::clients::wait::Patience;
+use crate::redis::clients::wait::Attempt;
 use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test, slots};
 use crate::redis::config::server_settings;
 use crate::redis::main_thread::get;
@@ -15,7 +15,7 @@ use crate::redis::sys::callbacks::commands::{
 use crate::redis::sys::callbacks::Stateless;
 use crate::redis::sys::internals::sender;
 use crate::redis::views::{fields, health, sentinel, topology};
-use crate::restore::door::KEYS_FOLLOW;
+use crate::restore::auth::KEYS_FOLLOW;
 use crate::server::guests;
 use crate::server::self_test::Step;
 use crate::server::shared_config::rights::Act;
@@ -65,9 +65,7 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
     create(ctx, c"RAFT.HELP", ANYTIME, |ctx, _| ctx.reply_tree(&help::reply()))?;
     let flags = c"fast allow-stale allow-loading allow-busy deny-script";
     create(ctx, c"RAFT.HEALTH", flags, |ctx, words| health::health_command(ctx, get().admin, words))?;
-    create(ctx, c"SENTINEL", ANYTIME, |ctx, words| {
-        sentinel::run(ctx, get().serving, words, Patience::Fresh)
-    })?;
+    create(ctx, c"SENTINEL", ANYTIME, |ctx, words| sentinel::run(ctx, get().serving, words, Attempt::First))?;
     let run = |ctx: &Ctx, words: &[&Str]| once::once_command(ctx, get().serving, words);
     if server_settings::threads_find_keys() {
         create(ctx, once::NAME, c"write deny-oom deny-script", run)?;
@@ -97,7 +95,7 @@ fn wrappers(ctx: &Ctx) -> Result<(), String> {
     create(ctx, c"RAFT", c"may-replicate allow-stale allow-loading deny-script", data)?;
     create(ctx, c"RAFT.DENYOOM", c"deny-oom may-replicate allow-stale allow-loading deny-script", data)?;
     create(ctx, c"RAFT.TOPOLOGY", ANYTIME, |ctx, words| {
-        topology::run(ctx, &get().views, words, Patience::Fresh)
+        topology::run(ctx, &get().views, words, Attempt::First)
     })?;
     create(ctx, c"RAFT.DENIED", ANYTIME, |ctx, words| denied::denied_command(ctx, get().admin, words))?;
     create(ctx, c"RAFT.ACL", ANYTIME, |ctx, words| admin::acl::acl_command(ctx, get().admin, words))?;

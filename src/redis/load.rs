@@ -5,7 +5,7 @@ use crate::backup::LocalNode;
 use crate::config::config_lines;
 use crate::config::options::Arguments;
 use crate::forming::{PledgeFile, Traces};
-use crate::groups::desk::Desk;
+use crate::groups::workers::GroupWorkers;
 use crate::link::{LinkConfig, Links};
 use crate::machine::addresses::{self, Binds};
 use crate::machine::disks;
@@ -227,7 +227,7 @@ fn start(
         sharing: Sharing::new(found.as_ref().map_or(Ok(None), Found::shared_config)?),
         import: Import::new(&serving.is_importing),
         founding: Founding::new(links.feed_port()),
-        groups: Groups::new(Desk::new(&setup, bridge.clone(), module_settings::current)),
+        groups: Groups::new(GroupWorkers::new(&setup, bridge.clone(), module_settings::current)),
         reload: Default::default(),
         restorer: Restorer::new(&setup, bridge.clone(), Path::new(&directory), child::tie),
         restoring: Default::default(),
@@ -288,12 +288,12 @@ fn start(
     *state.raft_thread.borrow_mut() = Some(thread);
     config_file::explain_unknown_settings();
     let (mut renewal, mut lookout) = (tls::Renewal::default(), Lookout::new(address));
-    let patient = move || loop {
+    let watch = move || loop {
         renewal.look(&told);
         lookout.look(&told, &module_settings::current());
         std::thread::sleep(Duration::from_secs(2));
     };
-    let started = std::thread::Builder::new().name("raft-patient".into()).spawn(patient);
+    let started = std::thread::Builder::new().name("raft-certs".into()).spawn(watch);
     started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
 }
 
@@ -315,7 +315,7 @@ fn subscribe(ctx: &Ctx, wake_fd: RawFd, room_fd: RawFd) -> Result<(), String> {
     events::on_readable(wake_fd, event_loop::on_wake)?;
     events::on_readable(room_fd, output::note_room)?;
     let admit = |client| main_thread::get().serving.guests.admit(client, clock::now_us());
-    output::door::open(|| guests::have_room(main_thread::get().serving), admit)?;
+    output::guests::open(|| guests::have_room(main_thread::get().serving), admit)?;
     callbacks::filter::register(ctx, false, filter::run)?;
     callbacks::filter::register(ctx, true, filter::see_all)
 }

@@ -50,7 +50,7 @@ impl Drop for Scratch {
 }
 
 /// A file that is written from its start to its end, and does not fill the disk.
-pub struct Tape {
+pub struct SpoolFile {
     file: BufWriter<File>,
     path: PathBuf,
     is_durable: bool,
@@ -59,8 +59,8 @@ pub struct Tape {
     replay: Replay,
 }
 
-impl Tape {
-    pub fn create(path: PathBuf, is_durable: bool) -> Result<Tape, String> {
+impl SpoolFile {
+    pub fn create(path: PathBuf, is_durable: bool) -> Result<SpoolFile, String> {
         let file = File::options()
             .read(true)
             .write(true)
@@ -68,7 +68,7 @@ impl Tape {
             .open(&path)
             .map_err(failed("create", &path))?;
         let file = BufWriter::with_capacity(PIECE_BYTES, file);
-        Ok(Tape {
+        Ok(SpoolFile {
             file,
             path,
             is_durable,

@@ -3,13 +3,13 @@
 //! A server that loads such a file lets no key expire before its end. From a plain dump it would drop a key whose time
 //! to live a later command has removed. `replay.rs` does the same for the fields of hashes.
 
-use super::door::reach;
-use super::files::{failed, Tape};
+use super::auth::reach;
+use super::command::Target;
+use super::files::{failed, SpoolFile};
 use super::gaps::{gaps, Gap};
 use super::job::Restorer;
 use super::leader::Leader;
 use super::moment::{local, Cut, Found, Moment, Search};
-use super::order::Target;
 use super::undo;
 use crate::backup::{self, BackupError, Catalog, Entries, Folder};
 use crate::log::disk::{Disk, FileHandle, Mode, SystemDisk};
@@ -29,7 +29,7 @@ use std::time::Duration;
 /// How often a thread that waits asks whether it is still wanted.
 pub const PERIOD: Duration = Duration::from_millis(50);
 /// How long a committed entry may stay unreadable. The node fetches a damaged one meanwhile.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const HEAD_BYTES: u64 = 4096;
 
 /// Fails when the work is no longer wanted.
@@ -50,7 +50,7 @@ impl OwnLog {
         static READERS: AtomicU64 = AtomicU64::new(u64::MAX);
         let mut log =
             OwnLog { node: node.clone(), reader: READERS.fetch_sub(1, Ordering::Relaxed), first: 0, last: 0 };
-        let Reply::Held { first, last } = log.ask(Request::Hold, &patient(node, "the leader's entries"))?
+        let Reply::Held { first, last } = log.ask(Request::Hold, &deadline(node, "the leader's entries"))?
         else {
             unreachable!("the reply to Hold")
         };
@@ -90,9 +90,9 @@ impl OwnLog {
         mut visit: impl FnMut(u64, &[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
         while from < end {
-            let patient = patient(&self.node, &format!("entry {from}"));
+            let in_time = deadline(&self.node, &format!("entry {from}"));
             for payload in
-                self.entries(from, &|| check().and_then(|()| patient()))?.iter().take((end - from) as usize)
+                self.entries(from, &|| check().and_then(|()| in_time()))?.iter().take((end - from) as usize)
             {
                 visit(from, payload)?;
                 from += 1;
@@ -122,9 +122,9 @@ impl Drop for OwnLog {
     }
 }
 
-fn patient<'n>(node: &'n Restorer, awaited: &str) -> impl Fn() -> Result<(), String> + 'n {
+fn deadline<'n>(node: &'n Restorer, awaited: &str) -> impl Fn() -> Result<(), String> + 'n {
     let (since, reason) = (node.platform.now(), format!("this node cannot read {awaited}: ask another one"));
-    move || if node.platform.now() - since < PATIENCE { Ok(()) } else { Err(reason.clone()) }
+    move || if node.platform.now() - since < TIMEOUT { Ok(()) } else { Err(reason.clone()) }
 }
 
 pub struct Dump {
@@ -144,10 +144,10 @@ impl Dump {
     }
 
     /// Copies the dump if its checksum is right.
-    fn write(&self, tape: &mut Tape) -> Result<Option<Label>, String> {
+    fn write(&self, spool: &mut SpoolFile) -> Result<Option<Label>, String> {
         let label = Label::read(&self.file, &self.path)
             .map_err(|error| BackupError::of_dump(&self.path, error).to_string())?;
-        tape.copy(&self.file, &self.path).map(|()| label)
+        spool.copy(&self.file, &self.path).map(|()| label)
     }
 }
 
@@ -158,8 +158,8 @@ pub struct Base {
 }
 
 impl Base {
-    pub fn write(&self, tape: &mut Tape) -> Result<(), String> {
-        self.dump.as_ref().map_or(Ok(()), |dump| dump.write(tape).map(drop))
+    pub fn write(&self, spool: &mut SpoolFile) -> Result<(), String> {
+        self.dump.as_ref().map_or(Ok(()), |dump| dump.write(spool).map(drop))
     }
 
     fn begun(&self) -> Option<i64> {
@@ -167,7 +167,7 @@ impl Base {
     }
 }
 
-/// What was written to the tape.
+/// What was written to the spool file.
 pub struct Past {
     /// The first lines of the plan.
     pub lines: Vec<String>,
@@ -180,7 +180,7 @@ pub fn write(
     node: &Arc<Restorer>,
     target: &Target,
     backups: &str,
-    tape: &mut Tape,
+    spool: &mut SpoolFile,
     check: Check,
 ) -> Result<Past, String> {
     let catalog = || match (backups, node.bridge.status()) {
@@ -199,7 +199,7 @@ pub fn write(
                     format!("there is no {name:?} in {}, and {reason}", node.home.display())
                 })?,
             };
-            let past = of_backup(node, &path, tape);
+            let past = of_backup(node, &path, spool);
             if past.is_err() && !backups.is_empty() {
                 node.bridge.doubted_backups.add(&path);
             }
@@ -207,14 +207,14 @@ pub fn write(
         }
     };
     if let Moment::BeforeRestore(id) = moment {
-        if let Some(past) = undo::write(node, id, tape)? {
+        if let Some(past) = undo::write(node, id, spool)? {
             return Ok(past);
         }
     }
-    of_log(node, moment, tape, check)?.or_else(|miss| {
+    of_log(node, moment, spool, check)?.or_else(|miss| {
         let past = catalog().and_then(|catalog| {
             let files = || catalog.folders.iter().flat_map(Folder::open_files);
-            of_catalog(node, &catalog, moment, &miss, tape, check)
+            of_catalog(node, &catalog, moment, &miss, spool, check)
                 .inspect_err(|_| files().for_each(|file| node.bridge.doubted_backups.add(file)))
         });
         past.map_err(|other| format!("{}; {other}{}", miss.reason, further_back(node, moment, miss.cut)))
@@ -374,7 +374,7 @@ fn of_catalog(
     catalog: &Catalog,
     moment: &Moment,
     miss: &Miss,
-    tape: &mut Tape,
+    spool: &mut SpoolFile,
     check: Check,
 ) -> Result<Past, String> {
     let own = catalog.folders.iter().rfind(|folder| is_own(node, folder));
@@ -394,12 +394,12 @@ fn of_catalog(
     // A later backup was passed over only if it is damaged.
     let later = catalog.backups().filter(|it| (past.backup.index + 1..=past.index).contains(&it.index));
     later.for_each(|backup| node.bridge.doubted_backups.add(&backup.path));
-    tape.copy(&past.dump, &past.backup.path)?;
+    spool.copy(&past.dump, &past.backup.path)?;
     for entry in past.entries {
         let entry = check().and(entry.map_err(doubting(node)))?;
-        tape.write_commands(if entry.kind == Kind::Normal { &entry.payload } else { &[] })?;
+        spool.write_commands(if entry.kind == Kind::Normal { &entry.payload } else { &[] })?;
     }
-    tape.write_commands(&head)?;
+    spool.write_commands(&head)?;
     let (second, pattern) = found.map_or((None, None), |found| (found.second, found.pattern));
     let is_earlier = own.is_none_or(|own| !past.backup.path.starts_with(&own.path));
     let from = format!(
@@ -411,13 +411,13 @@ fn of_catalog(
     Ok(Past { lines: vec![name(moment, second), from], pattern })
 }
 
-fn of_backup(node: &Restorer, path: &Path, tape: &mut Tape) -> Result<Past, String> {
+fn of_backup(node: &Restorer, path: &Path, spool: &mut SpoolFile) -> Result<Past, String> {
     // Opening a pipe would never end.
     if !path.metadata().map_err(failed("open", path))?.is_file() {
         return Err(format!("{} is not a file", path.display()));
     }
     let dump = Dump::open(&SystemDisk, path.into())?;
-    let origin = match dump.write(tape)? {
+    let origin = match dump.write(spool)? {
         Some(label) if label.cluster_id == node.bridge.status().cluster_id => {
             format!("entry {} of this cluster", label.index)
         }
@@ -435,7 +435,7 @@ fn of_backup(node: &Restorer, path: &Path, tape: &mut Tape) -> Result<Past, Stri
 fn of_log(
     node: &Arc<Restorer>,
     moment: &Moment,
-    tape: &mut Tape,
+    spool: &mut SpoolFile,
     check: Check,
 ) -> Result<Result<Past, Miss>, String> {
     // This one keeps the log while the other one searches it.
@@ -453,10 +453,10 @@ fn of_log(
         let reason = not_covered(moment, &search, bases.last().map(|base| base.index), since);
         return Ok(Err(Miss { cut: found.map(|found| found.cut), base: searched.first - 1, reason }));
     };
-    base.write(tape)?;
+    base.write(spool)?;
     let Cut { index: cut, bytes } = found.cut;
     log.read((base.index + 1, cut + u64::from(bytes > 0)), check, |index, payload| {
-        tape.write_commands(if index == cut { &payload[..bytes] } else { payload })
+        spool.write_commands(if index == cut { &payload[..bytes] } else { payload })
     })?;
     let from = format!("from: this node's log, up to entry {} of {}", cut - 1, searched.last);
     Ok(Ok(Past { lines: vec![name(moment, found.second), from], pattern: found.pattern.clone() }))

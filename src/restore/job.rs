@@ -1,22 +1,22 @@
 //! The thread that makes a plan, waits for its confirmation, and carries it out.
 
-use super::desk::Desk;
-use super::door::Claim;
-use super::files::{Scratch, Tape};
+use super::auth::Claim;
+use super::command::Wish;
+use super::files::{Scratch, SpoolFile};
 use super::history::{self, Check, OwnLog, PERIOD};
 use super::leader::{Failure, Leader};
-use super::order::Wish;
 use super::past::{PastServer, Recipe, PAST_FILE};
 use super::plan::{Difference, Facts, Plan, Way, DELETE_BYTES, RESTORE_BYTES};
 use super::platform::{Platform, System};
 use super::records::{fingerprint, hash, is_time_series, shown, Record};
 use super::retries::Retries;
 use super::stage::{scope, MISSING, SAME};
+use super::state::RestoreState;
 use super::undo::{Filling, Outcome, Recorder};
 use crate::log::disk::{Disk, OpenDirectory};
 use crate::model::bridge::{Answer, Bridge, Ticket, ToNode};
 use crate::model::setup::Setup;
-use crate::model::shared_config::Warrant;
+use crate::model::shared_config::CheckedRights;
 use crate::model::version::{can_follow, Server};
 use crate::replay::modules::MODULE_TYPE;
 use std::collections::HashSet;
@@ -32,7 +32,7 @@ use std::time::{Duration, Instant};
 /// How long a plan can be confirmed.
 const VALIDITY: Duration = Duration::from_secs(600);
 /// How long a leader is awaited, and a receipt.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The bytes of records in one step. `proto-max-bulk-len` cannot be set below it.
 const STEP_BYTES: u64 = 512 << 10;
 const UNREADABLE: &str = "the leader's reply is malformed";
@@ -49,7 +49,7 @@ pub struct Restorer {
     pub(super) port: u16,
     release: Option<Server>,
     pub(super) platform: Box<dyn Platform>,
-    desk: Mutex<Desk<Sender<Ticket>>>,
+    state: Mutex<RestoreState<Sender<Ticket>>>,
 }
 
 /// The files and the server of a node.
@@ -65,7 +65,7 @@ pub struct Site {
 
 /// What the main thread knows when a plan is asked for.
 pub struct Local {
-    pub warrant: Warrant,
+    pub checked_rights: CheckedRights,
     pub recipe: Recipe,
     /// `raft.backup-dir`, which may be empty.
     pub backups: String,
@@ -85,8 +85,8 @@ impl Restorer {
         let Site { disk, log_directory, home, port, release } = site;
         Scratch::remove_all(&home, port);
         let opened_home = OpenDirectory::at(&home).map_err(super::files::failed("open", &home));
-        let desk = Mutex::default();
-        Arc::new(Restorer { bridge, disk, log_directory, home, opened_home, port, release, platform, desk })
+        let state = Mutex::default();
+        Arc::new(Restorer { bridge, disk, log_directory, home, opened_home, port, release, platform, state })
     }
 
     pub(super) fn receive<T>(&self, from: &Receiver<T>, timeout: Duration) -> Result<T, RecvTimeoutError> {
@@ -106,18 +106,18 @@ impl Restorer {
         Ok(home.path())
     }
 
-    fn desk(&self) -> MutexGuard<'_, Desk<Sender<Ticket>>> {
-        self.desk.lock().expect("no holder of this lock can panic")
+    fn state(&self) -> MutexGuard<'_, RestoreState<Sender<Ticket>>> {
+        self.state.lock().expect("no holder of this lock can panic")
     }
 
     /// The text, and whether it names keys.
     pub fn status(&self) -> (String, bool) {
-        let desk = self.desk();
-        (desk.status(), desk.has_plan())
+        let state = self.state();
+        (state.status(), state.has_plan())
     }
 
     pub fn cancel(&self) -> Result<(), String> {
-        self.desk().cancel()
+        self.state().cancel()
     }
 
     /// Answers `ticket` with the plan, when it is made.
@@ -126,11 +126,16 @@ impl Restorer {
             let random = || self.platform.random();
             let id = format!("{:08x}", random()? as u32);
             let token = u128::from(random()?) << 64 | u128::from(random()?);
-            self.desk().begin(&id)?;
-            let claim = Claim { id: id.clone(), warrant: local.warrant.clone(), is_confirmed: false, token };
+            self.state().begin(&id)?;
+            let claim = Claim {
+                id: id.clone(),
+                checked_rights: local.checked_rights.clone(),
+                is_confirmed: false,
+                token,
+            };
             let job = Job { node: self.clone(), claim };
             self.spawn("raft-restore", move || job.run(wish, local, ticket))
-                .inspect_err(|reason| self.desk().end(&id, reason))
+                .inspect_err(|reason| self.state().end(&id, reason))
         };
         if let Err(reason) = begin() {
             self.bridge.answer(ticket, Answer::Refused(reason));
@@ -139,8 +144,8 @@ impl Restorer {
 
     /// Answers `ticket` with the outcome, when it is known.
     pub fn confirm(&self, id: &str, user: &[u8], ticket: Ticket) {
-        match self.desk().confirm(id, user) {
-            Ok(worker) => worker.send(ticket).expect("a worker waits as long as its plan is at the desk"),
+        match self.state().confirm(id, user) {
+            Ok(worker) => worker.send(ticket).expect("a worker waits as long as its plan is on offer"),
             Err(reason) => self.bridge.answer(ticket, Answer::Refused(reason)),
         }
     }
@@ -152,10 +157,10 @@ struct Job {
 }
 
 impl Drop for Job {
-    /// Takes the voucher back, unless the next job has replaced it.
+    /// Takes the job token back, unless the next job has replaced it.
     fn drop(&mut self) {
-        let desk = self.node.desk();
-        if desk.is_idle() {
+        let state = self.node.state();
+        if state.is_idle() {
             self.node.bridge.tell_raft(ToNode::Vouch(String::new()));
         }
     }
@@ -189,19 +194,19 @@ impl Job {
             VALIDITY.as_secs() / 60,
             self.claim.id
         );
-        if !self.node.desk().offer(&self.claim.id, local.warrant.user.clone(), worker, &text) {
+        if !self.node.state().offer(&self.claim.id, local.checked_rights.user.clone(), worker, &text) {
             return self.end(ticket, Err(CANCELLED.into()));
         }
         self.node.bridge.answer(ticket, Answer::Text(text));
         let confirmed = self.node.receive(&confirmation, VALIDITY).or_else(|_| {
-            self.node.desk().expire(&self.claim.id);
+            self.node.state().expire(&self.claim.id);
             confirmation.recv()
         });
         let Ok(ticket) = confirmed else { return };
         log::warn!(
             "restore {} is confirmed by user {}: {}",
             self.claim.id,
-            shown(&local.warrant.user),
+            shown(&local.checked_rights.user),
             prepared.lines[..3].join("; ")
         );
         self.claim.is_confirmed = true;
@@ -214,27 +219,27 @@ impl Job {
     fn end(&self, ticket: Ticket, outcome: Result<String, String>) {
         let outcome = outcome.map_err(|reason| reason.replace(char::is_control, " "));
         self.node
-            .desk()
+            .state()
             .end(&self.claim.id, &outcome.clone().unwrap_or_else(|reason| format!("failed: {reason}")));
         self.node.bridge.answer(ticket, outcome.map_or_else(Answer::Refused, Answer::Text));
     }
 
     fn check(&self) -> Result<(), String> {
         crate::halt::pass();
-        self.node.desk().wants(&self.claim.id).then_some(()).ok_or_else(|| CANCELLED.into())
+        self.node.state().wants(&self.claim.id).then_some(()).ok_or_else(|| CANCELLED.into())
     }
 
     fn report(&self, text: &str) {
-        self.node.desk().report(&self.claim.id, text);
+        self.node.state().report(&self.claim.id, text);
     }
 
-    /// The voucher is sent anew each time, as a frame may be lost. The desk's lock keeps those of two jobs in order.
+    /// The job token is sent anew each time, as a frame may be lost. The state's lock keeps those of two jobs in order.
     fn connect(&self) -> Result<Leader<'_>, Failure> {
-        let desk = self.node.desk();
-        if desk.wants(&self.claim.id) {
-            self.node.bridge.tell_raft(ToNode::Vouch(self.claim.voucher()));
+        let state = self.node.state();
+        if state.wants(&self.claim.id) {
+            self.node.bridge.tell_raft(ToNode::Vouch(self.claim.job_token()));
         }
-        drop(desk);
+        drop(state);
         Leader::connect(&self.node, &self.claim)
     }
 
@@ -249,7 +254,7 @@ impl Job {
                     *leader = Some(connected);
                     return Ok(reply);
                 }
-                Err(Failure::Passing(_)) if platform.now() - since < PATIENCE => platform.sleep(PERIOD),
+                Err(Failure::Passing(_)) if platform.now() - since < TIMEOUT => platform.sleep(PERIOD),
                 Err(failure) => return Err(failure.into()),
             }
         }
@@ -272,7 +277,7 @@ impl Job {
         self.check_members()?;
         self.report("The past is being read.");
         let scratch = Scratch::new(node.own_home()?, node.port, &self.claim.id)?;
-        let mut input = Tape::create(scratch.0.join(PAST_FILE), false)?;
+        let mut input = SpoolFile::create(scratch.0.join(PAST_FILE), false)?;
         let past = history::write(node, &wish.target, &local.backups, &mut input, check)?;
         input.finish()?;
         let pattern = match (past.pattern, wish.pattern) {
@@ -288,7 +293,7 @@ impl Job {
         let mut ask = |words: &[&[u8]]| self.insist(&mut leader, words);
         let databases = Facts::decode(&ask(&[b"FACTS"])?).ok_or(UNREADABLE)?.databases;
         self.report("A second server is loading the past.");
-        let mut records = Tape::create(scratch.0.join("records"), false)?;
+        let mut records = SpoolFile::create(scratch.0.join("records"), false)?;
         let mut server = PastServer::new(node.platform.load_past(&scratch.0, &local.recipe, check)?);
         drop(scratch);
         let map = server.map()?.map_or(Vec::new(), |map| map.encode());
@@ -353,7 +358,7 @@ impl Job {
             if let Some(outcome) = recorded.get() {
                 return conclude(id, sent, has_committed, outcome.clone());
             }
-            let is_awaited = (is_decided || has_committed) && platform.now() - since < PATIENCE;
+            let is_awaited = (is_decided || has_committed) && platform.now() - since < TIMEOUT;
             is_over.store(!is_awaited, Ordering::Relaxed);
             platform.sleep(PERIOD / 10);
         }

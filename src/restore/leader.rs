@@ -1,8 +1,8 @@
 //! The connection of a restore to the leader's server, which may be this node's own.
 //!
-//! `door.rs` is its other end.
+//! `auth.rs` is its other end.
 
-use super::door::{guise, Claim};
+use super::auth::{forwarded_session, Claim};
 use super::job::Restorer;
 use super::platform::Connection;
 use crate::link::proof;
@@ -62,7 +62,7 @@ impl<'n> Leader<'n> {
         let mut leader =
             Leader { node, id, connection: node.platform.connect(address).map_err(Failure::Passing)? };
         let nonce = leader.step(&[b"HELLO"])?;
-        leader.step(&[b"PROOF", proof(&identity, id, &nonce, &guise()).as_bytes()])?;
+        leader.step(&[b"PROOF", proof(&identity, id, &nonce, &forwarded_session()).as_bytes()])?;
         Ok(leader)
     }
 

@@ -18,11 +18,11 @@
 //! * U3 The log gets one receipt that says "done", or one that says "abandoned" and then none that says "done".
 //! * U4 The transaction is sent only while this node records what undoes it.
 //!
-//! `door.rs` says who may take the leader's steps, and `ownership.rs` what they may do in a group. `gaps.rs` finds what a
+//! `auth.rs` says who may take the leader's steps, and `ownership.rs` what they may do in a group. `gaps.rs` finds what a
 //! node lacks of the past. `platform.rs` has the clocks, threads and connections, which the simulator replaces.
 
-mod desk;
-pub mod door;
+pub mod auth;
+mod command;
 mod files;
 mod gaps;
 pub mod given_time;
@@ -30,7 +30,6 @@ mod history;
 mod job;
 mod leader;
 mod moment;
-mod order;
 mod ownership;
 mod past;
 mod plan;
@@ -40,10 +39,11 @@ mod receipt;
 mod records;
 mod retries;
 pub mod stage;
+mod state;
 mod undo;
 
+pub use command::RestoreCommand;
 pub use job::{Local, Restorer, Site};
-pub use order::Order;
 pub use past::{Recipe, COPIED_SETTINGS, PAST_FILE};
 
 /// For the targets of `fuzz/`.

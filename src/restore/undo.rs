@@ -3,7 +3,7 @@
 //! `raft-undo-<port>/<id>.aof` is this node's newest snapshot and its entries up to the restore's transaction.
 //! `<id>.about` is written last: the checksum of that file, the time, and the receipt.
 
-use super::files::{create_private, failed, Scratch, Tape};
+use super::files::{create_private, failed, Scratch, SpoolFile};
 use super::history::{Check, OwnLog, Past};
 use super::job::Restorer;
 use super::moment::{each_command, local};
@@ -58,19 +58,19 @@ pub struct Recorder {
     log: OwnLog,
     next: u64,
     scratch: Scratch,
-    tape: Tape,
+    spool: SpoolFile,
 }
 
 impl Recorder {
     /// Records all that is committed so far.
     pub fn begin(node: &Arc<Restorer>, id: &str, check: Check) -> Result<Recorder, String> {
         let scratch = Scratch::new(node.own_home()?, node.port, &format!("{id}-undo"))?;
-        let (mut tape, log) = (Tape::create(scratch.0.join("aof"), true)?, OwnLog::open(node)?);
+        let (mut spool, log) = (SpoolFile::create(scratch.0.join("aof"), true)?, OwnLog::open(node)?);
         let base =
             log.bases()?.into_iter().next().ok_or("this node has no snapshot that its log continues")?;
-        base.write(&mut tape)?;
-        log.read((base.index + 1, log.last + 1), check, |_, payload| tape.write_commands(payload))?;
-        Ok(Recorder { node: node.clone(), next: base.index.max(log.last) + 1, log, scratch, tape })
+        base.write(&mut spool)?;
+        log.read((base.index + 1, log.last + 1), check, |_, payload| spool.write_commands(payload))?;
+        Ok(Recorder { node: node.clone(), next: base.index.max(log.last) + 1, log, scratch, spool })
     }
 
     /// Follows the log up to the receipt. The `filling` is left out once it is known.
@@ -79,7 +79,7 @@ impl Recorder {
             for payload in self.log.entries(self.next, check)? {
                 let spares = filling.get().filter(|it| it.after < self.next).map_or(&[][..], |it| &it.spares);
                 let (kept, receipt) = sift(&payload, id, spares);
-                let written = self.tape.write_commands(&kept);
+                let written = self.spool.write_commands(&kept);
                 match receipt {
                     Some(receipt) if receipt.is_done => {
                         return Ok(Outcome::Done(written.and_then(|()| self.keep(&receipt))))
@@ -94,9 +94,9 @@ impl Recorder {
 
     /// Puts the files in the place of those of the restore before.
     fn keep(self, receipt: &Receipt) -> Result<(), String> {
-        let (crc, id, directory) = (self.tape.crc(), &receipt.id, directory(&self.node));
-        self.tape.finish()?;
-        let mut about = Tape::create(self.scratch.0.join("about"), true)?;
+        let (crc, id, directory) = (self.spool.crc(), &receipt.id, directory(&self.node));
+        self.spool.finish()?;
+        let mut about = SpoolFile::create(self.scratch.0.join("about"), true)?;
         about.write(
             &[format!("{crc} {} ", self.node.platform.wall_clock()).as_bytes(), &receipt.key()].concat(),
         )?;
@@ -118,15 +118,15 @@ impl Recorder {
     }
 }
 
-/// Writes the moment before restore `id`, if this node has kept it. `tape` must be empty.
-pub fn write(node: &Restorer, id: &str, tape: &mut Tape) -> Result<Option<Past>, String> {
+/// Writes the moment before restore `id`, if this node has kept it. `spool` must be empty.
+pub fn write(node: &Restorer, id: &str, spool: &mut SpoolFile) -> Result<Option<Past>, String> {
     let [path, about] = ["aof", "about"].map(|kind| directory(node).join(format!("{id}.{kind}")));
     let Ok(about) = fs::read(about) else { return Ok(None) };
-    tape.copy(&SystemDisk.open(&path, Mode::Read).map_err(failed("open", &path))?, &path)?;
+    spool.copy(&SystemDisk.open(&path, Mode::Read).map_err(failed("open", &path))?, &path)?;
     let mut words = about.splitn(3, |byte| *byte == b' ');
     let mut parse =
         || Some((number::<u32>(words.next()?)?, number(words.next()?)?, Receipt::of_key(words.next()?)?));
-    let (_, second, receipt) = parse().filter(|(crc, ..)| *crc == tape.crc()).ok_or_else(|| {
+    let (_, second, receipt) = parse().filter(|(crc, ..)| *crc == spool.crc()).ok_or_else(|| {
         format!(
             "{} is damaged: remove its directory, and the log or the backups are searched",
             path.display()

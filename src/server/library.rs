@@ -74,7 +74,7 @@ impl Library {
             && settings.sentinel_clients != SentinelClients::None
             && status.state == State::Up
             && status.role != Role::Leader
-            && !status.duty.is_witness
+            && !status.node_role.is_witness
     }
 
     pub fn is_closed_at_election(self, settings: &Settings) -> bool {

@@ -8,7 +8,7 @@ use crate::text::glob::Glob;
 
 /// A node keeps its listeners for this many election timeouts without news. It delivers the messages of a shorter gap
 /// late, when it catches up.
-const PATIENCE_TIMEOUTS: u64 = 50;
+const WAIT_TIMEOUTS: u64 = 50;
 
 /// Why a node disconnects its listeners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Watch {
             return None;
         }
         let since_us = self.cut_off_us.get_or_insert(now_us);
-        (now_us - *since_us >= PATIENCE_TIMEOUTS * election_timeout_ms * 1000).then(|| {
+        (now_us - *since_us >= WAIT_TIMEOUTS * election_timeout_ms * 1000).then(|| {
             *since_us = now_us;
             Reason::CutOff
         })
@@ -87,17 +87,17 @@ mod tests {
     use super::*;
     use crate::model::status::MemberStatus;
 
-    const PATIENCE_US: u64 = PATIENCE_TIMEOUTS * 400_000;
+    const TIMEOUT_US: u64 = WAIT_TIMEOUTS * 400_000;
 
     fn follower() -> Status {
         let members = vec![MemberStatus { id: 2, ..MemberStatus::default() }];
         Status { state: State::Up, role: Role::Follower, leader_id: Some(2), members, ..Status::default() }
     }
 
-    /// The reasons at the start, just before and at the end of the patience, and likewise for a second period.
+    /// The reasons at the start, just before and at the end of the timeout, and likewise for a second period.
     fn reasons(status: &Status) -> [Option<Reason>; 5] {
         let mut watch = Watch::default();
-        [0, PATIENCE_US - 1, PATIENCE_US, 2 * PATIENCE_US - 1, 2 * PATIENCE_US]
+        [0, TIMEOUT_US - 1, TIMEOUT_US, 2 * TIMEOUT_US - 1, 2 * TIMEOUT_US]
             .map(|now_us| watch.observe(status, 400, now_us))
     }
 
@@ -124,10 +124,10 @@ mod tests {
     #[test]
     fn short_gaps_do_not_add_up() {
         let (mut watch, silent) = (Watch::default(), Status { leader_is_silent: true, ..follower() });
-        for start_us in [0, PATIENCE_US, 2 * PATIENCE_US] {
+        for start_us in [0, TIMEOUT_US, 2 * TIMEOUT_US] {
             assert_eq!(watch.observe(&silent, 400, start_us), None);
-            assert_eq!(watch.observe(&silent, 400, start_us + PATIENCE_US - 2), None);
-            assert_eq!(watch.observe(&follower(), 400, start_us + PATIENCE_US - 1), None);
+            assert_eq!(watch.observe(&silent, 400, start_us + TIMEOUT_US - 2), None);
+            assert_eq!(watch.observe(&follower(), 400, start_us + TIMEOUT_US - 1), None);
         }
     }
 

@@ -88,13 +88,13 @@ fn tracks_keys<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
 
 /// The error for an administrator's command that reads this node's dataset, or loads one on its machine.
 pub fn lack_of_dataset(status: &Status) -> Option<&'static str> {
-    status.duty.is_witness.then_some(WITNESS)
+    status.node_role.is_witness.then_some(WITNESS)
 }
 
 /// The error for `SYNC` and `PSYNC`, which says where a replica should connect.
 pub fn denial_of_sync(name: &[u8], status: &Status, replication_port: u64) -> Option<String> {
     let advice = || match replication_port {
-        _ if status.duty.is_witness => "this node is a witness, and has no dataset".to_string(),
+        _ if status.node_role.is_witness => "this node is a witness, and has no dataset".to_string(),
         0 => "set raft.replication-port for replicas and redis-cli --rdb".to_string(),
         port => format!("replicas and redis-cli --rdb connect to port {port} of this host"),
     };
@@ -111,7 +111,7 @@ pub fn denial(command: &[&[u8]], is_removed: bool, status: &Status) -> &'static 
             "ERR not supported: a zero byte in the name of a command"
         }
         _ if is_removed && begins_to_listen(|at| command.get(at).copied()) => REMOVED,
-        _ if status.duty.is_witness && is_beyond_witness(|at| command.get(at).copied()) => WITNESS,
+        _ if status.node_role.is_witness && is_beyond_witness(|at| command.get(at).copied()) => WITNESS,
         b"debug" => {
             "ERR not supported: this DEBUG subcommand would change one node's dataset behind raft's back"
         }

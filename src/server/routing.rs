@@ -31,7 +31,7 @@ pub enum ReadsHere {
 
 /// `can_wait`: the command has not waited yet and may block.
 pub fn elsewhere(status: &Status, can_wait: bool, reads_here: ReadsHere) -> Elsewhere<'_> {
-    let reads_here = if status.duty.is_witness { ReadsHere::No } else { reads_here }; // V3
+    let reads_here = if status.node_role.is_witness { ReadsHere::No } else { reads_here }; // V3
     match (status.state, leader_elsewhere(status)) {
         (State::Uninitialized | State::Joining, _) => Elsewhere::NoCluster,
         (State::Removed, _) => Elsewhere::Removed,

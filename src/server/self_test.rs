@@ -79,20 +79,20 @@ impl Step {
     }
 }
 
-enum Flaw {
+enum Problem {
     /// The hold does not work.
     Broken(&'static str),
     /// The attempt has come to no verdict.
     Interrupted(io::Error),
 }
 
-impl From<io::Error> for Flaw {
-    fn from(error: io::Error) -> Flaw {
-        Flaw::Interrupted(error)
+impl From<io::Error> for Problem {
+    fn from(error: io::Error) -> Problem {
+        Problem::Interrupted(error)
     }
 }
 
-const LEAKED: Flaw = Flaw::Broken("bytes have left that the gate should hold");
+const LEAKED: Problem = Problem::Broken("bytes have left that the gate should hold");
 
 pub struct Tester<S: 'static> {
     pub outlet: &'static Outlet<S>,
@@ -137,15 +137,15 @@ impl<S: Sockets + Send + Sync> Tester<S> {
                         passed.push(name);
                         break;
                     }
-                    Err(Flaw::Broken(reason)) => {
+                    Err(Problem::Broken(reason)) => {
                         return failed(&format!("{reason}; use a server that docs/compatibility.md lists"))
                     }
-                    Err(Flaw::Interrupted(_)) if attempt < ATTEMPTS => {}
-                    Err(Flaw::Interrupted(error)) if self.is_checked && position > 0 => {
+                    Err(Problem::Interrupted(_)) if attempt < ATTEMPTS => {}
+                    Err(Problem::Interrupted(error)) if self.is_checked && position > 0 => {
                         untested += &format!("; {name} is not tested: {error}");
                         break;
                     }
-                    Err(Flaw::Interrupted(error)) => {
+                    Err(Problem::Interrupted(error)) => {
                         self.report(failed(&format!("{error}; it is tried again")))
                     }
                 }
@@ -155,7 +155,7 @@ impl<S: Sockets + Send + Sync> Tester<S> {
         SelfTest::Passed(format!("on {}{untested}", passed.join(" and ")))
     }
 
-    fn attempt(&self, entrance: &Entrance, current: &mut &str) -> Result<(), Flaw> {
+    fn attempt(&self, entrance: &Entrance, current: &mut &str) -> Result<(), Problem> {
         let probe = &mut Probe::connect(entrance)?;
         self.send(probe, None)?;
         let line = self.receive(probe, |bytes| bytes.ends_with(b"\n"))?;
@@ -175,7 +175,7 @@ impl<S: Sockets + Send + Sync> Tester<S> {
         Ok(())
     }
 
-    fn repeat_until_done(&self, probe: &mut Probe, step: Step) -> Result<(), Flaw> {
+    fn repeat_until_done(&self, probe: &mut Probe, step: Step) -> Result<(), Problem> {
         let mut unseen = 0;
         while unseen < MAX_UNSEEN {
             match self.hold_and_release(probe, step)? {
@@ -184,19 +184,21 @@ impl<S: Sockets + Send + Sync> Tester<S> {
             }
             sleep(Duration::from_millis(20));
         }
-        Err(Flaw::Broken("the module cannot tell when the server yields"))
+        Err(Problem::Broken("the module cannot tell when the server yields"))
     }
 
-    fn hold_and_release(&self, probe: &mut Probe, step: Step) -> Result<Outcome, Flaw> {
+    fn hold_and_release(&self, probe: &mut Probe, step: Step) -> Result<Outcome, Problem> {
         self.hold(probe, step)?;
         self.release();
         let length = step.reply(Outcome::Done).len();
         let reply = self.receive(probe, |bytes| bytes.len() >= length)?;
         let mut outcomes = [Outcome::Done, Outcome::Later, Outcome::Unseen].into_iter();
-        outcomes.find(|one| step.reply(*one) == reply).ok_or(Flaw::Broken("the reply has changed on its way"))
+        outcomes
+            .find(|one| step.reply(*one) == reply)
+            .ok_or(Problem::Broken("the reply has changed on its way"))
     }
 
-    fn kill(&self, probe: &mut Probe) -> Result<(), Flaw> {
+    fn kill(&self, probe: &mut Probe) -> Result<(), Problem> {
         self.hold(probe, Step::Small)?;
         self.send(probe, Some(Step::Kill))?;
         self.wait(|| {
@@ -205,7 +207,7 @@ impl<S: Sockets + Send + Sync> Tester<S> {
     }
 
     /// Makes the server answer, and watches that the gate takes the reply and keeps it.
-    fn hold(&self, probe: &mut Probe, step: Step) -> Result<(), Flaw> {
+    fn hold(&self, probe: &mut Probe, step: Step) -> Result<(), Problem> {
         self.send(probe, Some(step))?;
         let is_silent = || if probe.has_input()? { Err(LEAKED) } else { Ok(()) };
         let is_kept = || self.outlet.with_gate(|gate| gate.has_detained(step == Step::Large));
@@ -226,14 +228,14 @@ impl<S: Sockets + Send + Sync> Tester<S> {
         probe.send(&command)
     }
 
-    fn receive(&self, probe: &mut Probe, is_whole: impl Fn(&[u8]) -> bool) -> Result<Vec<u8>, Flaw> {
+    fn receive(&self, probe: &mut Probe, is_whole: impl Fn(&[u8]) -> bool) -> Result<Vec<u8>, Problem> {
         let mut bytes = Vec::new();
         self.wait(|| Ok(probe.receive(&mut bytes).map(|()| is_whole(&bytes))?))?;
         Ok(bytes)
     }
 
     /// Counts turns and not time, because a server that loads a dataset may make none for minutes.
-    fn wait(&self, mut is_over: impl FnMut() -> Result<bool, Flaw>) -> Result<(), Flaw> {
+    fn wait(&self, mut is_over: impl FnMut() -> Result<bool, Problem>) -> Result<(), Problem> {
         for turns in 0..MAX_TURNS {
             if is_over()? {
                 return Ok(());

@@ -21,7 +21,7 @@ const REPEAT_US: u64 = 1_000_000;
 /// Whether the server of a node that does not lead executes the cluster's writes soon after their commit.
 pub fn keeps_up(status: &Status) -> bool {
     status.leader().is_some()
-        && !status.duty.is_witness
+        && !status.node_role.is_witness
         && status.trouble.is_empty()
         && status.log.lag_ms.is_some_and(|lag_ms| lag_ms <= MAX_LAG_MS)
 }
@@ -250,15 +250,15 @@ mod tests {
         let mut sound = Status { leader_id: Some(1), members, ..Status::default() };
         sound.log.lag_ms = Some(MAX_LAG_MS);
         assert!(keeps_up(&sound));
-        let flaws: [fn(&mut Status); 4] = [
+        let problems: [fn(&mut Status); 4] = [
             |status| status.leader_id = None,
             |status| status.leader_is_silent = true,
             |status| status.trouble = "x".into(),
             |status| status.log.lag_ms = Some(MAX_LAG_MS + 1),
         ];
-        for flaw in flaws {
+        for problem in problems {
             let mut status = sound.clone();
-            flaw(&mut status);
+            problem(&mut status);
             assert!(!keeps_up(&status), "{status:?}");
         }
     }

@@ -163,7 +163,7 @@ impl<'a> Shard<'a> {
 /// A node of a group that lacks the map would claim all slots for it.
 fn with_shards(status: &Status, map: Option<&Map>, view: impl FnOnce(&[Shard]) -> Tree) -> Answer {
     match status.needs_groups && map.is_none() {
-        true if status.duty.is_witness => error(WITNESS),
+        true if status.node_role.is_witness => error(WITNESS),
         true if status.state == State::Loading => error(LOADING),
         _ => with_leader(status, |status, leader| view(&Shard::all(status, leader, map))),
     }
@@ -579,7 +579,7 @@ mod tests {
     fn a_node_of_a_group_that_lacks_the_map_claims_no_slots() {
         let mut status = Status { needs_groups: true, state: State::Loading, ..status() };
         assert_eq!(text(reply(&status, "slots")), LOADING);
-        status.duty.is_witness = true;
+        status.node_role.is_witness = true;
         assert_eq!(text(reply(&status, "slots")), WITNESS);
     }
 }

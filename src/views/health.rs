@@ -1,6 +1,6 @@
 //! The verdicts of `RAFT.HEALTH` on one node; `overview/` has those on the cluster. An error says why not.
 
-use crate::model::status::vitals::MAX_LAG_MS;
+use crate::model::status::health::MAX_LAG_MS;
 use crate::model::status::{Connection, MemberStatus, Role, State, Status};
 
 /// The raft thread publishes a status each second. It waits for the disk only while it replaces its log.
@@ -44,7 +44,7 @@ pub fn ready(status: &Status) -> Result<(), String> {
         State::Loading => "the server is loading its dataset or changing its role",
         _ if status.comparison.differs => "the dataset differs from that of the majority",
         _ if status.handover.stalled => "the disk or the main thread is stalled",
-        _ if !status.is_voting() && !status.duty.declines_vote => "this node is a learner",
+        _ if !status.is_voting() && !status.node_role.declines_vote => "this node is a learner",
         _ if status.log.distrusted || !status.log.first_hole.is_empty() => "the log is being repaired",
         _ if status.log.lag_ms.is_none_or(|lag_ms| lag_ms > MAX_LAG_MS) => {
             "the server is catching up with the leader"
@@ -63,7 +63,7 @@ fn unreached(status: &Status) -> Option<&MemberStatus> {
 
 pub fn leader(status: &Status) -> Result<(), String> {
     match (status.role, status.leader()) {
-        (Role::Leader, _) if status.duty.is_witness => {
+        (Role::Leader, _) if status.node_role.is_witness => {
             Err("this node is a witness, and leads only to pass its log on".into())
         }
         (Role::Leader, _) => Ok(()),
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_flaw_alone_makes_a_node_unready_and_leaves_it_live() {
+    fn each_problem_alone_makes_a_node_unready_and_leaves_it_live() {
         let member =
             |id, connection| MemberStatus { id, voting: true, connection, ..MemberStatus::default() };
         let members = vec![
@@ -95,7 +95,7 @@ mod tests {
         };
         sound.log.lag_ms = Some(MAX_LAG_MS);
         assert_eq!(ready(&sound), Ok(()));
-        let flaws: [fn(&mut Status); 13] = [
+        let problems: [fn(&mut Status); 13] = [
             |status| status.is_copy = true,
             |status| status.members[1].connection = Connection::Disconnected,
             |status| status.members[2].is_one_way = true,
@@ -110,9 +110,9 @@ mod tests {
             |status| status.log.lag_ms = None,
             |status| status.log.lag_ms = Some(MAX_LAG_MS + 1),
         ];
-        for flaw in flaws {
+        for problem in problems {
             let mut status = sound.clone();
-            flaw(&mut status);
+            problem(&mut status);
             assert!(ready(&status).is_err() && live(&status, MAX_SILENCE_US).is_ok(), "{status:?}");
         }
         assert!(recent(&sound, MAX_AGE_US).is_ok() && recent(&sound, 2 * MAX_AGE_US).is_err());

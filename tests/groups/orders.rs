@@ -1,7 +1,7 @@
 //! The words of `RAFT.GROUP` and `RAFT.SLOTS`.
 
 use proptest::prelude::*;
-use redisraft::groups::orders::{List, Order, Request};
+use redisraft::groups::admin::{AdminCommand, List, Request};
 use redisraft::server::slots::Slots;
 
 fn parse(line: &str) -> Result<Request, String> {
@@ -17,28 +17,34 @@ fn orders_are_read_as_people_type_them() {
     let list = |text: &str| text.split_whitespace().map(String::from).collect();
     let weights = [("a".into(), 0), ("b".into(), 1500), ("c".into(), 1)].into();
     for (line, order) in [
-        ("GROUP init A", Order::Init { name: "A".into(), is_forced: false }),
-        ("GROUP INIT a force", Order::Init { name: "a".into(), is_forced: true }),
-        ("GROUP JOIN b x:1,y:2 [::1]:3", Order::Join { name: "b".into(), seeds: list("x:1 y:2 [::1]:3") }),
-        ("GROUP LEAVE", Order::Leave),
-        ("GROUP FORGET force", Order::Forget("force".into())),
-        ("GROUP RESUME", Order::Resume { addresses: list(""), is_forced: false }),
-        ("GROUP RESUME x:1 FORCE", Order::Resume { addresses: list("x:1"), is_forced: true }),
-        ("SLOTS move 0-9, 20 to b wait", Order::Move { slots: slots(), target: "b".into(), waits: true }),
+        ("GROUP init A", AdminCommand::Init { name: "A".into(), is_forced: false }),
+        ("GROUP INIT a force", AdminCommand::Init { name: "a".into(), is_forced: true }),
+        (
+            "GROUP JOIN b x:1,y:2 [::1]:3",
+            AdminCommand::Join { name: "b".into(), seeds: list("x:1 y:2 [::1]:3") },
+        ),
+        ("GROUP LEAVE", AdminCommand::Leave),
+        ("GROUP FORGET force", AdminCommand::Forget("force".into())),
+        ("GROUP RESUME", AdminCommand::Resume { addresses: list(""), is_forced: false }),
+        ("GROUP RESUME x:1 FORCE", AdminCommand::Resume { addresses: list("x:1"), is_forced: true }),
+        (
+            "SLOTS move 0-9, 20 to b wait",
+            AdminCommand::Move { slots: slots(), target: "b".into(), waits: true },
+        ),
         (
             "SLOTS MOVE [0-9],[20] TO wait",
-            Order::Move { slots: slots(), target: "wait".into(), waits: false },
+            AdminCommand::Move { slots: slots(), target: "wait".into(), waits: false },
         ),
-        ("SLOTS BALANCE WAIT", Order::Balance { weights: [].into(), is_dry_run: false, waits: true }),
+        ("SLOTS BALANCE WAIT", AdminCommand::Balance { weights: [].into(), is_dry_run: false, waits: true }),
         (
             "SLOTS BALANCE a=0,b=1.5 c=0.00001 dryrun",
-            Order::Balance { weights, is_dry_run: true, waits: false },
+            AdminCommand::Balance { weights, is_dry_run: true, waits: false },
         ),
-        ("SLOTS CANCEL m,n o", Order::Cancel(list("m n o"))),
-        ("SLOTS TAKE 0-9 20 FORCE", Order::Take(slots())),
-        ("SLOTS DISCARD 20 0-9", Order::Discard(slots())),
+        ("SLOTS CANCEL m,n o", AdminCommand::Cancel(list("m n o"))),
+        ("SLOTS TAKE 0-9 20 FORCE", AdminCommand::Take(slots())),
+        ("SLOTS DISCARD 20 0-9", AdminCommand::Discard(slots())),
     ] {
-        assert_eq!(parse(line), Ok(Request::Order(order)), "{line}");
+        assert_eq!(parse(line), Ok(Request::AdminCommand(order)), "{line}");
     }
     assert_eq!(parse("GROUP list"), Ok(Request::List(List::Groups)));
     assert_eq!(parse("SLOTS moves"), Ok(Request::List(List::Moves)));

@@ -1,7 +1,7 @@
 //! When `RAFT.GROUP RESUME` needs `FORCE`.
 
 use crate::model;
-use redisraft::groups::orders::{Found, Survey};
+use redisraft::groups::admin::{Found, Survey};
 use redisraft::server::slots::{Map, Node};
 
 /// The groups `a` and `b`, whose only nodes have their names as addresses.

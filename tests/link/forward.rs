@@ -2,7 +2,7 @@
 
 use crate::support::*;
 use redisraft::link::limits::{MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
-use redisraft::link::{Event, Forward, Guise, LinkConfig, Links, Outcome};
+use redisraft::link::{Event, Forward, ForwardedSession, LinkConfig, Links, Outcome};
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
@@ -14,9 +14,18 @@ fn reply(text: &'static str) -> Outcome {
 }
 
 fn request(client: u64, number: u64, address: &str) -> Forward {
-    let guise = Guise { user: b"alice".to_vec(), database: 0, resp3: false, leaves_untouched: false };
+    let forwarded_session =
+        ForwardedSession { user: b"alice".to_vec(), database: 0, resp3: false, leaves_untouched: false };
     let commands = vec![command(&["SET", "k", "v"]).into()];
-    Forward { client, number, node: 2, address: address.into(), guise, commands, continues: false }
+    Forward {
+        client,
+        number,
+        node: 2,
+        address: address.into(),
+        forwarded_session,
+        commands,
+        continues: false,
+    }
 }
 
 fn listen() -> (TcpListener, String) {
@@ -72,8 +81,9 @@ fn one_connection_carries_the_commands_of_a_client() {
     answer(&mut node, &mut server, "-MOVED 0 h:1\r\n");
     assert_eq!(outcome(&mut node, 2), reply("-MOVED 0 h:1\r\n"));
     // Another database, another protocol.
-    let guise = Guise { user: b"alice".to_vec(), database: 5, resp3: true, leaves_untouched: false };
-    node.links.forward(Forward { guise, ..request(7, 4, &address) });
+    let forwarded_session =
+        ForwardedSession { user: b"alice".to_vec(), database: 5, resp3: true, leaves_untouched: false };
+    node.links.forward(Forward { forwarded_session, ..request(7, 4, &address) });
     let proof = server.until(&mut node, |input| input.ends_with(b"\r\n") && input.len() > 64);
     assert!(proof.starts_with(b"*4\r\n$12\r\nRAFT.FORWARD\r\n$5\r\nalice\r\n$1\r\n5\r\n"));
     server.send(b"+OK\r\n");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 
 use cluster::{encode, holds_within, millis, seconds, serial, wait_for, Cluster, Connection, Options, Value};
-use redisraft::link::{proof, Guise, PeerIdentity, ONLY_FOR_NODES};
+use redisraft::link::{proof, ForwardedSession, PeerIdentity, ONLY_FOR_NODES};
 
 /// Sends the commands in one piece.
 fn send_all(connection: &mut Connection, lines: &[impl AsRef<str>]) {
@@ -524,8 +524,8 @@ fn only_the_leader_refuses_an_unknown_user_for_good() {
     for (node, refusal) in [(cluster.serving_leader(), "NOPERM"), (cluster.follower(), ONLY_FOR_NODES)] {
         let (identity, mut connection) = (identity_of(&cluster, node), cluster.connect(node));
         let nonce = connection.run("RAFT.FORWARD PIPELINE").text();
-        let guise = Guise { user: b"bob".to_vec(), ..Guise::publisher() };
-        let proof = proof(&identity, identity.node_id, nonce.as_bytes(), &guise);
+        let forwarded_session = ForwardedSession { user: b"bob".to_vec(), ..ForwardedSession::publisher() };
+        let proof = proof(&identity, identity.node_id, nonce.as_bytes(), &forwarded_session);
         let reply = connection.run(&format!("RAFT.FORWARD bob 0 {proof}"));
         assert!(reply.is_error(refusal) && reply.text().contains("'bob'"), "{reply}");
     }
@@ -540,14 +540,14 @@ fn the_secret_gives_only_the_right_to_publish_with_default_settings() {
     assert!(admin.run("CONFIG SET requirepass secret").is_ok());
     let mut node = cluster.connect(0);
     let nonce = node.run("RAFT.FORWARD PIPELINE").text();
-    let admit = |node: &mut Connection, guise: Guise| {
-        let proof = proof(&identity, identity.node_id, nonce.as_bytes(), &guise);
-        node.call(&[b"RAFT.FORWARD", &guise.user[..], b"0", proof.as_bytes()]).unwrap()
+    let admit = |node: &mut Connection, forwarded_session: ForwardedSession| {
+        let proof = proof(&identity, identity.node_id, nonce.as_bytes(), &forwarded_session);
+        node.call(&[b"RAFT.FORWARD", &forwarded_session.user[..], b"0", proof.as_bytes()]).unwrap()
     };
-    let user = Guise { user: b"default".to_vec(), ..Guise::publisher() };
+    let user = ForwardedSession { user: b"default".to_vec(), ..ForwardedSession::publisher() };
     assert!(admit(&mut node, user).is_error("ERR this node takes no"));
-    for guise in [Guise::publisher(), Guise::publisher_for(b"default")] {
-        assert!(admit(&mut node, guise).is_ok());
+    for forwarded_session in [ForwardedSession::publisher(), ForwardedSession::publisher_for(b"default")] {
+        assert!(admit(&mut node, forwarded_session).is_ok());
         assert_eq!(node.run("PUBLISH c x").integer(), 0);
         for line in ["GET k", "SET k v", "RAFT SET k v", "RAFT MULTI", "EVAL return 0", "SCRIPT FLUSH"] {
             assert!(node.run(line).is_error("NOPERM"), "{line}");

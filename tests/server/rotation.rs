@@ -3,7 +3,7 @@
 use cluster::load::Load;
 use cluster::strict::{verify, without_errors, Manner, Strict};
 use cluster::{millis, seconds, serial, wait_for, Cluster, Connection, Options, PATIENCE};
-use redisraft::link::{proof, Guise, PeerIdentity};
+use redisraft::link::{proof, ForwardedSession, PeerIdentity};
 use redisraft::log::Reader;
 use std::fs;
 
@@ -42,10 +42,12 @@ fn wait_for_new_secret(cluster: &Cluster, former: [u8; 32]) -> [u8; 32] {
 fn forward(cluster: &Cluster, node: usize, secret: [u8; 32]) -> (Connection, bool) {
     let (cluster_id, node_id) = (cluster.field(node, "raft_dbid"), cluster.id(node));
     let identity = PeerIdentity { cluster_id, node_id, secret, other_secret: None };
-    let (mut connection, guise) =
-        (cluster.connect(node), Guise { user: b"default".to_vec(), ..Guise::publisher() });
+    let (mut connection, forwarded_session) = (
+        cluster.connect(node),
+        ForwardedSession { user: b"default".to_vec(), ..ForwardedSession::publisher() },
+    );
     let nonce = connection.run("RAFT.FORWARD PIPELINE").text();
-    let proof = proof(&identity, node_id, nonce.as_bytes(), &guise);
+    let proof = proof(&identity, node_id, nonce.as_bytes(), &forwarded_session);
     let is_admitted = connection.run(&format!("RAFT.FORWARD default 0 {proof}")).is_ok();
     (connection, is_admitted)
 }

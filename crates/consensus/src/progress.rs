@@ -281,11 +281,11 @@ impl Progress {
         }
     }
 
-    /// Where the oldest message in flight ends, if it was sent `patience_us` ago or earlier. It may be lost, or still on
+    /// Where the oldest message in flight ends, if it was sent `timeout_us` ago or earlier. It may be lost, or still on
     /// its way over a slow link, or wait for the peer's disk: time cannot tell, but the peer can.
-    pub fn overdue(&self, now_us: u64, patience_us: u64) -> Option<Index> {
+    pub fn overdue(&self, now_us: u64, timeout_us: u64) -> Option<Index> {
         let oldest = self.inflight.front()?;
-        (now_us.saturating_sub(oldest.sent_us) >= patience_us).then_some(oldest.last)
+        (now_us.saturating_sub(oldest.sent_us) >= timeout_us).then_some(oldest.last)
     }
 
     pub fn inflight_messages(&self) -> usize {

@@ -257,8 +257,8 @@ impl Core {
             let jitter_us = HURRY_JITTER_US << attempt.min(32);
             if jitter_us < timeout_us {
                 self.hurry = Some(attempt + 1);
-                let patience_us = if attempt == 0 { 0 } else { jitter_us / 2 };
-                return self.now_us.max(free_us) + patience_us + self.random.below(jitter_us);
+                let delay_us = if attempt == 0 { 0 } else { jitter_us / 2 };
+                return self.now_us.max(free_us) + delay_us + self.random.below(jitter_us);
             }
             self.hurry = None;
         }

@@ -12,7 +12,7 @@ use redisraft::restore::fuzz::{
     each_command, fingerprint, flatten, is_same, is_time_series, Facts, Moment, Receipt, Record, Search,
 };
 use redisraft::restore::given_time::GivenTime;
-use redisraft::restore::Order;
+use redisraft::restore::RestoreCommand;
 
 /// A form, and then the words of an order, a time, records, a value, a reply, entries, or steps.
 pub fn check(data: &[u8]) {
@@ -30,11 +30,11 @@ pub fn check(data: &[u8]) {
 }
 
 fn order(words: &[&[u8]]) {
-    match Order::parse(words) {
-        Ok(Order::Confirm(id)) => {
+    match RestoreCommand::parse(words) {
+        Ok(RestoreCommand::Confirm(id)) => {
             assert!(!id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit()), "an id names a file")
         }
-        Ok(Order::Plan(wish)) => {
+        Ok(RestoreCommand::Plan(wish)) => {
             let has_pattern = |pair: &[&[u8]]| {
                 pair[0].eq_ignore_ascii_case(b"match") && Some(pair[1]) == wish.pattern.as_deref()
             };

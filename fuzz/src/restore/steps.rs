@@ -4,9 +4,9 @@ use crate::errors::one_short_line;
 use crate::input::{conversation, conversation_seed, encoded};
 use crate::Seeds;
 use redisraft::link::{proof, PeerIdentity};
-use redisraft::model::shared_config::Warrant;
+use redisraft::model::shared_config::CheckedRights;
 use redisraft::model::status::{MemberStatus, Status};
-use redisraft::restore::door::{guise, Claim, Door, Situation, Verdict};
+use redisraft::restore::auth::{forwarded_session, Claim, RestoreAuth, Situation, Verdict};
 use redisraft::restore::fuzz::Facts;
 use redisraft::restore::stage::{is_kept, seal, Caller, Dataset, Stage, Value, Written, SEAL_KEY};
 use redisraft::server::slots::Map;
@@ -126,10 +126,10 @@ impl Dataset for Leader {
 
 /// The two jobs that members have announced. The second is confirmed.
 fn claims() -> [Claim; 2] {
-    let warrant = Warrant { user: "ann".into(), rights: 1 };
+    let checked_rights = CheckedRights { user: "ann".into(), rights: 1 };
     [false, true].map(|is_confirmed| Claim {
         id: "ab".into(),
-        warrant: warrant.clone(),
+        checked_rights: checked_rights.clone(),
         is_confirmed,
         token: 77,
     })
@@ -139,22 +139,23 @@ fn claims() -> [Claim; 2] {
 pub fn check(bytes: &[u8]) {
     let identity =
         PeerIdentity { cluster_id: "0".repeat(32), node_id: 1, secret: [7; 32], other_secret: None };
-    let member = |claim: Claim| MemberStatus { restore_voucher: claim.voucher(), ..MemberStatus::default() };
+    let member = |claim: Claim| MemberStatus { job_token: claim.job_token(), ..MemberStatus::default() };
     let status = Status { members: claims().map(member).into(), ..Status::default() };
-    let warrant = |user: &[u8]| Some(Warrant { user: user.into(), rights: 1 });
-    let node = Situation { identity: &identity, status: &status, can_write: true, warrant: &warrant };
+    let checked_rights = |user: &[u8]| Some(CheckedRights { user: user.into(), rights: 1 });
+    let node =
+        Situation { identity: &identity, status: &status, can_write: true, checked_rights: &checked_rights };
     let key = |database, key: &str| ((database, key.into()), (b"now".into(), 0));
     let mut leader = Leader([key(0, "k"), key(0, "x"), key(0, "__raft_once__"), key(1, "k")].into());
-    let (mut door, mut stage, mut right_proof, mut is_confirmed) =
-        (Door::default(), Stage::default(), Vec::new(), false);
+    let (mut auth, mut stage, mut right_proof, mut is_confirmed) =
+        (RestoreAuth::default(), Stage::default(), Vec::new(), false);
 
     for (sender, words) in conversation(bytes) {
         let (is_node, known) = (sender == b'n', right_proof.clone());
         let words: Vec<&[u8]> =
             words.into_iter().map(|word| if is_node && word == b"@" { &known } else { word }).collect();
-        match (door.judge(is_node.into(), &words, &node), &words[..]) {
+        match (auth.judge(is_node.into(), &words, &node), &words[..]) {
             (Ok(Verdict::Reply(nonce)), [b"HELLO"]) if is_node => {
-                right_proof = proof(&identity, 1, &nonce, &guise()).into()
+                right_proof = proof(&identity, 1, &nonce, &forwarded_session()).into()
             }
             (Ok(Verdict::Reply(_)), [b"HELLO"]) => {}
             (Ok(_), _) if !is_node => panic!("a client without the secret is served: {words:?}"),

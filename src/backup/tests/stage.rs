@@ -28,7 +28,7 @@ pub struct Stage {
     pub capacity: Cell<Option<u64>>,
 }
 
-/// One node, as its keeper sees it.
+/// One node, as its worker sees it.
 pub struct Played {
     pub stage: Rc<Stage>,
     pub view: RefCell<View>,
@@ -107,7 +107,7 @@ impl Directory for PlayedDirectory {
 pub struct Node {
     pub played: Rc<Played>,
     pub faults: Arc<Faults>,
-    keeper: Keeper<Rc<Played>>,
+    worker: BackupWorker<Rc<Played>>,
 }
 
 impl Node {
@@ -145,8 +145,8 @@ impl Stage {
         let (stage, view, faults) = (self.clone(), view.into(), Faults::none());
         let played =
             Rc::new(Played { stage, view, report, outcomes, forks, doubted, faults: faults.clone() });
-        let keeper = Keeper::new(played.clone(), self.home.path().into());
-        Node { played, faults, keeper }
+        let worker = BackupWorker::new(played.clone(), self.home.path().into());
+        Node { played, faults, worker }
     }
 
     pub fn last(&self) -> u64 {
@@ -163,7 +163,7 @@ impl Stage {
             let index = self.last() + 1;
             let write = Entry::new(index + 1, 1, Kind::Normal, format!("{} {index}", self.word.get()).into());
             self.log.borrow_mut().extend(entries(index, &self.time().to_string()).into_iter().chain([write]));
-            nodes.iter_mut().for_each(|node| assert!(node.keeper.round().is_some()));
+            nodes.iter_mut().for_each(|node| assert!(node.worker.round().is_some()));
         }
     }
 

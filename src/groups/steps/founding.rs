@@ -110,7 +110,7 @@ fn check_fitness(server: &mut impl Server, context: &Context, is_joining: bool) 
 
 pub fn facts(server: &mut impl Server, context: &Context) -> Facts {
     let mut facts = Facts::default();
-    let members = context.status.members.iter().filter(|member| !member.duty.is_witness);
+    let members = context.status.members.iter().filter(|member| !member.node_role.is_witness);
     members.filter_map(|member| member.server).for_each(|it| facts.add(Facts::SERVER, it));
     let ask =
         |words: &[&str]| server.read(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).ok();

@@ -9,7 +9,7 @@ mod names;
 mod proof;
 mod session;
 
-pub use proof::{challenge, proof, proven_secret, Guise};
+pub use proof::{challenge, proof, proven_secret, ForwardedSession};
 
 use crate::link::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
 use crate::link::reactor::{Class, Reactor, Readiness};
@@ -46,7 +46,7 @@ pub struct Forward {
     /// The node that is to execute the batch, and `host:port` of its server.
     pub node: u64,
     pub address: String,
-    pub guise: Guise,
+    pub forwarded_session: ForwardedSession,
     /// At least one, each as RESP.
     pub commands: Vec<Bytes>,
     /// The batch continues a transaction, so a new connection cannot carry it.
@@ -68,7 +68,7 @@ pub enum Outcome {
     Replies(Vec<Bytes>),
     /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.
     Elsewhere { stream_ids: Vec<Bytes> },
-    /// The node's settings or its release do not allow forwarding in this guise.
+    /// The node's settings or its release do not allow forwarding in this session.
     Declined,
     /// The server has refused the connection with this error.
     Refused(String),

@@ -17,7 +17,7 @@ use std::io;
 
 /// The state of a connection with which the leader executes forwarded commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Guise {
+pub struct ForwardedSession {
     pub user: Vec<u8>,
     pub database: i32,
     /// The client speaks RESP3.
@@ -29,22 +29,22 @@ pub struct Guise {
 /// No ACL user has a blank in its name.
 const PUBLISHER: &[u8] = b"raft publisher";
 
-impl Guise {
-    /// The guise that may only publish. A leader admits it without `follower-proxy`.
-    pub fn publisher() -> Guise {
-        Guise { user: PUBLISHER.to_vec(), database: 0, resp3: false, leaves_untouched: false }
+impl ForwardedSession {
+    /// The session that may only publish. A leader admits it without `follower-proxy`.
+    pub fn publisher() -> ForwardedSession {
+        ForwardedSession { user: PUBLISHER.to_vec(), database: 0, resp3: false, leaves_untouched: false }
     }
 
-    /// The guise that may only publish, and only what `user` may by the leader's users.
-    pub fn publisher_for(user: &[u8]) -> Guise {
-        Guise { user: [PUBLISHER, b" ", user].concat(), ..Guise::publisher() }
+    /// The session that may only publish, and only what `user` may by the leader's users.
+    pub fn publisher_for(user: &[u8]) -> ForwardedSession {
+        ForwardedSession { user: [PUBLISHER, b" ", user].concat(), ..ForwardedSession::publisher() }
     }
 
     pub fn is_publisher(&self) -> bool {
         self.user.starts_with(PUBLISHER)
     }
 
-    /// The ACL user whose rights count. `None` for [`Guise::publisher`].
+    /// The ACL user whose rights count. `None` for [`ForwardedSession::publisher`].
     pub fn acl_user(&self) -> Option<&[u8]> {
         self.user.strip_prefix(PUBLISHER).map_or(Some(&self.user), |rest| rest.strip_prefix(b" "))
     }
@@ -58,29 +58,46 @@ pub fn challenge() -> io::Result<String> {
     Ok(to_hex(&fresh_nonce()?))
 }
 
-/// The proof that goes with `guise` on the connection to node `asked` that was given `nonce`.
-pub fn proof(identity: &PeerIdentity, asked: u64, nonce: &[u8], guise: &Guise) -> String {
-    to_hex(&mac(identity, &identity.secret, asked, nonce, guise).finalize().into_bytes())
+/// The proof that goes with `forwarded_session` on the connection to node `asked` that was given `nonce`.
+pub fn proof(
+    identity: &PeerIdentity,
+    asked: u64,
+    nonce: &[u8],
+    forwarded_session: &ForwardedSession,
+) -> String {
+    to_hex(&mac(identity, &identity.secret, asked, nonce, forwarded_session).finalize().into_bytes())
 }
 
 /// The secret under which `proof` is right, for the node of this identity; takes the same time for every wrong one.
-pub fn proven_secret(identity: &PeerIdentity, nonce: &[u8], guise: &Guise, proof: &[u8]) -> Option<Secret> {
+pub fn proven_secret(
+    identity: &PeerIdentity,
+    nonce: &[u8],
+    forwarded_session: &ForwardedSession,
+    proof: &[u8],
+) -> Option<Secret> {
     let proof = from_hex::<32>(proof)?;
-    let is_right =
-        |secret: &Secret| mac(identity, secret, identity.node_id, nonce, guise).verify_slice(&proof).is_ok();
+    let is_right = |secret: &Secret| {
+        mac(identity, secret, identity.node_id, nonce, forwarded_session).verify_slice(&proof).is_ok()
+    };
     identity.accepted().find(is_right)
 }
 
 /// The nonce's length goes first: no two claims give the same bytes. The protocol is no part of it, for `HELLO` sets that.
-fn mac(identity: &PeerIdentity, secret: &Secret, asked: u64, nonce: &[u8], guise: &Guise) -> Hmac<Sha256> {
+fn mac(
+    identity: &PeerIdentity,
+    secret: &Secret,
+    asked: u64,
+    nonce: &[u8],
+    forwarded_session: &ForwardedSession,
+) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
     mac.update(b"forward");
     mac.update(identity.cluster_id.as_bytes());
     mac.update(&asked.to_le_bytes());
     mac.update(&(nonce.len() as u64).to_le_bytes());
     mac.update(nonce);
-    mac.update(&guise.database.to_le_bytes());
-    mac.update(&guise.user);
+    mac.update(&forwarded_session.database.to_le_bytes());
+    mac.update(&forwarded_session.user);
     mac
 }
 
@@ -88,37 +105,43 @@ fn mac(identity: &PeerIdentity, secret: &Secret, asked: u64, nonce: &[u8], guise
 mod tests {
     use super::*;
 
-    fn is_proven(identity: &PeerIdentity, nonce: &[u8], guise: &Guise, proof: &[u8]) -> bool {
-        proven_secret(identity, nonce, guise, proof).is_some()
+    fn is_proven(
+        identity: &PeerIdentity,
+        nonce: &[u8],
+        forwarded_session: &ForwardedSession,
+        proof: &[u8],
+    ) -> bool {
+        proven_secret(identity, nonce, forwarded_session, proof).is_some()
     }
 
     #[test]
     fn a_proof_is_for_one_connection_one_user_and_one_database() {
         let identity =
             PeerIdentity { cluster_id: "c".repeat(32), node_id: 1, secret: [7; 32], other_secret: None };
-        let guise = Guise { user: b"alice".to_vec(), database: 1, resp3: false, leaves_untouched: false };
+        let forwarded_session =
+            ForwardedSession { user: b"alice".to_vec(), database: 1, resp3: false, leaves_untouched: false };
         let nonce = challenge().unwrap();
-        let proven = |identity: &PeerIdentity, nonce: &str, guise: &Guise| {
-            let right = proof(identity, 1, nonce.as_bytes(), guise);
-            is_proven(identity, nonce.as_bytes(), guise, right.as_bytes())
+        let proven = |identity: &PeerIdentity, nonce: &str, forwarded_session: &ForwardedSession| {
+            let right = proof(identity, 1, nonce.as_bytes(), forwarded_session);
+            is_proven(identity, nonce.as_bytes(), forwarded_session, right.as_bytes())
         };
-        assert!(proven(&identity, &nonce, &guise));
-        let right = proof(&identity, 1, nonce.as_bytes(), &guise);
+        assert!(proven(&identity, &nonce, &forwarded_session));
+        let right = proof(&identity, 1, nonce.as_bytes(), &forwarded_session);
         let other_nonce = challenge().unwrap();
-        assert!(!is_proven(&identity, other_nonce.as_bytes(), &guise, right.as_bytes()));
-        let bob = Guise { user: b"bob".to_vec(), ..guise.clone() };
-        let elsewhere = Guise { database: 2, ..guise.clone() };
+        assert!(!is_proven(&identity, other_nonce.as_bytes(), &forwarded_session, right.as_bytes()));
+        let bob = ForwardedSession { user: b"bob".to_vec(), ..forwarded_session.clone() };
+        let elsewhere = ForwardedSession { database: 2, ..forwarded_session.clone() };
         let next_leader = PeerIdentity { node_id: 2, ..identity.clone() };
-        assert!(!is_proven(&next_leader, nonce.as_bytes(), &guise, right.as_bytes()));
+        assert!(!is_proven(&next_leader, nonce.as_bytes(), &forwarded_session, right.as_bytes()));
         let stranger = PeerIdentity { secret: [8; 32], ..identity.clone() };
         assert!(!is_proven(&identity, nonce.as_bytes(), &bob, right.as_bytes()));
         assert!(!is_proven(&identity, nonce.as_bytes(), &elsewhere, right.as_bytes()));
         let rotating = PeerIdentity { other_secret: Some(identity.secret), ..stranger.clone() };
         assert_eq!(
-            proven_secret(&rotating, nonce.as_bytes(), &guise, right.as_bytes()),
+            proven_secret(&rotating, nonce.as_bytes(), &forwarded_session, right.as_bytes()),
             Some(identity.secret)
         );
-        assert!(!is_proven(&stranger, nonce.as_bytes(), &guise, right.as_bytes()));
-        assert!(!is_proven(&identity, nonce.as_bytes(), &guise, &right.as_bytes()[..62]));
+        assert!(!is_proven(&stranger, nonce.as_bytes(), &forwarded_session, right.as_bytes()));
+        assert!(!is_proven(&identity, nonce.as_bytes(), &forwarded_session, &right.as_bytes()[..62]));
     }
 }

@@ -11,7 +11,7 @@
 //! By accepting `PIPELINE` the server promises to execute nothing behind a command that it has redirected. A server of the first
 //! release refuses that word. It is asked again without it, and is sent one command at a time.
 
-use super::proof::{proof, Guise};
+use super::proof::{proof, ForwardedSession};
 use super::{event, DECLINED, ONLY_FOR_NODES};
 use crate::limits::Secret;
 use crate::link::reactor::{Reactor, Readiness};
@@ -31,8 +31,8 @@ pub(super) struct Session {
     pub step: Step,
     /// The server's challenge for this connection.
     nonce: Vec<u8>,
-    /// The guise that the server has accepted.
-    guise: Option<Guise>,
+    /// The session that the server has accepted.
+    forwarded_session: Option<ForwardedSession>,
     /// The secret of the last proof that was sent.
     proven_with: Option<Secret>,
     /// A `MULTI` has been sent and not ended, so the server would queue a proof.
@@ -92,7 +92,7 @@ impl Session {
             socket: None,
             step: Step::Connection,
             nonce: Vec::new(),
-            guise: None,
+            forwarded_session: None,
             proven_with: None,
             is_queuing: false,
             request: Some(request),
@@ -109,7 +109,7 @@ impl Session {
 
     /// Gives the socket up. The handshake begins anew with the next one.
     pub fn disconnect(&mut self) -> Option<Socket> {
-        (self.step, self.guise, self.is_pipelined) = (Step::Connection, None, true);
+        (self.step, self.forwarded_session, self.is_pipelined) = (Step::Connection, None, true);
         self.socket.take()
     }
 
@@ -272,11 +272,12 @@ impl Session {
     }
 
     fn greeted(&mut self, reply: Reply) -> Result<(), Failure> {
-        let wanted = self.request.as_ref().expect("greetings precede a command").guise.clone();
-        let accepted = self.guise.clone().unwrap_or_else(Guise::publisher);
+        let wanted = self.request.as_ref().expect("greetings precede a command").forwarded_session.clone();
+        let accepted = self.forwarded_session.clone().unwrap_or_else(ForwardedSession::publisher);
         match (self.step, reply) {
             (Step::Touching, _) => {
-                self.guise = Some(Guise { leaves_untouched: !accepted.leaves_untouched, ..accepted })
+                self.forwarded_session =
+                    Some(ForwardedSession { leaves_untouched: !accepted.leaves_untouched, ..accepted })
             }
             (_, Reply::Error(text)) if text.starts_with(ONLY_FOR_NODES) => return Err(Failure::Broken(text)),
             (_, Reply::Error(text)) => {
@@ -290,33 +291,40 @@ impl Session {
             (Step::Nonce, Reply::Bulk(nonce)) => self.nonce = nonce,
             // A new user or database changes nothing about the protocol, which is RESP2 at first.
             (Step::Admission, Reply::Status(text)) if text == "OK" => {
-                self.guise = Some(Guise { user: wanted.user, database: wanted.database, ..accepted });
+                self.forwarded_session =
+                    Some(ForwardedSession { user: wanted.user, database: wanted.database, ..accepted });
             }
-            (Step::Protocol, Reply::Nil) => self.guise = Some(Guise { resp3: wanted.resp3, ..accepted }),
+            (Step::Protocol, Reply::Nil) => {
+                self.forwarded_session = Some(ForwardedSession { resp3: wanted.resp3, ..accepted })
+            }
             (step, reply) => return Err(Failure::Broken(format!("{reply:?} in step {step:?}"))),
         }
         Ok(())
     }
 
-    /// Sends the next step of the handshake, or the batch once the server has accepted its guise.
+    /// Sends the next step of the handshake, or the batch once the server has accepted its session.
     fn go_on(&mut self, identity: &PeerIdentity) {
         let request = self.request.as_ref().expect("there is a command");
-        let wanted = request.guise.clone();
-        let is_same = |guise: &Guise| guise.user == wanted.user && guise.database == wanted.database;
-        match &self.guise {
-            Some(guise) if *guise == wanted => match self.has_proven(identity) || self.is_queuing {
-                true => self.send_commands(),
-                false => self.prove(identity),
-            },
+        let wanted = request.forwarded_session.clone();
+        let is_same = |forwarded_session: &ForwardedSession| {
+            forwarded_session.user == wanted.user && forwarded_session.database == wanted.database
+        };
+        match &self.forwarded_session {
+            Some(forwarded_session) if *forwarded_session == wanted => {
+                match self.has_proven(identity) || self.is_queuing {
+                    true => self.send_commands(),
+                    false => self.prove(identity),
+                }
+            }
             // The user who has turned it on has the right to turn it off, and the next one may not.
-            Some(guise)
-                if guise.leaves_untouched != wanted.leaves_untouched
-                    && (guise.leaves_untouched || is_same(guise)) =>
+            Some(forwarded_session)
+                if forwarded_session.leaves_untouched != wanted.leaves_untouched
+                    && (forwarded_session.leaves_untouched || is_same(forwarded_session)) =>
             {
                 let state: &[u8] = if wanted.leaves_untouched { b"on" } else { b"off" };
                 self.say(&[b"CLIENT", b"NO-TOUCH", state], Step::Touching);
             }
-            Some(guise) if is_same(guise) => {
+            Some(forwarded_session) if is_same(forwarded_session) => {
                 let version: &[u8] = if wanted.resp3 { b"3" } else { b"2" };
                 self.say(&[b"HELLO", version], Step::Protocol);
             }
@@ -326,11 +334,16 @@ impl Session {
 
     fn prove(&mut self, identity: &PeerIdentity) {
         let request = self.request.as_ref().expect("there is a command");
-        let (proof, guise) =
-            (proof(identity, request.node, &self.nonce, &request.guise), request.guise.clone());
-        let database = guise.database.to_string();
+        let (proof, forwarded_session) = (
+            proof(identity, request.node, &self.nonce, &request.forwarded_session),
+            request.forwarded_session.clone(),
+        );
+        let database = forwarded_session.database.to_string();
         self.proven_with = Some(identity.secret);
-        self.say(&[b"RAFT.FORWARD", &guise.user[..], database.as_bytes(), proof.as_bytes()], Step::Admission);
+        self.say(
+            &[b"RAFT.FORWARD", &forwarded_session.user[..], database.as_bytes(), proof.as_bytes()],
+            Step::Admission,
+        );
     }
 }
 

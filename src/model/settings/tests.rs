@@ -245,7 +245,7 @@ fn a_lowered_count_bounds_its_window_exactly_and_the_default_leaves_it_to_the_by
 }
 
 #[test]
-fn a_duty_refuses_what_such_a_node_cannot_do() {
+fn a_node_role_refuses_what_such_a_node_cannot_do() {
     let witness = Settings { witness: true, ..Settings::default() };
     assert_eq!(witness.validate(), Ok(()));
     for (settings, start) in [

@@ -1,6 +1,6 @@
 //! What an administrator asks for, and the change that a leader makes of it.
 
-use super::{rules, Change, Items, RequestId, State, User, Warrant, Word, SWITCH};
+use super::{rules, Change, CheckedRights, Items, RequestId, State, User, Word, SWITCH};
 use crate::limits::MAX_SHARED_BYTES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct Edit {
     /// With a deployment they are a copy from another group (`stamps.rs`).
     pub items: Items,
     /// `None` if no shared user asks.
-    pub warrant: Option<Warrant>,
+    pub checked_rights: Option<CheckedRights>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -43,7 +43,8 @@ impl Decision {
 impl Edit {
     /// Whether the asking node has checked other rights than its user has in `state` (N14).
     pub fn is_outdated(&self, state: &State) -> bool {
-        state.is_on() && self.warrant.as_ref().is_some_and(|warrant| !state.honours(warrant))
+        state.is_on()
+            && self.checked_rights.as_ref().is_some_and(|checked_rights| !state.honours(checked_rights))
     }
 
     /// Returns `None` for a beginning that comes too late. Any other edit is logged, even if it changes nothing: a leader
@@ -98,7 +99,7 @@ impl Edit {
         Edit {
             scope,
             items: Items { users: users.into_iter().map(user).collect(), ..Items::default() },
-            warrant: None,
+            checked_rights: None,
         }
     }
 }
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_warrant_holds_until_its_user_has_other_rights() {
+    fn a_checked_rights_holds_until_its_user_has_other_rights() {
         type Users = &'static [(&'static str, Option<&'static str>)];
         let changes: [(Users, bool); 5] = [
             (&[("b", None)], false),
@@ -158,7 +159,10 @@ mod tests {
         ];
         for (users, is_outdated) in changes {
             let state = &mut State::default();
-            let of_a = |state: &State| Edit { warrant: state.warrant(b"a"), ..edit(Scope::Amend, &[], None) };
+            let of_a = |state: &State| Edit {
+                checked_rights: state.checked_rights(b"a"),
+                ..edit(Scope::Amend, &[], None)
+            };
             let unshared = of_a(state);
             let first = [("a", Some("on +@all")), ("b", Some("on"))];
             make(state, edit(Scope::Begin { after: 0 }, &first, Some("yes"))).unwrap();

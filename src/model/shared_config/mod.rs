@@ -10,17 +10,17 @@
 //! These entries are read at every start, reach neither a server nor an external replica, and no client can forge one.
 //! Releases before 0.3 cannot read them, so such a node neither starts on this log nor catches up with it.
 
+mod checked_rights;
 mod edit;
 mod messages;
 pub mod profile;
 pub mod rules;
 mod stamps;
-mod warrant;
 
+pub use checked_rights::CheckedRights;
 pub use edit::{Decision, Edit, Scope};
 pub use messages::{Check, FromServer, ToServer};
 pub use stamps::Stamp;
-pub use warrant::Warrant;
 
 use crate::resp;
 use std::collections::{BTreeMap, BTreeSet};

@@ -41,7 +41,7 @@ impl Items {
 impl Edit {
     /// Merges a copy. If it has [`Scope::AllUsers`], a group that lacks the deployment's users takes them for its own.
     pub fn of_copy(scope: Scope, deployment: &str, copy: Items) -> Edit {
-        Edit { scope, items: Items { deployment: Some(deployment.into()), ..copy }, warrant: None }
+        Edit { scope, items: Items { deployment: Some(deployment.into()), ..copy }, checked_rights: None }
     }
 
     /// Makes this group's users those of the deployment.
@@ -197,11 +197,11 @@ mod tests {
     fn a_joiner_drops_its_own_users_and_a_user_that_is_made_again_is_another() {
         let [mut first, mut second, _] = groups();
         assert_eq!(Vec::from_iter(second.users.keys()), [&b"a"[..], DEFAULT]);
-        let warrant = second.warrant(b"a").unwrap();
+        let checked_rights = second.checked_rights(b"a").unwrap();
         for (rules, holds) in [(&[Some("on")][..], true), (&[None, Some("on")], false)] {
             rules.iter().for_each(|rule| first.set("a", *rule));
             second.make(all_of(&first)).unwrap();
-            assert_eq!((second.honours(&warrant), second.digest), (holds, first.digest));
+            assert_eq!((second.honours(&checked_rights), second.digest), (holds, first.digest));
         }
     }
 

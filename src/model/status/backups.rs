@@ -60,7 +60,7 @@ pub fn none_here(status: &Status) -> String {
         .filter(|member| member.id != status.node_id && member.backup.interval_secs != 0);
     match others.map(|member| member.addr.as_str()).collect::<Vec<_>>().join(" or ") {
         _ if status.members.is_empty() => "this node is not a member of a cluster".into(),
-        others if others.is_empty() && status.duty.is_witness => {
+        others if others.is_empty() && status.node_role.is_witness => {
             "this node is a witness: set raft.backup-dir on another node".into()
         }
         others if others.is_empty() => "this node has no raft.backup-dir: set it to a directory".into(),

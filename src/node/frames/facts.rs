@@ -3,7 +3,7 @@
 //! The text has one `key=value` per line. Unknown keys are ignored, so a new fact needs no new protocol version.
 
 use crate::consensus::Index;
-use crate::model::duty::Duty;
+use crate::model::node_role::NodeRole;
 use crate::model::status::backups::BackupFacts;
 use crate::model::status::outlook::{Certificate, Obstacle, Outlook};
 use crate::model::version::Server;
@@ -29,9 +29,9 @@ pub struct Facts {
     /// The node knows that the cluster has Sentinel clients.
     pub has_sentinel_clients: bool,
     pub backup: BackupFacts,
-    /// See `restore/door.rs`; empty if the node runs no restore.
-    pub restore_voucher: String,
-    pub duty: Duty,
+    /// See `restore/auth.rs`; empty if the node runs no restore.
+    pub job_token: String,
+    pub node_role: NodeRole,
     pub outlook: Outlook,
 }
 
@@ -40,9 +40,9 @@ impl Facts {
         let server = self.server.map_or(String::new(), |server| server.to_string());
         let trouble = shortened(&self.trouble).replace(char::is_control, " ");
         let abstains = if self.abstains { "yes" } else { "no" };
-        let Facts { module, duty, .. } = self;
-        // A leader of release 0.2 knows no duties, but gives no vote to a learner that has executed nothing.
-        let applied = if duty.declines_vote { 0 } else { self.applied };
+        let Facts { module, node_role, .. } = self;
+        // A leader of release 0.2 knows no node roles, but gives no vote to a learner that has executed nothing.
+        let applied = if node_role.declines_vote { 0 } else { self.applied };
         let mut text = format!(
             "server={server}\nmodule={module}\napplied={applied}\ntrouble={trouble}\nabstains={abstains}"
         );
@@ -52,20 +52,20 @@ impl Facts {
         if self.has_sentinel_clients {
             text += "\nsentinel_clients=yes";
         }
-        if !self.restore_voucher.is_empty() {
-            text += &format!("\nrestore_voucher={}", self.restore_voucher);
+        if !self.job_token.is_empty() {
+            text += &format!("\nrestore_voucher={}", self.job_token);
         }
-        if duty.is_witness {
+        if node_role.is_witness {
             text += "\nwitness=yes";
         }
-        if duty.declines_vote {
+        if node_role.declines_vote {
             text += &format!("\nvoter=no\nexecuted={}", self.applied);
         }
         let Outlook { obstacle, hazard, certificates } = &self.outlook;
-        if duty.priority != 0 {
+        if node_role.priority != 0 {
             // A leader of release 0.3 knows no obstacles, and must not prefer a node that has one.
             let key = if obstacle.is_some() { "idle_priority" } else { "priority" };
-            text += &format!("\n{key}={}", duty.priority);
+            text += &format!("\n{key}={}", node_role.priority);
         }
         text.extend(obstacle.map(|obstacle| format!("\nobstacle={}", obstacle.word())));
         if !hazard.is_empty() {
@@ -95,9 +95,9 @@ impl Facts {
                 "server" => facts.server = value.parse().ok(),
                 "module" => facts.module = value.to_string(),
                 "applied" | "executed" => facts.applied = value.parse().ok()?,
-                "witness" => facts.duty.is_witness = value == "yes",
-                "voter" => facts.duty.declines_vote = value == "no",
-                "priority" | "idle_priority" => facts.duty.priority = value.parse().ok()?,
+                "witness" => facts.node_role.is_witness = value == "yes",
+                "voter" => facts.node_role.declines_vote = value == "no",
+                "priority" | "idle_priority" => facts.node_role.priority = value.parse().ok()?,
                 "obstacle" => facts.outlook.obstacle = Some(Obstacle::of_word(value)),
                 "hazard" => facts.outlook.hazard = shortened(value).to_string(),
                 "certificate" => add_certificate(&mut facts.outlook.certificates, value)?,
@@ -105,7 +105,7 @@ impl Facts {
                 "abstains" => facts.abstains = value == "yes",
                 "sentinel_port" => facts.sentinel_port = value.parse().ok()?,
                 "sentinel_clients" => facts.has_sentinel_clients = value == "yes",
-                "restore_voucher" => facts.restore_voucher = shortened(value).to_string(),
+                "restore_voucher" => facts.job_token = shortened(value).to_string(),
                 "backup_interval" => facts.backup.interval_secs = value.parse().ok()?,
                 "backup_last_time" => facts.backup.last_time = value.parse().ok()?,
                 "backup_failure" => facts.backup.failure = shortened(value).to_string(),
@@ -150,8 +150,8 @@ mod tests {
             sentinel_port: 26379,
             has_sentinel_clients: true,
             backup: BackupFacts { interval_secs: 60, last_time: 7, failure: "no room".into(), is_busy: true },
-            restore_voucher: "5f".into(),
-            duty: Duty { is_witness: true, declines_vote: true, priority: 7 },
+            job_token: "5f".into(),
+            node_role: NodeRole { is_witness: true, declines_vote: true, priority: 7 },
             outlook: Outlook {
                 obstacle: Some(Obstacle::Clients),
                 hazard: "no key".into(),
@@ -168,8 +168,11 @@ mod tests {
 
     #[test]
     fn release_0_2_finds_that_a_node_which_declines_a_vote_has_executed_nothing() {
-        let facts =
-            Facts { applied: 9, duty: Duty { declines_vote: true, ..Duty::default() }, ..Facts::default() };
+        let facts = Facts {
+            applied: 9,
+            node_role: NodeRole { declines_vote: true, ..NodeRole::default() },
+            ..Facts::default()
+        };
         assert_eq!(
             facts.to_text().lines().filter(|line| line.starts_with("applied=")).collect::<Vec<_>>(),
             ["applied=0"]

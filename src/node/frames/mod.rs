@@ -7,6 +7,7 @@ mod comparison;
 mod entry;
 mod facts;
 mod fields;
+mod health;
 pub mod kinds;
 mod membership;
 mod presence;
@@ -15,7 +16,6 @@ mod read;
 mod rotation;
 mod sharing;
 mod snapshot;
-mod vitals;
 
 use crate::consensus::Message;
 use crate::limits::MAX_ENTRIES_PER_MESSAGE;
@@ -118,7 +118,7 @@ impl<'a> From<&'a Bytes> for Payload<'a> {
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum WireError {
     #[error("a presence names the unknown flaw {code}")]
-    UnknownFlaw { code: u8 },
+    UnknownProblem { code: u8 },
     #[error("peer frame of kind {kind}: unknown")]
     UnknownKind { kind: u8 },
     #[error("peer frame of kind {kind}: header of {length} bytes is too short or too long")]

@@ -3,10 +3,10 @@
 use super::fields::Fields;
 use super::kinds::{DUPLICATE, PRESENCE};
 use super::membership::{format_addresses, parse_addresses, END};
-use super::{vitals, Encoded, WireError};
+use super::{health, Encoded, WireError};
 use crate::consensus::{Index, Position};
 use crate::model::address::Addresses;
-use crate::model::status::vitals::Vitals;
+use crate::model::status::health::Health;
 use bytes::Bytes;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct Presence {
     pub has_leader: bool,
     /// It has lately had a frame from the receiver.
     pub hears_you: bool,
-    pub vitals: Vitals,
+    pub health: Health,
 }
 
 pub(super) fn encode(frame: &PresenceFrame) -> Encoded {
@@ -45,7 +45,7 @@ pub(super) fn encode(frame: &PresenceFrame) -> Encoded {
                 *presence;
             let mut header = [last.index, last.term, held].map(u64::to_le_bytes).concat();
             header.extend([is_displaced, is_distrusted, is_copy, has_leader, hears_you].map(u8::from));
-            vitals::put(&mut header, &presence.vitals);
+            health::put(&mut header, &presence.health);
             (PRESENCE, header, &presence.addresses)
         }
         PresenceFrame::Duplicate(addresses) => (DUPLICATE, Vec::new(), addresses),
@@ -72,7 +72,7 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Presenc
             is_copy: fields.bool()?,
             has_leader: fields.bool()?,
             hears_you: fields.bool()?,
-            vitals: vitals::take(&mut fields)?,
+            health: health::take(&mut fields)?,
             addresses: addresses(fields)?,
         })),
         DUPLICATE => addresses(fields).map(PresenceFrame::Duplicate),

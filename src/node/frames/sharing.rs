@@ -5,7 +5,7 @@ use super::kinds::{CONFIG_ASK, CONFIG_CHECK, CONFIG_CHECKED, CONFIG_OUTCOME, CON
 use super::{Encoded, WireError};
 use crate::consensus::Term;
 use crate::model::shared_config::profile::Profile;
-use crate::model::shared_config::{Edit, Items, RequestId, Scope, Warrant};
+use crate::model::shared_config::{CheckedRights, Edit, Items, RequestId, Scope};
 use bytes::Bytes;
 
 /// In place of the number of deleted users.
@@ -22,7 +22,7 @@ pub struct Made {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Made(Made),
-    /// The request's warrant does not hold in this version, and nothing was done.
+    /// The request's checked rights do not hold in this version, and nothing was done.
     Outdated {
         version: u64,
     },
@@ -54,13 +54,13 @@ pub enum SharingFrame {
     Profile(Profile),
 }
 
-/// The header is a checksum, four numbers, and either items or a text. A request has its warrant before the items.
+/// The header is a checksum, four numbers, and either items or a text. A request has its checked rights before the items.
 pub(super) fn encode(frame: &SharingFrame) -> Encoded {
     let mut rest = Vec::new();
     let (kind, numbers) = match frame {
         SharingFrame::Ask { term, request, edit } => {
-            rest.push(edit.warrant.is_some().into());
-            if let Some(Warrant { user, rights }) = &edit.warrant {
+            rest.push(edit.checked_rights.is_some().into());
+            if let Some(CheckedRights { user, rights }) = &edit.checked_rights {
                 rest.extend([&rights.to_le_bytes()[..], &(user.len() as u32).to_le_bytes(), user].concat());
             }
             edit.items.encode(&mut rest);
@@ -113,10 +113,10 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Sharing
         return Err(malformed());
     }
     let numbers = [fields.u64()?, fields.u64()?, fields.u64()?, fields.u64()?];
-    let warrant = match kind == CONFIG_ASK && fields.bool()? {
+    let checked_rights = match kind == CONFIG_ASK && fields.bool()? {
         true => {
             let (rights, length) = (fields.u64()?, fields.u32()?);
-            Some(Warrant { user: fields.take(length as usize)?.to_vec(), rights })
+            Some(CheckedRights { user: fields.take(length as usize)?.to_vec(), rights })
         }
         false => None,
     };
@@ -133,7 +133,7 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Sharing
             SharingFrame::Ask {
                 term,
                 request: RequestId { nonce, number },
-                edit: Edit { scope, items: items()?, warrant },
+                edit: Edit { scope, items: items()?, checked_rights },
             }
         }
         (CONFIG_OUTCOME, [nonce, number, version, deleted_users]) => {
@@ -166,11 +166,11 @@ mod tests {
         let request = RequestId { nonce: u64::MAX, number: 3 };
         let users = [(b"a".to_vec(), Some(vec![b"on".to_vec()])), (b"b".to_vec(), None)];
         let edit = |scope| Edit::of_users(scope, users.clone());
-        let warrant = Some(Warrant { user: b"a".to_vec(), rights: 5 });
+        let checked_rights = Some(CheckedRights { user: b"a".to_vec(), rights: 5 });
         let values = [("maxmemory".to_string(), "0".to_string())].into();
         for frame in [
             SharingFrame::Ask { term: 2, request, edit: edit(Scope::Amend) },
-            SharingFrame::Ask { term: 2, request, edit: Edit { warrant, ..edit(Scope::AllUsers) } },
+            SharingFrame::Ask { term: 2, request, edit: Edit { checked_rights, ..edit(Scope::AllUsers) } },
             SharingFrame::Ask { term: 2, request, edit: edit(Scope::Begin { after: 0 }) },
             SharingFrame::Outcome { request, result: Outcome::Made(Made { version: 4, deleted_users: 1 }) },
             SharingFrame::Outcome { request, result: Outcome::Outdated { version: 4 } },

@@ -8,7 +8,7 @@
 //! Elections do not ask, so a cluster whose nodes all have one trouble still has a leader.
 
 use crate::consensus::NodeId;
-use crate::model::status::vitals::Flaw;
+use crate::model::status::health::Problem;
 use crate::node::{Node, World};
 
 /// The better comes last.
@@ -26,18 +26,18 @@ pub(crate) enum Fitness {
 impl Node {
     /// The fitness of a peer, and what follows its name in a sentence if it cannot serve. One that tells nothing is fit.
     pub(super) fn assess(&self, id: NodeId, now_us: u64) -> (Fitness, &'static str) {
-        let (facts, vitals) = (self.peers.facts_of(id), self.recent_vitals(id, now_us));
-        // Facts tell of a recovery at once, and vitals make up for a lost frame.
+        let (facts, health) = (self.peers.facts_of(id), self.recent_health(id, now_us));
+        // Facts tell of a recovery at once, and health reports make up for a lost frame.
         let is_troubled = !self.has_no_trouble(id);
-        match (vitals.and_then(|vitals| vitals.flaw), facts.and_then(|facts| facts.outlook.obstacle)) {
-            (Some(flaw), _) if flaw.abstains() && is_troubled => (Fitness::Declines, flaw.phrase()),
-            (Some(flaw @ Flaw::Trouble), _) if is_troubled => (Fitness::Hindered, flaw.phrase()),
-            (Some(flaw @ (Flaw::Copy | Flaw::DiskFull | Flaw::Repairing)), _) => {
-                (Fitness::Hindered, flaw.phrase())
+        match (health.and_then(|health| health.problem), facts.and_then(|facts| facts.outlook.obstacle)) {
+            (Some(problem), _) if problem.abstains() && is_troubled => (Fitness::Declines, problem.phrase()),
+            (Some(problem @ Problem::Trouble), _) if is_troubled => (Fitness::Hindered, problem.phrase()),
+            (Some(problem @ (Problem::Copy | Problem::DiskFull | Problem::Repairing)), _) => {
+                (Fitness::Hindered, problem.phrase())
             }
             (_, Some(obstacle)) => (Fitness::Hindered, obstacle.phrase()),
-            (Some(Flaw::Loading | Flaw::Executing), _) => (Fitness::Slow, ""),
-            _ if vitals.is_none() && is_troubled => (Fitness::Hindered, "has reported a stall or an error"),
+            (Some(Problem::Loading | Problem::Executing), _) => (Fitness::Slow, ""),
+            _ if health.is_none() && is_troubled => (Fitness::Hindered, "has reported a stall or an error"),
             _ => (Fitness::Fit, ""),
         }
     }

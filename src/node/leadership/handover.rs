@@ -1,6 +1,6 @@
 //! The hand-over of leadership. It starts on request, at shutdown, when the disk or main thread stalls (`watchdog`),
 //! when the server does not become ready (`not_ready`), when servers differ in version (`mixed_versions`), or for the
-//! nodes' duties (`placement`).
+//! nodes' roles (`placement`).
 //!
 //! The server executes a command before the log holds it, so a leader must stop executing before it stops proposing:
 //!
@@ -35,7 +35,7 @@ const NEAR_US: u64 = 20_000;
 /// Longest time from the seal to the transfer; clients wait meanwhile.
 const SEALED_US: u64 = 1_500_000;
 /// How long clients wait for the successor to be known, so that they can be redirected to it.
-const SUCCESSOR_PATIENCE_US: u64 = 500_000;
+const SUCCESSOR_TIMEOUT_US: u64 = 500_000;
 /// The pause between two unrequested attempts to hand over.
 const RETRY_US: u64 = 5_000_000;
 
@@ -128,7 +128,7 @@ impl Leadership {
             return false;
         };
         attempt.lost = true;
-        attempt.deadline_us = now_us + SUCCESSOR_PATIENCE_US;
+        attempt.deadline_us = now_us + SUCCESSOR_TIMEOUT_US;
         let (transferred, target) = (attempt.phase == Phase::Transferring, attempt.target);
         if transferred && attempt.cause == Cause::MainStalled {
             self.watchdog.backoff.handed_over(now_us);
@@ -189,7 +189,7 @@ impl Node {
         match target {
             Some(id) => self.check_target(id, now_us).map(|()| id),
             None => self.best_target(must_go, now_us).ok_or_else(|| {
-                let has_witness = self.members().0.keys().any(|id| self.duty_of(*id).is_witness);
+                let has_witness = self.members().0.keys().any(|id| self.node_role_of(*id).is_witness);
                 format!(
                     "no other voter {}is reachable{LEADS_ON}",
                     if has_witness { "with a dataset " } else { "" }
@@ -234,7 +234,7 @@ impl Node {
         if !member.voting {
             return Err(format!("node {id} is a learner: it cannot lead before it votes"));
         }
-        if self.duty_of(id).is_witness {
+        if self.node_role_of(id).is_witness {
             return Err(format!("node {id} is a witness: it has no dataset, and cannot serve clients"));
         }
         let progress = self.raft.progress().find(|(peer, _)| *peer == id);

@@ -42,8 +42,11 @@ impl Node {
     /// and so are those of witnesses, which execute nothing.
     pub(super) fn left_behind<W: World>(&self, world: &W, leader: NodeId) -> Vec<(NodeId, Server)> {
         let Some(leading) = self.server_of(world, leader) else { return Vec::new() };
-        let voters =
-            self.members().0.iter().filter(|(id, member)| member.voting && !self.duty_of(**id).is_witness);
+        let voters = self
+            .members()
+            .0
+            .iter()
+            .filter(|(id, member)| member.voting && !self.node_role_of(**id).is_witness);
         let known = voters.filter_map(|(id, _)| Some((*id, self.server_of(world, *id)?)));
         known.filter(|(_, server)| !can_follow(*server, leading)).collect()
     }

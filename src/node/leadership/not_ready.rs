@@ -41,7 +41,7 @@ impl Node {
         }
         // Opening the gate takes a few milliseconds after most elections.
         let idle_us = now_us - *self.leadership.not_ready.since_us.get_or_insert(now_us);
-        let limit_us = self.settings.server_patience_us();
+        let limit_us = self.settings.server_timeout_us();
         let is_over = idle_us >= self.leadership.not_ready.backoff.stretch(limit_us, now_us);
         if !is_over || !self.server.is_shut() {
             return None;

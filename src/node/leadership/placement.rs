@@ -1,6 +1,6 @@
 //! Where leadership belongs: never with a witness (V4), and with the voter of the highest `raft.priority` that is fit.
 //!
-//! Elections consider only the log, so that a failover is as quick as without duties. A witness that has won one hands over
+//! Elections consider only the log, so that a failover is as quick as without node roles. A witness that has won one hands over
 //! as soon as a voter with a dataset holds its whole log. Any other leader serves first, and hands over to a voter of a
 //! higher rank once that has been fit without a break for a while. That time doubles after each attempt, so a node that fails
 //! whenever it leads is tried ever less often.
@@ -38,22 +38,22 @@ pub(crate) struct Placement {
 impl Node {
     /// Whether leadership may be handed to this peer.
     pub(crate) fn may_succeed(&self, id: NodeId, peer: &PeerProgress, now_us: u64) -> bool {
-        !peer.learner && !self.duty_of(id).is_witness && self.is_reachable(peer, now_us)
+        !peer.learner && !self.node_role_of(id).is_witness && self.is_reachable(peer, now_us)
     }
 
     /// The rank of a successor. Its priority counts only while its log is recent, as a hand-over would wait for it.
     pub(crate) fn rank_of(&self, id: NodeId, peer: &PeerProgress, now_us: u64) -> (bool, u64) {
-        let (wants_vote, priority) = self.duty_of(id).rank();
+        let (wants_vote, priority) = self.node_role_of(id).rank();
         (wants_vote, if self.is_current(peer, now_us) { priority } else { 0 })
     }
 
     /// Where clients find the leader (V4).
     pub(crate) fn address_of_leader(&self) -> Option<String> {
-        let leader = self.raft.leader().filter(|id| !self.duty_of(*id).is_witness)?;
+        let leader = self.raft.leader().filter(|id| !self.node_role_of(*id).is_witness)?;
         Some(self.members().0.get(&leader)?.address.clone())
     }
 
-    /// The voter that should take over from this node now, because of their duties.
+    /// The voter that should take over from this node now, because of their roles.
     pub(super) fn better_placed_successor<W: World>(&mut self, world: &mut W) -> Option<NodeId> {
         let leads = self.raft.role() == Role::Leader;
         let has_obstacle = !self.findings().obstacles.is_empty();
@@ -106,8 +106,8 @@ impl Node {
         }
         let obstacle = self.obstacle_to_staying();
         let is_better = |id: NodeId| match obstacle {
-            Some(_) => !self.duty_of(id).declines_vote,
-            None => self.duty_of(id).rank() > self.settings.duty().rank(),
+            Some(_) => !self.node_role_of(id).declines_vote,
+            None => self.node_role_of(id).rank() > self.settings.node_role().rank(),
         };
         let higher = self.raft.progress().filter(|(id, _)| is_better(*id));
         let before = &self.leadership.placement.fit_since_us;
@@ -117,7 +117,7 @@ impl Node {
         let steady_us = if obstacle.is_some() { RELIEF_US } else { STEADY_US };
         let steady_us = self.leadership.placement.backoff.stretch(steady_us, now_us);
         let steady = fit.iter().filter(|(_, since_us)| now_us - **since_us >= steady_us).map(|(id, _)| *id);
-        let successor = steady.max_by_key(|id| self.duty_of(*id).rank());
+        let successor = steady.max_by_key(|id| self.node_role_of(*id).rank());
         let placement = &mut self.leadership.placement;
         (placement.look_us, placement.fit_since_us) = (now_us + LOOK_US, fit);
         let successor = successor.filter(|_| self.membership.is_at_rest())?;
@@ -139,12 +139,12 @@ impl Node {
         self.findings().obstacles.iter().copied().find(is_own)
     }
 
-    /// Whether the peer would serve at once, and stay the leader. Releases that send no vitals show less of that.
+    /// Whether the peer would serve at once, and stay the leader. Releases that send no health report show less of that.
     fn is_fit<W: World>(&self, world: &mut W, id: NodeId, peer: &PeerProgress) -> bool {
         let (now_us, told) = (world.now_us(), self.told_by(world, id));
-        let is_sound = told.vitals.map_or(told.is_earlier_release, |vitals| {
-            vitals.flaw.is_none()
-                && !vitals.unheard.iter().any(|other| *other == self.id || self.may_be_up(*other, now_us))
+        let is_sound = told.health.map_or(told.is_earlier_release, |health| {
+            health.problem.is_none()
+                && !health.unheard.iter().any(|other| *other == self.id || self.may_be_up(*other, now_us))
         });
         self.may_succeed(id, peer, now_us)
             && self.is_current(peer, now_us)

@@ -2,7 +2,7 @@
 //!
 //! A claimant repeats its claim to every peer, and each peer judges by what it knows itself. One sign of a copy is
 //! enough: the claimant is turned away, and withdraws its claim everywhere (`duplicates.rs`). A claim is *ripe* when the
-//! old address has been silent for [`PATIENCE_US`], which leaves the peers time to object. The leader logs
+//! old address has been silent for [`TIMEOUT_US`], which leaves the peers time to object. The leader logs
 //! ripe claims as moves. `identity.rs` has the argument.
 
 use super::address_book::Basis;
@@ -14,7 +14,7 @@ use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// How long an address must be silent before its node may move. That covers several attempts to connect.
-pub(super) const PATIENCE_US: u64 = 3_000_000;
+pub(super) const TIMEOUT_US: u64 = 3_000_000;
 /// A frame that arrives this long after a claim was not left in a buffer by a process that has ended.
 const OVERLAP_US: u64 = 1_000_000;
 /// The most claims that are judged at once. Further ones are repeated.
@@ -60,7 +60,7 @@ impl Claims {
     pub fn expire(&mut self, now_us: u64, election_timeout_us: u64) {
         self.open.retain(|caller, claim| {
             let period_us = if caller.incarnation == NO_INCARNATION { election_timeout_us } else { 0 };
-            now_us <= claim.repeated_us + period_us + PATIENCE_US
+            now_us <= claim.repeated_us + period_us + TIMEOUT_US
         });
     }
 
@@ -232,14 +232,14 @@ impl Node {
             .membership
             .duplicates
             .oldest_besides(id)
-            .filter(|(_, seen_us)| heard_us < seen_us + PATIENCE_US)
+            .filter(|(_, seen_us)| heard_us < seen_us + TIMEOUT_US)
         {
             return Verdict::Copy(format!(
                 "the other one has been down since a copy of node {other} was started"
             ));
         }
         let silent_us = now_us.saturating_sub(since_us.max(heard_us));
-        if silent_us < PATIENCE_US || world.peer_report(id).connected && !is_fenced_here {
+        if silent_us < TIMEOUT_US || world.peer_report(id).connected && !is_fenced_here {
             return Verdict::Wait;
         }
         if let Some(claim) = self.membership.claims.open.get_mut(&caller) {
@@ -247,7 +247,7 @@ impl Node {
         }
         let leaderless_us = now_us.saturating_sub(self.membership.claims.led_us);
         // The mover does not know of a lease that the node has promised, which lasts for an election timeout.
-        let overdue_us = PATIENCE_US + PATIENCE_US.max(self.settings.election_timeout_ms * 1000);
+        let overdue_us = TIMEOUT_US + TIMEOUT_US.max(self.settings.election_timeout_ms * 1000);
         match silent_us.min(leaderless_us) >= overdue_us {
             true => Verdict::Overdue,
             false => Verdict::Ripe,

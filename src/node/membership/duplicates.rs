@@ -7,7 +7,7 @@
 //! Nodes of earlier releases believe every caller. So a displaced process hangs up on them until it has waited as long
 //! as a move takes, and a copy does so for good.
 
-use super::claims::PATIENCE_US;
+use super::claims::TIMEOUT_US;
 use crate::consensus::NodeId;
 use crate::link::INCARNATIONS_VERSION;
 use crate::model::address::Addresses;
@@ -185,7 +185,7 @@ impl Node {
         let (is_accepted, is_displaced) = (self.is_accepted(), self.is_displaced());
         let duplicates = &mut self.membership.duplicates;
         duplicates.sightings.retain(|id, sighting| {
-            let is_gone = now_us > sighting.last_us + PATIENCE_US;
+            let is_gone = now_us > sighting.last_us + TIMEOUT_US;
             if is_gone {
                 log::info!("the second process with id {id} is no longer heard");
             }
@@ -197,7 +197,7 @@ impl Node {
         let Some(arrival) = duplicates.arrival.as_mut().filter(|_| duplicates.verdict.is_none()) else {
             return;
         };
-        let has_waited = now_us >= arrival.started_us + PATIENCE_US;
+        let has_waited = now_us >= arrival.started_us + TIMEOUT_US;
         if has_waited || is_accepted {
             arrival.is_over = true;
             arrival.avoided.clear();

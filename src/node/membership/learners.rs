@@ -27,7 +27,7 @@ impl Learners {
 impl Node {
     /// The core reports that a learner's log has caught up. It repeats this until the learner votes.
     pub(crate) fn learner_ready<W: World>(&mut self, world: &W, id: NodeId) {
-        if !self.duty_of(id).declines_vote
+        if !self.node_role_of(id).declines_vote
             && self.membership.changes.may_promote(id)
             && self.has_executed(world, id)
         {
@@ -38,8 +38,8 @@ impl Node {
     /// The next voter that declines its vote, and can do without. A leader that declines hands over instead.
     pub(super) fn next_demotion(&self, now_us: u64) -> Option<Change> {
         let mut voters = self.raft.membership().voters.iter().copied().filter(|id| *id != self.id);
-        let id =
-            voters.find(|id| self.duty_of(*id).declines_vote && self.check_removal(*id, now_us).is_ok())?;
+        let id = voters
+            .find(|id| self.node_role_of(*id).declines_vote && self.check_removal(*id, now_us).is_ok())?;
         Some(Change::Demote { id })
     }
 

@@ -107,7 +107,7 @@ impl Node {
 
     /// Until when a change that is requested now may wait for other nodes to respond.
     pub(super) fn wait_until_us(&self, now_us: u64) -> u64 {
-        now_us + self.settings.server_patience_us()
+        now_us + self.settings.server_timeout_us()
     }
 
     /// Checks that a majority of the voters is up, both with and without `id`, and one that is no witness (V5).
@@ -141,7 +141,7 @@ impl Node {
     }
 
     fn check_dataset_remains(&self, id: NodeId, left: &[NodeId], now_us: u64) -> Result<(), Obstacle> {
-        let with_dataset = left.iter().filter(|voter| !self.duty_of(**voter).is_witness);
+        let with_dataset = left.iter().filter(|voter| !self.node_role_of(**voter).is_witness);
         let best = with_dataset.map(|voter| self.health(*voter, now_us)).max();
         let reason = match best {
             Some(Health::Up) => return Ok(()),

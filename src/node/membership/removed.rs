@@ -144,7 +144,7 @@ impl Node {
 
     /// The address to which clients are redirected after this node's removal.
     pub fn where_to_go(&self) -> Option<String> {
-        let serves = |id: NodeId| id != self.id && !self.duty_of(id).is_witness;
+        let serves = |id: NodeId| id != self.id && !self.node_role_of(id).is_witness;
         let others = || self.members().0.iter().filter(|(id, member)| serves(**id) && member.voting);
         let leader = others().find(|(id, _)| self.raft.leader() == Some(**id));
         leader.or_else(|| others().next()).map(|(_, member)| member.address.clone())

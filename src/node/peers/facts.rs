@@ -5,12 +5,12 @@
 //! for the promotion. The learner repeats the report, as frames can be lost. Peers of protocol version 1 are sent no
 //! facts.
 //!
-//! A node with a [`Duty`] also repeats its facts to all peers. A peer drops them until its log names that node. So does a
+//! A node with a [`NodeRole`] also repeats its facts to all peers. A peer drops them until its log names that node. So does a
 //! node that has ever had an [`Outlook`] to tell, because a peer that misses the end of an obstacle would avoid it for ever.
 
 use super::Peers;
 use crate::consensus::{Index, NodeId};
-use crate::model::duty::Duty;
+use crate::model::node_role::NodeRole;
 use crate::model::status::backups::BackupFacts;
 use crate::model::status::outlook::Outlook;
 use crate::node::frames::{Facts, MembershipFrame};
@@ -32,9 +32,9 @@ pub(crate) struct PeerFacts {
     told_backup: BackupFacts,
     /// `None` while there has been nothing to tell.
     told_outlook: Option<Outlook>,
-    restore_voucher: String,
-    /// The duty that all peers were last told, and when they are told again.
-    told_duty: (Duty, u64),
+    job_token: String,
+    /// The role that all peers were last told, and when they are told again.
+    told_node_role: (NodeRole, u64),
     /// A learner's last progress report: the leader and the index, then its time and the time of the next one.
     told_progress: Option<(NodeId, Index)>,
     told_us: u64,
@@ -65,17 +65,17 @@ impl Node {
             sentinel_port: self.settings.sentinel_port as u16,
             has_sentinel_clients: world.bridge().has_sentinel_clients(),
             backup: self.backups.facts.clone(),
-            restore_voucher: self.peers.facts.restore_voucher.clone(),
-            duty: self.settings.duty(),
+            job_token: self.peers.facts.job_token.clone(),
+            node_role: self.settings.node_role(),
             outlook: self.peers.outlook.current.clone(),
         }
     }
 
-    /// The duty of a member. One that has told none counts as an ordinary node.
-    pub(crate) fn duty_of(&self, id: NodeId) -> Duty {
+    /// The role of a member. One that has told none counts as an ordinary node.
+    pub(crate) fn node_role_of(&self, id: NodeId) -> NodeRole {
         match id == self.id {
-            true => self.settings.duty(),
-            false => self.peers.facts_of(id).map_or(Duty::default(), |facts| facts.duty),
+            true => self.settings.node_role(),
+            false => self.peers.facts_of(id).map_or(NodeRole::default(), |facts| facts.node_role),
         }
     }
 
@@ -88,8 +88,8 @@ impl Node {
         }
     }
 
-    pub(crate) fn on_vouch<W: World>(&mut self, world: &mut W, voucher: String) {
-        self.peers.facts.restore_voucher = voucher;
+    pub(crate) fn on_vouch<W: World>(&mut self, world: &mut W, job_token: String) {
+        self.peers.facts.job_token = job_token;
         self.reports.touch();
         self.membership
             .peer_addresses(self.committed)
@@ -97,10 +97,10 @@ impl Node {
             .for_each(|peer| self.send_facts(world, peer));
     }
 
-    pub(crate) fn restore_voucher_of(&self, id: NodeId) -> String {
+    pub(crate) fn job_token_of(&self, id: NodeId) -> String {
         match id == self.id {
-            true => self.peers.facts.restore_voucher.clone(),
-            false => self.peers.facts_of(id).map(|facts| facts.restore_voucher.clone()).unwrap_or_default(),
+            true => self.peers.facts.job_token.clone(),
+            false => self.peers.facts_of(id).map(|facts| facts.job_token.clone()).unwrap_or_default(),
         }
     }
 
@@ -126,16 +126,17 @@ impl Node {
                 .into_keys()
                 .for_each(|peer| self.send_facts(world, peer));
         }
-        let (duty, (told_duty, again_us)) = (self.settings.duty(), self.peers.facts.told_duty);
+        let (node_role, (told_node_role, again_us)) =
+            (self.settings.node_role(), self.peers.facts.told_node_role);
         let (outlook, told_outlook) = (&self.peers.outlook.current, &mut self.peers.facts.told_outlook);
         let is_outlook_new = outlook != told_outlook.as_ref().unwrap_or(&Outlook::default());
         if is_outlook_new {
             *told_outlook = Some(outlook.clone());
         }
-        let repeats = duty != Duty::default() || told_outlook.is_some();
-        let is_due = duty != told_duty || is_outlook_new || repeats && world.now_us() >= again_us;
+        let repeats = node_role != NodeRole::default() || told_outlook.is_some();
+        let is_due = node_role != told_node_role || is_outlook_new || repeats && world.now_us() >= again_us;
         if is_due || self.peers.facts.told_backup != self.backups.facts {
-            self.peers.facts.told_duty = (duty, world.now_us() + REPEAT_US);
+            self.peers.facts.told_node_role = (node_role, world.now_us() + REPEAT_US);
             self.peers.facts.told_backup = self.backups.facts.clone();
             let peers = self.membership.peer_addresses(self.committed);
             peers.into_keys().for_each(|peer| self.send_facts(world, peer));

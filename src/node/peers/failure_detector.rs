@@ -89,7 +89,7 @@ impl FailureDetector {
 
 /// How long a leader may be silent before redirects to it stop: two heartbeat periods, plus half of one for the
 /// network.
-fn leader_patience_us(settings: &Settings) -> u64 {
+fn leader_timeout_us(settings: &Settings) -> u64 {
     let heartbeats_us = settings.request_timeout_ms * 2500;
     heartbeats_us.max(MIN_SILENCE_US).min(settings.election_timeout_ms * 1000)
 }
@@ -117,11 +117,11 @@ impl Node {
 
     fn listen_to_leader<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
-        let patience_us = leader_patience_us(&self.settings);
+        let timeout_us = leader_timeout_us(&self.settings);
         let silent_us = self.raft.leader_silence_us(now_us);
-        let is_silent = silent_us.is_some_and(|silent_us| silent_us >= patience_us);
+        let is_silent = silent_us.is_some_and(|silent_us| silent_us >= timeout_us);
         self.peers.failures.silence_us = match silent_us {
-            Some(silent_us) if !is_silent => now_us + patience_us - silent_us,
+            Some(silent_us) if !is_silent => now_us + timeout_us - silent_us,
             _ => u64::MAX,
         };
         if is_silent != std::mem::replace(&mut self.peers.failures.leader_is_silent, is_silent) {

@@ -3,17 +3,17 @@
 pub(super) mod dialects;
 mod facts;
 pub(super) mod failure_detector;
+mod health;
 mod outlook;
 mod presences;
-mod vitals;
 mod warnings;
 
 use dialects::Dialects;
 use facts::PeerFacts;
 use failure_detector::FailureDetector;
+use health::PeerHealth;
 use outlook::OwnOutlook;
 use presences::Presences;
-use vitals::PeerVitals;
 use warnings::Warnings;
 
 /// The reported facts, dialect and liveness of each peer.
@@ -24,7 +24,7 @@ pub(super) struct Peers {
     pub failures: FailureDetector,
     pub presences: Presences,
     outlook: OwnOutlook,
-    vitals: PeerVitals,
+    health: PeerHealth,
     warnings: Warnings,
 }
 

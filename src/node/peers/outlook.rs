@@ -2,8 +2,8 @@
 
 use crate::consensus::NodeId;
 use crate::model::bridge::findings::{Findings, Hazard};
+use crate::model::status::health::MAX_LAG_MS;
 use crate::model::status::outlook::{Obstacle, Outlook};
-use crate::model::status::vitals::MAX_LAG_MS;
 use crate::node::{Node, World};
 
 #[derive(Default)]

@@ -2,7 +2,7 @@
 //!
 //! A presence serves two ends. From a process that does not count it is a claim (`membership/claims.rs`). From one that
 //! counts it shows how much that node has on its disk, and whether frames get through in both directions. It also
-//! carries the node's vitals (`vitals.rs`).
+//! carries the node's health (`health.rs`).
 
 use crate::consensus::{Index, NodeId};
 use crate::link::Caller;
@@ -57,7 +57,7 @@ impl Node {
                     self.membership.claims.close(Caller { id: from, incarnation }, &presence.addresses);
                 }
                 self.note_way_back(world, from, &presence);
-                self.on_vitals(world, from, presence.vitals);
+                self.on_health(world, from, presence.health);
             }
             PresenceFrame::Duplicate(addresses) => self.on_own_duplicate(world, &addresses.peers),
         }
@@ -116,7 +116,7 @@ impl Node {
             is_copy: self.membership.duplicates.is_copy(),
             has_leader: self.raft.leader() == Some(self.id) || self.hears_other_leader(now_us),
             hears_you: heard_us.is_some_and(|heard_us| now_us <= heard_us + SILENCE_US),
-            vitals: self.own_vitals(world),
+            health: self.own_health(world),
         };
         world.send(peer, Frame::Presence(PresenceFrame::Presence(presence)));
     }

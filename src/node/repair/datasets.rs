@@ -32,8 +32,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Once the leader has its own digest, it waits this long for the others, plus a multiple of the time that its own
 /// took.
-const PATIENCE_US: u64 = 30_000_000;
-const PATIENCE_FACTOR: u64 = 3;
+const TIMEOUT_US: u64 = 30_000_000;
+const TIMEOUT_FACTOR: u64 = 3;
 /// The pause before another comparison after the leader's own server has failed.
 const RETRY_US: u64 = 60_000_000;
 /// How often a node with a wrong dataset asks for a snapshot.
@@ -307,7 +307,7 @@ impl Node {
                 let Some(comparison) = &mut self.repair.datasets.current else { return };
                 comparison.digests.insert(self.id, Some(digest));
                 let took_us = now_us - comparison.began_us;
-                comparison.until_us = Some(now_us + PATIENCE_US + PATIENCE_FACTOR * took_us);
+                comparison.until_us = Some(now_us + TIMEOUT_US + TIMEOUT_FACTOR * took_us);
             }
             Err(reason) => {
                 self.repair.datasets.current = None;
@@ -382,7 +382,7 @@ impl Node {
             .members()
             .0
             .iter()
-            .filter(|(id, _)| !self.duty_of(**id).is_witness)
+            .filter(|(id, _)| !self.node_role_of(**id).is_witness)
             .map(|(id, member)| Known {
                 id: *id,
                 voting: member.voting,

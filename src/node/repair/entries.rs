@@ -34,9 +34,9 @@ const ROUND_PAUSE_US: u64 = 1_000_000;
 /// The pause between two passes over all holes, per thousand holes.
 const PAUSE_PER_THOUSAND_US: u64 = 10_000;
 /// How long writing an entry may take.
-const WRITE_PATIENCE_US: u64 = 10_000_000;
+const WRITE_TIMEOUT_US: u64 = 10_000_000;
 /// The delay before the first warning about unrepaired entries, and between later ones.
-const PATIENCE_US: u64 = 5_000_000;
+const WARNING_DELAY_US: u64 = 5_000_000;
 const REMINDER_US: u64 = 60_000_000;
 /// The most new holes that get a log line each.
 const MAX_NAMED: usize = 10;
@@ -241,7 +241,7 @@ impl EntryRepair {
     /// Replaces the list of holes. A hole that remains keeps its state.
     fn take(&mut self, holes: &[Hole], now_us: u64) {
         if self.missing.is_empty() {
-            self.remind_at_us = now_us + PATIENCE_US;
+            self.remind_at_us = now_us + WARNING_DELAY_US;
         }
         let mut former = std::mem::take(&mut self.missing);
         self.agenda.clear();
@@ -463,7 +463,7 @@ impl Node {
         let index = entry.index;
         match world.fill(entry) {
             Ok(true) => {
-                let until_us = world.now_us() + WRITE_PATIENCE_US;
+                let until_us = world.now_us() + WRITE_TIMEOUT_US;
                 self.repair.entries.set(index, State::Filled { until_us });
                 self.feed_starved(world)?;
             }

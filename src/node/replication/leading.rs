@@ -150,7 +150,7 @@ impl Node {
         let (ServerRole::Leading(leading) | ServerRole::Draining(leading)) = &self.server.role else {
             return false;
         };
-        let limit_us = self.settings.server_patience_us();
+        let limit_us = self.settings.server_timeout_us();
         leading.down_since_us.is_some_and(|since_us| now_us - since_us >= limit_us)
             && self.leadership.watchdog.main_answers(now_us)
     }

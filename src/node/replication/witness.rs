@@ -22,7 +22,7 @@ use crate::node::{Fatal, Node, World};
 use bytes::Bytes;
 
 impl Node {
-    /// V5. Duties are in no log, so only the peers can tell that this node had the last dataset. The earlier witnesses
+    /// V5. Node roles are in no log, so only the peers can tell that this node had the last dataset. The earlier witnesses
     /// have heard of that dataset, and keep running.
     pub(crate) fn refuse_last_conversion(&mut self) -> Result<(), Fatal> {
         if !self.server.may_be_last {
@@ -30,8 +30,8 @@ impl Node {
         }
         let others = self.members().0.iter().filter(|(id, _)| **id != self.id);
         let may_serve = others.map(|(id, member)| {
-            let duty = self.peers.facts_of(*id)?.duty;
-            Some(!duty.is_witness && (member.voting || !duty.declines_vote))
+            let node_role = self.peers.facts_of(*id)?.node_role;
+            Some(!node_role.is_witness && (member.voting || !node_role.declines_vote))
         });
         // An older log may not name the nodes that have a dataset today.
         let knows_members = self.raft.leader().is_some()

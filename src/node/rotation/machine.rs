@@ -9,7 +9,7 @@ use crate::node::frames::{PublicKey, RotationFrame, Sealed, SecretNames};
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long a leader lets a request wait for a member.
-pub(super) const PATIENCE_US: u64 = 5_000_000;
+pub(super) const TIMEOUT_US: u64 = 5_000_000;
 /// How long a request waits for the answer of any leader.
 const REQUEST_US: u64 = 30_000_000;
 /// How long forwarded transactions may keep a member from reporting that it has switched.
@@ -356,7 +356,7 @@ impl Rotation {
         awaited.iter().for_each(|id| self.send(*id, RotationFrame::Ask { term: view.term }));
         let nodes: Vec<_> = awaited.iter().map(|id| format!("node {id} at {}", view.others[id])).collect();
         let nodes = nodes.join(", ");
-        let is_late = |wish: &Wish| view.now_us >= wish.since_us + PATIENCE_US;
+        let is_late = |wish: &Wish| view.now_us >= wish.since_us + TIMEOUT_US;
         let pending = format!(
             "{PENDING} the rotation has begun, and waits for {nodes}. It ends by itself when that node is back or \
              removed; until then the former secret counts, and no node can be added"

@@ -1,7 +1,7 @@
 //! Rotations among three nodes whose frames, disks and leaders the test controls.
 
 use super::keyring::name;
-use super::machine::{Effect, Rotation, View, GRACE_US, PATIENCE_US};
+use super::machine::{Effect, Rotation, View, GRACE_US, TIMEOUT_US};
 use super::{KeyShare, Keyring};
 use crate::consensus::{NodeId, Term};
 use crate::limits::Secret;
@@ -326,7 +326,7 @@ fn a_rotation_begins_without_a_member_and_ends_when_it_is_back_whoever_leads() {
     for leader in NODES {
         let mut cluster = Cluster::new();
         let ticket = cluster.request(1);
-        cluster.run(&[0, 1], PATIENCE_US + 1_000_000);
+        cluster.run(&[0, 1], TIMEOUT_US + 1_000_000);
         let answer = &cluster.answers[&ticket];
         let pending = "PENDING the rotation has begun, and waits for node 2 at h:1";
         assert!(matches!(answer, Answer::Text(text) if text.starts_with(pending)), "{answer:?}");
@@ -344,7 +344,7 @@ fn a_rotation_that_waits_is_not_promised_to_a_later_request() {
     cluster.request(1);
     cluster.run(&[0, 1], 1_000_000);
     let ticket = cluster.request(1);
-    cluster.run(&[0, 1], PATIENCE_US + 1_000_000);
+    cluster.run(&[0, 1], TIMEOUT_US + 1_000_000);
     cluster.assert_refused(ticket, "an earlier rotation waits for node 2 at h:1");
     cluster.run(&NODES, 1_000_000);
     cluster.assert_settled();

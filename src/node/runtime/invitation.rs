@@ -379,9 +379,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_given_up_when_the_patience_ends() {
-        let patience = Duration::from_millis(1);
-        let reason = ask(&[NOBODY.to_string()], &client(), &joiner(), patience).expect_err("no invitation");
+    fn what_is_not_there_is_given_up_when_the_timeout_ends() {
+        let timeout = Duration::from_millis(1);
+        let reason = ask(&[NOBODY.to_string()], &client(), &joiner(), timeout).expect_err("no invitation");
         assert!(reason.starts_with("gave up after 1 ms: ") && reason.contains(NOBODY), "{reason}");
     }
 }

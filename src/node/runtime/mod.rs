@@ -116,13 +116,13 @@ impl Runtime {
             true => State::Removed,
             false => State::Uninitialized,
         };
-        let duty = setup.settings.duty();
-        let none = || Status { state: without_cluster, duty, ..Status::default() };
+        let node_role = setup.settings.node_role();
+        let none = || Status { state: without_cluster, node_role, ..Status::default() };
         let status = found.as_ref().map_or_else(none, |Found(OnDisk { log, .. })| Status {
             state: State::Loading,
             cluster_id: log.identity().cluster_id.clone(),
             node_id: log.identity().node_id,
-            duty,
+            node_role,
             log: LogStatus { distrusted: !log.is_trusted(), ..LogStatus::default() },
             ..Status::default()
         });
@@ -349,7 +349,7 @@ impl Runtime {
     fn publish(&self, state: State) {
         self.world.bridge.publish(Arc::new(Status {
             state,
-            duty: self.setup.settings.duty(),
+            node_role: self.setup.settings.node_role(),
             ..Status::default()
         }));
         self.world.bridge.tell_main(ToMain::LeaderChanged);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
 
 /// How long a new replica waits for a leader, or for this node to reach its offset.
-const PATIENCE_US: u64 = 5_000_000;
+const TIMEOUT_US: u64 = 5_000_000;
 
 struct Waiting {
     request: Request,
@@ -78,7 +78,7 @@ impl Replicas {
 
 fn start(waiting: &mut Waiting, node: &mut Node, world: &mut impl World) -> Result<Option<Reply>, Fatal> {
     let now_us = world.now_us();
-    let is_late = now_us - *waiting.since_us.get_or_insert(now_us) >= PATIENCE_US;
+    let is_late = now_us - *waiting.since_us.get_or_insert(now_us) >= TIMEOUT_US;
     let Some(current) = node.current_index() else {
         return Ok(is_late.then_some(Reply::Refused("this node hears no leader, so its data may be old")));
     };

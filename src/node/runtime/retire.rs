@@ -80,7 +80,7 @@ impl Runtime {
             cluster_id,
             node_id: id,
             leader_addr,
-            duty: self.setup.settings.duty(),
+            node_role: self.setup.settings.node_role(),
             ..Status::default()
         };
         self.world.bridge.publish(Arc::new(status));

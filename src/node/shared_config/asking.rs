@@ -141,7 +141,7 @@ impl Node {
             request.result =
                 sent.seen.map(Outcome::Made).or(sent.is_blind.then(|| Outcome::Refused(UNKNOWN.into())));
         }
-        let is_late = now_us >= request.idle_since_us + 2 * self.settings.server_patience_us();
+        let is_late = now_us >= request.idle_since_us + 2 * self.settings.server_timeout_us();
         match &request.result {
             Some(Outcome::Refused(reason)) => return Some(Answer::Refused(reason.clone())),
             Some(Outcome::Outdated { version }) if ledger.applied() >= *version => {
@@ -212,7 +212,7 @@ impl Node {
             return world.bridge().tell_main(ToMain::Sharing(ToServer::Describe));
         };
         let since_us = *asking.hindered_since_us.get_or_insert(now_us);
-        if now_us - since_us >= self.settings.server_patience_us() && asking.logged != obstacle {
+        if now_us - since_us >= self.settings.server_timeout_us() && asking.logged != obstacle {
             log::warn!("{SWITCH} is yes, but each node still has its own users and settings, as {obstacle}");
             asking.logged = obstacle;
         }

@@ -102,7 +102,7 @@ impl Node {
                 };
                 deciding.checks += 1;
                 let stage = Stage::Checking { trial, verdicts: BTreeMap::new(), again_at_us: 0 };
-                Current { from, change, stage, until_us: world.now_us() + self.settings.server_patience_us() }
+                Current { from, change, stage, until_us: world.now_us() + self.settings.server_timeout_us() }
             }
         };
         let Some(result) = self.advance_change(world, &mut current)? else {
@@ -160,7 +160,7 @@ impl Node {
             return Ok(None);
         }
         if matches!(std::mem::replace(stage, Stage::Committed), Stage::Logged) {
-            *until_us = now_us + self.settings.server_patience_us();
+            *until_us = now_us + self.settings.server_timeout_us();
             for peer in self.raft.progress().map(|(id, _)| id).collect::<Vec<_>>() {
                 self.step(world, Input::Inform { peer }, &[])?;
             }

@@ -15,7 +15,7 @@
 //!   replica is served. A leader answers only when its own server has the change, and a later one is promoted only then.
 //!   So nobody gets at data with a right whose loss has been answered, whichever node lags.
 //! * N14 A request of a user makes a change only if the rights that its node has checked are those which the user has in
-//!   the version before that change (`shared/warrant.rs`).
+//!   the version before that change (`model/shared_config/checked_rights.rs`).
 //! * N16 A login is confirmed only when the local server has been told every change that was committed before it
 //!   (`confirming.rs`).
 

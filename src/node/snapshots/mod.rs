@@ -36,10 +36,10 @@ use std::path::{Path, PathBuf};
 
 /// No snapshot starts while an entry of this size is being fed or committed, or for `LONG_REST_US` afterwards,
 /// because the server's allocator returns freed memory only after ten seconds. The whole wait is at most
-/// `LONG_PATIENCE_US`.
+/// `LONG_TIMEOUT_US`.
 const LONG_BYTES: u64 = 64 << 20;
 const LONG_REST_US: u64 = 12_000_000;
-const LONG_PATIENCE_US: u64 = 60_000_000;
+const LONG_TIMEOUT_US: u64 = 60_000_000;
 /// The first and the longest pause after a failed snapshot.
 const RETRY_PAUSE_US: u64 = 1_000_000;
 const MAX_RETRY_PAUSE_US: u64 = 60_000_000;
@@ -333,7 +333,7 @@ impl Node {
             self.snapshots.long_us.get_or_insert((now_us, now_us)).1 = now_us;
         }
         let waits =
-            |(since_us, last_us)| now_us - last_us < LONG_REST_US && now_us - since_us < LONG_PATIENCE_US;
+            |(since_us, last_us)| now_us - last_us < LONG_REST_US && now_us - since_us < LONG_TIMEOUT_US;
         let result = self.snapshots.long_us.is_some_and(waits);
         if !result {
             self.snapshots.long_us = None;
@@ -370,7 +370,7 @@ impl Node {
         self.snapshots.is_damaged
             && self.raft.role() == Role::Leader
             && self.committed < self.raft.last().index
-            && now_us.saturating_sub(since_us) >= self.settings.server_patience_us()
+            && now_us.saturating_sub(since_us) >= self.settings.server_timeout_us()
             && self.raft.progress().any(|(_, peer)| waits(&peer))
     }
 

@@ -60,7 +60,7 @@ impl Driven {
 fn two_datasets_beside_a_witness_agree_or_have_no_majority() {
     for (digest, verdict) in [(RIGHT, "2 of 2 nodes agree"), (WRONG, "no majority has the same")] {
         let mut driven = Driven::comparing_leader(RIGHT);
-        driven.hear_duty(3, super::duties::WITNESS);
+        driven.hear_node_role(3, super::node_roles::WITNESS);
         driven.compare(3, ComparisonFrame::Digest { at: AT, digest: None });
         driven.compare(2, ComparisonFrame::Digest { at: AT, digest: Some(digest) });
         let answers = format!("{:?}", driven.answers());

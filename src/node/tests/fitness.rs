@@ -5,30 +5,30 @@ use super::*;
 use crate::consensus::Role;
 use crate::model::bridge::findings::Hazard;
 use crate::model::bridge::Answer;
-use crate::model::duty::Duty;
+use crate::model::node_role::NodeRole;
+use crate::model::status::health::{Health, Problem};
 use crate::model::status::outlook::{Obstacle, Outlook};
-use crate::model::status::vitals::{Flaw, Vitals};
 use crate::node::frames::{Facts, MembershipFrame, Presence, PresenceFrame};
 
 /// What a peer says of itself.
 #[derive(Clone, Debug, Default)]
 struct Peer {
     facts: Facts,
-    flaw: Option<Flaw>,
+    problem: Option<Problem>,
 }
 
 impl Peer {
     fn with(obstacle: Obstacle) -> Peer {
         let outlook = Outlook { obstacle: Some(obstacle), ..Outlook::default() };
-        Peer { facts: Facts { outlook, ..Facts::default() }, flaw: None }
+        Peer { facts: Facts { outlook, ..Facts::default() }, problem: None }
     }
 
-    fn flawed(flaw: Flaw) -> Peer {
-        Peer { facts: Facts { abstains: flaw.abstains(), ..Facts::default() }, flaw: Some(flaw) }
+    fn unhealthy(problem: Problem) -> Peer {
+        Peer { facts: Facts { abstains: problem.abstains(), ..Facts::default() }, problem: Some(problem) }
     }
 
     fn preferred(mut self) -> Peer {
-        self.facts.duty = Duty { priority: 5, ..Duty::default() };
+        self.facts.node_role = NodeRole { priority: 5, ..NodeRole::default() };
         self
     }
 }
@@ -36,8 +36,8 @@ impl Peer {
 fn unable() -> impl Iterator<Item = Peer> {
     use Obstacle::*;
     let obstacles = [Shutdown, Certificate, Clients, Descriptors, Memory, Loading, Busy, Other];
-    let flaws = [Flaw::DiskFull, Flaw::DiskStalled, Flaw::Repairing, Flaw::SelfTestFailed];
-    obstacles.map(Peer::with).into_iter().chain(flaws.map(Peer::flawed))
+    let problems = [Problem::DiskFull, Problem::DiskStalled, Problem::Repairing, Problem::SelfTestFailed];
+    obstacles.map(Peer::with).into_iter().chain(problems.map(Peer::unhealthy))
 }
 
 impl Driven {
@@ -45,8 +45,8 @@ impl Driven {
         for (id, peer) in (2..).zip(peers) {
             notice(self, id, &MembershipFrame::Facts(peer.facts.clone()));
             let addresses = Addresses::new(format!("host:{}", 5000 + id), format!("host:{}", 15000 + id));
-            let vitals = Vitals { flaw: peer.flaw, ..Vitals::default() };
-            let presence = Presence { addresses, vitals, ..Presence::default() };
+            let health = Health { problem: peer.problem, ..Health::default() };
+            let presence = Presence { addresses, health, ..Presence::default() };
             self.deliver(id, Frame::Presence(PresenceFrame::Presence(presence)));
         }
     }
@@ -100,7 +100,7 @@ fn request_is_refused_or_redirected_if_the_target_cannot_serve() {
 
 #[test]
 fn leader_that_must_go_takes_a_hindered_voter_but_none_that_would_decline() {
-    let (full, stalled) = (Peer::with(Obstacle::Clients), Peer::flawed(Flaw::DiskStalled).preferred());
+    let (full, stalled) = (Peer::with(Obstacle::Clients), Peer::unhealthy(Problem::DiskStalled).preferred());
     let mut leaving = leader_among([&full, &stalled]);
     leaving.world.bridge.findings.set_obstacle(Obstacle::Shutdown, true);
     assert_eq!(leaving.ask(None), Ok(2));

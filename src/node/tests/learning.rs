@@ -3,7 +3,7 @@
 use super::changing::notice;
 use super::{Driven, Fed};
 use crate::model::address::Addresses;
-use crate::model::duty::Duty;
+use crate::model::node_role::NodeRole;
 use crate::node::frames::{Facts, MembershipFrame};
 
 const LEARNER: u64 = 9;
@@ -51,8 +51,11 @@ fn a_learner_votes_when_its_server_has_executed_the_log() {
 fn a_learner_that_declines_a_vote_gets_none_until_it_wants_one() {
     let mut leader = with_learner();
     for declines_vote in [true, true, false] {
-        let facts =
-            Facts { applied: 99, duty: Duty { declines_vote, ..Duty::default() }, ..Facts::default() };
+        let facts = Facts {
+            applied: 99,
+            node_role: NodeRole { declines_vote, ..NodeRole::default() },
+            ..Facts::default()
+        };
         notice(&mut leader, LEARNER, &MembershipFrame::Facts(facts));
         assert_eq!(votes(&mut leader), !declines_vote);
     }

@@ -154,9 +154,10 @@ fn a_request_of_a_user_that_was_deleted_is_not_logged() {
         ));
     };
     commit(&mut leader, 1);
-    let warrant = leader.node.sharing.ledger.committed().warrant(b"a");
+    let checked_rights = leader.node.sharing.ledger.committed().checked_rights(b"a");
     let ask = |leader: &mut Driven, number, edit| {
-        let (request, edit) = (RequestId { number, ..REQUEST }, Edit { warrant: warrant.clone(), ..edit });
+        let (request, edit) =
+            (RequestId { number, ..REQUEST }, Edit { checked_rights: checked_rights.clone(), ..edit });
         leader.deliver(2, Frame::Sharing(SharingFrame::Ask { term: 2, request, edit }));
         request
     };

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(5);
 /// The cluster exists in any case, so `INIT` answers after this time even if the node does not serve.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Founding {
     pub feed_port: u16,
@@ -72,17 +72,17 @@ impl Founding {
             return state.import.takeover.answer(ctx, state, host, ticket, answer);
         }
         self.ticket.set(None);
-        let (changed, patience) = match answer {
+        let (changed, timeout) = match answer {
             Answer::Created { .. } => {
                 state.import.forget_source();
-                (state.serving.roles.follows_already(host, self.feed_port), PATIENCE)
+                (state.serving.roles.follows_already(host, self.feed_port), TIMEOUT)
             }
             _ => (ctx.call(&["REPLICAOF", "NO", "ONE"]).map(drop), Duration::ZERO),
         };
         if let Err(error) = changed {
             log::error!("cannot set the server's role after RAFT.CLUSTER INIT: {error}");
         }
-        answer_when_serving(ctx, state, ticket, answer.clone(), Instant::now() + patience);
+        answer_when_serving(ctx, state, ticket, answer.clone(), Instant::now() + timeout);
         true
     }
 }

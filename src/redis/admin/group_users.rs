@@ -117,9 +117,9 @@ pub fn users_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         Ok(Served::Status(word)) => ctx.reply_status(word),
         Ok(Served::Page(page)) => ctx.reply_bulk(&page),
         Ok(Served::Merges(edit)) => {
-            let warrant = ctx.user_name().and_then(|name| state.sharing.warrant(name.bytes()));
+            let checked_rights = ctx.user_name().and_then(|name| state.sharing.checked_rights(name.bytes()));
             tickets::block(ctx, state, Form::Status, TIMEOUT_MS, |ticket| {
-                let request = ToNode::Edit { ticket, edit: Edit { warrant, ..edit.clone() } };
+                let request = ToNode::Edit { ticket, edit: Edit { checked_rights, ..edit.clone() } };
                 logins::when_confirmed(ctx, state, ticket, move |_| state.serving.bridge.tell_raft(request));
                 state.tickets.intercept(ticket, move |_, answer| {
                     let answer = gossip::merged(&state.sharing.local(), &edit.items, answer);

@@ -1,8 +1,8 @@
 //! `RAFT.GROUP`, `RAFT.SLOTS` and `RAFT.STEP`: joins `src/groups/` to the server.
 
-use crate::groups::desk::Desk;
-use crate::groups::orders::{Order, Request};
+use crate::groups::admin::{AdminCommand, Request};
 use crate::groups::steps::{check_commands, Context, Peek, Server, Steps, NO_GROUP};
+use crate::groups::workers::GroupWorkers;
 use crate::model::bridge::ToNode;
 use crate::model::clock;
 use crate::model::errors::NO_CLUSTER;
@@ -25,15 +25,15 @@ use std::rc::Rc;
 pub const OWN_USER: &CStr = c"raft-capture";
 
 pub struct Groups {
-    pub desk: &'static Desk,
+    pub workers: &'static GroupWorkers,
     steps: RefCell<Steps>,
-    /// The arguments of the last [`Desk::show`].
+    /// The arguments of the last [`GroupWorkers::show`].
     shown: RefCell<(Option<Rc<Map>>, bool)>,
 }
 
 impl Groups {
-    pub fn new(desk: Desk) -> Groups {
-        Groups { desk: Box::leak(Box::new(desk)), steps: Default::default(), shown: Default::default() }
+    pub fn new(workers: GroupWorkers) -> Groups {
+        Groups { workers: Box::leak(Box::new(workers)), steps: Default::default(), shown: Default::default() }
     }
 
     /// Shows the threads a new map or leadership. Called at the end of each turn.
@@ -44,7 +44,7 @@ impl Groups {
         let (map, mut shown) = (serving.slots.map().filter(|_| leads), self.shown.borrow_mut());
         let is_new =
             (map.as_ref().map(Rc::as_ptr), seeks_group) != (shown.0.as_ref().map(Rc::as_ptr), shown.1);
-        if is_new && self.desk.show(map.as_deref(), seeks_group) {
+        if is_new && self.workers.show(map.as_deref(), seeks_group) {
             *shown = (map, seeks_group);
         }
     }
@@ -79,9 +79,9 @@ fn answer(ctx: &Ctx, state: &'static Admin, request: Result<Request, String>, fo
         }
         _ if !serving.gate.leads() => send_on(ctx, serving),
         (Ok(Request::List(_)), None) => ctx.reply_error(&format!("ERR {NO_GROUP}")),
-        (Ok(Request::Order(order)), _) => {
-            let form = if matches!(order, Order::Balance { .. }) { Form::Moves } else { form };
-            tickets::block(ctx, state, form, 24 * LONG_MS, |ticket| state.groups.desk.order(order, ticket))
+        (Ok(Request::AdminCommand(order)), _) => {
+            let form = if matches!(order, AdminCommand::Balance { .. }) { Form::Moves } else { form };
+            tickets::block(ctx, state, form, 24 * LONG_MS, |ticket| state.groups.workers.order(order, ticket))
         }
     }
 }

@@ -97,7 +97,7 @@ pub fn when_confirmed(ctx: &Ctx, state: &'static Admin, ticket: Ticket, step: im
     awaiting.borrow_mut().push((client, ticket, Box::new(step)));
     timers::after(
         ctx,
-        Duration::from_micros(2 * module_settings::current().server_patience_us()),
+        Duration::from_micros(2 * module_settings::current().server_timeout_us()),
         move |_| {
             let at = awaiting.borrow().iter().position(|it| it.1 == ticket);
             if let Some(at) = at {

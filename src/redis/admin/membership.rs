@@ -38,7 +38,7 @@ pub fn cluster_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 }
 
 fn init_cluster(ctx: &Ctx, state: &'static Admin, Init { id, force, takeover }: Init) -> Outcome {
-    if let Some(obstacle) = module_settings::current().duty().obstacle_to_founding() {
+    if let Some(obstacle) = module_settings::current().node_role().obstacle_to_founding() {
         return Err(
             format!("this node {obstacle}: run RAFT.CLUSTER INIT on another node, and JOIN here").into()
         );

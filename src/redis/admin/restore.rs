@@ -1,7 +1,7 @@
 //! `RAFT.RESTORE`: checks the caller, and hands the order to `src/restore/`.
 
 use crate::model::errors::NO_CLUSTER;
-use crate::model::shared_config::Warrant;
+use crate::model::shared_config::CheckedRights;
 use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
@@ -10,8 +10,8 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
-use crate::restore::door::rights_probe;
-use crate::restore::{Local, Order, Recipe, COPIED_SETTINGS};
+use crate::restore::auth::rights_probe;
+use crate::restore::{Local, Recipe, RestoreCommand, COPIED_SETTINGS};
 use crate::server::refusals::lack_of_dataset;
 
 pub fn restore_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
@@ -19,8 +19,9 @@ pub fn restore_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 }
 
 fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String> {
-    let order = Order::parse(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>())?;
-    let Some(warrant) = ctx.user_name().and_then(|name| warrant(ctx, state, name.bytes())) else {
+    let order = RestoreCommand::parse(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>())?;
+    let Some(checked_rights) = ctx.user_name().and_then(|name| checked_rights(ctx, state, name.bytes()))
+    else {
         return Ok(ctx.reply_error(
             "NOPERM RAFT.RESTORE needs a user with the right to read and write all keys in all databases",
         ));
@@ -33,21 +34,24 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
     }
     let restorer = &state.restorer;
     Ok(match order {
-        Order::Status => match restorer.status() {
+        RestoreCommand::Status => match restorer.status() {
             (plan, true) => {
                 rights::show_data(ctx, state, words, move |ctx, _| tickets::reply_lines(ctx, &plan))
             }
             (text, false) => tickets::reply_lines(ctx, &text),
         },
-        Order::Cancel => restorer.cancel().map(|()| ctx.reply_status("OK"))?,
-        Order::Confirm(id) => tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| {
-            logins::when_confirmed(ctx, state, ticket, move |_| restorer.confirm(&id, &warrant.user, ticket))
+        RestoreCommand::Cancel => restorer.cancel().map(|()| ctx.reply_status("OK"))?,
+        RestoreCommand::Confirm(id) => tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| {
+            logins::when_confirmed(ctx, state, ticket, move |_| {
+                restorer.confirm(&id, &checked_rights.user, ticket)
+            })
         }),
-        Order::Plan(wish) => {
+        RestoreCommand::Plan(wish) => {
             let settings = ctx.call(&[&["CONFIG", "GET"][..], &COPIED_SETTINGS].concat())?.strings();
             let modules = ctx.call(&["MODULE", "LIST"]).map_or(Tree::Nil, |reply| reply.tree());
             let recipe = Recipe::new(&settings, &modules, symbols::code_address());
-            let local = Local { warrant, recipe, backups: module_settings::current().backup_dir.clone() };
+            let local =
+                Local { checked_rights, recipe, backups: module_settings::current().backup_dir.clone() };
             tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| {
                 logins::when_confirmed(ctx, state, ticket, move |_| restorer.plan(wish, local, ticket))
             })
@@ -55,11 +59,12 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
     })
 }
 
-/// The warrant of the user of this name, if it has the right to restore.
-pub fn warrant(ctx: &Ctx, state: &Admin, name: &[u8]) -> Option<Warrant> {
+/// The checked rights of the user of this name, if it has the right to restore.
+pub fn checked_rights(ctx: &Ctx, state: &Admin, name: &[u8]) -> Option<CheckedRights> {
     let user = User::named(OwnedStr::new(name))?;
     let is_group = state.serving.slots.is_group();
     let has_right =
         OwnedStr::with(&rights_probe(), |probe| acl::allows_in_all_databases(&user, ctx, probe, is_group));
-    has_right.then(|| state.sharing.warrant(name).unwrap_or(Warrant { user: name.into(), rights: 0 }))
+    has_right
+        .then(|| state.sharing.checked_rights(name).unwrap_or(CheckedRights { user: name.into(), rights: 0 }))
 }

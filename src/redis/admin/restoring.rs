@@ -1,4 +1,4 @@
-//! `RAFT.RESTORING`: joins `src/restore/door.rs` and `src/restore/stage/` to the leader's server.
+//! `RAFT.RESTORING`: joins `src/restore/auth.rs` and `src/restore/stage/` to the leader's server.
 
 use crate::model::clock;
 use crate::model::status::Status;
@@ -9,7 +9,7 @@ use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{evictions, info, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::notifications::{self, Notification};
 use crate::redis::sys::internals::symbols::is_connected;
-use crate::restore::door::{Door, Situation, Verdict, OWN};
+use crate::restore::auth::{RestoreAuth, Situation, Verdict, OWN};
 use crate::restore::stage::{seal, Caller, Dataset, Server, Stage, Watch, Written, SEAL_KEY};
 use crate::server::gate::Shows;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -19,7 +19,7 @@ use std::time::Duration;
 #[derive(Default)]
 pub struct Restoring {
     stage: RefCell<Stage>,
-    door: RefCell<Door>,
+    auth: RefCell<RestoreAuth>,
     watch: RefCell<Watch>,
     is_watching: Cell<bool>,
     /// A client without a user could send no long words. This one has no rights.
@@ -35,15 +35,15 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 }
 
 fn step(ctx: &Ctx, state: &'static Admin, words: &[&[u8]]) -> Result<Vec<u8>, String> {
-    let (Restoring { stage, door, user, .. }, serving, client) =
+    let (Restoring { stage, auth, user, .. }, serving, client) =
         (&state.restoring, state.serving, ctx.client_id());
     let node = Situation {
         identity: &serving.bridge.identity().filter(|_| ctx.can_block()).ok_or(OWN)?,
         status: &serving.bridge.status(),
         can_write: serving.can_write(),
-        warrant: &|name| restore::warrant(ctx, state, name),
+        checked_rights: &|name| restore::checked_rights(ctx, state, name),
     };
-    let verdict = door.borrow_mut().judge(client, words, &node)?;
+    let verdict = auth.borrow_mut().judge(client, words, &node)?;
     match verdict {
         Verdict::Reply(reply) => Ok(reply),
         Verdict::Proven => {
@@ -66,8 +66,8 @@ fn step(ctx: &Ctx, state: &'static Admin, words: &[&[u8]]) -> Result<Vec<u8>, St
 
 /// Called several times a second. Clears away what a restore has left, be it under another leader.
 pub fn look(ctx: &Ctx, state: &'static Admin) {
-    let (Restoring { stage, door, .. }, serving) = (&state.restoring, state.serving);
-    door.borrow_mut().forget_closed(is_connected);
+    let (Restoring { stage, auth, .. }, serving) = (&state.restoring, state.serving);
+    auth.borrow_mut().forget_closed(is_connected);
     if notifications::are_on() {
         watch(state); // a follower does not know of a swap before its first key
     }

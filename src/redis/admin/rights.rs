@@ -46,8 +46,8 @@ pub fn show_data(
 
 fn judge(ctx: &Ctx, state: &Admin, act: Act) -> Verdict {
     let user = state.serving.shares_users.get().then(|| ctx.user_name()).flatten();
-    let warrant = user.and_then(|name| state.sharing.warrant(name.bytes()));
-    rights::judge(act, warrant, state.serving.gate.leads(), &state.serving.bridge.status())
+    let checked_rights = user.and_then(|name| state.sharing.checked_rights(name.bytes()));
+    rights::judge(act, checked_rights, state.serving.gate.leads(), &state.serving.bridge.status())
 }
 
 fn carry_out(

@@ -108,7 +108,7 @@ impl Seeds {
             State::Uninitialized | State::Joining => Stage::Busy("is founding or joining a cluster".into()),
         };
         let pledge = self.pledge.borrow().clone().filter(|(then, _)| *then == terms).map(|(_, seed)| seed);
-        let cannot_found = settings.duty().obstacle_to_founding().is_some();
+        let cannot_found = settings.node_role().obstacle_to_founding().is_some();
         Standing { process: self.process.clone(), terms, name, pledge, stage, cannot_found }
     }
 
@@ -267,7 +267,7 @@ fn data_at_stake(ctx: &Ctx, state: &'static Admin) -> Option<String> {
         return Some("is loading data".into());
     }
     if state.import.is_on() || existing_data::has_none(ctx).is_err() {
-        return Some(match module_settings::current().duty().obstacle_to_founding() {
+        return Some(match module_settings::current().node_role().obstacle_to_founding() {
             Some(_) => "holds data: run RAFT.CLUSTER JOIN there with FORCE to drop it".into(),
             None => "holds data: run RAFT.CLUSTER INIT there to begin with it, or JOIN with FORCE to drop it"
                 .into(),

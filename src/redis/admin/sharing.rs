@@ -3,7 +3,7 @@
 use crate::config::saved_files::GRANTED;
 use crate::model::bridge::{Answer, Ticket, ToNode};
 use crate::model::clock;
-use crate::model::shared_config::{Change, Edit, FromServer, Scope, ToServer, Warrant, Word};
+use crate::model::shared_config::{Change, CheckedRights, Edit, FromServer, Scope, ToServer, Word};
 use crate::model::version::Server as Release;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form};
@@ -12,8 +12,10 @@ use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, client_list, info, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::resp::Reply;
-use crate::server::shared_config::keeper::{Keeper, Situation};
-use crate::server::shared_config::{self, mistakes, spreading, Census, Circumstances, Local, Server, Survey};
+use crate::server::shared_config::owner::{Owner, Situation};
+use crate::server::shared_config::{
+    self, mistakes, spreading, AclScan, Circumstances, Local, Server, Survey,
+};
 use std::cell::{Ref, RefCell};
 use std::ffi::CStr;
 use std::time::Duration;
@@ -57,8 +59,8 @@ impl Circumstances for Ctx {
         info::release(self)
     }
 
-    fn new_census(&self) -> Census {
-        Census::new(self, &GRANTED, &user_lines(self))
+    fn new_acl_scan(&self) -> AclScan {
+        AclScan::new(self, &GRANTED, &user_lines(self))
     }
 }
 
@@ -130,13 +132,13 @@ impl Sharing {
         self.local.borrow().state().is_on()
     }
 
-    pub fn warrant(&self, user: &[u8]) -> Option<Warrant> {
-        self.local.borrow().warrant(user)
+    pub fn checked_rights(&self, user: &[u8]) -> Option<CheckedRights> {
+        self.local.borrow().checked_rights(user)
     }
 
-    fn keeper(&self, state: &Admin) -> Keeper {
+    fn owner(&self, state: &Admin) -> Owner {
         let settings = module_settings::current();
-        Keeper::of(Situation {
+        Owner::of(Situation {
             state: state.serving.bridge.status().state,
             is_shared: state.serving.shares_users.get(),
             is_wished: settings.share_config,
@@ -144,15 +146,15 @@ impl Sharing {
         })
     }
 
-    /// Whether the cluster carries this command out, or it must be refused: it would not last, or the census would crash
+    /// Whether the cluster carries this command out, or it must be refused: it would not last, or the scan would crash
     /// the server.
     pub fn takes(&self, state: &Admin, command: &[&Str]) -> bool {
         let words = bytes(command);
         let is_shared = shared_config::is_shared(&words, true)
-            && match self.keeper(state) {
-                Keeper::Server => false,
-                Keeper::ClusterOnceShared => shared_config::is_shared(&words, false),
-                Keeper::Cluster | Keeper::Nobody(_) => true,
+            && match self.owner(state) {
+                Owner::Server => false,
+                Owner::ClusterOnceShared => shared_config::is_shared(&words, false),
+                Owner::Cluster | Owner::Nobody(_) => true,
             };
         is_shared || api::is_since_7_2() && shared_config::breaks_listing(&words)
     }
@@ -243,8 +245,8 @@ impl Sharing {
 
     /// Asks the cluster to carry out a command that it [takes](Sharing::takes).
     pub fn run(&self, ctx: &Ctx, state: &'static Admin, command: &[&Str]) -> Done {
-        let refusal = acl::refusal(ctx, command).or_else(|| match self.keeper(state) {
-            Keeper::Nobody(reason) => Some(format!("ERR {reason}")),
+        let refusal = acl::refusal(ctx, command).or_else(|| match self.owner(state) {
+            Owner::Nobody(reason) => Some(format!("ERR {reason}")),
             _ => None,
         });
         let edit =
@@ -255,7 +257,7 @@ impl Sharing {
         (3..=command.len()).for_each(|position| ctx.redact(position));
         match edit {
             Ok(edit) => tickets::block(ctx, state, form, TIMEOUT_MS, |ticket| {
-                let until_us = clock::now_us() + 2 * module_settings::current().server_patience_us();
+                let until_us = clock::now_us() + 2 * module_settings::current().server_timeout_us();
                 let request = Request { client: ctx.client_id(), user, words, edit };
                 logins::when_confirmed(ctx, state, ticket, move |ctx| {
                     match request.user.is_none() || request.is_allowed(ctx, state) {
@@ -314,8 +316,11 @@ impl Request {
 
     /// Sends it again whenever the user has got other rights meanwhile that still suffice.
     fn send(self, state: &'static Admin, ticket: Ticket) {
-        let warrant = self.user.as_ref().and_then(|user| state.sharing.warrant(user));
-        state.serving.bridge.tell_raft(ToNode::Edit { ticket, edit: Edit { warrant, ..self.edit.clone() } });
+        let checked_rights = self.user.as_ref().and_then(|user| state.sharing.checked_rights(user));
+        state
+            .serving
+            .bridge
+            .tell_raft(ToNode::Edit { ticket, edit: Edit { checked_rights, ..self.edit.clone() } });
         let since = state.sharing.local().state().version;
         state.tickets.intercept(ticket, move |ctx, answer| match answer {
             Answer::Count(deleted) => group_users::spread(state, ticket, &self.edit, since, deleted),

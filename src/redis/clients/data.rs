@@ -30,7 +30,7 @@ pub fn raft_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done 
     if follower.accept_in_burst(|| ctx.client_id(), bytes, |user| user.may_run(ctx, command)) {
         return Done;
     }
-    run(ctx, state, words, wait::Patience::Fresh)
+    run(ctx, state, words, wait::Attempt::First)
 }
 
 /// Redacts the credentials of `RAFT MIGRATE host port key database timeout [option ..]` from `MONITOR` and the slow
@@ -50,7 +50,7 @@ fn hide_password(ctx: &Ctx, words: &[&Str]) {
 }
 
 /// Executes, forwards or redirects a command, or makes it wait for a leader. `words` begins with `RAFT`.
-pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], patience: wait::Patience) -> Done {
+pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], attempt: wait::Attempt) -> Done {
     if words.len() < 2 {
         return ctx.wrong_arity();
     }
@@ -59,10 +59,10 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], patience: wait::P
     }
     let command = &words[1..];
     let class = state.look_up(command).class;
-    if let Some(result) = transactions::answer_aborted(ctx, state, command, class, patience) {
+    if let Some(result) = transactions::answer_aborted(ctx, state, command, class, attempt) {
         return result;
     }
-    if let Some(result) = forwarding::run(ctx, state, command, class, patience) {
+    if let Some(result) = forwarding::run(ctx, state, command, class, attempt) {
         return result;
     }
     match class {
@@ -72,14 +72,14 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], patience: wait::P
         | Class::Publish
         | Class::Blocking { .. }
         | Class::Wait
-        | Class::Transaction => execute(ctx, state, command, class, patience),
+        | Class::Transaction => execute(ctx, state, command, class, attempt),
         _ => slots::answer_local(ctx, state, command).unwrap_or_else(|| refuse_local(ctx)),
     }
 }
 
 /// Runs the command of a client that has waited.
 pub fn again(state: &'static Serving) -> impl FnOnce(&Ctx, &[&Str]) -> Done + 'static {
-    move |ctx, words| run(ctx, state, words, wait::Patience::Over)
+    move |ctx, words| run(ctx, state, words, wait::Attempt::Last)
 }
 
 fn refuse_local(ctx: &Ctx) -> Done {
@@ -91,11 +91,11 @@ pub fn execute(
     state: &'static Serving,
     command: &[&Str],
     class: Class,
-    patience: wait::Patience,
+    attempt: wait::Attempt,
 ) -> Done {
     let known = state.look_up(command);
     if state.slots.checker.is_on() && state.gate.is_open() {
-        if let Some(result) = slots::answer_wrapped(ctx, state, &known, command, patience) {
+        if let Some(result) = slots::answer_wrapped(ctx, state, &known, command, attempt) {
             return result;
         }
     }
@@ -105,9 +105,9 @@ pub fn execute(
             return once::answer_retry(ctx, state, command)
                 .unwrap_or_else(|| ctx.reply_error(redirect::NO_MAJORITY_WRITES))
         }
-        Turn::Elsewhere => return elsewhere(ctx, state, command, class, patience),
+        Turn::Elsewhere => return elsewhere(ctx, state, command, class, attempt),
     };
-    let has_waited = patience == wait::Patience::Over;
+    let has_waited = attempt == wait::Attempt::Last;
     let is_awaited =
         || state.roles.due_hand_over().is_some_and(|attempt| state.foreign.awaited.has_delayed(attempt));
     if known.is_foreign && !has_waited && is_awaited() && wait::begin(ctx, state, again(state)).is_ok() {
@@ -147,9 +147,9 @@ pub fn execute(
     match blocks {
         true => blocking::run(ctx, state, command),
         false if known.is_script || known.is_foreign => {
-            symbols::shield(ctx.client_id(), || call_and_reply(ctx, state, command, patience))
+            symbols::shield(ctx.client_id(), || call_and_reply(ctx, state, command, attempt))
         }
-        false => call_and_reply(ctx, state, command, patience),
+        false => call_and_reply(ctx, state, command, attempt),
     }
 }
 
@@ -157,8 +157,8 @@ fn blocking_words(state: &'static Serving, command: &[&Str]) -> bool {
     state.table.borrow().blocks(&command.iter().map(|word| word.bytes()).collect::<Vec<_>>())
 }
 
-fn call_and_reply(ctx: &Ctx, state: &'static Serving, command: &[&Str], patience: wait::Patience) -> Done {
-    let is_fresh = patience == wait::Patience::Fresh;
+fn call_and_reply(ctx: &Ctx, state: &'static Serving, command: &[&Str], attempt: wait::Attempt) -> Done {
+    let is_fresh = attempt == wait::Attempt::First;
     let result = calls::call_or_promise(ctx, state, command, is_fresh && ctx.can_block());
     // The server does not track the keys of another module's command that this module calls.
     if state.tracks(ctx.client_id())
@@ -229,13 +229,13 @@ fn elsewhere(
     state: &'static Serving,
     command: &[&Str],
     class: Class,
-    patience: wait::Patience,
+    attempt: wait::Attempt,
 ) -> Done {
     // Undone below if the client waits instead.
     let is_first_refusal =
         class == Class::Transaction && transactions::refuse(&state.clients, ctx.client_id());
     let status = state.bridge.status();
-    let is_fresh = patience == wait::Patience::Fresh;
+    let is_fresh = attempt == wait::Attempt::First;
     let can_wait = is_fresh && ctx.can_block();
     if can_wait {
         sender::learn(ctx.client_id()); // after a start, a client's `MULTI` can come before the feed

@@ -2,7 +2,7 @@
 //!
 //! A library that sends a transaction at once needs `+OK`: see `transactions.rs`. A client that waits for each reply, such as
 //! `redis-cli -c`, follows the first `-MOVED` with that command alone, and would execute the rest outside of a transaction. It needs
-//! `-MOVED` for the `MULTI` itself. So the reply is left out until the client's next command arrives, or [`PATIENCE`] is over.
+//! `-MOVED` for the `MULTI` itself. So the reply is left out until the client's next command arrives, or [`TIMEOUT`] is over.
 //!
 //! Invariant: the filters call [`goes_on`] before the server can answer that next command, so replies keep their order.
 
@@ -15,7 +15,7 @@ use crate::server::commands::Step;
 use std::time::Duration;
 
 /// Some libraries write each command of a transaction by a system call of its own.
-const PATIENCE: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_millis(10);
 const ENCODED_MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 
 /// Answers the `MULTI` of the calling client, now or later. `moved` is its redirection.
@@ -28,7 +28,7 @@ pub fn answer(ctx: &Ctx, state: &'static Serving, moved: String) -> Done {
         decide(ctx, state, client, &moved, ENCODED_MULTI.len() + b"RAFTMULTI".len());
     } else {
         state.clients.change(client, |client| client.lone_multi = Some(LoneMulti::Unanswered));
-        timers::after(ctx, PATIENCE, move |ctx| {
+        timers::after(ctx, TIMEOUT, move |ctx| {
             if state
                 .clients
                 .change(client, |client| client.lone_multi.take_if(|it| *it == LoneMulti::Unanswered))

@@ -13,7 +13,7 @@
 use crate::model::errors::moved;
 use crate::model::status::State;
 use crate::redis::acl;
-use crate::redis::clients::wait::{self, Patience};
+use crate::redis::clients::wait::{self, Attempt};
 use crate::redis::clients::{data, lone_multi, redirect, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
@@ -131,7 +131,7 @@ pub fn answer_aborted(
     state: &'static Serving,
     command: &[&Str],
     class: Class,
-    patience: Patience,
+    attempt: Attempt,
 ) -> Option<Done> {
     let client = ctx.client_id();
     let record = state.clients.get(client);
@@ -143,7 +143,7 @@ pub fn answer_aborted(
         state.clients.change(client, |client| (client.transaction, client.is_refused) = (None, false));
     }
     if state.slots.checker.is_on() && name != b"multi" {
-        if let Some(result) = slots::answer_aborted(ctx, state, command, class, patience) {
+        if let Some(result) = slots::answer_aborted(ctx, state, command, class, attempt) {
             return Some(result);
         }
     }
@@ -161,7 +161,7 @@ pub fn answer_aborted(
                 || leader_elsewhere(&status).is_some()
             {
                 true => redirect::redirect(ctx, state, command, &status),
-                false => wait::reply_or_wait(ctx, state, (Answer::Wait, patience), data::again(state)),
+                false => wait::reply_or_wait(ctx, state, (Answer::Wait, attempt), data::again(state)),
             }
         }
         _ => {

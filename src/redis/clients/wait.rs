@@ -13,12 +13,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Whether a command may still wait.
+/// A command may wait only at its first attempt.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Patience {
-    Fresh,
+pub enum Attempt {
+    First,
     /// The command has waited already.
-    Over,
+    Last,
 }
 
 /// Runs a command again from the start, with all its words.
@@ -101,12 +101,12 @@ fn expired(ctx: &Ctx, clients: &Clients, words: &[&Str]) -> Done {
 pub fn reply_or_wait(
     ctx: &Ctx,
     state: &'static Serving,
-    (answer, patience): (Answer, Patience),
+    (answer, attempt): (Answer, Attempt),
     again: impl FnOnce(&Ctx, &[&Str]) -> Done + 'static,
 ) -> Done {
     match answer {
         Answer::Now(reply) => ctx.reply_tree(&reply),
-        Answer::Wait if patience == Patience::Fresh && ctx.can_block() => {
+        Answer::Wait if attempt == Attempt::First && ctx.can_block() => {
             begin(ctx, state, again).map_or_else(|reason| ctx.reply_error(reason), |()| Done)
         }
         Answer::Wait => ctx.reply_error(NO_LEADER),

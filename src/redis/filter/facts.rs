@@ -33,7 +33,7 @@ pub fn is(
         Fact::IsForwarded | Fact::IsStopped | Fact::IsAdapted => false,
         Fact::IsUnsupported => refusals::is_refused(class, word, |fact| match fact {
             refusals::Fact::IsRemoved => listeners::is_removed(state),
-            refusals::Fact::IsWitness => state.bridge.status().duty.is_witness,
+            refusals::Fact::IsWitness => state.bridge.status().node_role.is_witness,
             refusals::Fact::CanPause => state.gate.is_open() && sender::are_shown(),
             refusals::Fact::CanTrackKeys => api::is_since_7_2(),
         }),

@@ -4,7 +4,7 @@ use crate::model::bridge::Bridge;
 use crate::model::clock;
 use crate::model::settings::SentinelClients;
 use crate::model::status::Role;
-use crate::redis::clients::wait::{self, Patience};
+use crate::redis::clients::wait::{self, Attempt};
 use crate::redis::clients::{gate, send_away, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
@@ -26,7 +26,7 @@ pub struct Sentinel {
 }
 
 /// `words`: `SENTINEL` and its arguments.
-pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], patience: Patience) -> Done {
+pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], attempt: Attempt) -> Done {
     let arguments: Vec<&[u8]> = words[1..].iter().map(|word| word.bytes()).collect();
     let (status, settings) = (topology::current_status(&state.bridge), module_settings::current());
     let answer = View { status: &status, settings: &settings, port: Port::Data }.answer(&arguments);
@@ -39,8 +39,8 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], patience: Patienc
         Asker::Unknown if !state.bridge.has_sentinel_clients() => judge_later(ctx, state),
         Asker::Unknown | Asker::Other => {}
     }
-    wait::reply_or_wait(ctx, state, (answer, patience), move |ctx, words| {
-        run(ctx, state, words, Patience::Over)
+    wait::reply_or_wait(ctx, state, (answer, attempt), move |ctx, words| {
+        run(ctx, state, words, Attempt::Last)
     })
 }
 

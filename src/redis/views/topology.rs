@@ -6,7 +6,7 @@ use crate::model::status::{State, Status};
 use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::clients::send_away;
-use crate::redis::clients::wait::{self, Patience};
+use crate::redis::clients::wait::{self, Attempt};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{CallReply, Ctx, Done, How, Str};
 use crate::redis::views::{fields, Views};
@@ -16,7 +16,7 @@ use crate::views::Answer;
 use crate::views::{cluster, replication};
 
 /// `words`: `RAFT.TOPOLOGY` and the wrapped command.
-pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], patience: Patience) -> Done {
+pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -> Done {
     let state = views.admin.serving;
     let [_, name, arguments @ ..] = words else { return ctx.wrong_arity() };
     let status = current_status(&state.bridge);
@@ -54,8 +54,8 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], patience: Patience)
                     text.push_str(&metrics::lines(&fields::all(views), &status));
                 }
             }
-            return wait::reply_or_wait(ctx, state, (answer, patience), move |ctx, words| {
-                run(ctx, views, words, Patience::Over)
+            return wait::reply_or_wait(ctx, state, (answer, attempt), move |ctx, words| {
+                run(ctx, views, words, Attempt::Last)
             });
         }
         _ if status.state == State::Uninitialized => return ctx.reply_error(NO_CLUSTER),
@@ -92,7 +92,7 @@ fn announces_tls(ctx: &Ctx, status: &Status) -> bool {
 /// The published status with the newest applied index, which a follower learns on this thread.
 pub fn current_status(bridge: &Bridge) -> Status {
     let mut status = (*bridge.status()).clone();
-    if status.leader_id != Some(status.node_id) && !status.duty.is_witness {
+    if status.leader_id != Some(status.node_id) && !status.node_role.is_witness {
         status.log.applied_index = bridge.applied();
     }
     status

@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 pub const SEAL_KEY: &[u8] = b"__raft_restore__";
 /// A restore whose node is silent for this long is abandoned.
-const PATIENCE_US: u64 = 60_000_000;
+const TIMEOUT_US: u64 = 60_000_000;
 const KEYS_PER_DELETE: usize = 256;
 /// The answers of `COMPARE`, one byte for each record.
 pub const SAME: u8 = b'=';
@@ -191,7 +191,7 @@ impl Stage {
     /// Whether [`Stage::sweep_if_due`] has work.
     pub fn is_due(&self, epoch: u64, now_us: u64, is_connected: impl Fn(u64) -> bool) -> bool {
         let is_left = |Begun { caller, .. }: &Begun| {
-            !is_connected(caller.client) || now_us > caller.now_us + PATIENCE_US
+            !is_connected(caller.client) || now_us > caller.now_us + TIMEOUT_US
         };
         self.swept_epoch != epoch || self.begun.as_ref().is_some_and(is_left)
     }

@@ -230,7 +230,7 @@ fn a_restore_ends_with_its_connection_its_leadership_or_its_end() {
     let (next, stranger) = (Caller { epoch: 2, ..CALLER }, Caller { client: 2, ..CALLER });
     let ends: [&dyn Fn(&mut Scene); 5] = [
         &|scene| scene.stage.sweep_if_due(&mut scene.data, 1, 0, |_| false),
-        &|scene| scene.stage.sweep_if_due(&mut scene.data, 1, PATIENCE_US + 1, |_| true),
+        &|scene| scene.stage.sweep_if_due(&mut scene.data, 1, TIMEOUT_US + 1, |_| true),
         &|scene| Stage::default().sweep_if_due(&mut scene.data, 2, 0, |_| true),
         &|scene| drop(scene.run(stranger, "END 7")),
         &|scene| drop(scene.run(next, "FACTS")),

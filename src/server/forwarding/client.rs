@@ -8,7 +8,7 @@ use super::pipeline::{encode, Command, Disconnect, Pipeline, Refusal};
 use super::pool::Kind;
 use super::slot::Slot;
 use super::transaction::{Place, Verb};
-use crate::link::Guise;
+use crate::link::ForwardedSession;
 use crate::model::errors::moved;
 use crate::server::commands::Class;
 use bytes::Bytes;
@@ -51,9 +51,13 @@ pub struct Client<H: Handles> {
     pub attempts: Attempts,
 }
 
-/// The guise of a message. The leader checks the rights of a shared user again, as this node may lag.
-fn publisher<H: Handles>(host: &impl Host<H>, user: impl FnOnce() -> Vec<u8>) -> Rc<Guise> {
-    Rc::new(if host.status().shares_config { Guise::publisher_for(&user()) } else { Guise::publisher() })
+/// The session of a message. The leader checks the rights of a shared user again, as this node may lag.
+fn publisher<H: Handles>(host: &impl Host<H>, user: impl FnOnce() -> Vec<u8>) -> Rc<ForwardedSession> {
+    Rc::new(if host.status().shares_config {
+        ForwardedSession::publisher_for(&user())
+    } else {
+        ForwardedSession::publisher()
+    })
 }
 
 impl<H: Handles> Client<H> {
@@ -100,18 +104,22 @@ impl<H: Handles> Client<H> {
         let (words, class) = (call.words(), call.class);
         let is_only_message =
             class == Class::Publish && !self.pipeline.transaction.is_open() && !super::is_on(host);
-        let guise =
-            if is_only_message { publisher(host, || host.guise().user) } else { self.share(host.guise()) };
+        let forwarded_session = if is_only_message {
+            publisher(host, || host.forwarded_session().user)
+        } else {
+            self.share(host.forwarded_session())
+        };
         // The leader words the error for an unknown command.
         let authorized = if class == Class::Unknown { Ok(None) } else { host.authorize() };
         if authorized.is_err() {
             self.pipeline.transaction.spoil();
         }
-        let (mut verb, guise, user, aborts) = match self.pipeline.transaction.place(&words, class, guise) {
-            Place::Leader(verb, guise) => (verb, guise, authorized?, false),
-            Place::Abort(guise) => (Verb::Exec, guise, None, true),
-            Place::Refused(reason) => return Err(authorized.err().unwrap_or(reason)),
-        };
+        let (mut verb, forwarded_session, user, aborts) =
+            match self.pipeline.transaction.place(&words, class, forwarded_session) {
+                Place::Leader(verb, forwarded_session) => (verb, forwarded_session, authorized?, false),
+                Place::Abort(forwarded_session) => (Verb::Exec, forwarded_session, None, true),
+                Place::Refused(reason) => return Err(authorized.err().unwrap_or(reason)),
+            };
         let may_block = matches!(class, Class::Blocking { .. }) && !self.pipeline.transaction.is_queuing();
         if may_block && host.blocks(&words) {
             verb = Verb::Block;
@@ -133,10 +141,11 @@ impl<H: Handles> Client<H> {
         let is_plain = matches!(class, Class::Read | Class::Write) && !self.pipeline.transaction.is_open();
         let begins_burst = is_plain && !stops && slot.can_be_joined() && !host.is(Fact::Tracks(self.id));
         if aborts {
-            let (encoded, guise, notes) = (encode(&[SPOILER]), guise.clone(), Notes::default());
+            let (encoded, forwarded_session, notes) =
+                (encode(&[SPOILER]), forwarded_session.clone(), Notes::default());
             self.pipeline.push(Command {
                 encoded,
-                guise,
+                forwarded_session,
                 verb: Verb::Other,
                 is_withheld,
                 notes,
@@ -145,7 +154,7 @@ impl<H: Handles> Client<H> {
         }
         let mut notes = self.place_notes(Notes::of(host, library, self.id, class, &words), verb);
         notes.accept(host, self.id, matches!(slot, Slot::Reserved(_)));
-        self.pipeline.push(Command { encoded, guise, verb, is_withheld, notes, slot });
+        self.pipeline.push(Command { encoded, forwarded_session, verb, is_withheld, notes, slot });
         Ok(user.filter(|_| begins_burst))
     }
 
@@ -182,9 +191,17 @@ impl<H: Handles> Client<H> {
         }
         let last = self.pipeline.commands().next_back().expect("a burst begins with a command");
         assert!(last.slot.can_be_joined(), "only the end of a turn fills a slot, and that ends the burst");
-        let (slot, guise) = (std::mem::replace(&mut last.slot, Slot::Joined), last.guise.clone());
+        let (slot, forwarded_session) =
+            (std::mem::replace(&mut last.slot, Slot::Joined), last.forwarded_session.clone());
         let notes = Notes::of_plain();
-        self.pipeline.push(Command { encoded, guise, verb: Verb::Other, is_withheld: false, notes, slot });
+        self.pipeline.push(Command {
+            encoded,
+            forwarded_session,
+            verb: Verb::Other,
+            is_withheld: false,
+            notes,
+            slot,
+        });
         true
     }
 
@@ -193,11 +210,11 @@ impl<H: Handles> Client<H> {
         self.pipeline.into_slots().for_each(|slot| slot.fill(host, self.id, &mut Vec::new(), b""));
     }
 
-    /// Shares the guise with the last command if it is the same.
-    fn share(&mut self, guise: Guise) -> Rc<Guise> {
-        match self.pipeline.commands().next_back().map(|last| &last.guise) {
-            Some(last) if **last == guise => last.clone(),
-            _ => Rc::new(guise),
+    /// Shares the session with the last command if it is the same.
+    fn share(&mut self, forwarded_session: ForwardedSession) -> Rc<ForwardedSession> {
+        match self.pipeline.commands().next_back().map(|last| &last.forwarded_session) {
+            Some(last) if **last == forwarded_session => last.clone(),
+            _ => Rc::new(forwarded_session),
         }
     }
 
@@ -256,15 +273,15 @@ impl<H: Handles> Client<H> {
         Ok(())
     }
 
-    /// The leader at `address` does not take commands in the guise of the first one.
+    /// The leader at `address` does not take commands in the session of the first one.
     pub fn fall_back(&mut self, host: &mut impl Host<H>, address: &str) -> Result<(), Disconnect> {
         let continues = self.pipeline.continues();
         let first = self.pipeline.commands().next().expect("a command was declined");
         if first.verb != Verb::Publish || continues {
             return self.refuse(host, &Refusal::Moved(address.to_string()));
         }
-        if !first.guise.is_publisher() {
-            first.guise = publisher(host, || first.guise.user.clone());
+        if !first.forwarded_session.is_publisher() {
+            first.forwarded_session = publisher(host, || first.forwarded_session.user.clone());
             return Ok(());
         }
         // The leader is of a release that takes no messages: only the subscribers of this node get it.

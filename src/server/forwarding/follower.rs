@@ -16,7 +16,7 @@ use super::pool::{Kind, Pool};
 use super::switch::Switch;
 use super::transaction::Verb;
 use super::{is_on, is_wrapped, Route};
-use crate::link::{Forward, Forwarded, Guise, Outcome};
+use crate::link::{Forward, Forwarded, ForwardedSession, Outcome};
 use crate::model::bridge::ToLinks;
 use crate::model::errors::NO_LEADER;
 use crate::model::status::Status;
@@ -165,8 +165,8 @@ impl<H: Handles> Follower<H> {
     pub(super) fn leaves(&self, host: &mut impl Host<H>, id: u64, class: Class) -> bool {
         let mut clients = self.clients.borrow_mut();
         let client = clients.get_mut(&id).expect("it has claimed the command");
-        let only_publishes =
-            class != Class::Publish && client.pipeline.commands().all(|command| command.guise.is_publisher());
+        let only_publishes = class != Class::Publish
+            && client.pipeline.commands().all(|command| command.forwarded_session.is_publisher());
         if !only_publishes || client.pipeline.transaction.is_open() || is_on(host) {
             return false;
         }
@@ -346,7 +346,7 @@ impl<H: Handles> Follower<H> {
     ) -> Result<(), Disconnect> {
         let awaits_login = leader.is_some() && host.is(Fact::AwaitsLogin(client.id));
         while let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) {
-            let declined = self.declined[Kind::of(&first.guise) as usize]
+            let declined = self.declined[Kind::of(&first.forwarded_session) as usize]
                 .get()
                 .filter(|(_, at)| now < *at + DECLINED_FOR);
             let declines =
@@ -375,32 +375,40 @@ impl<H: Handles> Follower<H> {
     /// Sends the client's next batch, or first the errands for its scripts (P8).
     fn send(&self, host: &mut impl Host<H>, client: &mut Client<H>, (node, address): (u64, &str), term: u64) {
         let scripts = client.unsettled_scripts(term);
-        let (guise, is_brief, own) = match scripts.is_empty() {
+        let (forwarded_session, is_brief, own) = match scripts.is_empty() {
             true => {
                 let first = client.pipeline.first().expect("a command is due");
-                (first.guise.clone(), client.pipeline.is_brief(), client.connection)
+                (first.forwarded_session.clone(), client.pipeline.is_brief(), client.connection)
             }
-            false => (Rc::new(Guise::publisher()), true, None),
+            false => (Rc::new(ForwardedSession::publisher()), true, None),
         };
-        let borrow = || self.pool.borrow_mut().lend(client.id, &guise, node, is_brief, host.now());
+        let borrow =
+            || self.pool.borrow_mut().lend(client.id, &forwarded_session, node, is_brief, host.now());
         let Some(connection) = own.or_else(borrow) else {
-            client.lacks = Some(Kind::of(&guise));
+            client.lacks = Some(Kind::of(&forwarded_session));
             return;
         };
         let number = self.last_batch.get() + 1;
         self.last_batch.set(number);
         (client.batch, client.term) = ((number, node), term);
         client.attempts.sends(node, host.now());
-        let ((guise, commands), continues) = if scripts.is_empty() {
+        let ((forwarded_session, commands), continues) = if scripts.is_empty() {
             client.connection = Some(connection);
             (client.pipeline.send(), client.pipeline.continues())
         } else {
             let commands = scripts.iter().map(|script| script.errand()).collect();
             client.errands = Some(Errands { connection, scripts });
-            ((Guise::publisher(), commands), false)
+            ((ForwardedSession::publisher(), commands), false)
         };
-        let batch =
-            Forward { client: connection, number, node, address: address.into(), guise, commands, continues };
+        let batch = Forward {
+            client: connection,
+            number,
+            node,
+            address: address.into(),
+            forwarded_session,
+            commands,
+            continues,
+        };
         host.carry_out(Effect::TellRaft(ToLinks::Forward(batch)));
     }
 
@@ -498,7 +506,7 @@ impl<H: Handles> Follower<H> {
                 }
             }
             Outcome::Declined => {
-                let kind = Kind::of(&client.pipeline.first().expect("it was sent").guise);
+                let kind = Kind::of(&client.pipeline.first().expect("it was sent").forwarded_session);
                 self.declined[kind as usize].set(Some((client.batch.1, host.now())));
                 client.retry(host.now())
             }

@@ -1,6 +1,6 @@
 //! What forwarding asks of the real or the simulated server.
 
-use crate::link::Guise;
+use crate::link::ForwardedSession;
 use crate::model::bridge::ToLinks;
 use crate::model::status::Status;
 use crate::server::commands::Class;
@@ -142,7 +142,7 @@ pub trait Host<H: Handles> {
     fn publish_here(&mut self, words: &[&[u8]]) -> Option<i64>;
 
     /// The user, database and protocol of the calling client.
-    fn guise(&self) -> Guise;
+    fn forwarded_session(&self) -> ForwardedSession;
     /// Checks the rights of the calling client. An error is its reply.
     fn authorize(&self) -> Result<Option<H::User>, String>;
     /// Blocks the calling client, unless the server refuses.

@@ -5,7 +5,7 @@
 
 use super::notes::Notes;
 use super::transaction::{Stage, Transaction, Verb};
-use crate::link::Guise;
+use crate::link::ForwardedSession;
 use crate::resp::{encode_command, write_array_header, write_bulk, CommandParser, Limits};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -24,7 +24,7 @@ const LASTING: [&[u8]; 3] = [b"-NOPERM", b"-MOVED", b"-CROSSSLOT"];
 /// An unanswered command. `slot` is the place of its reply in the client's output.
 pub struct Command<S> {
     pub encoded: Bytes,
-    pub guise: Rc<Guise>,
+    pub forwarded_session: Rc<ForwardedSession>,
     pub verb: Verb,
     /// The command came during a shutdown, and is sent only if that is aborted.
     pub is_withheld: bool,
@@ -151,14 +151,16 @@ impl<S> Pipeline<S> {
     }
 
     pub fn push(&mut self, command: Command<S>) {
-        self.transaction.note(command.verb, &command.guise);
+        self.transaction.note(command.verb, &command.forwarded_session);
         self.bytes += command.encoded.len();
         self.commands.push_back(command);
     }
 
-    /// The first commands, as far as they have the same guise.
+    /// The first commands, as far as they have the same session.
     pub fn next_batch(&self) -> impl Iterator<Item = &Command<S>> {
-        self.commands.iter().take_while(|next| next.guise == self.commands[0].guise && !next.is_withheld)
+        self.commands.iter().take_while(|next| {
+            next.forwarded_session == self.commands[0].forwarded_session && !next.is_withheld
+        })
     }
 
     /// Whether the next batch neither waits for a key nor leaves a transaction open.
@@ -169,11 +171,11 @@ impl<S> Pipeline<S> {
     }
 
     /// Begins the next batch.
-    pub fn send(&mut self) -> (Guise, Vec<Bytes>) {
+    pub fn send(&mut self) -> (ForwardedSession, Vec<Bytes>) {
         assert_eq!(self.sent, 0, "a client has one batch under way");
         let batch: Vec<Bytes> = self.next_batch().map(|command| command.encoded.clone()).collect();
         self.sent = batch.len();
-        (Guise::clone(&self.commands[0].guise), batch)
+        (ForwardedSession::clone(&self.commands[0].forwarded_session), batch)
     }
 
     /// Ends a batch whose unanswered commands were not executed, and returns their number.
@@ -258,8 +260,13 @@ mod tests {
     use super::*;
     use crate::server::commands::Class;
 
-    fn guise(database: i32) -> Rc<Guise> {
-        Rc::new(Guise { user: b"default".to_vec(), database, resp3: false, leaves_untouched: false })
+    fn forwarded_session(database: i32) -> Rc<ForwardedSession> {
+        Rc::new(ForwardedSession {
+            user: b"default".to_vec(),
+            database,
+            resp3: false,
+            leaves_untouched: false,
+        })
     }
 
     fn push(pipeline: &mut Pipeline<()>, line: &str, database: i32) {
@@ -267,7 +274,7 @@ mod tests {
         let (encoded, verb) = (encode(&words), Verb::of(words[0], Class::Local));
         pipeline.push(Command {
             encoded,
-            guise: guise(database),
+            forwarded_session: forwarded_session(database),
             verb,
             is_withheld: false,
             notes: Notes::default(),
@@ -282,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn only_unanswered_commands_are_sent_again_and_a_batch_has_one_guise() {
+    fn only_unanswered_commands_are_sent_again_and_a_batch_has_one_forwarded_session() {
         let mut pipeline = pipeline(&["INCR a", "INCR b"]);
         push(&mut pipeline, "INCR c", 1);
         assert_eq!(pipeline.send().1.len(), 2);
@@ -320,9 +327,12 @@ mod tests {
     fn a_command_that_the_leader_does_not_see_spoils_the_transaction() {
         for (name, class, database) in [("set", Class::Write, 1), ("subscribe", Class::Local, 0)] {
             let mut transaction = pipeline(&["MULTI"]).transaction;
-            let place = transaction.place(&[name.as_bytes()], class, guise(database));
+            let place = transaction.place(&[name.as_bytes()], class, forwarded_session(database));
             assert!(matches!(place, Place::Refused(_)), "{name}");
-            assert_eq!(transaction.place(&[b"EXEC"], Class::Local, guise(0)), Place::Abort(guise(0)));
+            assert_eq!(
+                transaction.place(&[b"EXEC"], Class::Local, forwarded_session(0)),
+                Place::Abort(forwarded_session(0))
+            );
         }
     }
 

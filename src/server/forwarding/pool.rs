@@ -6,7 +6,7 @@
 //!
 //! A connection is only a number here. The raft thread opens it when a batch needs it.
 
-use crate::link::Guise;
+use crate::link::ForwardedSession;
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ const PUBLISHERS: usize = 16;
 /// No connection is opened for this long after the leader has refused one for its `maxclients`.
 const FULL_FOR: Duration = Duration::from_secs(1);
 
-/// The connections of users, and those in the guise of a publisher, are kept apart.
+/// The connections of users, and those in the session of a publisher, are kept apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     User,
@@ -29,8 +29,8 @@ pub enum Kind {
 impl Kind {
     pub const ALL: [Kind; 2] = [Kind::User, Kind::Publisher];
 
-    pub fn of(guise: &Guise) -> Kind {
-        match guise.is_publisher() {
+    pub fn of(forwarded_session: &ForwardedSession) -> Kind {
+        match forwarded_session.is_publisher() {
             true => Kind::Publisher,
             false => Kind::User,
         }
@@ -43,15 +43,15 @@ impl Kind {
 
 struct Loan {
     client: u64,
-    guise: Rc<Guise>,
+    forwarded_session: Rc<ForwardedSession>,
     /// The node that has the batch, if that is brief.
     brief_at: Option<u64>,
 }
 
 #[derive(Default)]
 struct Shelf {
-    /// Each with the guise that it last had. The most recently used one is last.
-    idle: Vec<(u64, Rc<Guise>)>,
+    /// Each with the session that it last had. The most recently used one is last.
+    idle: Vec<(u64, Rc<ForwardedSession>)>,
     /// The number of brief batches at each node. Those at a former leader keep nobody from the next one.
     brief: FxHashMap<u64, usize>,
     /// The clients that wait for a connection.
@@ -80,20 +80,20 @@ impl Pool {
     pub fn lend(
         &mut self,
         client: u64,
-        guise: &Rc<Guise>,
+        forwarded_session: &Rc<ForwardedSession>,
         node: u64,
         is_brief: bool,
         now: Duration,
     ) -> Option<u64> {
-        let kind = Kind::of(guise);
+        let kind = Kind::of(forwarded_session);
         if !self.has_room(kind, node, is_brief, now) {
             return None;
         }
         let may_open = self.full_until <= now
             && self.shelves[kind as usize].idle.len() + self.brief(kind, node) < kind.limit();
         let shelf = &mut self.shelves[kind as usize];
-        // A change of guise costs a round trip each time.
-        let fitting = shelf.idle.iter().rposition(|(_, last)| last == guise);
+        // A change of session costs a round trip each time.
+        let fitting = shelf.idle.iter().rposition(|(_, last)| last == forwarded_session);
         let connection = match fitting.or((!may_open && !shelf.idle.is_empty()).then_some(0)) {
             Some(at) => shelf.idle.remove(at).0,
             None => {
@@ -102,8 +102,10 @@ impl Pool {
             }
         };
         *shelf.brief.entry(node).or_default() += usize::from(is_brief);
-        self.loans
-            .insert(connection, Loan { client, guise: guise.clone(), brief_at: is_brief.then_some(node) });
+        self.loans.insert(
+            connection,
+            Loan { client, forwarded_session: forwarded_session.clone(), brief_at: is_brief.then_some(node) },
+        );
         Some(connection)
     }
 
@@ -114,14 +116,14 @@ impl Pool {
 
     /// Ends a loan, and returns whether the connection is kept. `is_clean`: the leader keeps nothing on it for its client.
     pub fn take_back(&mut self, connection: u64, is_clean: bool) -> bool {
-        let Loan { guise, brief_at, .. } = self.loans.remove(&connection).expect("it was lent");
-        let kind = Kind::of(&guise);
+        let Loan { forwarded_session, brief_at, .. } = self.loans.remove(&connection).expect("it was lent");
+        let kind = Kind::of(&forwarded_session);
         let shelf = &mut self.shelves[kind as usize];
         if let Some(node) = brief_at {
             *shelf.brief.get_mut(&node).expect("it was counted") -= 1;
         }
         let is_kept = is_clean && shelf.idle.len() < kind.limit();
-        shelf.idle.extend(is_kept.then_some((connection, guise)));
+        shelf.idle.extend(is_kept.then_some((connection, forwarded_session)));
         is_kept
     }
 
@@ -129,7 +131,7 @@ impl Pool {
     pub fn note_full(&mut self, connection: u64, node: u64, now: Duration) -> bool {
         self.full_until = now + FULL_FOR;
         let loan = &self.loans[&connection];
-        let kind = Kind::of(&loan.guise);
+        let kind = Kind::of(&loan.forwarded_session);
         !self.shelves[kind as usize].idle.is_empty()
             || self.brief(kind, node) > usize::from(loan.brief_at.is_some())
     }
@@ -153,16 +155,17 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(100);
 
-    fn guise(database: i32) -> Rc<Guise> {
-        Rc::new(Guise { user: b"alice".to_vec(), database, ..Guise::publisher() })
+    fn forwarded_session(database: i32) -> Rc<ForwardedSession> {
+        Rc::new(ForwardedSession { user: b"alice".to_vec(), database, ..ForwardedSession::publisher() })
     }
 
     #[test]
     fn only_brief_batches_at_one_leader_stand_in_line() {
         let mut pool = Pool::default();
-        let lent: Vec<u64> = (0..).map_while(|client| pool.lend(client, &guise(0), 2, true, NOW)).collect();
+        let lent: Vec<u64> =
+            (0..).map_while(|client| pool.lend(client, &forwarded_session(0), 2, true, NOW)).collect();
         assert_eq!(lent.len(), USERS);
-        assert!(pool.lend(7, &guise(0), 2, false, NOW).is_some());
+        assert!(pool.lend(7, &forwarded_session(0), 2, false, NOW).is_some());
         [8, 9, 10].into_iter().for_each(|client| pool.line_up(client, Kind::User));
         assert_eq!(
             [Some(2), Some(3), None].map(|node| pool.next_in_line(node, NOW)),
@@ -170,14 +173,14 @@ mod tests {
         );
         assert!(pool.take_back(lent[5], true));
         assert_eq!(pool.next_in_line(Some(2), NOW), Some(10));
-        assert_eq!(pool.lend(10, &guise(1), 2, true, NOW), Some(lent[5]));
+        assert_eq!(pool.lend(10, &forwarded_session(1), 2, true, NOW), Some(lent[5]));
     }
 
     #[test]
-    fn a_clean_connection_is_lent_again_in_its_guise() {
+    fn a_clean_connection_is_lent_again_in_its_forwarded_session() {
         let mut pool = Pool::default();
         for (database, is_clean, expected) in [(0, true, 1), (1, true, 2), (0, false, 1), (0, true, 3)] {
-            assert_eq!(pool.lend(7, &guise(database), 2, true, NOW), Some(expected));
+            assert_eq!(pool.lend(7, &forwarded_session(database), 2, true, NOW), Some(expected));
             pool.take_back(expected, is_clean);
         }
     }
@@ -185,11 +188,12 @@ mod tests {
     #[test]
     fn at_a_full_leader_clients_wait_for_the_connections_that_it_has_taken() {
         let mut pool = Pool::default();
-        let [taken, refused] = [7, 8].map(|client| pool.lend(client, &guise(0), 2, true, NOW).unwrap());
+        let [taken, refused] =
+            [7, 8].map(|client| pool.lend(client, &forwarded_session(0), 2, true, NOW).unwrap());
         assert!(pool.note_full(refused, 2, NOW) && !pool.take_back(refused, false));
-        assert_eq!(pool.lend(8, &guise(1), 2, true, NOW), None);
+        assert_eq!(pool.lend(8, &forwarded_session(1), 2, true, NOW), None);
         pool.take_back(taken, true);
-        assert_eq!(pool.lend(8, &guise(1), 2, true, NOW), Some(taken));
+        assert_eq!(pool.lend(8, &forwarded_session(1), 2, true, NOW), Some(taken));
         assert!(!pool.note_full(taken, 2, NOW), "there is no other");
     }
 }

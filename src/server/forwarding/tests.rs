@@ -2,7 +2,7 @@
 
 use super::pipeline::encode;
 use super::*;
-use crate::link::{Forward, Forwarded, Guise, Outcome};
+use crate::link::{Forward, Forwarded, ForwardedSession, Outcome};
 use crate::model::bridge::ToLinks;
 use crate::model::status::{MemberStatus, State, Status};
 use crate::server::dispatch::Admits;
@@ -126,8 +126,13 @@ impl Host<Server> for Server {
         Some(3)
     }
 
-    fn guise(&self) -> Guise {
-        Guise { user: b"default".to_vec(), database: self.database, resp3: false, leaves_untouched: false }
+    fn forwarded_session(&self) -> ForwardedSession {
+        ForwardedSession {
+            user: b"default".to_vec(),
+            database: self.database,
+            resp3: false,
+            leaves_untouched: false,
+        }
     }
 
     fn authorize(&self) -> Result<Option<()>, String> {
@@ -321,7 +326,7 @@ fn a_burst_ends_where_the_database_may_change() {
     }
     server.pass(Duration::ZERO);
     server.report(replies(&[":1\r\n", ":2\r\n"]));
-    assert_eq!((server.sent(), server.batches[1].guise.database), (vec![2, 1], 1));
+    assert_eq!((server.sent(), server.batches[1].forwarded_session.database), (vec![2, 1], 1));
 }
 
 #[test]
@@ -341,7 +346,7 @@ fn a_shutdown_withholds_new_commands_until_it_is_aborted() {
 fn a_leader_that_declines_gets_only_messages_and_then_nothing() {
     let mut server = Server::after(&["INCR a", "PUBLISH news 1"]);
     server.report(Outcome::Declined);
-    assert!(server.batches[1].guise.is_publisher());
+    assert!(server.batches[1].forwarded_session.is_publisher());
     server.report(Outcome::Declined);
     assert_eq!(server.output(), "-MOVED 5 host:2\r\n:3\r\n");
 }
@@ -407,7 +412,7 @@ fn a_script_is_given_to_each_new_leader_before_a_command_names_it() {
         server.leader = Some(leader);
         server.run(&format!("EVALSHA {HASH} 0"));
         server.pass(Duration::ZERO);
-        if server.batches.last().unwrap().guise.is_publisher() {
+        if server.batches.last().unwrap().forwarded_session.is_publisher() {
             server.report(Outcome::Unknown("reset".into()));
             server.report(replies(&["+OK\r\n"]));
         }

@@ -2,7 +2,7 @@
 //!
 //! A command that the leader cannot queue is refused here, and `EXEC` then discards the others.
 
-use crate::link::Guise;
+use crate::link::ForwardedSession;
 use crate::server::commands::Class;
 use std::rc::Rc;
 
@@ -60,8 +60,8 @@ impl Stage {
 #[derive(Default)]
 pub struct Transaction {
     stage: Stage,
-    /// The guise of the last `MULTI`.
-    begun_as: Option<Rc<Guise>>,
+    /// The session of the last `MULTI`.
+    begun_as: Option<Rc<ForwardedSession>>,
     /// This node has refused a command since that `MULTI`.
     is_spoiled: bool,
 }
@@ -69,9 +69,9 @@ pub struct Transaction {
 /// Where a command goes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Place {
-    Leader(Verb, Rc<Guise>),
+    Leader(Verb, Rc<ForwardedSession>),
     /// The `EXEC` of a spoiled transaction. An unknown command goes before it, so that the leader discards the others.
-    Abort(Rc<Guise>),
+    Abort(Rc<ForwardedSession>),
     Refused(String),
 }
 
@@ -99,18 +99,18 @@ impl Transaction {
         self.is_spoiled = true;
     }
 
-    /// Decides on a command of a client that now speaks as `guise`.
-    pub fn place(&mut self, words: &[&[u8]], class: Class, guise: Rc<Guise>) -> Place {
+    /// Decides on a command of a client that now speaks as `forwarded_session`.
+    pub fn place(&mut self, words: &[&[u8]], class: Class, forwarded_session: Rc<ForwardedSession>) -> Place {
         let name = words[0];
         let is_for_scripts = super::is_for_scripts(name, || words.get(1).copied(), class);
         let verb = Verb::of(name, class);
         let Some(begun_as) = self.begun_as.clone().filter(|_| self.is_queuing()) else {
-            return Place::Leader(verb, guise);
+            return Place::Leader(verb, forwarded_session);
         };
         let refusal = match verb {
             Verb::Discard => None,
-            Verb::Exec if self.is_spoiled || guise != begun_as => return Place::Abort(begun_as),
-            _ if guise != begun_as => {
+            Verb::Exec if self.is_spoiled || forwarded_session != begun_as => return Place::Abort(begun_as),
+            _ if forwarded_session != begun_as => {
                 Some("ERR the database cannot change in a transaction that another node executes".to_string())
             }
             _ if verb != Verb::Other || is_for_scripts || can_be_queued(name, class) => None,
@@ -123,9 +123,9 @@ impl Transaction {
         refusal.map_or(Place::Leader(verb, begun_as), Place::Refused)
     }
 
-    pub(super) fn note(&mut self, verb: Verb, guise: &Rc<Guise>) {
+    pub(super) fn note(&mut self, verb: Verb, forwarded_session: &Rc<ForwardedSession>) {
         if verb == Verb::Multi && !self.is_queuing() {
-            (self.begun_as, self.is_spoiled) = (Some(guise.clone()), false);
+            (self.begun_as, self.is_spoiled) = (Some(forwarded_session.clone()), false);
         }
         self.stage = self.stage.after(verb);
     }

@@ -2,12 +2,12 @@
 //!
 //! A server that refuses a user's rules gets that user without any right: leaving a rule out might grant too much.
 
-use super::{Census, Server};
+use super::{AclScan, Server};
 use crate::model::settings::overrides::{self, OVERRIDES};
 use crate::model::settings::{Setting, Settings};
 use crate::model::shared_config::profile::{Values, AS_SHARED, COMPARED, NOT_AS_SHARED, OVERRIDDEN, USERS};
 use crate::model::shared_config::{
-    rules, Change, Edit, Items, Scope, State, Warrant, Word, SETTINGS, SWITCH,
+    rules, Change, CheckedRights, Edit, Items, Scope, State, Word, SETTINGS, SWITCH,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,8 +63,8 @@ impl Local {
     }
 
     /// `None` for a user of this node alone.
-    pub fn warrant(&self, user: &[u8]) -> Option<Warrant> {
-        self.state.warrant(user).filter(|_| !self.is_own_user(user))
+    pub fn checked_rights(&self, user: &[u8]) -> Option<CheckedRights> {
+        self.state.checked_rights(user).filter(|_| !self.is_own_user(user))
     }
 
     pub fn apply(&mut self, server: &impl Server, change: &Change) {
@@ -224,12 +224,12 @@ impl Local {
         set(server, before.iter())
     }
 
-    /// The request to share the users and settings of this server. There is no census if they are shared already, and
+    /// The request to share the users and settings of this server. There is no scan if they are shared already, and
     /// the request then comes too late.
-    pub fn describe(&self, server: &impl Server, census: Option<&Census>) -> Edit {
-        let users = census
+    pub fn describe(&self, server: &impl Server, acl_scan: Option<&AclScan>) -> Edit {
+        let users = acl_scan
             .into_iter()
-            .flat_map(Census::users)
+            .flat_map(AclScan::users)
             .map(|(name, rules)| (name.clone(), Some(rules.clone())));
         let mut edit = Edit::of_users(Scope::Begin { after: self.state.version }, users);
         edit.items.settings = read(server, SETTINGS.into_iter());

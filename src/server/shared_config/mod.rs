@@ -1,17 +1,17 @@
 //! The main thread's part of the shared configuration: the commands that change it, and the server that follows it.
 
-mod census;
+mod acl_scan;
 mod commands;
 pub mod gossip;
-pub mod keeper;
 mod local;
 pub mod logins;
 pub mod mistakes;
+pub mod owner;
 pub mod rights;
 pub mod spreading;
 mod survey;
 
-pub use census::Census;
+pub use acl_scan::AclScan;
 pub use commands::{breaks_listing, edit, is_about_users, is_shared, opens_data, users_of_file, OPENS_DATA};
 pub use local::Local;
 pub use survey::{Circumstances, Survey};

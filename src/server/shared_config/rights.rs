@@ -1,10 +1,10 @@
 //! Decides when the cluster must confirm the rights that this node has checked (N14).
 //!
-//! The server knows only its own users, and may lag. So an empty change goes through the log with the caller's warrant,
+//! The server knows only its own users, and may lag. So an empty change goes through the log with the caller's checked rights,
 //! and the command begins when that is committed.
 
 use super::commands::DEFAULT;
-use crate::model::shared_config::{Edit, Scope, Warrant};
+use crate::model::shared_config::{CheckedRights, Edit, Scope};
 use crate::model::status::{NodeId, Status};
 use crate::server::routing::leader_elsewhere;
 
@@ -32,9 +32,9 @@ pub enum Verdict {
     Redirected(String),
 }
 
-/// `warrant` is `None` unless the caller is a shared user. `leads` is about the server.
-pub fn judge(act: Act, warrant: Option<Warrant>, leads: bool, status: &Status) -> Verdict {
-    let Some(Warrant { user, rights }) = &warrant else { return Verdict::Begins };
+/// `checked_rights` is `None` unless the caller is a shared user. `leads` is about the server.
+pub fn judge(act: Act, checked_rights: Option<CheckedRights>, leads: bool, status: &Status) -> Verdict {
+    let Some(CheckedRights { user, rights }) = &checked_rights else { return Verdict::Begins };
     let is_for_leader = match act {
         // This user cannot be deleted, and must be able to rescue data from a node without a majority. The `default`
         // of a node's own files is not meant.
@@ -48,7 +48,7 @@ pub fn judge(act: Act, warrant: Option<Warrant>, leads: bool, status: &Status) -
         // A server that leads has every answered change (N13).
         _ if is_for_leader && leads => Verdict::Begins,
         Some(address) if is_for_leader => Verdict::Redirected(address.into()),
-        _ => Verdict::Awaits(Edit { warrant, ..Edit::of_users(Scope::Amend, []) }),
+        _ => Verdict::Awaits(Edit { checked_rights, ..Edit::of_users(Scope::Amend, []) }),
     }
 }
 
@@ -71,12 +71,13 @@ mod tests {
             (Act::ShowsData, Some("ann"), "AAA"),
             (Act::ShowsData, Some("default"), "BBB"),
         ] {
-            let warrant = || user.map(|user| Warrant { user: user.into(), rights: 1 });
-            let letters = [(true, &alone), (false, &following), (false, &alone)]
-                .map(|(leads, status)| format!("{:?}", judge(act, warrant(), leads, status)).remove(0));
+            let checked_rights = || user.map(|user| CheckedRights { user: user.into(), rights: 1 });
+            let letters = [(true, &alone), (false, &following), (false, &alone)].map(|(leads, status)| {
+                format!("{:?}", judge(act, checked_rights(), leads, status)).remove(0)
+            });
             assert_eq!(String::from_iter(letters), expected, "{act:?} of {user:?}");
         }
-        let of_own_files = Some(Warrant { user: DEFAULT.into(), rights: 0 });
+        let of_own_files = Some(CheckedRights { user: DEFAULT.into(), rights: 0 });
         assert_ne!(judge(Act::ShowsData, of_own_files, false, &following), Verdict::Begins);
     }
 }

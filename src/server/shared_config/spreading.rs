@@ -35,7 +35,9 @@ impl Spreading {
         let mut it = Spreading::default();
         match map {
             _ if edit.items.users.is_empty() || state.deployment.is_none() => {}
-            None if status.needs_groups && (status.duty.is_witness || status.state != status::State::Up) => {
+            None if status.needs_groups
+                && (status.node_role.is_witness || status.state != status::State::Up) =>
+            {
                 it.obstacles.push("this node has no dataset, and so no addresses of other groups".into())
             }
             None => {}

@@ -1,6 +1,6 @@
 //! Decides when the server's own users and settings are read, and keeps the values that are compared among nodes.
 
-use super::{Census, Local, Server};
+use super::{AclScan, Local, Server};
 use crate::model::settings::overrides::OVERRIDES;
 use crate::model::shared_config::profile::{Values, BEING_READ, COMPARED, USERS};
 use crate::model::shared_config::{Edit, Word, SETTINGS};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// Reading takes at most one part in this many of the main thread's time.
 const RESTS: u64 = 4;
-/// The users that are read at once: at the start of a census, and later. Redis 7.0 needs 0.4 ms for each.
+/// The users that are read at once: at the start of a scan, and later. Redis 7.0 needs 0.4 ms for each.
 const FIRST_SLICE: usize = 128;
 const SLICE: usize = 8;
 
@@ -18,13 +18,13 @@ pub trait Circumstances: Server {
     fn is_paused(&self) -> bool;
     fn is_in_transaction(&self, client: u64) -> bool;
     fn release(&self) -> Option<Release>;
-    fn new_census(&self) -> Census;
+    fn new_acl_scan(&self) -> AclScan;
 }
 
 #[derive(Default)]
 pub struct Survey {
     /// `None` while users are shared.
-    census: Option<Census>,
+    acl_scan: Option<AclScan>,
     /// The raft thread waits for the server's users.
     pub must_describe: bool,
     values_of_users: Values,
@@ -58,7 +58,7 @@ impl Survey {
     }
 
     fn is_counting(&self) -> bool {
-        self.census.as_ref().is_some_and(|census| !census.is_complete())
+        self.acl_scan.as_ref().is_some_and(|acl_scan| !acl_scan.is_complete())
     }
 
     pub fn is_due(&self, now_us: u64) -> bool {
@@ -76,7 +76,7 @@ impl Survey {
     /// Reads the settings, and some of the users that may have changed. Returns the description that the raft thread
     /// waits for, once it is complete.
     pub fn read(&mut self, server: &impl Circumstances, local: &Local) -> Option<Edit> {
-        self.census = (!local.state().is_on()).then(|| self.count(server));
+        self.acl_scan = (!local.state().is_on()).then(|| self.count(server));
         self.queuing.retain(|client| server.is_in_transaction(*client));
         // Otherwise the command that changes them may not have run yet.
         if !server.is_paused() && self.queuing.is_empty() {
@@ -86,23 +86,23 @@ impl Survey {
         if self.is_counting() {
             return None;
         }
-        let own = self.census.as_ref().map(|census| census.values(server.release()));
+        let own = self.acl_scan.as_ref().map(|acl_scan| acl_scan.values(server.release()));
         self.values_of_users = own.unwrap_or_else(|| local.values_of_shared_users());
-        std::mem::take(&mut self.must_describe).then(|| local.describe(server, self.census.as_ref()))
+        std::mem::take(&mut self.must_describe).then(|| local.describe(server, self.acl_scan.as_ref()))
     }
 
-    /// Takes the census one slice further, or begins a new one.
-    fn count(&mut self, server: &impl Circumstances) -> Census {
-        let (mut census, slice) = match self.census.take().filter(|_| !self.are_users_stale) {
-            Some(census) => (census, SLICE),
+    /// Takes the scan one slice further, or begins a new one.
+    fn count(&mut self, server: &impl Circumstances) -> AclScan {
+        let (mut acl_scan, slice) = match self.acl_scan.take().filter(|_| !self.are_users_stale) {
+            Some(acl_scan) => (acl_scan, SLICE),
             None => {
                 self.values_of_users = [(USERS.into(), BEING_READ.into())].into();
-                (server.new_census(), FIRST_SLICE)
+                (server.new_acl_scan(), FIRST_SLICE)
             }
         };
-        census.doubt(server, self.stale_users.clone());
-        census.read(server, slice);
-        census
+        acl_scan.doubt(server, self.stale_users.clone());
+        acl_scan.read(server, slice);
+        acl_scan
     }
 
     pub fn values(&self) -> Values {
@@ -141,8 +141,8 @@ mod tests {
             None
         }
 
-        fn new_census(&self) -> Census {
-            Census::new(self, &[], &[])
+        fn new_acl_scan(&self) -> AclScan {
+            AclScan::new(self, &[], &[])
         }
     }
 

@@ -190,7 +190,7 @@ fn add_cluster(fields: &mut Fields, status: &Status) {
     fields.add("state", status.state.name());
     fields.add("role", status.role.name());
     fields.add_flag("is_voting", status.is_voting());
-    fields.add_flag("is_witness", status.duty.is_witness);
+    fields.add_flag("is_witness", status.node_role.is_witness);
     fields.add_known("voted_for", status.vote);
     fields.add_known("leader_id", status.leader_id);
     fields.add("current_term", status.term);
@@ -238,7 +238,7 @@ fn member_line(member: &MemberStatus) -> String {
         known(member.rtt_us),
         if member.failed { "yes" } else { "no" },
         known(member.server),
-        known(member.executed_index), if member.duty.is_witness { "yes" } else { "no" }, if member.duty.declines_vote { "no" } else { "yes" }, member.duty.priority,
+        known(member.executed_index), if member.node_role.is_witness { "yes" } else { "no" }, if member.node_role.declines_vote { "no" } else { "yes" }, member.node_role.priority,
     )
 }
 

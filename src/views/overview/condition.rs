@@ -1,7 +1,7 @@
 //! The condition of one member, from this node's link to it, its own account, and the leader's.
 
 use super::margin::Worth;
-use crate::model::status::vitals::Flaw;
+use crate::model::status::health::Problem;
 use crate::model::status::{Connection, MemberStatus, Status};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,28 +12,28 @@ pub enum Condition {
     Down,
     /// It reaches this node, which does not reach it.
     OneWay,
-    /// Its link is up, and its vitals are missing.
+    /// Its link is up, and its health report is missing.
     Silent,
     /// The leader waits for it to store entries.
     Behind,
     /// An earlier release does not campaign, and does not say why.
     Abstains,
-    Flawed(Flaw),
+    Unhealthy(Problem),
 }
 
 impl Condition {
     pub fn of(status: &Status, member: &MemberStatus) -> Condition {
         let told = &member.told;
-        let flaw = told.vitals.as_ref().and_then(|vitals| vitals.flaw).map(Condition::Flawed);
+        let problem = told.health.as_ref().and_then(|health| health.problem).map(Condition::Unhealthy);
         let answers = matches!(member.connection, Connection::Own | Connection::Connected) && !member.failed;
-        match flaw {
+        match problem {
             _ if member.is_one_way => Condition::OneWay,
             _ if !answers => Condition::Down,
-            _ if !told.trouble.is_empty() => Condition::Flawed(Flaw::Trouble),
-            Some(flaw) if flaw.worth() == Worth::Nothing => flaw,
+            _ if !told.trouble.is_empty() => Condition::Unhealthy(Problem::Trouble),
+            Some(problem) if problem.worth() == Worth::Nothing => problem,
             _ if behind_ms(status, member).is_some() => Condition::Behind,
-            Some(flaw) => flaw,
-            None if told.vitals.is_some() => Condition::Ready,
+            Some(problem) => problem,
+            None if told.health.is_some() => Condition::Ready,
             None if !told.is_earlier_release => Condition::Silent,
             None if told.abstains => Condition::Abstains,
             None => Condition::Unknown,
@@ -66,18 +66,18 @@ impl Condition {
             Condition::Silent => (Nothing, "silent", "has not told its state lately"),
             Condition::Behind => (Nothing, "behind", "lacks entries of the log"),
             Condition::Abstains => (Nothing, "stalled", "is stalled, or its dataset is wrong"),
-            Condition::Flawed(flaw) => match flaw {
-                Flaw::Copy => (Nothing, "copy", flaw.phrase()),
-                Flaw::Trouble => (Nothing, "broken", flaw.phrase()),
-                Flaw::DiskStalled => (Nothing, "stalled", flaw.phrase()),
-                Flaw::DiskFull => (Nothing, "full", flaw.phrase()),
-                Flaw::Repairing => (Nothing, "damaged", flaw.phrase()),
-                Flaw::NoLeader => (Nothing, "waiting", flaw.phrase()),
-                Flaw::MainStalled => (Votes, "stalled", flaw.phrase()),
-                Flaw::DatasetDiffers => (Votes, "damaged", flaw.phrase()),
-                Flaw::SelfTestFailed => (Votes, "unfit", flaw.phrase()),
-                Flaw::Loading => (Votes, "loading", flaw.phrase()),
-                Flaw::Executing => (Votes, "behind", flaw.phrase()),
+            Condition::Unhealthy(problem) => match problem {
+                Problem::Copy => (Nothing, "copy", problem.phrase()),
+                Problem::Trouble => (Nothing, "broken", problem.phrase()),
+                Problem::DiskStalled => (Nothing, "stalled", problem.phrase()),
+                Problem::DiskFull => (Nothing, "full", problem.phrase()),
+                Problem::Repairing => (Nothing, "damaged", problem.phrase()),
+                Problem::NoLeader => (Nothing, "waiting", problem.phrase()),
+                Problem::MainStalled => (Votes, "stalled", problem.phrase()),
+                Problem::DatasetDiffers => (Votes, "damaged", problem.phrase()),
+                Problem::SelfTestFailed => (Votes, "unfit", problem.phrase()),
+                Problem::Loading => (Votes, "loading", problem.phrase()),
+                Problem::Executing => (Votes, "behind", problem.phrase()),
             },
         }
     }
@@ -85,6 +85,6 @@ impl Condition {
 
 /// For how long the member has lacked an entry, if the leader says that this is too long.
 pub fn behind_ms(status: &Status, member: &MemberStatus) -> Option<u64> {
-    let behind = &status.leader()?.told.vitals.as_ref()?.behind_ms;
+    let behind = &status.leader()?.told.health.as_ref()?.behind_ms;
     behind.iter().find(|(id, _)| *id == member.id).map(|(_, lag_ms)| *lag_ms)
 }

@@ -14,7 +14,7 @@ pub mod table;
 mod tests;
 pub mod watch;
 
-use crate::model::status::vitals::{Flaw, Vitals};
+use crate::model::status::health::{Health, Problem};
 use crate::model::status::{MemberStatus, NodeId, Status};
 use condition::Condition;
 use margin::{Voter, Worth};
@@ -29,16 +29,16 @@ struct Seen<'s> {
 
 impl Seen<'_> {
     fn unheard(&self) -> &[NodeId] {
-        self.member.told.vitals.as_ref().map_or(&[], |vitals| &vitals.unheard)
+        self.member.told.health.as_ref().map_or(&[], |health| &health.unheard)
     }
 
     /// The member's own account, if it is recent.
-    fn vitals(&self) -> Option<&Vitals> {
-        self.member.told.vitals.as_ref().filter(|_| self.condition != Condition::Down)
+    fn health(&self) -> Option<&Health> {
+        self.member.told.health.as_ref().filter(|_| self.condition != Condition::Down)
     }
 
     fn worth(&self) -> Worth {
-        self.condition.worth().min(if self.member.duty.is_witness { Worth::Votes } else { Worth::Leads })
+        self.condition.worth().min(if self.member.node_role.is_witness { Worth::Votes } else { Worth::Leads })
     }
 
     fn sentence(&self) -> String {
@@ -157,7 +157,7 @@ impl<'s> Overview<'s> {
         }
         let is_left = |seen: &&Seen| !stopped.contains(&seen.member.id);
         let mut left = self.named(voters).filter(is_left).peekable();
-        if left.peek().is_some() && left.all(|seen| seen.member.duty.is_witness) {
+        if left.peek().is_some() && left.all(|seen| seen.member.node_role.is_witness) {
             reasons.insert(0, "only witnesses would be left".into());
         }
         format!("the cluster does not serve: {}", reasons.join("; "))
@@ -177,8 +177,8 @@ impl<'s> Overview<'s> {
         for seen in &self.members {
             let addr = &seen.member.addr;
             match seen.condition {
-                Condition::Flawed(Flaw::NoLeader) if !has_leader => {}
-                Condition::Ready if seen.member.voting && seen.member.duty.declines_vote => {
+                Condition::Unhealthy(Problem::NoLeader) if !has_leader => {}
+                Condition::Ready if seen.member.voting && seen.member.node_role.declines_vote => {
                     problems.push(format!("{addr} has raft.voter no, and still votes"))
                 }
                 Condition::Ready | Condition::Unknown if seen.member.has_arrived() => {}
@@ -198,16 +198,16 @@ impl<'s> Overview<'s> {
     fn role(&self, member: &MemberStatus) -> &'static str {
         match self.status.leader() {
             Some(leader) if leader.id == member.id => "leader",
-            _ if member.voting && member.duty.is_witness => "witness",
+            _ if member.voting && member.node_role.is_witness => "witness",
             _ if member.voting => "follower",
-            _ if member.duty.declines_vote => "non-voter",
+            _ if member.node_role.declines_vote => "non-voter",
             _ => "learner",
         }
     }
 
     /// For how long the member's server has lacked an entry.
     fn lag_ms(&self, seen: &Seen) -> Option<u64> {
-        let own = seen.vitals().and_then(|vitals| vitals.lag_ms).filter(|_| self.status.leader().is_some());
+        let own = seen.health().and_then(|health| health.lag_ms).filter(|_| self.status.leader().is_some());
         own.max(condition::behind_ms(self.status, seen.member))
     }
 }

@@ -23,7 +23,7 @@ impl Overview<'_> {
             let (addr, outlook) = (&seen.member.addr, &seen.member.told.outlook);
             // Otherwise a problem says it, or it does not matter.
             let could_lead = seen.condition == Condition::Ready
-                && !seen.member.duty.is_witness
+                && !seen.member.node_role.is_witness
                 && self.invalid_certificate(seen).is_none();
             let obstacle =
                 outlook.obstacle.filter(|_| could_lead).map(|it| format!("{addr} {}", it.phrase()));

@@ -86,7 +86,7 @@ fn cells(overview: &Overview, seen: &Seen) -> [String; 9] {
         known(overview.lag_ms(seen).map(duration)),
         known(member.told.module.clone()),
         known(member.server.map(|server| server.to_string())),
-        known(seen.vitals().and_then(|vitals| vitals.disk_free_bytes).map(size)),
+        known(seen.health().and_then(|health| health.disk_free_bytes).map(size)),
         backup_age(overview, &member.backup),
     ]
 }

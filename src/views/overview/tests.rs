@@ -3,7 +3,7 @@
 use super::table::{duration, size, MAX_COLUMNS};
 use super::watch::{at_shutdown, Watch};
 use super::*;
-use crate::model::status::vitals::Told;
+use crate::model::status::health::Told;
 use crate::model::status::{Connection, Role, State};
 use crate::model::tree::Tree;
 use log::Level;
@@ -18,7 +18,7 @@ fn sound(voters: u64) -> Status {
         server: "redis 8.0.2".parse().ok(),
         told: Told {
             module: Some("0.3.0".into()),
-            vitals: Some(Vitals { lag_ms: Some(0), disk_free_bytes: Some(50 << 30), ..Vitals::default() }),
+            health: Some(Health { lag_ms: Some(0), disk_free_bytes: Some(50 << 30), ..Health::default() }),
             ..Told::default()
         },
         ..MemberStatus::default()
@@ -27,8 +27,8 @@ fn sound(voters: u64) -> Status {
     Status { state: State::Up, node_id: 1, leader_id: Some(voters.min(2)), members, ..Status::default() }
 }
 
-fn vitals(status: &mut Status, id: usize) -> &mut Vitals {
-    status.members[id - 1].told.vitals.as_mut().expect("vitals")
+fn health(status: &mut Status, id: usize) -> &mut Health {
+    status.members[id - 1].told.health.as_mut().expect("a health report")
 }
 
 fn with_dead(mut status: Status, id: usize) -> Status {
@@ -58,13 +58,13 @@ fn each_trouble_of_one_member_is_named_and_costs_the_margin_that_it_should() {
         (|it| it.members[2].connection = Connection::Disconnected, 0, "does not answer"),
         (|it| it.members[2].failed = true, 0, "does not answer"),
         (|it| it.members[2].is_one_way = true, 0, "is heard, but not reached at its port for peers"),
-        (|it| it.members[2].told.vitals = None, 0, "has not told its state lately"),
+        (|it| it.members[2].told.health = None, 0, "has not told its state lately"),
         (|it| it.members[2].told.trouble = "no such database".into(), 0, "cannot work: no such database"),
         (|it| it.members[2].voting = false, 0, "has no vote yet"),
-        (|it| vitals(it, 2).behind_ms = vec![(3, 5000)], 0, "lacks entries of the log"),
-        (|it| vitals(it, 3).unheard = vec![1], 0, "has no link to host-1:6379"),
+        (|it| health(it, 2).behind_ms = vec![(3, 5000)], 0, "lacks entries of the log"),
+        (|it| health(it, 3).unheard = vec![1], 0, "has no link to host-1:6379"),
         (|it| it.members[2].told = Told { abstains: true, ..of_release_0_2() }, 0, "is stalled, or its"),
-        (|it| vitals(it, 3).flaw = Some(Flaw::Loading), 1, "is loading"),
+        (|it| health(it, 3).problem = Some(Problem::Loading), 1, "is loading"),
     ];
     for (harm, margin, reason) in harms {
         let mut status = sound(3);
@@ -73,21 +73,21 @@ fn each_trouble_of_one_member_is_named_and_costs_the_margin_that_it_should() {
         assert!(health.is_err_and(|it| it.starts_with(&format!("host-3:6379 {reason}"))), "{reason}");
         assert_eq!(told, margin, "{reason}");
     }
-    for flaw in Flaw::ALL {
+    for problem in Problem::ALL {
         let mut status = sound(3);
-        vitals(&mut status, 3).flaw = Some(flaw);
+        health(&mut status, 3).problem = Some(problem);
         let stores = !matches!(
-            flaw,
-            Flaw::Copy
-                | Flaw::Trouble
-                | Flaw::DiskStalled
-                | Flaw::DiskFull
-                | Flaw::Repairing
-                | Flaw::NoLeader
+            problem,
+            Problem::Copy
+                | Problem::Trouble
+                | Problem::DiskStalled
+                | Problem::DiskFull
+                | Problem::Repairing
+                | Problem::NoLeader
         );
-        assert!(matches!(verdict(&status), (margin, Err(_)) if margin == usize::from(stores)), "{flaw:?}");
-        vitals(&mut status, 2).behind_ms = vec![(3, 5000)];
-        assert_eq!(verdict(&status).0, 0, "{flaw:?}: what it says of itself does not make up for a lag");
+        assert!(matches!(verdict(&status), (margin, Err(_)) if margin == usize::from(stores)), "{problem:?}");
+        health(&mut status, 2).behind_ms = vec![(3, 5000)];
+        assert_eq!(verdict(&status).0, 0, "{problem:?}: what it says of itself does not make up for a lag");
     }
 }
 
@@ -95,8 +95,8 @@ fn each_trouble_of_one_member_is_named_and_costs_the_margin_that_it_should() {
 fn without_a_leader_nothing_may_fail_and_only_the_causes_are_named() {
     let mut status = with_dead(with_dead(sound(3), 2), 3);
     status.leader_is_silent = true;
-    vitals(&mut status, 1).flaw = Some(Flaw::NoLeader);
-    vitals(&mut status, 1).unheard = vec![2, 3];
+    health(&mut status, 1).problem = Some(Problem::NoLeader);
+    health(&mut status, 1).unheard = vec![2, 3];
     let reasons = "no leader is heard; host-2:6379 does not answer; host-3:6379 does not answer";
     assert_eq!(verdict(&status), (0, Err(reasons.into())));
     assert!(text(&status).starts_with("UNHEALTHY: 3 voters, and this node hears NO LEADER\n"));
@@ -236,10 +236,10 @@ fn times_and_sizes_are_short() {
 #[test]
 fn a_witness_counts_as_a_voter_that_cannot_lead() {
     let mut status = sound(3);
-    status.members[2].duty.is_witness = true;
+    status.members[2].node_role.is_witness = true;
     assert_eq!(verdict(&status), (1, Ok(())));
     assert!(text(&status).contains(" witness "));
-    status.members[0].duty.is_witness = true;
+    status.members[0].node_role.is_witness = true;
     assert_eq!(verdict(&status), (0, Ok(())), "nobody could take the place of the leader");
     assert!(Overview::of(&status)
         .after_removal(2)
@@ -251,7 +251,7 @@ fn a_witness_counts_as_a_voter_that_cannot_lead() {
 #[test]
 fn a_member_that_declines_a_vote_is_healthy_without_one() {
     let mut status = sound(4);
-    status.members[3].duty.declines_vote = true;
+    status.members[3].node_role.declines_vote = true;
     assert_eq!(verdict(&status), (1, Err("host-4:6379 has raft.voter no, and still votes".into())));
     status.members[3].voting = false;
     assert_eq!(verdict(&status), (1, Ok(())));

@@ -7,7 +7,7 @@ use log::Level;
 /// The time between two looks.
 const LOOK_US: u64 = 1_000_000;
 /// A margin that is used up for less time than this is a restart.
-const PATIENCE_US: u64 = 10_000_000;
+const LONGEST_RESTART_US: u64 = 10_000_000;
 
 /// A leader warns once when failures have used the margin up, and says when it is back.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,7 +32,7 @@ impl Watch {
             let is_back = std::mem::take(&mut self.has_warned) && is_watched;
             return is_back.then(|| (Level::Info, format!("{} again", super::may_fail(margin))));
         }
-        let has_lasted = now_us >= *self.used_up_us.get_or_insert(now_us) + PATIENCE_US;
+        let has_lasted = now_us >= *self.used_up_us.get_or_insert(now_us) + LONGEST_RESTART_US;
         (has_lasted && !std::mem::replace(&mut self.has_warned, true)).then(|| {
             (Level::Warn, format!("one more failure stops the cluster: {}", overview.problems().join("; ")))
         })

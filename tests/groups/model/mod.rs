@@ -14,7 +14,8 @@ pub use shared::{fingerprint, Shared};
 use clients::Truth;
 use group::{Entry, Group, Leader, Request, Taken};
 use redisraft::groups::call::{text, words, Action, Failure, Machine, Outcome, To};
-use redisraft::groups::{envoy::Envoy, mover::Mover};
+use redisraft::groups::map_sync::MapSync;
+use redisraft::groups::mover::Mover;
 use redisraft::resp::Reply;
 use redisraft::server::slots::{Map, Node, Slots};
 use server::{Data, Key};
@@ -94,7 +95,7 @@ impl Hash for Answer {
 #[derive(Clone, Hash)]
 enum Job {
     Mover(Mover),
-    Envoy(Envoy),
+    MapSync(MapSync),
 }
 
 /// A machine with its connections.
@@ -120,7 +121,7 @@ impl Thread {
     fn new(group: usize, partner: usize, node: u64) -> Shared<Thread> {
         let job = match partner == group {
             true => Job::Mover(Mover::new(&format!("{}{node}", NAMES[group]))),
-            false => Job::Envoy(Envoy::new(NAMES[partner])),
+            false => Job::MapSync(MapSync::new(NAMES[partner])),
         };
         let (job, action) = (job.into(), Action::Rest(0).into());
         Thread { group, partner, job, action, held: None, client: 0, unread: None, line: None, reads: None }
@@ -153,7 +154,7 @@ impl Thread {
             let mut job = self.job.clone();
             let action = match &mut *job {
                 Job::Mover(mover) => mover.next(answer.0.clone(), now_us),
-                Job::Envoy(envoy) => envoy.next(answer.0.clone(), now_us),
+                Job::MapSync(map_sync) => map_sync.next(answer.0.clone(), now_us),
             };
             (job, action.into())
         });

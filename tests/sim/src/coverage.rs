@@ -164,7 +164,7 @@ pub const EXPECTED: &[&str] = &[
 pub const OF_FEATURES: &[(Feature, &[&str])] = &[
     (Feature::Users, &["request of a deleted user refused", "user added", "user deleted"]),
     (
-        Feature::Duties,
+        Feature::NodeRoles,
         &[
             "handed over to a higher priority",
             "leader among full servers",
@@ -330,7 +330,7 @@ pub const OF_FEATURES_IN_GROUPS: &[(Feature, &[&str])] = &[
     (Feature::Replacing, &["empty node took the place of a lost one"]),
     (Feature::Eviction, &["eviction committed", "key evicted that another group serves"]),
     (Feature::Forming, &["cluster formed under faults"]),
-    (Feature::Duties, &["witness leads"]),
+    (Feature::NodeRoles, &["witness leads"]),
     (Feature::Backups, &["entry rebuilt from backups"]),
     (Feature::Habits, &["forwarded command answered"]),
     (Feature::Leases, &["read under a lease"]),

@@ -59,7 +59,7 @@ impl Simulation {
         let period_us = self.faults.below(2 * self.plan.fault_period_us);
         self.queue.after(period_us, Event::Fault);
         self.switch_lease();
-        self.change_duty();
+        self.change_node_role();
         let table = table(&self.plan.weights);
         let mut drawn = self.faults.below(table.iter().map(|(weight, _)| weight).sum());
         // Leaders are hit more often: what they alone hold is what can go wrong.

@@ -1,6 +1,6 @@
 //! The features of the product that a seed turns on. `plan.rs` draws the faults.
 //!
-//! A seed and its features are written as one word, such as `17:duties,leases`. That word keeps its history when a
+//! A seed and its features are written as one word, such as `17:node_roles,leases`. That word keeps its history when a
 //! feature is added, provided that the new feature has random streams of its own and does nothing while it is off.
 
 use crate::random::Random;
@@ -36,7 +36,7 @@ macro_rules! features {
 features! {
     Groups, "groups", 400, "two or three clusters that move slots to each other";
     Users, "users", 200, "shared users, who add and delete each other at any node";
-    Duties, "duties", 250, "witnesses, priorities and members without a vote";
+    NodeRoles, "duties", 250, "witnesses, priorities and members without a vote";
     Habits, "habits", 350, "forwarding, WATCH, slow scripts and CLIENT PAUSE";
     Leases, "leases", 300, "reads under a lease";
     Readonly, "readonly", 400, "clients that read at followers";
@@ -62,7 +62,7 @@ const EXCLUSIONS: &[(Feature, Feature, &str)] = {
         (Groups, Messages, "the model of a group passes no messages on to other groups"),
         (Groups, Restores, "the judges of a deployment do not follow keys back in time"),
         (Users, Upgrade, "the first release shares no users"),
-        (Duties, Upgrade, "the first release has no duties, and learns of none"),
+        (NodeRoles, Upgrade, "the first release has no duties, and learns of none"),
         (Forming, Upgrade, "the first release has no seeds"),
         (Memory, Replacing, "both lose nodes for good, and the atlas counts only one kind of loss"),
     ]

@@ -141,7 +141,7 @@ impl Simulation {
             name: Some(String::new()),
             pledge: pledge.map(|(_, seed)| seed.clone()),
             stage,
-            cannot_found: machine.settings.duty().obstacle_to_founding().is_some(),
+            cannot_found: machine.settings.node_role().obstacle_to_founding().is_some(),
         }
     }
 

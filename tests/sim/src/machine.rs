@@ -129,7 +129,7 @@ impl Machine {
             process: None,
             settings: Arc::new(Settings {
                 persist: !plan.in_memory.contains(&host),
-                witness: plan.duties.witnesses.contains(&host),
+                witness: plan.node_roles.witnesses.contains(&host),
                 backup_dir: if plan.takes_backups(host) { backups::DIRECTORY } else { "" }.into(),
                 ..settings(plan, id)
             }),

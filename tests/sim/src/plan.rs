@@ -2,10 +2,10 @@
 //! everything fails a little finds less than many runs that each overdo a few things.
 
 use crate::backups::BackupPlan;
-use crate::duties::DutyPlan;
 use crate::features::{Feature, Features};
 use crate::groups::plan::GroupPlan;
 use crate::network::Host;
+use crate::node_roles::NodeRolePlan;
 use crate::random::Random;
 use redisraft::model::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
@@ -207,7 +207,7 @@ pub struct Plan {
     pub former_lives: BTreeMap<Host, u64>,
     /// Machines whose first processes have an older server than the others, and how many. Empty: all servers are the same.
     pub old_servers: BTreeMap<Host, u64>,
-    pub duties: DutyPlan,
+    pub node_roles: NodeRolePlan,
     pub backups: BackupPlan,
     /// The cluster is one of a deployment.
     pub group: Option<GroupPlan>,
@@ -309,7 +309,7 @@ impl Plan {
             moving_per_mille: *random.pick(&[0, 0, 0, 100]),
             read_lease_ms: *Random::new(seed, LEASE).pick(&LEASES_MS),
             lease_switch_per_mille: 0,
-            duties: DutyPlan::default(),
+            node_roles: NodeRolePlan::default(),
             backups: BackupPlan::default(),
             in_memory: BTreeSet::new(),
             loses_disks_from_us: None,
@@ -325,7 +325,7 @@ impl Plan {
             plan.weights.remove = 0;
         }
         plan.draw_former(&mut after_first_draw(seed, FORMER));
-        if plan.has(Feature::Duties) {
+        if plan.has(Feature::NodeRoles) {
             plan.joiners = plan.joiners.max(Random::new(seed, DUTIES + 1).index(2));
         }
         if plan.has(Feature::Readonly) {
@@ -374,8 +374,8 @@ impl Plan {
         if plan.has(Feature::Replacing) {
             plan.lose_disks();
         }
-        if plan.has(Feature::Duties) {
-            plan.duties = DutyPlan::draw(&plan, &mut Random::new(seed, DUTIES));
+        if plan.has(Feature::NodeRoles) {
+            plan.node_roles = NodeRolePlan::draw(&plan, &mut Random::new(seed, DUTIES));
         }
         if plan.has(Feature::Backups) {
             plan.backups = BackupPlan::draw(calm, &mut Random::new(seed, BACKUPS));

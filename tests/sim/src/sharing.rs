@@ -167,12 +167,13 @@ impl Simulation {
                 (name, Some(vec![rule.to_vec()]))
             }
         };
-        let warrant = author.filter(|_| rules.is_some()).and_then(|author| known.warrant(author));
+        let checked_rights =
+            author.filter(|_| rules.is_some()).and_then(|author| known.checked_rights(author));
         let ticket = process.server.new_ticket();
         administrators.waiting.insert((host, process.life, ticket), (name.clone(), rules.is_none()));
         process.world.bridge.tell_raft(ToNode::Edit {
             ticket,
-            edit: Edit { warrant, ..Edit::of_users(Scope::Amend, [(name, rules)]) },
+            edit: Edit { checked_rights, ..Edit::of_users(Scope::Amend, [(name, rules)]) },
         });
         self.plan_turns(host);
     }

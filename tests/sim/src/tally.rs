@@ -141,7 +141,7 @@ mod tests {
         let (mut all, mut some) = (Tally::default(), Tally::default());
         for features in (0..2_000).map(|number| Choice::default().seed(number).features) {
             all.add(features, [].into_iter());
-            if !(features.has(Feature::Users) && features.has(Feature::Duties)) {
+            if !(features.has(Feature::Users) && features.has(Feature::NodeRoles)) {
                 some.add(features, [].into_iter());
             }
         }

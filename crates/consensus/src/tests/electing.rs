@@ -248,7 +248,7 @@ fn a_sole_voter_needs_nobody() {
 }
 
 #[test]
-fn a_dead_leader_is_succeeded_in_haste_with_growing_patience() {
+fn a_dead_leader_is_succeeded_in_haste_with_growing_delay() {
     let mut bench = follower();
     bench.give(Input::PeerUnreachable { peer: 3 });
     assert!(bench.raft.next_deadline_us() >= TIMEOUT_US, "not the leader");
@@ -300,8 +300,8 @@ fn who_grants_a_pre_vote_for_a_silent_leader_lets_the_other_go_first() {
     let mut bench = follower();
     bench.now_us = TIMEOUT_US;
     assert!(granted(&bench.hear(3, 2, Body::PreVote { last: at(1, 1) }), 3));
-    let patience_us = bench.raft.next_deadline_us() - bench.now_us;
-    assert!((20_000..TIMEOUT_US / 10).contains(&patience_us), "{patience_us} us");
+    let delay_us = bench.raft.next_deadline_us() - bench.now_us;
+    assert!((20_000..TIMEOUT_US / 10).contains(&delay_us), "{delay_us} us");
     bench.tick();
     assert_eq!(bench.raft.role(), Role::PreCandidate, "the other one was not elected");
 }
@@ -378,8 +378,8 @@ fn who_abstains_does_not_stand_whatever_asks_for_it_and_votes_all_the_same() {
     bench.hear(3, term + 1, vote(bench.raft.last()));
     assert!(granted(&bench.persist(), 3));
     bench.give(Input::Abstain { abstain: false });
-    let patience_us = bench.raft.next_deadline_us() - bench.now_us;
-    assert!((TIMEOUT_US..2 * TIMEOUT_US).contains(&patience_us), "as after a start, not at once");
+    let delay_us = bench.raft.next_deadline_us() - bench.now_us;
+    assert!((TIMEOUT_US..2 * TIMEOUT_US).contains(&delay_us), "as after a start, not at once");
     bench.tick();
     assert_eq!(bench.raft.role(), Role::PreCandidate);
 }

@@ -1,7 +1,7 @@
 //! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server (`link/forwarding/proof.rs`), and its errands
 //! (`server/forwarding/library.rs`).
 
-use crate::link::{challenge, proven_secret, Guise, DECLINED, ONLY_FOR_NODES};
+use crate::link::{challenge, proven_secret, ForwardedSession, DECLINED, ONLY_FOR_NODES};
 use crate::model::tree::Tree;
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
@@ -12,7 +12,7 @@ use crate::server::scripts::{hides_writes, HIDES_WRITES};
 use crate::server::slots::rules::Breach;
 use std::ffi::CStr;
 
-/// The rights of [`Guise::publisher`]. The forwarding node has checked those of its client.
+/// The rights of [`ForwardedSession::publisher`]. The forwarding node has checked those of its client.
 const PUBLISHER_RULES: [&CStr; 5] = [c"on", c"allchannels", c"+publish", c"+spublish", c"+raft"];
 
 static PUBLISHER: Locked<Option<ModuleUser>> = Locked::new();
@@ -36,11 +36,12 @@ fn admit(
     let (Some(nonce), Some(identity), Some(database)) = (nodes.nonce(client), identity, database) else {
         return Err(ONLY_FOR_NODES.into());
     };
-    let guise = Guise { user: user.to_vec(), database, resp3: false, leaves_untouched: false };
-    let Some(secret) = proven_secret(&identity, nonce.as_bytes(), &guise, proof) else {
+    let forwarded_session =
+        ForwardedSession { user: user.to_vec(), database, resp3: false, leaves_untouched: false };
+    let Some(secret) = proven_secret(&identity, nonce.as_bytes(), &forwarded_session, proof) else {
         return Err(format!("{ONLY_FOR_NODES}: that is not its secret"));
     };
-    if !guise.is_publisher() && !module_settings::current().follower_proxy {
+    if !forwarded_session.is_publisher() && !module_settings::current().follower_proxy {
         return Err(DECLINED.into());
     }
     if database != 0 && state.slots.is_group() {
@@ -49,7 +50,7 @@ fn admit(
     if !ctx.select_database(database) {
         return Err(format!("ERR DB index is out of range: the leader has no database {database}"));
     }
-    let acl_user = guise.acl_user().filter(|_| has_shared || !guise.is_publisher());
+    let acl_user = forwarded_session.acl_user().filter(|_| has_shared || !forwarded_session.is_publisher());
     if !acl_user.map_or_else(|| become_publisher(ctx), |name| ctx.become_user(name, || {})) {
         let user = String::from_utf8_lossy(acl_user.unwrap_or(user));
         return Err(match state.gate.admits().leads() {
@@ -57,7 +58,7 @@ fn admit(
             false => format!("{ONLY_FOR_NODES}: this one does not lead, and does not know the user '{user}'"),
         });
     }
-    nodes.admit(client, secret, guise.is_publisher());
+    nodes.admit(client, secret, forwarded_session.is_publisher());
     Ok(ctx.reply_status("OK"))
 }
 

@@ -5,11 +5,11 @@ pub mod mirror;
 
 pub use leader_side::forward_command;
 
-use crate::link::Guise;
+use crate::link::ForwardedSession;
 use crate::model::clock;
 use crate::model::status::Status;
 use crate::redis::acl;
-use crate::redis::clients::wait::Patience;
+use crate::redis::clients::wait::Attempt;
 use crate::redis::clients::{data, listeners, redirect, tracking, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
@@ -54,34 +54,34 @@ pub fn run(
     state: &'static Serving,
     command: &[&Str],
     class: Class,
-    patience: Patience,
+    attempt: Attempt,
 ) -> Option<Done> {
     let is_read_here = || data::is_read_here(ctx, state, command, class);
     Server { ctx, state, command }
-        .ask(class, patience, |host, call| state.forwarding.run(host, call, is_read_here))
+        .ask(class, attempt, |host, call| state.forwarding.run(host, call, is_read_here))
 }
 
 /// Takes the place of a `-MOVED`, if forwarding has a use for the command.
 pub fn redirect(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Option<Done> {
     let class = state.look_up(command).class;
     Server { ctx, state, command }
-        .ask(class, Patience::Over, |host, call| state.forwarding.redirect(host, call))
+        .ask(class, Attempt::Last, |host, call| state.forwarding.redirect(host, call))
 }
 
 impl Server<'_> {
     fn ask(
         mut self,
         class: Class,
-        patience: Patience,
+        attempt: Attempt,
         decide: impl FnOnce(&mut Self, Call) -> Option<Route>,
     ) -> Option<Done> {
         let Server { ctx, state, command } = self;
         let word = &|index: usize| command.get(index).map(|word| word.bytes());
-        let call = Call { client: ctx.client_id(), class, word, is_fresh: patience == Patience::Fresh };
+        let call = Call { client: ctx.client_id(), class, word, is_fresh: attempt == Attempt::First };
         Some(match decide(&mut self, call)? {
             Route::Taken => Done,
             Route::Refused(reason) => ctx.reply_error(&reason),
-            Route::Execute => data::execute(ctx, state, command, class, patience),
+            Route::Execute => data::execute(ctx, state, command, class, attempt),
             Route::SendHere => redirect::send_here(ctx, state, command),
             Route::PublishHere => {
                 publish(ctx, command).map_or_else(|| ctx.wrong_arity(), |reply| reply.forward(ctx))
@@ -227,11 +227,11 @@ impl Host<Real> for Server<'_> {
         Some(receivers)
     }
 
-    fn guise(&self) -> Guise {
+    fn forwarded_session(&self) -> ForwardedSession {
         let resp3 = self.ctx.speaks_resp3();
         let user = users::name_of(self.ctx.client_id()).map_or(Vec::new(), |name| name.bytes().to_vec());
         let leaves_untouched = self.state.clients.get(self.ctx.client_id()).leaves_untouched;
-        Guise { user, database: self.ctx.selected_database(), resp3, leaves_untouched }
+        ForwardedSession { user, database: self.ctx.selected_database(), resp3, leaves_untouched }
     }
 
     fn authorize(&self) -> Result<Option<User>, String> {

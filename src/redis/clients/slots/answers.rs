@@ -5,7 +5,7 @@ use super::command::{span_of, with_words};
 use crate::model::errors::moved;
 use crate::model::touched::name_of;
 use crate::redis::acl;
-use crate::redis::clients::wait::{self, Patience};
+use crate::redis::clients::wait::{self, Attempt};
 use crate::redis::clients::{data, redirect, Serving};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::resp::Part;
@@ -23,7 +23,7 @@ pub fn answer_wrapped(
     state: &'static Serving,
     known: &Known,
     command: &[&Str],
-    patience: Patience,
+    attempt: Attempt,
 ) -> Option<Done> {
     let checker = &state.slots.checker;
     let outcome = with_words(state, command, |checked| match ctx.runs_transaction() {
@@ -47,7 +47,7 @@ pub fn answer_wrapped(
     Some(match (acl::refusal_of_known(ctx, command), stop) {
         (Some(refusal), _) => ctx.reply_error(&refusal),
         // A command can wait only once.
-        (None, Stop::Fenced(_)) if patience == Patience::Over => redirect::send_here(ctx, state, command),
+        (None, Stop::Fenced(_)) if attempt == Attempt::Last => redirect::send_here(ctx, state, command),
         (None, Stop::Fenced(slot)) => wait::at_fence(ctx, state, slot, move |ctx, words| {
             // Another module could not block the client now.
             match is_of_module && state.gate.is_open() && state.slots.checker.serves(Span::One(slot)) {
@@ -85,7 +85,7 @@ pub fn answer_aborted(
     state: &'static Serving,
     command: &[&Str],
     class: Class,
-    patience: Patience,
+    attempt: Attempt,
 ) -> Option<Done> {
     let transaction = state.clients.get(ctx.client_id()).transaction?;
     if !class.is_data() {
@@ -99,7 +99,7 @@ pub fn answer_aborted(
         match with_words(state, command, |checked| {
             (checker.runs(checked, Some(transaction.span)), checked.span())
         }) {
-            (Err(stop), _) => refuse_transaction(ctx, state, stop, patience),
+            (Err(stop), _) => refuse_transaction(ctx, state, stop, attempt),
             (Ok(_), Span::One(slot)) if !transaction.is_unfit => send_again(ctx, state, slot),
             (Ok(_), _) => ctx.reply_status("QUEUED"),
         },
@@ -109,15 +109,13 @@ pub fn answer_aborted(
 /// Answers an `EXEC` whose transaction the filter has discarded. Returns `None` unless the check was the reason.
 pub fn answer_exec(ctx: &Ctx, state: &'static Serving) -> Option<Done> {
     let stop = state.clients.change(ctx.client_id(), |client| client.stopped_exec.take())?;
-    state.gate.is_open().then(|| refuse_transaction(ctx, state, stop, Patience::Fresh))
+    state.gate.is_open().then(|| refuse_transaction(ctx, state, stop, Attempt::First))
 }
 
 /// The client hears of a fence only when it is over, so that it sends its transaction to the right group.
-fn refuse_transaction(ctx: &Ctx, state: &'static Serving, stop: Stop, patience: Patience) -> Done {
+fn refuse_transaction(ctx: &Ctx, state: &'static Serving, stop: Stop, attempt: Attempt) -> Done {
     match stop {
-        Stop::Fenced(slot)
-            if patience == Patience::Fresh && state.slots.checker.is_fenced(Span::One(slot)) =>
-        {
+        Stop::Fenced(slot) if attempt == Attempt::First && state.slots.checker.is_fenced(Span::One(slot)) => {
             wait::at_fence(ctx, state, slot, move |ctx, _| send_again(ctx, state, slot))
         }
         Stop::Fenced(slot) => send_again(ctx, state, slot),

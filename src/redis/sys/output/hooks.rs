@@ -4,7 +4,7 @@
 //! encryption (`tls.rs`), so the gate deals only with descriptors and bytes, and any thread can send for all.
 
 use super::layout::{layout, Client, Connection, SetHandler, Table};
-use super::{door, tls, with_gate, Offer};
+use super::{guests, tls, with_gate, Offer};
 use crate::redis::sys::api;
 use crate::redis::sys::internals::unparsed_input;
 use nix::errno::Errno;
@@ -118,7 +118,7 @@ unsafe extern "C" fn write<const KIND: usize>(
     length: usize,
 ) -> c_int {
     let piece = from_raw_parts(bytes.cast(), length);
-    if door::withholds(connection, piece) {
+    if guests::withholds(connection, piece) {
         return length as c_int;
     }
     intercept::<KIND>(connection, [piece].into_iter(), || (own::<KIND>().write)(connection, bytes, length))
@@ -174,7 +174,7 @@ unsafe extern "C" fn shutdown<const KIND: usize>(connection: Connection) {
 }
 
 unsafe extern "C" fn close<const KIND: usize>(connection: Connection) {
-    if door::lets_in(connection) {
+    if guests::lets_in(connection) {
         return;
     }
     match KIND {

@@ -5,12 +5,12 @@
 //! | `layout.rs` | the server's clients, connections and threads |
 //! | `clients.rs` | pins and disconnects clients |
 //! | `hooks.rs`, `tls.rs` | let every read and write of a client ask the gate |
-//! | `door.rs` | lets probes in at `maxclients` |
+//! | `guests.rs` | lets probes in at `maxclients` |
 //! | `yielding.rs` | makes the server yield, for the self-test |
 //! | `sockets.rs` | the system calls that send what the gate releases |
 
 mod clients;
-pub mod door;
+pub mod guests;
 mod hooks;
 mod layout;
 mod sockets;

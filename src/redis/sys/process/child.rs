@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How often the size of the dump is polled.
 const PERIOD: Duration = Duration::from_millis(1);
 /// How many periods to wait for the dump file, which the server creates just before or after its start event.
-const PATIENCE_PERIODS: u32 = 1000;
+const TIMEOUT_PERIODS: u32 = 1000;
 
 /// Makes every forked child release its inherited connections and the log's lock. This covers children that write a
 /// dump or an AOF, and those of other modules.
@@ -77,7 +77,7 @@ pub fn begins_dump() {
 /// about 10 ms each time. The thread ends with the child.
 fn pace() {
     let name = format!("temp-{}.rdb", std::process::id());
-    let opened = (0..PATIENCE_PERIODS).find_map(|_| {
+    let opened = (0..TIMEOUT_PERIODS).find_map(|_| {
         let file = File::open(&name).ok();
         if file.is_none() {
             std::thread::sleep(PERIOD);

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
 
 /// How long to wait for work in progress: a batch of the log, or a turn of the raft thread. If the disk hangs for
 /// longer, the process cannot exit either.
-const PATIENCE_MS: u32 = 5_000;
+const TIMEOUT_MS: u32 = 5_000;
 const GRACE_MS: u32 = 2;
 /// How long to wait for the stop signal to reach every thread.
 const STOP_MS: u32 = 200;
@@ -94,7 +94,7 @@ pub(in crate::redis::sys) fn stop_node() {
     end_links();
     // If a node thread has crashed, its own work never finishes.
     let own = usize::from(own_thread_is_of_node());
-    wait(PATIENCE_MS, || halt::at_work() <= own);
+    wait(TIMEOUT_MS, || halt::at_work() <= own);
     // Let threads that were about to begin work stop by themselves, so that they hold no lock that the report needs.
     wait(GRACE_MS, || false);
     stop_threads();

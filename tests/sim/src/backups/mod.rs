@@ -93,7 +93,7 @@ impl Plan {
         // The hosts of copies have numbers beyond the bits.
         let is_drawn =
             self.backups.hosts.wrapping_shr(host as u32) & 1 == 1 || self.founders == 1 && host == 0;
-        self.has(Feature::Backups) && is_drawn && !self.duties.witnesses.contains(&host)
+        self.has(Feature::Backups) && is_drawn && !self.node_roles.witnesses.contains(&host)
     }
 }
 

@@ -1,10 +1,10 @@
-//! Models `src/backup/thread.rs`: joins the real [`Keeper`] to a simulated node, volume and clock.
+//! Models `src/backup/thread.rs`: joins the real [`BackupWorker`] to a simulated node, volume and clock.
 
 use super::volume::Volume;
 use crate::disk::SimDisk;
 use crate::store::DIRECTORY;
 use crate::threads::{self, Wait, SPEED};
-use redisraft::backup::{BackupError, Directory, Dump, Keeper, Mount, Second, Source};
+use redisraft::backup::{BackupError, BackupWorker, Directory, Dump, Mount, Second, Source};
 use redisraft::log::Entry;
 use redisraft::model::bridge::backups::{Report, Request, View};
 use redisraft::model::bridge::{Bridge, ToRuntime};
@@ -25,9 +25,9 @@ impl LocalNode {
     /// Each pause is `slowness` times as long as the keeper wishes, because each round makes a file that all later
     /// rounds list.
     pub fn keep_backups(self, slowness: u64) {
-        let mut keeper = Keeper::new(self, "/".into());
+        let mut worker = BackupWorker::new(self, "/".into());
         while !threads::is_dead() {
-            let pause = keeper.round().unwrap_or(Duration::from_secs(1));
+            let pause = worker.round().unwrap_or(Duration::from_secs(1));
             threads::wait(Wait::Time(pause.as_micros() as u64 * slowness / SPEED));
         }
     }

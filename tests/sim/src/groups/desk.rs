@@ -1,4 +1,4 @@
-//! Models `src/groups/desk.rs`: the threads of a leader, each of which carries out the actions of one machine.
+//! Models `src/groups/workers.rs`: the threads of a leader, each of which carries out the actions of one machine.
 
 use super::line::Line;
 use super::links::Caller;
@@ -7,8 +7,9 @@ use super::{Deployment, Event, Place};
 use crate::redis::Delivery;
 use crate::trace;
 use redisraft::groups::call::{text, Action, Failure, Machine, Outcome, To};
+use redisraft::groups::map_sync::MapSync;
+use redisraft::groups::mover::Mover;
 use redisraft::groups::steps::recipient;
-use redisraft::groups::{envoy::Envoy, mover::Mover};
 use redisraft::resp::Reply;
 use redisraft::server::slots::Map;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ pub struct Desk {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Job {
     Mover,
-    Envoy(String),
+    MapSync(String),
     /// It ends at its first rest.
     Order,
 }
@@ -48,7 +49,7 @@ impl Deployment {
     pub(super) fn show(&mut self, home: Place, map: Option<Rc<Map>>) {
         let mut missing = BTreeSet::new();
         if let Some(map) = &map {
-            missing.extend(map.others().map(|(name, _)| Job::Envoy(name.into())).chain([Job::Mover]));
+            missing.extend(map.others().map(|(name, _)| Job::MapSync(name.into())).chain([Job::Mover]));
         }
         self.desks.insert(home, Desk { map, wanted: missing.clone() });
         for (id, thread) in self.threads.iter_mut().filter(|(_, thread)| thread.home == home) {
@@ -58,7 +59,7 @@ impl Deployment {
         }
         for job in missing {
             let machine: Box<dyn Machine> = match &job {
-                Job::Envoy(group) => Box::new(Envoy::new(group)),
+                Job::MapSync(group) => Box::new(MapSync::new(group)),
                 _ => Box::new(Mover::new(&self.number().to_string())),
             };
             self.spawn(home, job, machine);

@@ -1,4 +1,4 @@
-//! The administrator, who makes the clusters groups and then asks for moves, by the steps of `src/groups/orders/run.rs`.
+//! The administrator, who makes the clusters groups and then asks for moves, by the steps of `src/groups/admin/run.rs`.
 
 use super::desk::Job;
 use super::plan::NAMES;

@@ -1,7 +1,7 @@
 //! What a seed with groups draws. Such a seed is short and its elections are quick, so that its time goes into moves.
 
-use crate::duties::DutyPlan;
 use crate::features::{Feature, Features};
+use crate::node_roles::NodeRolePlan;
 use crate::plan::{Habits, NetworkPlan, Plan, WorstMoments};
 use crate::random::Random;
 
@@ -59,7 +59,7 @@ impl DeploymentPlan {
     /// The plan of any seed, without the faults that remove a member or damage what it has stored.
     pub fn of_group(&self, group: usize, seed: u64) -> Plan {
         let (any, random) = (Plan::draw(seed, self.features), &mut Random::new(seed, 95));
-        let needs_three = [Feature::Duties, Feature::Memory, Feature::Replacing, Feature::Forming]
+        let needs_three = [Feature::NodeRoles, Feature::Memory, Feature::Replacing, Feature::Forming]
             .iter()
             .any(|it| any.has(*it));
         let mut plan = Plan {
@@ -96,8 +96,8 @@ impl DeploymentPlan {
             loses_disks_from_us: any.loses_disks_from_us.map(|_| random.below(self.fault_us)),
             ..any
         };
-        if plan.has(Feature::Duties) {
-            plan.duties = DutyPlan::draw(&plan, random);
+        if plan.has(Feature::NodeRoles) {
+            plan.node_roles = NodeRolePlan::draw(&plan, random);
         }
         plan
     }

@@ -5,7 +5,7 @@ use super::output::client;
 use super::roles::Host;
 use super::server::{Server, Turn};
 use crate::coverage;
-use redisraft::link::Guise;
+use redisraft::link::ForwardedSession;
 use redisraft::model::status::{State, Status};
 use redisraft::server::commands::Known;
 use redisraft::server::dispatch::Admits;
@@ -259,8 +259,8 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
         unreachable!("no client publishes")
     }
 
-    fn guise(&self) -> Guise {
-        Guise { user: b"default".to_vec(), database: 0, resp3: false, leaves_untouched: false }
+    fn forwarded_session(&self) -> ForwardedSession {
+        ForwardedSession { user: b"default".to_vec(), database: 0, resp3: false, leaves_untouched: false }
     }
 
     fn authorize(&self) -> Result<Option<()>, String> {

@@ -6,10 +6,10 @@ use super::server::{Server, Turn};
 use crate::coverage;
 use crate::threads::SPEED;
 use redisraft::model::bridge::Bridge;
-use redisraft::model::shared_config::Warrant;
+use redisraft::model::shared_config::CheckedRights;
 use redisraft::model::status::Status;
 use redisraft::resp;
-use redisraft::restore::door::{Door, Situation, Verdict, OWN};
+use redisraft::restore::auth::{RestoreAuth, Situation, Verdict, OWN};
 use redisraft::restore::stage::{self, Caller, Stage, Written};
 use redisraft::server::dispatch::Admits;
 use redisraft::server::gate::Shows;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub struct Restoring {
-    door: Door,
+    auth: RestoreAuth,
     stage: Stage,
 }
 
@@ -36,7 +36,7 @@ impl Server {
 
     fn take_step(
         &mut self,
-        Restoring { door, stage }: &mut Restoring,
+        Restoring { auth, stage }: &mut Restoring,
         client: u64,
         words: &[&[u8]],
         turn: &Turn,
@@ -45,9 +45,9 @@ impl Server {
             identity: &turn.bridge.identity().ok_or(OWN)?,
             status: &turn.bridge.status(),
             can_write: self.can_write(),
-            warrant: &|name| Some(Warrant { user: name.into(), rights: 0 }),
+            checked_rights: &|name| Some(CheckedRights { user: name.into(), rights: 0 }),
         };
-        match door.judge(client, words, &node)? {
+        match auth.judge(client, words, &node)? {
             Verdict::Reply(reply) => Ok(reply),
             Verdict::Proven => Ok(Vec::new()),
             Verdict::Pass => {
@@ -66,7 +66,7 @@ impl Server {
         let connected: Vec<u64> = self.connections.keys().copied().collect();
         let is_connected = |client| connected.contains(&client);
         let (epoch, now_us, offset) = (self.gate.epoch(), turn.now_us * SPEED, self.stream.offset);
-        restoring.door.forget_closed(is_connected);
+        restoring.auth.forget_closed(is_connected);
         if !self.gate.leads() {
             restoring.stage.forget();
         } else if self.can_write() && restoring.stage.is_due(epoch, now_us, is_connected) {

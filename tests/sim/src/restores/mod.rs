@@ -23,7 +23,7 @@ use platform::{Mailbox, Simulated};
 use redisraft::backup::utc;
 use redisraft::consensus::Index;
 use redisraft::model::bridge::{Answer, Ticket};
-use redisraft::model::shared_config::Warrant;
+use redisraft::model::shared_config::CheckedRights;
 use redisraft::model::tree::Tree;
 use redisraft::restore::{self, Local, Recipe, Restorer, Site};
 use redisraft::server::refusals::lack_of_dataset;
@@ -254,11 +254,11 @@ impl Simulation {
         }
         log::info!("machine {}: RAFT.RESTORE {line}", order.host);
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        let Ok(restore::Order::Plan(wish)) = restore::Order::parse(&words) else {
+        let Ok(restore::RestoreCommand::Plan(wish)) = restore::RestoreCommand::parse(&words) else {
             panic!("{line} is refused")
         };
         let local = Local {
-            warrant: Warrant { user: USER.into(), rights: 0 },
+            checked_rights: CheckedRights { user: USER.into(), rights: 0 },
             recipe: Recipe::new(&[], &Tree::Nil, 0),
             backups: if self.plan.takes_backups(order.host) { backups::DIRECTORY } else { "" }.into(),
         };

@@ -16,14 +16,14 @@ use std::sync::OnceLock;
 
 type Accept = unsafe extern "C" fn(Connection, usize) -> c_int;
 
-struct Door {
+struct Admission {
     create_client: unsafe extern "C" fn(Connection) -> *const u64,
     on_accepted: usize,
     has_room: fn() -> bool,
     admit: fn(u64),
 }
 
-static DOOR: OnceLock<Door> = OnceLock::new();
+static ADMISSION: OnceLock<Admission> = OnceLock::new();
 
 thread_local!(static WITHHELD: Cell<Option<c_int>> = const { Cell::new(None) });
 
@@ -32,7 +32,7 @@ pub fn open(has_room: fn() -> bool, admit: fn(u64)) -> Result<(), String> {
     // SAFETY: the function has this signature in all servers, and a client begins with its id.
     let create_client = unsafe { function(c"createClient")? };
     let on_accepted = symbol(c"clientAcceptHandler")? as usize;
-    DOOR.get_or_init(|| Door { create_client, on_accepted, has_room, admit });
+    ADMISSION.get_or_init(|| Admission { create_client, on_accepted, has_room, admit });
     Ok(())
 }
 
@@ -46,7 +46,8 @@ pub(super) fn withholds(connection: Connection, bytes: &[u8]) -> bool {
     }
     // SAFETY: only the main thread accepts connections.
     unsafe { lock::enter() };
-    let is_let_in = DOOR.get().is_some_and(|door| (door.has_room)()) && is_of_this_machine(connection.fd());
+    let is_let_in = ADMISSION.get().is_some_and(|admission| (admission.has_room)())
+        && is_of_this_machine(connection.fd());
     WITHHELD.set(is_let_in.then(|| connection.fd()));
     is_let_in
 }
@@ -65,13 +66,15 @@ fn is_of_this_machine(socket: c_int) -> bool {
 
 /// Accepts the connection that the server is about to close, if its refusal was withheld. Returns whether it was.
 pub(super) fn lets_in(connection: Connection) -> bool {
-    let Some(door) = DOOR.get().filter(|_| WITHHELD.take() == Some(connection.fd())) else { return false };
+    let Some(admission) = ADMISSION.get().filter(|_| WITHHELD.take() == Some(connection.fd())) else {
+        return false;
+    };
     // SAFETY: the main thread, and a connection that waits to be accepted. The server does not use it after its `close`.
     unsafe {
-        let id = (door.create_client)(connection).read();
-        (door.admit)(id);
+        let id = (admission.create_client)(connection).read();
+        (admission.admit)(id);
         let accept = transmute::<usize, Accept>(connection.table().get(layout().slots.accept));
-        if accept(connection, door.on_accepted) != 0 {
+        if accept(connection, admission.on_accepted) != 0 {
             Client::find(id).into_iter().for_each(Client::free_later);
         }
     }

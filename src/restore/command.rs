@@ -14,7 +14,7 @@ const USAGE: &str =
                      pattern and BY TRANSACTION|SWAP; or RAFT.RESTORE CONFIRM id | CANCEL | STATUS";
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum RestoreCommand {
     Plan(Wish),
     Confirm(String),
     Cancel,
@@ -48,14 +48,14 @@ fn id(word: &[u8]) -> Result<String, String> {
     }
 }
 
-impl Order {
+impl RestoreCommand {
     /// `words` follow the name of the command.
-    pub fn parse(words: &[&[u8]]) -> Result<Order, String> {
+    pub fn parse(words: &[&[u8]]) -> Result<RestoreCommand, String> {
         let moment = Target::Moment;
         let (target, options) = match words {
-            [verb] if is(verb, "status") => return Ok(Order::Status),
-            [verb] if is(verb, "cancel") => return Ok(Order::Cancel),
-            [verb, word] if is(verb, "confirm") => return id(word).map(Order::Confirm),
+            [verb] if is(verb, "status") => return Ok(RestoreCommand::Status),
+            [verb] if is(verb, "cancel") => return Ok(RestoreCommand::Cancel),
+            [verb, word] if is(verb, "confirm") => return id(word).map(RestoreCommand::Confirm),
             [verb, rest @ ..] if is(verb, "before-flush") => (moment(Moment::BeforeFlush), rest),
             [verb, word, rest @ ..] if is(verb, "undo") => (moment(Moment::BeforeRestore(id(word)?)), rest),
             [verb, file, rest @ ..] if is(verb, "backup") => {
@@ -92,7 +92,7 @@ impl Order {
                 _ => return Err(format!("{USAGE}. {} does not fit there", shown(&option.join(&b' ')))),
             }
         }
-        Ok(Order::Plan(wish))
+        Ok(RestoreCommand::Plan(wish))
     }
 }
 
@@ -100,15 +100,18 @@ impl Order {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Order, String> {
-        Order::parse(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>())
+    fn parse(line: &str) -> Result<RestoreCommand, String> {
+        RestoreCommand::parse(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>())
     }
 
     #[test]
     fn a_time_ends_at_the_first_option() {
         let target = Target::Moment(Moment::Time(1_798_031_100));
         let wish = Wish { target, pattern: Some(b"by".to_vec()), way: Some(Way::Transaction) };
-        assert_eq!(parse("time 23 Dec 2026 13:05:00.1 UTC MATCH by BY transaction"), Ok(Order::Plan(wish)));
+        assert_eq!(
+            parse("time 23 Dec 2026 13:05:00.1 UTC MATCH by BY transaction"),
+            Ok(RestoreCommand::Plan(wish))
+        );
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::resp::Reply;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub struct Census {
+pub struct AclScan {
     /// The rules that every user has besides its own.
     granted: &'static [&'static str],
     /// With the digests for all servers, and for those of one release.
@@ -22,14 +22,14 @@ pub struct Census {
     unreadable: BTreeMap<Word, Word>,
 }
 
-impl Census {
+impl AclScan {
     /// `lines` are the words of the `user` lines in the server's files, each without that keyword.
-    pub fn new(server: &impl Server, granted: &'static [&'static str], lines: &[Vec<Word>]) -> Census {
+    pub fn new(server: &impl Server, granted: &'static [&'static str], lines: &[Vec<Word>]) -> AclScan {
         let unreadable = lines.iter().filter_map(|words| {
             let (name, rules) = words.split_first()?;
             Some((name.clone(), rules.iter().find(|rule| rules::breaks_listing(rule))?.clone()))
         });
-        Census { granted, users: BTreeMap::new(), unread: names(server), unreadable: unreadable.collect() }
+        AclScan { granted, users: BTreeMap::new(), unread: names(server), unreadable: unreadable.collect() }
     }
 
     /// These users may have been changed, added or deleted.
@@ -183,19 +183,23 @@ mod tests {
     #[test]
     fn each_user_is_read_once_and_one_that_would_crash_the_server_never() {
         let mut server = Paper { users: words("a b c odd"), described: RefCell::default() };
-        let mut census = Census::new(&server, &["+raft"], &[words("a ~\""), words("odd on +select|\"")]);
-        census.read(&server, 2);
-        assert_eq!((census.is_complete(), server.described.take()), (false, words("a b")));
-        census.read(&server, 2);
-        assert_eq!((census.is_complete(), server.described.take()), (true, words("c")));
-        let rules = |census: &Census| census.users().map(|(_, rules)| rules.join(&b' ')).collect::<Vec<_>>();
-        assert_eq!(rules(&census)[2..], [&b"on #1 #2 +get ~a ~b (resetchannels +set ~c)"[..], b"+select|\""]);
+        let mut acl_scan = AclScan::new(&server, &["+raft"], &[words("a ~\""), words("odd on +select|\"")]);
+        acl_scan.read(&server, 2);
+        assert_eq!((acl_scan.is_complete(), server.described.take()), (false, words("a b")));
+        acl_scan.read(&server, 2);
+        assert_eq!((acl_scan.is_complete(), server.described.take()), (true, words("c")));
+        let rules =
+            |acl_scan: &AclScan| acl_scan.users().map(|(_, rules)| rules.join(&b' ')).collect::<Vec<_>>();
+        assert_eq!(
+            rules(&acl_scan)[2..],
+            [&b"on #1 #2 +get ~a ~b (resetchannels +set ~c)"[..], b"+select|\""]
+        );
 
-        let before = census.values(None);
+        let before = acl_scan.values(None);
         server.users = words("a c");
-        census.doubt(&server, words("b odd nobody").into_iter().collect());
-        census.read(&server, 9);
-        assert_eq!((rules(&census).len(), server.described.take()), (2, words("b odd")));
-        assert_ne!(census.values(None), before);
+        acl_scan.doubt(&server, words("b odd nobody").into_iter().collect());
+        acl_scan.read(&server, 9);
+        assert_eq!((rules(&acl_scan).len(), server.described.take()), (2, words("b odd")));
+        assert_ne!(acl_scan.values(None), before);
     }
 }

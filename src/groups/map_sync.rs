@@ -12,7 +12,7 @@ const RETRY_MS: u64 = 100;
 const SILENCE_US: u64 = 3_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Envoy {
+pub struct MapSync {
     group: String,
     awaited: Awaited,
     failing_since_us: Option<u64>,
@@ -28,9 +28,9 @@ enum Awaited {
     Note(u64),
 }
 
-impl Envoy {
-    pub fn new(group: &str) -> Envoy {
-        Envoy { group: group.into(), awaited: Awaited::Rest, failing_since_us: None }
+impl MapSync {
+    pub fn new(group: &str) -> MapSync {
+        MapSync { group: group.into(), awaited: Awaited::Rest, failing_since_us: None }
     }
 
     fn missed(&mut self, failure: &Failure, now_us: u64) -> (Awaited, Action) {
@@ -42,7 +42,7 @@ impl Envoy {
     }
 }
 
-impl Machine for Envoy {
+impl Machine for MapSync {
     fn next(&mut self, last: Outcome, now_us: u64) -> Action {
         let (last, action) = (last.and_then(bulks), |step: &[&[u8]]| Action::Step(To::Own, words(step)));
         let (awaited, action) = match self.awaited.clone() {

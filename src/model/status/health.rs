@@ -8,7 +8,7 @@ pub const MAX_LAG_MS: u64 = 2000;
 
 /// Why a node is less than a full member, by its own account. The numbers are those on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub enum Problem {
     Copy = 1,
     /// Its server cannot execute the log or load the snapshot.
     Trouble = 2,
@@ -26,50 +26,53 @@ pub enum Flaw {
     Executing = 11,
 }
 
-impl Flaw {
+impl Problem {
     /// The gravest first.
-    pub const ALL: [Flaw; 11] = [
-        Flaw::Copy,
-        Flaw::Trouble,
-        Flaw::DiskStalled,
-        Flaw::DiskFull,
-        Flaw::Repairing,
-        Flaw::NoLeader,
-        Flaw::MainStalled,
-        Flaw::DatasetDiffers,
-        Flaw::SelfTestFailed,
-        Flaw::Loading,
-        Flaw::Executing,
+    pub const ALL: [Problem; 11] = [
+        Problem::Copy,
+        Problem::Trouble,
+        Problem::DiskStalled,
+        Problem::DiskFull,
+        Problem::Repairing,
+        Problem::NoLeader,
+        Problem::MainStalled,
+        Problem::DatasetDiffers,
+        Problem::SelfTestFailed,
+        Problem::Loading,
+        Problem::Executing,
     ];
 
     /// Whether a node with this flaw does not campaign.
     pub fn abstains(self) -> bool {
-        matches!(self, Flaw::DiskStalled | Flaw::MainStalled | Flaw::DatasetDiffers | Flaw::SelfTestFailed)
+        matches!(
+            self,
+            Problem::DiskStalled | Problem::MainStalled | Problem::DatasetDiffers | Problem::SelfTestFailed
+        )
     }
 
     /// What can follow the node's name in a sentence.
     pub fn phrase(self) -> &'static str {
         match self {
-            Flaw::Copy => "is a copy of a node",
-            Flaw::Trouble => "cannot work",
-            Flaw::DiskStalled => "has a stalled disk",
-            Flaw::DiskFull => "has no room for another file of the log",
-            Flaw::Repairing => "is repairing its log",
-            Flaw::NoLeader => "hears no leader",
-            Flaw::MainStalled => "has a stalled main thread",
-            Flaw::DatasetDiffers => "has another dataset than the majority",
-            Flaw::SelfTestFailed => "has failed the self-test, and never leads",
-            Flaw::Loading => "is loading its dataset or changing its role",
-            Flaw::Executing => "has a server that is catching up",
+            Problem::Copy => "is a copy of a node",
+            Problem::Trouble => "cannot work",
+            Problem::DiskStalled => "has a stalled disk",
+            Problem::DiskFull => "has no room for another file of the log",
+            Problem::Repairing => "is repairing its log",
+            Problem::NoLeader => "hears no leader",
+            Problem::MainStalled => "has a stalled main thread",
+            Problem::DatasetDiffers => "has another dataset than the majority",
+            Problem::SelfTestFailed => "has failed the self-test, and never leads",
+            Problem::Loading => "is loading its dataset or changing its role",
+            Problem::Executing => "has a server that is catching up",
         }
     }
 }
 
 /// The part of a node's condition that changes all the time. It travels with each presence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Vitals {
+pub struct Health {
     /// The gravest one.
-    pub flaw: Option<Flaw>,
+    pub problem: Option<Problem>,
     /// As [`super::LogStatus::lag_ms`].
     pub lag_ms: Option<u64>,
     pub disk_free_bytes: Option<u64>,
@@ -88,9 +91,9 @@ pub struct Told {
     pub trouble: String,
     /// It does not campaign. That is all that release 0.2 tells of a stall or of a wrong dataset.
     pub abstains: bool,
-    /// Its release sends no vitals.
+    /// Its release sends no health report.
     pub is_earlier_release: bool,
     /// `None` unless they are recent, and of the process that runs now.
-    pub vitals: Option<Vitals>,
+    pub health: Option<Health>,
     pub outlook: Outlook,
 }

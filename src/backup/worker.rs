@@ -16,7 +16,7 @@ use super::gaps::Gap;
 use super::merge::Merger;
 use super::retention::{remove_leftovers, Retention};
 use super::room::{Need, Room, Space};
-use super::schedule::{self, patience_for_entries, Schedule, Turn};
+use super::schedule::{self, timeout_for_entries, Schedule, Turn};
 use super::scrub::Scrub;
 use super::writer::{Dump, Writer};
 use crate::log::Entry;
@@ -33,9 +33,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The same while a snapshot is awaited.
 const SHORT_PERIOD: Duration = Duration::from_millis(100);
 /// An obstacle is a failure when it has lasted this long. An election takes less.
-const OBSTACLE_PATIENCE: Duration = Duration::from_secs(5);
+const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a folder that is ahead of the cluster, and for entries that the node does not give.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The node and the clocks. `bridge/backups.rs` of the node describes the requests.
 pub trait Source {
@@ -52,7 +52,7 @@ pub trait Source {
     fn wall_clock(&self) -> Second;
 }
 
-pub struct Keeper<S> {
+pub struct BackupWorker<S> {
     source: S,
     /// The server's `dir`.
     home: PathBuf,
@@ -111,9 +111,9 @@ struct State {
     is_log_short: bool,
 }
 
-impl<S: Source> Keeper<S> {
-    pub fn new(source: S, home: PathBuf) -> Keeper<S> {
-        Keeper { source, home, writer: None, mount: None, state: State::default() }
+impl<S: Source> BackupWorker<S> {
+    pub fn new(source: S, home: PathBuf) -> BackupWorker<S> {
+        BackupWorker { source, home, writer: None, mount: None, state: State::default() }
     }
 
     /// Opens the folder unless it is open, in the directory that the path names now.
@@ -253,7 +253,7 @@ impl State {
         let is_ahead = self.view.current.is_some_and(|current| current < last);
         self.ahead_since = is_ahead.then(|| self.ahead_since.unwrap_or(source.now()));
         match self.ahead_since {
-            Some(since) if source.now() - since >= PATIENCE => Err(foreign(last)),
+            Some(since) if source.now() - since >= TIMEOUT => Err(foreign(last)),
             _ => Ok(last <= self.view.commit),
         }
     }
@@ -269,7 +269,7 @@ impl State {
             result.as_ref().is_err_and(|it| it.is_full() || matches!(it, BackupError::NoRoom { .. }));
         self.entries_failure = result.err().map(|error| error.to_string());
         self.saved_at = source.now();
-        if let Some((index, _)) = self.awaited.filter(|(_, since)| self.saved_at - *since >= PATIENCE) {
+        if let Some((index, _)) = self.awaited.filter(|(_, since)| self.saved_at - *since >= TIMEOUT) {
             self.entries_failure
                 .get_or_insert(format!("entry {index} has waited for more than a minute to be saved"));
         }
@@ -288,7 +288,7 @@ impl State {
         }
         let (_, since) = *self.awaited.get_or_insert((commit, now));
         let is_own = self.own_end == Some(end.index);
-        if !is_own && self.entries_failure.is_none() && now - since < patience_for_entries(self.view.rank) {
+        if !is_own && self.entries_failure.is_none() && now - since < timeout_for_entries(self.view.rank) {
             return Ok(());
         }
         // What was written before the room ran out is saved all the same.
@@ -411,7 +411,7 @@ impl State {
         }
         self.obstacle_since = obstacle.map(|_| self.obstacle_since.unwrap_or(now));
         if let Some(obstacle) = obstacle {
-            if self.obstacle_since.is_some_and(|since| now - since >= OBSTACLE_PATIENCE) {
+            if self.obstacle_since.is_some_and(|since| now - since >= OBSTACLE_TIMEOUT) {
                 self.report.outcome = asked.map(|ticket| (ticket, Err(obstacle.into())));
                 self.dump_failure = is_due.then(|| (obstacle.into(), newest));
                 self.attempt = None;

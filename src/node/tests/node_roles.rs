@@ -6,16 +6,16 @@ use super::snapshots::about;
 use super::*;
 use crate::consensus::Role;
 use crate::model::bridge::Answer;
-use crate::model::duty::Duty;
-use crate::model::status::vitals::{Flaw, Vitals};
+use crate::model::node_role::NodeRole;
+use crate::model::status::health::{Health, Problem};
 use crate::node::frames::{ComparisonFrame, Facts, MembershipFrame, Presence, PresenceFrame, SnapshotFrame};
 use crate::node::replication::feed::{EMPTY_RDB, PING};
 use crate::node::Fatal;
 use crate::snapshot::{Done, Job, SnapshotError};
 
-pub(super) const WITNESS: Duty = Duty { is_witness: true, declines_vote: false, priority: 0 };
-const PREFERRED: Duty = Duty { is_witness: false, declines_vote: false, priority: 5 };
-const NO_VOTE: Duty = Duty { is_witness: false, declines_vote: true, priority: 0 };
+pub(super) const WITNESS: NodeRole = NodeRole { is_witness: true, declines_vote: false, priority: 0 };
+const PREFERRED: NodeRole = NodeRole { is_witness: false, declines_vote: false, priority: 5 };
+const NO_VOTE: NodeRole = NodeRole { is_witness: false, declines_vote: true, priority: 0 };
 
 impl Driven {
     /// A witness that follows node 2 in term 2, and has no entry but the first.
@@ -67,19 +67,19 @@ impl Driven {
         serve(self, 2, &rdb) > 0
     }
 
-    pub(super) fn hear_duty(&mut self, from: NodeId, duty: Duty) {
-        notice(self, from, &MembershipFrame::Facts(Facts { duty, ..Facts::default() }));
+    pub(super) fn hear_node_role(&mut self, from: NodeId, node_role: NodeRole) {
+        notice(self, from, &MembershipFrame::Facts(Facts { node_role, ..Facts::default() }));
     }
 
     fn successor(&self) -> Option<NodeId> {
         self.node.leadership.handover.target()
     }
 
-    /// Lets half seconds pass in which node 3 reports `vitals`. Returns after how many a hand-over has begun.
-    fn keeps_for(&mut self, half_seconds: u64, vitals: &Vitals) -> Option<u64> {
+    /// Lets half seconds pass in which node 3 reports `health`. Returns after how many a hand-over has begun.
+    fn keeps_for(&mut self, half_seconds: u64, health: &Health) -> Option<u64> {
         (1..=half_seconds).find(|_| {
             let addresses = Addresses::new("host:5003", "host:15003");
-            let presence = Presence { addresses, vitals: vitals.clone(), ..Presence::default() };
+            let presence = Presence { addresses, health: health.clone(), ..Presence::default() };
             self.deliver(3, Frame::Presence(PresenceFrame::Presence(presence)));
             self.pass(1);
             self.successor().is_some()
@@ -132,7 +132,10 @@ fn a_witness_verifies_its_snapshot_each_day_and_replaces_a_damaged_one() {
     let [Job::Check { id }] = witness.jobs()[..] else { panic!("no check") };
     witness.done(Done::Checked { id, result: Err(SnapshotError::Gone { index: 21, term: 2 }) });
     assert_eq!(witness.renewals(), [22], "only a later one can take its place");
-    assert_eq!(witness.node.told_by(&mut witness.world, OWN).vitals.unwrap().flaw, Some(Flaw::Repairing));
+    assert_eq!(
+        witness.node.told_by(&mut witness.world, OWN).health.unwrap().problem,
+        Some(Problem::Repairing)
+    );
     witness.grow(1);
     assert!(witness.is_given(22, 100) && !witness.node.is_witness_without_snapshot());
 }
@@ -177,23 +180,23 @@ fn an_elected_witness_names_no_leader_and_hands_over_when_a_node_has_its_log() {
 
 #[test]
 fn a_new_witness_stops_only_when_it_knows_that_no_voter_has_a_dataset() {
-    let stops = |earlier: &[(NodeId, Duty)], has_caught_up: bool| {
+    let stops = |earlier: &[(NodeId, NodeRole)], has_caught_up: bool| {
         let mut witness = Driven::witness();
         witness.grow(has_caught_up.into());
-        earlier.iter().for_each(|(id, duty)| witness.hear_duty(*id, *duty));
-        witness.node.on_facts(3, Facts { duty: WITNESS, ..Facts::default() });
+        earlier.iter().for_each(|(id, node_role)| witness.hear_node_role(*id, *node_role));
+        witness.node.on_facts(3, Facts { node_role: WITNESS, ..Facts::default() });
         matches!(witness.node.turn(&mut witness.world), Err(Fatal::OnlyWitnesses))
     };
     assert!(stops(&[(2, WITNESS)], true));
     assert!(!stops(&[], true), "node 2 may have one");
     assert!(!stops(&[(2, WITNESS)], false), "there may be further members");
-    assert!(!stops(&[(2, WITNESS), (3, Duty::default())], true), "node 3 was the last, and stops");
+    assert!(!stops(&[(2, WITNESS), (3, NodeRole::default())], true), "node 3 was the last, and stops");
 }
 
 #[test]
 fn no_leader_hands_over_to_a_witness() {
     let mut leader = Driven::leader_of_three();
-    leader.hear_duty(3, WITNESS);
+    leader.hear_node_role(3, WITNESS);
     leader.node.on_peer_unreachable(&mut leader.world, 2).unwrap();
     for (target, reason) in [(Some(3), "node 3 is a witness"), (None, "no other voter with a dataset")] {
         leader.node.on_transfer(&mut leader.world, 77, target);
@@ -207,7 +210,7 @@ fn no_leader_hands_over_to_a_witness() {
 #[test]
 fn a_removal_leaves_a_voter_with_a_dataset() {
     let mut leader = Driven::leader_of_three();
-    [2, 3].into_iter().for_each(|id| leader.hear_duty(id, WITNESS));
+    [2, 3].into_iter().for_each(|id| leader.hear_node_role(id, WITNESS));
     leader.pass(1);
     leader.node.on_remove_node(&mut leader.world, 77, OWN);
     leader.turn();
@@ -216,26 +219,27 @@ fn a_removal_leaves_a_voter_with_a_dataset() {
 }
 
 #[test]
-fn a_duty_is_repeated_because_a_peer_drops_the_facts_of_a_node_that_it_does_not_know() {
+fn a_node_role_is_repeated_because_a_peer_drops_the_facts_of_a_node_that_it_does_not_know() {
     let mut witness = Driven::witness();
     for _ in 0..2 {
         notices(&mut witness, 3);
         witness.world.now_us += 1_000_000;
         witness.turn();
-        let tells = |notice: &MembershipFrame| matches!(notice, MembershipFrame::Facts(facts) if facts.duty == WITNESS);
+        let tells = |notice: &MembershipFrame| matches!(notice, MembershipFrame::Facts(facts) if facts.node_role == WITNESS);
         assert!(notices(&mut witness, 3).iter().any(tells));
     }
 }
 
 #[test]
 fn leadership_moves_to_a_higher_priority_that_has_been_fit_for_ever_longer() {
-    let (mut leader, sound) = (Driven::leader_of_three(), Vitals::default());
+    let (mut leader, sound) = (Driven::leader_of_three(), Health::default());
     leader.persist();
     assert_eq!(leader.keeps_for(30, &sound), None, "equal priorities move nothing");
-    leader.hear_duty(3, PREFERRED);
-    for unfit in
-        [Vitals { flaw: Some(Flaw::Loading), ..sound.clone() }, Vitals { unheard: vec![2], ..sound.clone() }]
-    {
+    leader.hear_node_role(3, PREFERRED);
+    for unfit in [
+        Health { problem: Some(Problem::Loading), ..sound.clone() },
+        Health { unheard: vec![2], ..sound.clone() },
+    ] {
         assert_eq!(leader.keeps_for(8, &sound), None, "each break begins the wait anew");
         assert_eq!(leader.keeps_for(30, &unfit), None, "{unfit:?}");
     }
@@ -251,7 +255,7 @@ fn leadership_moves_to_a_higher_priority_that_has_been_fit_for_ever_longer() {
 fn a_hand_over_to_any_node_prefers_the_higher_priority() {
     for preferred in [2, 3] {
         let mut leader = Driven::leader_of_three();
-        leader.hear_duty(preferred, PREFERRED);
+        leader.hear_node_role(preferred, PREFERRED);
         leader.pass(1);
         leader.node.on_transfer(&mut leader.world, 77, None);
         assert_eq!(leader.successor(), Some(preferred));
@@ -262,7 +266,7 @@ fn a_hand_over_to_any_node_prefers_the_higher_priority() {
 fn a_voter_that_declines_loses_its_vote_if_the_others_are_up() {
     let mut leader = Driven::leader_of_three();
     leader.node.on_peer_unreachable(&mut leader.world, 2).unwrap();
-    leader.hear_duty(3, NO_VOTE);
+    leader.hear_node_role(3, NO_VOTE);
     assert!(leader.node.members().0[&3].voting, "the cluster would stop");
     leader.node.on_peer_up(&mut leader.world, 2).unwrap();
     leader.pass(2);
@@ -274,5 +278,5 @@ fn a_leader_that_declines_its_vote_hands_over() {
     let mut leader = Driven::leader_of_three();
     leader.persist();
     leader.node.on_settings(&mut leader.world, Arc::new(Settings { voter: false, ..settings() })).unwrap();
-    assert!(leader.keeps_for(30, &Vitals::default()).is_some() && leader.node.raft.is_voter());
+    assert!(leader.keeps_for(30, &Health::default()).is_some() && leader.node.raft.is_voter());
 }

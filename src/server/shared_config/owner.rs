@@ -13,7 +13,7 @@ const SEEKS_CLUSTER: &str = "this node looks for a cluster among raft.seeds, who
                              raft.seeds \"\"";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keeper {
+pub enum Owner {
     Server,
     /// The cluster, once sharing has begun. Until then the wish for it can be taken back at this node.
     ClusterOnceShared,
@@ -33,16 +33,16 @@ pub struct Situation {
     pub seeks_cluster: bool,
 }
 
-impl Keeper {
-    pub fn of(Situation { state, is_shared, is_wished, seeks_cluster }: Situation) -> Keeper {
+impl Owner {
+    pub fn of(Situation { state, is_shared, is_wished, seeks_cluster }: Situation) -> Owner {
         match state {
-            State::Uninitialized if is_wished && seeks_cluster => Keeper::Nobody(SEEKS_CLUSTER),
-            State::Uninitialized => Keeper::Server,
-            State::Loading | State::Up if is_shared => Keeper::Cluster,
-            _ if !is_wished && !is_shared => Keeper::Server,
-            State::Loading | State::Up => Keeper::ClusterOnceShared,
-            State::Removed => Keeper::Nobody(WAS_REMOVED),
-            State::Joining => Keeper::Nobody(IS_JOINING),
+            State::Uninitialized if is_wished && seeks_cluster => Owner::Nobody(SEEKS_CLUSTER),
+            State::Uninitialized => Owner::Server,
+            State::Loading | State::Up if is_shared => Owner::Cluster,
+            _ if !is_wished && !is_shared => Owner::Server,
+            State::Loading | State::Up => Owner::ClusterOnceShared,
+            State::Removed => Owner::Nobody(WAS_REMOVED),
+            State::Joining => Owner::Nobody(IS_JOINING),
         }
     }
 }
@@ -54,17 +54,17 @@ mod tests {
     #[test]
     fn only_a_lone_server_changes_its_own_users_when_sharing_is_wished() {
         for (state, seeks_cluster, expected) in [
-            (State::Uninitialized, false, Keeper::Server),
-            (State::Uninitialized, true, Keeper::Nobody(SEEKS_CLUSTER)),
-            (State::Joining, false, Keeper::Nobody(IS_JOINING)),
-            (State::Loading, true, Keeper::ClusterOnceShared),
-            (State::Removed, false, Keeper::Nobody(WAS_REMOVED)),
+            (State::Uninitialized, false, Owner::Server),
+            (State::Uninitialized, true, Owner::Nobody(SEEKS_CLUSTER)),
+            (State::Joining, false, Owner::Nobody(IS_JOINING)),
+            (State::Loading, true, Owner::ClusterOnceShared),
+            (State::Removed, false, Owner::Nobody(WAS_REMOVED)),
         ] {
             let situation = Situation { state, is_shared: false, is_wished: true, seeks_cluster };
-            assert_eq!(Keeper::of(situation), expected);
-            assert_eq!(Keeper::of(Situation { is_wished: false, ..situation }), Keeper::Server);
+            assert_eq!(Owner::of(situation), expected);
+            assert_eq!(Owner::of(Situation { is_wished: false, ..situation }), Owner::Server);
         }
         let joined = Situation { state: State::Up, is_shared: true, is_wished: false, seeks_cluster: false };
-        assert_eq!(Keeper::of(joined), Keeper::Cluster);
+        assert_eq!(Owner::of(joined), Owner::Cluster);
     }
 }

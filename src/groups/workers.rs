@@ -1,10 +1,10 @@
 //! The threads of a group's leader, and what the main thread shows them. A cluster without groups has none.
 
+use super::admin::{self, AdminCommand};
 use super::call::{Action, Machine, To};
-use super::envoy::Envoy;
 use super::line::Line;
+use super::map_sync::MapSync;
 use super::mover::Mover;
-use super::orders::{self, Order};
 use crate::model::bridge::{Answer, Bridge, Ticket};
 use crate::model::settings::Settings;
 use crate::model::setup::Setup;
@@ -20,7 +20,7 @@ const SEEDS_PERIOD: Duration = Duration::from_secs(1);
 /// The least time from the start of one slice to that of the next. By default a slice takes less than half of it.
 pub(super) const SLICE_PERIOD: Duration = Duration::from_millis(2);
 
-pub struct Desk {
+pub struct GroupWorkers {
     pub(super) bridge: Arc<Bridge>,
     pub(super) settings: fn() -> Arc<Settings>,
     pub(super) server: SocketAddr,
@@ -33,7 +33,7 @@ pub struct Desk {
 #[derive(Default)]
 struct View {
     map: Option<Arc<Map>>,
-    /// Counts the calls of [`Desk::show`].
+    /// Counts the calls of [`GroupWorkers::show`].
     version: u64,
     wanted: BTreeSet<Job>,
     running: BTreeSet<Job>,
@@ -43,7 +43,7 @@ struct View {
 enum Job {
     Seeds,
     Mover,
-    Envoy(String),
+    MapSync(String),
 }
 
 /// A name that nothing else in a deployment has.
@@ -52,9 +52,9 @@ pub(super) fn random_name() -> Result<String, String> {
     Ok(format!("{number:016x}"))
 }
 
-impl Desk {
-    pub fn new(setup: &Setup, bridge: Arc<Bridge>, settings: fn() -> Arc<Settings>) -> Desk {
-        Desk {
+impl GroupWorkers {
+    pub fn new(setup: &Setup, bridge: Arc<Bridge>, settings: fn() -> Arc<Settings>) -> GroupWorkers {
+        GroupWorkers {
             bridge,
             settings,
             server: setup.server,
@@ -86,10 +86,11 @@ impl Desk {
             // The target of a fence may have left since.
             let groups =
                 map.others().map(|(name, _)| name).chain(map.fence.iter().map(|fence| &fence.target[..]));
-            view.wanted.extend(groups.map(|name| Job::Envoy(name.into())).chain([Job::Mover]));
+            view.wanted.extend(groups.map(|name| Job::MapSync(name.into())).chain([Job::Mover]));
         }
         for job in &view.wanted - &view.running {
-            let (name, its_job) = (if job == Job::Mover { "raft-mover" } else { "raft-envoy" }, job.clone());
+            let (name, its_job) =
+                (if job == Job::Mover { "raft-mover" } else { "raft-map-sync" }, job.clone());
             if std::thread::Builder::new().name(name.into()).spawn(move || self.work(&its_job)).is_ok() {
                 view.running.insert(job);
             }
@@ -99,9 +100,9 @@ impl Desk {
     }
 
     /// Carries an order out on a thread of its own, which answers the ticket.
-    pub fn order(&'static self, order: Order, ticket: Ticket) {
+    pub fn order(&'static self, order: AdminCommand, ticket: Ticket) {
         let work =
-            move || self.bridge.answer(ticket, orders::run(self, order).unwrap_or_else(Answer::Refused));
+            move || self.bridge.answer(ticket, admin::run(self, order).unwrap_or_else(Answer::Refused));
         if let Err(error) = std::thread::Builder::new().name("raft-order".into()).spawn(work) {
             self.bridge.answer(ticket, Answer::Refused(format!("cannot start a thread: {error}")));
         }
@@ -116,7 +117,7 @@ impl Desk {
     fn work(&'static self, job: &Job) {
         match job {
             Job::Seeds => self.join_by_seeds(),
-            Job::Envoy(group) => self.drive(job, Envoy::new(group), Line::new),
+            Job::MapSync(group) => self.drive(job, MapSync::new(group), Line::new),
             Job::Mover => {
                 let name = random_name().expect("the system has given random numbers at the load");
                 self.drive(job, Mover::new(&name), Line::patient)
@@ -124,7 +125,12 @@ impl Desk {
         }
     }
 
-    fn drive(&'static self, job: &Job, mut machine: impl Machine, open: fn(&'static Desk, To) -> Line) {
+    fn drive(
+        &'static self,
+        job: &Job,
+        mut machine: impl Machine,
+        open: fn(&'static GroupWorkers, To) -> Line,
+    ) {
         let (mut lines, mut last, mut seen) = (BTreeMap::new(), Ok(Reply::Nil), self.view().version);
         let mut last_slice = Instant::now();
         while self.goes_on(job) {
@@ -163,7 +169,7 @@ impl Desk {
         while self.goes_on(&Job::Seeds) {
             let settings = (self.settings)();
             let seeds = address::list(&settings.group_seeds).iter().map(ToString::to_string).collect();
-            match orders::run(self, Order::Join { name: settings.group_name.clone(), seeds }) {
+            match admin::run(self, AdminCommand::Join { name: settings.group_name.clone(), seeds }) {
                 Ok(_) => log::info!(
                     "this cluster has joined by raft.group-seeds, as group {}",
                     settings.group_name
@@ -190,7 +196,7 @@ fn log_news(before: &Map, after: &Map) {
     for it in &after.own().moves {
         if !before.own().moves.iter().any(|known| known.name == it.name && known.state == it.state) {
             let level = if it.state == MoveState::Failed { log::Level::Warn } else { log::Level::Info };
-            log::log!(level, "{}", orders::describe(&after.name, it));
+            log::log!(level, "{}", admin::describe(&after.name, it));
         }
     }
     if !after.stranded.difference(&before.stranded).is_empty() {

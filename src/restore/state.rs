@@ -1,7 +1,7 @@
 //! What a node is doing about restores. It has one plan at a time, and a plan is carried out at most once.
 
 /// The state between the main thread and the workers. `W` wakes the worker of a plan: dropping it discards the plan.
-pub struct Desk<W> {
+pub struct RestoreState<W> {
     phase: Phase<W>,
     /// The last reply, or what is being done.
     text: String,
@@ -19,13 +19,16 @@ enum Phase<W> {
     Restoring(String),
 }
 
-impl<W> Default for Desk<W> {
+impl<W> Default for RestoreState<W> {
     fn default() -> Self {
-        Desk { phase: Phase::Idle, text: "No restore was planned at this node since it started.".into() }
+        RestoreState {
+            phase: Phase::Idle,
+            text: "No restore was planned at this node since it started.".into(),
+        }
     }
 }
 
-impl<W> Desk<W> {
+impl<W> RestoreState<W> {
     pub fn status(&self) -> String {
         let state = match self.phase {
             Phase::Idle => "idle",
@@ -116,42 +119,42 @@ impl<W> Desk<W> {
 mod tests {
     use super::*;
 
-    fn planned() -> Desk<u8> {
-        let mut desk = Desk::default();
-        desk.begin("a").unwrap();
-        assert!(desk.begin("b").is_err() && desk.confirm("a", b"ann").is_err());
-        assert!(desk.offer("a", b"ann".to_vec(), 7, "plan"));
-        desk
+    fn planned() -> RestoreState<u8> {
+        let mut state = RestoreState::default();
+        state.begin("a").unwrap();
+        assert!(state.begin("b").is_err() && state.confirm("a", b"ann").is_err());
+        assert!(state.offer("a", b"ann".to_vec(), 7, "plan"));
+        state
     }
 
     #[test]
     fn a_plan_is_confirmed_once_and_by_its_user() {
-        let mut desk = planned();
-        assert!(desk.confirm("b", b"ann").is_err() && desk.confirm("a", b"bob").is_err());
-        assert_eq!(desk.confirm("a", b"ann"), Ok(7));
-        desk.expire("a");
-        assert!(desk.confirm("a", b"ann").is_err() && desk.cancel().is_err() && desk.begin("b").is_err());
-        desk.end("a", "done");
-        assert_eq!(desk.status(), "state: idle\ndone");
+        let mut state = planned();
+        assert!(state.confirm("b", b"ann").is_err() && state.confirm("a", b"bob").is_err());
+        assert_eq!(state.confirm("a", b"ann"), Ok(7));
+        state.expire("a");
+        assert!(state.confirm("a", b"ann").is_err() && state.cancel().is_err() && state.begin("b").is_err());
+        state.end("a", "done");
+        assert_eq!(state.status(), "state: idle\ndone");
     }
 
     #[test]
     fn a_plan_that_is_gone_cannot_be_confirmed() {
-        let ends: [fn(&mut Desk<u8>); 3] =
-            [|desk| desk.expire("a"), |desk| desk.cancel().unwrap(), |desk| desk.begin("b").unwrap()];
+        let ends: [fn(&mut RestoreState<u8>); 3] =
+            [|state| state.expire("a"), |state| state.cancel().unwrap(), |state| state.begin("b").unwrap()];
         for end in ends {
-            let mut desk = planned();
-            end(&mut desk);
-            assert!(desk.confirm("a", b"ann").is_err() && !desk.wants("a"));
+            let mut state = planned();
+            end(&mut state);
+            assert!(state.confirm("a", b"ann").is_err() && !state.wants("a"));
         }
     }
 
     #[test]
     fn a_cancelled_worker_does_not_disturb_the_next() {
-        let mut desk = Desk::default();
-        desk.begin("a").and_then(|()| desk.cancel()).and_then(|()| desk.begin("b")).unwrap();
-        assert!(!desk.offer("a", Vec::new(), 7, "plan"));
-        desk.end("a", "cancelled");
-        assert_eq!(desk.status(), "state: planning\n");
+        let mut state = RestoreState::default();
+        state.begin("a").and_then(|()| state.cancel()).and_then(|()| state.begin("b")).unwrap();
+        assert!(!state.offer("a", Vec::new(), 7, "plan"));
+        state.end("a", "cancelled");
+        assert_eq!(state.status(), "state: planning\n");
     }
 }

@@ -1,4 +1,4 @@
-//! Witnesses, priorities, obstacles and members without a vote: the feature `duties`.
+//! Witnesses, priorities, obstacles and members without a vote: the feature `node_roles`.
 //!
 //! The atlas of faults stays as it is, because the disk of a witness is that of any voter. It counts on the votes of the
 //! founders, so only joiners decline theirs.
@@ -20,7 +20,7 @@ const SETTLE_US: u64 = 3_000_000;
 const WATCH_US: u64 = 11_000_000;
 
 #[derive(Clone, Debug, Default)]
-pub struct DutyPlan {
+pub struct NodeRolePlan {
     /// The machines that begin as witnesses. No others become one.
     pub witnesses: BTreeSet<Host>,
     /// Of a thousand restarts of such a machine, so many are with the other value of `raft.witness`.
@@ -30,10 +30,10 @@ pub struct DutyPlan {
     pub change_per_mille: u64,
 }
 
-impl DutyPlan {
-    pub fn draw(plan: &Plan, random: &mut Random) -> DutyPlan {
+impl NodeRolePlan {
+    pub fn draw(plan: &Plan, random: &mut Random) -> NodeRolePlan {
         let drawn = (0..(plan.founders - 1) / 2).map(|_| random.index(plan.founders + plan.joiners));
-        DutyPlan {
+        NodeRolePlan {
             witnesses: drawn
                 .filter(|host| !plan.in_memory.contains(host) && !plan.is_unable(*host))
                 .collect(),
@@ -46,11 +46,11 @@ impl DutyPlan {
 impl Simulation {
     /// Before a process starts.
     pub fn convert_by_chance(&mut self, host: Host) {
-        let (duties, machine) = (&self.plan.duties, &mut self.machines[host]);
-        if duties.witnesses.contains(&host)
+        let (node_roles, machine) = (&self.plan.node_roles, &mut self.machines[host]);
+        if node_roles.witnesses.contains(&host)
             && machine.life > 0
             && self.forming.is_formed()
-            && self.assigning.chance(duties.conversion_per_mille)
+            && self.assigning.chance(node_roles.conversion_per_mille)
         {
             let witness = !machine.settings.witness;
             machine.settings = Arc::new(Settings { witness, ..(*machine.settings).clone() });
@@ -63,17 +63,17 @@ impl Simulation {
     }
 
     /// `CONFIG SET` of `raft.priority` and `raft.voter` on one node.
-    pub fn change_duty(&mut self) {
+    pub fn change_node_role(&mut self) {
         let (random, plan) = (&mut self.assigning, &self.plan);
         // The last machine is a joiner, if there is one.
         let host =
             if random.chance(500) { self.machines.len() - 1 } else { random.index(self.machines.len()) };
-        if random.chance(plan.duties.change_per_mille) && !plan.duties.witnesses.contains(&host) {
+        if random.chance(plan.node_roles.change_per_mille) && !plan.node_roles.witnesses.contains(&host) {
             let voter = host < plan.founders || random.chance(400);
             let priority = if voter { random.below(3) } else { 0 };
             self.configure(host, Settings { voter, priority, ..(*self.machines[host].settings).clone() });
         }
-        if self.assigning.chance(self.plan.duties.change_per_mille) {
+        if self.assigning.chance(self.plan.node_roles.change_per_mille) {
             let (host, is_full) = (self.assigning.index(self.machines.len()), self.assigning.chance(700));
             self.set_full(host, is_full);
         }
@@ -88,7 +88,9 @@ impl Simulation {
 
     /// After convergence: neither a priority nor a request takes leadership to a full server.
     pub fn tempt_leader(&mut self) {
-        let Some(leader) = self.leader().filter(|_| self.plan.duties.change_per_mille > 0) else { return };
+        let Some(leader) = self.leader().filter(|_| self.plan.node_roles.change_per_mille > 0) else {
+            return;
+        };
         let hosts = 0..self.machines.len();
         hosts.clone().for_each(|host| self.set_full(host, host != leader));
         let lives = |simulation: &Simulation| -> Vec<_> {
@@ -151,6 +153,6 @@ impl Simulation {
     pub fn declines_vote(&self, id: u64) -> bool {
         let mut statuses =
             self.machines.iter().filter_map(|machine| Some(machine.process.as_ref()?.world.bridge.status()));
-        statuses.any(|status| status.node_id == id && status.duty.declines_vote)
+        statuses.any(|status| status.node_id == id && status.node_role.declines_vote)
     }
 }

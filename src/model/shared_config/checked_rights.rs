@@ -7,7 +7,7 @@ use super::{State, Word};
 use sha2::{Digest, Sha256};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Warrant {
+pub struct CheckedRights {
     pub user: Word,
     /// A digest, or 0 if the node had its own users.
     pub rights: u64,
@@ -15,13 +15,13 @@ pub struct Warrant {
 
 impl State {
     /// For a request of `user` at a server that has this state. A user that is not the cluster's needs none.
-    pub fn warrant(&self, user: &[u8]) -> Option<Warrant> {
+    pub fn checked_rights(&self, user: &[u8]) -> Option<CheckedRights> {
         let rights = if self.is_on() { self.rights_of(user)? } else { 0 };
-        Some(Warrant { user: user.to_vec(), rights })
+        Some(CheckedRights { user: user.to_vec(), rights })
     }
 
-    pub fn honours(&self, warrant: &Warrant) -> bool {
-        self.rights_of(&warrant.user) == Some(warrant.rights)
+    pub fn honours(&self, checked_rights: &CheckedRights) -> bool {
+        self.rights_of(&checked_rights.user) == Some(checked_rights.rights)
     }
 
     /// Passwords and `off` are left out, as they end no connection.

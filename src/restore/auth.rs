@@ -16,8 +16,8 @@
 use super::gaps::unbroken_after;
 use super::records::shown;
 use crate::limits::Secret;
-use crate::link::{challenge, proven_secret, Guise, PeerIdentity};
-use crate::model::shared_config::Warrant;
+use crate::link::{challenge, proven_secret, ForwardedSession, PeerIdentity};
+use crate::model::shared_config::CheckedRights;
 use crate::model::status::Status;
 use crate::resp::encode_command;
 use crate::text::number;
@@ -28,8 +28,8 @@ use std::ffi::CStr;
 pub const OWN: &str = "ERR RAFT.RESTORING is for the nodes of this cluster";
 
 /// No ACL user has a blank in its name.
-pub fn guise() -> Guise {
-    Guise { user: b"raft restorer".to_vec(), ..Guise::publisher() }
+pub fn forwarded_session() -> ForwardedSession {
+    ForwardedSession { user: b"raft restorer".to_vec(), ..ForwardedSession::publisher() }
 }
 
 /// The server takes the words after this one for keys of `RAFT.RESTORE`.
@@ -44,25 +44,30 @@ pub fn rights_probe() -> [&'static [u8]; 5] {
 #[derive(Clone)]
 pub struct Claim {
     pub id: String,
-    pub warrant: Warrant,
+    pub checked_rights: CheckedRights,
     pub is_confirmed: bool,
     pub token: u128,
 }
 
 impl Claim {
     pub fn words(&self) -> [Vec<u8>; 5] {
-        let Claim { id, warrant: Warrant { user, rights }, is_confirmed, token } = self;
+        let Claim { id, checked_rights: CheckedRights { user, rights }, is_confirmed, token } = self;
         let [rights, is_confirmed, token] = [rights.to_string(), is_confirmed.to_string(), token.to_string()];
         [id.clone().into(), user.clone(), rights.into(), is_confirmed.into(), token.into()]
     }
 
     fn parse(words: &[&[u8]]) -> Option<Claim> {
         let [id, name, rights, is_confirmed, token] = words else { return None };
-        let warrant = Warrant { user: name.to_vec(), rights: number(rights)? };
-        Some(Claim { id: number(id)?, warrant, is_confirmed: number(is_confirmed)?, token: number(token)? })
+        let checked_rights = CheckedRights { user: name.to_vec(), rights: number(rights)? };
+        Some(Claim {
+            id: number(id)?,
+            checked_rights,
+            is_confirmed: number(is_confirmed)?,
+            token: number(token)?,
+        })
     }
 
-    pub fn voucher(&self) -> String {
+    pub fn job_token(&self) -> String {
         let mut bytes = Vec::new();
         encode_command(&mut bytes, &self.words().each_ref().map(Vec::as_slice));
         format!("{:x}", Sha256::digest(bytes))
@@ -85,8 +90,8 @@ pub struct Situation<'s> {
     pub status: &'s Status,
     /// It leads, and its gate is open for writes.
     pub can_write: bool,
-    /// The warrant of the user of this name, if it has the right to restore.
-    pub warrant: &'s dyn Fn(&[u8]) -> Option<Warrant>,
+    /// The checked rights of the user of this name, if it has the right to restore.
+    pub checked_rights: &'s dyn Fn(&[u8]) -> Option<CheckedRights>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -106,9 +111,9 @@ enum Visitor {
 }
 
 #[derive(Default)]
-pub struct Door(HashMap<u64, Visitor>);
+pub struct RestoreAuth(HashMap<u64, Visitor>);
 
-impl Door {
+impl RestoreAuth {
     /// An error is the reply.
     pub fn judge(&mut self, client: u64, words: &[&[u8]], node: &Situation) -> Result<Verdict, String> {
         match (words, self.0.get_mut(&client)) {
@@ -119,7 +124,8 @@ impl Door {
                 Ok(Verdict::Reply(nonce.into_bytes()))
             }
             ([b"PROOF", proof], Some(Visitor::Awaited(nonce))) => {
-                let secret = proven_secret(node.identity, nonce.as_bytes(), &guise(), proof).ok_or(OWN)?;
+                let secret =
+                    proven_secret(node.identity, nonce.as_bytes(), &forwarded_session(), proof).ok_or(OWN)?;
                 self.0.insert(client, Visitor::Proven(secret, None));
                 Ok(Verdict::Proven)
             }
@@ -144,17 +150,19 @@ impl Door {
 }
 
 fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String> {
-    let (voucher, Warrant { user: name, .. }) = (claim.voucher(), &claim.warrant);
+    let (job_token, CheckedRights { user: name, .. }) = (claim.job_token(), &claim.checked_rights);
     let is_of_job = match words {
         [b"FACTS" | b"SLOTS" | b"FUNCTIONS" | b"COMPARE" | b"LIST", ..] => true,
         [b"BEGIN" | b"END", id, ..] => claim.is_confirmed && *id == claim.id.as_bytes(),
         _ => claim.is_confirmed,
     };
     // A restore whose user has lost the right must still be abandoned.
-    let has_right = || matches!(words, [b"END", ..]) || (node.warrant)(name).as_ref() == Some(&claim.warrant);
+    let has_right = || {
+        matches!(words, [b"END", ..]) || (node.checked_rights)(name).as_ref() == Some(&claim.checked_rights)
+    };
     Err(match () {
         _ if !node.can_write => "TRYAGAIN this node does not lead, or cannot write now".into(),
-        _ if node.status.members.iter().all(|member| member.restore_voucher != voucher) => {
+        _ if node.status.members.iter().all(|member| member.job_token != job_token) => {
             "TRYAGAIN no member has announced this restore".into()
         }
         _ if !is_of_job => "ERR this step needs a restore that is confirmed".into(),
@@ -178,7 +186,12 @@ mod tests {
         PeerIdentity { cluster_id: String::new(), node_id: 1, secret: [7; 32], other_secret: None };
 
     fn claim(is_confirmed: bool) -> Claim {
-        Claim { id: "7".into(), warrant: Warrant { user: b"ann".into(), rights: 3 }, is_confirmed, token: 99 }
+        Claim {
+            id: "7".into(),
+            checked_rights: CheckedRights { user: b"ann".into(), rights: 3 },
+            is_confirmed,
+            token: 99,
+        }
     }
 
     /// Proves the secret, names `claimed`, and sends `line`. A member vouches for `vouched`. `rights` are the leader's.
@@ -188,16 +201,21 @@ mod tests {
         rights: Option<u64>,
         line: &str,
     ) -> Result<Verdict, String> {
-        let members = vec![MemberStatus { restore_voucher: vouched.voucher(), ..MemberStatus::default() }];
-        let (status, mut door) = (Status { members, ..Status::default() }, Door::default());
-        let warrant = |name: &[u8]| Some(Warrant { user: name.into(), rights: rights? });
-        let node = Situation { identity: &IDENTITY, status: &status, can_write: true, warrant: &warrant };
-        let Verdict::Reply(nonce) = door.judge(1, &[b"HELLO"], &node)? else { panic!("no nonce") };
-        door.judge(1, &[b"PROOF", proof(&IDENTITY, 1, &nonce, &guise()).as_bytes()], &node)?;
+        let members = vec![MemberStatus { job_token: vouched.job_token(), ..MemberStatus::default() }];
+        let (status, mut auth) = (Status { members, ..Status::default() }, RestoreAuth::default());
+        let checked_rights = |name: &[u8]| Some(CheckedRights { user: name.into(), rights: rights? });
+        let node = Situation {
+            identity: &IDENTITY,
+            status: &status,
+            can_write: true,
+            checked_rights: &checked_rights,
+        };
+        let Verdict::Reply(nonce) = auth.judge(1, &[b"HELLO"], &node)? else { panic!("no nonce") };
+        auth.judge(1, &[b"PROOF", proof(&IDENTITY, 1, &nonce, &forwarded_session()).as_bytes()], &node)?;
         if let Some(words) = claimed.map(|claim| claim.words()) {
-            door.judge(1, &[&[&b"JOB"[..]][..], &words.each_ref().map(Vec::as_slice)].concat(), &node)?;
+            auth.judge(1, &[&[&b"JOB"[..]][..], &words.each_ref().map(Vec::as_slice)].concat(), &node)?;
         }
-        door.judge(1, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &node)
+        auth.judge(1, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &node)
     }
 
     #[test]

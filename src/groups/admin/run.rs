@@ -2,53 +2,53 @@
 //!
 //! An order checks all that it can before its first change.
 
-use super::{balance, describe, Found, Order, Survey};
+use super::{balance, describe, AdminCommand, Found, Survey};
 use crate::groups::call::{first, map_in, text, Failure, To, Words};
-use crate::groups::desk::{random_name, Desk, SLICE_PERIOD};
 use crate::groups::facts::Facts;
 use crate::groups::line::Line;
+use crate::groups::workers::{random_name, GroupWorkers, SLICE_PERIOD};
 use crate::model::bridge::Answer;
 use crate::model::settings::SentinelClients;
 use crate::server::slots::{Map, MoveState, Slots};
 use std::time::{Duration, Instant};
 
 /// For how long a step is repeated at a group that elects a leader.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const PERIOD: Duration = Duration::from_millis(50);
 /// For how long `RESUME` waits for the other groups to find its original silent, and how often it asks them.
-const SIGHTING_PATIENCE: Duration = Duration::from_secs(8);
+const SIGHTING_TIMEOUT: Duration = Duration::from_secs(8);
 const SIGHTING_PERIOD: Duration = Duration::from_millis(250);
 
-struct Clerk {
-    desk: &'static Desk,
+struct GroupAdmin {
+    workers: &'static GroupWorkers,
     own: Line,
 }
 
-pub fn run(desk: &'static Desk, order: Order) -> Result<Answer, String> {
-    let own = Line::new(desk, To::Own).opened();
+pub fn run(workers: &'static GroupWorkers, order: AdminCommand) -> Result<Answer, String> {
+    let own = Line::new(workers, To::Own).opened();
     let own = own
         .map_err(|it| format!("nothing was changed, as this node cannot call its server: {}", it.reason()))?;
-    let mut clerk = Clerk { desk, own };
+    let mut admin = GroupAdmin { workers, own };
     let done = |()| Answer::Ok;
     let outcome = match order {
-        Order::Init { name, is_forced } => clerk.init(&name, is_forced).map(done),
-        Order::Join { name, seeds } => clerk.join(&name, &seeds).map(done),
-        Order::Resume { addresses, is_forced } => clerk.resume(&addresses, is_forced).map(done),
-        Order::Leave => clerk.leave().map(done),
-        Order::Forget(name) => clerk.forget(&name).map(done),
-        Order::Take(slots) => clerk.take(&slots).map(done),
-        Order::Discard(slots) => clerk.announce(&[b"DISCARD", &text(slots)]).map(done),
-        Order::Cancel(names) => clerk.cancel(&names),
-        Order::Move { slots, target, waits } => clerk.move_slots(slots, target, waits),
-        Order::Balance { weights, is_dry_run, waits } => clerk.exchange().and_then(|map| {
+        AdminCommand::Init { name, is_forced } => admin.init(&name, is_forced).map(done),
+        AdminCommand::Join { name, seeds } => admin.join(&name, &seeds).map(done),
+        AdminCommand::Resume { addresses, is_forced } => admin.resume(&addresses, is_forced).map(done),
+        AdminCommand::Leave => admin.leave().map(done),
+        AdminCommand::Forget(name) => admin.forget(&name).map(done),
+        AdminCommand::Take(slots) => admin.take(&slots).map(done),
+        AdminCommand::Discard(slots) => admin.announce(&[b"DISCARD", &text(slots)]).map(done),
+        AdminCommand::Cancel(names) => admin.cancel(&names),
+        AdminCommand::Move { slots, target, waits } => admin.move_slots(slots, target, waits),
+        AdminCommand::Balance { weights, is_dry_run, waits } => admin.exchange().and_then(|map| {
             let plan = balance::plan(&map, &weights)?;
-            clerk.balance(&map, &plan, is_dry_run, waits).map(|lines| Answer::Text(lines.join("\n")))
+            admin.balance(&map, &plan, is_dry_run, waits).map(|lines| Answer::Text(lines.join("\n")))
         }),
     };
     outcome.map_err(|failure| failure.reason().into())
 }
 
-impl Clerk {
+impl GroupAdmin {
     /// A step at this node. It is never repeated.
     fn here(&mut self, step: &[&[u8]]) -> Result<Words, Failure> {
         self.own.step(step).map_err(|failure| match failure {
@@ -64,10 +64,10 @@ impl Clerk {
         if group == map.name {
             return self.here(step);
         }
-        let (mut line, since) = (Line::new(self.desk, To::Group(group.into())), Instant::now());
+        let (mut line, since) = (Line::new(self.workers, To::Group(group.into())), Instant::now());
         loop {
             match line.step(step) {
-                Err(Failure::Passing(_)) if since.elapsed() < PATIENCE => std::thread::sleep(PERIOD),
+                Err(Failure::Passing(_)) if since.elapsed() < TIMEOUT => std::thread::sleep(PERIOD),
                 Err(Failure::Passing(reason)) => {
                     return Err(Failure::Passing(format!("group {group} does not answer: {reason}")))
                 }
@@ -84,7 +84,7 @@ impl Clerk {
     ) -> Result<Words, Failure> {
         let mut reasons = Vec::new();
         for address in addresses {
-            match Line::new(self.desk, To::Address(address.clone())).step(step) {
+            match Line::new(self.workers, To::Address(address.clone())).step(step) {
                 Ok(reply) => return Ok(reply),
                 Err(failure) => reasons.push(format!("{address}: {}", failure.reason())),
             }
@@ -154,8 +154,8 @@ impl Clerk {
 
     fn init(&mut self, name: &str, is_forced: bool) -> Result<(), Failure> {
         let [map] = first(self.here(&[b"FOUNDER", random_name()?.as_bytes(), name.as_bytes()])?)?;
-        let has_sentinel_clients = match (self.desk.settings)().sentinel_clients {
-            SentinelClients::Auto => self.desk.bridge.has_sentinel_clients(),
+        let has_sentinel_clients = match (self.workers.settings)().sentinel_clients {
+            SentinelClients::Auto => self.workers.bridge.has_sentinel_clients(),
             chosen => chosen != SentinelClients::None,
         };
         if has_sentinel_clients && !is_forced {
@@ -201,7 +201,7 @@ impl Clerk {
     /// `addresses` name the groups that are no longer where the backup has them.
     fn resume(&mut self, addresses: &[String], is_forced: bool) -> Result<(), Failure> {
         let (own, cluster_id) =
-            (map_in(self.here(&[b"MAP"])?)?, self.desk.bridge.status().cluster_id.clone());
+            (map_in(self.here(&[b"MAP"])?)?, self.workers.bridge.status().cluster_id.clone());
         if !own.is_suspended(&cluster_id) {
             return self.meet(&own, addresses);
         }
@@ -212,7 +212,7 @@ impl Clerk {
                 _ if is_forced => break survey,
                 (doubts, _) if !doubts.is_empty() => return Err(doubts.join("; ").into()),
                 (_, None) => break survey,
-                (_, Some(sighting)) if since.elapsed() >= SIGHTING_PATIENCE => return Err(sighting.into()),
+                (_, Some(sighting)) if since.elapsed() >= SIGHTING_TIMEOUT => return Err(sighting.into()),
                 _ => std::thread::sleep(SIGHTING_PERIOD),
             }
         };
@@ -223,9 +223,9 @@ impl Clerk {
     }
 
     fn survey(&self, own: &Map, addresses: &[String]) -> Result<Survey, Failure> {
-        let (mut survey, status) = (Survey::new(own), self.desk.bridge.status());
+        let (mut survey, status) = (Survey::new(own), self.workers.bridge.status());
         while let Some(address) = survey.next_address(addresses) {
-            let mut line = Line::new(self.desk, To::Address(address.clone()));
+            let mut line = Line::new(self.workers, To::Address(address.clone()));
             let found = match line.step(&[b"MAP"]).and_then(first) {
                 Ok([map, id]) => Found::Map(Map::decode(&map)?.into(), String::from_utf8_lossy(&id).into()),
                 Err(_) if status.members.iter().any(|it| it.addr == address) || line.is_vacant(&address) => {

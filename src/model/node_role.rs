@@ -2,7 +2,7 @@
 
 /// The default is an ordinary node, as are all nodes of releases that report no duty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Duty {
+pub struct NodeRole {
     /// `raft.witness yes`: it keeps the log, but no dataset.
     pub is_witness: bool,
     /// `raft.voter no`.
@@ -11,7 +11,7 @@ pub struct Duty {
     pub priority: u64,
 }
 
-impl Duty {
+impl NodeRole {
     /// Leadership belongs with the node whose rank is highest.
     pub fn rank(self) -> (bool, u64) {
         (!self.declines_vote, self.priority)
@@ -20,8 +20,10 @@ impl Duty {
     /// Why such a node cannot begin a cluster. The text follows "this node".
     pub fn obstacle_to_founding(self) -> Option<&'static str> {
         match self {
-            Duty { is_witness: true, .. } => Some("is a witness (raft.witness yes), and has no dataset"),
-            Duty { declines_vote: true, .. } => Some("has raft.voter no, and a cluster begins with a voter"),
+            NodeRole { is_witness: true, .. } => Some("is a witness (raft.witness yes), and has no dataset"),
+            NodeRole { declines_vote: true, .. } => {
+                Some("has raft.voter no, and a cluster begins with a voter")
+            }
             _ => None,
         }
     }

@@ -19,11 +19,11 @@ pub enum Request {
     /// Any node with a dataset answers from its own map.
     List(List),
     /// The leader carries it out.
-    Order(Order),
+    AdminCommand(AdminCommand),
 }
 
 #[derive(Debug, PartialEq)]
-pub enum Order {
+pub enum AdminCommand {
     Init { name: String, is_forced: bool },
     Join { name: String, seeds: Vec<String> },
     Leave,
@@ -125,15 +125,15 @@ impl Request {
     pub fn of_group(words: &[&[u8]]) -> Result<Request, String> {
         let (subcommand, mut rest) = split(words);
         let is_forced = matches!(&subcommand[..], b"INIT" | b"RESUME") && rest.option("FORCE");
-        Ok(Request::Order(match (&subcommand[..], rest.0) {
+        Ok(Request::AdminCommand(match (&subcommand[..], rest.0) {
             (b"LIST", []) => return Ok(Request::List(List::Groups)),
-            (b"INIT", [name]) => Order::Init { name: name_of(name)?, is_forced },
+            (b"INIT", [name]) => AdminCommand::Init { name: name_of(name)?, is_forced },
             (b"JOIN", [name, seeds @ ..]) if !seeds.is_empty() => {
-                Order::Join { name: name_of(name)?, seeds: Arguments(seeds).addresses()? }
+                AdminCommand::Join { name: name_of(name)?, seeds: Arguments(seeds).addresses()? }
             }
-            (b"LEAVE", []) => Order::Leave,
-            (b"FORGET", [name]) => Order::Forget(name_of(name)?),
-            (b"RESUME", _) => Order::Resume { addresses: rest.addresses()?, is_forced },
+            (b"LEAVE", []) => AdminCommand::Leave,
+            (b"FORGET", [name]) => AdminCommand::Forget(name_of(name)?),
+            (b"RESUME", _) => AdminCommand::Resume { addresses: rest.addresses()?, is_forced },
             _ => return Err(usage("RAFT.GROUP", &subcommand)),
         }))
     }
@@ -145,17 +145,19 @@ impl Request {
         let ends_with_name = matches!(rest.0, [.., to, _] if is_to(to));
         let waits = matches!(&subcommand[..], b"MOVE" | b"BALANCE") && !ends_with_name && rest.option("WAIT");
         let is_forced = matches!(&subcommand[..], b"TAKE" | b"DISCARD") && rest.option("FORCE");
-        Ok(Request::Order(match (&subcommand[..], rest.0) {
+        Ok(Request::AdminCommand(match (&subcommand[..], rest.0) {
             (b"MOVES", []) => return Ok(Request::List(List::Moves)),
             (b"MOVE", [slots @ .., to, target]) if is_to(to) => {
-                Order::Move { slots: Arguments(slots).slots()?, target: name_of(target)?, waits }
+                AdminCommand::Move { slots: Arguments(slots).slots()?, target: name_of(target)?, waits }
             }
             (b"BALANCE", _) => {
-                Order::Balance { is_dry_run: rest.option("DRYRUN"), weights: rest.weights()?, waits }
+                AdminCommand::Balance { is_dry_run: rest.option("DRYRUN"), weights: rest.weights()?, waits }
             }
-            (b"CANCEL", [_, ..]) => Order::Cancel(rest.items().map(name_of).collect::<Result<_, _>>()?),
-            (b"TAKE", _) if is_forced => Order::Take(rest.slots()?),
-            (b"DISCARD", _) => Order::Discard(rest.slots()?),
+            (b"CANCEL", [_, ..]) => {
+                AdminCommand::Cancel(rest.items().map(name_of).collect::<Result<_, _>>()?)
+            }
+            (b"TAKE", _) if is_forced => AdminCommand::Take(rest.slots()?),
+            (b"DISCARD", _) => AdminCommand::Discard(rest.slots()?),
             _ => return Err(usage("RAFT.SLOTS", &subcommand)),
         }))
     }
