@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use redisraft::log::Reader;
+use redisraft_storage::log::Reader;
 
 /// The segments of a log directory, oldest first.
 pub fn segments(log: &Path) -> Vec<PathBuf> {
