@@ -56,6 +56,8 @@ pub mod server;
 #[doc(hidden)]
 pub mod text;
 #[doc(hidden)]
+pub mod threads;
+#[doc(hidden)]
 pub mod views;
 
 #[cfg(feature = "redis")]

@@ -33,7 +33,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("restore", &["text", "link", "model", "backup", "replay", "server"]),
 ];
 /// What every folder may name. `src/redis/` lies above all folders, and may name them all.
-const COMMON: [&str; 7] = ["consensus", "halt", "limits", "log", "random", "resp", "snapshot"];
+const COMMON: [&str; 8] = ["consensus", "halt", "limits", "log", "random", "resp", "snapshot", "threads"];
 
 /// What the peers exchange. It names neither the node nor one of its components.
 const NODE_LAYERS: [&str; 2] = ["limits", "frames"];

@@ -9,6 +9,7 @@ use crate::log::disk::{Disk, SystemDisk};
 use crate::log::Entry;
 use crate::model::bridge::backups::{Report, Request, View};
 use crate::model::bridge::{Bridge, ToRuntime};
+use crate::threads;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -38,8 +39,8 @@ impl LocalNode {
                 }
             }
         };
-        let thread = std::thread::Builder::new().name("raft-backup".into()).spawn(run);
-        thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+        threads::spawn("raft-backup", run)?;
+        Ok(())
     }
 
     fn ask<T>(&self, request: impl FnOnce(Sender<T>) -> Request) -> Option<T> {

@@ -30,6 +30,7 @@ use crate::link::join::JoinClient;
 use crate::model::address;
 use crate::model::settings::Settings;
 use crate::resp::Reply;
+use crate::threads;
 
 /// The settings that all electors must share. Pledges hold only under the terms under which they were made.
 pub fn terms(settings: &Settings) -> String {
@@ -40,13 +41,11 @@ pub fn terms(settings: &Settings) -> String {
 pub fn survey(own: &Standing, settings: &Settings, client: &JoinClient) -> Step {
     let seeds = address::list(&settings.seeds);
     let answers: Vec<_> = std::thread::scope(|scope| {
-        let threads = seeds.iter().map(|seed| {
-            let thread = std::thread::Builder::new().name("raft-seed".into());
-            thread.spawn_scoped(scope, || ask(seed, client))
-        });
+        let threads =
+            seeds.iter().map(|seed| threads::spawn_scoped(scope, "raft-seed", || ask(seed, client)));
         let answers = threads.collect::<Vec<_>>().into_iter().map(|thread| match thread {
             Ok(thread) => thread.join().expect("a panic ends the process"),
-            Err(error) => Err(format!("cannot start a thread: {error}")),
+            Err(error) => Err(error.to_string()),
         });
         answers.collect()
     });

@@ -10,6 +10,7 @@ use crate::model::bridge::Relay;
 use crate::model::touched::is_message;
 use crate::resp::{parse_command, Limits};
 use crate::server::slots::Map;
+use crate::threads;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -57,9 +58,7 @@ pub fn relay(workers: &'static GroupWorkers) -> Relay {
         for (name, _) in map.others() {
             let start = || {
                 let (queues, name) = (queues.clone(), name.to_string());
-                std::thread::Builder::new()
-                    .name("raft-messages".into())
-                    .spawn(move || queues.serve(workers, &name))
+                threads::spawn("raft-messages", move || queues.serve(workers, &name))
             };
             if by_group.contains_key(name) || start().is_ok() {
                 by_group.entry(name.into()).or_default().push(&entry);

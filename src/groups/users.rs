@@ -7,6 +7,7 @@ use crate::model::settings::Settings;
 use crate::model::shared_config::Items;
 use crate::resp::Reply;
 use crate::server::shared_config::gossip::{Callee, Pulled, NEW, OFF, SAME};
+use crate::threads;
 use std::sync::mpsc::{channel, Receiver};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,7 +33,7 @@ pub fn spawn<T: Send + 'static>(
         let _ = sender.send(Caller::new(&own, &settings, callee).and_then(|caller| work(&caller)));
         own.answer(ticket, Answer::Ok);
     };
-    if std::thread::Builder::new().name("raft-users".into()).spawn(run).is_err() {
+    if threads::spawn("raft-users", run).is_err() {
         bridge.answer(ticket, Answer::Ok);
     }
     receiver

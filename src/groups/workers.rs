@@ -11,6 +11,7 @@ use crate::model::setup::Setup;
 use crate::model::{address, clock};
 use crate::resp::Reply;
 use crate::server::slots::{Map, MoveState};
+use crate::threads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -91,7 +92,7 @@ impl GroupWorkers {
         for job in &view.wanted - &view.running {
             let (name, its_job) =
                 (if job == Job::Mover { "raft-mover" } else { "raft-map-sync" }, job.clone());
-            if std::thread::Builder::new().name(name.into()).spawn(move || self.work(&its_job)).is_ok() {
+            if threads::spawn(name, move || self.work(&its_job)).is_ok() {
                 view.running.insert(job);
             }
         }
@@ -103,8 +104,8 @@ impl GroupWorkers {
     pub fn order(&'static self, order: AdminCommand, ticket: Ticket) {
         let work =
             move || self.bridge.answer(ticket, admin::run(self, order).unwrap_or_else(Answer::Refused));
-        if let Err(error) = std::thread::Builder::new().name("raft-order".into()).spawn(work) {
-            self.bridge.answer(ticket, Answer::Refused(format!("cannot start a thread: {error}")));
+        if let Err(error) = threads::spawn("raft-order", work) {
+            self.bridge.answer(ticket, Answer::Refused(error.to_string()));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Host names, resolved off the raft thread: the system's resolver blocks.
 
+use crate::threads;
 use mio::Waker;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -53,7 +54,7 @@ impl Resolver {
         self.next_request += 1;
         let (sender, waker, address) = (self.sender.clone(), self.waker.clone(), address.to_string());
         let resolve = self.resolve;
-        std::thread::Builder::new().name("raft-resolve".into()).spawn(move || {
+        threads::spawn("raft-resolve", move || {
             let result = resolve(&address);
             // Both fail only when the links are gone, and the answer with them.
             let _ = sender.send(Resolved { request, result });

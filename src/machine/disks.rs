@@ -5,6 +5,7 @@ use crate::log::disk::{Displaced, OpenDirectory};
 use crate::model::bridge::findings::Hazard;
 use crate::model::bridge::Bridge;
 use crate::model::log_disk::LogDisk;
+use crate::threads;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,8 +45,8 @@ pub fn watch(log: Arc<LogDisk>, bridge: Arc<Bridge>) -> Result<(), String> {
         bridge.findings.set_hazard(Hazard::ServerDirectory, displaced);
         std::thread::sleep(PERIOD);
     };
-    let thread = std::thread::Builder::new().name("raft-disk-space".into()).spawn(watch);
-    thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+    threads::spawn("raft-disk-space", watch)?;
+    Ok(())
 }
 
 /// The server's `dir` is its working directory, which it keeps whatever happens to the path. `known` is that directory

@@ -44,6 +44,7 @@ use crate::restore::Restorer;
 use crate::server::commands::CommandTable;
 use crate::server::gate::{self, Limits};
 use crate::server::self_test::Tester;
+use crate::threads;
 use crate::views::info::Field;
 use crate::views::sentinel::port::SentinelPort;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -281,10 +282,8 @@ fn start(
     Tester { outlet, bridge: bridge.clone(), secret, is_checked }.start(entrances)?;
     let (address, told) = (setup.addresses.clients.clone(), bridge.clone());
     let runtime = Runtime::new(setup, links, bridge, found);
-    let thread = std::thread::Builder::new()
-        .name("raft".into())
-        .spawn(move || run(runtime))
-        .map_err(|error| format!("cannot start the raft thread: {error}"))?;
+    let thread = threads::spawn("raft", move || run(runtime))
+        .map_err(|threads::CannotStart(error)| format!("cannot start the raft thread: {error}"))?;
     *state.raft_thread.borrow_mut() = Some(thread);
     config_file::explain_unknown_settings();
     let (mut renewal, mut lookout) = (tls::Renewal::default(), Lookout::new(address));
@@ -293,8 +292,8 @@ fn start(
         lookout.look(&told, &module_settings::current());
         std::thread::sleep(Duration::from_secs(2));
     };
-    let started = std::thread::Builder::new().name("raft-certs".into()).spawn(watch);
-    started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+    threads::spawn("raft-certs", watch)?;
+    Ok(())
 }
 
 /// The main function of the raft thread. A fatal error stops the server, which recovers from disk at its next start.

@@ -11,6 +11,7 @@ use crate::link::join::JoinClient;
 use crate::link::{listen, BlockingStream};
 use crate::log::disk::Disk;
 use crate::model::bridge::{Bridge, ToRuntime};
+use crate::threads;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -109,6 +110,6 @@ impl Port {
 }
 
 fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), String> {
-    let thread = std::thread::Builder::new().name("raft-replica".into()).spawn(work);
-    thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+    threads::spawn("raft-replica", work)?;
+    Ok(())
 }

@@ -6,6 +6,7 @@ use crate::link::join::{Conversation, JoinClient};
 use crate::log::disk::{Disk, SystemDisk};
 use crate::model::bridge::Bridge;
 use crate::resp::Reply;
+use crate::threads;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -86,7 +87,8 @@ impl Platform for System {
     }
 
     fn spawn(&self, name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        std::thread::Builder::new().name(name.into()).spawn(work).map(drop)
+        threads::spawn(name, work)?;
+        Ok(())
     }
 
     fn connect(&self, address: Option<&str>) -> Result<Box<dyn Connection>, String> {

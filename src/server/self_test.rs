@@ -14,6 +14,7 @@ use super::gate::{Outlet, Sockets};
 use crate::link::{Entrance, Probe};
 use crate::model::bridge::{Bridge, SelfTest};
 use crate::resp::encode_command;
+use crate::threads;
 use std::io;
 use std::sync::Arc;
 use std::thread::sleep;
@@ -106,9 +107,8 @@ impl<S: Sockets + Send + Sync> Tester<S> {
     /// Starts the thread. The first entrance is that of the capture link.
     pub fn start(self, entrances: Vec<Entrance>) -> Result<(), String> {
         self.bridge.set_self_test(SelfTest::Running);
-        let thread = std::thread::Builder::new().name("raft-self-test".into());
-        let started = thread.spawn(move || self.report(self.run(&entrances)));
-        started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+        threads::spawn("raft-self-test", move || self.report(self.run(&entrances)))?;
+        Ok(())
     }
 
     fn report(&self, verdict: SelfTest) {

@@ -9,6 +9,7 @@ use crate::consensus::NodeId;
 use crate::link::join::{try_port, JoinClient};
 use crate::model::bridge::{Answer, Bridge, Ticket, ToMain, ToNode};
 use crate::node::{Node, World};
+use crate::threads;
 use std::sync::mpsc::{channel, Receiver};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -96,7 +97,7 @@ fn leave(
         let _ = sender.send(withdraw(&addresses, &client, id, reason));
         let _ = waker.wake();
     };
-    if let Err(error) = std::thread::Builder::new().name("raft-join".into()).spawn(work) {
+    if let Err(threads::CannotStart(error)) = threads::spawn("raft-join", work) {
         let (sender, reason) = fallback;
         let _ = sender.send(format!("{reason}. Remove node {id} with RAFT.NODE REMOVE {id}: {error}"));
     }
@@ -143,7 +144,7 @@ pub(super) fn check_port_first(bridge: &Arc<Bridge>, ticket: Ticket, peer_addres
             format!("{error}: it is the new node's port for peers, and the leader must reach it. {OPEN_IT}")
         }));
     };
-    if let Err(error) = std::thread::Builder::new().name("raft-reach".into()).spawn(work) {
-        failed(Err(format!("cannot start a thread: {error}")));
+    if let Err(error) = threads::spawn("raft-reach", work) {
+        failed(Err(error.to_string()));
     }
 }

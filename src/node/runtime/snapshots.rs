@@ -8,6 +8,7 @@ use crate::log::Log;
 use crate::model::setup::Setup;
 use crate::node::Fatal;
 use crate::snapshot::{About, Done, Job, SnapshotError, Store, STEP_PAUSE};
+use crate::threads;
 use mio::Waker;
 use std::path::Path;
 use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
@@ -36,7 +37,7 @@ impl Worker {
                 }
             }
         };
-        let thread = std::thread::Builder::new().name("raft-snapshot".into()).spawn(run)?;
+        let thread = threads::spawn("raft-snapshot", run)?;
         Ok(Worker { jobs, done, thread })
     }
 

@@ -24,6 +24,7 @@ use crate::node::membership::random_id;
 use crate::node::snapshots::dump_name;
 use crate::node::{Fatal, Node, Start, StoredEntries, World};
 use crate::snapshot::{About, Done, Draft, Job, Store};
+use crate::threads;
 use bytes::Bytes;
 use mio::Waker;
 use std::collections::BTreeMap;
@@ -180,8 +181,7 @@ impl Runtime {
         };
         (self.world.log, self.world.storing) = (Some(log), None);
         let worker = Worker::start(store, self.world.links.waker());
-        self.world.snapshots =
-            Some(worker.map_err(|error| Fatal::Start(format!("cannot start a thread: {error}")))?);
+        self.world.snapshots = Some(worker.map_err(|error| Fatal::Start(error.to_string()))?);
         self.world.configure(&self.setup.settings);
         let Identity { cluster_id, node_id, secret } = identity;
         let identity = PeerIdentity { cluster_id, node_id, secret, other_secret: secrets.other() };
@@ -417,8 +417,8 @@ impl Runtime {
             let _ = sender.send(result);
             let _ = waker.wake();
         };
-        if let Err(error) = std::thread::Builder::new().name("raft-join".into()).spawn(work) {
-            self.join_failed(format!("cannot start a thread: {error}"));
+        if let Err(error) = threads::spawn("raft-join", work) {
+            self.join_failed(error.to_string());
         }
     }
 

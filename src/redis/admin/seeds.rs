@@ -10,6 +10,7 @@ use crate::redis::admin::{existing_data, Admin};
 use crate::redis::clients::wait;
 use crate::redis::config::{module_settings, tls};
 use crate::redis::sys::api::{info, timers, Ctx};
+use crate::threads;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -186,8 +187,8 @@ impl Seeds {
         let (traces, bootstrap) = (self.traces.clone(), settings.bootstrap);
         let leave =
             move || traces.iter().filter_map(|it| it.leave().err()).for_each(|reason| log::warn!("{reason}"));
-        let thread = std::thread::Builder::new().name("raft-seeds".into()).spawn(leave);
-        let thread = thread.map_err(|error| format!("cannot start a thread: {error}"))?;
+        let thread = threads::spawn("raft-seeds", leave);
+        let thread = thread?;
         self.has_left_traces.set(true);
         if bootstrap > 0 {
             log::warn!(
@@ -212,11 +213,8 @@ impl Seeds {
                 (step, _) => step,
             }
         };
-        let thread = std::thread::Builder::new().name("raft-seeds".into()).spawn(survey);
-        Ok(Activity::Surveying {
-            terms,
-            thread: thread.map_err(|error| format!("cannot start a thread: {error}"))?,
-        })
+        let thread = threads::spawn("raft-seeds", survey);
+        Ok(Activity::Surveying { terms, thread: thread? })
     }
 
     fn take_step(&self, ctx: &Ctx, state: &'static Admin, terms: String, step: Step) -> Activity {

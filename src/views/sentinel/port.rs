@@ -8,6 +8,7 @@ use crate::link::listen_nonblocking;
 use crate::model::bridge::Bridge;
 use crate::model::settings::Settings;
 use crate::server::listeners::Watch;
+use crate::threads;
 use crate::views::sentinel::events::Observer;
 use crate::views::sentinel::session::Session;
 use crate::views::sentinel::views::{Port, View};
@@ -69,10 +70,10 @@ impl SentinelPort {
     }
 
     pub fn start(self, bridge: Arc<Bridge>, settings: fn() -> Arc<Settings>) -> Result<(), String> {
-        let thread = std::thread::Builder::new()
-            .name("raft-sentinel".into())
-            .spawn(move || self.run(&bridge, settings));
-        thread.map(drop).map_err(|error| format!("cannot start the thread of raft.sentinel-port: {error}"))
+        let thread = threads::spawn("raft-sentinel", move || self.run(&bridge, settings));
+        thread.map(drop).map_err(|threads::CannotStart(error)| {
+            format!("cannot start the thread of raft.sentinel-port: {error}")
+        })
     }
 
     fn run(mut self, bridge: &Bridge, settings: fn() -> Arc<Settings>) {

@@ -3,6 +3,7 @@
 use crate::limits::DISK_SLICE_BYTES;
 use crate::log::LOCK_NAME;
 use crate::redis::sys::process::open_files;
+use crate::threads;
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
@@ -70,7 +71,7 @@ pub fn begins_dump() {
         return;
     }
     // If the thread cannot start, the dump is written without pacing.
-    let _ = std::thread::Builder::new().name("raft-dump-pace".into()).spawn(pace);
+    let _ = threads::spawn("raft-dump-pace", pace);
 }
 
 /// Flushes the dump to disk in small slices. The server flushes only every 4 MiB, which delays the log's next sync by
