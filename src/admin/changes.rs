@@ -3,6 +3,7 @@
 use crate::model::bridge::changes::{Outcome, Question, Wanted};
 use crate::model::errors::{NO_CLUSTER, NO_LEADER};
 use crate::resp::{self, CommandWalk, Limits};
+use crate::text::echo;
 use bytes::Bytes;
 
 const FORMS: &str = "RAFT.CHANGES takes [index] [COUNT n] [BLOCK ms] [HISTORY name], or HISTORY alone";
@@ -29,21 +30,17 @@ pub fn parse(words: &[&[u8]]) -> Result<Question, String> {
                 let time_ms = number("BLOCK, in milliseconds,", time, 0)?;
                 question.block_us = if time_ms == 0 { u64::MAX } else { time_ms.saturating_mul(1000) };
             }
-            [name, history] if is(name, "history") => question.history = Some(shown(history)),
-            _ => return Err(format!("ERR syntax error at '{}': {FORMS}", shown(option[0]))),
+            [name, history] if is(name, "history") => question.history = Some(echo(history)),
+            _ => return Err(format!("ERR syntax error at '{}': {FORMS}", echo(option[0]))),
         }
     }
     Ok(question)
 }
 
 fn number(what: &str, word: &[u8], least: u64) -> Result<u64, String> {
-    let number = std::str::from_utf8(word).ok().and_then(|text| text.parse().ok());
-    let error = || format!("ERR {what} must be a whole number of {least} or more, not '{}'", shown(word));
+    let number = crate::text::number(word);
+    let error = || format!("ERR {what} must be a whole number of {least} or more, not '{}'", echo(word));
     number.filter(|number| *number >= least).ok_or_else(error)
-}
-
-fn shown(word: &[u8]) -> String {
-    String::from_utf8_lossy(&word[..word.len().min(64)]).into_owned()
 }
 
 /// Passes the reply to `send` in pieces, which are the same in RESP2 and RESP3. The error is the reply otherwise.

@@ -7,6 +7,7 @@ use crate::model::errors::moved;
 use crate::model::shared_config::{JOINER_IS_TOO_OLD, JOINS_SHARING};
 use crate::model::status::Status;
 use crate::server::routing;
+use crate::text::echo;
 use crate::views::overview::names::{parse_id, Name};
 
 /// With a former id the cluster would serve by a map that may be outdated, or pass for the original.
@@ -28,10 +29,6 @@ impl<T: Into<String>> From<T> for Refusal {
     fn from(reason: T) -> Refusal {
         Refusal::Error(format!("ERR {}", reason.into()))
     }
-}
-
-pub fn shown(word: &str) -> String {
-    word.chars().take(64).collect()
 }
 
 /// Takes `option` off the end, unless fewer than `kept` words would be left.
@@ -58,7 +55,7 @@ impl Init {
         }
         match words {
             [id] if id.len() != CLUSTER_ID_BYTES || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
-                Err(format!("a cluster id has {CLUSTER_ID_BYTES} letters or digits, '{}' has not", shown(id))
+                Err(format!("a cluster id has {CLUSTER_ID_BYTES} letters or digits, '{}' has not", echo(id))
                     .into())
             }
             [] | [_] => Ok(Init { id: words.first().cloned(), force, takeover }),

@@ -6,7 +6,8 @@
 use super::options;
 use super::staged_settings::Mask;
 use crate::model::address;
-use crate::model::settings::{before_comment, shortened, Kind, Setting, Settings, Unit, Value, COMMENT};
+use crate::model::settings::{before_comment, Kind, Setting, Settings, Unit, Value, COMMENT};
+use crate::text::shortened;
 use std::fmt;
 use std::path::{Path, PathBuf};
 

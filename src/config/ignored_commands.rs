@@ -1,7 +1,8 @@
 //! Reads `raft.ignored-commands`. Each name in it weakens the guarantee, so a word that is no name must not pass.
 
-use crate::model::settings::{shortened, COMMENT};
+use crate::model::settings::COMMENT;
 use crate::model::tree::Tree;
+use crate::text::shortened;
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').flat_map(str::split_whitespace)

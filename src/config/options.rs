@@ -1,8 +1,7 @@
 //! The arguments of `loadmodule`: `key=value`, `raft-key=value`, `key value`, `--raft.key value`, in any case.
 
-use crate::model::settings::{
-    shortened, Kind, Setting, SettingsError, Syntax, Value, COMMENT, FOREIGN, SETTINGS,
-};
+use crate::model::settings::{Kind, Setting, SettingsError, Syntax, Value, COMMENT, FOREIGN, SETTINGS};
+use crate::text::shortened;
 use std::fmt;
 
 /// The parsed arguments in their original order. Each setting occurs at most once: several lists of addresses are

@@ -8,6 +8,9 @@ use super::send_queue::SendQueue;
 use super::tls::Binding;
 use super::{Event, Rejection};
 use crate::resp::{encode_command, CommandParser, Limits};
+use crate::text::from_hex;
+use crate::text::hex;
+use crate::text::number;
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 use std::time::Instant;
@@ -163,7 +166,7 @@ impl Dialogue {
                 return Fate::Close;
             }
             let highest = match args {
-                [version] => number(version).and_then(|version| u32::try_from(version).ok()),
+                [version] => number::<u64>(version).and_then(|version| u32::try_from(version).ok()),
                 _ => None,
             };
             match highest {
@@ -217,7 +220,7 @@ fn hello(
         return Err((Rejection::Protocol, "wrong number of arguments"));
     };
     let (Some(id), Some(target), Some(dialler_nonce)) =
-        (number(id), number(target), handshake::from_hex(nonce))
+        (number::<u64>(id), number::<u64>(target), from_hex(nonce))
     else {
         return Err((Rejection::Protocol, "invalid id or nonce"));
     };
@@ -247,8 +250,7 @@ fn hello(
         acceptor_incarnation,
         binding,
     };
-    let (nonce, credentials) =
-        (handshake::to_hex(&acceptor_nonce), transcript.credentials(identity, Side::Accept));
+    let (nonce, credentials) = (hex(&acceptor_nonce), transcript.credentials(identity, Side::Accept));
     let words: Vec<&[u8]> = [&nonce].into_iter().chain(&credentials).map(String::as_bytes).collect();
     let mut answer = Vec::new();
     encode_command(&mut answer, &words);
@@ -266,8 +268,4 @@ fn proof(args: &[&[u8]], identity: &PeerIdentity, transcript: &Transcript) -> Gr
         return Err((Rejection::Authentication, "authentication failed: not the cluster's secret"));
     }
     Ok((Stage::Up { caller: Caller { id: transcript.dialler_id, incarnation } }, b"+OK\r\n".to_vec()))
-}
-
-fn number(text: &[u8]) -> Option<u64> {
-    std::str::from_utf8(text).ok()?.parse().ok()
 }

@@ -12,6 +12,7 @@ use super::socket::{Filled, Socket};
 use super::{Event, Rejection};
 use crate::limits::MAX_PEER_FRAME_ARGS;
 use crate::resp::{CommandParser, Limits};
+use crate::text::number;
 use bytes::{Bytes, BytesMut};
 use mio::net::TcpStream;
 use std::net::SocketAddr;
@@ -229,7 +230,7 @@ fn respond(stage: FeedStage, name: &[u8], args: &[&[u8]]) -> Result<FeedAnswer, 
     let refused = || FeedError(format!("{} is not expected here", String::from_utf8_lossy(name)));
     match (name, stage) {
         (b"REPLCONF", _) if option == b"ACK" => {
-            let offset = args.get(1).and_then(|offset| parse(offset)).ok_or_else(refused)?;
+            let offset = args.get(1).and_then(|offset| number(offset)).ok_or_else(refused)?;
             Ok(FeedAnswer::Ack { offset })
         }
         (b"REPLCONF", _) if option == b"GETACK" => Ok(FeedAnswer::None),
@@ -237,17 +238,13 @@ fn respond(stage: FeedStage, name: &[u8], args: &[&[u8]]) -> Result<FeedAnswer, 
         (b"PING", FeedStage::Handshake) => Ok(FeedAnswer::Text(b"+PONG\r\n")),
         (b"PSYNC", FeedStage::Handshake) => match args {
             [replid, offset] => {
-                let offset = parse(offset).ok_or_else(refused)?;
+                let offset = number(offset).ok_or_else(refused)?;
                 Ok(FeedAnswer::Psync { replid: String::from_utf8_lossy(replid).into_owned(), offset })
             }
             _ => Err(refused()),
         },
         _ => Err(refused()),
     }
-}
-
-fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
-    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 fn is_own(stream: &TcpStream, remote: SocketAddr) -> bool {

@@ -25,6 +25,7 @@
 use super::tls::Binding;
 use crate::limits::{Secret, CLUSTER_ID_BYTES};
 use crate::resp::encode_command;
+use crate::text::{from_hex, hex};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use std::io;
@@ -125,7 +126,7 @@ pub(super) enum Side {
 impl Transcript {
     /// The proof of `side`, as text.
     pub fn proof(&self, identity: &PeerIdentity, side: Side) -> String {
-        to_hex(&self.mac(identity, &identity.secret, side).finalize().into_bytes())
+        hex(&self.mac(identity, &identity.secret, side).finalize().into_bytes())
     }
 
     /// The words with which `side` proves itself: the proof and, if the version has it, the incarnation.
@@ -191,7 +192,7 @@ pub(super) fn hello(identity: &PeerIdentity, target: u64, nonce: &Nonce) -> Vec<
     encode_command(&mut out, &[b"PING", PROTOCOL_VERSION.to_string().as_bytes()]);
     let numbers = [FIRST_VERSION.to_string(), identity.node_id.to_string(), target.to_string()];
     let [version, own, target] = &numbers;
-    let nonce = to_hex(nonce);
+    let nonce = hex(nonce);
     encode_command(
         &mut out,
         &[
@@ -204,23 +205,6 @@ pub(super) fn hello(identity: &PeerIdentity, target: u64, nonce: &Nonce) -> Vec<
         ],
     );
     out
-}
-
-pub(super) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-pub(super) fn from_hex<const LENGTH: usize>(text: &[u8]) -> Option<[u8; LENGTH]> {
-    if text.len() != 2 * LENGTH {
-        return None;
-    }
-    let mut bytes = [0; LENGTH];
-    for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-        let high = (pair[0] as char).to_digit(16)?;
-        let low = (pair[1] as char).to_digit(16)?;
-        *byte = (high * 16 + low) as u8;
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]
@@ -340,15 +324,6 @@ mod tests {
         for (version, words) in [(2, &["7"][..]), (3, &[]), (3, &["0"]), (3, &["x"]), (3, &["7", "7"])] {
             assert_eq!(incarnation_in(version, words), None, "{version} {words:?}");
         }
-    }
-
-    #[test]
-    fn hexadecimal_round_trip_and_refusals() {
-        assert_eq!(from_hex::<3>(to_hex(&[0, 255, 16]).as_bytes()), Some([0, 255, 16]));
-        assert_eq!(from_hex::<1>(b"0"), None);
-        assert_eq!(from_hex::<1>(b"0g"), None);
-        assert_eq!(from_hex::<1>(b"+1"), None);
-        assert_eq!(from_hex::<1>(b"000"), None);
     }
 
     #[test]

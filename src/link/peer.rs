@@ -12,6 +12,7 @@ use super::{Event, PeerStats};
 use crate::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
 use crate::random::split_mix;
 use crate::resp::{encode_command, parse_reply, Reply};
+use crate::text::from_hex;
 use bytes::{Buf, BytesMut};
 use mio::net::TcpStream;
 use mio::Token;
@@ -574,7 +575,7 @@ pub(super) fn answer(
             };
             let incarnation =
                 handshake::incarnation_in(*version, rest).ok_or("an unexpected answer to the hello")?;
-            let acceptor_nonce = handshake::from_hex(nonce).ok_or("an invalid nonce")?;
+            let acceptor_nonce = from_hex(nonce).ok_or("an invalid nonce")?;
             let transcript = Transcript {
                 version: *version,
                 dialler_nonce: *dialler_nonce,

@@ -7,7 +7,8 @@ pub mod password_file;
 mod setting;
 mod units;
 
-pub use setting::{before_comment, shortened, Kind, Setting, Syntax, Value, COMMENT};
+pub use crate::text::shortened;
+pub use setting::{before_comment, Kind, Setting, Syntax, Value, COMMENT};
 pub use units::Unit;
 
 use super::address;

@@ -2,12 +2,13 @@
 
 use super::address::HostPort;
 use super::status::{Connection, MemberStatus, Status};
+use crate::text::hex;
 use sha2::{Digest, Sha256};
 
 /// The name of a node: 40 hexadecimal characters, the same on all nodes and in all releases.
 pub fn node_name(cluster_id: &str, node_id: u64) -> String {
     let digest = Sha256::digest(format!("{cluster_id}:{node_id}"));
-    digest[..20].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&digest[..20])
 }
 
 /// The name of a group's shard. No node has the id 0.

@@ -12,7 +12,7 @@
 
 use crate::consensus::NodeId;
 use crate::model::address::HostPort;
-use crate::model::settings::shortened;
+use crate::text::shortened;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

@@ -44,6 +44,7 @@ use crate::restore::Restorer;
 use crate::server::commands::CommandTable;
 use crate::server::gate::{self, Limits};
 use crate::server::self_test::Tester;
+use crate::text::hex;
 use crate::threads;
 use crate::views::info::Field;
 use crate::views::sentinel::port::SentinelPort;
@@ -163,7 +164,7 @@ fn server_port(ctx: &Ctx, setting: &str) -> Option<u16> {
 fn random_hex() -> Result<String, String> {
     let mut bytes = [0; 20];
     getrandom::fill(&mut bytes).map_err(|error| format!("the system gives no random numbers: {error}"))?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex(&bytes))
 }
 
 /// Checks that the log's directory can be created and written to.

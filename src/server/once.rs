@@ -13,6 +13,7 @@
 //! A record stays until a higher sequence takes its field, or until its hash is dropped. The first hash replaces the second once
 //! it is older than the retention time, so a record outlives that time.
 
+use crate::text::number;
 use sha2::{Digest, Sha256};
 
 /// The hash that is written, and the one before it.
@@ -50,13 +51,9 @@ pub struct Request {
     fingerprint: u64,
 }
 
-fn number(word: &[u8]) -> Option<u64> {
-    std::str::from_utf8(word).ok()?.parse().ok()
-}
-
 /// The sequence of a stored record.
 pub fn sequence_of(record: &[u8]) -> Option<u64> {
-    number(record.split(|byte| *byte == b' ').next()?)
+    number::<u64>(record.split(|byte| *byte == b' ').next()?)
 }
 
 impl Request {
@@ -74,7 +71,7 @@ impl Request {
                 client.len()
             ));
         }
-        let sequence = number(sequence).ok_or_else(|| {
+        let sequence = number::<u64>(sequence).ok_or_else(|| {
             let shown = String::from_utf8_lossy(&sequence[..sequence.len().min(32)]);
             format!("ERR the sequence '{shown}' is not a number from 0 to {}", u64::MAX)
         })?;
@@ -92,7 +89,7 @@ impl Request {
     pub fn first_reply<'r>(&self, record: &'r [u8]) -> Result<Option<&'r [u8]>, String> {
         let mut parts = record.splitn(3, |byte| *byte == b' ');
         let (Some(sequence), Some(fingerprint), Some(reply)) =
-            (parts.next().and_then(number), parts.next().and_then(number), parts.next())
+            (parts.next().and_then(number::<u64>), parts.next().and_then(number::<u64>), parts.next())
         else {
             return Err(DAMAGED.into());
         };
@@ -127,7 +124,7 @@ impl Usage {
     /// `stored` is `None` if there is no hash yet. A clock that was set back begins the hash's time anew.
     pub fn parse(stored: Option<&[u8]>, now_ms: u64) -> Result<Usage, String> {
         let Some(stored) = stored else { return Ok(Usage { begun_ms: now_ms, bytes: 0 }) };
-        let mut parts = stored.splitn(2, |byte| *byte == b' ').map(number);
+        let mut parts = stored.splitn(2, |byte| *byte == b' ').map(number::<u64>);
         let (begun_ms, bytes) = parts.next().flatten().zip(parts.next().flatten()).ok_or(DAMAGED)?;
         Ok(Usage { begun_ms: begun_ms.min(now_ms), bytes })
     }

@@ -3,6 +3,7 @@
 
 use super::gate::{Hears, Message, Origin, Shows};
 use super::scripts;
+use crate::text::number;
 
 /// Commands whose replies show nothing of the dataset. A container stands for its subcommands, except those that the
 /// server flags as reads or writes. A name such as `slowlog|len` would match nothing here.
@@ -101,7 +102,7 @@ pub fn message<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> Option<Message<'
 
 /// The clients to which this `CLIENT TRACKING` may redirect invalidations: every word that is a number.
 pub fn redirected_to<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> Vec<u64> {
-    (3..).map_while(word).filter_map(|word| std::str::from_utf8(word).ok()?.parse().ok()).collect()
+    (3..).map_while(word).filter_map(number).collect()
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@
 //! connection, nor for another node: a process that has taken the port of a dead node cannot pass it on to the next leader.
 
 use crate::limits::Secret;
-use crate::link::handshake::{fresh_nonce, from_hex, to_hex};
+use crate::link::handshake::fresh_nonce;
 use crate::link::PeerIdentity;
+use crate::text::{from_hex, hex};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use std::io;
@@ -55,7 +56,7 @@ impl ForwardedSession {
 /// # Errors
 /// The system gives no random numbers.
 pub fn challenge() -> io::Result<String> {
-    Ok(to_hex(&fresh_nonce()?))
+    Ok(hex(&fresh_nonce()?))
 }
 
 /// The proof that goes with `forwarded_session` on the connection to node `asked` that was given `nonce`.
@@ -65,7 +66,7 @@ pub fn proof(
     nonce: &[u8],
     forwarded_session: &ForwardedSession,
 ) -> String {
-    to_hex(&mac(identity, &identity.secret, asked, nonce, forwarded_session).finalize().into_bytes())
+    hex(&mac(identity, &identity.secret, asked, nonce, forwarded_session).finalize().into_bytes())
 }
 
 /// The secret under which `proof` is right, for the node of this identity; takes the same time for every wrong one.

@@ -3,8 +3,9 @@
 //! The setting belongs to the node, so it needs no commit. That makes it the way back from any shared value with which
 //! nothing can be committed.
 
-use super::{shortened, Setting, Settings, SettingsError};
+use super::{Setting, Settings, SettingsError};
 use crate::model::shared_config::{SETTINGS, SWITCH};
+use crate::text::shortened;
 use std::collections::BTreeMap;
 
 pub const OVERRIDES: &str = "raft.override-config";

@@ -2,6 +2,7 @@
 
 use super::{Settings, SettingsError, Unit, MAX_SEEDS, SETTINGS};
 use crate::model::address::{self, AddressError, HostPort};
+use crate::text::shortened;
 use std::fmt;
 
 /// The value of one setting, detached from its field.
@@ -246,15 +247,4 @@ pub fn before_comment(text: &str) -> Option<&str> {
         false => before.ends_with(char::is_whitespace),
     };
     starts.find(is_comment).map(str::trim_end)
-}
-
-/// Escapes and shortens a user's text, so that an error can quote it in one line.
-pub fn shortened(text: &str) -> String {
-    const MAX_CHARS: usize = 64;
-    let mut letters = text.escape_debug();
-    let mut shown: String = letters.by_ref().take(MAX_CHARS).collect();
-    if letters.next().is_some() {
-        shown.push_str("..");
-    }
-    shown
 }

@@ -23,6 +23,7 @@ pub use messages::{Check, FromServer, ToServer};
 pub use stamps::Stamp;
 
 use crate::resp;
+use crate::text::number;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A name or a rule, which need not be UTF-8.
@@ -190,9 +191,9 @@ impl Change {
             return None;
         };
         Some(Change {
-            version: number(version).filter(|version| *version > 0)?,
+            version: number::<u64>(version).filter(|version| *version > 0)?,
             is_whole: extent == b"whole",
-            request: RequestId { nonce: number(nonce)?, number: number(count)? },
+            request: RequestId { nonce: number::<u64>(nonce)?, number: number::<u64>(count)? },
             items: Items::decode(rest)?,
         })
     }
@@ -257,14 +258,20 @@ impl Items {
             let is_new = match words[..] {
                 [b"USER", name, born, ref rules @ ..] => {
                     let rules = rules.iter().map(|rule| rule.to_vec()).collect();
-                    items.users.insert(name.to_vec(), Some(User { born: number(born)?, rules })).is_none()
+                    items
+                        .users
+                        .insert(name.to_vec(), Some(User { born: number::<u64>(born)?, rules }))
+                        .is_none()
                 }
                 [b"DELUSER", name] => items.users.insert(name.to_vec(), None).is_none(),
                 [b"SETTING", name, value] => items.settings.insert(text(name)?, text(value)?).is_none(),
                 [b"DEPLOYMENT", id] => items.deployment.replace(text(id)?).is_none(),
                 [b"STAMP", name, life, revision, copied] => {
-                    let stamp =
-                        Stamp { life: number(life)?, revision: number(revision)?, copied: number(copied)? };
+                    let stamp = Stamp {
+                        life: number::<u64>(life)?,
+                        revision: number::<u64>(revision)?,
+                        copied: number::<u64>(copied)?,
+                    };
                     items.stamps.insert(name.to_vec(), stamp).is_none()
                 }
                 _ => false,
@@ -280,10 +287,6 @@ fn command(bytes: &[u8]) -> Option<(Vec<&[u8]>, &[u8])> {
     let mut ranges = Vec::new();
     let used = resp::parse_command(bytes, &resp::Limits::STREAM, &mut ranges).ok()??;
     Some((ranges.into_iter().map(|range| &bytes[range]).collect(), &bytes[used..]))
-}
-
-fn number(word: &[u8]) -> Option<u64> {
-    std::str::from_utf8(word).ok()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! they leave the node at which they were given.
 
 use super::Word;
+use crate::text::hex;
 use sha2::{Digest, Sha256};
 
 /// The rules that lead to a user without any right, whatever `acl-pubsub-default` is.
@@ -82,7 +83,7 @@ pub fn check(name: &[u8], rules: &[Word]) -> Result<(), String> {
 }
 
 fn hashed(sign: u8, password: &[u8]) -> Word {
-    let digits = Sha256::digest(password).into_iter().flat_map(|byte| format!("{byte:02x}").into_bytes());
+    let digits = hex(&Sha256::digest(password)).into_bytes();
     [sign].into_iter().chain(digits).collect()
 }
 

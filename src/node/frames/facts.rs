@@ -7,6 +7,7 @@ use crate::model::node_role::NodeRole;
 use crate::model::status::backups::BackupFacts;
 use crate::model::status::outlook::{Certificate, Obstacle, Outlook};
 use crate::model::version::Server;
+use crate::text::truncated;
 
 /// Longest `trouble`, in bytes.
 const MAX_TROUBLE_BYTES: usize = 1024;
@@ -38,7 +39,7 @@ pub struct Facts {
 impl Facts {
     pub(super) fn to_text(&self) -> String {
         let server = self.server.map_or(String::new(), |server| server.to_string());
-        let trouble = shortened(&self.trouble).replace(char::is_control, " ");
+        let trouble = truncated(&self.trouble, MAX_TROUBLE_BYTES).replace(char::is_control, " ");
         let abstains = if self.abstains { "yes" } else { "no" };
         let Facts { module, node_role, .. } = self;
         // A leader of release 0.2 knows no node roles, but gives no vote to a learner that has executed nothing.
@@ -69,14 +70,16 @@ impl Facts {
         }
         text.extend(obstacle.map(|obstacle| format!("\nobstacle={}", obstacle.word())));
         if !hazard.is_empty() {
-            text += &format!("\nhazard={}", shortened(hazard).replace(char::is_control, " "));
+            text +=
+                &format!("\nhazard={}", truncated(hazard, MAX_TROUBLE_BYTES).replace(char::is_control, " "));
         }
         text.extend(
             certificates.iter().map(|it| format!("\ncertificate={} {} {}", it.name(), it.start, it.end)),
         );
         let BackupFacts { interval_secs, last_time, failure, is_busy } = &self.backup;
         if *interval_secs != 0 {
-            let (failure, busy) = (shortened(failure).replace(char::is_control, " "), u8::from(*is_busy));
+            let (failure, busy) =
+                (truncated(failure, MAX_TROUBLE_BYTES).replace(char::is_control, " "), u8::from(*is_busy));
             text += &format!("\nbackup_interval={interval_secs}\nbackup_last_time={last_time}");
             text += &format!("\nbackup_failure={failure}\nbackup_busy={busy}");
         }
@@ -99,16 +102,16 @@ impl Facts {
                 "voter" => facts.node_role.declines_vote = value == "no",
                 "priority" | "idle_priority" => facts.node_role.priority = value.parse().ok()?,
                 "obstacle" => facts.outlook.obstacle = Some(Obstacle::of_word(value)),
-                "hazard" => facts.outlook.hazard = shortened(value).to_string(),
+                "hazard" => facts.outlook.hazard = truncated(value, MAX_TROUBLE_BYTES).to_string(),
                 "certificate" => add_certificate(&mut facts.outlook.certificates, value)?,
-                "trouble" => facts.trouble = shortened(value).to_string(),
+                "trouble" => facts.trouble = truncated(value, MAX_TROUBLE_BYTES).to_string(),
                 "abstains" => facts.abstains = value == "yes",
                 "sentinel_port" => facts.sentinel_port = value.parse().ok()?,
                 "sentinel_clients" => facts.has_sentinel_clients = value == "yes",
-                "restore_voucher" => facts.job_token = shortened(value).to_string(),
+                "restore_voucher" => facts.job_token = truncated(value, MAX_TROUBLE_BYTES).to_string(),
                 "backup_interval" => facts.backup.interval_secs = value.parse().ok()?,
                 "backup_last_time" => facts.backup.last_time = value.parse().ok()?,
-                "backup_failure" => facts.backup.failure = shortened(value).to_string(),
+                "backup_failure" => facts.backup.failure = truncated(value, MAX_TROUBLE_BYTES).to_string(),
                 "backup_busy" => facts.backup.is_busy = value == "1",
                 _ => {}
             }
@@ -125,12 +128,6 @@ fn add_certificate(certificates: &mut Vec<Certificate>, value: &str) -> Option<(
         certificates.extend(Certificate::named(name, start, end));
     }
     Some(())
-}
-
-/// Cuts `trouble` to [`MAX_TROUBLE_BYTES`] at a character boundary.
-fn shortened(trouble: &str) -> &str {
-    let end = (0..=MAX_TROUBLE_BYTES.min(trouble.len())).rev().find(|at| trouble.is_char_boundary(*at));
-    &trouble[..end.unwrap_or(0)]
 }
 
 #[cfg(test)]

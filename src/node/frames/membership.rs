@@ -5,6 +5,7 @@ use super::kinds::{ADDRESS_OF, FACTS, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU
 use super::{Encoded, Facts, WireError};
 use crate::consensus::NodeId;
 use crate::model::address::{Addresses, HostPort};
+use crate::text::truncated;
 use bytes::Bytes;
 
 /// Longest reason that is sent, in bytes.
@@ -39,8 +40,7 @@ pub(super) fn encode(notice: &MembershipFrame) -> Encoded {
         MembershipFrame::YouWereRemoved { id } => (YOU_WERE_REMOVED, id.to_string()),
         MembershipFrame::Facts(facts) => (FACTS, facts.to_text()),
         MembershipFrame::RemoveRefused { reason } => {
-            let end = (0..=MAX_REASON_BYTES.min(reason.len())).rev().find(|at| reason.is_char_boundary(*at));
-            (REMOVE_REFUSED, reason[..end.unwrap_or(0)].to_string())
+            (REMOVE_REFUSED, truncated(reason, MAX_REASON_BYTES).to_string())
         }
     };
     Encoded { kind, header: (header + END).into_bytes(), payloads: Vec::new() }

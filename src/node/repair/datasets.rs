@@ -28,6 +28,7 @@ use crate::model::status::ComparisonStatus;
 use crate::model::version::Server;
 use crate::node::frames::{kinds, ComparisonFrame, Frame};
 use crate::node::{Fatal, Node, World};
+use crate::text::hex;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Once the leader has its own digest, it waits this long for the others, plus a multiple of the time that its own
@@ -294,7 +295,7 @@ impl Node {
         let Some(own) = self.repair.datasets.own.take_if(|own| own.attempt == attempt) else { return };
         self.repair.datasets.own_load = self.server.loads;
         if let Ok(digest) = digest {
-            log::debug!("the digest of the dataset is {}", digest.map(|byte| format!("{byte:02x}")).concat());
+            log::debug!("the digest of the dataset is {}", hex(&digest));
         }
         if own.asked_by != self.id {
             let at = own.at.expect("a follower is asked for the digest of an entry");

@@ -5,6 +5,7 @@
 //! between two marks in one entry. The marks delete keys that never exist, so every release and replica can execute them.
 
 use crate::resp::{encode_command, key_slot};
+use crate::text::number;
 use std::ffi::CStr;
 
 /// The name of the command that tells the slots, as the first and the last of each run. It is not stored.
@@ -30,8 +31,7 @@ pub struct HiddenSlots(Vec<(u16, u16)>);
 
 impl HiddenSlots {
     pub fn parse<'w>(arguments: impl Iterator<Item = &'w [u8]>) -> Option<HiddenSlots> {
-        let numbers: Option<Vec<u16>> =
-            arguments.map(|word| std::str::from_utf8(word).ok()?.parse().ok()).collect();
+        let numbers: Option<Vec<u16>> = arguments.map(number).collect();
         let numbers = numbers?;
         let (runs, []) = numbers.as_chunks() else { return None };
         Some(HiddenSlots(runs.iter().map(|[first, last]| (*first, *last)).collect()))

@@ -18,6 +18,7 @@ use crate::node::report::{LogReport, PeerReport};
 use crate::node::rotation::Keyring;
 use crate::node::{Damage, World};
 use crate::snapshot::Job;
+use crate::text::hex;
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -118,7 +119,7 @@ impl RealWorld {
 pub(super) fn random_hex(bytes: usize) -> String {
     let mut buffer = vec![0; bytes];
     getrandom::fill(&mut buffer).expect("the system has random numbers: the links needed them at load");
-    buffer.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&buffer)
 }
 
 impl World for RealWorld {

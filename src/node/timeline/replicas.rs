@@ -11,6 +11,7 @@ use crate::model::bridge::replicas::{Base, Chunk, Cursor};
 use crate::model::timestamp::Timestamp;
 use crate::node::{Fatal, Node, World};
 use crate::snapshot::About;
+use crate::text::hex;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
@@ -144,7 +145,7 @@ impl Node {
         let offset = (offset + self.raft.bytes_after(at)).checked_sub(self.raft.bytes_after(index));
         // Nodes of all releases compute the id in this way. Another history has another cluster id or origin.
         let hash = Sha256::new().chain_update(&self.cluster_id).chain_update(origin.to_le_bytes()).finalize();
-        Ok(offset.map(|offset| (hash[..20].iter().map(|byte| format!("{byte:02x}")).collect(), offset)))
+        Ok(offset.map(|offset| (hex(&hash[..20]), offset)))
     }
 }
 

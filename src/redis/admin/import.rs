@@ -8,7 +8,6 @@ use crate::link::join::JoinClient;
 use crate::model::address::HostPort;
 use crate::model::capabilities::Capabilities;
 use crate::model::errors::LOADING;
-use crate::model::settings::shortened;
 use crate::node::runtime::takeover::HELLO_CHANNEL;
 use crate::redis::acl;
 use crate::redis::admin::takeover::Takeover;
@@ -17,6 +16,7 @@ use crate::redis::clients::{send_away, wait};
 use crate::redis::config::tls;
 use crate::redis::sys::api::{info, Ctx, Done, Str};
 use crate::resp::Reply;
+use crate::text::shortened;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! The administrative commands `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`.
 
 use super::tickets::{Form, GRACE_MS, LONG_MS, SUBSCRIBED};
-use crate::admin::membership::{for_leader, shown, Addition, Init, Invitation, Join, Refusal, ID_OF_GROUP};
+use crate::admin::membership::{for_leader, Addition, Init, Invitation, Join, Refusal, ID_OF_GROUP};
 use crate::model::bridge::{ToNode, ToRuntime};
 use crate::model::status::{Role, State};
 use crate::redis::admin::{existing_data, founding, rights, tickets, Admin};
@@ -10,6 +10,7 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, info, Ctx, Done, Str};
 use crate::server::shared_config::rights::Act;
 use crate::server::slots;
+use crate::text::echo;
 use crate::views::overview::names::Name;
 use crate::views::overview::Overview;
 
@@ -31,7 +32,7 @@ pub fn cluster_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
         _ if word.is("init") => init_cluster(ctx, state, Init::parse(arguments)?),
         _ if word.is("join") => join_cluster(ctx, state, Join::parse(arguments)?),
         _ => {
-            Err(format!("unknown subcommand '{}': RAFT.CLUSTER takes INIT or JOIN", shown(&word.lossy()))
+            Err(format!("unknown subcommand '{}': RAFT.CLUSTER takes INIT or JOIN", echo(&*word.lossy()))
                 .into())
         }
     })
@@ -121,7 +122,7 @@ pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         _ if word.is("standing") => Ok(ctx.reply_bulk(state.seeds.standing(ctx, state).encode().as_bytes())),
         _ if word.is("remove") => remove_node(ctx, state, arguments),
         _ => {
-            Err(format!("unknown subcommand '{}': RAFT.NODE takes ADD or REMOVE", shown(&word.lossy()))
+            Err(format!("unknown subcommand '{}': RAFT.NODE takes ADD or REMOVE", echo(&*word.lossy()))
                 .into())
         }
     })

@@ -187,8 +187,7 @@ impl Seeds {
         let (traces, bootstrap) = (self.traces.clone(), settings.bootstrap);
         let leave =
             move || traces.iter().filter_map(|it| it.leave().err()).for_each(|reason| log::warn!("{reason}"));
-        let thread = threads::spawn("raft-seeds", leave);
-        let thread = thread?;
+        let thread = threads::spawn("raft-seeds", leave)?;
         self.has_left_traces.set(true);
         if bootstrap > 0 {
             log::warn!(
@@ -213,8 +212,8 @@ impl Seeds {
                 (step, _) => step,
             }
         };
-        let thread = threads::spawn("raft-seeds", survey);
-        Ok(Activity::Surveying { terms, thread: thread? })
+        let thread = threads::spawn("raft-seeds", survey)?;
+        Ok(Activity::Surveying { terms, thread })
     }
 
     fn take_step(&self, ctx: &Ctx, state: &'static Admin, terms: String, step: Step) -> Activity {

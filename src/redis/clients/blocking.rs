@@ -16,6 +16,7 @@ use crate::resp::Part;
 use crate::server::clients::Clients;
 use crate::server::slots::errors;
 use crate::server::slots::span::Span;
+use crate::text::number;
 use redis_module::raw::KeyType;
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -290,7 +291,7 @@ fn timeout_ms(state: &'static Serving, command: &[&Str]) -> Option<i64> {
     match name.as_slice() {
         b"xread" | b"xreadgroup" => {
             let at = state.table.borrow().stream_timeout(&words)?;
-            std::str::from_utf8(words[at]).ok()?.parse().ok()
+            number(words[at])
         }
         b"blmpop" | b"bzmpop" => seconds(words.get(1)?),
         _ => seconds(words.last()?),

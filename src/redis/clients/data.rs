@@ -21,6 +21,7 @@ use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{self, Turn};
 use crate::server::gate::Shows;
 use crate::server::routing::{self, Elsewhere, ReadsHere};
+use crate::text::echo;
 pub fn raft_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
     if words.get(1).is_some_and(|word| word.bytes().eq_ignore_ascii_case(b"migrate")) {
         hide_password(ctx, words);
@@ -304,7 +305,7 @@ const NOT_TRACKED: &str =
 /// Refuses `RAFT NOSUCHCOMMAND` or `RAFT GET`. The server is not called for its own error text, because it might find a
 /// command that the table does not know, and run it.
 pub fn refuse_unknown(ctx: &Ctx, command: &[&Str]) -> Done {
-    let name: String = command[0].lossy().chars().take(64).collect();
+    let name = echo(&*command[0].lossy());
     let reason = format!("ERR unknown command '{name}', or wrong subcommand or number of arguments for it");
     ctx.reply_error(&reason)
 }

@@ -1,7 +1,7 @@
 //! Turns the commands that change shared users and settings into edits. Errors have the server's words where it has any.
 
-use crate::model::settings::shortened;
 use crate::model::shared_config::{rules, Edit, Scope, Word, SETTINGS, SWITCH};
+use crate::text::shortened;
 use std::collections::BTreeMap;
 
 /// It sets the password of the default user.

@@ -22,7 +22,7 @@ pub enum Name {
 
 pub fn parse_id(word: &str) -> Result<NodeId, String> {
     word.parse().ok().filter(|id| i64::try_from(*id).is_ok()).ok_or_else(|| {
-        let shown: String = word.chars().take(64).collect();
+        let shown = echo(word);
         format!("'{}' is not a node id: a positive number, or 0 to have one chosen", shown.escape_debug())
     })
 }
