@@ -120,7 +120,9 @@ impl Files<'_> {
             if !self.text.split(|byte| *byte == b'\n').any(|line| line.trim_ascii() == SIGNATURE) {
                 text.extend([SIGNATURE, b"\n"].concat());
             }
-            added.into_iter().for_each(|line| text.extend((line + "\n").bytes()));
+            for line in added {
+                text.extend((line + "\n").bytes());
+            }
         }
         text
     }

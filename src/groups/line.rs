@@ -141,7 +141,9 @@ impl Line {
             match self.greet(&address) {
                 Ok(open) => return Ok(open),
                 Err(Failure::Passing(error)) if error.starts_with("MOVED ") && self.to != To::Own => {
-                    moved_to(&error, &address).into_iter().for_each(|leader| addresses.push_front(leader));
+                    if let Some(leader) = moved_to(&error, &address) {
+                        addresses.push_front(leader);
+                    }
                 }
                 // Another program may have the address of a node by now.
                 Err(Failure::Lasting(reason)) if matches!(self.to, To::Group(_)) => {

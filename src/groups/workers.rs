@@ -79,7 +79,9 @@ impl GroupWorkers {
     /// `seeks_group`: this node leads a cluster that is to join by its seeds.
     pub fn show(&'static self, map: Option<&Map>, seeks_group: bool) -> bool {
         let view = &mut *self.view();
-        view.map.as_deref().zip(map).into_iter().for_each(|(before, after)| log_news(before, after));
+        if let Some((before, after)) = view.map.as_deref().zip(map) {
+            log_news(before, after);
+        }
         (view.map, view.version) = (map.cloned().map(Arc::new), view.version + 1);
         view.wanted = seeks_group.then_some(Job::Seeds).into_iter().collect();
         if let Some(map) = map.filter(|map| !map.is_suspended(&self.bridge.status().cluster_id)) {

@@ -362,7 +362,9 @@ mod tests {
             self.poll.poll(&mut self.events, Some(wait)).unwrap();
             let mut turn: Vec<_> = self.reactor.ready.drain(..).map(Readiness::leftover).collect();
             turn.extend(self.events.iter().map(Readiness::from));
-            turn.into_iter().for_each(|readiness| self.capture.serve(readiness, &mut self.reactor));
+            for readiness in turn {
+                self.capture.serve(readiness, &mut self.reactor);
+            }
         }
     }
 

@@ -28,7 +28,9 @@ impl StoredEntries {
 impl FromIterator<EntryMeta> for StoredEntries {
     fn from_iter<I: IntoIterator<Item = EntryMeta>>(entries: I) -> StoredEntries {
         let mut stored = StoredEntries::default();
-        entries.into_iter().for_each(|entry| stored.push(entry));
+        for entry in entries {
+            stored.push(entry);
+        }
         stored
     }
 }

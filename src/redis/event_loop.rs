@@ -88,7 +88,9 @@ fn handle_messages(ctx: &Ctx, state: &'static MainThread) {
     }
     let mut messages = Vec::new();
     state.serving.bridge.take_for_main(&mut messages);
-    messages.into_iter().for_each(|message| handle(ctx, state, message));
+    for message in messages {
+        handle(ctx, state, message);
+    }
 }
 
 fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {

@@ -119,7 +119,9 @@ impl Raft {
     pub(super) fn on_sending(&mut self, from: NodeId, outputs: &mut Vec<Output>) {
         if let State::Leader(leader) = &mut self.state {
             let peer = leader.peers.get_mut(&from).filter(|_| !self.core.unreachable.contains(&from));
-            peer.into_iter().for_each(|peer| peer.heard_us = self.core.now_us);
+            if let Some(peer) = peer {
+                peer.heard_us = self.core.now_us;
+            }
         }
         let Raft { core, state: State::Follower(follower), .. } = self else { return };
         let is_due = core.now_us - follower.heard_us >= core.settings.heartbeat_us;

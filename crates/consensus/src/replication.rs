@@ -38,7 +38,9 @@ impl Leader {
             self.reads.unasked.extend(voters.drain(needed..).map(|(id, _)| *id));
             self.reads.hedge_at_us = core.now_us + HEDGE_US;
         }
-        voters.into_iter().for_each(|(id, peer)| heartbeat(core, *id, peer, stamp, outputs));
+        for (id, peer) in voters {
+            heartbeat(core, *id, peer, stamp, outputs);
+        }
     }
 
     /// Asks the remaining voters, because the nearest ones have not answered the read round in time.

@@ -190,7 +190,9 @@ impl Attempt {
                     return Ok(self.judge_round(now_us));
                 }
                 (self.round_us, self.lapse_rounds) = (None, self.lapse_rounds + 1);
-                lapsed.into_iter().for_each(|key| self.backlog.add(key));
+                for key in lapsed {
+                    self.backlog.add(key);
+                }
             }
             Awaited::Fence => {
                 if !map_in(bulks(reply)?)?.is_fenced_for(&self.arrival.attempt) {

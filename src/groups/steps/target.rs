@@ -202,7 +202,9 @@ impl Session {
             server.write(&strings).map_err(|error| refused(key, value, error))?;
         }
         // After the writes, as each of them may have found its former copy expired.
-        records.into_iter().for_each(|record| note_lapse(server, record));
+        for record in records {
+            note_lapse(server, record);
+        }
         self.puts += 1;
         Ok(())
     }

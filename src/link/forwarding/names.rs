@@ -38,6 +38,8 @@ impl Names {
 
     /// The name is looked up again for the next connection.
     pub fn doubt(&mut self, name: &str) {
-        self.0.get_mut(name).into_iter().for_each(|known| known.is_fresh = false);
+        if let Some(known) = self.0.get_mut(name) {
+            known.is_fresh = false;
+        }
     }
 }

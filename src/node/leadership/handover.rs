@@ -498,5 +498,7 @@ impl Node {
 }
 
 fn answer_all<W: World>(world: &W, tickets: Vec<Ticket>, answer: Answer) {
-    tickets.into_iter().for_each(|ticket| world.bridge().answer(ticket, answer.clone()));
+    for ticket in tickets {
+        world.bridge().answer(ticket, answer.clone());
+    }
 }

@@ -58,7 +58,9 @@ impl ClusterMembership {
         if let Some(leaving) = self.leaving.take() {
             log::warn!("this node was not removed: {reason}");
             let answer = Answer::Refused(reason.to_string());
-            leaving.tickets.into_iter().for_each(|ticket| world.bridge().answer(ticket, answer.clone()));
+            for ticket in leaving.tickets {
+                world.bridge().answer(ticket, answer.clone());
+            }
         }
     }
 

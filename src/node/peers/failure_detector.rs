@@ -109,7 +109,9 @@ impl Node {
         self.peers.failures.look_us = now_us + (timeout_us / 4).max(MIN_LOOK_US);
         let others: Vec<NodeId> = self.members().0.keys().copied().filter(|id| *id != self.id).collect();
         let (asked, has_changed) = self.peers.failures.look(others.into_iter(), now_us, timeout_us);
-        asked.into_iter().for_each(|id| world.send(id, Frame::Entry(EntryFrame::Fetch(NO_ENTRY))));
+        for id in asked {
+            world.send(id, Frame::Entry(EntryFrame::Fetch(NO_ENTRY)));
+        }
         if has_changed {
             self.report_now(world);
         }

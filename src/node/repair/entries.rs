@@ -290,7 +290,9 @@ impl EntryRepair {
         let is_paused = |missing: &Missing| matches!(missing.state, State::Paused { .. });
         let missing = self.missing.iter().filter(|(_, missing)| is_paused(missing));
         let paused: Vec<Index> = missing.map(|(index, _)| *index).collect();
-        paused.into_iter().for_each(|index| self.set(index, State::Open));
+        for index in paused {
+            self.set(index, State::Open);
+        }
     }
 }
 

@@ -37,7 +37,9 @@ impl Node {
             (Some(rest), _) => {
                 let replid = following.feed.as_ref().expect("resumed").replid().to_string();
                 world.feed_continue(&replid);
-                rest.into_iter().for_each(|bytes| world.feed_write(bytes));
+                for bytes in rest {
+                    world.feed_write(bytes);
+                }
             }
             (None, Some(holds)) if holds.is_at(replid, offset) && holds.index >= self.raft.base().index => {
                 let fresh = world.fresh_replid();

@@ -330,7 +330,9 @@ fn a_rotation_begins_without_a_member_and_ends_when_it_is_back_whoever_leads() {
         let answer = &cluster.answers[&ticket];
         let pending = "PENDING the rotation has begun, and waits for node 2 at h:1";
         assert!(matches!(answer, Answer::Text(text) if text.starts_with(pending)), "{answer:?}");
-        NODES.into_iter().for_each(|node| cluster.restart(node));
+        for node in NODES {
+            cluster.restart(node);
+        }
         cluster.elect(leader);
         cluster.run(&NODES, 1_000_000);
         cluster.assert_settled();

@@ -78,7 +78,9 @@ impl Ledger {
 
     /// `is_wished` is this node's `raft.share-config`.
     pub(crate) fn start(&mut self, bridge: &Bridge, is_wished: bool) {
-        self.latest().into_iter().for_each(|whole| self.tell(bridge, whole.into()));
+        if let Some(whole) = self.latest() {
+            self.tell(bridge, whole.into());
+        }
         self.catch_up = Some(CatchUp { goal: 0, expects_users: is_wished && self.told == 0 });
     }
 

@@ -221,7 +221,9 @@ fn the_list_of_many_holes_is_not_taken_for_each_that_is_healed() {
             break;
         }
         healed += asked.len() as u64;
-        asked.into_iter().for_each(|(peer, index)| node.give_own(peer, index));
+        for (peer, index) in asked {
+            node.give_own(peer, index);
+        }
         node.world.now_us += 1000;
         node.persist_filled();
         assert!(node.world.lists.get() < 100, "not for each of 625 windows: {healed} are healed");

@@ -269,7 +269,9 @@ impl Driven {
         let mut driven = Driven::start(voters);
         driven.connect_feed();
         driven.elect();
-        driven.supporters().into_iter().for_each(|voter| driven.acknowledge(voter));
+        for voter in driven.supporters() {
+            driven.acknowledge(voter);
+        }
         driven.world.bridge.set_applied(2);
         driven.turn();
         assert_eq!(driven.told(), [ToMain::Promote { epoch: 1 }]);

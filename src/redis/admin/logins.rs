@@ -125,7 +125,9 @@ pub fn apply(ctx: &Ctx, state: &'static Admin, local: &RefCell<Local>, change: &
         log::warn!("closing {} connections whose logins the cluster's users do not allow", ended.len());
     }
     let (joiners, others): (Vec<u64>, _) = ended.into_iter().partition(|client| joiners.contains(client));
-    others.into_iter().for_each(|client| close(state.serving, client));
+    for client in others {
+        close(state.serving, client);
+    }
     close_when_answered(ctx, state, joiners);
 }
 

@@ -157,7 +157,9 @@ pub fn answer(state: &'static Admin, ticket: Ticket, answer: Option<Answer>) {
 /// Replies to every waiting client that there is no answer yet.
 pub fn give_up(state: &'static Admin) {
     let tickets: Vec<Ticket> = state.tickets.issued.borrow().keys().copied().collect();
-    tickets.into_iter().for_each(|ticket| answer(state, ticket, None));
+    for ticket in tickets {
+        answer(state, ticket, None);
+    }
 }
 
 /// Refuses a request during a load. The answer would have to wait for its end, and the server's data is not known

@@ -137,7 +137,9 @@ fn look_now(ctx: &Ctx, state: &'static Serving) {
         }
     }
     if state.gate.is_open() && !api::is_paused() {
-        state.blocking.without_stream(ctx).into_iter().for_each(|client| end_wait(ctx, client));
+        for client in state.blocking.without_stream(ctx) {
+            end_wait(ctx, client);
+        }
         state.blocking.try_by_time(ctx);
     }
     if state.blocking.watches_streams() || !state.blocking.postponed.borrow().is_empty() {
@@ -348,7 +350,9 @@ pub fn end_unserved(state: &'static Serving) {
         .filter(|(_, it)| !it.served && is_lost(it.span))
         .map(|(client, _)| *client)
         .collect();
-    lost.into_iter().for_each(|client| end_wait(state.context, client));
+    for client in lost {
+        end_wait(state.context, client);
+    }
 }
 
 /// Redirects the clients that the server itself has blocked on keys, because the leadership is over.

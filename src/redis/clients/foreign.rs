@@ -117,7 +117,9 @@ impl Foreign {
 
     /// Makes the reads start over. From now on their threads may see another dataset, or writes that no gate covers.
     pub fn restart_reads(&self, state: &'static Serving) {
-        self.readers.take().into_iter().for_each(|blocked| blocked.wake(data::again(state)));
+        for blocked in self.readers.take() {
+            blocked.wake(data::again(state));
+        }
     }
 
     fn writers(&self) -> Vec<u64> {

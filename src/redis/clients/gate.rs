@@ -168,7 +168,9 @@ impl Gate {
         let Failed { clients, mark } = self.change(|gate| gate.fail(stream_offset(), ask));
         output::outlet().send_all();
         clients.into_iter().for_each(output::cut_off);
-        mark.into_iter().for_each(|mark| marks::write(ctx, mark));
+        if let Some(mark) = mark {
+            marks::write(ctx, mark);
+        }
     }
 
     pub fn stats(&self) -> GateStats {

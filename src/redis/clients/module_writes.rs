@@ -54,7 +54,9 @@ pub fn call<'c>(
     }
     if let Some(key) = command.get(1).filter(|_| care.merges_buffer && !reply.is_error()) {
         let read = [b"TDIGEST.CDF", key.bytes(), b"0"];
-        ask(ctx, &read).into_iter().for_each(|_| replicate(ctx, &read));
+        if let Some(_) = ask(ctx, &read) {
+            replicate(ctx, &read);
+        }
     }
     Some(reply)
 }

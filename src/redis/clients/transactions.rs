@@ -69,7 +69,9 @@ pub fn refuse(clients: &Clients, client: u64) -> bool {
 pub fn close_refused(clients: &Clients) {
     let refused =
         clients.change_all(|client| std::mem::take(&mut client.is_refused).then(|| client.is_closing = true));
-    refused.into_iter().for_each(|(client, ())| output::cut_off(client));
+    for (client, ()) in refused {
+        output::cut_off(client);
+    }
 }
 
 /// Executes a wrapped `MULTI` or `WATCH` for the calling client.

@@ -31,7 +31,9 @@ pub struct Waiters(RefCell<BTreeMap<Blocked, (Again, Option<u16>)>>);
 impl Waiters {
     /// A leader is known, or this node leads on: all waiting commands run again.
     pub fn wake_all(&self) {
-        self.0.take().into_iter().for_each(|(blocked, (again, _))| blocked.wake(again));
+        for (blocked, (again, _)) in self.0.take() {
+            blocked.wake(again);
+        }
     }
 
     pub fn wake_at_fences(&self, is_over: impl Fn(u16) -> bool) {

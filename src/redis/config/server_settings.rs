@@ -167,7 +167,9 @@ pub fn changed(ctx: &Ctx, names: &[&CStr], leads: Option<bool>) {
             log::warn!("{name} is '{value}' while this module is loaded: {reason}");
         }
     }
-    leads.into_iter().for_each(|leads| keep_for_cluster(ctx, leads, names));
+    if let Some(leads) = leads {
+        keep_for_cluster(ctx, leads, names);
+    }
     KEEPS.store(false, Ordering::Relaxed);
 }
 

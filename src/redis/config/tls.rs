@@ -114,7 +114,9 @@ impl Renewal {
     /// To be called every few seconds. Blocks on the disk.
     pub fn look(&mut self, bridge: &Bridge) {
         let hazard = self.renew(bridge);
-        hazard.into_iter().for_each(|hazard| bridge.findings.set_hazard(Hazard::TlsFiles, hazard));
+        if let Some(hazard) = hazard {
+            bridge.findings.set_hazard(Hazard::TlsFiles, hazard);
+        }
         certificates::review(bridge);
     }
 

@@ -279,7 +279,9 @@ impl<H: Handles> Follower<H> {
         if self.switch.get() == Switch::Over {
             let mut gone: Vec<u64> = self.clients.borrow().keys().copied().collect();
             gone.retain(|id| running != Some(*id) && host.is(Fact::HasHungUp(*id)));
-            gone.into_iter().for_each(|id| self.disconnect(host, id));
+            for id in gone {
+                self.disconnect(host, id);
+            }
         }
         matches!(self.switch.get(), Switch::Until(_))
     }
@@ -617,7 +619,9 @@ impl<H: Handles> Follower<H> {
         }
         if host.is(Fact::AwaitsDataset) {
             host.carry_out(Effect::GaveUp);
-            waiting.into_iter().for_each(|id| self.disconnect(host, id));
+            for id in waiting {
+                self.disconnect(host, id);
+            }
         }
     }
 

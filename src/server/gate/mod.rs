@@ -407,7 +407,9 @@ impl Gate {
                 opened.push(*socket);
             }
         }
-        opened.into_iter().for_each(|socket| self.note_change(socket));
+        for socket in opened {
+            self.note_change(socket);
+        }
         self.waiting = Waiting { due: std::mem::take(&mut self.waiting.due), ..Waiting::default() };
         self.progress.reset();
         self.failed_clients += clients.len() as u64;

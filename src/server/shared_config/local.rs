@@ -53,7 +53,9 @@ impl Local {
 
     /// Until [`Local::delete_spared`], these users lose their rights instead of being deleted.
     pub fn spare(&mut self, users: Vec<Word>) {
-        users.into_iter().for_each(|name| _ = self.spared.entry(name).or_default());
+        for name in users {
+            _ = self.spared.entry(name).or_default();
+        }
     }
 
     pub fn delete_spared(&mut self, server: &impl Server) {

@@ -167,7 +167,9 @@ impl Logins {
     pub fn start_over(&mut self) {
         self.has_heard = false;
         self.logins.values_mut().for_each(|login| login.confirmed = None);
-        Vec::from_iter(self.logins.keys().copied()).into_iter().for_each(|client| self.doubt(client));
+        for client in Vec::from_iter(self.logins.keys().copied()) {
+            self.doubt(client);
+        }
     }
 
     /// Repeats the question, which is lost while the server has no node.

@@ -419,7 +419,9 @@ impl Repair<'_> {
                 let entry = IndexEntry::of(&record.header, record.record_type, offset as u32);
                 record.record_type.is_indexed().then_some(entry)
             };
-            entry.into_iter().for_each(|entry| frames.push(entry));
+            if let Some(entry) = entry {
+                frames.push(entry);
+            }
         }
         index.extend_from_slice(frames.bytes());
         Ok(index)

@@ -145,7 +145,9 @@ unsafe extern "C" fn finish(_: *mut RedisModuleCtx, woken: *mut c_void) {
 unsafe extern "C" fn disconnected(_: *mut RedisModuleCtx, pointer: *mut RedisModuleBlockedClient) {
     lock::enter();
     let number = table().waits.get(&pointer).map(|(number, _)| *number);
-    number.into_iter().for_each(|number| Blocked { number, pointer }.release());
+    if let Some(number) = number {
+        Blocked { number, pointer }.release();
+    }
 }
 
 /// A command that waits for keys. The server owns it, and drops it when the wait is over.

@@ -112,6 +112,8 @@ impl<'a> Filtered<'a> {
     /// Discards the transaction of the connected sender.
     pub fn discard_transaction(&self) {
         // SAFETY: a client that sends a command is not executing its transaction.
-        self.sender().into_iter().for_each(|client| unsafe { symbols::discard_transaction(client) });
+        if let Some(client) = self.sender() {
+            unsafe { symbols::discard_transaction(client) };
+        }
     }
 }

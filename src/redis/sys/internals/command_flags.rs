@@ -45,6 +45,8 @@ fn add_flag(commands: &mut Tree, has_it: &dyn Fn(&str) -> bool) {
         {
             flags.push(Tree::Text("may_replicate".into()));
         }
-        rest.last_mut().into_iter().for_each(|subcommands| add_flag(subcommands, has_it));
+        if let Some(subcommands) = rest.last_mut() {
+            add_flag(subcommands, has_it);
+        }
     }
 }

@@ -104,7 +104,9 @@ pub fn is_connected(id: u64) -> bool {
 /// Does nothing if the client is gone.
 fn act_on(id: u64, act: Act) {
     // SAFETY: the client was just found.
-    Client::find(id).into_iter().for_each(|client| unsafe { act(client.pointer()) });
+    if let Some(client) = Client::find(id) {
+        unsafe { act(client.pointer()) };
+    }
 }
 
 /// Dumps the dataset to `file`, and returns whether that has succeeded.

@@ -24,7 +24,9 @@ pub fn forbid_batch() -> Result<(), String> {
 pub fn end_turn() {
     lock::assert_held();
     // SAFETY: the batch is empty at the end of a turn. The server has none with `prefetch-batch-max-size 0` either.
-    FREE_BATCH.get().into_iter().for_each(|free| unsafe { free() });
+    if let Some(free) = FREE_BATCH.get() {
+        unsafe { free() };
+    }
 }
 
 /// Sets `io-threads-do-reads no` on Redis 7, which `CONFIG SET` refuses.

@@ -71,7 +71,9 @@ fn install<const KIND: usize>(table: Table) {
         table.set(slots.writev, writev::<KIND> as TransferPieces as usize);
         table.set(slots.read, read::<KIND> as Transfer as usize);
         table.set(slots.set_write_handler, set_write_handler::<KIND> as SetHandler as usize);
-        slots.shutdown.into_iter().for_each(|slot| table.set(slot, shutdown::<KIND> as End as usize));
+        if let Some(slot) = slots.shutdown {
+            table.set(slot, shutdown::<KIND> as End as usize);
+        }
         table.set(slots.close, close::<KIND> as End as usize);
     }
 }
