@@ -521,9 +521,9 @@ fn code_that_the_documents_name_exists() {
 fn every_thread_is_in_the_architecture() {
     let page = fs::read_to_string(root().join("docs/internals/architecture.md")).expect("the architecture");
     let rows = rows(&page);
-    let names = sources()
-        .into_iter()
-        .flat_map(|(_, source)| [".name(", ".spawn("].map(|call| literals(&source, call)).concat());
+    let names = sources().into_iter().flat_map(|(_, source)| {
+        [".name(", "spawn(", "spawn_scoped(scope,"].map(|call| literals(&source, call)).concat()
+    });
     let threads: Vec<String> = names.filter(|name| name.starts_with("raft")).collect();
     assert!(threads.len() > 10, "only {threads:?} were found");
     for thread in threads {
