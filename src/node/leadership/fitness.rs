@@ -58,7 +58,7 @@ impl Node {
             || self.outlook_of(self.id).is_some_and(|outlook| outlook.obstacle.is_some())
     }
 
-    pub(super) fn has_no_trouble(&self, id: NodeId) -> bool {
+    pub(crate) fn has_no_trouble(&self, id: NodeId) -> bool {
         self.peers.facts_of(id).is_none_or(|facts| !facts.abstains && facts.trouble.is_empty())
     }
 }

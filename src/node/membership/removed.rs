@@ -130,7 +130,7 @@ impl Node {
     /// Answers all waiting requests of this removed node and closes its links. The caller disposes of the dataset and
     /// the log.
     pub fn retire<W: World>(&mut self, world: &mut W) {
-        self.sharing.asking.give_up(world.bridge());
+        self.give_up_sharing(world);
         assert!(self.is_removed(), "a member does not retire");
         self.membership.has_left(world);
         self.changes_lost(world);

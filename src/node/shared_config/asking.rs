@@ -3,12 +3,13 @@
 //! A request is for the leader of one term, and its change names it. When an entry of a later term is committed, this
 //! node has therefore seen the change, or there will never be one. So a request outlives its leader, and is made once (N12).
 
-use super::RESEND_US;
+use super::differences::Differences;
+use super::view::{Effect, View, RESEND_US};
+use super::Ledger;
 use crate::consensus::Term;
-use crate::model::bridge::{Answer, Bridge, Ticket, ToMain};
-use crate::model::shared_config::{Change, Edit, RequestId, ToServer, SWITCH};
+use crate::model::bridge::{Answer, Ticket};
+use crate::model::shared_config::{Change, Edit, RequestId, SWITCH};
 use crate::node::frames::{Made, Outcome, SharingFrame};
-use crate::node::{Node, World};
 use std::collections::VecDeque;
 
 /// The pause after an attempt to begin that a server has refused.
@@ -94,11 +95,11 @@ impl Asking {
     }
 
     /// This node was removed.
-    pub fn give_up(&mut self, bridge: &Bridge) {
+    pub(super) fn give_up(&mut self, effects: &mut Vec<Effect>) {
         let reason =
             "this node was removed meanwhile: the change may have been made or not, send it to a member";
         let tickets = self.queue.drain(..).filter_map(|request| request.ticket);
-        tickets.for_each(|ticket| bridge.answer(ticket, Answer::Refused(reason.into())));
+        effects.extend(tickets.map(|ticket| Effect::Answer(ticket, Answer::Refused(reason.into()))));
     }
 
     /// A snapshot has taken the place of entries.
@@ -107,41 +108,44 @@ impl Asking {
             sent.is_blind = true;
         }
     }
-}
 
-impl Request {
-    fn new(ticket: Option<Ticket>, edit: Edit, now_us: u64) -> Request {
-        Request { id: RequestId::default(), ticket, edit, idle_since_us: now_us, sent: None, result: None }
-    }
-}
-
-impl Node {
-    pub(super) fn pump_asking<W: World>(&mut self, world: &mut W) {
-        self.begin_sharing(world);
-        while let Some(answer) = self.advance_request(world) {
-            let asking = &mut self.sharing.asking;
-            match asking.queue.pop_front().expect("it has an answer").ticket {
-                Some(ticket) => world.bridge().answer(ticket, answer),
+    /// Begins the sharing if it is due, and advances the requests as far as possible.
+    pub(super) fn turn(
+        &mut self,
+        view: &View,
+        ledger: &Ledger,
+        differences: &Differences,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.begin(view, ledger, differences, effects);
+        while let Some(answer) = self.advance(view, ledger, differences, effects) {
+            match self.queue.pop_front().expect("it has an answer").ticket {
+                Some(ticket) => effects.push(Effect::Answer(ticket, answer)),
                 None => {
-                    asking.is_beginning = false;
-                    asking.refusal = if let Answer::Refused(reason) = answer { Some(reason) } else { None };
-                    asking.begin_at_us =
-                        world.now_us() + asking.refusal.as_ref().map_or(0, |_| BEGIN_PAUSE_US);
+                    self.is_beginning = false;
+                    self.refusal = if let Answer::Refused(reason) = answer { Some(reason) } else { None };
+                    self.begin_at_us = view.now_us + self.refusal.as_ref().map_or(0, |_| BEGIN_PAUSE_US);
                 }
             }
         }
     }
 
     /// Takes the next step for the first request. Returns its answer if it has ended.
-    fn advance_request<W: World>(&mut self, world: &mut W) -> Option<Answer> {
-        let (now_us, term, ledger) = (world.now_us(), self.raft.term(), &self.sharing.ledger);
-        let request = self.sharing.asking.queue.front_mut()?;
-        let is_over = |sent: &mut Sent| self.raft.term_at(self.committed) > Some(sent.term);
+    fn advance(
+        &mut self,
+        view: &View,
+        ledger: &Ledger,
+        differences: &Differences,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Answer> {
+        let request = self.queue.front_mut()?;
+        let (now_us, term) = (view.now_us, view.raft.term());
+        let is_over = |sent: &mut Sent| view.raft.term_at(view.committed) > Some(sent.term);
         if let Some(sent) = request.sent.take_if(is_over).filter(|_| request.result.is_none()) {
             request.result =
                 sent.seen.map(Outcome::Made).or(sent.is_blind.then(|| Outcome::Refused(UNKNOWN.into())));
         }
-        let is_late = now_us >= request.idle_since_us + 2 * self.settings.server_timeout_us();
+        let is_late = now_us >= request.idle_since_us + 2 * view.settings.server_timeout_us();
         match &request.result {
             Some(Outcome::Refused(reason)) => return Some(Answer::Refused(reason.clone())),
             Some(Outcome::Outdated { version }) if ledger.applied() >= *version => {
@@ -163,71 +167,77 @@ impl Node {
         let may_ask = request.ticket.is_none()
             || request.sent.is_some()
             || ledger.committed().is_on()
-            || !self.settings.share_config;
+            || !view.settings.share_config;
         let is_in_term = request.sent.as_ref().is_none_or(|sent| sent.term == term);
-        let Some(leader) = self.raft.leader().filter(|_| may_ask && is_in_term) else {
-            let was_sent = request.sent.is_some();
-            return is_late.then(|| match self.obstacle_to_sharing(world) {
-                _ if was_sent => Answer::Refused(UNKNOWN.into()),
-                Some(obstacle) if self.raft.leader().is_some() => Answer::Refused(format!(
+        let Some(leader) = view.raft.leader().filter(|_| may_ask && is_in_term) else {
+            if request.sent.is_some() {
+                return is_late.then(|| Answer::Refused(UNKNOWN.into()));
+            }
+            return is_late.then(|| match self.obstacle(view, differences) {
+                Some(obstacle) if view.raft.leader().is_some() => Answer::Refused(format!(
                     "users and settings are not shared yet, as {obstacle}. To change this node alone: CONFIG SET {SWITCH} no"
                 )),
                 _ => Answer::NoLeader,
             });
         };
         if request.sent.is_none() {
-            self.sharing.asking.last.number += 1;
-            request.id = self.sharing.asking.last;
+            self.last.number += 1;
+            request.id = self.last;
         }
         let sent = request.sent.get_or_insert(Sent { term, again_at_us: 0, seen: None, is_blind: false });
         if now_us >= sent.again_at_us {
             sent.again_at_us = now_us + RESEND_US;
             let ask = SharingFrame::Ask { term, request: request.id, edit: request.edit.clone() };
-            self.sharing.asking.queue.iter_mut().take_while(|it| it.idle_since_us < now_us).for_each(|it| {
-                it.idle_since_us = now_us;
-            });
-            self.send_sharing(world, leader, ask);
+            effects.push(Effect::Send(leader, ask));
+            for request in self.queue.iter_mut().take_while(|it| it.idle_since_us < now_us) {
+                request.idle_since_us = now_us;
+            }
         }
         None
     }
 
     /// Offers this server's users and settings to the cluster, if the setting asks for that and nothing is in the way.
-    fn begin_sharing<W: World>(&mut self, world: &W) {
-        let (now_us, ledger) = (world.now_us(), &self.sharing.ledger);
-        if !self.settings.share_config || ledger.committed().is_on() || !ledger.is_settled() {
-            self.sharing.asking.hindered_since_us = None;
+    fn begin(&mut self, view: &View, ledger: &Ledger, differences: &Differences, effects: &mut Vec<Effect>) {
+        if !view.settings.share_config || ledger.committed().is_on() || !ledger.is_settled() {
+            self.hindered_since_us = None;
             return;
         }
-        let is_current = self.raft.term_at(self.committed) == Some(self.raft.term())
-            && self.committed >= self.reports.lag.leader_commit;
-        if self.raft.leader().is_none() || !is_current || self.sharing.asking.is_beginning {
+        let is_current = view.raft.term_at(view.committed) == Some(view.raft.term())
+            && view.committed >= view.leader_commit;
+        if view.raft.leader().is_none() || !is_current || self.is_beginning {
             return;
         }
-        if now_us >= self.sharing.asking.begin_at_us {
-            self.sharing.asking.refusal = None;
+        if view.now_us >= self.begin_at_us {
+            self.refusal = None;
         }
-        let (obstacle, asking) = (self.obstacle_to_sharing(world), &mut self.sharing.asking);
-        let Some(obstacle) = obstacle else {
-            asking.is_beginning = true;
-            return world.bridge().tell_main(ToMain::Sharing(ToServer::Describe));
+        let Some(obstacle) = self.obstacle(view, differences) else {
+            self.is_beginning = true;
+            return effects.push(Effect::Describe);
         };
-        let since_us = *asking.hindered_since_us.get_or_insert(now_us);
-        if now_us - since_us >= self.settings.server_timeout_us() && asking.logged != obstacle {
+        let since_us = *self.hindered_since_us.get_or_insert(view.now_us);
+        if view.now_us - since_us >= view.settings.server_timeout_us() && self.logged != obstacle {
             log::warn!("{SWITCH} is yes, but each node still has its own users and settings, as {obstacle}");
-            asking.logged = obstacle;
+            self.logged = obstacle;
         }
     }
 
-    fn obstacle_to_sharing<W: World>(&self, world: &W) -> Option<String> {
-        if self.settings.witness {
+    /// Why this node cannot begin the sharing.
+    fn obstacle(&self, view: &View, differences: &Differences) -> Option<String> {
+        if view.settings.witness {
             return Some(format!(
                 "a witness does not give the cluster its settings: set {SWITCH} on another node"
             ));
         }
         let differs = || {
-            let names = Some(self.sharing.differences.names_of(self.id)).filter(|names| !names.is_empty())?;
+            let names = Some(differences.names_of(view.id)).filter(|names| !names.is_empty())?;
             Some(format!("this node differs from the others in {names}: set {SWITCH} on one of those"))
         };
-        self.unable_to_share(world).or_else(differs).or_else(|| self.sharing.asking.refusal.clone())
+        differences.unable_to_share(view).or_else(differs).or_else(|| self.refusal.clone())
+    }
+}
+
+impl Request {
+    fn new(ticket: Option<Ticket>, edit: Edit, now_us: u64) -> Request {
+        Request { id: RequestId::default(), ticket, edit, idle_since_us: now_us, sent: None, result: None }
     }
 }

@@ -4,10 +4,11 @@
 //! leader prefers a successor that does not differ, and an elected node that differs hands over before its server has
 //! evicted a key or admitted a user. It leads if no other voter can, or if its predecessor has chosen it.
 
-use crate::consensus::{NodeId, PeerProgress, Term};
+use super::view::{Effect, View};
+use crate::consensus::{Index, NodeId, Term};
+use crate::model::members::Member;
 use crate::model::shared_config::profile::{self, Difference, Party, Profile, Values, BEING_READ, USERS};
-use crate::node::frames::{kinds, Facts, Frame, SharingFrame};
-use crate::node::{Node, World};
+use crate::node::frames::{Facts, SharingFrame};
 use std::collections::BTreeMap;
 
 /// How often the comparison is repeated for a change of members or of the leader, and the profile for a lost frame.
@@ -33,6 +34,15 @@ pub(crate) struct Differences {
     /// The last term in which it was about to serve, and the last one in which it differed then.
     looked_in: Term,
     made_way_in: Term,
+}
+
+/// What an elected node does when its server is ready to be promoted.
+pub(super) enum BeforeServing {
+    Serve,
+    /// The hand-over that it has begun is under way.
+    Wait,
+    /// It hands over if [`Differences::choose_successor`] finds a voter.
+    MakeWay,
 }
 
 impl Differences {
@@ -79,125 +89,117 @@ impl Differences {
         }
         self.logged = self.found.clone();
     }
-}
 
-impl Node {
     pub(super) fn on_profile(&mut self, from: NodeId, profile: Profile) {
-        let differences = &mut self.sharing.differences;
-        let before = differences.of_peers.insert(from, profile.clone());
+        let before = self.of_peers.insert(from, profile.clone());
         if before.is_none() {
-            differences.tell_again(); // a node that joins waits for it
+            self.tell_again(); // a node that joins waits for it
         }
         if before.is_none_or(|it| (it.has_majority, it.values) != (profile.has_majority, profile.values)) {
-            differences.look_at_us = 0;
+            self.look_at_us = 0;
         }
     }
 
-    /// Whether this node's server can tell if its users are to be the cluster's. A leader says so in its profile.
-    pub(crate) fn knows_of_sharing<W: World>(&self, world: &W) -> bool {
-        let is_earlier_release = |leader| world.peer_version(leader) < kinds::since(kinds::CONFIG_PROFILE);
-        let has_told = |leader| self.sharing.differences.of_peers.contains_key(&leader);
-        self.settings.share_config
-            || self.raft.leader().is_some_and(|it| has_told(it) || is_earlier_release(it))
+    pub(super) fn has_profile_of(&self, peer: NodeId) -> bool {
+        self.of_peers.contains_key(&peer)
     }
 
-    pub(super) fn pump_differences<W: World>(&mut self, world: &mut W) {
-        let now_us = world.now_us();
-        let Some(own) = &mut self.sharing.differences.own else { return };
-        own.version = self.sharing.ledger.applied();
-        let is_due = now_us >= self.sharing.differences.look_at_us;
+    /// Compares the profiles, and sends this node's, when these are due. The local server has version `applied`.
+    pub(super) fn turn(&mut self, view: &View, applied: u64, effects: &mut Vec<Effect>) {
+        let Some(own) = &mut self.own else { return };
+        own.version = applied;
+        let is_due = view.now_us >= self.look_at_us;
         if is_due {
-            self.compare_profiles(world);
+            self.compare(view, effects);
         }
-        let Differences { own: Some(own), told, tell_at_us, .. } = &mut self.sharing.differences else {
-            return;
-        };
-        if now_us >= *tell_at_us
-            || told.as_ref().is_none_or(|told| told.version != own.version || is_due && told != own)
+        let Some(own) = &self.own else { return };
+        if view.now_us >= self.tell_at_us
+            || self.told.as_ref().is_none_or(|told| told.version != own.version || is_due && told != own)
         {
-            (*told, *tell_at_us) = (Some(own.clone()), now_us + LOOK_US);
-            for peer in self.membership.history.latest().0.keys().filter(|id| **id != self.id) {
-                world.send(*peer, Frame::Sharing(SharingFrame::Profile(own.clone())));
-            }
+            (self.told, self.tell_at_us) = (Some(own.clone()), view.now_us + LOOK_US);
+            let peers = view.members.0.keys().filter(|id| **id != view.id);
+            effects.extend(peers.map(|peer| Effect::Send(*peer, SharingFrame::Profile(own.clone()))));
         }
     }
 
-    fn compare_profiles<W: World>(&mut self, world: &W) {
-        let (now_us, members) = (world.now_us(), &self.membership.history.latest().0);
-        let differences = &mut self.sharing.differences;
-        differences.look_at_us = now_us + LOOK_US;
+    fn profile_of(&self, view: &View, id: NodeId) -> Option<&Profile> {
+        if id == view.id {
+            self.own.as_ref()
+        } else {
+            self.of_peers.get(&id)
+        }
+    }
+
+    fn compare(&mut self, view: &View, effects: &mut Vec<Effect>) {
+        let members = &view.members.0;
+        self.look_at_us = view.now_us + LOOK_US;
         // A member may have gone back to an earlier release.
-        let reports = |id: NodeId| world.peer_version(id) >= kinds::since(kinds::CONFIG_PROFILE);
-        differences.of_peers.retain(|id, _| members.contains_key(id) && reports(*id));
-        let party = |(id, member): (&NodeId, &crate::model::members::Member)| {
-            let profile =
-                if *id == self.id { differences.own.as_ref() } else { differences.of_peers.get(id) }?;
-            Some(Party { id: *id, votes: member.voting, leads: self.raft.leader() == Some(*id), profile })
+        self.of_peers.retain(|id, _| members.contains_key(id) && (view.sends_profiles)(*id));
+        let party = |(id, member): (&NodeId, &Member)| {
+            let profile = self.profile_of(view, *id)?;
+            Some(Party { id: *id, votes: member.voting, leads: view.raft.leader() == Some(*id), profile })
         };
         let all: Vec<Party> = members.iter().filter_map(party).collect();
         let found = all.iter().map(|party| (party.id, profile::differences(party, &all)));
         let found: BTreeMap<_, _> = found.filter(|(_, found)| !found.is_empty()).collect();
         let voters = members.values().filter(|member| member.voting).count();
         let has_majority =
-            all.iter().any(|party| party.id == self.id && profile::has_majority(party, &all, voters));
-        differences.own.iter_mut().for_each(|own| own.has_majority = has_majority);
-        if found != differences.found {
-            (differences.found, differences.found_at_us) = (found, now_us);
-            self.reports.touch();
-        } else if now_us - differences.found_at_us >= WARN_AFTER_US {
-            differences.log();
+            all.iter().any(|party| party.id == view.id && profile::has_majority(party, &all, voters));
+        if let Some(own) = &mut self.own {
+            own.has_majority = has_majority;
+        }
+        if found != self.found {
+            (self.found, self.found_at_us) = (found, view.now_us);
+            effects.push(Effect::StatusChanged);
+        } else if view.now_us - self.found_at_us >= WARN_AFTER_US {
+            self.log();
         }
     }
 
     /// Why sharing cannot begin, if a member is not known to be able to follow it.
-    pub(super) fn unable_to_share<W: World>(&self, world: &W) -> Option<String> {
-        let differences = &self.sharing.differences;
-        let profile =
-            |id: NodeId| if id == self.id { differences.own.as_ref() } else { differences.of_peers.get(&id) };
+    pub(super) fn unable_to_share(&self, view: &View) -> Option<String> {
         let is_reading = |profile: &Profile| profile.values.get(USERS).is_some_and(|it| it == BEING_READ);
-        let id = *self.members().0.keys().find(|id| profile(**id).is_none_or(is_reading))?;
-        Some(match self.peers.facts_of(id) {
-            _ if profile(id).is_some() => format!("node {id} is still reading its users"),
-            Some(Facts { module, .. }) if world.peer_version(id) < kinds::since(kinds::CONFIG_PROFILE) => {
+        let id = *view.members.0.keys().find(|id| self.profile_of(view, **id).is_none_or(is_reading))?;
+        if self.profile_of(view, id).is_some() {
+            return Some(format!("node {id} is still reading its users"));
+        }
+        Some(match (view.facts_of)(id) {
+            Some(Facts { module, .. }) if !(view.sends_profiles)(id) => {
                 format!("node {id} runs release {module}")
             }
             _ => format!("node {id} is down, or runs an earlier release"),
         })
     }
 
-    /// Whether this elected node leaves its server a replica, because it hands over to a voter that does not differ.
-    pub(crate) fn makes_way(&mut self, now_us: u64) -> bool {
-        let (term, differences) = (self.raft.term(), &mut self.sharing.differences);
-        if std::mem::replace(&mut differences.looked_in, term) == term {
-            return differences.made_way_in == term && self.leadership.is_handing_over();
+    /// Node `id`, which is this one, leads in `term` and could now serve. It makes way at most once in a term.
+    pub(super) fn before_serving(&mut self, id: NodeId, term: Term, is_handing_over: bool) -> BeforeServing {
+        if std::mem::replace(&mut self.looked_in, term) == term {
+            let waits = self.made_way_in == term && is_handing_over;
+            return if waits { BeforeServing::Wait } else { BeforeServing::Serve };
         }
-        let differences = &self.sharing.differences;
-        if differences.chosen_for == term
-            || !differences.is_outvoted(self.id)
-            || self.leadership.is_handing_over()
-        {
-            return false;
+        if self.chosen_for == term || !self.is_outvoted(id) || is_handing_over {
+            return BeforeServing::Serve;
         }
-        let is_fit = |facts: &Facts| !facts.abstains && facts.trouble.is_empty();
-        let may_lead = |(id, peer): &(NodeId, PeerProgress)| {
-            self.may_succeed(*id, peer, now_us)
-                && self.can_serve(*id, now_us)
-                && differences.of_peers.contains_key(id)
-                && !differences.is_outvoted(*id)
-                && self.peers.facts_of(*id).is_none_or(is_fit)
-        };
-        let names = differences.names_of(self.id);
-        let successor = self.raft.progress().filter(may_lead).max_by_key(|(_, peer)| peer.matched);
-        self.sharing.differences.made_way_in = term;
+        self.made_way_in = term;
+        BeforeServing::MakeWay
+    }
+
+    /// The voter with the longest log that is known not to differ. `fit` has the voters that could serve in place of
+    /// node `id`, each with the last entry that it holds.
+    pub(super) fn choose_successor(
+        &self,
+        id: NodeId,
+        fit: impl Iterator<Item = (NodeId, Index)>,
+    ) -> Option<NodeId> {
+        let agreeing = fit.filter(|(peer, _)| self.has_profile_of(*peer) && !self.is_outvoted(*peer));
+        let successor = agreeing.max_by_key(|(_, matched)| *matched).map(|(peer, _)| peer);
+        let names = self.names_of(id);
         match successor {
-            Some((id, _)) => {
-                log::info!("this node differs from the others in {names}: node {id} is to lead");
-                self.hand_over_to(id, true, now_us);
-            }
+            Some(peer) => log::info!("this node differs from the others in {names}: node {peer} is to lead"),
             None => {
                 log::warn!("this node differs from the others in {names}, and leads, as no other voter can")
             }
         }
-        successor.is_some()
+        successor
     }
 }
