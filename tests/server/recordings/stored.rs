@@ -3,7 +3,7 @@
 use super::nodes::{copy, files, Nodes, LOGS, SOURCE, TARGET, WITNESS};
 use super::tap::address;
 use super::{recording, RELEASES};
-use cluster::{seconds, serial};
+use cluster::{seconds, serial, wait_for, PATIENCE};
 use std::path::{Path, PathBuf};
 
 pub const CLUSTER_ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -144,6 +144,9 @@ fn recorded_move_is_cancelled_and_recorded_restore_is_undone() {
 
         // The witness has all that a node with a dataset needs.
         nodes.start(WITNESS, "witness=no");
-        nodes.until(WITNESS, "DEBUG DIGEST", &nodes.order(SOURCE, "DEBUG DIGEST").text());
+        // The map of slots is a key, and changes when it learns of that node.
+        let digest = |node| nodes.order(node, "DEBUG DIGEST").text();
+        nodes.until(WITNESS, "INFO raft", "raft_state:up");
+        wait_for("equal datasets", PATIENCE, || digest(WITNESS) == digest(SOURCE));
     }
 }
