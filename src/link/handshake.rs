@@ -301,11 +301,6 @@ mod tests {
             };
         }
         check_recording(
-            recording!("1903a46", "handshake-dialler"),
-            recording!("1903a46", "handshake-acceptor"),
-            recording!("1903a46", "secret"),
-        );
-        check_recording(
             recording!("7d78648", "handshake-dialler"),
             recording!("7d78648", "handshake-acceptor"),
             recording!("7d78648", "secret"),

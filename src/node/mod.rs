@@ -14,7 +14,7 @@
 //! | folder | component | subject |
 //! |---|---|---|
 //! | `membership/` | `ClusterMembership` | members, their addresses, and changes of both |
-//! | `peers/` | `Peers` | each peer's facts, dialect and liveness |
+//! | `peers/` | `Peers` | each peer's facts and liveness |
 //! | `server/` | `LocalServer` | the local server: capture while it leads, the feed while it follows |
 //! | `leadership/` | `Leadership` | the hand-over, and the reasons for one |
 //! | `snapshots/` | `Snapshots` | making and transferring snapshots, and purging the log |
@@ -233,7 +233,6 @@ impl Node {
         header: &[u8],
         payload: impl Into<Payload<'a>>,
     ) -> Result<(), Fatal> {
-        let header = &*self.in_todays_form(world, from, kind, header);
         let frame = Frame::decode(kind, header, payload);
         if !self.members().0.contains_key(&from) && self.was_removed(from) {
             self.on_frame_of_removed(world, from, frame.ok());
@@ -293,12 +292,10 @@ impl Node {
         }
         self.send_presence(world, peer);
         if self.was_removed(peer) {
-            self.peers.notify(world, peer, &MembershipFrame::YouWereRemoved { id: peer });
+            world.send(peer, Frame::Membership(MembershipFrame::YouWereRemoved { id: peer }));
             return Ok(());
         }
-        if !self.peers.has_unknown_dialect(world, peer) {
-            self.announce_to(world, peer);
-        }
+        self.announce_to(world, peer);
         self.send_facts(world, peer);
         self.sharing.differences.tell_again();
         self.take_early_notices(world, peer)?;

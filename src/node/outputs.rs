@@ -55,9 +55,6 @@ impl Node {
         if self.fence_of(to).is_some() {
             return Ok(()); // N11
         }
-        if matches!(message.body, Body::Missing { .. }) && !self.peers.understands_missing(to) {
-            return Ok(());
-        }
         let mut payloads = Vec::new();
         if let Body::Append { prev, entries, .. } = &mut message.body {
             for index in (prev.index + 1..).take(entries.len()) {

@@ -75,12 +75,7 @@ fn opens_whole_and_goes_on(version: &str, snapshot_index: u64) {
 }
 
 #[test]
-fn the_log_of_the_first_release_opens_whole_and_goes_on() {
-    opens_whole_and_goes_on("1903a46", 18);
-}
-
-#[test]
-fn the_log_of_the_second_release_opens_whole_and_goes_on() {
+fn the_log_of_release_0_1_opens_whole_and_goes_on() {
     opens_whole_and_goes_on("7d78648", 18);
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 #[test]
 fn logs_of_released_versions_are_read_to_the_last_byte() {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released");
-    for version in ["1903a46", "7d78648"] {
+    for (version, snapshot) in [("7d78648", 18), ("57a3e76", 11)] {
         let home = tempfile::tempdir().expect("a directory");
         for file in fs::read_dir(releases.join(version).join("raftlog")).expect("a recording") {
             let file = file.expect("a file");
@@ -24,7 +24,10 @@ fn logs_of_released_versions_are_read_to_the_last_byte() {
         }
         let directory = home.path().display().to_string();
         let verified = run(0, &["verify", "--deep", &directory]);
-        assert!(verified.contains("snapshot: of entry 18 of term"), "{version}: {verified}");
+        assert!(
+            verified.contains(&format!("snapshot: of entry {snapshot} of term")),
+            "{version}: {verified}"
+        );
         assert!(run(0, &["find", "--key", "key:7", &directory]).contains("value:7"), "{version}");
     }
 }

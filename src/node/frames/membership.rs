@@ -12,7 +12,7 @@ use bytes::Bytes;
 const MAX_REASON_BYTES: usize = 1024;
 /// Terminates every notice. Without it a truncated address would still parse, and a member would be dialled at the
 /// wrong port.
-pub(crate) const END: &str = "\n";
+pub(super) const END: &str = "\n";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipFrame {

@@ -26,7 +26,6 @@ pub use comparison::ComparisonFrame;
 pub use entry::EntryFrame;
 pub use facts::Facts;
 pub use membership::MembershipFrame;
-pub(super) use membership::END;
 pub use presence::{Presence, PresenceFrame};
 pub use raft::entry_meta;
 pub use read::{ReadFrame, ReadRequest};

@@ -10,7 +10,7 @@ use super::address_book::Basis;
 use crate::consensus::{NodeId, Role};
 use crate::link::NO_INCARNATION;
 use crate::model::address::Addresses;
-use crate::node::frames::MembershipFrame;
+use crate::node::frames::{Frame, MembershipFrame};
 use crate::node::{Node, World};
 
 impl Node {
@@ -46,7 +46,7 @@ impl Node {
 
     pub(crate) fn announce_to<W: World>(&self, world: &mut W, peer: NodeId) {
         let addresses = self.membership.own_addresses.clone();
-        self.peers.notify(world, peer, &MembershipFrame::MyAddress(addresses));
+        world.send(peer, Frame::Membership(MembershipFrame::MyAddress(addresses)));
     }
 
     /// Handles the addresses that node `id` has announced. It counts, so it also answers where it was dialled so far.
@@ -82,12 +82,12 @@ impl Node {
         let notice = MembershipFrame::AddressOf { id, addresses };
         match self.raft.leader() {
             Some(leader) if leader == self.id || leader == id => {}
-            Some(leader) => self.peers.notify(world, leader, &notice),
+            Some(leader) => world.send(leader, Frame::Membership(notice.clone())),
             None => {
                 let others = self.membership.peer_addresses(self.committed).into_keys();
                 others
                     .filter(|to| *to != id && !self.was_removed(*to))
-                    .for_each(|to| self.peers.notify(world, to, &notice))
+                    .for_each(|to| world.send(to, Frame::Membership(notice.clone())))
             }
         }
     }

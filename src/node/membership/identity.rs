@@ -133,9 +133,7 @@ impl Node {
         }
         let frame = match kind {
             kinds::PRESENCE => Frame::decode(kind, header, payload),
-            kinds::MY_ADDRESS if is_old => {
-                Frame::decode(kind, &self.in_todays_form(world, caller.id, kind, header), payload)
-            }
+            kinds::MY_ADDRESS if is_old => Frame::decode(kind, header, payload),
             _ => return,
         };
         match frame {

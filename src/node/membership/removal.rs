@@ -12,7 +12,7 @@ use super::changes::{too_many, AskedBy, Change, Removal};
 use super::ClusterMembership;
 use crate::consensus::{NodeId, PeerProgress, Role};
 use crate::model::bridge::{Answer, Ticket};
-use crate::node::frames::MembershipFrame;
+use crate::node::frames::{Frame, MembershipFrame};
 use crate::node::{Node, World};
 
 /// How long a leaving leader waits for earlier changes, and then again for its successor to remove it.
@@ -236,7 +236,7 @@ impl Node {
         let leader = self.raft.leader();
         leaving.ask_again_us = leader.map(|_| now_us + self.settings.request_timeout_ms * 1000);
         if let Some(leader) = leader {
-            self.peers.notify(world, leader, &MembershipFrame::RemoveMe);
+            world.send(leader, Frame::Membership(MembershipFrame::RemoveMe));
         }
     }
 
@@ -265,6 +265,6 @@ impl Node {
 
     /// Answers `RemoveMe`.
     pub(crate) fn refuse_removal<W: World>(&self, world: &mut W, id: NodeId, reason: String) {
-        self.peers.notify(world, id, &MembershipFrame::RemoveRefused { reason });
+        world.send(id, Frame::Membership(MembershipFrame::RemoveRefused { reason }));
     }
 }

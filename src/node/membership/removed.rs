@@ -95,7 +95,7 @@ impl Node {
         if others.len() < MAX_DIALLED || others.contains_key(&id) {
             others.insert(id, RemovedNode { peer_address, until_us: world.now_us() + DIAL_REMOVED_US });
         }
-        self.peers.notify(world, id, &MembershipFrame::YouWereRemoved { id });
+        world.send(id, Frame::Membership(MembershipFrame::YouWereRemoved { id }));
     }
 
     pub(crate) fn pump_removed<W: World>(&mut self, world: &mut W) {
@@ -122,7 +122,7 @@ impl Node {
                 self.tell_removed(world, from, peer_address);
                 self.dial(world);
             }
-            _ => self.peers.notify(world, from, &MembershipFrame::YouWereRemoved { id: from }),
+            _ => world.send(from, Frame::Membership(MembershipFrame::YouWereRemoved { id: from })),
         }
         self.reports.touch();
     }

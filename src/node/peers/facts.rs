@@ -13,7 +13,7 @@ use crate::consensus::{Index, NodeId};
 use crate::model::node_role::NodeRole;
 use crate::model::status::backups::BackupFacts;
 use crate::model::status::outlook::Outlook;
-use crate::node::frames::{Facts, MembershipFrame};
+use crate::node::frames::{Facts, Frame, MembershipFrame};
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
@@ -107,7 +107,7 @@ impl Node {
     /// Sends this node's facts to `peer`.
     pub(crate) fn send_facts<W: World>(&self, world: &mut W, peer: NodeId) {
         let facts = self.own_facts(world);
-        self.peers.notify(world, peer, &MembershipFrame::Facts(facts));
+        world.send(peer, Frame::Membership(MembershipFrame::Facts(facts)));
     }
 
     pub(crate) fn pump_facts<W: World>(&mut self, world: &mut W) {

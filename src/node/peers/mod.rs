@@ -1,6 +1,5 @@
 //! This node's knowledge of its peers, outside of consensus.
 
-pub(super) mod dialects;
 mod facts;
 pub(super) mod failure_detector;
 mod health;
@@ -8,7 +7,6 @@ mod outlook;
 mod presences;
 mod warnings;
 
-use dialects::Dialects;
 use facts::PeerFacts;
 use failure_detector::FailureDetector;
 use health::PeerHealth;
@@ -16,11 +14,10 @@ use outlook::OwnOutlook;
 use presences::Presences;
 use warnings::Warnings;
 
-/// The reported facts, dialect and liveness of each peer.
+/// The reported facts and liveness of each peer.
 #[derive(Default)]
 pub(super) struct Peers {
     pub facts: PeerFacts,
-    dialects: Dialects,
     pub failures: FailureDetector,
     pub presences: Presences,
     outlook: OwnOutlook,

@@ -6,7 +6,6 @@ mod backing_up;
 mod changing;
 mod comparing;
 mod copies;
-mod dialects;
 mod fitness;
 mod following;
 mod handing_over;
@@ -177,10 +176,7 @@ impl Driven {
     fn take_sent<T>(&mut self, pick: impl Fn(NodeId, Frame) -> Option<T>) -> Vec<T> {
         let mut taken = Vec::new();
         self.world.sent.retain(|(to, Encoded { kind, header, payloads })| {
-            let frame = match Frame::decode(*kind, header, &Bytes::from(payloads.concat())) {
-                Err(_) if self.world.former.contains(to) => return true, // in the plain dialect
-                frame => frame.unwrap(),
-            };
+            let frame = Frame::decode(*kind, header, &Bytes::from(payloads.concat())).unwrap();
             pick(*to, frame).map(|picked| taken.push(picked)).is_none()
         });
         taken

@@ -3,13 +3,12 @@
 
 use super::Driven;
 use crate::link::{self, FrameParser, OutFrame};
-use crate::node::frames::kinds::{ADDRESS_OF, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
-use crate::node::frames::{kinds, Encoded, Frame, MembershipFrame, WireError};
+use crate::model::bridge::{Answer, ToMain, ToNode};
+use crate::node::frames::{kinds, Encoded, Frame, WireError};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeSet;
 
-const FIRST: &[u8] = include_bytes!("../../../tests/fixtures/released/1903a46/frames");
-const SECOND: &[u8] = include_bytes!("../../../tests/fixtures/released/7d78648/frames");
+const RELEASE_0_1: &[u8] = include_bytes!("../../../tests/fixtures/released/7d78648/frames");
 const RELEASE_0_2: &[u8] = include_bytes!("../../../tests/fixtures/released/57a3e76/frames");
 
 /// The frames of a recording, each with its bytes on the wire.
@@ -28,63 +27,33 @@ fn to_wire(frame: Encoded) -> Vec<u8> {
     OutFrame { kind, header, payloads }.to_wire()
 }
 
-/// The bytes that node 1 sends for `notice` to an older peer, which has revealed its dialect with `here`.
-fn said_to_peer_of(here: &link::Frame, notice: &MembershipFrame) -> Vec<Vec<u8>> {
+#[test]
+fn frames_of_release_0_1_are_understood_and_spoken() {
+    for (frame, bytes) in frames(RELEASE_0_1) {
+        let kind = frame.kind;
+        let decoded = Frame::decode(kind, &frame.header, &frame.payload);
+        let again = decoded.unwrap_or_else(|error| panic!("kind {kind}: {error}")).encode();
+        assert_eq!(to_wire(again), bytes, "kind {kind}");
+    }
+}
+
+#[test]
+fn a_peer_of_release_0_1_is_sent_the_address_once_when_its_link_is_up() {
     let mut node = Driven::start(&[1, 2, 3]);
     node.world.former.insert(3);
-    node.node.on_peer_frame(&mut node.world, 3, MY_ADDRESS, &here.header, &here.payload).unwrap();
-    assert_eq!(node.node.reports.bad_frames, 0);
-    node.world.sent.clear();
-    node.node.peers.notify(&mut node.world, 3, notice);
-    std::mem::take(&mut node.world.sent).into_iter().map(|(_, frame)| to_wire(frame)).collect()
-}
-
-/// The notice in a recorded frame, which was sent to node `receiver`.
-fn notice_in(frame: &link::Frame, receiver: u64) -> MembershipFrame {
-    let header = match frame.header.ends_with(b"\n") {
-        true => frame.header.to_vec(),
-        false => crate::node::peers::dialects::from_plain(receiver, frame.kind, &frame.header),
-    };
-    match Frame::decode(frame.kind, &header, &frame.payload) {
-        Ok(Frame::Membership(notice)) => notice,
-        other => panic!("{other:?}"),
-    }
-}
-
-fn check(recording: &'static [u8], kinds: &[u8]) {
-    let frames = frames(recording);
-    let recorded: BTreeSet<u8> = frames.iter().map(|(frame, _)| frame.kind).collect();
-    assert_eq!(recorded, kinds.iter().copied().collect());
-    let here =
-        frames.iter().map(|(frame, _)| frame).find(|frame| frame.kind == MY_ADDRESS).expect("MY_ADDRESS");
-    for (frame, bytes) in &frames {
-        assert!(kinds::since(frame.kind) <= 1, "kind {}", frame.kind);
-        if (MY_ADDRESS..=ADDRESS_OF).contains(&frame.kind) {
-            let said = said_to_peer_of(here, &notice_in(frame, 3));
-            assert_eq!(said, [bytes.to_vec()], "kind {}", frame.kind);
-        } else {
-            let again = Frame::decode(frame.kind, &frame.header, &frame.payload)
-                .unwrap_or_else(|error| panic!("kind {}: {error}", frame.kind));
-            assert_eq!(to_wire(again.encode()), *bytes, "kind {}", frame.kind);
-        }
-    }
-}
-
-/// The kinds that both releases send, other than notices.
-const EVER: [u8; 17] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 32, 33, 64, 65, 66, 80, 81];
-
-#[test]
-fn frames_of_the_first_release_are_understood_and_spoken() {
-    check(FIRST, &[&EVER[..], &[MY_ADDRESS, REMOVE_ME, YOU_WERE_REMOVED]].concat());
+    node.node.on_peer_up(&mut node.world, 3).unwrap();
+    let to_it = node.world.sent.iter().filter(|(to, _)| *to == 3);
+    let sent: Vec<_> = to_it.map(|(_, frame)| (frame.kind, &frame.header[..])).collect();
+    assert_eq!(sent, [(kinds::MY_ADDRESS, &b"host:15001 host:5001\n"[..])]);
 }
 
 #[test]
-fn frames_of_the_second_release_are_understood_and_spoken() {
-    check(
-        SECOND,
-        &[&EVER[..], &[kinds::MISSING, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED, ADDRESS_OF]]
-            .concat(),
-    );
+fn the_secret_is_not_rotated_beside_a_former_release() {
+    let mut node = Driven::leader_of_three();
+    node.world.former.insert(3);
+    node.node.on_request(&mut node.world, ToNode::RotateSecret { ticket: 7 }).unwrap();
+    let reason = "node 3 at host:5003 runs a release before 0.3, which cannot change its secret";
+    assert_eq!(node.told(), [ToMain::Answer { ticket: 7, answer: Answer::Refused(reason.into()) }]);
 }
 
 #[test]
@@ -111,7 +80,7 @@ fn each_released_version_has_exactly_the_kinds_that_were_recorded() {
     let header = [b'\n'; 64];
     let exists = |kind| Frame::decode(kind, &header, &Bytes::new()) != Err(WireError::UnknownKind { kind });
     let mut recorded = BTreeSet::new();
-    for (version, recording) in [(1, SECOND), (2, RELEASE_0_2)] {
+    for (version, recording) in [(1, RELEASE_0_1), (2, RELEASE_0_2)] {
         let claimed: BTreeSet<u8> =
             (0..=u8::MAX).filter(|kind| exists(*kind) && kinds::since(*kind) <= version).collect();
         recorded.extend(frames(recording).iter().map(|(frame, _)| frame.kind));
