@@ -238,7 +238,7 @@ impl Node {
             self.on_frame_of_removed(world, from, frame.ok());
             return Ok(());
         }
-        self.peers.failures.heard(from, world.now_us());
+        self.peers.note_alive(from, world.now_us());
         match frame {
             Ok(Frame::Raft(message, entries)) => self.on_message(world, from, message, &entries)?,
             Ok(Frame::Entry(frame)) => self.on_entry_frame(world, from, frame)?,
@@ -281,8 +281,8 @@ impl Node {
             return Ok(());
         }
         let from = caller.id;
-        self.peers.presences.heard(from, world.now_us());
-        self.peers.failures.heard(from, world.now_us());
+        self.peers.heard(from, world.now_us());
+        self.peers.note_alive(from, world.now_us());
         self.step(world, Input::Sending { from }, &[])
     }
 

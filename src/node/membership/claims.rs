@@ -208,7 +208,7 @@ impl Node {
             Some(claim) => claim.since_us,
         };
         let dialled = self.dialled_address(id).unwrap_or_default();
-        let heard_us = self.peers.presences.heard_us(id);
+        let heard_us = self.peers.records().heard_us(id).unwrap_or(0);
         let is_fenced_here = dialled == addresses.peers && self.fence_of(id).is_some();
         let another_answers = world.peer_report(id).connected
             && !is_fenced_here
@@ -219,7 +219,7 @@ impl Node {
         if dialled == addresses.peers && !is_fenced_here {
             return Verdict::Wait; // it counts as soon as it answers there
         }
-        let held = self.held_by(id);
+        let held = self.peers.records().held_by(id, &self.raft);
         if let Some(last) =
             presence.filter(|it| !it.is_distrusted && it.last.index < held).map(|it| it.last.index)
         {

@@ -77,7 +77,7 @@ impl Node {
     ) -> Result<(), Fatal> {
         if self.counts(world, caller) {
             self.take_early_notices(world, caller.id)?;
-            self.peers.presences.heard(caller.id, world.now_us());
+            self.peers.heard(caller.id, world.now_us());
         } else if caller.id == self.id || !self.was_removed(caller.id) {
             self.on_frame_of_stranger(world, caller, kind, header, payload.into());
             return Ok(());

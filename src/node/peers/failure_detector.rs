@@ -8,10 +8,7 @@
 //! A silent leader is noticed sooner, and clients are not redirected to it while the silence lasts.
 
 use crate::consensus::{NodeId, Position};
-use crate::model::bridge;
 use crate::model::settings::Settings;
-use crate::node::frames::{EntryFrame, Frame};
-use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// The probe fetches this entry, which does not exist. Nodes of every release reply to it.
@@ -61,13 +58,31 @@ impl FailureDetector {
         self.look_us.min(self.silence_us)
     }
 
+    /// Takes [`Raft::leader_silence_us`](crate::consensus::Raft::leader_silence_us). Returns whether the leader has
+    /// fallen silent, or no longer is.
+    pub fn listen_to_leader(&mut self, silent_us: Option<u64>, settings: &Settings, now_us: u64) -> bool {
+        let timeout_us = leader_timeout_us(settings);
+        let is_silent = silent_us.is_some_and(|silent_us| silent_us >= timeout_us);
+        self.silence_us = match silent_us {
+            Some(silent_us) if !is_silent => now_us + timeout_us - silent_us,
+            _ => u64::MAX,
+        };
+        is_silent != std::mem::replace(&mut self.leader_is_silent, is_silent)
+    }
+
+    /// Whether [`Self::look`] must be called now.
+    pub fn is_due(&self, now_us: u64) -> bool {
+        now_us >= self.look_us
+    }
+
     /// Checks all `members`. Returns those to probe, and whether any has failed or recovered.
-    fn look(
+    pub fn look(
         &mut self,
         members: impl Iterator<Item = NodeId>,
         now_us: u64,
         timeout_us: u64,
     ) -> (Vec<NodeId>, bool) {
+        self.look_us = now_us + (timeout_us / 4).max(MIN_LOOK_US);
         let new = Signs { heard_us: now_us, asked_us: None, has_failed: false };
         self.members = members.map(|id| (id, self.members.get(&id).copied().unwrap_or(new))).collect();
         let (mut asked, mut has_changed) = (Vec::new(), false);
@@ -92,45 +107,6 @@ impl FailureDetector {
 fn leader_timeout_us(settings: &Settings) -> u64 {
     let heartbeats_us = settings.request_timeout_ms * 2500;
     heartbeats_us.max(MIN_SILENCE_US).min(settings.election_timeout_ms * 1000)
-}
-
-impl Node {
-    pub(crate) fn has_failed(&self, member: NodeId) -> bool {
-        self.peers.failures.has_failed(member)
-    }
-
-    pub(crate) fn pump_failure_detector<W: World>(&mut self, world: &mut W) {
-        self.listen_to_leader(world);
-        let now_us = world.now_us();
-        if now_us < self.peers.failures.look_us {
-            return;
-        }
-        let timeout_us = self.settings.election_timeout_ms * 1000;
-        self.peers.failures.look_us = now_us + (timeout_us / 4).max(MIN_LOOK_US);
-        let others: Vec<NodeId> = self.members().0.keys().copied().filter(|id| *id != self.id).collect();
-        let (asked, has_changed) = self.peers.failures.look(others.into_iter(), now_us, timeout_us);
-        for id in asked {
-            world.send(id, Frame::Entry(EntryFrame::Fetch(NO_ENTRY)));
-        }
-        if has_changed {
-            self.report_now(world);
-        }
-    }
-
-    fn listen_to_leader<W: World>(&mut self, world: &mut W) {
-        let now_us = world.now_us();
-        let timeout_us = leader_timeout_us(&self.settings);
-        let silent_us = self.raft.leader_silence_us(now_us);
-        let is_silent = silent_us.is_some_and(|silent_us| silent_us >= timeout_us);
-        self.peers.failures.silence_us = match silent_us {
-            Some(silent_us) if !is_silent => now_us + timeout_us - silent_us,
-            _ => u64::MAX,
-        };
-        if is_silent != std::mem::replace(&mut self.peers.failures.leader_is_silent, is_silent) {
-            self.report_now(world);
-            world.bridge().tell_main(bridge::ToMain::LeaderChanged);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -168,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_member_is_forgotten() {
+    fn a_former_member_is_forgotten() {
         let mut failures = FailureDetector::default();
         failures.look([7].into_iter(), 0, TIMEOUT_US);
         failures.heard(8, 10);

@@ -1,9 +1,10 @@
 //! A leader's warnings about members that are unreachable, do not answer, or have a server that cannot work. Each
 //! warning is repeated at growing intervals.
 
-use crate::consensus::{NodeId, Role};
-use crate::model::members::Member;
-use crate::node::{Node, World};
+use crate::consensus::{Index, NodeId};
+use crate::model::members::Members;
+use crate::node::frames::Facts;
+use crate::node::report::PeerReport;
 use std::collections::BTreeMap;
 
 /// How often the leader checks its members.
@@ -19,12 +20,36 @@ struct Problem {
 }
 
 #[derive(Default)]
-pub(crate) struct Warnings {
+pub(super) struct Warnings {
     look_at_us: u64,
     problems: BTreeMap<NodeId, Problem>,
 }
 
 impl Warnings {
+    /// Whether the members must be checked now. This needs no deadline, because the node takes a turn every second to
+    /// publish its status.
+    pub fn is_due(&mut self, leads: bool, now_us: u64) -> bool {
+        if !leads {
+            self.problems.clear();
+        }
+        leads && now_us >= self.look_at_us
+    }
+
+    /// Logs the warnings that are due. `troubles` has the [`Contact::trouble`] of each member that has one.
+    pub fn look(&mut self, members: &Members, troubles: &BTreeMap<NodeId, String>, now_us: u64) {
+        self.look_at_us = now_us + LOOK_US;
+        self.problems.retain(|id, _| members.0.contains_key(id));
+        for (id, member) in &members.0 {
+            let trouble = troubles.get(id);
+            if let (Some(lasted_us), Some(trouble)) = (self.note(*id, trouble.is_some(), now_us), trouble) {
+                let (kind, seconds) = (if member.voting { "node" } else { "learner" }, lasted_us / 1_000_000);
+                log::warn!(
+                    "for {seconds} s now, {kind} {id} {trouble}. If this is permanent: RAFT.NODE REMOVE {id}"
+                );
+            }
+        }
+    }
+
     /// Records whether a member has a problem. Returns the problem's duration if a warning is due.
     fn note(&mut self, id: NodeId, has_problem: bool, now_us: u64) -> Option<u64> {
         if !has_problem {
@@ -46,43 +71,26 @@ impl Warnings {
     }
 }
 
-impl Node {
-    /// Logs the warnings that are due. This needs no deadline, because the node takes a turn every second to publish
-    /// its status.
-    pub(crate) fn pump_warnings<W: World>(&mut self, world: &mut W) {
-        let now_us = world.now_us();
-        if self.raft.role() != Role::Leader {
-            self.peers.warnings.problems.clear();
-            return;
-        }
-        if now_us < self.peers.warnings.look_at_us {
-            return;
-        }
-        self.peers.warnings.look_at_us = now_us + LOOK_US;
-        let members = self.membership.history.latest();
-        self.peers.warnings.problems.retain(|id, _| members.0.contains_key(id));
-        for (id, member) in members.0.iter().filter(|(id, _)| **id != self.id) {
-            let trouble = self.trouble_of(world, *id);
-            if let Some(lasted_us) = self.peers.warnings.note(*id, trouble.is_some(), now_us) {
-                let (kind, seconds) = (if member.voting { "node" } else { "learner" }, lasted_us / 1_000_000);
-                log::warn!(
-                    "for {seconds} s now, {kind} {id} {}. If this is permanent: RAFT.NODE REMOVE {id}",
-                    trouble.unwrap_or_default()
-                );
-            }
-        }
-    }
+/// What a leader knows of another member.
+pub(super) struct Contact<'a> {
+    pub peer_address: &'a str,
+    pub link: PeerReport,
+    pub may_be_up: bool,
+    pub facts: Option<&'a Facts>,
+    /// The leader's own peer address, and its commit index.
+    pub own_address: &'a str,
+    pub committed: Index,
+}
 
-    /// Describes a member's problem as the leader sees it, in a phrase that can follow "node N".
-    pub(crate) fn trouble_of<W: World>(&self, world: &mut W, id: NodeId) -> Option<String> {
-        let Member { peer_address, .. } = self.members().0.get(&id).filter(|_| id != self.id)?;
-        let link = world.peer_report(id);
-        let facts = self.peers.facts_of(id);
+impl Contact<'_> {
+    /// Describes the member's problem, in a phrase that can follow "node N".
+    pub fn trouble(self) -> Option<String> {
+        let Contact { peer_address, link, may_be_up, facts, own_address, committed } = self;
         let last_known = || match facts {
             Some(facts) if !facts.trouble.is_empty() => format!("; it last reported: {}", facts.trouble),
             Some(facts) => {
                 let server = facts.server.map_or("its server".to_string(), |server| server.to_string());
-                format!("; {server} had executed entry {} of {}", facts.applied, self.committed)
+                format!("; {server} had executed entry {} of {committed}", facts.applied)
             }
             None => String::new(),
         };
@@ -93,10 +101,9 @@ impl Node {
                 last_known()
             ));
         }
-        if !self.may_be_up(id, world.now_us()) {
+        if !may_be_up {
             return Some(format!(
-                "accepts connections at {peer_address} and does not answer: it must reach this node at {}{}",
-                self.membership.own_addresses.peers,
+                "accepts connections at {peer_address} and does not answer: it must reach this node at {own_address}{}",
                 last_known()
             ));
         }

@@ -2,6 +2,7 @@
 
 use super::changing::{notice, notices};
 use super::{effects, members, membership_entry, Driven, PaperWorld, OWN};
+use crate::model::settings::Settings;
 use crate::node::frames::{Facts, MembershipFrame};
 
 /// The facts that `peer` was told since the last call.
@@ -44,6 +45,24 @@ fn a_peer_is_told_when_its_link_is_up_and_when_something_changes() {
 }
 
 #[test]
+fn facts_that_change_in_one_turn_are_sent_in_one_frame() {
+    let mut node = Driven::start(&[1, 2, 3]);
+    node.turn();
+    assert_eq!(told(&mut node, 2), [], "nothing has changed");
+    node.node.server.trouble = "no such database".into();
+    node.world.bridge.note_sentinel_clients();
+    let settings = Settings { priority: 7, ..super::settings() };
+    node.node.on_settings(&mut node.world, settings.into()).unwrap();
+    node.turn();
+    node.turn();
+    let [facts] = &told(&mut node, 2)[..] else { panic!("not one frame") };
+    assert_eq!(
+        (&*facts.trouble, facts.has_sentinel_clients, facts.node_role.priority),
+        ("no such database", true, 7)
+    );
+}
+
+#[test]
 fn a_learner_tells_its_leader_how_far_its_server_is() {
     let mut learner = learner();
     told(&mut learner, 2);
@@ -58,7 +77,7 @@ fn a_learner_tells_its_leader_how_far_its_server_is() {
     }
     assert!((3..=7).contains(&progress.len()), "not at each entry: {progress:?}");
     for _ in 0..2 {
-        learner.world.now_us = learner.world.now_us.max(learner.node.peers.facts.deadline_us());
+        learner.world.now_us = learner.world.now_us.max(learner.node.peers.progress_deadline_us());
         learner.turn();
         let last = told(&mut learner, 2).pop().map(|facts| facts.applied);
         assert_eq!(last, Some(30), "a frame may be lost");
