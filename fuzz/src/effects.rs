@@ -17,7 +17,8 @@ mod keys;
 #[path = "../../raftlog-tool/src/pattern.rs"]
 mod pattern;
 
-use commands::{Effect, EffectWalk};
+use commands::{damage, EffectKeys};
+use redisraft::resp::{effects, Effect};
 
 /// Payload; with a form of 1 a pattern of a length, the pattern, and what is matched.
 pub fn check(data: &[u8]) {
@@ -33,7 +34,7 @@ pub fn check(data: &[u8]) {
 }
 
 fn payload(bytes: &[u8]) {
-    let mut walk = EffectWalk::new(bytes);
+    let mut walk = effects(bytes);
     let mut passed = 0;
     while let Some(effect) = walk.step() {
         assert!(bytes[passed..].starts_with(effect.bytes) && !effect.bytes.is_empty());
@@ -41,8 +42,8 @@ fn payload(bytes: &[u8]) {
         command(&effect);
     }
     assert_eq!(walk.rest(), &bytes[passed..]);
-    match walk.broken() {
-        Some(broken) => assert!(broken.offset == passed && broken.reason.len() < 300),
+    match damage(&walk) {
+        Some(reason) => assert!(walk.position() == passed && reason.len() < 300),
         None => assert_eq!(passed, bytes.len()),
     }
 }
@@ -91,7 +92,7 @@ fn command(effect: &Effect) {
     // A command that is written as it was read is read as it was written.
     let mut again = Vec::new();
     encode_command(&mut again, &arguments);
-    let mut walk = EffectWalk::new(&again);
+    let mut walk = effects(&again);
     assert!(walk.step().is_some_and(|effect| effect.arguments().eq(arguments)));
     assert!(walk.rest().is_empty());
 }

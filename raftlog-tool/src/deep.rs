@@ -7,7 +7,7 @@ use redisraft::log::ReadRecord;
 use redisraft::model::members::Members;
 use serde::Serialize;
 
-use crate::effects::EffectWalk;
+use crate::effects::damage;
 
 /// Findings that are kept; more are counted only.
 const MAX_FINDINGS: usize = 100;
@@ -89,23 +89,22 @@ type Wrong = (usize, &'static str, String);
 
 /// Checks for whole commands, paired `MULTI` and `EXEC`, and database 0 at the end.
 fn effects(payload: &[u8]) -> Option<Wrong> {
-    let mut walk = EffectWalk::new(payload);
+    let mut walk = redisraft::resp::effects(payload);
     let mut transaction = None;
-    let mut at = 0;
     while let Some(effect) = walk.step() {
-        if effect.len() == 0 {
+        let at = effect.offset;
+        if effect.is_empty() {
             return Some((at, "commands", "an array without elements".to_string()));
         } else if effect.is("MULTI") && transaction.replace(at).is_some() {
             return Some((at, "EXEC before the next MULTI", "another MULTI".to_string()));
         } else if effect.is("EXEC") && transaction.take().is_none() {
             return Some((at, "MULTI before EXEC", "EXEC alone".to_string()));
-        } else if effect.is("SELECT") && (effect.len() != 2 || effect.number(1).is_none()) {
+        } else if effect.is("SELECT") && (effect.len() != 2 || effect.number::<u64>(1).is_none()) {
             return Some((at, "SELECT with a number", "another".to_string()));
         }
-        at += effect.bytes.len();
     }
-    if let Some(broken) = walk.broken() {
-        return Some((broken.offset, "whole commands", broken.reason));
+    if let Some(reason) = damage(&walk) {
+        return Some((walk.position(), "whole commands", reason));
     }
     if let Some(at) = transaction {
         return Some((at, "MULTI and EXEC in one entry", "MULTI alone".to_string()));
@@ -114,7 +113,8 @@ fn effects(payload: &[u8]) -> Option<Wrong> {
         return Some((0, "commands", "none".to_string()));
     }
     let database = walk.database();
-    (database != 0).then(|| (at, "an entry that ends in database 0", format!("database {database}")))
+    (database != 0)
+        .then(|| (walk.position(), "an entry that ends in database 0", format!("database {database}")))
 }
 
 fn members(payload: &[u8]) -> Option<Wrong> {

@@ -9,13 +9,13 @@ use redisraft::log::Hole;
 use serde::Serialize;
 
 use crate::cli::{DiffArguments, ReportFormat};
-use crate::effects::EffectWalk;
 use crate::failure::{despite_damage, Failure, CLEAN, DAMAGE};
 use crate::object::{RecordObject, SCHEMA};
 use crate::progress::Progress;
 use crate::select::TypeName;
 use crate::source::{Item, Source};
 use crate::text::{self, Output};
+use redisraft::resp::effects;
 
 /// Entries that are handed from a reading thread to the comparison at once, and how many such lots wait.
 const LOT: usize = 4096;
@@ -278,7 +278,7 @@ fn print_entry(name: &str, item: &Item, values: bool, output: &mut Output) -> Re
     if let Some(Hole { expected, found, .. }) = item.read.hole {
         return Ok(writeln!(output, "    (damaged) expected {expected}, found {found}")?);
     }
-    let mut walk = EffectWalk::new(record.payload);
+    let mut walk = effects(record.payload);
     while let Some(effect) = walk.step() {
         output.write_all(b"    ")?;
         output.command(&effect, values)?;

@@ -4,7 +4,6 @@ use std::io::{self, Write};
 use std::ops::ControlFlow;
 
 use crate::cli::{DumpArguments, DumpFormat};
-use crate::effects::EffectWalk;
 use crate::failure::{despite_damage, Failure, CLEAN};
 use crate::follow;
 use crate::object::{RecordObject, SCHEMA};
@@ -16,6 +15,7 @@ use crate::text::{self, Output};
 use redisraft::log::record::{padding_bytes, Mark, RecordType, BATCH_START};
 use redisraft::log::scan::Record;
 use redisraft::log::Hole;
+use redisraft::resp::effects;
 
 pub fn run(arguments: &DumpArguments, output: &mut Output) -> Result<u8, Failure> {
     check(arguments)?;
@@ -194,7 +194,7 @@ impl Printer {
         if item.read.record.record_type != RecordType::Normal {
             return Ok(());
         }
-        let mut walk = EffectWalk::new(item.read.record.payload);
+        let mut walk = effects(item.read.record.payload);
         while let Some(effect) = walk.step() {
             if self.chosen.filter.takes_command(&effect) {
                 self.resp.write(&effect, output)?;
@@ -222,7 +222,7 @@ impl Printer {
             return output.styled(text::QUIET, "    (timestamp)\n");
         }
         // Effects are commands, and so are the members: `MEMBER <id> voter|learner <address> <peer address>`.
-        let mut walk = EffectWalk::new(payload);
+        let mut walk = effects(payload);
         let mut left_out = 0;
         while let Some(effect) = walk.step() {
             if !self.chosen.filter.takes_command(&effect) {

@@ -1,146 +1,69 @@
-//! The commands of an entry, with their databases and the keys that they write.
-//!
-//! The payload of a normal entry is a piece of a replication stream: RESP arrays of bulk strings, starting and ending
-//! in database 0. It is parsed by the same code that feeds it to Redis.
+//! What the tool reads from the commands of an entry: their keys, their times to live, and what is wrong with them.
 
 use std::ops::Range;
 
-use redisraft::resp::{parse_command, Limits, RespError};
+use redisraft::resp::{Effect, EffectWalk, RespError};
 
 use super::keys;
 
-/// Goes through the commands of one payload.
-pub struct EffectWalk<'p> {
-    payload: &'p [u8],
-    position: usize,
-    database: u64,
-    arguments: Vec<Range<usize>>,
+/// Why a walk has ended before the end of its payload. Returns `None` if all bytes are commands.
+pub fn damage(walk: &EffectWalk) -> Option<String> {
+    Some(match (walk.error(), walk.position()) {
+        (None, _) if walk.rest().is_empty() => return None,
+        (None, _) => format!("{} bytes that are the beginning of a command", walk.rest().len()),
+        (Some(error @ RespError::Unexpected { .. }), 0) => error.to_string(),
+        (Some(error), position) => format!("after {position} bytes of commands: {error}"),
+    })
 }
 
-/// One command as it stands in the payload. Its arguments include its name.
-pub struct Effect<'p, 'w> {
-    /// The database it works in; of a `SELECT`, the one before.
-    pub database: u64,
-    /// The whole command, as RESP.
-    pub bytes: &'p [u8],
-    arguments: &'w [Range<usize>],
-}
-
-/// Why the rest of a payload is no command.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Broken {
-    /// The offset in the payload.
-    pub offset: usize,
-    pub reason: String,
-}
-
-impl<'p> EffectWalk<'p> {
-    pub fn new(payload: &'p [u8]) -> EffectWalk<'p> {
-        EffectWalk { payload, position: 0, database: 0, arguments: Vec::new() }
-    }
-
-    /// Steps over the next command; `None` at the end, or where the rest is no command.
-    pub fn step(&mut self) -> Option<Effect<'p, '_>> {
-        let rest = self.rest();
-        let length = parse_command(rest, &Limits::STREAM, &mut self.arguments).ok().flatten()?;
-        self.position += length;
-        let effect = Effect { database: self.database, bytes: &rest[..length], arguments: &self.arguments };
-        if effect.is("SELECT") {
-            self.database = effect.number(1).unwrap_or(self.database);
-        }
-        Some(effect)
-    }
-
-    /// The bytes that are not stepped over yet: at the end, those that are no command.
-    pub fn rest(&self) -> &'p [u8] {
-        &self.payload[self.position..]
-    }
-
-    /// The database that the next command would work in.
-    pub fn database(&self) -> u64 {
-        self.database
-    }
-
-    /// Why [`EffectWalk::step`] gave none; `None` if all bytes are commands.
-    pub fn broken(&mut self) -> Option<Broken> {
-        let rest = self.rest();
-        if rest.is_empty() {
-            return None;
-        }
-        let reason = match parse_command(rest, &Limits::STREAM, &mut self.arguments) {
-            Ok(Some(_)) => return None,
-            Ok(None) => format!("{} bytes that are the beginning of a command", rest.len()),
-            Err(error @ RespError::Unexpected { .. }) if self.position == 0 => error.to_string(),
-            Err(error) => format!("after {} bytes of commands: {error}", self.position),
-        };
-        Some(Broken { offset: self.position, reason })
-    }
-}
-
-impl<'p> Effect<'p, '_> {
-    pub fn len(&self) -> usize {
-        self.arguments.len()
-    }
-
-    pub fn argument(&self, position: usize) -> Option<&'p [u8]> {
-        self.arguments.get(position).map(|range| &self.bytes[range.clone()])
-    }
-
-    pub fn arguments(&self) -> impl Iterator<Item = &'p [u8]> + '_ {
-        self.arguments.iter().map(|range| &self.bytes[range.clone()])
-    }
-
-    /// The name as it was sent; empty for an array without elements.
-    pub fn name(&self) -> &'p [u8] {
-        self.argument(0).unwrap_or_default()
-    }
-
-    pub fn is(&self, name: &str) -> bool {
-        self.name().eq_ignore_ascii_case(name.as_bytes())
-    }
-
-    pub fn number(&self, position: usize) -> Option<u64> {
-        std::str::from_utf8(self.argument(position)?).ok()?.parse().ok()
-    }
-
+/// What a command does to keys.
+pub trait EffectKeys<'p> {
     /// Whether it changes a whole database, so that it concerns every key: `FLUSHALL`, `FLUSHDB`, `SWAPDB`.
-    pub fn concerns_all_keys(&self) -> bool {
+    fn concerns_all_keys(&self) -> bool;
+    /// Positions of the keys among the arguments.
+    fn key_positions(&self) -> Vec<usize>;
+    fn keys(&self) -> impl Iterator<Item = &'p [u8]>;
+    /// The point in time, in milliseconds since 1970, at which this command lets its key, or what is in it, expire.
+    fn expires_at_ms(&self) -> Option<u64>;
+}
+
+impl<'p> EffectKeys<'p> for Effect<'p, '_> {
+    fn concerns_all_keys(&self) -> bool {
         ["FLUSHALL", "FLUSHDB", "SWAPDB"].iter().any(|name| self.is(name))
     }
 
-    /// Positions of the keys among the arguments.
-    pub fn key_positions(&self) -> Vec<usize> {
+    fn key_positions(&self) -> Vec<usize> {
         keys::positions(self.len(), |at| self.argument(at).unwrap_or_default())
     }
 
-    pub fn keys(&self) -> impl Iterator<Item = &'p [u8]> + '_ {
+    fn keys(&self) -> impl Iterator<Item = &'p [u8]> {
         self.key_positions().into_iter().filter_map(|at| self.argument(at))
     }
 
-    /// The point in time, in milliseconds since 1970, at which this command lets its key, or what is in it, expire.
-    pub fn expires_at_ms(&self) -> Option<u64> {
+    fn expires_at_ms(&self) -> Option<u64> {
         if self.is("PEXPIREAT") || self.is("HPEXPIREAT") {
             return self.number(2);
         }
         if self.is("EXPIREAT") || self.is("HEXPIREAT") {
-            return self.number(2).map(|seconds| seconds.saturating_mul(1000));
+            return self.number::<u64>(2).map(|seconds| seconds.saturating_mul(1000));
         }
         let find = |mut words: Range<usize>, word: &str| {
             words.find(|at| {
                 self.argument(*at).is_some_and(|argument| argument.eq_ignore_ascii_case(word.as_bytes()))
             })
         };
-        let options = match () {
-            () if self.is("SET") => Some(3..self.len()),
-            () if self.is("MSETEX") => {
-                let pairs = self.number(1).unwrap_or_default().min(self.len() as u64) as usize;
-                Some(2 + 2 * pairs..self.len())
-            }
-            () if self.is("HSETEX") => Some(2..find(2..self.len(), "FIELDS").unwrap_or(self.len())),
-            () => None,
+        let options = if self.is("SET") {
+            Some(3..self.len())
+        } else if self.is("MSETEX") {
+            let pairs = self.number::<usize>(1).unwrap_or_default().min(self.len());
+            Some(2 + 2 * pairs..self.len())
+        } else if self.is("HSETEX") {
+            Some(2..find(2..self.len(), "FIELDS").unwrap_or(self.len()))
+        } else {
+            None
         };
         if let Some(options) = options {
-            let after = |word: &str| self.number(find(options.clone(), word)? + 1);
+            let after = |word: &str| self.number::<u64>(find(options.clone(), word)? + 1);
             return after("PXAT").or_else(|| Some(after("EXAT")?.saturating_mul(1000)));
         }
         let absolute =
@@ -152,7 +75,7 @@ impl<'p> Effect<'p, '_> {
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use redisraft::resp::encode_command;
+    use redisraft::resp::{effects, encode_command};
 
     /// The payload of an entry that holds these commands, whose words are separated by spaces.
     pub fn payload(commands: &[&str]) -> Vec<u8> {
@@ -165,22 +88,9 @@ pub mod tests {
 
     fn keys(command: &str) -> String {
         let payload = payload(&[command]);
-        let mut walk = EffectWalk::new(&payload);
+        let mut walk = effects(&payload);
         let effect = walk.step().expect("a command");
         effect.keys().map(|key| String::from_utf8_lossy(key).into_owned()).collect::<Vec<_>>().join(" ")
-    }
-
-    #[test]
-    fn commands_are_walked_through_and_the_rest_is_kept() {
-        let bytes = [payload(&["SELECT 3", "SET k v", "SELECT 0"]), b"junk".to_vec()].concat();
-        let mut walk = EffectWalk::new(&bytes);
-        let mut seen = Vec::new();
-        while let Some(effect) = walk.step() {
-            seen.push((effect.database, effect.name().to_vec(), effect.len()));
-        }
-        assert_eq!(seen, [(0, b"SELECT".to_vec(), 2), (3, b"SET".to_vec(), 3), (3, b"SELECT".to_vec(), 2)]);
-        assert_eq!((walk.rest(), walk.database()), (&b"junk"[..], 0));
-        assert_eq!(walk.broken().map(|broken| broken.offset), Some(bytes.len() - 4));
     }
 
     #[test]
@@ -193,11 +103,11 @@ pub mod tests {
             b"junk",
             b"*99999999999\r\n",
         ] {
-            let mut walk = EffectWalk::new(broken);
+            let mut walk = effects(broken);
             assert!(walk.step().is_none());
-            assert_eq!((walk.rest(), walk.broken().map(|broken| broken.offset)), (broken, Some(0)));
+            assert_eq!((walk.rest(), damage(&walk).is_some()), (broken, true));
         }
-        assert_eq!(EffectWalk::new(b"").broken(), None);
+        assert_eq!(damage(&effects(b"")), None);
     }
 
     #[test]
@@ -252,11 +162,7 @@ pub mod tests {
             ("APPEND k v", None),
         ] {
             let payload = payload(&[command]);
-            assert_eq!(
-                EffectWalk::new(&payload).step().expect("a command").expires_at_ms(),
-                expected,
-                "{command}"
-            );
+            assert_eq!(effects(&payload).step().expect("a command").expires_at_ms(), expected, "{command}");
         }
     }
 }

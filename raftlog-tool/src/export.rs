@@ -13,7 +13,7 @@ use redisraft::model::shared_config::Change;
 use crate::backups;
 use crate::base::Base;
 use crate::cli::ExportArguments;
-use crate::effects::EffectWalk;
+use crate::effects::{damage, EffectKeys};
 use crate::failure::{Failure, CLEAN};
 use crate::progress::Progress;
 use crate::resp_stream::RespStream;
@@ -21,6 +21,7 @@ use crate::source::{Source, HOLE_ADVICE};
 use crate::text::{grouped, Output};
 use crate::time::{self, Crossings};
 use crate::users::Users;
+use redisraft::resp::effects;
 
 /// How far the leader's clock may be ahead of this machine's without being taken for wrong.
 const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(10);
@@ -150,16 +151,15 @@ impl Export {
         place: impl Fn() -> String,
         output: &mut Output,
     ) -> Result<(), Failure> {
-        let mut walk = EffectWalk::new(payload);
+        let mut walk = effects(payload);
         while let Some(effect) = walk.step() {
             self.expired += u64::from(effect.expires_at_ms().is_some_and(|at| at <= self.now_ms));
             self.stream.write(&effect, output)?;
         }
-        if let Some(broken) = walk.broken() {
+        if let Some(reason) = damage(&walk) {
             return Err(Failure::Damage(format!(
-                "{}: entry {index} is not whole commands: {}; export up to --to {} instead",
+                "{}: entry {index} is not whole commands: {reason}; export up to --to {} instead",
                 place(),
-                broken.reason,
                 index - 1
             )));
         }

@@ -8,13 +8,13 @@ use serde::Serialize;
 
 use crate::backups;
 use crate::cli::{FindArguments, ListFormat};
-use crate::effects::{Effect, EffectWalk};
 use crate::failure::{despite_damage, Failure, CLEAN};
 use crate::object::{CommandObject, SCHEMA};
 use crate::progress::Progress;
 use crate::select::Filter;
 use crate::source::{Item, Source};
 use crate::text::{self, Output};
+use redisraft::resp::{effects, Effect};
 
 /// A command that was found. The key is in `command`, unless it concerns all keys.
 #[derive(Serialize)]
@@ -100,7 +100,7 @@ fn each(
     if !filter.takes_record(item) || item.read.record.record_type != RecordType::Normal {
         return Ok(ControlFlow::Continue(()));
     }
-    let mut walk = EffectWalk::new(item.read.record.payload);
+    let mut walk = effects(item.read.record.payload);
     let mut position = 0;
     while let Some(effect) = walk.step() {
         position += 1;

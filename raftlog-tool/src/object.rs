@@ -5,10 +5,10 @@ use redisraft::log::scan::Record;
 use redisraft::log::Hole;
 use serde::Serialize;
 
-use crate::effects::{Effect, EffectWalk};
 use crate::select::TypeName;
 use crate::source::{EntryState, Item};
 use crate::text::{file_name, JsonBytes};
+use redisraft::resp::{effects, Effect};
 
 /// Version of all JSON objects; grows when a field changes its meaning or goes away.
 pub const SCHEMA: u64 = 1;
@@ -99,7 +99,7 @@ impl<'r> RecordObject<'r> {
         }
         object.payload_crc = Some(format!("{payload_crc:08x}"));
         if with_payload && record_type != RecordType::NoOp {
-            let mut walk = EffectWalk::new(payload);
+            let mut walk = effects(payload);
             let mut commands = Vec::new();
             while let Some(effect) = walk.step() {
                 if takes(&effect) {

@@ -3,9 +3,7 @@
 use std::io::{self, Write};
 
 use redisraft::replay::append_only::Replay;
-use redisraft::resp::encode_command;
-
-use crate::effects::Effect;
+use redisraft::resp::{encode_command, Effect};
 
 /// Where a stream of commands is. Starts in database 0.
 #[derive(Default)]
@@ -19,7 +17,7 @@ pub struct RespStream {
 impl RespStream {
     /// Writes a command, and before it the `SELECT` it needs. Timestamps and the `SELECT`s of the log are left out.
     pub fn write(&mut self, effect: &Effect, output: &mut dyn Write) -> io::Result<()> {
-        if effect.is("SELECT") || effect.len() == 0 || crate::time::is_timestamp(effect.bytes) {
+        if effect.is("SELECT") || effect.is_empty() || crate::time::is_timestamp(effect.bytes) {
             return Ok(());
         }
         self.select(effect.database, output)?;
@@ -49,7 +47,7 @@ impl RespStream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::effects::EffectWalk;
+    use redisraft::resp::effects;
 
     #[test]
     fn the_database_is_selected_only_where_it_changes() {
@@ -63,7 +61,7 @@ mod tests {
         let entry = [&select[..], &set, &back].concat();
         let (mut stream, mut out) = (RespStream::default(), Vec::new());
         for payload in [&set, &entry, &entry, &set, &entry] {
-            let mut walk = EffectWalk::new(payload);
+            let mut walk = effects(payload);
             while let Some(effect) = walk.step() {
                 stream.write(&effect, &mut out).expect("written");
             }

@@ -8,11 +8,12 @@ use redisraft::log::record::RecordType;
 use redisraft::restore::given_time::GivenTime;
 use redisraft::text::glob::Glob;
 
-use crate::effects::{Effect, EffectWalk};
+use crate::effects::EffectKeys;
 use crate::failure::{despite_damage, Failure};
 use crate::pattern::unescape;
 use crate::source::{Item, Outline, Source};
 use crate::time::{self, Crossings};
+use redisraft::resp::{effects, Effect};
 
 /// Options that choose entries.
 #[derive(Args, Clone, Debug, Default)]
@@ -190,7 +191,7 @@ impl Filter {
     }
 
     fn takes_one_of(&self, payload: &[u8]) -> bool {
-        let mut walk = EffectWalk::new(payload);
+        let mut walk = effects(payload);
         while let Some(effect) = walk.step() {
             if self.takes_command(&effect) {
                 return true;

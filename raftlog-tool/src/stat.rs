@@ -9,7 +9,7 @@ use redisraft::log::record::{record_bytes, RecordType};
 use serde::Serialize;
 
 use crate::cli::{ReportFormat, StatArguments, StatTable};
-use crate::effects::EffectWalk;
+use crate::effects::EffectKeys;
 use crate::failure::{Failure, CLEAN};
 use crate::object::SCHEMA;
 use crate::progress::Progress;
@@ -17,6 +17,7 @@ use crate::select::{Filter, TypeName};
 use crate::source::{EntryState, Item, Source};
 use crate::text::{self, grouped, quote, size, Output};
 use crate::time;
+use redisraft::resp::effects;
 
 /// Most different names of a table that are counted; more are counted together.
 const MAX_NAMES: usize = 100_000;
@@ -222,7 +223,7 @@ impl Count {
     }
 
     fn effects(&mut self, payload: &[u8], index: u64) {
-        let mut walk = EffectWalk::new(payload);
+        let mut walk = effects(payload);
         let mut name = Vec::new();
         while let Some(effect) = walk.step() {
             if !self.filter.takes_command(&effect) {

@@ -6,7 +6,8 @@ use std::path::Path;
 use anstyle::{AnsiColor, Style};
 use serde::{Serialize, Serializer};
 
-use crate::effects::Effect;
+use crate::effects::EffectKeys;
+use redisraft::resp::Effect;
 
 /// Arguments longer than this many bytes are shortened, unless all is asked for.
 const SHORT_BYTES: usize = 64;

@@ -15,8 +15,8 @@
 
 use crate::model::stream_options::{is_option, StreamOptions};
 use crate::replay::field_expiry::lets_fields_expire;
-use crate::resp::{encode_command, parse_command, Limits};
-use std::ops::{Range, RangeInclusive};
+use crate::resp::{effects, encode_command, Effect};
+use std::ops::RangeInclusive;
 
 /// The first format of Redis whose fields can expire, and the types of such hashes.
 const FIRST_FORMAT: &[u8] = b"0012";
@@ -38,7 +38,6 @@ pub struct Replay {
     fields_expire: bool,
     /// The name of [`INCREMENT`], once the file has loaded it.
     script: Option<String>,
-    words: Vec<Range<usize>>,
 }
 
 impl Replay {
@@ -54,23 +53,22 @@ impl Replay {
         commands: &[u8],
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (mut written, mut at) = (0, 0);
-        while let Ok(Some(length)) = parse_command(&commands[at..], &Limits::STREAM, &mut self.words) {
-            if let Some(rewritten) = self.rewrite(&commands[at..]) {
-                write(&commands[written..at]).and_then(|()| write(&rewritten))?;
-                written = at + length;
+        let (mut walk, mut written) = (effects(commands), 0);
+        while let Some(effect) = walk.step() {
+            if let Some(rewritten) = self.rewrite(&effect) {
+                write(&commands[written..effect.offset]).and_then(|()| write(&rewritten))?;
+                written = walk.position();
             }
-            at += length;
         }
         write(&commands[written..])
     }
 
-    /// Returns `None` if the command that was parsed last stays as it is.
-    fn rewrite(&mut self, command: &[u8]) -> Option<Vec<u8>> {
-        let word = |at: usize| self.words.get(at).map(|range| &command[range.clone()]);
-        let words = || (0..).map_while(word).collect::<Vec<_>>();
+    /// Returns `None` if the command stays as it is.
+    fn rewrite(&mut self, effect: &Effect) -> Option<Vec<u8>> {
+        let word = |at: usize| effect.argument(at);
+        let words = || effect.arguments().collect::<Vec<_>>();
         let (name, mut out) = (word(0)?, Vec::new());
-        let is = |wanted: &str| name.eq_ignore_ascii_case(wanted.as_bytes());
+        let is = |wanted: &str| effect.is(wanted);
         self.fields_expire |= match is("restore") || is("restore-asking") {
             true => word(3)?.first().is_some_and(|kind| EXPIRING_HASHES.contains(kind)),
             false => lets_fields_expire(name),

@@ -49,7 +49,7 @@ pub use past::{Recipe, COPIED_SETTINGS, PAST_FILE};
 /// For the targets of `fuzz/`.
 #[doc(hidden)]
 pub mod fuzz {
-    pub use crate::restore::moment::{each_command, Moment, Search};
+    pub use crate::restore::moment::{Moment, Search};
     pub use crate::restore::plan::Facts;
     pub use crate::restore::receipt::Receipt;
     pub use crate::restore::records::{fingerprint, flatten, is_same, is_time_series, Record};

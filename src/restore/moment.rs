@@ -3,10 +3,8 @@
 use super::given_time::zone;
 use super::receipt::Receipt;
 use crate::model::timestamp::Timestamp;
-use crate::resp::{parse_command, Limits};
-use crate::text::number;
+use crate::resp::effects;
 use jiff::tz::TimeZone;
-use std::ops::Range;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Moment {
@@ -25,45 +23,6 @@ pub enum Moment {
 pub struct Cut {
     pub index: u64,
     pub bytes: usize,
-}
-
-/// One command of an entry.
-pub struct Command<'a> {
-    pub bytes: &'a [u8],
-    pub database: u32,
-    /// The offset in the entry of the command's transaction, or of the command itself.
-    pub unit: usize,
-    words: &'a [Range<usize>],
-}
-
-impl Command<'_> {
-    fn word(&self, position: usize) -> &[u8] {
-        self.words.get(position).map_or(&[], |range| &self.bytes[range.clone()])
-    }
-
-    pub fn is(&self, name: &str) -> bool {
-        self.word(0).eq_ignore_ascii_case(name.as_bytes())
-    }
-
-    pub fn receipt(&self) -> Option<Receipt> {
-        self.is("del").then(|| Receipt::of_key(self.word(1))).flatten()
-    }
-}
-
-pub fn each_command(payload: &[u8], mut visit: impl FnMut(&Command)) {
-    let (mut at, mut words, mut database, mut transaction) = (0, Vec::new(), 0, None);
-    while let Ok(Some(length)) = parse_command(&payload[at..], &Limits::STREAM, &mut words) {
-        let unit = transaction.unwrap_or(at);
-        let command = Command { bytes: &payload[at..at + length], database, unit, words: &words };
-        visit(&command);
-        match () {
-            _ if command.is("multi") => transaction = Some(at),
-            _ if command.is("exec") => transaction = None,
-            _ if command.is("select") => database = number(command.word(1)).unwrap_or(database),
-            _ => {}
-        }
-        at += length;
-    }
 }
 
 /// A second since 1970 in this machine's zone, with its offset.
@@ -139,20 +98,23 @@ impl Search {
             }
             Moment::Entry(_) => {}
             Moment::BeforeFlush => self.look_for_flush(index, payload),
-            Moment::BeforeRestore(id) => each_command(payload, |command| {
-                match command.receipt().filter(|receipt| receipt.id == id && self.found.is_none()) {
-                    Some(Receipt { is_done: true, pattern, .. }) => {
-                        self.found = Some(Found {
-                            pattern,
-                            ..Found::at(Cut { index, bytes: command.unit }, self.clock)
-                        })
-                    }
-                    Some(_) => {
-                        self.refusal = Some(format!("restore {id} was abandoned, and has changed nothing"))
-                    }
-                    None => {}
+            Moment::BeforeRestore(id) => self.look_for_receipt(&id, index, payload),
+        }
+    }
+
+    fn look_for_receipt(&mut self, id: &str, index: u64, payload: &[u8]) {
+        let mut walk = effects(payload);
+        while let Some(effect) = walk.step() {
+            match Receipt::of_effect(&effect).filter(|receipt| receipt.id == id && self.found.is_none()) {
+                Some(Receipt { is_done: true, pattern, .. }) => {
+                    let cut = Cut { index, bytes: effect.transaction_offset };
+                    self.found = Some(Found { pattern, ..Found::at(cut, self.clock) })
                 }
-            }),
+                Some(_) => {
+                    self.refusal = Some(format!("restore {id} was abandoned, and has changed nothing"))
+                }
+                None => {}
+            }
         }
     }
 
@@ -169,9 +131,12 @@ impl Search {
                     local(second)
                 ));
             }
-            (None, None) if self.clock.is_none() => each_command(payload, |command| {
-                self.untimed = self.untimed.max((!command.is("ping")).then_some(index))
-            }),
+            (None, None) if self.clock.is_none() => {
+                let mut walk = effects(payload);
+                while let Some(effect) = walk.step() {
+                    self.untimed = self.untimed.max((!effect.is("ping")).then_some(index))
+                }
+            }
             _ => {}
         }
     }
@@ -183,15 +148,15 @@ impl Search {
 
     /// The flushes of a restore are followed by its receipt, in the same transaction.
     fn look_for_flush(&mut self, index: u64, payload: &[u8]) {
-        let mut units = Vec::new();
-        each_command(payload, |command| {
-            if command.is("flushall") || command.is("flushdb") {
-                units.push(command.unit);
-            } else if command.receipt().is_some() {
-                units.retain(|unit| *unit != command.unit);
+        let (mut walk, mut flushes) = (effects(payload), Vec::new());
+        while let Some(effect) = walk.step() {
+            if effect.is("flushall") || effect.is("flushdb") {
+                flushes.push(effect.transaction_offset);
+            } else if Receipt::of_effect(&effect).is_some() {
+                flushes.retain(|offset| *offset != effect.transaction_offset);
             }
-        });
-        if let Some(bytes) = units.pop() {
+        }
+        if let Some(bytes) = flushes.pop() {
             self.found = Some(Found::at(Cut { index, bytes }, self.clock));
         }
     }

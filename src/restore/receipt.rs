@@ -3,6 +3,8 @@
 //! It is the `DEL` of a key that does not exist, so every server executes it without harm. No server replicates such a
 //! `DEL` of a client.
 
+use crate::resp::Effect;
+
 const HEAD: &[u8] = b"__raft_restore__ ";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +24,10 @@ impl Receipt {
         let outcome: &[u8] = if self.is_done { b" done" } else { b" abandoned" };
         let pattern = self.pattern.as_ref().map_or(Vec::new(), |pattern| [b" ", &pattern[..]].concat());
         [HEAD, self.id.as_bytes(), outcome, &pattern].concat()
+    }
+
+    pub fn of_effect(effect: &Effect) -> Option<Receipt> {
+        effect.argument(1).filter(|_| effect.is("del")).and_then(Receipt::of_key)
     }
 
     pub fn of_key(key: &[u8]) -> Option<Receipt> {

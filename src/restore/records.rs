@@ -1,7 +1,7 @@
 //! The keys of the past as they are stored and sent, and the comparison of two values.
 
 use crate::replay::modules::MODULE_TYPE;
-use crate::resp::{encode_command, parse_command, Limits};
+use crate::resp::{effects, encode_command};
 use crate::text::number;
 use crc_fast::{checksum, CrcAlgorithm};
 use std::io::{self, BufRead, Read};
@@ -36,19 +36,15 @@ impl<'a> Record<'a> {
 
     /// The whole records at the start of `bytes`, and their length.
     pub fn decode_all(bytes: &'a [u8]) -> Result<(Vec<Record<'a>>, usize), String> {
-        let (mut records, mut at, mut words) = (Vec::new(), 0, Vec::new());
-        while let Some(length) =
-            parse_command(&bytes[at..], &Limits::STREAM, &mut words).map_err(|error| error.to_string())?
-        {
-            let word = |position: usize| words.get(position).map(|range| &bytes[at..][range.clone()]);
+        let (mut walk, mut records) = (effects(bytes), Vec::new());
+        while let Some(words) = walk.step() {
             let record = || {
-                let (database, expiry) = (number(word(0)?)?, number(word(2)?)?);
-                Some(Record { database, key: word(1)?, expiry, value: word(3)? })
+                let (database, expiry) = (words.number(0)?, words.number(2)?);
+                Some(Record { database, key: words.argument(1)?, expiry, value: words.argument(3)? })
             };
             records.push(record().ok_or("a record is malformed")?);
-            at += length;
         }
-        Ok((records, at))
+        walk.error().map_or(Ok((records, walk.position())), |error| Err(error.to_string()))
     }
 }
 

@@ -6,9 +6,10 @@
 use super::files::{create_private, failed, Scratch, SpoolFile};
 use super::history::{Check, OwnLog, Past};
 use super::job::Restorer;
-use super::moment::{each_command, local};
+use super::moment::local;
 use super::receipt::Receipt;
 use crate::log::disk::{Disk, Mode, SystemDisk};
+use crate::resp::effects;
 use crate::text::number;
 use std::fs;
 use std::path::PathBuf;
@@ -27,22 +28,21 @@ pub struct Filling {
 
 /// What is kept of an entry, and the receipt of restore `id` if the entry has it.
 fn sift(payload: &[u8], id: &str, spares: &[u32]) -> (Vec<u8>, Option<Receipt>) {
-    let (mut kept, mut receipt, mut unit) = (Vec::new(), None, (0, 0));
-    each_command(payload, |command| {
-        if receipt.is_some() {
-            return;
+    // The offset of the present transaction in the payload, and in what is kept.
+    let (mut walk, mut kept, mut transaction) = (effects(payload), Vec::new(), (0, 0));
+    while let Some(effect) = walk.step() {
+        if effect.transaction_offset != transaction.0 {
+            transaction = (effect.transaction_offset, kept.len());
         }
-        if command.unit != unit.0 {
-            unit = (command.unit, kept.len());
+        if let Some(receipt) = Receipt::of_effect(&effect).filter(|receipt| receipt.id == id) {
+            kept.truncate(transaction.1);
+            return (kept, Some(receipt));
         }
-        receipt = command.receipt().filter(|receipt| receipt.id == id);
-        if receipt.is_some() {
-            kept.truncate(unit.1);
-        } else if !(command.is("restore") && spares.contains(&command.database)) {
-            kept.extend_from_slice(command.bytes);
+        if !(effect.is("restore") && spares.iter().any(|spare| u64::from(*spare) == effect.database)) {
+            kept.extend_from_slice(effect.bytes);
         }
-    });
-    (kept, receipt)
+    }
+    (kept, None)
 }
 
 /// How a restore has ended, by this node's committed log.

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod command;
+mod effects;
 mod encode;
 mod info;
 pub mod limits;
@@ -14,8 +15,9 @@ mod slot;
 mod walk;
 
 pub use command::{parse_command, CommandParser, Limits};
+pub use effects::{effects, Effect, EffectWalk};
 pub use encode::{encode_command, write_array_header, write_bulk, write_bulk_header, CRLF};
-pub use info::info_field;
+pub use info::{info_databases, info_field, DatabaseInfo};
 pub use part::{parse_part, Part, ReplyEnd};
 pub use reply::{parse_long_reply, parse_reply, Reply};
 pub use slot::{crc16, key_slot};

@@ -15,6 +15,70 @@ pub enum Reply {
     Array(Vec<Reply>),
 }
 
+impl Reply {
+    /// An error reply as `Err`, and any other as `Ok`.
+    ///
+    /// # Errors
+    /// The text of the error reply.
+    pub fn into_result(self) -> Result<Reply, String> {
+        match self {
+            Reply::Error(error) => Err(error),
+            reply => Ok(reply),
+        }
+    }
+
+    /// The bytes of a bulk string or a status.
+    pub fn bytes(&self) -> Option<&[u8]> {
+        match self {
+            Reply::Bulk(bytes) => Some(bytes),
+            Reply::Status(text) => Some(text.as_bytes()),
+            _ => None,
+        }
+    }
+
+    /// As [`Reply::bytes`], without a copy.
+    pub fn into_bytes(self) -> Option<Vec<u8>> {
+        match self {
+            Reply::Bulk(bytes) => Some(bytes),
+            Reply::Status(text) => Some(text.into_bytes()),
+            _ => None,
+        }
+    }
+
+    /// A bulk string or a status as text. Invalid UTF-8 is replaced.
+    pub fn text(&self) -> Option<String> {
+        self.bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned())
+    }
+
+    /// An integer, or a string that spells one, if it fits into `T`.
+    pub fn number<T: TryFrom<i64> + std::str::FromStr>(&self) -> Option<T> {
+        match self {
+            Reply::Integer(number) => T::try_from(*number).ok(),
+            _ => std::str::from_utf8(self.bytes()?).ok()?.parse().ok(),
+        }
+    }
+
+    /// The elements of an array. Any other reply has none.
+    pub fn elements(&self) -> &[Reply] {
+        match self {
+            Reply::Array(elements) => elements,
+            _ => &[],
+        }
+    }
+
+    /// The strings of an array. Returns `None` for another reply, and for an array with other elements.
+    pub fn into_strings(self) -> Option<Vec<Vec<u8>>> {
+        let Reply::Array(elements) = self else { return None };
+        elements.into_iter().map(Reply::into_bytes).collect()
+    }
+
+    /// The value of `name` in an array of alternating names and values.
+    pub fn field(&self, name: &str) -> Option<&Reply> {
+        let mut pairs = self.elements().chunks_exact(2);
+        pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
+    }
+}
+
 /// Parses the reply at the start of `buf`: the reply and its length, or `None` while it is incomplete.
 /// Bounded by `MAX_REPLY_BYTES`, `MAX_REPLY_ELEMENTS` and `MAX_REPLY_DEPTH`.
 pub fn parse_reply(buf: &[u8]) -> Result<Option<(Reply, usize)>, RespError> {
@@ -148,6 +212,16 @@ mod tests {
             Just(Reply::Nil),
         ];
         leaf.prop_recursive(4, 24, 4, |inner| proptest::collection::vec(inner, 0..4).prop_map(Reply::Array))
+    }
+
+    #[test]
+    fn fields_are_found_by_their_names_and_not_by_their_values() {
+        let (reply, _) =
+            parse_reply(b"*6\r\n+a\r\n$1\r\nb\r\n$1\r\nb\r\n:-1\r\n+c\r\n$1\r\n7\r\n").unwrap().unwrap();
+        let number = |name| reply.field(name).and_then(Reply::number::<u64>);
+        assert_eq!(reply.field("a").and_then(Reply::text).as_deref(), Some("b"));
+        assert_eq!((reply.field("b"), number("b"), number("c")), (Some(&Reply::Integer(-1)), None, Some(7)));
+        assert_eq!(reply.into_strings(), None);
     }
 
     #[test]

@@ -7,9 +7,9 @@ use crate::input::{commands, encoded, words, Input};
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::model::timestamp::Timestamp;
-use redisraft::resp::{parse_reply, Reply};
+use redisraft::resp::{effects, parse_reply, Reply};
 use redisraft::restore::fuzz::{
-    each_command, fingerprint, flatten, is_same, is_time_series, Facts, Moment, Receipt, Record, Search,
+    fingerprint, flatten, is_same, is_time_series, Facts, Moment, Receipt, Record, Search,
 };
 use redisraft::restore::given_time::GivenTime;
 use redisraft::restore::RestoreCommand;
@@ -139,9 +139,10 @@ fn entries(payloads: &[&[u8]]) {
                 continue;
             }
         };
-        let (kept, mut whole) = (&payloads[(cut.index - FIRST) as usize][..cut.bytes], 0);
-        each_command(kept, |command| whole += command.bytes.len());
-        assert_eq!(whole, kept.len());
+        let kept = &payloads[(cut.index - FIRST) as usize][..cut.bytes];
+        let mut walk = effects(kept);
+        while walk.step().is_some() {}
+        assert!(walk.rest().is_empty());
         let names = commands(kept).into_iter().filter_map(|words| Some(words.first()?.to_ascii_lowercase()));
         assert_ne!(names.rev().find(|name| name == b"multi" || name == b"exec"), Some(b"multi".into()));
     }

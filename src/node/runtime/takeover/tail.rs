@@ -4,7 +4,7 @@ use crate::limits::MAX_ENTRY_BYTES;
 use crate::log::{Entry, Kind};
 use crate::model::bridge::takeover::Report;
 use crate::node::replication::capture::{Capture, Effects, Piece};
-use crate::resp::{encode_command, parse_command, Limits};
+use crate::resp::{effects, encode_command};
 
 /// The channel on which Sentinels tell each other their master.
 pub const HELLO_CHANNEL: &str = "__sentinel__:hello";
@@ -58,12 +58,10 @@ impl Tail {
     }
 }
 
-fn examine(mut payload: &[u8], report: &mut Report) -> Result<(), String> {
-    let mut ranges = Vec::new();
-    while !payload.is_empty() {
-        let length = parse_command(payload, &Limits::STREAM, &mut ranges).ok().flatten();
-        let length = length.ok_or("a command of the source is too long for the log")?;
-        let word = |at: usize| ranges.get(at).map_or(&[][..], |range| &payload[range.clone()]);
+fn examine(payload: &[u8], report: &mut Report) -> Result<(), String> {
+    let mut walk = effects(payload);
+    while let Some(effect) = walk.step() {
+        let word = |at: usize| effect.argument(at).unwrap_or_default();
         if differs_at_replay(word) {
             return Err(format!(
                 "the source has run {}, which may give another result when the log is replayed: ask again, or stop its \
@@ -71,7 +69,7 @@ fn examine(mut payload: &[u8], report: &mut Report) -> Result<(), String> {
                 String::from_utf8_lossy(word(0)).to_uppercase()
             ));
         }
-        if word(0).eq_ignore_ascii_case(b"publish") && word(1) == HELLO_CHANNEL.as_bytes() {
+        if effect.is("publish") && word(1) == HELLO_CHANNEL.as_bytes() {
             if let Some(master) = master_of(word(2)) {
                 report.hellos += 1;
                 if report.masters.len() < MAX_MASTERS {
@@ -79,9 +77,11 @@ fn examine(mut payload: &[u8], report: &mut Report) -> Result<(), String> {
                 }
             }
         }
-        payload = &payload[length..];
     }
-    Ok(())
+    walk.rest()
+        .is_empty()
+        .then_some(())
+        .ok_or_else(|| "a command of the source is too long for the log".into())
 }
 
 /// Whether a plain master replicates this command as it came, although its result depends on the process or the clock.
