@@ -36,6 +36,8 @@ pub mod forming;
 #[doc(hidden)]
 pub mod groups;
 #[doc(hidden)]
+pub mod keyspace;
+#[doc(hidden)]
 pub mod limits;
 #[doc(hidden)]
 pub mod link;

@@ -25,12 +25,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("forming", &["text", "link", "model"]),
     ("replicas", &["text", "link", "model"]),
     ("replay", &["text", "model"]),
+    ("keyspace", &["text", "replay"]),
     ("config", &["text", "model", "replay"]),
     ("server", &["text", "link", "model", "replay"]),
     ("views", &["text", "link", "model", "replicas", "server"]),
     ("admin", &["text", "link", "model", "forming", "server", "views"]),
     ("groups", &["text", "link", "model", "replay", "server", "views"]),
-    ("restore", &["text", "link", "model", "backup", "replay", "server"]),
+    ("restore", &["text", "link", "model", "backup", "replay", "keyspace", "server"]),
 ];
 /// What every folder may name. `src/redis/` lies above all folders, and may name them all.
 const COMMON: [&str; 8] = ["consensus", "halt", "limits", "log", "random", "resp", "snapshot", "threads"];

@@ -6,11 +6,10 @@ use crate::errors::one_short_line;
 use crate::input::{commands, encoded, words, Input};
 use crate::memory::within;
 use crate::Seeds;
+use redisraft::keyspace::dump::{fingerprint, is_same, is_time_series};
 use redisraft::model::timestamp::Timestamp;
 use redisraft::resp::{effects, parse_reply, Reply};
-use redisraft::restore::fuzz::{
-    fingerprint, flatten, is_same, is_time_series, Facts, Moment, Receipt, Record, Search,
-};
+use redisraft::restore::fuzz::{flatten, Facts, Moment, Receipt, Record, Search};
 use redisraft::restore::given_time::GivenTime;
 use redisraft::restore::RestoreCommand;
 

@@ -1,0 +1,3 @@
+//! Reads the values of the local server.
+
+pub mod dump;
