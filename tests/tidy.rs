@@ -27,11 +27,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("replay", &["text", "model"]),
     ("keyspace", &["text", "replay"]),
     ("config", &["text", "model", "replay"]),
-    ("server", &["text", "link", "model", "replay"]),
+    ("server", &["text", "link", "model", "replay", "keyspace"]),
     ("views", &["text", "link", "model", "replicas", "server"]),
     ("admin", &["text", "link", "model", "forming", "server", "views"]),
-    ("groups", &["text", "link", "model", "replay", "server", "views"]),
-    ("restore", &["text", "link", "model", "backup", "replay", "keyspace", "server"]),
+    ("groups", &["text", "link", "model", "replay", "keyspace", "config", "server", "views"]),
+    ("restore", &["text", "link", "model", "backup", "replay", "keyspace", "config", "server"]),
 ];
 /// What every folder may name. `src/redis/` lies above all folders, and may name them all.
 const COMMON: [&str; 8] = ["consensus", "halt", "limits", "log", "random", "resp", "snapshot", "threads"];

@@ -5,12 +5,11 @@ use crate::input::{conversation, conversation_seed, words, Input};
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::config::saved_files::{cleaned, own_rules, GRANTED};
-use redisraft::model::shared_config::{
-    self, rules, Change, Edit, Items, RequestId, Scope, State, Word, SWITCH,
-};
+use redisraft::keyspace::Commands;
+use redisraft::model::shared_config::{self, rules, Change, Edit, Items, RequestId, Scope, State, SWITCH};
 use redisraft::resp::{parse_reply, Reply};
 use redisraft::server::shared_config::gossip::{serve, Served};
-use redisraft::server::shared_config::{edit, is_shared, mistakes, users_of_file, AclScan, Server};
+use redisraft::server::shared_config::{edit, is_shared, mistakes, users_of_file, AclScan};
 use redisraft::server::slots::Map;
 
 /// A form, and then a change, commands, the rules of a user, an ACL file, or a reply of `ACL GETUSER`.
@@ -161,13 +160,13 @@ fn acl_file(text: &[u8]) {
 /// A server with one user, which it describes by this reply.
 struct Describes(Reply);
 
-impl Server for Describes {
-    fn call(&self, _: &[&[u8]]) -> Result<Vec<Word>, String> {
-        Ok(vec!["ann".into()])
-    }
-
-    fn user(&self, _: &[u8]) -> Reply {
-        self.0.clone()
+impl Commands for Describes {
+    fn call(&self, _: u32, words: &[&[u8]]) -> Result<Reply, String> {
+        Ok(if words[1] == b"GETUSER" {
+            self.0.clone()
+        } else {
+            Reply::Array(vec![Reply::Bulk("ann".into())])
+        })
     }
 }
 

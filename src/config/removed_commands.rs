@@ -54,6 +54,35 @@ pub const SETTINGS_FOR_UNLINK: [&str; 4] =
 /// The commands that keep the table of `RAFT.ONCE`.
 pub const ONCE_NEEDS: [&str; 3] = ["hget", "hset", "rename"];
 
+/// The commands by which a group stores its map and moves keys.
+const GROUP_NEEDS: [&str; 12] =
+    ["set", "del", "scan", "dump", "mget", "mset", "restore", "unlink", "type", "hscan", "hget", "hset"];
+/// The commands of every restore, and those that one by swap needs as well.
+const RESTORE_NEEDS: [&str; 4] = ["dump", "pexpiretime", "restore", "scan"];
+const SWAP_NEEDS: [&str; 4] = ["swapdb", "flushdb", "set", "get"];
+
+/// A feature that checks for its commands each time it is used, as a node may be restarted with others.
+#[derive(Clone, Copy)]
+pub enum Feature {
+    Group,
+    Restore,
+    Swap,
+}
+
+impl Feature {
+    /// `has` tells whether the server has a command, named in lower case.
+    pub fn check(self, has: impl Fn(&str) -> bool) -> Result<(), String> {
+        let (feature, needs): (_, &[&str]) = match self {
+            Feature::Group => ("a group", &GROUP_NEEDS),
+            Feature::Restore => ("a restore", &RESTORE_NEEDS),
+            Feature::Swap => ("a swap", &SWAP_NEEDS),
+        };
+        needs.iter().find(|name| !has(name)).map_or(Ok(()), |name| {
+            Err(format!("{feature} needs {}, which rename-command has removed", name.to_ascii_uppercase()))
+        })
+    }
+}
+
 /// The commands that a feature needs, and what happens without one of them.
 const FEATURES: [(&[&str], &str); 9] = [
     (&["acl"], "a command that runs inside the module needs a user with the right to all commands"),

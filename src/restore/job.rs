@@ -14,6 +14,7 @@ use super::stage::{scope, MISSING, SAME};
 use super::state::RestoreState;
 use super::undo::{Filling, Outcome, Recorder};
 use crate::keyspace::dump::{fingerprint, hash, is_time_series};
+use crate::keyspace::Cursor;
 use crate::log::disk::{Disk, OpenDirectory};
 use crate::model::bridge::{Answer, Bridge, Ticket, ToNode};
 use crate::model::setup::Setup;
@@ -484,17 +485,15 @@ impl Comparison {
     }
 
     fn add_present(&mut self, database: u32, pattern: Option<&[u8]>, ask: Ask) -> Result<(), String> {
-        let mut next = Some(0);
-        while let Some(cursor) = next {
-            let reply = ask(&[
-                b"LIST",
-                database.to_string().as_bytes(),
-                u64::to_string(&cursor).as_bytes(),
-                &scope(pattern, false),
-            ])?;
-            let (cursor, names) = reply.split_first_chunk().ok_or(UNREADABLE)?;
-            next = Some(u64::from_le_bytes(*cursor)).filter(|cursor| *cursor != 0);
-            for Record { key, expiry: length, value, .. } in Record::decode_all(names)?.0 {
+        let mut list = |cursor: u64| {
+            let (database, cursor) = (database.to_string(), cursor.to_string());
+            let reply = ask(&[b"LIST", database.as_bytes(), cursor.as_bytes(), &scope(pattern, false)])?;
+            let (next, names) = reply.split_first_chunk().ok_or(UNREADABLE)?;
+            Ok::<_, String>((u64::from_le_bytes(*next), names.to_vec()))
+        };
+        let mut cursor = Cursor::START;
+        while let Some(names) = cursor.advance(&mut list)? {
+            for Record { key, expiry: length, value, .. } in Record::decode_all(&names)?.0 {
                 if self.seen.insert((database, u64::from_le_bytes(value.try_into().map_err(|_| UNREADABLE)?)))
                 {
                     self.difference.deleted.add(database, key, length + DELETE_BYTES, 0);

@@ -52,5 +52,5 @@ pub mod fuzz {
     pub use crate::restore::moment::{Moment, Search};
     pub use crate::restore::plan::Facts;
     pub use crate::restore::receipt::Receipt;
-    pub use crate::restore::records::{flatten, Record};
+    pub use crate::restore::records::Record;
 }

@@ -8,16 +8,15 @@ use super::history::{Check, PERIOD};
 use super::ownership::{map_in, was_own, MAP_DATABASE};
 use super::platform::Stream;
 use super::program;
-use super::records::{flatten, Record};
+use super::records::Record;
 use super::retries::Retries;
 use super::stage::{is_kept, seal, SEAL_KEY};
-use crate::model::tree::Tree;
-use crate::resp::encode_command;
+use crate::keyspace::{Cursor, Scan};
+use crate::resp::{encode_command, info_databases, parse_long_reply, Reply, ReplyEnd};
 use crate::server::once;
 use crate::server::slots::{self, Map};
-use crate::text::number;
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::net::UnixStream;
@@ -57,32 +56,24 @@ pub struct Recipe {
 }
 
 /// Leaves out this module, and those that a server loads by itself.
-fn load_line(module: &Tree) -> Option<Vec<Vec<u8>>> {
-    let (Tree::Text(name), Tree::Text(path)) = (module.field("name")?, module.field("path")?) else {
-        return None;
-    };
+fn load_line(module: &Reply) -> Option<Vec<Vec<u8>>> {
+    let (name, path) = (module.field("name")?.text()?, module.field("path")?.text()?);
     if path.is_empty() || name == "lua" || name == "raft" || name.starts_with("raft-again") {
         return None;
     }
-    let path = if path.contains('/') { std::path::absolute(path).ok()? } else { Path::new(path).into() };
+    let path = if path.contains('/') { std::path::absolute(path).ok()? } else { path.into() };
     let mut line = vec![b"loadmodule".to_vec(), path.into_os_string().into_vec()];
-    if let Some(Tree::Array(arguments)) = module.field("args") {
-        line.extend(arguments.iter().filter_map(|word| match word {
-            Tree::Text(word) => Some(word.clone().into_bytes()),
-            _ => None,
-        }));
-    }
+    let arguments = module.field("args").map_or(&[][..], Reply::elements);
+    line.extend(arguments.iter().filter_map(Reply::bytes).map(Vec::from));
     Some(line)
 }
 
 impl Recipe {
     /// From the replies to `CONFIG GET` of [`COPIED_SETTINGS`], and to `MODULE LIST`.
-    pub fn new(settings: &[Vec<u8>], modules: &Tree, code_address: usize) -> Recipe {
+    pub fn new(settings: &[Vec<u8>], modules: &Reply, code_address: usize) -> Recipe {
         let is_set = |pair: &&[Vec<u8>]| !pair[1].is_empty();
         let mut lines: Vec<_> = settings.chunks_exact(2).filter(is_set).map(<[_]>::to_vec).collect();
-        if let Tree::Array(modules) = modules {
-            lines.extend(modules.iter().filter_map(load_line));
-        }
+        lines.extend(modules.elements().iter().filter_map(load_line));
         Recipe { lines, code_address }
     }
 
@@ -126,7 +117,7 @@ impl Write for Running {
     }
 }
 
-pub struct PastServer(BufReader<Box<dyn Stream>>);
+pub struct PastServer(Box<dyn Stream>);
 
 /// Why the server has ended, by the end of its log and the first bytes of its input.
 fn explain(log: &str, magic: &[u8]) -> String {
@@ -178,27 +169,36 @@ pub fn start(home: &Path, recipe: &Recipe, tie: fn(&mut Command), check: Check) 
 
 impl PastServer {
     pub fn new(stream: Box<dyn Stream>) -> PastServer {
-        PastServer(BufReader::with_capacity(1 << 16, stream))
+        PastServer(stream)
     }
 
-    fn ask(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Vec<u8>>, String> {
-        ask(&mut self.0, commands)
+    fn pipeline(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>, String> {
+        pipeline(&mut self.0, commands)
             .map_err(|error| format!("the server that holds the past has failed: {error}"))
     }
 
+    fn call(&mut self, words: &[&[u8]]) -> Result<Reply, String> {
+        Ok(self.pipeline(&[words.to_vec()])?.remove(0))
+    }
+
     pub fn functions(&mut self) -> Result<Vec<u8>, String> {
-        Ok(self.ask(&[vec![b"FUNCTION", b"DUMP"]])?.concat())
+        Ok(self.call(&[b"FUNCTION", b"DUMP"])?.into_bytes().unwrap_or_default())
     }
 
     fn databases(&mut self) -> Result<Vec<u32>, String> {
-        let keyspace = self.ask(&[vec![b"INFO", b"keyspace"]])?.concat();
-        let database = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
-        Ok(String::from_utf8_lossy(&keyspace).lines().filter_map(database).collect())
+        let keyspace = self.call(&[b"INFO", b"keyspace"])?.text().unwrap_or_default();
+        Ok(info_databases(&keyspace).map(|it| it.database).collect())
     }
 
     /// Selects the database, and returns the string of this key, or an empty one.
     fn select(&mut self, database: u32, key: &[u8]) -> Result<Vec<u8>, String> {
-        Ok(self.ask(&[vec![b"SELECT", database.to_string().as_bytes()], vec![b"MGET", key]])?.swap_remove(1))
+        self.call(&[b"SELECT", database.to_string().as_bytes()])?;
+        // Unlike `GET`, this takes a key of any type.
+        Ok(self.call(&[b"MGET", key])?.into_strings().unwrap_or_default().concat())
+    }
+
+    fn next_page(&mut self, scan: Scan, cursor: &mut Cursor) -> Result<Option<Vec<Vec<u8>>>, String> {
+        cursor.advance(|at| scan.page(at, 1000, |words| self.call(words)))
     }
 
     pub fn map(&mut self) -> Result<Option<Map>, String> {
@@ -224,10 +224,8 @@ impl PastServer {
             for key in once::KEYS {
                 retries.extend(self.fields(key)?.into_iter().map(|words| Retries { database, words }));
             }
-            let mut cursor = Some(b"0".to_vec());
-            while let Some(at) = cursor {
-                let mut keys = self.ask(&[vec![b"SCAN", &at, b"MATCH", pattern, b"COUNT", b"1000"]])?;
-                cursor = Some(keys.remove(0)).filter(|next| next != b"0");
+            let mut cursor = Cursor::START;
+            while let Some(mut keys) = self.next_page(Scan::Matching(pattern), &mut cursor)? {
                 keys.retain(|key| !is_kept(key) && was_own(map.as_ref(), database, key));
                 self.visit_keys(database, &keys, &mut visit)?;
             }
@@ -237,12 +235,11 @@ impl PastServer {
 
     /// The fields and values of a hash, some at a time.
     fn fields(&mut self, key: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, String> {
-        let is_hash = self.ask(&[vec![b"TYPE", key]])? == [b"hash"];
-        let (mut batches, mut cursor) = (Vec::new(), is_hash.then(|| b"0".to_vec()));
-        while let Some(at) = cursor {
-            let mut words = self.ask(&[vec![b"HSCAN", key, &at, b"COUNT", b"1000"]])?;
-            cursor = Some(words.remove(0)).filter(|next| next != b"0");
-            batches.push(words);
+        let (mut batches, mut cursor) = (Vec::new(), Cursor::START);
+        if self.call(&[b"TYPE", key])?.bytes() == Some(b"hash") {
+            while let Some(words) = self.next_page(Scan::Fields(key), &mut cursor)? {
+                batches.push(words);
+            }
         }
         Ok(batches)
     }
@@ -255,9 +252,10 @@ impl PastServer {
     ) -> Result<(), String> {
         /// The values that are asked for at once take about this much memory.
         const BATCH_BYTES: u64 = 8 << 20;
+        const NO_SUCH_KEY: Reply = Reply::Integer(-2);
         let sizes =
-            self.ask(&keys.iter().map(|key| vec![&b"MEMORY"[..], b"USAGE", key]).collect::<Vec<_>>())?;
-        let mut rest = keys.iter().zip(sizes.iter().map(|size| number::<u64>(size).unwrap_or(0))).peekable();
+            self.pipeline(&keys.iter().map(|key| vec![&b"MEMORY"[..], b"USAGE", key]).collect::<Vec<_>>())?;
+        let mut rest = keys.iter().zip(sizes.iter().map(|size| size.number::<u64>().unwrap_or(0))).peekable();
         // The visitor also learns that no key has matched, so that it can end a long search.
         visit(&[])?;
         while rest.peek().is_some() {
@@ -268,14 +266,15 @@ impl PastServer {
             }
             let questions =
                 batch.iter().flat_map(|(key, _)| [vec![&b"DUMP"[..], key], vec![b"PEXPIRETIME", key]]);
-            let answers = self.ask(&questions.collect::<Vec<_>>())?;
+            let answers = self.pipeline(&questions.collect::<Vec<_>>())?;
             // A key may have expired meanwhile.
-            let found = batch
-                .iter()
-                .zip(answers.chunks_exact(2))
-                .filter(|(_, it)| !it[0].is_empty() && it[1] != b"-2");
-            let records = found.map(|((key, size), it)| {
-                (Record { database, key, expiry: number(&it[1]).unwrap_or(0), value: &it[0] }, *size)
+            let found =
+                batch.iter().zip(answers.as_chunks().0).filter(|(_, [_, expiry])| *expiry != NO_SUCH_KEY);
+            let records = found.filter_map(|((key, size), [dump, expiry])| {
+                Some((
+                    Record { database, key, expiry: expiry.number().unwrap_or(0), value: dump.bytes()? },
+                    *size,
+                ))
             });
             visit(&records.collect::<Vec<_>>())?;
         }
@@ -288,13 +287,67 @@ fn connect(socket: &Path) -> io::Result<UnixStream> {
     let stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.set_write_timeout(Some(TIMEOUT))?;
-    ask(&mut BufReader::new(&stream), &[vec![b"DBSIZE"]])?;
+    pipeline(&mut &stream, &[vec![b"DBSIZE"]])?;
     Ok(stream)
 }
 
-fn ask(stream: &mut BufReader<impl Stream>, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Vec<u8>>> {
-    let (mut bytes, mut words) = (Vec::new(), Vec::new());
-    commands.iter().for_each(|command| encode_command(&mut bytes, command));
-    stream.get_mut().write_all(&bytes)?;
-    commands.iter().try_for_each(|_| flatten(stream, &mut words)).map(|()| words)
+/// Sends all commands, and then reads their replies. An error reply is an `Err`.
+fn pipeline(stream: &mut impl Stream, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Reply>> {
+    let mut output = Vec::new();
+    commands.iter().for_each(|command| encode_command(&mut output, command));
+    stream.write_all(&output)?;
+    let (mut input, mut piece) = (Vec::new(), vec![0; 1 << 16]);
+    let (mut replies, mut start, mut end) = (Vec::new(), 0, ReplyEnd::default());
+    while replies.len() < commands.len() {
+        // Looking for the end first keeps a long array from being parsed again with each piece.
+        if end.find(&input[start..]).map_err(io::Error::other)?.is_some() {
+            let parsed = parse_long_reply(&input[start..]).map_err(io::Error::other)?;
+            let (reply, length) = parsed.ok_or(io::ErrorKind::InvalidData)?;
+            replies.push(reply.into_result().map_err(io::Error::other)?);
+            (start, end) = (start + length, ReplyEnd::default());
+            continue;
+        }
+        match stream.read(&mut piece) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(length) => input.extend_from_slice(&piece[..length]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(replies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A server that sends these bytes one at a time.
+    struct Trickle(&'static [u8]);
+
+    impl Read for Trickle {
+        fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+            self.0.read(&mut bytes[..1])
+        }
+    }
+
+    impl Write for Trickle {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_pipeline_needs_a_whole_reply_to_each_command_and_no_error() {
+        let ask = |replies| {
+            pipeline(&mut Trickle(replies), &[vec![b"A"], vec![b"B"]]).map_err(|error| error.to_string())
+        };
+        let array = Reply::Array(vec![Reply::Bulk(b"\r\n".into()), Reply::Nil]);
+        assert_eq!(ask(b"*2\r\n$2\r\n\r\n\r\n$-1\r\n:-1\r\n"), Ok(vec![array, Reply::Integer(-1)]));
+        assert_eq!(ask(b"+OK\r\n-ERR no\r\n"), Err("ERR no".into()));
+        assert_eq!(ask(b"+OK\r\n$3\r\na"), Err("unexpected end of file".into()));
+    }
 }

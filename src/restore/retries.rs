@@ -4,8 +4,8 @@
 //! stay as well. A record says only that a command was executed, which is true whether or not the restore is committed. So
 //! records are added before the transaction, a few at a time, and clients do not wait for them.
 
-use super::stage::Dataset;
-use crate::server::once::{sequence_of, KEYS, USAGE};
+use crate::keyspace::{LocalRedis, Maxmemory};
+use crate::server::once;
 
 /// Some of one database's records: fields and values in turn.
 pub struct Retries {
@@ -14,17 +14,9 @@ pub struct Retries {
 }
 
 /// Adds the records of `words` that are newer than those of the present.
-pub fn remember(data: &mut impl Dataset, database: u32, words: &[&[u8]]) -> Result<(), String> {
+pub fn remember(server: &mut impl LocalRedis, database: u32, words: &[&[u8]]) -> Result<(), String> {
     let refused = |error| format!("the table of RAFT.ONCE in database {database} takes no records: {error}");
-    for [field, record] in words.as_chunks().0.iter().filter(|[field, _]| *field != USAGE) {
-        // The second hash lasts until the first one is as old as the retention, and its size is not counted.
-        let (key, known) = match data.field(database, KEYS[0], field).map_err(refused)? {
-            None => (KEYS[1], data.field(database, KEYS[1], field).map_err(refused)?),
-            known => (KEYS[0], known),
-        };
-        if sequence_of(record) > known.as_deref().and_then(sequence_of) {
-            data.write(database, &[b"HSET", key, field, record]).map_err(refused)?;
-        }
-    }
-    Ok(())
+    let merge =
+        |[field, record]: &[&[u8]; 2]| once::merge(server, database, Maxmemory::Ignored, field, record);
+    words.as_chunks().0.iter().try_for_each(merge).map_err(refused)
 }

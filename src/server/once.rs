@@ -13,6 +13,7 @@
 //! A record stays until a higher sequence takes its field, or until its hash is dropped. The first hash replaces the second once
 //! it is older than the retention time, so a record outlives that time.
 
+use crate::keyspace::{LocalRedis, Maxmemory};
 use crate::text::number;
 use sha2::{Digest, Sha256};
 
@@ -54,6 +55,28 @@ pub struct Request {
 /// The sequence of a stored record.
 pub fn sequence_of(record: &[u8]) -> Option<u64> {
     number::<u64>(record.split(|byte| *byte == b' ').next()?)
+}
+
+/// Adds a record of another table, that of another group or of the past, unless this one has its sequence or a higher one.
+///
+/// The record goes into the first hash, as the second may be dropped at once. Its size is not counted in [`Usage`].
+pub fn merge(
+    server: &mut impl LocalRedis,
+    database: u32,
+    maxmemory: Maxmemory,
+    field: &[u8],
+    record: &[u8],
+) -> Result<(), String> {
+    if field == USAGE {
+        return Ok(());
+    }
+    for hash in KEYS {
+        let known = server.call(database, &[b"HGET", hash, field])?;
+        if known.bytes().is_some_and(|known| sequence_of(known) >= sequence_of(record)) {
+            return Ok(());
+        }
+    }
+    server.write(database, maxmemory, &[b"HSET", KEYS[0], field, record])
 }
 
 impl Request {

@@ -7,16 +7,17 @@ use crate::input::{commands, encoded, words, Input};
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::keyspace::dump::{fingerprint, is_same, is_time_series};
+use redisraft::keyspace::Scan;
 use redisraft::model::timestamp::Timestamp;
-use redisraft::resp::{effects, parse_reply, Reply};
-use redisraft::restore::fuzz::{flatten, Facts, Moment, Receipt, Record, Search};
+use redisraft::resp::{effects, parse_reply};
+use redisraft::restore::fuzz::{Facts, Moment, Receipt, Record, Search};
 use redisraft::restore::given_time::GivenTime;
 use redisraft::restore::RestoreCommand;
 
 /// A form, and then the words of an order, a time, records, a value, a reply, entries, or steps.
 pub fn check(data: &[u8]) {
     let mut input = Input(data);
-    // A reply's word is given 1 MiB at once, and the time zones are listed when one is named first.
+    // The time zones are listed when one is named first.
     within((2 << 20) + 256 * data.len(), || match input.u8() % 7 {
         0 => order(&words(input.rest())),
         1 => time(&String::from_utf8_lossy(input.rest())),
@@ -99,23 +100,12 @@ fn value(dump: &[u8]) {
     assert!(is_same(&forward, &set(&members)) && fingerprint(&forward) == fingerprint(&set(&members)));
 }
 
-/// Against the parser of `resp`.
+/// A page of a scan.
 fn reply(bytes: &[u8]) {
-    fn leaves(reply: Reply) -> Option<usize> {
-        match reply {
-            Reply::Array(elements) => elements.into_iter().map(leaves).sum(),
-            // A nil array has no word, and a nil string has one.
-            Reply::Error(_) | Reply::Nil => None,
-            _ => Some(1),
-        }
-    }
-    let (mut rest, mut words) = (bytes, Vec::new());
-    let result = flatten(&mut rest, &mut words);
-    let Ok(Some((reply, length))) = parse_reply(bytes) else { return };
-    // No server writes a line feed into a status.
-    let has_stray_feed = bytes[..length].windows(2).any(|pair| pair[0] != b'\r' && pair[1] == b'\n');
-    if let Some(count) = leaves(reply).filter(|_| !has_stray_feed) {
-        assert_eq!((result.is_ok(), words.len(), rest.len()), (true, count, bytes.len() - length));
+    let Ok(Some((reply, _))) = parse_reply(bytes) else { return };
+    match Scan::Keys.page(0, 1, |_| Ok(reply.clone())) {
+        Ok((_, keys)) => assert_eq!(keys.len(), reply.elements()[1].elements().len(), "no key is left out"),
+        Err(error) => one_short_line(&error),
     }
 }
 

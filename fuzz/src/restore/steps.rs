@@ -3,15 +3,17 @@
 use crate::errors::one_short_line;
 use crate::input::{conversation, conversation_seed, encoded};
 use crate::Seeds;
+use redisraft::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft::link::{proof, PeerIdentity};
 use redisraft::model::shared_config::CheckedRights;
 use redisraft::model::status::{MemberStatus, Status};
+use redisraft::resp::Reply;
 use redisraft::restore::auth::{forwarded_session, Claim, RestoreAuth, Situation, Verdict};
-use redisraft::restore::fuzz::Facts;
 use redisraft::restore::stage::{is_kept, seal, Caller, Dataset, Stage, Value, Written, SEAL_KEY};
-use redisraft::server::slots::Map;
 use redisraft::text::glob::Glob;
 use std::collections::BTreeMap;
+use std::ffi::CStr;
+use std::sync::Arc;
 
 const DATABASES: u32 = 6;
 
@@ -37,53 +39,26 @@ fn number<T: std::str::FromStr<Err: std::fmt::Debug>>(word: &[u8]) -> T {
     String::from_utf8_lossy(word).parse().expect("a number")
 }
 
-impl Dataset for Leader {
-    fn facts(&mut self) -> Result<Facts, String> {
-        let mut sizes = BTreeMap::new();
-        self.0.keys().for_each(|(database, _)| *sizes.entry(*database).or_default() += 1);
-        Ok(Facts { databases: DATABASES, sizes, can_swap: true, ..Facts::default() })
+impl Commands for Leader {
+    fn call(&self, database: u32, words: &[&[u8]]) -> Result<Reply, String> {
+        Ok(match *words {
+            _ if database >= DATABASES => return Err(format!("there is no database {database}")),
+            [b"DUMP", key] => self.string(database, key).map_or(Reply::Nil, Reply::Bulk),
+            [b"PEXPIRETIME", key] => Reply::Integer(self.0[&(database, key.into())].1 as i64),
+            [b"HGET", ..] => Reply::Bulk(b"5 1 :1\r\n".into()),
+            [b"SCAN", _, b"MATCH", pattern, ..] => {
+                let pattern = Glob::new(pattern);
+                let keys = self.0.keys().filter(|(at, key)| *at == database && pattern.matches(key));
+                let keys = keys.map(|(_, key)| Reply::Bulk(key.clone())).collect();
+                Reply::Array(vec![Reply::Bulk("0".into()), Reply::Array(keys)])
+            }
+            _ => return Err("ERR unknown command".into()),
+        })
     }
+}
 
-    fn map(&mut self) -> Result<Option<Map>, String> {
-        Ok(None)
-    }
-
-    fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String> {
-        Ok(self.0.get(&(database, key.into())).cloned())
-    }
-
-    fn field(&mut self, database: u32, _: &[u8], _: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        match database < DATABASES {
-            true => Ok(Some(b"5 1 :1\r\n".into())),
-            false => Err(format!("the leader cannot run HGET in database {database}")),
-        }
-    }
-
-    fn scan(&mut self, database: u32, _: u64, pattern: &[u8]) -> Result<(u64, Vec<Vec<u8>>), String> {
-        let (keys, pattern) = (self.0.keys().cloned(), Glob::new(pattern));
-        Ok((
-            0,
-            keys.filter(|(at, key)| *at == database && pattern.matches(key)).map(|(_, key)| key).collect(),
-        ))
-    }
-
-    fn functions(&mut self) -> Vec<u8> {
-        Vec::new()
-    }
-
-    fn take_written(&mut self) -> Written {
-        Written::new()
-    }
-
-    fn evicted_keys(&mut self) -> u64 {
-        0
-    }
-
-    fn sealed(&mut self) -> Vec<u32> {
-        (0..DATABASES).filter(|database| self.is_sealed(*database)).collect()
-    }
-
-    fn write(&mut self, database: u32, words: &[&[u8]]) -> Result<(), String> {
+impl LocalRedis for Leader {
+    fn write(&mut self, database: u32, _: Maxmemory, words: &[&[u8]]) -> Result<(), String> {
         assert!(database < DATABASES, "a follower stops at a database that it lacks");
         match *words {
             [b"RESTORE", _, _, b"bad", ..] => return Err("ERR Bad data format".into()),
@@ -95,6 +70,9 @@ impl Dataset for Leader {
             }
             [b"SET" | b"HSET", key, value, ..] => {
                 _ = self.0.insert((database, key.into()), (value.into(), 0))
+            }
+            [b"UNLINK", ref keys @ ..] => {
+                keys.iter().for_each(|key| _ = self.0.remove(&(database, key.to_vec())))
             }
             [b"FLUSHDB", ..] => self.0.retain(|(at, _), _| *at != database),
             [b"SWAPDB", one, other] => {
@@ -117,11 +95,43 @@ impl Dataset for Leader {
         Ok(())
     }
 
-    fn delete(&mut self, database: u32, keys: &[&[u8]]) {
-        keys.iter().for_each(|key| _ = self.0.remove(&(database, key.to_vec())));
+    fn replicate(&mut self, _: u32, _: &CStr, _: &[&[u8]]) {}
+
+    fn peek(&self, _: u32, _: &[u8]) -> Option<Peek> {
+        unreachable!("a restore reads whole values")
     }
 
-    fn log_deletion(&mut self, _: &[u8]) {}
+    fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.get(&(database, key.into())).map(|(value, _)| value.clone())
+    }
+
+    fn sizes(&self) -> Vec<u64> {
+        (0..DATABASES)
+            .map(|database| self.0.keys().filter(|(at, _)| *at == database).count() as u64)
+            .collect()
+    }
+
+    fn has_command(&self, name: &str) -> bool {
+        name != "ft._list"
+    }
+
+    fn evictions(&self) -> u64 {
+        0
+    }
+}
+
+impl Dataset for Leader {
+    fn take_written(&mut self) -> Written {
+        Written::new()
+    }
+
+    fn status(&self) -> Arc<Status> {
+        Arc::default()
+    }
+
+    fn stall_limit_ms(&self) -> u64 {
+        0
+    }
 }
 
 /// The two jobs that members have announced. The second is confirmed.

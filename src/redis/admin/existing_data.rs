@@ -2,8 +2,8 @@
 
 use crate::machine::existing_data::{self, LoadedDump, Places};
 use crate::model::shared_config::Change;
-use crate::model::tree::Tree;
 use crate::redis::sys::api::{info, Ctx};
+use crate::resp::info_databases;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
@@ -28,12 +28,10 @@ pub fn shared_config(ctx: &Ctx) -> Result<Option<Change>, String> {
 /// Returns an error that describes the server's keys and functions, if it has any.
 pub fn has_none(ctx: &Ctx) -> Result<(), String> {
     let keyspace = ctx.call(&["INFO", "keyspace"])?.text();
-    let mut found: Vec<String> =
-        keyspace.lines().filter(|line| line.starts_with("db")).map(str::to_string).collect();
-    if let Tree::Array(libraries) = ctx.call(&["FUNCTION", "LIST"])?.tree() {
-        if !libraries.is_empty() {
-            found.push(format!("{} libraries of functions", libraries.len()));
-        }
+    let mut found: Vec<String> = info_databases(&keyspace).map(|database| database.line.into()).collect();
+    let libraries = ctx.call(&["FUNCTION", "LIST"])?.to_reply().elements().len();
+    if libraries > 0 {
+        found.push(format!("{libraries} libraries of functions"));
     }
     match found.is_empty() {
         true => Ok(()),

@@ -2,6 +2,7 @@
 
 use crate::model::bridge::{Answer, Ticket, ToNode};
 use crate::model::shared_config::{Change, FromServer, Word};
+use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
@@ -112,14 +113,14 @@ pub fn when_confirmed(ctx: &Ctx, state: &'static Admin, ticket: Ticket, step: im
 pub fn apply(ctx: &Ctx, state: &'static Admin, local: &RefCell<Local>, change: &Change) {
     let logins = &state.serving.logins;
     if !change.is_whole && (change.items.users.is_empty() || logins.borrow().are_confirmed()) {
-        return local.borrow_mut().apply(ctx, change);
+        return local.borrow_mut().apply(&ThisServer { ctx, state }, change);
     }
     let clients = if change.is_whole { client_list::all(ctx) } else { Vec::new() };
     let joins = |it: &client_list::Client| JOINING_COMMANDS.contains(&it.command.as_str()) && is_owed(it.id);
     let joiners: Vec<u64> = clients.into_iter().filter(joins).map(|it| it.id).collect();
     let before = local.borrow().state().clone();
     local.borrow_mut().spare(joiners.iter().filter_map(|client| state.serving.user_of(*client)).collect());
-    local.borrow_mut().apply(ctx, change);
+    local.borrow_mut().apply(&ThisServer { ctx, state }, change);
     let ended = logins.borrow_mut().users_changed(state.serving, &before, &local.borrow());
     if !ended.is_empty() {
         log::warn!("closing {} connections whose logins the cluster's users do not allow", ended.len());
@@ -140,7 +141,7 @@ fn is_owed(client: u64) -> bool {
 fn close_when_answered(ctx: &Ctx, state: &'static Admin, mut clients: Vec<u64>) {
     clients.extract_if(.., |client| !is_owed(*client)).for_each(|client| close(state.serving, client));
     match clients.is_empty() {
-        true => state.sharing.delete_spared(ctx),
+        true => state.sharing.delete_spared(&ThisServer { ctx, state }),
         false => timers::after(ctx, POLL, move |ctx| close_when_answered(ctx, state, clients)),
     }
 }

@@ -21,6 +21,7 @@ pub mod seeds;
 pub mod sharing;
 pub mod shutdown;
 pub mod takeover;
+pub mod this_server;
 pub mod tickets;
 
 use crate::redis::clients::Serving;

@@ -2,7 +2,6 @@
 
 use crate::model::errors::NO_CLUSTER;
 use crate::model::shared_config::CheckedRights;
-use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::admin::tickets::{self, Form, LONG_MS};
 use crate::redis::admin::{logins, rights, Admin};
@@ -10,6 +9,7 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
+use crate::resp::Reply;
 use crate::restore::auth::rights_probe;
 use crate::restore::{Local, Recipe, RestoreCommand, COPIED_SETTINGS};
 use crate::server::refusals::lack_of_dataset;
@@ -48,7 +48,7 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
         }),
         RestoreCommand::Plan(wish) => {
             let settings = ctx.call(&[&["CONFIG", "GET"][..], &COPIED_SETTINGS].concat())?.strings();
-            let modules = ctx.call(&["MODULE", "LIST"]).map_or(Tree::Nil, |reply| reply.tree());
+            let modules = ctx.call(&["MODULE", "LIST"]).map_or(Reply::Nil, |reply| reply.to_reply());
             let recipe = Recipe::new(&settings, &modules, symbols::code_address());
             let local =
                 Local { checked_rights, recipe, backups: module_settings::current().backup_dir.clone() };

@@ -2,15 +2,15 @@
 
 use crate::model::clock;
 use crate::model::status::Status;
+use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{restore, Admin};
-use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::ModuleUser;
-use crate::redis::sys::api::{evictions, info, timers, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{timers, Ctx, Done, Str};
 use crate::redis::sys::internals::notifications::{self, Notification};
 use crate::redis::sys::internals::symbols::is_connected;
 use crate::restore::auth::{RestoreAuth, Situation, Verdict, OWN};
-use crate::restore::stage::{seal, Caller, Dataset, Server, Stage, Watch, Written, SEAL_KEY};
+use crate::restore::stage::{seal, Caller, Dataset, Stage, Watch, Written, SEAL_KEY};
 use crate::server::gate::Shows;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
@@ -58,7 +58,7 @@ fn step(ctx: &Ctx, state: &'static Admin, words: &[&[u8]]) -> Result<Vec<u8>, St
             let caller = Caller { client, epoch: serving.gate.epoch(), now_us: clock::now_us() };
             stage
                 .borrow_mut()
-                .step(&mut Local::new(ctx, state), caller, words)
+                .step(&mut ThisServer { ctx, state }, caller, words)
                 .map_err(|reason| format!("ERR {reason}"))
         }
     }
@@ -82,7 +82,7 @@ pub fn look(ctx: &Ctx, state: &'static Admin) {
 
 /// Called before the gate opens, as a client may write to a spare database of the last leader before that is swept.
 pub fn begin_leading(ctx: &Ctx, state: &'static Admin) {
-    if !Local::new(ctx, state).sealed().is_empty() {
+    if !(ThisServer { ctx, state }).sealed().is_empty() {
         watch(state);
     }
 }
@@ -92,7 +92,7 @@ fn sweep_in_this_turn(ctx: &Ctx, state: &'static Admin) {
     let (Restoring { stage, watch, .. }, serving) = (&state.restoring, state.serving);
     timers::after(ctx, Duration::ZERO, move |ctx| {
         if serving.can_write() {
-            let (mut server, epoch) = (Local::new(ctx, state), serving.gate.epoch());
+            let (mut server, epoch) = (ThisServer { ctx, state }, serving.gate.epoch());
             stage.borrow_mut().sweep_if_due(&mut server, epoch, clock::now_us(), is_connected);
         } else if !serving.gate.leads() {
             watch.borrow_mut().written.clear();
@@ -122,64 +122,13 @@ fn watch(state: &'static Admin) {
     });
 }
 
-struct Local<'c> {
-    ctx: &'c Ctx,
-    serving: &'static Serving,
-    watch: &'static RefCell<Watch>,
-}
-
-impl<'c> Local<'c> {
-    fn new(ctx: &'c Ctx, state: &'static Admin) -> Self {
-        Local { ctx, serving: state.serving, watch: &state.restoring.watch }
-    }
-}
-
-impl Server for Local<'_> {
-    fn call<T>(
-        &self,
-        database: u32,
-        replicates: bool,
-        words: &[&[u8]],
-        read: impl FnOnce(&[u8]) -> T,
-    ) -> Option<T> {
-        let (ctx, database) = (self.ctx, database as i32);
-        let call = || {
-            (ctx.selected_database() == database)
-                .then(|| ctx.call_words(How { replicates, ..How::PLAIN }, words))
-        };
-        ctx.in_database(database, call).flatten().map(|reply| read(reply.encoded()))
-    }
-
-    fn has(&self, name: &str) -> bool {
-        self.serving.table.borrow().has(name)
-    }
-
-    fn sizes(&self) -> Vec<u64> {
-        (0..).take_while(|at| self.ctx.has_database(*at)).map(|at| self.ctx.size_of(at)).collect()
-    }
-
-    fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>> {
-        self.ctx.string_of(database as i32, key)
-    }
-
-    fn info(&self, section: &str, field: &str) -> Option<String> {
-        info::field(self.ctx, section, field)
-    }
-
-    fn written(&self) -> Written {
-        std::mem::take(&mut self.watch.borrow_mut().written)
-    }
-
-    fn evictions(&self) -> u64 {
-        evictions::count(self.ctx)
-    }
-
-    fn replicate_deletion(&self, key: &[u8]) {
-        self.ctx.replicate(c"DEL", &[&OwnedStr::new(key)]);
+impl Dataset for ThisServer<'_> {
+    fn take_written(&mut self) -> Written {
+        std::mem::take(&mut self.state.restoring.watch.borrow_mut().written)
     }
 
     fn status(&self) -> Arc<Status> {
-        self.serving.bridge.status()
+        self.state.serving.bridge.status()
     }
 
     fn stall_limit_ms(&self) -> u64 {

@@ -1,20 +1,21 @@
 //! Joins `server/shared_config/` to the server and to the raft thread.
 
 use crate::config::saved_files::GRANTED;
+use crate::keyspace::Commands;
 use crate::model::bridge::{Answer, Ticket, ToNode};
 use crate::model::clock;
 use crate::model::shared_config::{Change, CheckedRights, Edit, FromServer, Scope, ToServer, Word};
 use crate::model::version::Server as Release;
 use crate::redis::acl;
+use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::tickets::{self, Form};
 use crate::redis::admin::{group_users, logins, Admin};
 use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
-use crate::redis::sys::api::{self, client_list, info, timers, Ctx, Done, How, OwnedStr, Str};
-use crate::resp::Reply;
+use crate::redis::sys::api::{self, client_list, info, timers, Ctx, Done, OwnedStr, Str};
 use crate::server::shared_config::owner::{Owner, Situation};
 use crate::server::shared_config::{
-    self, mistakes, spreading, AclScan, Circumstances, Local, Server, Survey,
+    self, mistakes, opens_channels, spreading, AclScan, Circumstances, Local, Survey,
 };
 use std::cell::{Ref, RefCell};
 use std::ffi::CStr;
@@ -31,22 +32,7 @@ pub struct Sharing {
     pub awaiting: logins::Awaiting,
 }
 
-impl Server for Ctx {
-    fn call(&self, words: &[&[u8]]) -> Result<Vec<Word>, String> {
-        match self.call_words(How::PLAIN, words) {
-            None => Err(std::io::Error::last_os_error().to_string()),
-            Some(reply) if reply.is_error() => Err(reply.text().trim_start_matches("ERR ").into()),
-            Some(reply) => Ok(reply.strings()),
-        }
-    }
-
-    fn user(&self, name: &[u8]) -> Reply {
-        self.call_words(How::PLAIN, &[&b"ACL"[..], b"GETUSER", name])
-            .map_or(Reply::Nil, |reply| reply.bulks())
-    }
-}
-
-impl Circumstances for Ctx {
+impl Circumstances for ThisServer<'_> {
     fn is_paused(&self) -> bool {
         api::is_paused()
     }
@@ -56,7 +42,7 @@ impl Circumstances for Ctx {
     }
 
     fn release(&self) -> Option<Release> {
-        info::release(self)
+        info::release(self.ctx)
     }
 
     fn new_acl_scan(&self) -> AclScan {
@@ -69,10 +55,10 @@ fn bytes<'w>(command: &[&'w Str]) -> Vec<&'w [u8]> {
 }
 
 /// The words behind `user` in the lines of the server's files.
-fn user_lines(ctx: &Ctx) -> Vec<Vec<Word>> {
-    let file = ctx.setting("aclfile").and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
+fn user_lines(server: &ThisServer) -> Vec<Vec<Word>> {
+    let file = server.setting("aclfile").and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
     let words = |line: &[u8]| line.trim_ascii().split(|byte| *byte == b' ').skip(1).map(Word::from).collect();
-    let configured = config_file::path(ctx).map_or(Vec::new(), |path| config_file::lines(&path));
+    let configured = config_file::path(server.ctx).map_or(Vec::new(), |path| config_file::lines(&path));
     let configured = configured.iter().filter(|line| line.name == "user");
     let configured = configured.map(|line| line.words().into_iter().map(Word::from).collect());
     file.split(|byte| *byte == b'\n').map(words).chain(configured).collect()
@@ -107,8 +93,8 @@ impl Sharing {
         state.serving.shares_users.set(self.is_on());
     }
 
-    pub fn delete_spared(&self, ctx: &Ctx) {
-        self.local.borrow_mut().delete_spared(ctx);
+    pub fn delete_spared(&self, server: &ThisServer) {
+        self.local.borrow_mut().delete_spared(server);
     }
 
     /// This node was removed. Its server keeps the users and settings that it has.
@@ -188,7 +174,7 @@ impl Sharing {
             return;
         }
         if self.is_on() {
-            self.local.borrow_mut().enforce(ctx);
+            self.local.borrow_mut().enforce(&ThisServer { ctx, state });
         }
         self.read_values(ctx, state);
         if let Some(rest_us) = self.survey.borrow_mut().rest(began_us, clock::now_us()) {
@@ -197,7 +183,7 @@ impl Sharing {
     }
 
     fn read_values(&self, ctx: &Ctx, state: &Admin) {
-        let described = self.survey.borrow_mut().read(ctx, &self.local.borrow());
+        let described = self.survey.borrow_mut().read(&ThisServer { ctx, state }, &self.local.borrow());
         self.tell_values(state);
         if let Some(edit) = described {
             state.serving.bridge.tell_raft(ToNode::Sharing(FromServer::Begin(edit)));
@@ -227,7 +213,11 @@ impl Sharing {
                 FromServer::Applied
             }
             ToServer::Check(check, items) => {
-                let result = self.local.borrow().check(ctx, &items, &module_settings::current());
+                let result = self.local.borrow().check(
+                    &ThisServer { ctx, state },
+                    &items,
+                    &module_settings::current(),
+                );
                 FromServer::Checked(check, result.err())
             }
             ToServer::Confirmed(question) => {
@@ -249,8 +239,10 @@ impl Sharing {
             Owner::Nobody(reason) => Some(format!("ERR {reason}")),
             _ => None,
         });
-        let edit =
-            refusal.map_or_else(|| self.edit(ctx, command).map_err(|reason| format!("ERR {reason}")), Err);
+        let edit = refusal.map_or_else(
+            || self.edit(&ThisServer { ctx, state }, command).map_err(|reason| format!("ERR {reason}")),
+            Err,
+        );
         let form = if command[1].is("deluser") { Form::Count } else { Form::Status };
         let user = ctx.user_name().map(|name| name.bytes().to_vec());
         let words = command.iter().map(|word| OwnedStr::new(word.bytes())).collect();
@@ -270,19 +262,19 @@ impl Sharing {
         }
     }
 
-    fn edit(&self, ctx: &Ctx, command: &[&Str]) -> Result<Edit, String> {
+    fn edit(&self, server: &ThisServer, command: &[&Str]) -> Result<Edit, String> {
         if !command[1].is("load") {
             let is_new = |name: &[u8]| User::named(OwnedStr::new(name)).is_none();
-            let edit = shared_config::edit(&bytes(command), ctx.opens_channels(), is_new)?;
+            let edit = shared_config::edit(&bytes(command), opens_channels(server), is_new)?;
             let shared = |name: &str| self.local.borrow().state().settings.get(name).cloned();
-            mistakes::check(&edit.items.settings, |name| shared(name).or_else(|| ctx.setting(name)))?;
+            mistakes::check(&edit.items.settings, |name| shared(name).or_else(|| server.setting(name)))?;
             return Ok(edit);
         }
         let path =
-            ctx.setting("aclfile").filter(|path| !path.is_empty()).ok_or("this server has no aclfile")?;
+            server.setting("aclfile").filter(|path| !path.is_empty()).ok_or("this server has no aclfile")?;
         let text = std::fs::read(&path)
             .map_err(|error| format!("Error loading ACLs, opening file '{path}': {error}"))?;
-        let users = shared_config::users_of_file(text.split(|byte| *byte == b'\n'), ctx.opens_channels());
+        let users = shared_config::users_of_file(text.split(|byte| *byte == b'\n'), opens_channels(server));
         let users = users.map_err(|error| format!("{path}:{error}"))?;
         Ok(Edit::of_users(Scope::AllUsers, users.into_iter().map(|(name, rules)| (name, Some(rules)))))
     }

@@ -12,10 +12,10 @@
 //! A spare database holds the key [`SEAL_KEY`] while it is filled. So any later leader can tell it from the data of
 //! clients, and empties it. `watch.rs` hides its keys, and finds those that clients write there.
 
-mod server;
+mod dataset;
 mod watch;
 
-pub use server::Server;
+pub use dataset::{Dataset, Value};
 pub use watch::{Watch, Written};
 
 use super::ownership::{self, MAP_DATABASE, ONLY_FIRST_DATABASE};
@@ -24,8 +24,8 @@ use super::receipt::Receipt;
 use super::records::{Record, SHOWN_BYTES};
 use super::retries::remember;
 use crate::keyspace::dump::{fingerprint, hash, is_same};
+use crate::keyspace::{Cursor, EvictionGuard};
 use crate::server::once;
-use crate::server::slots::Map;
 use crate::text::number;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -38,32 +38,6 @@ pub const SAME: u8 = b'=';
 pub const OTHER: u8 = b'!';
 pub const MISSING: u8 = b'-';
 const MALFORMED: &str = "this step is malformed";
-
-/// The reply of `DUMP`, and when the key expires.
-pub type Value = (Vec<u8>, u64);
-
-/// The leader's server.
-pub trait Dataset {
-    fn facts(&mut self) -> Result<Facts, String>;
-    /// The map of slots, if this is a group. It is an error if the group is suspended.
-    fn map(&mut self) -> Result<Option<Map>, String>;
-    fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String>;
-    fn field(&mut self, database: u32, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, String>;
-    /// One step of `SCAN`: the next cursor, and the keys.
-    fn scan(&mut self, database: u32, cursor: u64, pattern: &[u8]) -> Result<(u64, Vec<Vec<u8>>), String>;
-    /// `FUNCTION DUMP`; empty on a server without that command.
-    fn functions(&mut self) -> Vec<u8>;
-    /// What clients have written to sealed databases since the last call.
-    fn take_written(&mut self) -> Written;
-    fn evicted_keys(&mut self) -> u64;
-    /// The databases that hold their seal.
-    fn sealed(&mut self) -> Vec<u32>;
-    /// Executes a command, and replicates it.
-    fn write(&mut self, database: u32, words: &[&[u8]]) -> Result<(), String>;
-    fn delete(&mut self, database: u32, keys: &[&[u8]]);
-    /// Replicates the `DEL` of a key without executing it.
-    fn log_deletion(&mut self, key: &[u8]);
-}
 
 /// Who sends a step, in which leadership, and when.
 #[derive(Clone, Copy)]
@@ -80,7 +54,7 @@ struct Begun {
     /// For each database of the past: its spare one.
     spares: BTreeMap<u32, u32>,
     is_swap: bool,
-    evicted_keys: u64,
+    evictions: EvictionGuard,
     /// The records that are not written yet.
     held: Vec<u8>,
     received_bytes: u64,
@@ -112,7 +86,7 @@ pub fn is_kept(key: &[u8]) -> bool {
 }
 
 fn put(data: &mut impl Dataset, database: u32, key: &[u8], dump: &[u8], expiry: u64) -> Result<(), String> {
-    data.write(database, &[b"RESTORE", key, expiry.to_string().as_bytes(), dump, b"REPLACE", b"ABSTTL"])
+    data.force(database, &[b"RESTORE", key, expiry.to_string().as_bytes(), dump, b"REPLACE", b"ABSTTL"])
 }
 
 fn empty(data: &mut impl Dataset, database: u32, written: &Written) -> Result<(), String> {
@@ -120,14 +94,14 @@ fn empty(data: &mut impl Dataset, database: u32, written: &Written) -> Result<()
     for (_, key) in written.iter().filter(|(at, _)| *at == database) {
         kept.extend(data.value(database, key)?.map(|value| (key, value)));
     }
-    data.write(database, &[b"FLUSHDB", b"ASYNC"])?;
+    data.force(database, &[b"FLUSHDB", b"ASYNC"])?;
     kept.iter().try_for_each(|(key, (dump, expiry))| put(data, database, key, dump, *expiry))
 }
 
 fn put_functions(data: &mut impl Dataset, functions: &[u8]) -> Result<(), String> {
     match functions.is_empty() || is_same(&data.functions(), functions) {
         true => Ok(()),
-        false => data.write(0, &[b"FUNCTION", b"RESTORE", functions, b"FLUSH"]),
+        false => data.force(0, &[b"FUNCTION", b"RESTORE", functions, b"FLUSH"]),
     }
 }
 
@@ -182,7 +156,7 @@ impl Stage {
                 if self.begun.is_none() {
                     self.sweep(data, caller.epoch, &Written::new());
                 }
-                data.log_deletion(&Receipt::abandoned(&id).key());
+                data.log_receipt(&Receipt::abandoned(&id));
                 Ok(Vec::new())
             }
             _ => Err(MALFORMED.into()),
@@ -237,7 +211,7 @@ impl Stage {
                     log::error!("database {database} holds a part of a restore that was abandoned: {error}")
                 }
             }
-            data.log_deletion(&Receipt::abandoned("-").key());
+            data.log_receipt(&Receipt::abandoned("-"));
         }
     }
 
@@ -273,7 +247,7 @@ impl Stage {
         }
         self.disturbed = None;
         for spare in spares.values() {
-            data.write(*spare, &[b"SET", SEAL_KEY, &seal(*spare)])?;
+            data.force(*spare, &[b"SET", SEAL_KEY, &seal(*spare)])?;
         }
         self.begun = Some(Begun {
             caller,
@@ -281,7 +255,7 @@ impl Stage {
             pattern: scope.strip_prefix(b"=").map(<[u8]>::to_vec),
             spares,
             is_swap: scope == b"swap",
-            evicted_keys: data.evicted_keys(),
+            evictions: EvictionGuard::begin(data),
             held: Vec::new(),
             received_bytes: 0,
         });
@@ -354,7 +328,7 @@ impl Begun {
         let sealed = if self.is_swap { data.sealed() } else { Vec::new() };
         match self.spares.values().find(|spare| !sealed.contains(spare)) {
             Some(spare) => Err(format!("a client has flushed or swapped the spare database {spare}")),
-            None if self.is_swap && data.evicted_keys() != self.evicted_keys => {
+            None if self.is_swap && self.evictions.has_evicted(data) => {
                 Err("the leader has evicted keys meanwhile: raise maxmemory".into())
             }
             None => Ok(()),
@@ -373,7 +347,7 @@ impl Begun {
         let (records, length) = Record::decode_all(&self.held)?;
         for Record { database, key, expiry, value } in records {
             let spare = self.spares.get(&database).ok_or(MALFORMED)?;
-            match data.write(*spare, &[b"RESTORE", key, expiry.to_string().as_bytes(), value, b"ABSTTL"]) {
+            match data.force(*spare, &[b"RESTORE", key, expiry.to_string().as_bytes(), value, b"ABSTTL"]) {
                 Ok(()) => {}
                 // `SCAN` may name a key twice.
                 Err(error) if error.starts_with("BUSYKEY") => {}
@@ -401,9 +375,7 @@ impl Begun {
             true => self.swap(data, &facts, functions)?,
             false => rewrite(data, &facts, &records, self.pattern.as_deref(), functions)?,
         };
-        data.log_deletion(
-            &Receipt { id: self.id.clone(), is_done: true, pattern: self.pattern.clone() }.key(),
-        );
+        data.log_receipt(&Receipt { id: self.id.clone(), is_done: true, pattern: self.pattern.clone() });
         log::warn!("restore {} is executed: {summary}", self.id);
         Ok(summary.into_bytes())
     }
@@ -419,12 +391,12 @@ impl Begun {
         // Nothing can fail from here on: the server has these commands, and has made these dumps.
         for (database, spare) in &self.spares {
             data.delete(*spare, &[SEAL_KEY]);
-            data.write(0, &[b"SWAPDB", database.to_string().as_bytes(), spare.to_string().as_bytes()])?;
+            data.force(0, &[b"SWAPDB", database.to_string().as_bytes(), spare.to_string().as_bytes()])?;
         }
         // A flush is also what tells tracking clients, which a swap does not.
         let emptied = in_use.iter().filter(|database| !self.spares.contains_key(database));
         for database in emptied.chain(self.spares.values()) {
-            data.write(*database, &[b"FLUSHDB", b"ASYNC"])?;
+            data.force(*database, &[b"FLUSHDB", b"ASYNC"])?;
         }
         for (database, key, (dump, expiry)) in &kept {
             put(data, *database, key, dump, *expiry)?;
@@ -465,13 +437,11 @@ fn rewrite(
     }
     let mut surplus: BTreeMap<u32, BTreeSet<Vec<u8>>> = BTreeMap::new();
     for database in facts.sizes.keys() {
-        let mut next = Some(0);
-        while let Some(cursor) = next {
-            let (cursor, mut keys) = data.scan(*database, cursor, pattern.unwrap_or(b"*"))?;
+        let mut cursor = Cursor::START;
+        while let Some(mut keys) = cursor.advance(|at| data.scan(*database, at, pattern.unwrap_or(b"*")))? {
             keys.retain(|key| !known.contains(&(*database, key.as_slice())) && !is_kept(key));
             bytes += keys.iter().map(|key| key.len() as u64 + DELETE_BYTES).sum::<u64>();
             surplus.entry(*database).or_default().extend(keys);
-            next = Some(cursor).filter(|cursor| *cursor != 0);
         }
     }
     if bytes + functions.len() as u64 > MAX_TRANSACTION_BYTES {

@@ -1,8 +1,14 @@
 //! The leader's steps on a model of its server.
 
 use super::*;
-use crate::server::slots::{Fence, Slots, KEY};
+use crate::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
+use crate::model::status::Status;
+use crate::resp::Reply;
+use crate::server::slots::{Fence, Map, Slots, KEY};
 use crate::text::glob::Glob;
+use crate::text::number;
+use std::ffi::CStr;
+use std::sync::Arc;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
@@ -12,6 +18,7 @@ struct Model {
     functions: Vec<u8>,
     evicted: u64,
     written: Written,
+    /// Without deletions.
     writes: usize,
     receipts: Vec<Receipt>,
 }
@@ -29,49 +36,30 @@ fn model(keys: &[&str]) -> Model {
     Model { keys: keys.iter().map(key).collect(), functions: dump("now"), ..Model::default() }
 }
 
-impl Dataset for Model {
-    fn facts(&mut self) -> Result<Facts, String> {
-        let mut facts = Facts { databases: 16, can_swap: true, ..Facts::default() };
-        self.keys.keys().for_each(|(database, _)| *facts.sizes.entry(*database).or_default() += 1);
-        Ok(facts)
+impl Commands for Model {
+    fn call(&self, database: u32, words: &[&[u8]]) -> Result<Reply, String> {
+        let bulk = |bytes: Option<Vec<u8>>| bytes.map_or(Reply::Nil, Reply::Bulk);
+        Ok(match *words {
+            [b"DUMP", key] => bulk(self.string(database, key)),
+            [b"PEXPIRETIME", key] => Reply::Integer(self.keys[&(database, key.into())].1 as i64),
+            [b"HGET", key, field] => bulk(self.fields.get(&[key.into(), field.into()]).cloned()),
+            [b"FUNCTION", b"DUMP"] => Reply::Bulk(self.functions.clone()),
+            // One key on each page.
+            [b"SCAN", cursor, b"MATCH", pattern, ..] => {
+                let cursor: usize = number(cursor).unwrap();
+                let found = self.keys.keys().nth(cursor);
+                let next = found.map_or(0, |_| cursor + 1);
+                let wanted = found.filter(|(at, key)| *at == database && Glob::new(pattern).matches(key));
+                let keys = wanted.map(|(_, key)| Reply::Bulk(key.clone())).into_iter().collect();
+                Reply::Array(vec![Reply::Bulk(next.to_string().into()), Reply::Array(keys)])
+            }
+            _ => return Err("ERR unknown command".into()),
+        })
     }
+}
 
-    fn map(&mut self) -> Result<Option<Map>, String> {
-        self.value(MAP_DATABASE, KEY)?.map_or(Ok(None), |(value, _)| ownership::map_in(&value))
-    }
-
-    fn value(&mut self, database: u32, key: &[u8]) -> Result<Option<Value>, String> {
-        Ok(self.keys.get(&(database, key.to_vec())).cloned())
-    }
-
-    fn field(&mut self, _: u32, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        Ok(self.fields.get(&[key.to_vec(), field.to_vec()]).cloned())
-    }
-
-    /// One key at each step.
-    fn scan(&mut self, database: u32, cursor: u64, pattern: &[u8]) -> Result<(u64, Vec<Vec<u8>>), String> {
-        let Some((found, key)) = self.keys.keys().nth(cursor as usize) else { return Ok((0, Vec::new())) };
-        let is_wanted = *found == database && Glob::new(pattern).matches(key);
-        Ok((cursor + 1, is_wanted.then(|| key.clone()).into_iter().collect()))
-    }
-
-    fn functions(&mut self) -> Vec<u8> {
-        self.functions.clone()
-    }
-
-    fn take_written(&mut self) -> Written {
-        std::mem::take(&mut self.written)
-    }
-
-    fn evicted_keys(&mut self) -> u64 {
-        self.evicted
-    }
-
-    fn sealed(&mut self) -> Vec<u32> {
-        (1..16).filter(|at| self.keys.get(&(*at, SEAL_KEY.to_vec())) == Some(&(seal(*at), 0))).collect()
-    }
-
-    fn write(&mut self, database: u32, words: &[&[u8]]) -> Result<(), String> {
+impl LocalRedis for Model {
+    fn write(&mut self, database: u32, _: Maxmemory, words: &[&[u8]]) -> Result<(), String> {
         match *words {
             [b"RESTORE", _, _, value, ..] | [b"FUNCTION", _, value, _] if value == dump("bad") => {
                 return Err("ERR Bad data format".into())
@@ -87,6 +75,9 @@ impl Dataset for Model {
                 drop(self.fields.insert([key.to_vec(), field.to_vec()], value.to_vec()))
             }
             [b"FUNCTION", _, value, _] => self.functions = value.to_vec(),
+            [b"UNLINK", ref keys @ ..] => {
+                self.keys.retain(|(found, key), _| *found != database || !keys.contains(&key.as_slice()))
+            }
             [b"FLUSHDB", _] => self.keys.retain(|(found, _), _| *found != database),
             [b"SWAPDB", one, other] => {
                 let pair: [u32; 2] = [one, other].map(|word| number(word).unwrap());
@@ -96,16 +87,46 @@ impl Dataset for Model {
             }
             _ => panic!("{words:?}"),
         }
-        self.writes += 1;
+        self.writes += usize::from(words[0] != b"UNLINK");
         Ok(())
     }
 
-    fn delete(&mut self, database: u32, keys: &[&[u8]]) {
-        self.keys.retain(|(found, key), _| *found != database || !keys.contains(&key.as_slice()));
+    fn replicate(&mut self, _: u32, _: &CStr, arguments: &[&[u8]]) {
+        self.receipts.push(Receipt::of_key(arguments[0]).unwrap());
     }
 
-    fn log_deletion(&mut self, key: &[u8]) {
-        self.receipts.push(Receipt::of_key(key).unwrap());
+    fn peek(&self, _: u32, _: &[u8]) -> Option<Peek> {
+        unreachable!("a restore reads whole values")
+    }
+
+    fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>> {
+        self.keys.get(&(database, key.into())).map(|(value, _)| value.clone())
+    }
+
+    fn sizes(&self) -> Vec<u64> {
+        (0..16).map(|database| self.keys.keys().filter(|(at, _)| *at == database).count() as u64).collect()
+    }
+
+    fn has_command(&self, name: &str) -> bool {
+        name != "ft._list"
+    }
+
+    fn evictions(&self) -> u64 {
+        self.evicted
+    }
+}
+
+impl Dataset for Model {
+    fn take_written(&mut self) -> Written {
+        std::mem::take(&mut self.written)
+    }
+
+    fn status(&self) -> Arc<Status> {
+        Arc::new(Status { cluster_id: "id".into(), ..Status::default() })
+    }
+
+    fn stall_limit_ms(&self) -> u64 {
+        0
     }
 }
 
@@ -197,7 +218,7 @@ fn the_table_of_retries_gains_what_it_has_lost_and_loses_nothing() {
     let mut scene = Scene::staged("all", &model(&PAST));
     scene.data.fields = table(&[(0, "newer", "1029"), (0, "older", "5"), (1, "previous", "1029")]);
     scene.run(CALLER, "REMEMBER 0 usage 1 lost 0 newer 5 older 1029 previous 5").unwrap();
-    let expected = [(0, "newer", "1029"), (0, "older", "1029"), (1, "previous", "1029"), (1, "lost", "0")];
+    let expected = [(0, "newer", "1029"), (0, "older", "1029"), (1, "previous", "1029"), (0, "lost", "0")];
     assert_eq!(scene.data.fields, table(&expected));
 }
 
@@ -253,7 +274,7 @@ fn a_spare_database_that_was_disturbed_is_not_swapped_in() {
     type Disturb = fn(&mut Model);
     let cases: [(Disturb, &str); 2] = [
         (|data| data.evicted += 1, "evicted"),
-        (|data| data.write(14, &[b"FLUSHDB", b"SYNC"]).unwrap(), "has flushed"),
+        (|data| data.force(14, &[b"FLUSHDB", b"SYNC"]).unwrap(), "has flushed"),
     ];
     for (disturb, reason) in cases {
         let mut scene = Scene::staged(SWAP, &model(&PAST));

@@ -3,7 +3,8 @@
 //! Nodes compare them by digests. Servers of different releases describe the same rights to commands in different words.
 //! So those rights are compared only among servers of one release, and the rest among all.
 
-use super::Server;
+use super::user_names;
+use crate::keyspace::Commands;
 use crate::model::shared_config::profile::{Values, USERS};
 use crate::model::shared_config::rules::{self, part, shortest, Part};
 use crate::model::shared_config::Word;
@@ -24,7 +25,7 @@ pub struct AclScan {
 
 impl AclScan {
     /// `lines` are the words of the `user` lines in the server's files, each without that keyword.
-    pub fn new(server: &impl Server, granted: &'static [&'static str], lines: &[Vec<Word>]) -> AclScan {
+    pub fn new(server: &impl Commands, granted: &'static [&'static str], lines: &[Vec<Word>]) -> AclScan {
         let unreadable = lines.iter().filter_map(|words| {
             let (name, rules) = words.split_first()?;
             Some((name.clone(), rules.iter().find(|rule| rules::breaks_listing(rule))?.clone()))
@@ -33,7 +34,7 @@ impl AclScan {
     }
 
     /// These users may have been changed, added or deleted.
-    pub fn doubt(&mut self, server: &impl Server, mut doubted: BTreeSet<Word>) {
+    pub fn doubt(&mut self, server: &impl Commands, mut doubted: BTreeSet<Word>) {
         // Any client can name users, faster than they are read.
         if doubted.iter().any(|name| !self.users.contains_key(name)) {
             let existing = names(server);
@@ -47,14 +48,14 @@ impl AclScan {
     }
 
     /// Reads up to `count` users.
-    pub fn read(&mut self, server: &impl Server, count: usize) {
+    pub fn read(&mut self, server: &impl Commands, count: usize) {
         for name in std::iter::from_fn(|| self.unread.pop_first()).take(count) {
             if self.unreadable.contains_key(&name) && !names(server).contains(&name) {
                 self.unreadable.remove(&name);
             }
             let words = match self.unreadable.get(&name) {
                 Some(rule) => vec![rule.clone()],
-                None => words_of(&server.user(&name)),
+                None => rules_of(server, &name),
             };
             if words.is_empty() {
                 self.users.remove(&name);
@@ -84,27 +85,30 @@ impl AclScan {
     }
 }
 
-fn names(server: &impl Server) -> BTreeSet<Word> {
-    server.call(&[b"ACL", b"USERS"]).unwrap_or_default().into_iter().collect()
+fn names(server: &impl Commands) -> BTreeSet<Word> {
+    user_names(server).into_iter().collect()
+}
+
+/// Empty if there is no such user.
+fn rules_of(server: &impl Commands, user: &[u8]) -> Vec<Word> {
+    server.call(0, &[b"ACL", b"GETUSER", user]).map_or(Vec::new(), |described| words_of(&described))
 }
 
 /// The rules that give a user or a selector, from the reply of `ACL GETUSER`.
 fn words_of(described: &Reply) -> Vec<Word> {
-    let Reply::Array(fields) = described else { return Vec::new() };
     let mut words = Vec::new();
-    for pair in fields.chunks_exact(2) {
-        let sign: &[u8] =
-            if matches!(&pair[0], Reply::Bulk(name) if name == b"passwords") { b"#" } else { b"" };
+    for pair in described.elements().chunks_exact(2) {
+        let sign: &[u8] = if pair[0].bytes() == Some(b"passwords") { b"#" } else { b"" };
         let values = if let Reply::Array(values) = &pair[1] { values } else { &pair[1..] };
         for value in values {
-            match value {
-                Reply::Bulk(text) => {
+            match value.bytes() {
+                Some(text) => {
                     // Valkey 9.1 says `alldbs` of every user. It is the default there, and other servers refuse it.
                     let rules =
                         text.split(|byte| *byte == b' ').filter(|it| !it.is_empty() && it != b"alldbs");
                     words.extend(rules.map(|rule| [sign, rule].concat()))
                 }
-                selector => words.push([b"(", &words_of(selector).join(&b' ')[..], b")"].concat()),
+                None => words.push([b"(", &words_of(value).join(&b' ')[..], b")"].concat()),
             }
         }
     }
@@ -156,12 +160,11 @@ mod tests {
         described: RefCell<Vec<Word>>,
     }
 
-    impl Server for Paper {
-        fn call(&self, _: &[&[u8]]) -> Result<Vec<Word>, String> {
-            Ok(self.users.clone())
-        }
-
-        fn user(&self, name: &[u8]) -> Reply {
+    impl Commands for Paper {
+        fn call(&self, _: u32, words: &[&[u8]]) -> Result<Reply, String> {
+            let [_, b"GETUSER", name] = *words else {
+                return Ok(Reply::Array(self.users.iter().cloned().map(Reply::Bulk).collect()));
+            };
             self.described.borrow_mut().push(name.into());
             let texts =
                 |texts: &[&str]| texts.iter().map(|text| Reply::Bulk((*text).into())).collect::<Vec<_>>();
@@ -172,11 +175,7 @@ mod tests {
                 texts(&["commands", "+get +RAFT", "keys", "~a ~b", "channels", "", "databases", "alldbs"]),
                 list("selectors", vec![Reply::Array(texts(&["commands", "+set", "keys", "~c"]))]),
             ];
-            if self.users.contains(&name.into()) {
-                Reply::Array(fields.concat())
-            } else {
-                Reply::Nil
-            }
+            Ok(if self.users.contains(&name.into()) { Reply::Array(fields.concat()) } else { Reply::Nil })
         }
     }
 

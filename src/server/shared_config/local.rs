@@ -2,7 +2,8 @@
 //!
 //! A server that refuses a user's rules gets that user without any right: leaving a rule out might grant too much.
 
-use super::{AclScan, Server};
+use super::{user_names, AclScan};
+use crate::keyspace::Commands;
 use crate::model::settings::overrides::{self, OVERRIDES};
 use crate::model::settings::{Setting, Settings};
 use crate::model::shared_config::profile::{Values, AS_SHARED, COMPARED, NOT_AS_SHARED, OVERRIDDEN, USERS};
@@ -58,7 +59,7 @@ impl Local {
         }
     }
 
-    pub fn delete_spared(&mut self, server: &impl Server) {
+    pub fn delete_spared(&mut self, server: &impl Commands) {
         for (name, _) in std::mem::take(&mut self.spared).into_iter().filter(|(_, is_due)| *is_due) {
             self.apply_user(server, &name, None);
         }
@@ -69,7 +70,7 @@ impl Local {
         self.state.checked_rights(user).filter(|_| !self.is_own_user(user))
     }
 
-    pub fn apply(&mut self, server: &impl Server, change: &Change) {
+    pub fn apply(&mut self, server: &impl Commands, change: &Change) {
         if !change.is_whole {
             self.apply_settings(server, &change.items.settings, false);
             for (name, user) in &change.items.users {
@@ -96,12 +97,12 @@ impl Local {
     }
 
     /// Undoes whatever has changed the server behind the cluster's back.
-    pub fn enforce(&mut self, server: &impl Server) {
+    pub fn enforce(&mut self, server: &impl Commands) {
         self.apply_all(server, &State::default());
     }
 
     /// The server is known to have `before`.
-    fn apply_all(&mut self, server: &impl Server, before: &State) {
+    fn apply_all(&mut self, server: &impl Commands, before: &State) {
         let state = std::mem::take(&mut self.state);
         if state.settings != before.settings {
             self.refused_settings.clear();
@@ -112,7 +113,7 @@ impl Local {
                 (Some(user), Some(former)) => user.born != former.born,
                 (user, _) => user.is_none(),
             };
-            for name in server.call(&[b"ACL", b"USERS"]).unwrap_or_default().into_iter().filter(is_gone) {
+            for name in user_names(server).into_iter().filter(is_gone) {
                 if !before.is_on() && self.own_user.as_ref() != Some(&name) {
                     log::warn!("the user '{}' is deleted here, as the cluster has none", name.escape_ascii());
                 }
@@ -128,12 +129,12 @@ impl Local {
         self.state = state;
     }
 
-    fn apply_user(&mut self, server: &impl Server, name: &[u8], rules: Option<&[Word]>) {
+    fn apply_user(&mut self, server: &impl Commands, name: &[u8], rules: Option<&[Word]>) {
         self.refused_users.remove(name);
         if self.is_own_user(name) {
             return;
         }
-        let delete = || drop(server.call(&[b"ACL", b"DELUSER", name]));
+        let delete = || drop(run(server, &[b"ACL", b"DELUSER", name]));
         let rules = match (rules, self.spared.get_mut(name)) {
             (None, None) => return delete(),
             (None, Some(is_due)) => {
@@ -159,7 +160,7 @@ impl Local {
     }
 
     /// With `tells`, a value that gives way is logged, as it is from this server's own files.
-    fn apply_settings(&mut self, server: &impl Server, settings: &BTreeMap<String, String>, tells: bool) {
+    fn apply_settings(&mut self, server: &impl Commands, settings: &BTreeMap<String, String>, tells: bool) {
         let (mut settings, overridden) = (settings.clone(), overridden(server));
         for (name, value) in &mut settings {
             if let Some(own) = overridden.get(name) {
@@ -188,7 +189,7 @@ impl Local {
     }
 
     /// Whether the server would take these items. It is left as it was.
-    pub fn check(&self, server: &impl Server, items: &Items, own: &Settings) -> Result<(), String> {
+    pub fn check(&self, server: &impl Commands, items: &Items, own: &Settings) -> Result<(), String> {
         for (name, user) in &items.users {
             let rules = user.as_ref().map_or(&[][..], |user| &user.rules);
             let error =
@@ -228,7 +229,7 @@ impl Local {
 
     /// The request to share the users and settings of this server. There is no scan if they are shared already, and
     /// the request then comes too late.
-    pub fn describe(&self, server: &impl Server, acl_scan: Option<&AclScan>) -> Edit {
+    pub fn describe(&self, server: &impl Commands, acl_scan: Option<&AclScan>) -> Edit {
         let users = acl_scan
             .into_iter()
             .flat_map(AclScan::users)
@@ -240,7 +241,7 @@ impl Local {
     }
 
     /// The values that are compared with those of other nodes, except those of users.
-    pub fn values_of_settings(&self, server: &impl Server) -> Values {
+    pub fn values_of_settings(&self, server: &impl Commands) -> Values {
         let mut values =
             read(server, COMPARED.into_iter().filter(|name| !self.state.settings.contains_key(*name)));
         let shared = COMPARED.into_iter().filter(|name| self.state.settings.contains_key(*name));
@@ -260,28 +261,33 @@ impl Local {
 }
 
 /// The values that this node uses in place of the shared ones.
-fn overridden(server: &impl Server) -> BTreeMap<String, String> {
+fn overridden(server: &impl Commands) -> BTreeMap<String, String> {
     server.setting(OVERRIDES).and_then(|text| overrides::parse(&text).ok()).unwrap_or_default()
 }
 
-fn set_user(server: &impl Server, name: &[u8], rules: &[Word], last: &[&str]) -> Result<(), String> {
-    let words = [&b"ACL"[..], b"SETUSER", name].into_iter().chain(rules::BASE.map(str::as_bytes));
-    let words = words.chain(rules.iter().map(Vec::as_slice)).chain(last.iter().map(|rule| rule.as_bytes()));
-    server.call(&words.collect::<Vec<_>>()).map(drop)
+/// Returns an error without its code.
+fn run(server: &impl Commands, words: &[&[u8]]) -> Result<(), String> {
+    server.call(0, words).map(drop).map_err(|error| error.trim_start_matches("ERR ").into())
 }
 
-fn read<'n>(server: &impl Server, names: impl Iterator<Item = &'n str>) -> BTreeMap<String, String> {
+fn set_user(server: &impl Commands, name: &[u8], rules: &[Word], last: &[&str]) -> Result<(), String> {
+    let words = [&b"ACL"[..], b"SETUSER", name].into_iter().chain(rules::BASE.map(str::as_bytes));
+    let words = words.chain(rules.iter().map(Vec::as_slice)).chain(last.iter().map(|rule| rule.as_bytes()));
+    run(server, &words.collect::<Vec<_>>())
+}
+
+fn read<'n>(server: &impl Commands, names: impl Iterator<Item = &'n str>) -> BTreeMap<String, String> {
     names.filter_map(|name| Some((name.into(), server.setting(name)?))).collect()
 }
 
 fn set<'s>(
-    server: &impl Server,
+    server: &impl Commands,
     settings: impl Iterator<Item = (&'s String, &'s String)>,
 ) -> Result<(), String> {
     let mut words = vec![&b"CONFIG"[..], b"SET"];
     words.extend(settings.flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]));
     match words.len() {
         2 => Ok(()),
-        _ => server.call(&words).map(drop),
+        _ => run(server, &words),
     }
 }

@@ -244,22 +244,18 @@ fn credentials<'s>(state: &'s State, name: &[u8]) -> Option<Vec<&'s Word>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::keyspace::Commands;
     use crate::model::shared_config::{Change, Items, Stamp, User, SWITCH};
     use crate::resp::Reply;
-    use crate::server::shared_config::Server;
 
     const CLIENT: u64 = 7;
 
     /// A server with one client, which has this user.
     struct Stub(Option<&'static str>);
 
-    impl Server for Stub {
-        fn call(&self, _: &[&[u8]]) -> Result<Vec<Word>, String> {
-            Ok(Vec::new())
-        }
-
-        fn user(&self, _: &[u8]) -> Reply {
-            Reply::Nil
+    impl Commands for Stub {
+        fn call(&self, _: u32, _: &[&[u8]]) -> Result<Reply, String> {
+            Ok(Reply::Nil)
         }
     }
 

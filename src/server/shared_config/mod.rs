@@ -16,26 +16,18 @@ pub use commands::{breaks_listing, edit, is_about_users, is_shared, opens_data, 
 pub use local::Local;
 pub use survey::{Circumstances, Survey};
 
+use crate::keyspace::Commands;
 use crate::model::shared_config::Word;
 use crate::resp::Reply;
 
 /// Takes the place of the command's name. `EXEC` could not wait for the cluster.
 pub const IN_TRANSACTION: &str = "shared users and settings cannot be changed in a transaction";
 
-/// The local server.
-pub trait Server {
-    /// Runs a command with all rights. Returns the strings of an array, or the error without its code.
-    fn call(&self, words: &[&[u8]]) -> Result<Vec<Word>, String>;
+/// Whether a new user may use all channels.
+pub fn opens_channels(server: &impl Commands) -> bool {
+    server.setting("acl-pubsub-default").is_some_and(|value| value == "allchannels")
+}
 
-    /// The reply of `ACL GETUSER`, with all strings as bulks.
-    fn user(&self, name: &[u8]) -> Reply;
-
-    fn setting(&self, name: &str) -> Option<String> {
-        String::from_utf8(self.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.pop()?).ok()
-    }
-
-    /// Whether a new user may use all channels.
-    fn opens_channels(&self) -> bool {
-        self.setting("acl-pubsub-default").is_some_and(|value| value == "allchannels")
-    }
+fn user_names(server: &impl Commands) -> Vec<Word> {
+    server.call(0, &[b"ACL", b"USERS"]).ok().and_then(Reply::into_strings).unwrap_or_default()
 }

@@ -1,6 +1,7 @@
 //! Decides when the server's own users and settings are read, and keeps the values that are compared among nodes.
 
-use super::{AclScan, Local, Server};
+use super::{AclScan, Local};
+use crate::keyspace::Commands;
 use crate::model::settings::overrides::OVERRIDES;
 use crate::model::shared_config::profile::{Values, BEING_READ, COMPARED, USERS};
 use crate::model::shared_config::{Edit, Word, SETTINGS};
@@ -14,7 +15,7 @@ const FIRST_SLICE: usize = 128;
 const SLICE: usize = 8;
 
 /// What a survey asks of the server besides commands.
-pub trait Circumstances: Server {
+pub trait Circumstances: Commands {
     fn is_paused(&self) -> bool;
     fn is_in_transaction(&self, client: u64) -> bool;
     fn release(&self) -> Option<Release>;
@@ -118,13 +119,12 @@ mod tests {
     /// It has one user more than a first slice. The number is that of a client in a transaction.
     struct Crowded(u64);
 
-    impl Server for Crowded {
-        fn call(&self, _: &[&[u8]]) -> Result<Vec<Word>, String> {
-            Ok((0..=FIRST_SLICE).map(|user| user.to_string().into()).collect())
-        }
-
-        fn user(&self, _: &[u8]) -> Reply {
-            Reply::Array(["flags", "on"].map(|word| Reply::Bulk(word.into())).into())
+    impl Commands for Crowded {
+        fn call(&self, _: u32, words: &[&[u8]]) -> Result<Reply, String> {
+            Ok(Reply::Array(match words[1] {
+                b"GETUSER" => ["flags", "on"].map(|word| Reply::Bulk(word.into())).into(),
+                _ => (0..=FIRST_SLICE).map(|user| Reply::Bulk(user.to_string().into())).collect(),
+            }))
         }
     }
 

@@ -219,6 +219,23 @@ impl CallReply<'_> {
         self.elements(|element| element.bytes().to_vec())
     }
 
+    /// A copy of any size. The types that only RESP3 has are `Nil`, except for a set, which is an array.
+    pub fn to_reply(&self) -> Reply {
+        match self.kind() {
+            raw::REDISMODULE_REPLY_ARRAY | raw::REDISMODULE_REPLY_SET => {
+                Reply::Array(self.elements(|it| it.to_reply()))
+            }
+            // SAFETY: the reply is of this type.
+            raw::REDISMODULE_REPLY_INTEGER => {
+                Reply::Integer(unsafe { api!(RedisModule_CallReplyInteger)(self.0) })
+            }
+            raw::REDISMODULE_REPLY_STRING if self.encoded().starts_with(b"+") => Reply::Status(self.text()),
+            raw::REDISMODULE_REPLY_STRING => Reply::Bulk(self.bytes().to_vec()),
+            raw::REDISMODULE_REPLY_ERROR => Reply::Error(self.text()),
+            _ => Reply::Nil,
+        }
+    }
+
     /// Arrays and strings, without the parser's limits. Anything else is `Nil`.
     pub fn bulks(&self) -> Reply {
         match self.kind() {

@@ -3,7 +3,7 @@
 use super::Ctx;
 use crate::model::capabilities::Capabilities;
 use crate::model::version::Server;
-use crate::resp::info_field;
+use crate::resp::{info_databases, info_field, DatabaseInfo};
 use redis_module::raw::RedisModuleServerInfoData;
 use std::ffi::CStr;
 
@@ -62,9 +62,8 @@ pub fn replication_position(ctx: &Ctx) -> Result<(String, u64), String> {
 
 /// Whether any hash field has a time to live.
 pub fn has_field_expiry(ctx: &Ctx) -> bool {
-    let info = section(ctx, "keyspace").unwrap_or_default();
-    let mut counts = info.split([',', '\n']).filter_map(|part| part.trim().split_once('='));
-    counts.any(|(name, count)| matches!(name, "subexpiry" | "keys_with_volatile_items") && count != "0")
+    let has_some = |it: DatabaseInfo| it.count("subexpiry") > 0 || it.count("keys_with_volatile_items") > 0;
+    info_databases(&section(ctx, "keyspace").unwrap_or_default()).any(has_some)
 }
 
 /// The number of errors that the server would have sent to its master.
@@ -73,5 +72,5 @@ pub fn replicated_errors(ctx: &Ctx) -> u64 {
 }
 
 pub fn capabilities(ctx: &Ctx) -> Capabilities {
-    Capabilities::of(|words| ctx.call(words).ok()?.reply())
+    Capabilities::of(|words| Some(ctx.call(words).ok()?.to_reply()))
 }

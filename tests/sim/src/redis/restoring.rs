@@ -1,19 +1,20 @@
-//! Models `src/redis/admin/restoring.rs`: joins the real door and stage of `RAFT.RESTORING` to the simulated server.
+//! Models `src/redis/admin/restoring.rs`: joins the real authentication and stage of `RAFT.RESTORING` to the simulated server.
 
 use super::commands::{Master, Reply};
 use super::keyspace;
 use super::server::{Server, Turn};
 use crate::coverage;
 use crate::threads::SPEED;
+use redisraft::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft::model::bridge::Bridge;
 use redisraft::model::shared_config::CheckedRights;
 use redisraft::model::status::Status;
 use redisraft::resp;
 use redisraft::restore::auth::{RestoreAuth, Situation, Verdict, OWN};
-use redisraft::restore::stage::{self, Caller, Stage, Written};
+use redisraft::restore::stage::{Caller, Dataset, Stage, Written};
 use redisraft::server::dispatch::Admits;
 use redisraft::server::gate::Shows;
-use std::cell::RefCell;
+use std::ffi::CStr;
 use std::sync::Arc;
 
 #[derive(Default)]
@@ -84,7 +85,7 @@ impl Server {
         let evicted = self.maxmemory.as_ref().map_or(0, |maxmemory| maxmemory.evicted);
         self.stream.begin_transaction();
         let master = Master { dataset: &mut self.dataset, stream: &mut self.stream, wall_ms: turn.wall_ms };
-        let result = work(&mut Local { master: RefCell::new(master), bridge: turn.bridge, evicted });
+        let result = work(&mut Local { master, bridge: turn.bridge, evicted });
         self.stream.end_transaction();
         result
     }
@@ -92,56 +93,61 @@ impl Server {
 
 /// The server during a step.
 struct Local<'a> {
-    master: RefCell<Master<'a>>,
+    master: Master<'a>,
     bridge: &'a Bridge,
     evicted: u64,
 }
 
-impl stage::Server for Local<'_> {
-    fn call<T>(
-        &self,
-        db: u32,
-        replicates: bool,
-        words: &[&[u8]],
-        read: impl FnOnce(&[u8]) -> T,
-    ) -> Option<T> {
-        let master = &mut *self.master.borrow_mut();
-        Some(match *words {
-            _ if !replicates => read(&keyspace::read(master.dataset, db, words)),
-            [b"RESTORE", key, _, _, b"ABSTTL"] if master.dataset.dump_key(db, key).is_some() => {
-                read(b"-BUSYKEY\r\n")
+impl Commands for Local<'_> {
+    fn call(&self, db: u32, words: &[&[u8]]) -> Result<resp::Reply, String> {
+        if words == [&b"INFO"[..], b"memory"] {
+            return Ok(resp::Reply::Bulk(format!("total_system_memory:{}", u32::MAX).into()));
+        }
+        let reply = resp::parse_long_reply(&keyspace::read(self.master.dataset, db, words));
+        Ok(reply.ok().flatten().expect("a whole reply").0)
+    }
+}
+
+impl LocalRedis for Local<'_> {
+    fn write(&mut self, db: u32, _: Maxmemory, words: &[&[u8]]) -> Result<(), String> {
+        match *words {
+            [b"RESTORE", key, _, _, b"ABSTTL"] if self.master.dataset.dump_key(db, key).is_some() => {
+                return Err("BUSYKEY".into())
             }
-            _ => read(format!(":{}\r\n", master.write(db, words)).as_bytes()),
-        })
+            _ => self.master.write(db, words),
+        };
+        Ok(())
     }
 
-    fn has(&self, name: &str) -> bool {
-        name != "ft._list"
+    fn replicate(&mut self, db: u32, name: &CStr, arguments: &[&[u8]]) {
+        self.master.stream.propagate(db, &[&[name.to_bytes()], arguments].concat());
     }
 
-    fn sizes(&self) -> Vec<u64> {
-        keyspace::sizes(self.master.borrow().dataset)
+    fn peek(&self, _: u32, _: &[u8]) -> Option<Peek> {
+        unreachable!("a restore reads whole values")
     }
 
     fn string(&self, db: u32, key: &[u8]) -> Option<Vec<u8>> {
-        self.master.borrow().dataset.bytes(db, key).map(Vec::from)
+        self.master.dataset.bytes(db, key).map(Vec::from)
     }
 
-    fn info(&self, _: &str, field: &str) -> Option<String> {
-        (field == "total_system_memory").then(|| u32::MAX.to_string())
+    fn sizes(&self) -> Vec<u64> {
+        keyspace::sizes(self.master.dataset)
     }
 
-    /// No client selects a spare database.
-    fn written(&self) -> Written {
-        Written::new()
+    fn has_command(&self, name: &str) -> bool {
+        name != "ft._list"
     }
 
     fn evictions(&self) -> u64 {
         self.evicted
     }
+}
 
-    fn replicate_deletion(&self, key: &[u8]) {
-        self.master.borrow_mut().stream.propagate(0, &[b"DEL", key]);
+impl Dataset for Local<'_> {
+    /// No client selects a spare database.
+    fn take_written(&mut self) -> Written {
+        Written::new()
     }
 
     fn status(&self) -> Arc<Status> {

@@ -24,7 +24,6 @@ use redisraft::backup::utc;
 use redisraft::consensus::Index;
 use redisraft::model::bridge::{Answer, Ticket};
 use redisraft::model::shared_config::CheckedRights;
-use redisraft::model::tree::Tree;
 use redisraft::restore::{self, Local, Recipe, Restorer, Site};
 use redisraft::server::refusals::lack_of_dataset;
 use std::collections::BTreeMap;
@@ -259,7 +258,7 @@ impl Simulation {
         };
         let local = Local {
             checked_rights: CheckedRights { user: USER.into(), rights: 0 },
-            recipe: Recipe::new(&[], &Tree::Nil, 0),
+            recipe: Recipe::new(&[], &redisraft::resp::Reply::Nil, 0),
             backups: if self.plan.takes_backups(order.host) { backups::DIRECTORY } else { "" }.into(),
         };
         let host = order.host;
