@@ -3,8 +3,8 @@
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::limits::SECRET_BYTES;
+use redisraft::link::client::moved_to;
 use redisraft::link::is_cluster_id;
-use redisraft::link::join::moved_to;
 use redisraft::node::runtime::invitation_of;
 use redisraft::resp::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
 use redisraft::resp::{encode_command, parse_long_reply, parse_part, parse_reply, Reply, ReplyEnd};

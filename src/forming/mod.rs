@@ -26,7 +26,7 @@ pub use pledge::PledgeFile;
 pub use standing::{Stage, Standing};
 pub use traces::Traces;
 
-use crate::link::join::JoinClient;
+use crate::link::client::Client;
 use crate::model::address;
 use crate::model::settings::Settings;
 use crate::resp::Reply;
@@ -38,7 +38,7 @@ pub fn terms(settings: &Settings) -> String {
 }
 
 /// Asks all seeds at once, and returns this node's next step. Blocks.
-pub fn survey(own: &Standing, settings: &Settings, client: &JoinClient) -> Step {
+pub fn survey(own: &Standing, settings: &Settings, client: &Client) -> Step {
     let seeds = address::list(&settings.seeds);
     let answers: Vec<_> = std::thread::scope(|scope| {
         let threads =
@@ -52,7 +52,7 @@ pub fn survey(own: &Standing, settings: &Settings, client: &JoinClient) -> Step 
     election::next_step(own, settings.bootstrap as usize, &seeds.into_iter().zip(answers).collect())
 }
 
-fn ask(seed: &str, client: &JoinClient) -> Result<Standing, String> {
+fn ask(seed: &str, client: &Client) -> Result<Standing, String> {
     let call =
         |words: &[&str]| client.call(seed, words).map(|(_, reply)| reply).map_err(|error| error.to_string());
     let unknown = |reason: String| Standing { stage: Stage::Busy(reason), ..Standing::default() };

@@ -3,7 +3,7 @@
 use super::call::{bulks, text, Failure, Outcome, To, Words, BROKEN};
 use super::steps::recipient;
 use super::workers::GroupWorkers;
-use crate::link::join::{moved_to, Conversation, JoinClient, JoinError};
+use crate::link::client::{moved_to, Client, Conversation, JoinError};
 use crate::model::errors::NO_CLUSTER;
 use crate::resp::Reply;
 use std::collections::VecDeque;
@@ -83,7 +83,7 @@ impl Line {
 
     /// Whether this address itself shows that no node of a cluster is there. It follows no redirection.
     pub fn is_vacant(&self, address: &str) -> bool {
-        match (JoinClient { tls: None, credentials: None, timeout: CONNECT_TIMEOUT }).converse(address) {
+        match (Client { tls: None, credentials: None, timeout: CONNECT_TIMEOUT }).converse(address) {
             Err(JoinError::Connect { source, .. }) => source.kind() == ErrorKind::ConnectionRefused,
             Err(_) => false,
             Ok(_) => self.greet(address).is_err_and(|failure| failure.reason() == NO_CLUSTER),
@@ -177,7 +177,7 @@ impl Line {
             }
             _ => "*".into(),
         };
-        let client = JoinClient { tls: tls.cloned(), credentials: None, timeout: CONNECT_TIMEOUT };
+        let client = Client { tls: tls.cloned(), credentials: None, timeout: CONNECT_TIMEOUT };
         let mut open = Open {
             named_leader: self.addresses().into_iter().next(),
             conversation: client.converse(address).map_err(passing)?,

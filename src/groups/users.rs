@@ -1,7 +1,7 @@
 //! The calls of `RAFT.USERS` at another group (`server/shared_config/gossip.rs`). Each blocks a thread of its own.
 
 use crate::limits::MAX_SHARED_BYTES;
-use crate::link::join::{request, JoinClient};
+use crate::link::client::{request, Client};
 use crate::model::bridge::{Answer, Bridge, Ticket};
 use crate::model::settings::Settings;
 use crate::model::shared_config::Items;
@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const MALFORMED: &str = "its reply is malformed";
 
 pub struct Caller {
-    client: JoinClient,
+    client: Client,
     callee: Callee,
 }
 
@@ -44,12 +44,12 @@ impl Caller {
         let tls = bridge.encryption().ok_or("this node is stopping")?.required().cloned();
         // The other leader may wait once for a slow member.
         let timeout = Duration::from_micros(2 * settings.server_timeout_us());
-        Ok(Caller { client: JoinClient { tls, credentials: settings.credentials()?, timeout }, callee })
+        Ok(Caller { client: Client { tls, credentials: settings.credentials()?, timeout }, callee })
     }
 
     /// Asks each node in turn, and again while one says that it may soon answer.
     fn ask(&self, call: &[&[u8]]) -> Result<Reply, String> {
-        let (JoinClient { tls, credentials, timeout }, Callee { deployment, name, addresses }) =
+        let (Client { tls, credentials, timeout }, Callee { deployment, name, addresses }) =
             (&self.client, &self.callee);
         let words = [&[&b"RAFT.USERS"[..], deployment.as_bytes(), name.as_bytes()], call].concat();
         let credentials = credentials.as_ref().map(|(user, password)| (user.as_str(), password.as_str()));

@@ -25,6 +25,7 @@ mod accept;
 mod blocking;
 mod capture;
 mod capture_buffer;
+pub mod client;
 mod dial;
 mod dialogue;
 mod error;
@@ -35,7 +36,6 @@ mod frame;
 #[doc(hidden)]
 pub mod fuzz;
 mod handshake;
-pub mod join;
 pub mod limits;
 mod links;
 mod listener;

@@ -7,7 +7,7 @@
 pub mod handshake;
 mod session;
 
-use crate::link::join::JoinClient;
+use crate::link::client::Client;
 use crate::link::{listen, BlockingStream};
 use crate::log::disk::Disk;
 use crate::model::bridge::{Bridge, ToRuntime};
@@ -101,7 +101,7 @@ impl Port {
             self.bridge.encryption().ok_or_else(|| std::io::Error::other("the node is stopping"))?;
         let stream = BlockingStream::accept(socket, &encryption, HANDSHAKE_TIMEOUT)?;
         let tls = encryption.tls().filter(|_| self.server_in_tls).cloned();
-        let user = JoinClient { tls, credentials: None, timeout: HANDSHAKE_TIMEOUT };
+        let user = Client { tls, credentials: None, timeout: HANDSHAKE_TIMEOUT };
         let mut session = session::Session::new(self, replica, stream, remote, user);
         let wish = handshake::run(&mut session)?;
         session.replicate(wish);

@@ -2,7 +2,7 @@
 
 use super::handshake::{Connection, Wish};
 use super::Port;
-use crate::link::join::JoinClient;
+use crate::link::client::Client;
 use crate::link::BlockingStream;
 use crate::log::disk::Mode;
 use crate::model::bridge::replicas::{Base, Chunk, Cursor, Reply, Request};
@@ -34,7 +34,7 @@ pub(super) struct Session<'p> {
     stream: BlockingStream,
     remote: SocketAddr,
     /// A client of the local server with the replica's credentials.
-    user: JoinClient,
+    user: Client,
     looked_at: Instant,
     /// When the rights were last confirmed for the stream. `None` during the handshake.
     checked_at: Option<Instant>,
@@ -48,7 +48,7 @@ impl<'p> Session<'p> {
         replica: u64,
         stream: BlockingStream,
         remote: SocketAddr,
-        user: JoinClient,
+        user: Client,
     ) -> Self {
         let user_changes = port.bridge.user_changes();
         Session {

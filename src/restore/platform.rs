@@ -2,7 +2,7 @@
 
 use super::history::Check;
 use super::past::{self, Recipe};
-use crate::link::join::{Conversation, JoinClient};
+use crate::link::client::{Client, Conversation};
 use crate::log::disk::{Disk, SystemDisk};
 use crate::model::bridge::Bridge;
 use crate::resp::Reply;
@@ -97,7 +97,7 @@ impl Platform for System {
             None => (self.server.to_string(), encryption.tls().filter(|_| self.server_in_tls)),
             Some(address) => (address.into(), encryption.required()),
         };
-        let client = JoinClient { tls: tls.cloned(), credentials: None, timeout: CONNECT_TIMEOUT };
+        let client = Client { tls: tls.cloned(), credentials: None, timeout: CONNECT_TIMEOUT };
         Ok(Box::new(client.converse(&address).map_err(|error| error.to_string())?))
     }
 

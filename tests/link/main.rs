@@ -7,9 +7,9 @@ mod alone;
 mod certificates;
 mod support;
 
+mod client;
 mod forward;
 mod handshake;
-mod join;
 mod kill;
 mod listener;
 mod local;

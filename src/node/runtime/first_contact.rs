@@ -6,7 +6,7 @@
 use super::invitation::{used_up, withdraw, OPEN_IT, PORT_TIMEOUT};
 use super::{start, Runtime};
 use crate::consensus::NodeId;
-use crate::link::join::{try_port, JoinClient};
+use crate::link::client::{try_port, Client};
 use crate::model::bridge::{Answer, Bridge, Ticket, ToMain, ToNode};
 use crate::node::{Node, World};
 use crate::threads;
@@ -21,14 +21,14 @@ pub(super) struct FirstContact {
     pub ticket: Ticket,
     /// The members that were asked for the invitation.
     pub addresses: Vec<String>,
-    pub client: JoinClient,
+    pub client: Client,
     until: Instant,
     /// Set while the node is being removed again. It delivers the error for the administrator.
     leaving: Option<Receiver<String>>,
 }
 
 impl FirstContact {
-    pub fn new(ticket: Ticket, addresses: Vec<String>, client: JoinClient) -> FirstContact {
+    pub fn new(ticket: Ticket, addresses: Vec<String>, client: Client) -> FirstContact {
         FirstContact { ticket, addresses, client, until: Instant::now() + TIMEOUT, leaving: None }
     }
 }

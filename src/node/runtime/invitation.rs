@@ -4,8 +4,8 @@
 
 use crate::consensus::NodeId;
 use crate::limits::SECRET_BYTES;
+use crate::link::client::{try_port, Client, JoinError};
 use crate::link::is_cluster_id;
-use crate::link::join::{try_port, JoinClient, JoinError};
 use crate::model::address::Addresses;
 use crate::model::capabilities::Capabilities;
 use crate::model::members::Members;
@@ -63,7 +63,7 @@ impl Obstacle {
 /// Asks each address in turn until one invites. Retries for up to `whole` while any failure is temporary.
 ///
 /// The error holds the last failure of each address.
-pub(super) fn ask(addresses: &[String], client: &JoinClient, joiner: &Joiner, whole: Duration) -> JoinResult {
+pub(super) fn ask(addresses: &[String], client: &Client, joiner: &Joiner, whole: Duration) -> JoinResult {
     let until = Instant::now() + whole;
     let mut obstacles: Vec<Option<Obstacle>> = vec![None; addresses.len()];
     loop {
@@ -72,7 +72,7 @@ pub(super) fn ask(addresses: &[String], client: &JoinClient, joiner: &Joiner, wh
             if timeout.is_zero() && obstacle.is_some() {
                 break; // the earlier failure is more useful than a timeout
             }
-            match ask_one(address, &JoinClient { timeout, ..client.clone() }, joiner) {
+            match ask_one(address, &Client { timeout, ..client.clone() }, joiner) {
                 Ok(invitation) => return Ok(invitation),
                 Err(found) if obstacle.as_ref() != Some(&found) => {
                     let is_passing = matches!(found, Obstacle::Temporary(_));
@@ -95,7 +95,7 @@ pub(super) fn ask(addresses: &[String], client: &JoinClient, joiner: &Joiner, wh
     }
 }
 
-fn ask_one(address: &str, client: &JoinClient, joiner: &Joiner) -> Result<Invitation, Obstacle> {
+fn ask_one(address: &str, client: &Client, joiner: &Joiner) -> Result<Invitation, Obstacle> {
     let named_cluster = check_name(address, client, &joiner.cluster_name)?;
     if let Some(own) = &joiner.capabilities {
         compare(address, client, own)?;
@@ -150,7 +150,7 @@ fn obstacle(error: &JoinError) -> Obstacle {
 
 /// Checks that the node at `address` has the joiner's `raft.cluster-name`, and returns the id of its cluster. Returns
 /// `None` if the joiner has no name, or if the node's release knows no names.
-fn check_name(address: &str, client: &JoinClient, own: &str) -> Result<Option<String>, Obstacle> {
+fn check_name(address: &str, client: &Client, own: &str) -> Result<Option<String>, Obstacle> {
     if own.is_empty() {
         return Ok(None);
     }
@@ -170,7 +170,7 @@ fn check_name(address: &str, client: &JoinClient, own: &str) -> Result<Option<St
 }
 
 /// Checks that this server can hold the dataset of the one at `address`, as far as that one reports its capabilities.
-fn compare(address: &str, client: &JoinClient, own: &Capabilities) -> Result<(), Obstacle> {
+fn compare(address: &str, client: &Client, own: &Capabilities) -> Result<(), Obstacle> {
     let mut failure = None;
     let mut ask = |words: &[&str]| {
         if failure.is_some() {
@@ -208,7 +208,7 @@ fn log_begins_late(info: &Reply) -> bool {
 /// Checks that this machine reaches the peer port of the inviting node, and withdraws from the cluster if not.
 fn check_inviters_port(
     address: &str,
-    client: &JoinClient,
+    client: &Client,
     invitation: &Invitation,
     wished: NodeId,
 ) -> Result<(), Obstacle> {
@@ -235,7 +235,7 @@ pub(super) fn used_up(id: NodeId) -> &'static str {
 }
 
 /// Removes a node that has not started to work. Returns `reason`, followed by instructions if the removal fails.
-pub(super) fn withdraw(addresses: &[String], client: &JoinClient, id: NodeId, reason: String) -> String {
+pub(super) fn withdraw(addresses: &[String], client: &Client, id: NodeId, reason: String) -> String {
     let id = id.to_string();
     let mut failure = String::new();
     for address in addresses {
@@ -294,8 +294,8 @@ mod tests {
         }
     }
 
-    fn client() -> JoinClient {
-        JoinClient { tls: None, credentials: None, timeout: TIMEOUT }
+    fn client() -> Client {
+        Client { tls: None, credentials: None, timeout: TIMEOUT }
     }
 
     /// Starts a server that gives one of these answers per connection and then stops. Returns its address.

@@ -9,7 +9,7 @@ use super::world::random_hex;
 use super::{snapshots, takeover, Runtime};
 use crate::consensus::{EntryMeta, NodeId, Position};
 use crate::limits::SECRET_BYTES;
-use crate::link::join::JoinClient;
+use crate::link::client::Client;
 use crate::link::{Links, PeerIdentity};
 use crate::log::{Entry, HardState, Hole, Identity, Kind, Log, LogError, Options, WriteRequest};
 use crate::model::bridge::{Answer, Ticket, ToMain};
@@ -36,7 +36,7 @@ use std::time::Duration;
 pub(super) struct Joining {
     ticket: Ticket,
     addresses: Vec<String>,
-    client: JoinClient,
+    client: Client,
 }
 
 /// A cluster that waits for the dump of the server's data.
@@ -396,7 +396,7 @@ impl Runtime {
             Err(reason) => return self.world.bridge.answer(ticket, Answer::Refused(reason)),
         };
         let timeout = Duration::from_millis(settings.connection_timeout_ms + settings.response_timeout_ms);
-        let client = JoinClient { tls: self.world.links.required_tls(), credentials, timeout };
+        let client = Client { tls: self.world.links.required_tls(), credentials, timeout };
         self.joining = Some(Joining { ticket, addresses: addresses.clone(), client: client.clone() });
         self.publish(State::Joining);
         let (sender, waker) = (self.joins.0.clone(), self.world.links.waker());

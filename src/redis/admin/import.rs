@@ -4,7 +4,7 @@
 //! The source is asked on the main thread. That delays no writer, because a server outside any cluster takes no writes.
 
 use crate::admin::import::{Position, Source};
-use crate::link::join::JoinClient;
+use crate::link::client::Client;
 use crate::model::address::HostPort;
 use crate::model::capabilities::Capabilities;
 use crate::model::errors::LOADING;
@@ -191,7 +191,7 @@ fn has_subscribers(reply: Reply) -> bool {
 /// The source, asked with the server's own settings for replication.
 pub struct Remote {
     pub address: String,
-    client: JoinClient,
+    client: Client,
 }
 
 impl Remote {
@@ -202,7 +202,7 @@ impl Remote {
             .then(|| tls::for_clients(ctx))
             .transpose()?;
         let credentials = setting("masterauth").map(|password| (user, password));
-        Ok(Remote { address, client: JoinClient { tls, credentials, timeout: TIMEOUT } })
+        Ok(Remote { address, client: Client { tls, credentials, timeout: TIMEOUT } })
     }
 
     pub fn call(&self, words: &[&str]) -> Result<Reply, String> {

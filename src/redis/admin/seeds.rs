@@ -2,7 +2,7 @@
 //! administrator would.
 
 use crate::forming::{self, PledgeFile, Stage, Standing, Step, Traces};
-use crate::link::join::JoinClient;
+use crate::link::client::Client;
 use crate::model::bridge::{Answer, Ticket, ToRuntime};
 use crate::model::settings::Settings;
 use crate::model::status::State;
@@ -203,8 +203,7 @@ impl Seeds {
         let timeout = Duration::from_millis(settings.connection_timeout_ms);
         let (terms, file) = (own.terms.clone(), self.file.clone());
         let survey = move || {
-            let ask =
-                |credentials| forming::survey(&own, &settings, &JoinClient { tls, credentials, timeout });
+            let ask = |credentials| forming::survey(&own, &settings, &Client { tls, credentials, timeout });
             match (settings.credentials().map_or_else(Step::Wait, ask), file) {
                 (Step::Pledge(seed), Some(file)) => {
                     file.write(&own.terms, &seed).map_or_else(Step::Wait, |()| Step::Pledge(seed))

@@ -1,7 +1,7 @@
 //! The blocking request client, against servers simulated by threads.
 
 use crate::support::command;
-use redisraft::link::join::{request, JoinError};
+use redisraft::link::client::{request, JoinError};
 use redisraft::resp::Reply;
 use std::io::{Read, Write};
 use std::net::TcpListener;

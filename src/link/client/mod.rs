@@ -47,7 +47,7 @@ impl JoinError {
 
 /// Sends commands to other servers, each on a connection of its own.
 #[derive(Clone)]
-pub struct JoinClient {
+pub struct Client {
     /// `None` for plain TCP.
     pub tls: Option<Tls>,
     /// User and password.
@@ -56,7 +56,7 @@ pub struct JoinClient {
     pub timeout: Duration,
 }
 
-impl JoinClient {
+impl Client {
     /// See [`request`].
     pub fn call(&self, address: &str, words: &[&str]) -> Result<(String, Reply), JoinError> {
         let credentials =
