@@ -2,7 +2,7 @@
 
 use crate::limits::CLUSTER_ID_BYTES;
 use crate::model::address::{Addresses, HostPort};
-use crate::model::bridge::{Ticket, ToNode, ToRaft, ToRuntime};
+use crate::model::bridge::{AdminRequest, Ticket, ToNode, ToRaft, ToRuntime};
 use crate::model::errors::moved;
 use crate::model::shared_config::{JOINER_IS_TOO_OLD, JOINS_SHARING};
 use crate::model::status::Status;
@@ -121,9 +121,10 @@ impl Addition {
         let Addition { id, addresses, in_memory, invites } = self;
         let peer_address = addresses.peers.clone();
         let request = match in_memory {
-            true => ToNode::AddInMemory { ticket, addresses },
-            false => ToNode::AddNode { ticket, id, addresses },
+            true => AdminRequest::AddInMemory { addresses },
+            false => AdminRequest::AddNode { id, addresses },
         };
+        let request = ToNode::Admin { ticket, request };
         match invites {
             true => ToRaft::Runtime(ToRuntime::Invite { ticket, peer_address, request }),
             false => ToRaft::Node(request),

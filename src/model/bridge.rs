@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 /// Numbers the periods in which the local server is a master, from 1 in each process; 0 means none. An epoch is not a
 /// Raft term.
 pub type Epoch = u64;
-/// Identifies an administrator's request until it is answered.
+/// Identifies a request until its [`Answer`] has come.
 pub type Ticket = u64;
 
 /// A message from the main thread to the raft thread, by addressee. All share one queue, so their order is kept.
@@ -54,7 +54,7 @@ impl From<ToRuntime> for ToRaft {
     }
 }
 
-/// A message for the [`crate::node::Node`]. One with a ticket must also be listed in [`crate::node::requests::without_node`].
+/// A message for the [`crate::node::Node`].
 #[derive(Debug)]
 pub enum ToNode {
     /// The leadership must be confirmed after batch `sequence`, whether or not that is committed.
@@ -74,46 +74,12 @@ pub enum ToNode {
         epoch: Epoch,
         reason: String,
     },
-
-    /// Add a node as a learner. With `id` 0 the leader chooses the id.
-    AddNode {
+    /// The reply is an [`Answer`] with this ticket. While there is no node, it is a refusal.
+    Admin {
         ticket: Ticket,
-        id: NodeId,
-        addresses: Addresses,
-    },
-    /// Add a learner whose log is in memory. The leader chooses the id.
-    AddInMemory {
-        ticket: Ticket,
-        addresses: Addresses,
-    },
-    /// Change the shared users or settings.
-    Edit {
-        ticket: Ticket,
-        edit: Edit,
+        request: AdminRequest,
     },
     Sharing(FromServer),
-    /// Remove a member.
-    RemoveNode {
-        ticket: Ticket,
-        id: NodeId,
-    },
-    /// Commit that all members must know groups, unless that is so already. For the leader.
-    NeedGroups {
-        ticket: Ticket,
-    },
-    /// Replace the secret of the cluster.
-    RotateSecret {
-        ticket: Ticket,
-    },
-    /// Make a snapshot. With `wait`, answer only when it is durable.
-    Compact {
-        ticket: Ticket,
-        wait: bool,
-    },
-    /// Take a backup, and answer when it is verified.
-    BackUp {
-        ticket: Ticket,
-    },
     /// `RAFT.CHANGES`. The reply has the same name.
     Changes(changes::Call, changes::Question),
     /// A client that has called `RAFT.CHANGES` has disconnected.
@@ -125,10 +91,6 @@ pub enum ToNode {
     /// Rebuild the dataset of this leadership from the snapshot and the log.
     Reload {
         epoch: Epoch,
-    },
-    /// Compare the datasets of all nodes.
-    Compare {
-        ticket: Ticket,
     },
     /// Precedes `Digested`. `unseen` names what neither digest covers, or is empty.
     ValuesRead {
@@ -154,11 +116,6 @@ pub enum ToNode {
         attempt: u64,
         reason: String,
     },
-    /// Hand leadership over to `target`, or to a voter of this node's choice.
-    Transfer {
-        ticket: Ticket,
-        target: Option<NodeId>,
-    },
     /// The server executes nothing until `Unseal` or `Demote`. Its stream ends at `offset`.
     Sealed {
         attempt: u64,
@@ -172,6 +129,31 @@ pub enum ToNode {
     Emptied {
         load: u64,
     },
+}
+
+/// What an administrator, or the module in its place, asks of the node.
+#[derive(Debug)]
+pub enum AdminRequest {
+    /// Add a node as a learner. With `id` 0 the leader chooses the id.
+    AddNode { id: NodeId, addresses: Addresses },
+    /// Add a learner whose log is in memory. The leader chooses the id.
+    AddInMemory { addresses: Addresses },
+    /// Remove a member.
+    RemoveNode { id: NodeId },
+    /// Hand leadership over to `target`, or to a voter of this node's choice.
+    Transfer { target: Option<NodeId> },
+    /// Change the shared users or settings.
+    Edit(Edit),
+    /// Commit that all members must know groups, unless that is so already. For the leader.
+    NeedGroups,
+    /// Replace the secret of the cluster.
+    RotateSecret,
+    /// Make a snapshot. With `wait`, answer only when it is durable.
+    Compact { wait: bool },
+    /// Take a backup, and answer when it is verified.
+    BackUp,
+    /// Compare the datasets of all nodes.
+    Compare,
 }
 
 /// A message for the runtime, which creates the node and owns the thread.
@@ -336,6 +318,12 @@ pub enum Answer {
     Unknown {
         id: NodeId,
     },
+    /// The request was not begun, because the server loads a dataset. `leader` is the address of another node that leads.
+    Loading {
+        leader: Option<String>,
+    },
+    /// The client waits no longer. The request goes on.
+    TimedOut,
 }
 
 /// The verdict of `server/self_test.rs`. The server is promoted only after it has passed.

@@ -1,7 +1,7 @@
 //! Dispatches the main thread's messages to the node, for both the runtime and the simulator.
 
 use super::{Fatal, Node, World};
-use crate::model::bridge::{changes, Answer, Bridge, ToMain, ToNode};
+use crate::model::bridge::{changes, AdminRequest, Answer, Bridge, Ticket, ToMain, ToNode};
 use crate::snapshot::Job;
 
 impl Node {
@@ -9,27 +9,18 @@ impl Node {
     /// Any error ends the process.
     pub fn on_request<W: World>(&mut self, world: &mut W, request: ToNode) -> Result<(), Fatal> {
         match request {
-            ToNode::AddNode { ticket, id, addresses } => self.on_add_node(world, ticket, id, addresses),
-            ToNode::AddInMemory { ticket, addresses } => self.on_add_in_memory(world, ticket, addresses),
-            ToNode::RemoveNode { ticket, id } => self.on_remove_node(world, ticket, id),
-            ToNode::Edit { ticket, edit } => self.sharing.asking.on_edit(ticket, edit, world.now_us()),
+            ToNode::Admin { ticket, request } => self.on_admin_request(world, ticket, request),
             ToNode::Sharing(message) => self.on_sharing_server(world, message),
-            ToNode::NeedGroups { ticket } => self.on_need_groups(world, ticket),
-            ToNode::RotateSecret { ticket } => self.on_rotate(world, ticket),
-            ToNode::Transfer { ticket, target } => self.on_transfer(world, ticket, target),
             ToNode::Sealed { attempt, offset } => self.on_sealed(attempt, offset),
             ToNode::ReadBarrier { epoch, sequence } => self.server.on_read_barrier(epoch, sequence),
             ToNode::Promoted { epoch, replid, offset } => self.on_promoted(world, epoch, replid, offset),
             ToNode::PromotionFailed { reason, .. } => return Err(Fatal::Promotion(reason)),
             ToNode::NotExecuted { through } => self.on_not_executed(world, through),
             ToNode::Emptied { load } => self.on_emptied(world, load),
-            ToNode::Compact { ticket, wait } => self.on_compact(world, ticket, wait),
-            ToNode::BackUp { ticket } => self.on_back_up(world, ticket),
             ToNode::Changes(call, question) => self.on_reader(world, call, question),
             ToNode::ReaderGone { client } => self.readers.forget(client),
             ToNode::Vouch(job_token) => self.on_vouch(world, job_token),
             ToNode::Reload { epoch } => self.server.on_reload(epoch),
-            ToNode::Compare { ticket } => self.on_compare(world, ticket),
             ToNode::ValuesRead { attempt, values, unseen } => self.on_values(world, attempt, values, unseen),
             ToNode::Digested { attempt, digest } => self.on_digest(world, attempt, digest),
             ToNode::SnapshotForked { attempt } => self.snapshots.on_snapshot_forked(attempt),
@@ -42,25 +33,32 @@ impl Node {
         }
         Ok(())
     }
+
+    /// Each handler answers `ticket` with [`Bridge::answer`], now or in a later turn.
+    fn on_admin_request<W: World>(&mut self, world: &mut W, ticket: Ticket, request: AdminRequest) {
+        match request {
+            AdminRequest::AddNode { id, addresses } => self.on_add_node(world, ticket, id, addresses),
+            AdminRequest::AddInMemory { addresses } => self.on_add_in_memory(world, ticket, addresses),
+            AdminRequest::RemoveNode { id } => self.on_remove_node(world, ticket, id),
+            AdminRequest::Transfer { target } => self.on_transfer(world, ticket, target),
+            AdminRequest::Edit(edit) => self.sharing.asking.on_edit(ticket, edit, world.now_us()),
+            AdminRequest::NeedGroups => self.on_need_groups(world, ticket),
+            AdminRequest::RotateSecret => self.on_rotate(world, ticket),
+            AdminRequest::Compact { wait } => self.on_compact(world, ticket, wait),
+            AdminRequest::BackUp => self.on_back_up(world, ticket),
+            AdminRequest::Compare => self.on_compare(world, ticket),
+        }
+    }
 }
 
-/// Handles a message while there is no node. Administrators get a refusal. Other messages were for a removed node,
-/// and are dropped.
+/// Handles a message while there is no node. A client that waits gets a refusal. Other messages were for a removed
+/// node, and are dropped.
 pub fn without_node(bridge: &Bridge, request: &ToNode) {
-    if let ToNode::Changes(call, _) = request {
-        bridge.tell_main(ToMain::Changes(*call, changes::Outcome::NoNode));
-    }
-    if let ToNode::AddNode { ticket, .. }
-    | ToNode::AddInMemory { ticket, .. }
-    | ToNode::RemoveNode { ticket, .. }
-    | ToNode::Edit { ticket, .. }
-    | ToNode::NeedGroups { ticket }
-    | ToNode::RotateSecret { ticket }
-    | ToNode::Transfer { ticket, .. }
-    | ToNode::Compare { ticket }
-    | ToNode::BackUp { ticket }
-    | ToNode::Compact { ticket, .. } = request
-    {
-        bridge.answer(*ticket, Answer::Refused("this node is not a member of a cluster".into()));
+    match request {
+        ToNode::Admin { ticket, .. } => {
+            bridge.answer(*ticket, Answer::Refused("this node is not a member of a cluster".into()))
+        }
+        ToNode::Changes(call, _) => bridge.tell_main(ToMain::Changes(*call, changes::Outcome::NoNode)),
+        _ => {}
     }
 }

@@ -1,8 +1,7 @@
 //! The table of the module's commands.
 
-use crate::model::bridge::ToNode;
+use crate::model::bridge::{AdminRequest, ToNode};
 use crate::redis::acl;
-use crate::redis::admin::tickets::{Form, LONG_MS};
 use crate::redis::admin::{self, debug, denied, groups, membership, restore, restoring, rights, shutdown};
 use crate::redis::clients::wait::Attempt;
 use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test, slots};
@@ -18,7 +17,6 @@ use crate::redis::views::{fields, health, sentinel, topology};
 use crate::restore::auth::KEYS_FOLLOW;
 use crate::server::guests;
 use crate::server::self_test::Step;
-use crate::server::shared_config::rights::Act;
 use crate::views::help;
 use crate::views::info::to_text;
 use std::ffi::CStr;
@@ -38,9 +36,7 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
         membership::transfer_command(ctx, get().admin, words)
     })?;
     administrative(ctx, c"RAFT.ROTATE_SECRET", |ctx, words| match words {
-        [_] => rights::issue(ctx, get().admin, Act::OnCluster, Form::Status, LONG_MS, |ticket| {
-            ToNode::RotateSecret { ticket }
-        }),
+        [_] => rights::ask(ctx, get().admin, AdminRequest::RotateSecret),
         _ => ctx.wrong_arity(),
     })?;
     administrative(ctx, c"RAFT.DEBUG", |ctx, words| debug::debug_command(ctx, get().admin, words))?;
@@ -126,7 +122,7 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         state.serving.roles.has_dataset();
         slots::read_if_stale(state.serving);
         if state.feed_errors.check(ctx, || state.serving.bridge.status().is_voting()) {
-            state.serving.bridge.tell_raft(crate::model::bridge::ToNode::NotExecuted { through: index });
+            state.serving.bridge.tell_raft(ToNode::NotExecuted { through: index });
         } else if !state.feed_errors.are_met() {
             state.serving.bridge.set_applied(index);
         }

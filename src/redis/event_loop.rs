@@ -4,7 +4,7 @@ use crate::halt;
 use crate::model::bridge::{ToLinks, ToMain, ToRuntime};
 use crate::model::settings::Settings;
 use crate::redis::acl;
-use crate::redis::admin::{group_users, logins, restoring, tickets};
+use crate::redis::admin::{group_users, logins, restoring};
 use crate::redis::clients::{forwarding, guests, listeners, send_away, slots};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
@@ -132,14 +132,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Forwarded(forwarded) => {
             state.serving.forwarding.follower.answered(&mut forwarding::host(state.serving), forwarded)
         }
-        ToMain::Answer { ticket, answer } => {
-            let is_taken = state.admin.shutdown.answer(ctx, state.admin, ticket, &answer)
-                || state.admin.seeds.answer(ctx, state.admin, ticket, &answer)
-                || state.admin.founding.answer(ctx, state.admin, &mut host, ticket, &answer);
-            if !is_taken {
-                tickets::receive(ctx, state.admin, ticket, answer);
-            }
-        }
+        ToMain::Answer { ticket, answer } => state.admin.tickets.receive(ctx, &mut host, ticket, answer),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::model::bridge::{Epoch, ToNode};
 use crate::model::clock;
-use crate::redis::admin::{restoring, tickets};
+use crate::redis::admin::restoring;
 use crate::redis::clients::{blocking, forwarding, send_away, slots, transactions};
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::main_thread::MainThread;
@@ -69,7 +69,7 @@ impl roles::Host for Host<'_> {
     }
 
     fn give_up_administrators(&mut self) {
-        tickets::give_up(self.state.admin);
+        self.state.admin.tickets.give_up();
     }
 
     fn others_work(&mut self, attempt: u64) -> bool {

@@ -175,25 +175,25 @@ impl Roles {
         }
     }
 
-    fn pause_clients(&self, host: &mut impl Host, time_ms: u64) {
+    fn pause_clients(&self, host: &mut (impl Host + ?Sized), time_ms: u64) {
         self.pause_ends_us.set(Some(host.now_us() + 1000 * time_ms));
         host.pause_clients(time_ms);
     }
 
-    fn resume_clients(&self, host: &mut impl Host) {
+    fn resume_clients(&self, host: &mut (impl Host + ?Sized)) {
         self.pause_ends_us.set(None);
         host.resume_clients();
     }
 
     /// Makes the server a replica of the feed on `port` as soon as possible.
-    pub fn follow(&self, host: &mut impl Host, port: u16) {
+    pub fn follow(&self, host: &mut (impl Host + ?Sized), port: u16) {
         let now_us = host.now_us();
         self.follow.set(Some(Follow { port, asked_us: now_us, at_us: now_us }));
         self.try_to_follow(host);
     }
 
     /// Makes a server a member that is a replica of the feed on `port` already. Its role stays, so R1 does not apply.
-    pub fn follows_already(&self, host: &mut impl Host, port: u16) -> Result<(), String> {
+    pub fn follows_already(&self, host: &mut (impl Host + ?Sized), port: u16) -> Result<(), String> {
         self.retired.set(None);
         host.follow(port, !self.is_member.replace(true))
     }
@@ -204,7 +204,7 @@ impl Roles {
     ///
     /// The pause here is a second line of defence that tests with real servers cannot reach: a client would have to
     /// block in the fraction of a millisecond before `REPLICAOF`.
-    fn try_to_follow(&self, host: &mut impl Host) {
+    fn try_to_follow(&self, host: &mut (impl Host + ?Sized)) {
         let Some(follow) = self.follow.get() else { return };
         self.retired.set(None);
         if self.pause_due.get() {

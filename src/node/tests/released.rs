@@ -3,7 +3,7 @@
 
 use super::Driven;
 use crate::link::{self, FrameParser, OutFrame};
-use crate::model::bridge::{Answer, ToMain, ToNode};
+use crate::model::bridge::{AdminRequest, Answer, ToMain, ToNode};
 use crate::node::frames::{kinds, Encoded, Frame, WireError};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeSet;
@@ -51,7 +51,9 @@ fn a_peer_of_release_0_1_is_sent_the_address_once_when_its_link_is_up() {
 fn the_secret_is_not_rotated_beside_a_former_release() {
     let mut node = Driven::leader_of_three();
     node.world.former.insert(3);
-    node.node.on_request(&mut node.world, ToNode::RotateSecret { ticket: 7 }).unwrap();
+    node.node
+        .on_request(&mut node.world, ToNode::Admin { ticket: 7, request: AdminRequest::RotateSecret })
+        .unwrap();
     let reason = "node 3 at host:5003 runs a release before 0.3, which cannot change its secret";
     assert_eq!(node.told(), [ToMain::Answer { ticket: 7, answer: Answer::Refused(reason.into()) }]);
 }

@@ -4,7 +4,7 @@ use super::world::PaperWorld;
 use super::{effects, members, membership_entry, settings, Driven};
 use crate::consensus::{Body, NodeId};
 use crate::log::{Entry, Kind};
-use crate::model::bridge::{Answer, ToMain, ToNode};
+use crate::model::bridge::{AdminRequest, Answer, ToMain, ToNode};
 use crate::model::settings::Settings;
 use crate::model::shared_config::profile::Profile;
 use crate::model::shared_config::{Change, Edit, FromServer, RequestId, Scope, ToServer, SWITCH};
@@ -85,7 +85,10 @@ impl Driven {
     /// Returns the request as it is sent to node 2.
     fn ask_for_change(&mut self) -> RequestId {
         self.node
-            .on_request(&mut self.world, ToNode::Edit { ticket: 7, edit: edit(Scope::Amend, "a") })
+            .on_request(
+                &mut self.world,
+                ToNode::Admin { ticket: 7, request: AdminRequest::Edit(edit(Scope::Amend, "a")) },
+            )
             .unwrap();
         self.turn();
         let [SharingFrame::Ask { term: 1, request, .. }] = self.sharing_sent(2)[..] else {

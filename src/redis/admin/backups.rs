@@ -1,6 +1,6 @@
 //! `RAFT.BACKUP NOW` and `RAFT.BACKUP LIST`.
 
-use crate::model::bridge::ToNode;
+use crate::model::bridge::AdminRequest;
 use crate::model::status::backups::none_here;
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::config::module_settings;
@@ -12,7 +12,7 @@ pub fn backup_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
     let (status, is_on) = (state.serving.bridge.status(), !module_settings::current().backup_dir.is_empty());
     match () {
         _ if is(b"list") => ctx.reply_tree(&backups::list(&status, is_on)),
-        _ if is(b"now") && is_on => tickets::ask(ctx, state, |ticket| ToNode::BackUp { ticket }),
+        _ if is(b"now") && is_on => tickets::ask(ctx, state, AdminRequest::BackUp),
         _ if is(b"now") => ctx.reply_error(&format!("ERR {}", none_here(&status))),
         _ => ctx.reply_error("ERR RAFT.BACKUP takes NOW or LIST"),
     }

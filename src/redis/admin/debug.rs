@@ -1,6 +1,6 @@
 //! `RAFT.DEBUG`.
 
-use crate::model::bridge::ToNode;
+use crate::model::bridge::AdminRequest;
 use crate::redis::admin::{rights, tickets, Admin};
 use crate::redis::clients::{calls, data};
 use crate::redis::sys::api::{Ctx, Done, Str};
@@ -17,7 +17,7 @@ pub fn debug_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
             return compact(ctx, state, &words[2..]);
         }
         Some(word) if word.bytes().eq_ignore_ascii_case(b"digest") && words.len() == 2 => {
-            return tickets::ask(ctx, state, |ticket| ToNode::Compare { ticket });
+            return tickets::ask(ctx, state, AdminRequest::Compare);
         }
         #[cfg(debug_assertions)]
         Some(word) if word.is("map") && words.len() == 3 => return store_map(ctx, state, words[2].bytes()),
@@ -74,5 +74,5 @@ fn compact(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         ["1"] | ["async", "1"] => false,
         _ => return ctx.reply_error("ERR RAFT.DEBUG COMPACT takes [ASYNC] 0 or 1"),
     };
-    tickets::ask(ctx, state, |ticket| ToNode::Compact { ticket, wait })
+    tickets::ask(ctx, state, AdminRequest::Compact { wait })
 }

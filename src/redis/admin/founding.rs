@@ -5,7 +5,7 @@
 
 use crate::model::bridge::{Answer, Ticket};
 use crate::model::status::State;
-use crate::redis::admin::{tickets, Admin};
+use crate::redis::admin::Admin;
 use crate::redis::sys::api::{info, timers, Ctx};
 use crate::server::roles::Host;
 use std::cell::Cell;
@@ -17,8 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Founding {
     pub feed_port: u16,
-    /// The `INIT` for which the dataset is frozen.
-    ticket: Cell<Option<Ticket>>,
+    /// An `INIT` is under way for which the dataset is frozen.
+    is_frozen: Cell<bool>,
 }
 
 /// Whether the server belongs to no cluster, and is not on its way into one.
@@ -27,7 +27,7 @@ pub fn is_unattached(state: &'static Admin) -> bool {
         && !state.serving.roles.is_member()
         && !state.tickets.are_waiting()
         && !state.seeds.is_asking()
-        && state.founding.ticket.get().is_none()
+        && !state.founding.is_frozen.get()
         && !state.import.takeover.is_running()
 }
 
@@ -44,7 +44,7 @@ pub fn check_no_child(ctx: &Ctx) -> Result<(), String> {
 
 impl Founding {
     pub fn new(feed_port: u16) -> Founding {
-        Founding { feed_port, ticket: Cell::new(None) }
+        Founding { feed_port, is_frozen: Cell::new(false) }
     }
 
     /// Freezes the dataset, and returns the id and offset with which the server will ask the feed to continue.
@@ -55,23 +55,23 @@ impl Founding {
         info::replication_position(ctx)
     }
 
-    pub fn awaits(&self, ticket: Ticket) {
-        self.ticket.set(Some(ticket));
+    /// Keeps the dataset frozen until the `INIT` with this ticket is answered.
+    pub fn await_init(&'static self, state: &'static Admin, ticket: Ticket) {
+        self.is_frozen.set(true);
+        state
+            .tickets
+            .expect(ticket, move |ctx, host, answer| self.conclude(ctx, state, host, ticket, answer));
     }
 
-    /// Returns whether the answer was to the `INIT` of a frozen dataset, or to a takeover.
-    pub fn answer(
+    fn conclude(
         &self,
         ctx: &Ctx,
         state: &'static Admin,
-        host: &mut impl Host,
+        host: &mut dyn Host,
         ticket: Ticket,
-        answer: &Answer,
-    ) -> bool {
-        if self.ticket.get() != Some(ticket) {
-            return state.import.takeover.answer(ctx, state, host, ticket, answer);
-        }
-        self.ticket.set(None);
+        answer: Answer,
+    ) {
+        self.is_frozen.set(false);
         let (changed, timeout) = match answer {
             Answer::Created { .. } => {
                 state.import.forget_source();
@@ -82,8 +82,7 @@ impl Founding {
         if let Err(error) = changed {
             log::error!("cannot set the server's role after RAFT.CLUSTER INIT: {error}");
         }
-        answer_when_serving(ctx, state, ticket, answer.clone(), Instant::now() + timeout);
-        true
+        answer_when_serving(ctx, state, ticket, answer, Instant::now() + timeout);
     }
 }
 
@@ -91,7 +90,7 @@ fn answer_when_serving(ctx: &Ctx, state: &'static Admin, ticket: Ticket, answer:
     match state.serving.gate.is_open() && state.serving.bridge.status().state == State::Up
         || Instant::now() >= deadline
     {
-        true => tickets::answer(state, ticket, Some(answer)),
+        true => state.tickets.answer(ticket, answer),
         false => {
             timers::after(ctx, POLL, move |ctx| answer_when_serving(ctx, state, ticket, answer, deadline))
         }

@@ -1,12 +1,11 @@
 //! Joins `server/shared_config/gossip.rs` and `spreading.rs` to this group's log, and to the calls of other groups.
 
 use crate::groups::users::{self, Caller};
-use crate::model::bridge::{Answer, Ticket, ToNode};
+use crate::model::bridge::{AdminRequest, Answer, Ticket, ToNode};
 use crate::model::clock;
 use crate::model::shared_config::{Edit, Items};
 use crate::redis::admin::sharing::TIMEOUT_MS;
-use crate::redis::admin::tickets::{self, Form};
-use crate::redis::admin::{logins, Admin};
+use crate::redis::admin::{logins, replies, tickets, Admin};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::server::shared_config::gossip::{self, Callee, Gossip, Pulled, Served};
@@ -34,15 +33,15 @@ fn call<T: Send + 'static>(
 ) {
     let (ticket, settings) = (state.tickets.number(), (*module_settings::current()).clone());
     let result = users::spawn(&state.serving.bridge, ticket, settings, callee, work);
-    state.tickets.expect(ticket, move |_, _| {
+    state.tickets.expect(ticket, move |_, _, _| {
         then(result.try_recv().unwrap_or(Err("no thread can be started".into())))
     });
 }
 
 fn make(state: &Admin, edit: Edit, then: impl FnOnce(Answer) + 'static) {
     let ticket = state.tickets.number();
-    state.tickets.expect(ticket, |_, answer| then(answer));
-    state.serving.bridge.tell_raft(ToNode::Edit { ticket, edit });
+    state.tickets.expect(ticket, |_, _, answer| then(answer));
+    state.serving.bridge.tell_raft(ToNode::Admin { ticket, request: AdminRequest::Edit(edit) });
 }
 
 /// Called several times a second.
@@ -92,7 +91,7 @@ pub fn spread(state: &'static Admin, ticket: Ticket, edit: &Edit, since: u64, de
     let spreading =
         Spreading::new(edit, since, state.sharing.local().state(), map(state).as_deref(), &status);
     let conclude = move |it: &Spreading| {
-        it.answer(deleted_users).into_iter().for_each(|answer| tickets::answer(state, ticket, Some(answer)))
+        it.answer(deleted_users).into_iter().for_each(|answer| state.tickets.answer(ticket, answer))
     };
     conclude(&spreading);
     let (callees, spreading) = (spreading.awaited.clone(), Rc::new(RefCell::new(spreading)));
@@ -118,12 +117,13 @@ pub fn users_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         Ok(Served::Page(page)) => ctx.reply_bulk(&page),
         Ok(Served::Merges(edit)) => {
             let checked_rights = ctx.user_name().and_then(|name| state.sharing.checked_rights(name.bytes()));
-            tickets::block(ctx, state, Form::Status, TIMEOUT_MS, |ticket| {
-                let request = ToNode::Edit { ticket, edit: Edit { checked_rights, ..edit.clone() } };
+            tickets::block(ctx, state, replies::plain, TIMEOUT_MS, |ticket| {
+                let request = AdminRequest::Edit(Edit { checked_rights, ..edit.clone() });
+                let request = ToNode::Admin { ticket, request };
                 logins::when_confirmed(ctx, state, ticket, move |_| state.serving.bridge.tell_raft(request));
                 state.tickets.intercept(ticket, move |_, answer| {
                     let answer = gossip::merged(&state.sharing.local(), &edit.items, answer);
-                    tickets::answer(state, ticket, Some(answer))
+                    state.tickets.answer(ticket, answer)
                 });
             })
         }

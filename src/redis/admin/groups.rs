@@ -3,12 +3,12 @@
 use crate::groups::admin::{AdminCommand, Request};
 use crate::groups::steps::{check_commands, Context, Peek, Server, Steps, NO_GROUP};
 use crate::groups::workers::GroupWorkers;
-use crate::model::bridge::ToNode;
+use crate::model::bridge::AdminRequest;
 use crate::model::clock;
 use crate::model::errors::NO_CLUSTER;
 use crate::redis::acl;
-use crate::redis::admin::tickets::{self, Form, LONG_MS};
-use crate::redis::admin::{group_users, migrations, Admin};
+use crate::redis::admin::tickets::{self, LONG_MS};
+use crate::redis::admin::{group_users, migrations, replies, Admin};
 use crate::redis::clients::{redirect, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
@@ -55,33 +55,47 @@ fn arguments<'w>(words: &[&'w Str]) -> Vec<&'w [u8]> {
 }
 
 pub fn group_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
-    answer(ctx, state, Request::of_group(&arguments(words)), Form::Status)
+    answer(ctx, state, Request::of_group(&arguments(words)), replies::plain)
 }
 
 pub fn slots_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     match state.serving.slots.map().filter(|_| words.get(1).is_some_and(|word| word.is("cluster"))) {
         Some(map) => migrations::run(ctx, state, &map, &arguments(&words[1..])),
-        None => slots_command_as(ctx, state, &arguments(words), Form::Status),
+        None => slots_command_as(ctx, state, &arguments(words), replies::plain),
     }
 }
 
 /// `words` follow `RAFT.SLOTS`.
-pub fn slots_command_as(ctx: &Ctx, state: &'static Admin, words: &[&[u8]], form: Form) -> Done {
-    answer(ctx, state, Request::of_slots(words), form)
+pub fn slots_command_as(
+    ctx: &Ctx,
+    state: &'static Admin,
+    words: &[&[u8]],
+    reply: impl tickets::Reply,
+) -> Done {
+    answer(ctx, state, Request::of_slots(words), reply)
 }
 
-fn answer(ctx: &Ctx, state: &'static Admin, request: Result<Request, String>, form: Form) -> Done {
+fn answer(
+    ctx: &Ctx,
+    state: &'static Admin,
+    request: Result<Request, String>,
+    reply: impl tickets::Reply,
+) -> Done {
     let serving = state.serving;
     match (request, serving.slots.map()) {
         (Err(reason), _) => ctx.reply_error(&format!("ERR {reason}")),
         (Ok(Request::List(list)), Some(map)) => {
-            tickets::reply_lines(ctx, &list.text(&map, &serving.bridge.status()))
+            replies::lines(ctx, &list.text(&map, &serving.bridge.status()))
         }
         _ if !serving.gate.leads() => send_on(ctx, serving),
         (Ok(Request::List(_)), None) => ctx.reply_error(&format!("ERR {NO_GROUP}")),
         (Ok(Request::AdminCommand(order)), _) => {
-            let form = if matches!(order, AdminCommand::Balance { .. }) { Form::Moves } else { form };
-            tickets::block(ctx, state, form, 24 * LONG_MS, |ticket| state.groups.workers.order(order, ticket))
+            let is_balance = matches!(order, AdminCommand::Balance { .. });
+            let begin = |ticket| state.groups.workers.order(order, ticket);
+            match is_balance {
+                true => tickets::block(ctx, state, replies::report("RAFT.SLOTS MOVES"), 24 * LONG_MS, begin),
+                false => tickets::block(ctx, state, reply, 24 * LONG_MS, begin),
+            }
         }
     }
 }
@@ -109,7 +123,7 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         _ if !serving.can_write() || !ctx.can_block() => {
             return ctx.reply_error("TRYAGAIN the leader cannot write now")
         }
-        [_, b"NEED"] if is_own => return tickets::ask(ctx, state, |ticket| ToNode::NeedGroups { ticket }),
+        [_, b"NEED"] if is_own => return tickets::ask(ctx, state, AdminRequest::NeedGroups),
         _ => serving.gate.hold_caller(ctx, Shows::Anything, &[]),
     }
     let context = Context {

@@ -3,7 +3,7 @@
 use crate::model::bridge::{Answer, Ticket, ToNode};
 use crate::model::shared_config::{Change, FromServer, Word};
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::{tickets, Admin};
+use crate::redis::admin::Admin;
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::{self, User};
@@ -103,7 +103,7 @@ pub fn when_confirmed(ctx: &Ctx, state: &'static Admin, ticket: Ticket, step: im
             let at = awaiting.borrow().iter().position(|it| it.1 == ticket);
             if let Some(at) = at {
                 drop(awaiting.borrow_mut().remove(at));
-                tickets::answer(state, ticket, Some(Answer::NoLeader));
+                state.tickets.answer(ticket, Answer::NoLeader);
             }
         },
     );

@@ -1,13 +1,14 @@
 //! The administrative commands `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`.
 
-use super::tickets::{Form, GRACE_MS, LONG_MS, SUBSCRIBED};
+use super::tickets::{GRACE_MS, LONG_MS, SUBSCRIBED};
 use crate::admin::membership::{for_leader, Addition, Init, Invitation, Join, Refusal, ID_OF_GROUP};
-use crate::model::bridge::{ToNode, ToRuntime};
+use crate::model::bridge::{AdminRequest, Answer, ToNode, ToRuntime};
 use crate::model::status::{Role, State};
-use crate::redis::admin::{existing_data, founding, rights, tickets, Admin};
+use crate::redis::admin::{existing_data, founding, replies, rights, tickets, Admin};
 use crate::redis::clients::wait;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, info, Ctx, Done, Str};
+use crate::resp::Part;
 use crate::server::shared_config::rights::Act;
 use crate::server::slots;
 use crate::text::echo;
@@ -59,9 +60,9 @@ fn init_cluster(ctx: &Ctx, state: &'static Admin, Init { id, force, takeover }: 
     let data = if may_wait && is_outside { prepare_init(ctx, state, force)? } else { None };
     let timeout_ms = module_settings::current().election_timeout_ms * 4 + GRACE_MS;
     let timeout_ms = if data.is_some() { LONG_MS } else { timeout_ms };
-    Ok(tickets::issue(ctx, state, Form::Status, timeout_ms, |ticket| {
+    Ok(tickets::issue(ctx, state, replies::plain, timeout_ms, |ticket| {
         if data.is_some() {
-            state.founding.awaits(ticket);
+            state.founding.await_init(state, ticket);
         }
         ToRuntime::Init { ticket, cluster_id: id, data }
     }))
@@ -111,14 +112,14 @@ fn join_cluster(ctx: &Ctx, state: &'static Admin, Join { addresses, force }: Joi
     let timeout_ms = module_settings::current().join_timeout_ms + GRACE_MS;
     let capabilities = (!force).then(|| info::capabilities(ctx));
     let request = |ticket| ToRuntime::Join { ticket, addresses, capabilities };
-    Ok(tickets::issue(ctx, state, Form::Status, timeout_ms, request))
+    Ok(tickets::issue(ctx, state, replies::plain, timeout_ms, request))
 }
 
 /// Joiners send `INVITE`, and seeds ask each other for their `STANDING`.
 pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     with_subcommand(ctx, words, |word, arguments| match () {
-        _ if word.is("add") => add_node(ctx, state, Form::Added, arguments),
-        _ if word.is("invite") => add_node(ctx, state, Form::Invitation, arguments),
+        _ if word.is("add") => add_node(ctx, state, None, arguments),
+        _ if word.is("invite") => add_node(ctx, state, Some(invitation(ctx, state)), arguments),
         _ if word.is("standing") => Ok(ctx.reply_bulk(state.seeds.standing(ctx, state).encode().as_bytes())),
         _ if word.is("remove") => remove_node(ctx, state, arguments),
         _ => {
@@ -128,14 +129,36 @@ pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     })
 }
 
-fn add_node(ctx: &Ctx, state: &'static Admin, form: Form, arguments: &[String]) -> Outcome {
-    let invitation = matches!(form, Form::Invitation).then(|| Invitation {
+fn invitation(ctx: &Ctx, state: &Admin) -> Invitation {
+    Invitation {
         needs_release_0_3: state.sharing.is_in_the_log() || state.serving.bridge.status().needs_groups,
         lacks_tls: state.tls_enabled.get() && !api::talks_tls(ctx.client_id()),
-    });
+    }
+}
+
+/// `invitation` is `None` for `ADD`.
+fn add_node(
+    ctx: &Ctx,
+    state: &'static Admin,
+    invitation: Option<Invitation>,
+    arguments: &[String],
+) -> Outcome {
+    let reply = if invitation.is_some() { reply_to_joiner } else { replies::of_leader };
     let addition = Addition::parse(arguments, invitation)?;
     let timeout_ms = module_settings::current().join_timeout_ms;
-    Ok(rights::issue(ctx, state, Act::AsLeader, form, timeout_ms, |ticket| addition.request(ticket)))
+    Ok(rights::issue(ctx, state, Act::AsLeader, reply, timeout_ms, |ticket| addition.request(ticket)))
+}
+
+/// `[id, cluster id, secret, members]`.
+fn reply_to_joiner(ctx: &Ctx, answer: Answer) -> Done {
+    let Answer::Added { id, cluster_id, secret, members } = answer else {
+        return replies::of_leader(ctx, answer);
+    };
+    ctx.reply_part(Part::Array(4));
+    ctx.reply_part(Part::Integer(id as i64));
+    ctx.reply_bulk(cluster_id.as_bytes());
+    ctx.reply_bulk(&secret);
+    ctx.reply_bulk(&members)
 }
 
 /// `RAFT.NODE REMOVE <node> [DRYRUN]`.
@@ -150,12 +173,12 @@ fn remove_node(ctx: &Ctx, state: &'static Admin, arguments: &[String]) -> Outcom
         _ => return Err(Refusal::Arity),
     };
     let timeout_ms = module_settings::current().join_timeout_ms;
-    Ok(rights::issue(ctx, state, Act::Removes(id), Form::Done, timeout_ms, move |ticket| {
+    Ok(rights::issue(ctx, state, Act::Removes(id), replies::of_leader, timeout_ms, move |ticket| {
         let is_taken = status.role == Role::Leader && status.member(id).is_some();
         if let Some(Ok(rest)) = is_taken.then(|| Overview::of(&status).after_removal(id)) {
             log::info!("{rest}");
         }
-        ToNode::RemoveNode { ticket, id }
+        ToNode::Admin { ticket, request: AdminRequest::RemoveNode { id } }
     }))
 }
 
@@ -173,8 +196,6 @@ pub fn transfer_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Don
     let target = target.filter(|id| *id != 0);
     let settings = module_settings::current();
     let timeout_ms = settings.transfer_timeout_ms + settings.election_timeout_ms + GRACE_MS;
-    rights::issue(ctx, state, Act::AsLeader, Form::Done, timeout_ms, move |ticket| ToNode::Transfer {
-        ticket,
-        target,
-    })
+    let request = move |ticket| ToNode::Admin { ticket, request: AdminRequest::Transfer { target } };
+    rights::issue(ctx, state, Act::AsLeader, replies::of_leader, timeout_ms, request)
 }

@@ -1,8 +1,8 @@
 //! `CLUSTER MIGRATESLOTS` and its like. The filter puts `RAFT.SLOTS` before them, so they need the right to that, and also
 //! work on a server that does not know them.
 
-use crate::redis::admin::tickets::Form;
-use crate::redis::admin::{groups, Admin};
+use crate::model::bridge::Answer;
+use crate::redis::admin::{groups, replies, Admin};
 use crate::redis::sys::api::{Ctx, Done};
 use crate::server::slots::migrations::{translate, Success, Translation};
 use crate::server::slots::Map;
@@ -13,17 +13,26 @@ pub fn run(ctx: &Ctx, state: &'static Admin, map: &Map, words: &[&[u8]]) -> Done
         Err(reason) => ctx.reply_error(&format!("ERR {reason}")),
         Ok(Translation::Reply(reply)) => ctx.reply_tree(&reply),
         Ok(Translation::Run(words, success)) => {
-            let form = match success {
-                Success::Ok => Form::Ok,
-                Success::NameOfMove => Form::Bulk,
-                Success::NumberOfMoves => Form::Count,
+            let reply = match success {
+                Success::Ok => reply_ok,
+                Success::NameOfMove => reply_name,
+                Success::NumberOfMoves => replies::count,
             };
-            groups::slots_command_as(
-                ctx,
-                state,
-                &words.iter().map(String::as_bytes).collect::<Vec<_>>(),
-                form,
-            )
+            groups::slots_command_as(ctx, state, &Vec::from_iter(words.iter().map(String::as_bytes)), reply)
         }
+    }
+}
+
+fn reply_ok(ctx: &Ctx, answer: Answer) -> Done {
+    match answer {
+        Answer::Text(_) => ctx.reply_status("OK"),
+        other => replies::plain(ctx, other),
+    }
+}
+
+fn reply_name(ctx: &Ctx, answer: Answer) -> Done {
+    match answer {
+        Answer::Text(name) => ctx.reply_bulk(name.as_bytes()),
+        other => replies::plain(ctx, other),
     }
 }

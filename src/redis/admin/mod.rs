@@ -14,6 +14,7 @@ pub mod logins;
 pub mod membership;
 pub mod migrations;
 pub mod reload;
+pub mod replies;
 pub mod restore;
 pub mod restoring;
 pub mod rights;

@@ -3,9 +3,9 @@
 //! The server's own commands would drop expired keys on this node alone. So the node rolls back as it does after a lost leadership,
 //! and leads on. The caller cannot stay blocked while its server is a replica: it has its reply, but is pinned at the gate until the end.
 
-use crate::model::bridge::ToNode;
+use crate::model::bridge::{AdminRequest, Answer, ToNode};
 use crate::redis::acl;
-use crate::redis::admin::{tickets, Admin};
+use crate::redis::admin::{replies, tickets, Admin};
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{self, Ctx, Done, Str};
 use crate::redis::sys::output::Pinned;
@@ -32,13 +32,13 @@ impl Reload {
             return ctx.reply_error(&refusal);
         }
         match command[1].is("reload") {
-            true => tickets::snapshot_for_reload(ctx, state),
+            true => snapshot_first(ctx, state),
             false => self.begin(ctx, state.serving),
         }
     }
 
     /// Starts the rollback, and replies.
-    pub fn begin(&self, ctx: &Ctx, serving: &Serving) -> Done {
+    fn begin(&self, ctx: &Ctx, serving: &Serving) -> Done {
         let client = ctx.client_id();
         if !serving.gate.is_open() {
             return ctx.reply_error(ONLY_LEADER);
@@ -56,6 +56,16 @@ impl Reload {
     pub fn end(&self) {
         self.callers.take().into_iter().for_each(Pinned::release);
     }
+}
+
+/// Blocks the client until a snapshot is durable, and then begins the reload.
+fn snapshot_first(ctx: &Ctx, state: &'static Admin) -> Done {
+    let reply = move |ctx: &Ctx, answer| match answer {
+        Answer::Ok => state.reload.begin(ctx, state.serving),
+        other => replies::plain(ctx, other),
+    };
+    let request = AdminRequest::Compact { wait: true };
+    tickets::issue(ctx, state, reply, tickets::LONG_MS, |ticket| ToNode::Admin { ticket, request })
 }
 
 /// The server's own checks, which the wrapped command has not passed, and those of the module.

@@ -3,8 +3,8 @@
 use crate::model::errors::NO_CLUSTER;
 use crate::model::shared_config::CheckedRights;
 use crate::redis::acl;
-use crate::redis::admin::tickets::{self, Form, LONG_MS};
-use crate::redis::admin::{logins, rights, Admin};
+use crate::redis::admin::tickets::{self, LONG_MS};
+use crate::redis::admin::{logins, replies, rights, Admin};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
@@ -32,16 +32,14 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
     if let Some(error) = lack_of_dataset(&state.serving.bridge.status()) {
         return Ok(ctx.reply_error(error));
     }
-    let restorer = &state.restorer;
+    let (restorer, reply) = (&state.restorer, replies::report("RAFT.RESTORE STATUS"));
     Ok(match order {
         RestoreCommand::Status => match restorer.status() {
-            (plan, true) => {
-                rights::show_data(ctx, state, words, move |ctx, _| tickets::reply_lines(ctx, &plan))
-            }
-            (text, false) => tickets::reply_lines(ctx, &text),
+            (plan, true) => rights::show_data(ctx, state, words, move |ctx, _| replies::lines(ctx, &plan)),
+            (text, false) => replies::lines(ctx, &text),
         },
         RestoreCommand::Cancel => restorer.cancel().map(|()| ctx.reply_status("OK"))?,
-        RestoreCommand::Confirm(id) => tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| {
+        RestoreCommand::Confirm(id) => tickets::block(ctx, state, reply, LONG_MS, |ticket| {
             logins::when_confirmed(ctx, state, ticket, move |_| {
                 restorer.confirm(&id, &checked_rights.user, ticket)
             })
@@ -52,7 +50,7 @@ fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String>
             let recipe = Recipe::new(&settings, &modules, symbols::code_address());
             let local =
                 Local { checked_rights, recipe, backups: module_settings::current().backup_dir.clone() };
-            tickets::block(ctx, state, Form::Lines, LONG_MS, |ticket| {
+            tickets::block(ctx, state, reply, LONG_MS, |ticket| {
                 logins::when_confirmed(ctx, state, ticket, move |_| restorer.plan(wish, local, ticket))
             })
         }

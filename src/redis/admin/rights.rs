@@ -1,23 +1,29 @@
 //! Carries out the verdicts of `server/shared_config/rights.rs`.
 
-use crate::model::bridge::{Answer, Ticket, ToNode, ToRaft};
+use crate::model::bridge::{AdminRequest, Answer, Ticket, ToNode, ToRaft};
 use crate::redis::admin::sharing::TIMEOUT_MS;
-use crate::redis::admin::tickets::{self, Form};
-use crate::redis::admin::{logins, Admin};
+use crate::redis::admin::tickets::{self, Reply, LONG_MS};
+use crate::redis::admin::{logins, replies, Admin};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::server::shared_config::rights::{self, Act, Verdict, CHANGED};
+
+/// As [`tickets::ask`], for a request that acts on the whole cluster. It begins once the caller's rights are confirmed,
+/// as this node may not know yet that the caller has lost them.
+pub fn ask(ctx: &Ctx, state: &'static Admin, request: AdminRequest) -> Done {
+    issue(ctx, state, Act::OnCluster, replies::plain, LONG_MS, |ticket| ToNode::Admin { ticket, request })
+}
 
 /// As [`tickets::issue`], once the caller's rights are confirmed.
 pub fn issue<M: Into<ToRaft>>(
     ctx: &Ctx,
     state: &'static Admin,
     act: Act,
-    form: Form,
+    reply: impl Reply,
     timeout_ms: u64,
     request: impl FnOnce(Ticket) -> M + 'static,
 ) -> Done {
     let verdict = judge(ctx, state, act);
-    tickets::block(ctx, state, form, timeout_ms, |ticket| {
+    tickets::block(ctx, state, reply, timeout_ms, |ticket| {
         let begin = move || state.serving.bridge.tell_raft(request(ticket));
         match verdict {
             // A node that joins may not have heard yet that the cluster has users.
@@ -38,7 +44,7 @@ pub fn show_data(
 ) -> Done {
     match judge(ctx, state, Act::ShowsData) {
         Verdict::Begins => show(ctx, words),
-        verdict => tickets::block(ctx, state, Form::Status, TIMEOUT_MS, |ticket| {
+        verdict => tickets::block(ctx, state, replies::plain, TIMEOUT_MS, |ticket| {
             carry_out(ctx, state, verdict, ticket, move || state.tickets.resume(ticket, show))
         }),
     }
@@ -63,10 +69,10 @@ fn carry_out(
         Verdict::Awaits(edit) => {
             state.tickets.intercept(ticket, move |_, answer| match answer {
                 Answer::Count(_) => begin(),
-                Answer::Outdated => tickets::answer(state, ticket, Some(Answer::Refused(CHANGED.into()))),
-                refusal => tickets::answer(state, ticket, Some(refusal)),
+                Answer::Outdated => state.tickets.answer(ticket, Answer::Refused(CHANGED.into())),
+                refusal => state.tickets.answer(ticket, refusal),
             });
-            let request = ToNode::Edit { ticket, edit };
+            let request = ToNode::Admin { ticket, request: AdminRequest::Edit(edit) };
             logins::when_confirmed(ctx, state, ticket, move |_| state.serving.bridge.tell_raft(request));
         }
     }

@@ -3,7 +3,7 @@
 
 use crate::forming::{self, PledgeFile, Stage, Standing, Step, Traces};
 use crate::link::client::Client;
-use crate::model::bridge::{Answer, Ticket, ToRuntime};
+use crate::model::bridge::{Answer, ToRuntime};
 use crate::model::settings::Settings;
 use crate::model::status::State;
 use crate::redis::admin::{existing_data, Admin};
@@ -31,7 +31,7 @@ enum Activity {
         thread: JoinHandle<Step>,
     },
     /// The raft thread works on an `INIT` or `JOIN`.
-    Asking(Ticket),
+    Asking,
     /// A thread records that this server is a member.
     LeavingTraces(JoinHandle<()>),
 }
@@ -89,7 +89,7 @@ impl Seeds {
 
     /// Whether this node's own `INIT` or `JOIN` is under way.
     pub fn is_asking(&self) -> bool {
-        matches!(*self.activity.borrow(), Some(Activity::Asking(_)))
+        matches!(*self.activity.borrow(), Some(Activity::Asking))
     }
 
     pub fn standing(&self, ctx: &Ctx, state: &'static Admin) -> Standing {
@@ -113,24 +113,20 @@ impl Seeds {
         Standing { process: self.process.clone(), terms, name, pledge, stage, cannot_found }
     }
 
-    /// Returns whether the answer was to this node's own `INIT` or `JOIN`.
-    pub fn answer(&self, ctx: &Ctx, state: &'static Admin, ticket: Ticket, answer: &Answer) -> bool {
-        if !matches!(*self.activity.borrow(), Some(Activity::Asking(own)) if own == ticket) {
-            return false;
-        }
+    /// The raft thread has answered this node's own `INIT` or `JOIN`.
+    fn answered(&self, ctx: &Ctx, state: &'static Admin, answer: Answer) {
         self.has_founded.set(matches!(answer, Answer::Created { .. }));
         let pause = match answer {
-            Answer::Refused(reason) => self.wait(reason.clone()).max(RETRY_PAUSE),
+            Answer::Refused(reason) => self.wait(reason).max(RETRY_PAUSE),
             _ => Duration::ZERO,
         };
         self.go_on(ctx, state, Some(rest(pause)));
-        true
     }
 
     fn go_on(&self, ctx: &Ctx, state: &'static Admin, activity: Option<Activity>) {
         match &activity {
             None => *self.obstacle.borrow_mut() = None,
-            Some(Activity::Asking(_)) => {}
+            Some(Activity::Asking) => {}
             Some(_) => timers::after(ctx, PERIOD, move |ctx| state.seeds.tick(ctx, state)),
         }
         *self.activity.borrow_mut() = activity;
@@ -239,8 +235,9 @@ impl Seeds {
                 ToRuntime::Join { ticket, addresses, capabilities }
             }
         };
+        state.tickets.expect(ticket, move |ctx, _, answer| state.seeds.answered(ctx, state, answer));
         state.serving.bridge.tell_raft(request);
-        Activity::Asking(ticket)
+        Activity::Asking
     }
 
     /// Records an obstacle, logs it if it is new, and returns the pause before the next look.

@@ -2,14 +2,13 @@
 
 use crate::config::saved_files::GRANTED;
 use crate::keyspace::Commands;
-use crate::model::bridge::{Answer, Ticket, ToNode};
+use crate::model::bridge::{AdminRequest, Answer, Ticket, ToNode};
 use crate::model::clock;
 use crate::model::shared_config::{Change, CheckedRights, Edit, FromServer, Scope, ToServer, Word};
 use crate::model::version::Server as Release;
 use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::tickets::{self, Form};
-use crate::redis::admin::{group_users, logins, Admin};
+use crate::redis::admin::{group_users, logins, replies, tickets, Admin};
 use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, client_list, info, timers, Ctx, Done, OwnedStr, Str};
@@ -243,18 +242,18 @@ impl Sharing {
             || self.edit(&ThisServer { ctx, state }, command).map_err(|reason| format!("ERR {reason}")),
             Err,
         );
-        let form = if command[1].is("deluser") { Form::Count } else { Form::Status };
+        let reply = if command[1].is("deluser") { replies::count } else { replies::plain };
         let user = ctx.user_name().map(|name| name.bytes().to_vec());
         let words = command.iter().map(|word| OwnedStr::new(word.bytes())).collect();
         (3..=command.len()).for_each(|position| ctx.redact(position));
         match edit {
-            Ok(edit) => tickets::block(ctx, state, form, TIMEOUT_MS, |ticket| {
+            Ok(edit) => tickets::block(ctx, state, reply, TIMEOUT_MS, |ticket| {
                 let until_us = clock::now_us() + 2 * module_settings::current().server_timeout_us();
                 let request = Request { client: ctx.client_id(), user, words, edit };
                 logins::when_confirmed(ctx, state, ticket, move |ctx| {
                     match request.user.is_none() || request.is_allowed(ctx, state) {
                         true => request.begin(ctx, state, ticket, until_us),
-                        false => tickets::answer(state, ticket, Some(Answer::Outdated)),
+                        false => state.tickets.answer(ticket, Answer::Outdated),
                     }
                 })
             }),
@@ -300,24 +299,22 @@ impl Request {
         }
         timers::after(ctx, Duration::from_millis(20), move |ctx| match () {
             _ if !state.tickets.is_awaited(ticket) => {}
-            _ if !self.is_allowed(ctx, state) => tickets::answer(state, ticket, Some(Answer::Outdated)),
+            _ if !self.is_allowed(ctx, state) => state.tickets.answer(ticket, Answer::Outdated),
             _ if clock::now_us() < until_us => self.begin(ctx, state, ticket, until_us),
-            _ => tickets::answer(state, ticket, Some(Answer::Refused(spreading::TOO_EARLY.into()))),
+            _ => state.tickets.answer(ticket, Answer::Refused(spreading::TOO_EARLY.into())),
         });
     }
 
     /// Sends it again whenever the user has got other rights meanwhile that still suffice.
     fn send(self, state: &'static Admin, ticket: Ticket) {
         let checked_rights = self.user.as_ref().and_then(|user| state.sharing.checked_rights(user));
-        state
-            .serving
-            .bridge
-            .tell_raft(ToNode::Edit { ticket, edit: Edit { checked_rights, ..self.edit.clone() } });
+        let request = AdminRequest::Edit(Edit { checked_rights, ..self.edit.clone() });
+        state.serving.bridge.tell_raft(ToNode::Admin { ticket, request });
         let since = state.sharing.local().state().version;
         state.tickets.intercept(ticket, move |ctx, answer| match answer {
             Answer::Count(deleted) => group_users::spread(state, ticket, &self.edit, since, deleted),
             Answer::Outdated if self.is_allowed(ctx, state) => self.send(state, ticket),
-            answer => tickets::answer(state, ticket, Some(answer)),
+            answer => state.tickets.answer(ticket, answer),
         });
     }
 

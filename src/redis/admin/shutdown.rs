@@ -15,7 +15,7 @@
 //! * Between the hand-over and the end, clients are sent to the successor.
 //! * Inside a script that is too slow, where the server takes only `SHUTDOWN NOSAVE`, it runs as it is.
 
-use crate::model::bridge::{Answer, Ticket, ToNode, LEADS_ON};
+use crate::model::bridge::{AdminRequest, Answer, Ticket, ToNode, LEADS_ON};
 use crate::model::status::outlook::Obstacle;
 use crate::redis::acl;
 use crate::redis::admin::Admin;
@@ -112,13 +112,19 @@ impl Shutdown {
         let timeout = Duration::from_millis(module_settings::current().transfer_timeout_ms);
         // The raft thread ends the transfer first. This second line of defence is for a raft thread that is stuck.
         timers::after(ctx, timeout, move |ctx| finish_late(ctx, state, ticket));
-        state.serving.bridge.tell_raft(ToNode::Transfer { ticket, target: None });
+        state
+            .tickets
+            .expect(ticket, move |ctx, _, answer| state.shutdown.answered(ctx, state, ticket, &answer));
+        state
+            .serving
+            .bridge
+            .tell_raft(ToNode::Admin { ticket, request: AdminRequest::Transfer { target: None } });
     }
 
-    /// Returns whether the answer was to a shutdown.
-    pub fn answer(&self, ctx: &Ctx, state: &'static Admin, ticket: Ticket, answer: &Answer) -> bool {
+    /// The hand-over has ended.
+    fn answered(&self, ctx: &Ctx, state: &'static Admin, ticket: Ticket, answer: &Answer) {
         if self.asked.borrow().as_ref().is_none_or(|asked| asked.ticket != ticket) {
-            return false;
+            return;
         }
         let failure = match answer {
             Answer::Ok | Answer::Moved { .. } => None,
@@ -138,7 +144,6 @@ impl Shutdown {
             None => LINGER,
         };
         timers::after(ctx, pause, move |ctx| finish_late(ctx, state, ticket));
-        true
     }
 
     /// Whether a client that has not asked for the shutdown has sent a command lately. The server counts whole seconds.

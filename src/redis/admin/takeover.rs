@@ -3,14 +3,14 @@
 //! The source is fenced with `min-replicas-to-write`. Unlike a pause, that never ends by itself, and Sentinel does not
 //! take it for a failure.
 
-use super::tickets::{Form, LONG_MS};
+use super::tickets::LONG_MS;
 use crate::admin::takeover::{Host, Stage};
 use crate::model::address::HostPort;
 use crate::model::bridge::takeover::{Request, SharedReport};
 use crate::model::bridge::{Answer, Ticket, ToRuntime};
 use crate::model::clock;
 use crate::redis::admin::import::{self, Remote};
-use crate::redis::admin::{founding, tickets, Admin};
+use crate::redis::admin::{founding, replies, tickets, Admin};
 use crate::redis::config::server_settings;
 use crate::redis::sys::api::{info, timers, Ctx, Done};
 use crate::server::roles;
@@ -64,7 +64,7 @@ impl Takeover {
         let unfenced = [source.setting(FENCE_SETTINGS[0])?, source.setting(FENCE_SETTINGS[1])?];
         set_fence(&source, unfenced.each_ref().map(String::as_str))?;
         let (client, report) = (ctx.client_id(), SharedReport::default());
-        Ok(tickets::issue(ctx, state, Form::Status, LONG_MS, |ticket| {
+        Ok(tickets::issue(ctx, state, replies::plain, LONG_MS, |ticket| {
             let request = Request::Begin { ticket, cluster_id, report: report.clone() };
             let (stage, may_be_fenced, is_held) = (Stage::Opening, false, false);
             self.0.replace(Some(Running {
@@ -77,34 +77,25 @@ impl Takeover {
                 may_be_fenced,
                 is_held,
             }));
+            state.tickets.expect(ticket, move |ctx, host, answer| conclude(ctx, state, host, answer));
             timers::after(ctx, POLL, move |ctx| poll(ctx, state));
             ToRuntime::Takeover(request)
         }))
     }
+}
 
-    /// Returns whether the answer was to a takeover.
-    pub fn answer(
-        &self,
-        ctx: &Ctx,
-        state: &'static Admin,
-        host: &mut impl roles::Host,
-        ticket: Ticket,
-        answer: &Answer,
-    ) -> bool {
-        let Some(mut running) = self.0.borrow_mut().take_if(|running| running.ticket == ticket) else {
-            return false;
-        };
-        let answer = match answer {
-            Answer::Refused(reason) => Answer::Refused(running.undo(ctx, reason.clone())),
-            created => {
-                state.import.forget_source();
-                state.serving.roles.follow(host, state.founding.feed_port);
-                created.clone()
-            }
-        };
-        tickets::answer(state, ticket, Some(answer));
-        true
-    }
+/// The raft thread has made the cluster, or has given up.
+fn conclude(ctx: &Ctx, state: &'static Admin, host: &mut dyn roles::Host, answer: Answer) {
+    let mut running = state.import.takeover.0.take().expect("a takeover runs until it is answered");
+    let answer = match answer {
+        Answer::Refused(reason) => Answer::Refused(running.undo(ctx, reason)),
+        created => {
+            state.import.forget_source();
+            state.serving.roles.follow(host, state.founding.feed_port);
+            created
+        }
+    };
+    state.tickets.answer(running.ticket, answer);
 }
 
 fn poll(ctx: &Ctx, state: &'static Admin) {

@@ -1,15 +1,15 @@
-//! Requests of administrators. Each blocks its client until the raft thread answers.
+//! Requests that another thread answers. Each has a ticket, and one map says what becomes of the answer to it: a
+//! continuation takes it, or else it is the reply to the client that the request has blocked.
 
-use crate::model::bridge::{Answer, Bridge, Ticket, ToNode, ToRaft};
-use crate::model::errors::{LOADING, NO_LEADER};
-use crate::model::tree::Tree;
-use crate::redis::admin::Admin;
+use crate::model::bridge::{AdminRequest, Answer, Ticket, ToNode, ToRaft};
+use crate::redis::admin::{replies, Admin};
 use crate::redis::clients::wait;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{timers, Ctx, Done, Str};
-use crate::resp::Part;
+use crate::server::{roles, routing};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Added to a request's own time limit, so that the client gets an error even if a defect loses the answer.
@@ -19,202 +19,148 @@ pub const LONG_MS: u64 = 3_600_000;
 
 pub const SUBSCRIBED: &str = "not allowed here: this connection has subscribed to messages";
 
-#[derive(Clone, Copy)]
-pub enum Form {
-    /// `+OK`, `+OK <id>`.
-    Status,
-    /// `+OK`, even if the answer has a text.
-    Ok,
-    /// The text as a bulk string.
-    Bulk,
-    /// `+OK`, for a request that only the leader can answer.
-    Done,
-    /// `:<number of users that were deleted>`.
-    Count,
-    /// `*2 :id +cluster-id`.
-    Added,
-    /// `[id, cluster id, secret, members]`, for a node that joins.
-    Invitation,
-    /// `+OK` once the dataset is reloaded from the snapshot that was asked for.
-    Reloaded,
-    /// An array with the lines of the text, for `RAFT.RESTORE`.
-    Lines,
-    /// The same, for `RAFT.SLOTS`.
-    Moves,
+/// Writes an answer to the client. [`replies`] has the usual ones.
+pub trait Reply: Fn(&Ctx, Answer) -> Done + 'static {}
+
+impl<F: Fn(&Ctx, Answer) -> Done + 'static> Reply for F {}
+
+/// It may change the server's role, which must happen before the raft thread's next message is handled.
+type Continuation = Box<dyn FnOnce(&Ctx, &mut dyn roles::Host, Answer)>;
+
+#[derive(Default)]
+struct Pending {
+    /// Takes the next answer in the client's place.
+    continuation: Option<Continuation>,
+    /// `None` for a request of the module itself.
+    client: Option<(Blocked, Rc<dyn Reply>)>,
 }
 
-type Step = Box<dyn FnOnce(&Ctx, Answer)>;
+impl Pending {
+    fn blocks_client(&self) -> bool {
+        self.client.as_ref().is_some_and(|(client, _)| client.is_blocked())
+    }
+}
 
 #[derive(Default)]
 pub struct Tickets {
-    next: Cell<Ticket>,
-    /// A request stays until the server has finished with its client.
-    issued: RefCell<HashMap<Ticket, (Blocked, Form)>>,
-    /// The requests whose next answer is not for the client.
-    steps: RefCell<HashMap<Ticket, Step>>,
-    /// The requests that have no client.
-    own: RefCell<HashMap<Ticket, Step>>,
+    last: Cell<Ticket>,
+    /// A request stays at least until its continuation has run, and the server has finished with its client.
+    pending: RefCell<HashMap<Ticket, Pending>>,
 }
 
 impl Tickets {
     /// Returns a new, unique ticket.
     pub fn number(&self) -> Ticket {
-        self.next.set(self.next.get() + 1);
-        self.next.get()
+        self.last.set(self.last.get() + 1);
+        self.last.get()
     }
 
     /// Whether the client of this request still waits for it.
     pub fn is_awaited(&self, ticket: Ticket) -> bool {
-        self.issued.borrow().get(&ticket).is_some_and(|(client, _)| client.is_waiting())
+        self.client(ticket).is_some_and(|(client, _)| client.is_waiting())
     }
 
     /// Whether any client is still blocked on a request.
     pub fn are_waiting(&self) -> bool {
-        self.issued.borrow().values().any(|(client, _)| client.is_blocked())
+        self.pending.borrow().values().any(Pending::blocks_client)
     }
 
-    /// Gives the next answer to `step` and not to the client. If the client waits no longer, the request ends there.
-    pub fn intercept(&self, ticket: Ticket, step: impl FnOnce(&Ctx, Answer) + 'static) {
-        self.steps.borrow_mut().insert(ticket, Box::new(step));
+    /// Gives the next answer to `continuation`, whether or not a client waits for it.
+    pub fn expect(
+        &self,
+        ticket: Ticket,
+        continuation: impl FnOnce(&Ctx, &mut dyn roles::Host, Answer) + 'static,
+    ) {
+        self.pending.borrow_mut().entry(ticket).or_default().continuation = Some(Box::new(continuation));
     }
 
-    /// Gives `step` the answer to a request of the module itself.
-    pub fn expect(&self, ticket: Ticket, step: impl FnOnce(&Ctx, Answer) + 'static) {
-        self.own.borrow_mut().insert(ticket, Box::new(step));
+    /// As [`Tickets::expect`], but the request ends there if its client waits no longer.
+    pub fn intercept(&'static self, ticket: Ticket, continuation: impl FnOnce(&Ctx, Answer) + 'static) {
+        self.expect(ticket, move |ctx, _, answer| {
+            if self.is_awaited(ticket) {
+                continuation(ctx, answer);
+            }
+        });
+    }
+
+    /// Takes an answer of another thread.
+    pub fn receive(&self, ctx: &Ctx, host: &mut dyn roles::Host, ticket: Ticket, answer: Answer) {
+        let continuation = self.pending.borrow_mut().get_mut(&ticket).and_then(|it| it.continuation.take());
+        match continuation {
+            Some(continuation) => continuation(ctx, host, answer),
+            None => self.answer(ticket, answer),
+        }
+        self.forget_finished();
+    }
+
+    /// Replies to the client, if it still waits.
+    pub fn answer(&self, ticket: Ticket, answer: Answer) {
+        if let Some((client, reply)) = self.client(ticket) {
+            client.wake(move |ctx, _| reply(ctx, answer));
+        }
     }
 
     /// Lets `reply` answer the client, with the words of its command.
     pub fn resume(&self, ticket: Ticket, reply: impl FnOnce(&Ctx, &[&Str]) -> Done + 'static) {
-        let Some((client, _)) = self.issued.borrow().get(&ticket).copied() else { return };
-        client.wake(reply);
+        if let Some((client, _)) = self.client(ticket) {
+            client.wake(reply);
+        }
+    }
+
+    /// Replies to every waiting client that there is no answer yet.
+    pub fn give_up(&self) {
+        for ticket in self.pending.borrow().keys() {
+            self.answer(*ticket, Answer::TimedOut);
+        }
+    }
+
+    fn client(&self, ticket: Ticket) -> Option<(Blocked, Rc<dyn Reply>)> {
+        self.pending.borrow().get(&ticket)?.client.clone()
     }
 
     fn forget_finished(&self) {
-        self.issued.borrow_mut().retain(|_, (client, _)| client.is_blocked());
+        self.pending.borrow_mut().retain(|_, it| it.continuation.is_some() || it.blocks_client());
     }
 }
 
-/// Blocks the client and sends the request that `request` makes of its ticket.
+/// Blocks the client until the node answers `request`. The timeout is long enough for a large snapshot.
+pub fn ask(ctx: &Ctx, state: &'static Admin, request: AdminRequest) -> Done {
+    issue(ctx, state, replies::plain, LONG_MS, |ticket| ToNode::Admin { ticket, request })
+}
+
+/// Blocks the client, and sends the raft thread the message that `request` makes of its ticket.
 pub fn issue<M: Into<ToRaft>>(
     ctx: &Ctx,
     state: &'static Admin,
-    form: Form,
+    reply: impl Reply,
     timeout_ms: u64,
     request: impl FnOnce(Ticket) -> M,
 ) -> Done {
-    block(ctx, state, form, timeout_ms, |ticket| state.serving.bridge.tell_raft(request(ticket)))
+    block(ctx, state, reply, timeout_ms, |ticket| state.serving.bridge.tell_raft(request(ticket)))
 }
 
 /// Blocks the client, and calls `begin` with the ticket by which any thread can answer it.
 pub fn block(
     ctx: &Ctx,
     state: &'static Admin,
-    form: Form,
+    reply: impl Reply,
     timeout_ms: u64,
     begin: impl FnOnce(Ticket),
 ) -> Done {
     if !ctx.can_block() {
         return ctx.reply_error("ERR not allowed inside a transaction or a script");
     }
+    // The answer would have to wait for the end of the load, and the server's data is not known before.
     if wait::is_loading(ctx, &state.serving.roles) {
-        return refuse_while_loading(ctx, &state.serving.bridge, form);
+        let leader = routing::leader_elsewhere(&state.serving.bridge.status()).map(String::from);
+        return reply(ctx, Answer::Loading { leader });
     }
     let Some(client) = Blocked::new(ctx) else { return ctx.reply_error(&format!("ERR {SUBSCRIBED}")) };
-    let ticket = state.tickets.number();
-    state.tickets.forget_finished();
-    state.tickets.issued.borrow_mut().insert(ticket, (client, form));
-    timers::after(ctx, Duration::from_millis(timeout_ms), move |_| answer(state, ticket, None));
+    let (tickets, ticket) = (&state.tickets, state.tickets.number());
+    tickets.forget_finished();
+    let pending = Pending { continuation: None, client: Some((client, Rc::new(reply))) };
+    tickets.pending.borrow_mut().insert(ticket, pending);
+    timers::after(ctx, Duration::from_millis(timeout_ms), move |_| tickets.answer(ticket, Answer::TimedOut));
     begin(ticket);
     Done
-}
-
-/// Takes an answer of another thread.
-pub fn receive(ctx: &Ctx, state: &'static Admin, ticket: Ticket, answered: Answer) {
-    let step = state.tickets.steps.borrow_mut().remove(&ticket);
-    let own = state.tickets.own.borrow_mut().remove(&ticket);
-    match own.or(step.filter(|_| state.tickets.is_awaited(ticket))) {
-        Some(step) => step(ctx, answered),
-        None => answer(state, ticket, Some(answered)),
-    }
-}
-
-/// Answers the client, if it still waits. `answer` is `None` if none has come in time.
-pub fn answer(state: &'static Admin, ticket: Ticket, answer: Option<Answer>) {
-    let Some((client, form)) = state.tickets.issued.borrow().get(&ticket).copied() else { return };
-    client.wake(move |ctx, _| match (answer, form) {
-        (Some(Answer::Ok), Form::Reloaded) => state.reload.begin(ctx, state.serving),
-        (Some(answer), _) => send(ctx, &answer, form),
-        (None, Form::Lines) => {
-            ctx.reply_error("ERR no answer yet; the request goes on, see RAFT.RESTORE STATUS")
-        }
-        (None, Form::Moves) => {
-            ctx.reply_error("ERR no answer yet; the request goes on, see RAFT.SLOTS MOVES")
-        }
-        (None, _) => ctx.reply_error("ERR no answer yet; the request goes on, see RAFT.INFO"),
-    });
-}
-
-/// Replies to every waiting client that there is no answer yet.
-pub fn give_up(state: &'static Admin) {
-    let tickets: Vec<Ticket> = state.tickets.issued.borrow().keys().copied().collect();
-    for ticket in tickets {
-        answer(state, ticket, None);
-    }
-}
-
-/// Refuses a request during a load. The answer would have to wait for its end, and the server's data is not known
-/// before.
-fn refuse_while_loading(ctx: &Ctx, bridge: &Bridge, form: Form) -> Done {
-    let status = bridge.status();
-    match (form, crate::server::routing::leader_elsewhere(&status)) {
-        (Form::Done | Form::Added | Form::Invitation, Some(address)) => {
-            ctx.reply_error(&crate::model::errors::moved(0, address))
-        }
-        _ => ctx.reply_error(LOADING),
-    }
-}
-
-fn send(ctx: &Ctx, answer: &Answer, form: Form) -> Done {
-    match (answer, form) {
-        (Answer::Count(count), Form::Count) => ctx.reply_part(Part::Integer(*count as i64)),
-        (Answer::Ok | Answer::Count(_), _) => ctx.reply_status("OK"),
-        (Answer::Text(text), Form::Lines | Form::Moves) => reply_lines(ctx, text),
-(Answer::Text(_), Form::Ok) => ctx.reply_status("OK"),
-(Answer::Text(text), Form::Bulk) => ctx.reply_bulk(text.as_bytes()),
-        (Answer::Text(text), _) => ctx.reply_status(text),
-        (Answer::Created { cluster_id }, _) => ctx.reply_status(&format!("OK {cluster_id}")),
-        (Answer::Added { id, cluster_id, secret, members }, Form::Invitation) => {
-            ctx.reply_part(Part::Array(4));
-            ctx.reply_part(Part::Integer(*id as i64));
-            ctx.reply_bulk(cluster_id.as_bytes());
-            ctx.reply_bulk(secret);
-            ctx.reply_bulk(members)
-        }
-        (Answer::Added { id, cluster_id, .. }, _) => {
-            ctx.reply_part(Part::Array(2));
-            ctx.reply_part(Part::Integer(*id as i64));
-            ctx.reply_status(cluster_id)
-        }
-        (Answer::Moved { address }, _) => ctx.reply_error(&crate::model::errors::moved(0, address)),
-        (Answer::NoLeader, _) => ctx.reply_error(NO_LEADER),
-        (Answer::Refused(reason), _) => ctx.reply_error(&format!("ERR {reason}")),
-        (Answer::Outdated, _) => ctx.reply_error("NOPERM this user has lost the right to this command meanwhile"),
-        (Answer::Unknown { id }, _) => ctx.reply_error(&format!(
-                "ERR leadership was lost meanwhile: the change of node {id} may have been made or not, see RAFT.INFO"
-            )),
-    }
-}
-
-pub fn reply_lines(ctx: &Ctx, text: &str) -> Done {
-    ctx.reply_tree(&Tree::Array(text.lines().map(|line| Tree::Status(line.into())).collect()))
-}
-
-/// Blocks the client until the raft thread answers with a status. The timeout is long enough for a large snapshot.
-pub fn ask(ctx: &Ctx, state: &'static Admin, request: impl FnOnce(Ticket) -> ToNode) -> Done {
-    issue(ctx, state, Form::Status, LONG_MS, request)
-}
-
-/// Blocks the client until a snapshot is durable, and then begins its reload.
-pub fn snapshot_for_reload(ctx: &Ctx, state: &'static Admin) -> Done {
-    issue(ctx, state, Form::Reloaded, LONG_MS, |ticket| ToNode::Compact { ticket, wait: true })
 }

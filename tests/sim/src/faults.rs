@@ -9,7 +9,7 @@ use crate::plan::Weights;
 use crate::redis::Kill;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::NodeId;
-use redisraft::model::bridge::{ToNode, ToRuntime};
+use redisraft::model::bridge::{AdminRequest, ToNode, ToRuntime};
 use redisraft::model::settings::Settings;
 use std::sync::Arc;
 
@@ -326,7 +326,10 @@ impl Simulation {
         if let Some(process) = machine.process.as_mut().filter(|process| process.node.is_some()) {
             let ticket = process.server.new_ticket();
             machine.transfers.insert(ticket);
-            process.world.bridge.tell_raft(ToNode::Transfer { ticket, target });
+            process
+                .world
+                .bridge
+                .tell_raft(ToNode::Admin { ticket, request: AdminRequest::Transfer { target } });
             self.plan_turns(host);
         }
     }
@@ -340,7 +343,7 @@ impl Simulation {
         };
         coverage::mark("snapshot asked for");
         let ticket = process.server.new_ticket();
-        process.world.bridge.tell_raft(ToNode::Compact { ticket, wait });
+        process.world.bridge.tell_raft(ToNode::Admin { ticket, request: AdminRequest::Compact { wait } });
         self.plan_turns(host);
     }
 

@@ -6,7 +6,7 @@ use crate::machine::disk_error;
 use crate::network::Host;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::NodeId;
-use redisraft::model::bridge::{Answer, ToNode};
+use redisraft::model::bridge::{AdminRequest, Answer, ToNode};
 use redisraft::model::members::Members;
 use redisraft::node::Fatal;
 
@@ -84,10 +84,11 @@ impl Simulation {
         let ticket = process.server.new_ticket();
         machine.tickets.insert(ticket, (joiner, life));
 
-        process.world.bridge.tell_raft(match in_memory {
-            true => ToNode::AddInMemory { ticket, addresses },
-            false => ToNode::AddNode { ticket, id: 0, addresses },
-        });
+        let request = match in_memory {
+            true => AdminRequest::AddInMemory { addresses },
+            false => AdminRequest::AddNode { id: 0, addresses },
+        };
+        process.world.bridge.tell_raft(ToNode::Admin { ticket, request });
         self.plan_turns(to);
     }
 

@@ -4,7 +4,7 @@ use crate::coverage;
 use crate::network::Host;
 use crate::simulation::Simulation;
 use redisraft::consensus::NodeId;
-use redisraft::model::bridge::{Answer, ToNode};
+use redisraft::model::bridge::{AdminRequest, Answer, ToNode};
 use std::path::Path;
 
 /// Pause before a node that was removed joins anew.
@@ -41,7 +41,7 @@ impl Simulation {
         };
         let ticket = process.server.new_ticket();
         machine.removals.insert(ticket, id);
-        process.world.bridge.tell_raft(ToNode::RemoveNode { ticket, id });
+        process.world.bridge.tell_raft(ToNode::Admin { ticket, request: AdminRequest::RemoveNode { id } });
         self.plan_turns(host);
     }
 

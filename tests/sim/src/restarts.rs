@@ -7,7 +7,7 @@ use crate::network::Host;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::Role;
 use redisraft::log::segment::FORMAT_VERSION;
-use redisraft::model::bridge::{Ticket, ToNode};
+use redisraft::model::bridge::{AdminRequest, Ticket, ToNode};
 
 // With a second version, half of the machines must write the former one during such a restart.
 const _: () = assert!(FORMAT_VERSION == 1);
@@ -93,7 +93,10 @@ impl Simulation {
         coverage::mark("leader shuts down");
         let ticket = process.server.new_ticket();
         machine.transfers.insert(ticket);
-        process.world.bridge.tell_raft(ToNode::Transfer { ticket, target: None });
+        process
+            .world
+            .bridge
+            .tell_raft(ToNode::Admin { ticket, request: AdminRequest::Transfer { target: None } });
         self.plan_turns(host);
         Some(ticket)
     }

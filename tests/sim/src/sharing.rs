@@ -4,7 +4,7 @@ use crate::coverage::mark;
 use crate::network::Host;
 use crate::simulation::{Event, Simulation};
 use redisraft::consensus::Index;
-use redisraft::model::bridge::{Answer, Bridge, Ticket, ToNode};
+use redisraft::model::bridge::{AdminRequest, Answer, Bridge, Ticket, ToNode};
 use redisraft::model::shared_config::{Change, Edit, FromServer, Scope, State, ToServer, Word, SWITCH};
 use redisraft::server::shared_config::logins::Logins;
 use std::collections::BTreeMap;
@@ -171,10 +171,8 @@ impl Simulation {
             author.filter(|_| rules.is_some()).and_then(|author| known.checked_rights(author));
         let ticket = process.server.new_ticket();
         administrators.waiting.insert((host, process.life, ticket), (name.clone(), rules.is_none()));
-        process.world.bridge.tell_raft(ToNode::Edit {
-            ticket,
-            edit: Edit { checked_rights, ..Edit::of_users(Scope::Amend, [(name, rules)]) },
-        });
+        let edit = Edit { checked_rights, ..Edit::of_users(Scope::Amend, [(name, rules)]) };
+        process.world.bridge.tell_raft(ToNode::Admin { ticket, request: AdminRequest::Edit(edit) });
         self.plan_turns(host);
     }
 

@@ -17,7 +17,7 @@ use crate::simulation::{Event, Simulation};
 use crate::threads::SPEED;
 use redisraft::log::disk::Disk;
 use redisraft::model::bridge::backups::Report;
-use redisraft::model::bridge::ToNode;
+use redisraft::model::bridge::{AdminRequest, ToNode};
 use redisraft::model::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -238,7 +238,10 @@ impl Simulation {
         if let Some(process) = self.machines[host].process.as_mut().filter(|_| self.backups.random.chance(30))
         {
             coverage::mark("backup asked for");
-            process.world.bridge.tell_raft(ToNode::BackUp { ticket: process.server.new_ticket() });
+            process.world.bridge.tell_raft(ToNode::Admin {
+                ticket: process.server.new_ticket(),
+                request: AdminRequest::BackUp,
+            });
             self.plan_turns(host);
         }
     }
