@@ -238,7 +238,7 @@ impl Node {
             former_voters: self.former_voters(),
             log: self.log_status(world),
             snapshot: self.snapshots.status(world.now_us()),
-            backup: self.backups.status(world),
+            backup: self.backups.status(world.wall_clock_ms()),
             comparison: self.repair.datasets.status(),
             shares_config: self.sharing.ledger.committed().is_on(),
             needs_groups: self.membership.needs.groups_at(self.committed),
@@ -339,7 +339,7 @@ impl Node {
                     .filter(|port| *port != 0),
                 differs: self.sharing.differences.names_of(*id),
                 backup: match *id == self.id {
-                    true => self.backups.facts.clone(),
+                    true => self.backups.facts().clone(),
                     false => self.peers.facts_of(*id).map(|facts| facts.backup.clone()).unwrap_or_default(),
                 },
                 job_token: self.job_token_of(*id),

@@ -138,7 +138,7 @@ impl Node {
             Answer::Refused("this node was removed meanwhile: repeat the command at a member".into());
         self.rotation.take_requests().for_each(|ticket| world.bridge().answer(ticket, refusal.clone()));
         self.snapshots.answer_before_role_change(world);
-        self.backups.answer_before_role_change(world);
+        self.give_up_backups(world);
         world.set_peers(&[]);
     }
 

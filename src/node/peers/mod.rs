@@ -273,7 +273,7 @@ impl Node {
             trouble: &self.server.trouble,
             abstains: self.abstains(),
             has_sentinel_clients: world.bridge().has_sentinel_clients(),
-            backup: &self.backups.facts,
+            backup: self.backups.facts(),
             job_token: &self.peers.job_token,
             node_role: self.settings.node_role(),
             outlook: self.peers.outlook.current(),

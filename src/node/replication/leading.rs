@@ -133,7 +133,7 @@ impl Node {
                 world.bridge().tell_main(ToMain::Demote { epoch: leading.epoch });
                 leading.dirty = true;
                 self.snapshots.answer_before_role_change(world);
-                self.backups.answer_before_role_change(world);
+                self.give_up_backups(world);
                 self.follow_again(world);
             }
             ServerRole::Draining(leading) => {
@@ -384,7 +384,7 @@ impl Node {
     pub(crate) fn leadership_lost<W: World>(&mut self, world: &mut W) {
         if matches!(self.server.role, ServerRole::Leading(_) | ServerRole::Promoting { .. }) {
             self.snapshots.answer_before_role_change(world);
-            self.backups.answer_before_role_change(world);
+            self.give_up_backups(world);
         }
         world.bridge().set_lease(0);
         self.snapshots.leadership_lost();

@@ -3,13 +3,15 @@
 //!
 //! * K4 The backup thread is given only committed entries, and snapshots of them.
 
-use crate::consensus::{Index, NodeId};
-use crate::log::{Entry, LogError};
-use crate::model::bridge::backups::{Place, Report, Request, View};
+use super::log_view::LogView;
+use crate::consensus::{Index, NodeId, Raft};
+use crate::log::Entry;
+use crate::model::bridge::backups::{self, Place, Report};
 use crate::model::bridge::{Answer, Ticket};
 use crate::model::origin;
+use crate::model::settings::Settings;
 use crate::model::status::backups::{BackupFacts, BackupStatus};
-use crate::node::{Fatal, Node, World};
+use crate::node::{Fatal, World};
 use std::ops::RangeInclusive;
 
 /// The bytes that the backup thread is given at once, unless a single entry is longer.
@@ -20,6 +22,7 @@ const ENTRY_BYTES: usize = 256;
 const MOST_RESERVED_FOR_LOG: u64 = 1 << 30;
 /// The backup thread hangs if it gives no sign of life for this long.
 const SILENCE_US: u64 = 60_000_000;
+const HANGS: &str = "the disk of raft.backup-dir has not answered for a minute";
 
 #[derive(Default)]
 pub(crate) struct Backups {
@@ -29,185 +32,174 @@ pub(crate) struct Backups {
     heard_us: u64,
     /// The requests of `RAFT.BACKUP NOW`, in order.
     waiting: Vec<Ticket>,
-    /// What INFO shows, and peers are told.
-    pub facts: BackupFacts,
+    facts: BackupFacts,
+}
+
+/// What the node knows when the backup thread looks at it.
+pub(super) struct View<'a> {
+    pub place: Place,
+    pub settings: &'a Settings,
+    pub raft: &'a Raft,
+    /// The last entry that a backup begun now must hold, if a leader is heard.
+    pub current: Option<Index>,
+    pub snapshot_bytes: u64,
+    pub is_copy: bool,
+    pub is_stalled: bool,
+    pub cannot_snapshot: bool,
+    /// The other members that are up and take backups.
+    pub peers: Vec<(NodeId, &'a BackupFacts)>,
+}
+
+pub(super) enum Effect {
+    Answer(Ticket, Answer),
+    WakeThread,
+    StatusChanged,
+    /// Publishes the status at once.
+    Publish,
 }
 
 impl Backups {
-    pub fn status<W: World>(&self, world: &W) -> BackupStatus {
-        let now = world.wall_clock_ms().unwrap_or(0) / 1000;
+    /// What INFO shows, and peers are told.
+    pub fn facts(&self) -> &BackupFacts {
+        &self.facts
+    }
+
+    pub fn status(&self, wall_clock_ms: Option<u64>) -> BackupStatus {
+        let now = wall_clock_ms.unwrap_or(0) / 1000;
         BackupStatus { now, facts: self.facts.clone(), listing: self.report.listing.clone() }
     }
 
     /// The last entry that may be purged without a gap in the backups, given the log's `base`.
     pub fn saved(&self, base: Index) -> Option<Index> {
-        (!self.directory.is_empty()).then(|| self.report.saved.unwrap_or(base))
+        self.are_on().then(|| self.report.saved.unwrap_or(base))
     }
 
-    /// Answers all waiting requests before the server's role changes, which would drop them without a reply.
-    pub fn answer_before_role_change<W: World>(&mut self, world: &W) {
-        let text = "this node does not lead any more, and may still be taking the backup: ask again";
-        self.answer(world, Ticket::MAX, Answer::Refused(text.into()));
+    pub(super) fn are_on(&self) -> bool {
+        !self.directory.is_empty()
     }
 
-    fn answer<W: World>(&mut self, world: &W, through: Ticket, answer: Answer) {
-        let count = self.waiting.partition_point(|ticket| *ticket <= through);
-        self.waiting.drain(..count).for_each(|ticket| world.bridge().answer(ticket, answer.clone()));
-    }
-}
-
-impl Node {
-    /// `RAFT.BACKUP NOW`.
-    pub(crate) fn on_back_up<W: World>(&mut self, world: &mut W, ticket: Ticket) {
-        self.pump_backups(world);
-        let refusal = match () {
-            _ if self.backups.directory.is_empty() => "this node has no raft.backup-dir",
-            _ if self.server.is_to_follow() => "this node is changing its role: ask again in a moment",
-            _ => {
-                self.backups.waiting.push(ticket);
-                return world.bridge().wake_backups();
-            }
-        };
-        world.bridge().answer(ticket, Answer::Refused(refusal.into()));
-    }
-
-    /// A reply that finds no receiver is dropped: the thread has ended.
-    pub fn on_backup_request<W: World>(&mut self, world: &mut W, request: Request) -> Result<(), Fatal> {
-        self.pump_backups(world);
-        match request {
-            _ if self.backups.directory.is_empty() => {}
-            Request::Look(report, reply) => {
-                self.backups.heard_us = world.now_us();
-                if let Some(report) = report.filter(|report| report.place == self.backup_place()) {
-                    self.on_backup_report(world, report);
-                }
-                drop(reply.send(self.backup_view(world)));
-            }
-            Request::Entries(wanted, reply) => drop(reply.send(self.entries_for_backup(world, wanted)?)),
-            Request::Snapshot(wanted, reply) => {
-                self.base_for_replica(world, wanted)?.into_iter().for_each(|base| drop(reply.send(base)))
-            }
-        }
-        Ok(())
-    }
-
-    fn on_backup_report<W: World>(&mut self, world: &mut W, report: Report) {
-        self.backups.report = report;
-        self.pump_backups(world);
-        self.reports.touch();
-        if let Some((ticket, outcome)) = self.backups.report.outcome.take() {
-            self.report_now(world); // INFO and the list must be current before the answer
-            let answer = outcome.map_or_else(
-                |reason| Answer::Refused(format!("no backup was taken: {reason}")),
-                |path| Answer::Text(format!("OK {}", path.replace(char::is_control, " "))),
-            );
-            self.backups.answer(world, ticket, answer);
-        }
+    pub(super) fn place(&self, cluster_id: &str, secret: &[u8], node: NodeId) -> Place {
+        let (directory, cluster_id) = (self.directory.clone(), cluster_id.to_string());
+        Place { directory, cluster_id, history: origin::history(secret), node }
     }
 
     /// Follows the settings, and notices a backup thread that hangs.
-    pub(crate) fn pump_backups<W: World>(&mut self, world: &mut W) {
-        let (backups, directory) = (&mut self.backups, &self.settings.backup_dir);
-        if backups.directory != *directory {
-            backups.answer(
-                world,
-                Ticket::MAX,
-                Answer::Refused("raft.backup-dir was changed meanwhile".into()),
-            );
-            *backups =
-                Backups { directory: directory.clone(), heard_us: world.now_us(), ..Backups::default() };
-            self.reports.touch();
-            world.bridge().wake_backups();
+    pub(super) fn turn(&mut self, settings: &Settings, now_us: u64) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        if self.directory != settings.backup_dir {
+            effects = self.refuse_all("raft.backup-dir was changed meanwhile");
+            *self =
+                Backups { directory: settings.backup_dir.clone(), heard_us: now_us, ..Backups::default() };
+            effects.extend([Effect::StatusChanged, Effect::WakeThread]);
         }
-        if directory.is_empty() {
-            return;
+        if !self.are_on() {
+            return effects;
         }
-        let hangs = world.now_us() - backups.heard_us >= SILENCE_US;
-        let failure = match hangs {
-            true => "the disk of raft.backup-dir has not answered for a minute",
-            false => backups.report.failure.as_str(),
-        };
-        if backups.facts.failure != failure {
+        let hangs = now_us - self.heard_us >= SILENCE_US;
+        let failure = if hangs { HANGS } else { &self.report.failure };
+        if self.facts.failure != failure {
             match failure {
                 "" => log::info!("backups work again"),
                 _ => log::error!("backups fail: {failure}"),
             }
-            backups.facts.failure = failure.to_string();
-            self.reports.touch();
+            self.facts.failure = failure.to_string();
+            effects.push(Effect::StatusChanged);
         }
-        backups.facts.interval_secs = self.settings.backup_interval_secs;
-        backups.facts.last_time = backups.report.last_time;
-        backups.facts.is_busy = backups.report.is_busy && !hangs;
-        if hangs && !backups.waiting.is_empty() {
-            backups.answer(world, Ticket::MAX, Answer::Refused(backups.facts.failure.clone()));
+        self.facts.interval_secs = settings.backup_interval_secs;
+        self.facts.last_time = self.report.last_time;
+        self.facts.is_busy = self.report.is_busy && !hangs;
+        if hangs && !self.waiting.is_empty() {
+            effects.extend(self.refuse_all(HANGS));
         }
+        effects
     }
 
-    /// Whether this node or a member takes backups, which cover only times that the log shows.
-    pub(super) fn has_backups(&self) -> bool {
-        !self.backups.directory.is_empty() || self.peers_with_backups().next().is_some()
-    }
-
-    fn peers_with_backups(&self) -> impl Iterator<Item = (NodeId, &BackupFacts)> {
-        let known = self.members().0.keys().filter_map(|id| Some((*id, &self.peers.facts_of(*id)?.backup)));
-        known.filter(|(id, facts)| facts.interval_secs != 0 && !self.has_failed(*id))
-    }
-
-    fn backup_place(&self) -> Place {
-        Place {
-            directory: self.backups.directory.clone(),
-            cluster_id: self.cluster_id.clone(),
-            history: origin::history(&self.secret),
-            node: self.id,
-        }
-    }
-
-    fn backup_view<W: World>(&self, world: &W) -> View {
-        // The leader comes last, so in a shared directory its clients never wait for a fork.
-        let order = |id: NodeId| (self.raft.leader() == Some(id), id);
-        let current = self.current_index();
-        let snapshot_bytes = self.snapshots.newest.as_ref().map_or(0, |about| about.id.bytes);
-        let obstacle = match () {
-            _ if self.membership.duplicates.is_copy() => Some("this process is a copy of another node"),
-            _ if current.is_none() => Some("this node hears no leader, so its data may be old"),
-            _ if self.is_stalled() => Some("this node's disk or main thread is stalled"),
-            _ => self.cannot_snapshot(world).then_some("this node cannot make a snapshot: its log says why"),
+    /// `RAFT.BACKUP NOW`.
+    pub(super) fn on_request(&mut self, ticket: Ticket, is_changing_role: bool) -> Effect {
+        let refusal = if !self.are_on() {
+            "this node has no raft.backup-dir"
+        } else if is_changing_role {
+            "this node is changing its role: ask again in a moment"
+        } else {
+            self.waiting.push(ticket);
+            return Effect::WakeThread;
         };
-        View {
-            place: self.backup_place(),
-            interval_secs: self.settings.backup_interval_secs,
-            retention_secs: self.settings.backup_retention_secs,
-            reserve_bytes: (2 * (snapshot_bytes + self.settings.log_segment_bytes))
-                .saturating_add(self.settings.log_max_file_bytes.min(MOST_RESERVED_FOR_LOG)),
-            base: self.first_index() - 1,
-            commit: self.raft.commit(),
+        Effect::Answer(ticket, Answer::Refused(refusal.into()))
+    }
+
+    /// The backup thread gives a sign of life. Its `report` counts only if it is about the current `place`.
+    pub(super) fn on_look(
+        &mut self,
+        report: Option<Report>,
+        place: &Place,
+        settings: &Settings,
+        now_us: u64,
+    ) -> Vec<Effect> {
+        self.heard_us = now_us;
+        let Some(report) = report.filter(|report| report.place == *place) else { return Vec::new() };
+        self.report = report;
+        let mut effects = self.turn(settings, now_us);
+        effects.push(Effect::StatusChanged);
+        if let Some((ticket, outcome)) = self.report.outcome.take() {
+            effects.push(Effect::Publish); // INFO and the list must be current before the answer
+            let answer = outcome.map_or_else(
+                |reason| Answer::Refused(format!("no backup was taken: {reason}")),
+                |path| Answer::Text(format!("OK {}", path.replace(char::is_control, " "))),
+            );
+            effects.extend(self.answer(ticket, answer));
+        }
+        effects
+    }
+
+    /// A change of the server's role would drop the waiting requests without a reply.
+    pub(super) fn before_role_change(&mut self) -> Vec<Effect> {
+        self.refuse_all("this node does not lead any more, and may still be taking the backup: ask again")
+    }
+
+    /// What the backup thread is told when it looks.
+    pub(super) fn view_for_thread(&self, view: View) -> backups::View {
+        let View { place, settings, raft, current, peers, .. } = view;
+        let obstacle = if view.is_copy {
+            Some("this process is a copy of another node")
+        } else if current.is_none() {
+            Some("this node hears no leader, so its data may be old")
+        } else if view.is_stalled {
+            Some("this node's disk or main thread is stalled")
+        } else {
+            view.cannot_snapshot.then_some("this node cannot make a snapshot: its log says why")
+        };
+        // The leader comes last, so in a shared directory its clients never wait for a fork.
+        let order = |id: NodeId| (raft.leader() == Some(id), id);
+        backups::View {
+            interval_secs: settings.backup_interval_secs,
+            retention_secs: settings.backup_retention_secs,
+            reserve_bytes: (2 * (view.snapshot_bytes + settings.log_segment_bytes))
+                .saturating_add(settings.log_max_file_bytes.min(MOST_RESERVED_FOR_LOG)),
+            base: raft.base().index,
+            commit: raft.commit(),
             current,
             obstacle,
-            rank: self.peers_with_backups().filter(|(id, _)| order(*id) < order(self.id)).count() as u32,
-            is_peer_busy: self.peers_with_backups().any(|(_, facts)| facts.is_busy),
-            asked: self.backups.waiting.last().copied(),
+            rank: peers.iter().filter(|(id, _)| order(*id) < order(place.node)).count() as u32,
+            is_peer_busy: peers.iter().any(|(_, facts)| facts.is_busy),
+            asked: self.waiting.last().copied(),
+            place,
         }
     }
 
-    /// K4. A damaged entry is given when it has been repaired.
-    fn entries_for_backup<W: World>(
-        &self,
-        world: &W,
-        wanted: RangeInclusive<Index>,
-    ) -> Result<Vec<Entry>, Fatal> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        for index in wanted.take_while(|index| (self.first_index()..=self.raft.commit()).contains(index)) {
-            let entry = match world.read_soon(index) {
-                Ok(Some(entry)) => entry,
-                Ok(None) | Err(LogError::Damaged(_)) => break,
-                Err(error) => return Err(error.into()),
-            };
-            bytes += entry.payload.len() + ENTRY_BYTES;
-            entries.push(entry);
-            if bytes >= CHUNK_BYTES {
-                break;
-            }
-        }
-        Ok(entries)
+    fn refuse_all(&mut self, reason: &str) -> Vec<Effect> {
+        self.answer(Ticket::MAX, Answer::Refused(reason.into()))
     }
+
+    fn answer(&mut self, through: Ticket, answer: Answer) -> Vec<Effect> {
+        let count = self.waiting.partition_point(|ticket| *ticket <= through);
+        self.waiting.drain(..count).map(|ticket| Effect::Answer(ticket, answer.clone())).collect()
+    }
+}
+
+/// The next entries for the backup thread (K4). A damaged entry is given when it has been repaired.
+pub(super) fn entries<W: World>(
+    log: &LogView<W>,
+    wanted: RangeInclusive<Index>,
+) -> Result<Vec<Entry>, Fatal> {
+    log.read_committed(wanted, CHUNK_BYTES, ENTRY_BYTES)
 }

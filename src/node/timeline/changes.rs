@@ -6,13 +6,13 @@
 //!   server has the users of that index (N13). So the reader gets each write that was answered before its call, and a user
 //!   that was deleted before it gets nothing.
 
+use super::log_view::LogView;
 use crate::consensus::Index;
 use crate::log::{Kind, LogError};
 use crate::model::bridge::changes::{Call, Outcome, Question, Wanted};
-use crate::model::bridge::ToMain;
 use crate::model::origin;
 use crate::model::timestamp::Timestamp;
-use crate::node::{Fatal, Node, World};
+use crate::node::{Fatal, World};
 use std::collections::{BTreeMap, VecDeque};
 
 /// An answer ends with the entry that brings it to this size. So does the work of one turn for all readers.
@@ -21,6 +21,28 @@ const CHUNK_BYTES: usize = 1 << 20;
 const ENTRY_BYTES: usize = 256;
 /// The shortest wait for a leader, whatever `leader-wait-ms` is, because each call needs a round trip.
 const MIN_WAIT_MS: u64 = 100;
+
+/// What the node knows in a turn in which readers wait.
+pub(super) struct View<'a, W> {
+    pub log: LogView<'a, W>,
+    pub now_us: u64,
+    pub committed: Index,
+    pub hears_leader: bool,
+    /// The server has every committed change of users (N13).
+    pub has_users: bool,
+    /// The answer to a request for a read index, once it has come.
+    pub index_for: &'a dyn Fn(u64) -> Option<Index>,
+    pub leader_wait_ms: u64,
+    pub cluster_id: &'a str,
+    pub secret: &'a [u8],
+}
+
+impl<W> View<'_, W> {
+    /// A restored or recovered cluster counts its entries anew, and may have the same id. It has another name here.
+    fn history(&self) -> String {
+        format!("{}-{:08x}", self.cluster_id, origin::history(self.secret))
+    }
+}
 
 struct Waiting {
     call: Call,
@@ -64,103 +86,102 @@ impl Readers {
         self.waiting.retain(|waiting| waiting.call.client != client);
         self.passed.remove(&client);
     }
-}
 
-impl Node {
-    pub(crate) fn on_reader<W: World>(&mut self, world: &W, call: Call, question: Question) {
-        self.readers.waiting.retain(|waiting| waiting.call.client != call.client);
-        let (passed, end) = (&mut self.readers.passed, self.committed);
+    /// A reader calls, and `request` will bring its read index. The entries up to `end` are committed.
+    pub(super) fn on_call(&mut self, call: Call, question: Question, request: u64, end: Index, now_us: u64) {
+        self.waiting.retain(|waiting| waiting.call.client != call.client);
+        let passed = &mut self.passed;
         match question.wanted {
             Wanted::From(index) => passed.insert(call.client, [(index - 1).min(end); 2].into()),
             Wanted::End => passed.insert(call.client, (passed.get(&call.client).map_or(end, |it| it.1), end)),
             Wanted::History => None,
         };
-        self.readers.waiting.push_back(Waiting {
+        self.waiting.push_back(Waiting {
             call,
-            request: self.server.follower_reads.want_index(),
+            request,
             read_index: None,
-            blocks_until_us: world.now_us().saturating_add(question.block_us),
+            blocks_until_us: now_us.saturating_add(question.block_us),
             hindered_since_us: None,
             question,
         });
     }
 
-    pub(crate) fn pump_readers<W: World>(&mut self, world: &W) -> Result<(), Fatal> {
-        self.readers.due_us = None;
-        let mut read_bytes = 0;
-        for _ in 0..self.readers.waiting.len() {
-            let now_us = world.now_us();
+    pub(super) fn has_work(&self) -> bool {
+        !self.waiting.is_empty() || self.due_us.is_some()
+    }
+
+    /// Advances the calls, and returns those that have ended.
+    pub(super) fn turn<W: World>(&mut self, view: &View<W>) -> Result<Vec<(Call, Outcome)>, Fatal> {
+        self.due_us = None;
+        let (mut ended, mut read_bytes) = (Vec::new(), 0);
+        for _ in 0..self.waiting.len() {
             if read_bytes >= CHUNK_BYTES {
-                self.readers.due_us = Some(now_us);
+                self.due_us = Some(view.now_us);
                 break;
             }
-            let mut waiting = self.readers.waiting.pop_front().expect("they were counted");
-            let since_us = waiting.hindered_since_us.take().unwrap_or(now_us);
-            let late_us = since_us + self.settings.leader_wait_ms.max(MIN_WAIT_MS) * 1000;
-            let due_us = match self.advance_reader(world, &mut waiting, &mut read_bytes)? {
+            let mut waiting = self.waiting.pop_front().expect("they were counted");
+            let since_us = waiting.hindered_since_us.take().unwrap_or(view.now_us);
+            let late_us = since_us + view.leader_wait_ms.max(MIN_WAIT_MS) * 1000;
+            let due_us = match waiting.advance(view, &mut read_bytes)? {
                 Progress::Until(due_us) => due_us,
-                Progress::Hindered(_) if now_us < late_us => {
+                Progress::Hindered(_) if view.now_us < late_us => {
                     waiting.hindered_since_us = Some(since_us);
                     late_us
                 }
                 Progress::Done(outcome) | Progress::Hindered(outcome) => {
-                    world.bridge().tell_main(ToMain::Changes(waiting.call, outcome));
+                    ended.push((waiting.call, outcome));
                     continue;
                 }
             };
-            self.readers.due_us = Some(self.readers.deadline_us().min(due_us));
-            self.readers.waiting.push_back(waiting);
+            self.due_us = Some(self.deadline_us().min(due_us));
+            self.waiting.push_back(waiting);
         }
-        Ok(())
+        Ok(ended)
     }
+}
 
-    fn advance_reader<W: World>(
-        &self,
-        world: &W,
-        waiting: &mut Waiting,
-        read_bytes: &mut usize,
-    ) -> Result<Progress, Fatal> {
-        waiting.read_index = waiting.read_index.or(self.server.follower_reads.index_for(waiting.request));
-        let Some(read_index) = waiting.read_index else { return Ok(Progress::Hindered(Outcome::NoLeader)) };
-        if self.committed < read_index || !self.sharing.ledger.is_applied() {
+impl Waiting {
+    fn advance<W: World>(&mut self, view: &View<W>, read_bytes: &mut usize) -> Result<Progress, Fatal> {
+        self.read_index = self.read_index.or((view.index_for)(self.request));
+        let Some(read_index) = self.read_index else { return Ok(Progress::Hindered(Outcome::NoLeader)) };
+        if view.committed < read_index || !view.has_users {
             return Ok(Progress::Hindered(Outcome::Lags)); // E2
         }
-        if waiting.question.history.take().is_some_and(|name| !name.eq_ignore_ascii_case(&self.history())) {
-            return Ok(Progress::Done(Outcome::OtherHistory(self.history())));
+        if self.question.history.take().is_some_and(|name| !name.eq_ignore_ascii_case(&view.history())) {
+            return Ok(Progress::Done(Outcome::OtherHistory(view.history())));
         }
-        let (first, next) = (self.first_index(), self.committed + 1);
-        Ok(Progress::Done(match waiting.question.wanted {
-            Wanted::History => Outcome::History(self.history()),
+        let (first, next) = (view.log.first_index(), view.committed + 1);
+        Ok(Progress::Done(match self.question.wanted {
+            Wanted::History => Outcome::History(view.history()),
             Wanted::End => Outcome::Entries { next, entries: Vec::new() },
             Wanted::From(wanted) if wanted < first => Outcome::Purged { wanted, first },
             Wanted::From(wanted) if wanted > next => Outcome::Beyond { wanted, next },
-            Wanted::From(wanted) => return self.read_changes(world, wanted, waiting, read_bytes),
+            Wanted::From(wanted) => return self.read(view, wanted, read_bytes),
         }))
     }
 
     /// E1. An answer is empty only at the end of the committed entries.
-    fn read_changes<W: World>(
-        &self,
-        world: &W,
+    fn read<W: World>(
+        &mut self,
+        view: &View<W>,
         mut next: Index,
-        waiting: &mut Waiting,
         read_bytes: &mut usize,
     ) -> Result<Progress, Fatal> {
         let (mut entries, most_bytes) = (Vec::new(), *read_bytes + CHUNK_BYTES);
         let otherwise = loop {
-            if next > self.committed {
-                break match self.current_index() {
-                    _ if world.now_us() >= waiting.blocks_until_us => {
-                        Progress::Done(Outcome::Entries { next, entries: Vec::new() })
-                    }
-                    Some(_) => Progress::Until(waiting.blocks_until_us),
-                    None => Progress::Hindered(Outcome::NoLeader),
+            if next > view.committed {
+                break if view.now_us >= self.blocks_until_us {
+                    Progress::Done(Outcome::Entries { next, entries: Vec::new() })
+                } else if view.hears_leader {
+                    Progress::Until(self.blocks_until_us)
+                } else {
+                    Progress::Hindered(Outcome::NoLeader)
                 };
             }
-            if *read_bytes >= most_bytes || entries.len() as u64 >= waiting.question.count {
-                break Progress::Until(world.now_us());
+            if *read_bytes >= most_bytes || entries.len() as u64 >= self.question.count {
+                break Progress::Until(view.now_us);
             }
-            let entry = match world.read_soon(next) {
+            let entry = match view.log.read_soon(next) {
                 Ok(Some(entry)) => entry,
                 Ok(None) => break Progress::Until(u64::MAX), // a turn follows when it has been read
                 Err(LogError::Damaged(_)) => break Progress::Hindered(Outcome::Lags),
@@ -172,12 +193,7 @@ impl Node {
             }
             next += 1;
         };
-        waiting.question.wanted = Wanted::From(next);
+        self.question.wanted = Wanted::From(next);
         Ok(if entries.is_empty() { otherwise } else { Progress::Done(Outcome::Entries { next, entries }) })
-    }
-
-    /// A restored or recovered cluster counts its entries anew, and may have the same id. It has another name here.
-    fn history(&self) -> String {
-        format!("{}-{:08x}", self.cluster_id, origin::history(&self.secret))
     }
 }

@@ -6,28 +6,40 @@
 //! A stock replica knows its place only as a replication id and a byte offset, so the stream is a function of the log
 //! alone. A replica counts pings too, so those of an idle cluster are timestamps as well. A leader that finds no
 //! timestamp starts a new stream. So does the first leader after a recovery (`origin.rs`).
+//!
+//! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` (`changes.rs`) and for external replicas
+//! (`replicas.rs`). Each of these decides from a view. This file builds the views, and carries out the effects.
 
 pub(super) mod backups;
 pub(super) mod changes;
+mod log_view;
 pub mod replicas;
 
-use crate::model::origin;
-use crate::model::timestamp::Timestamp;
-
 use super::{Fatal, Node, World};
-use crate::consensus::Index;
-use crate::log::LogError;
+use crate::consensus::{Index, NodeId};
+use crate::model::bridge::backups::Request;
+use crate::model::bridge::changes::{Call, Question};
+use crate::model::bridge::replicas::{Base, Chunk};
+use crate::model::bridge::{Ticket, ToMain};
+use crate::model::origin;
+use crate::model::status::backups::BackupFacts;
+use crate::model::timestamp::Timestamp;
+use crate::snapshot::About;
+use log_view::{LogView, MAX_TIMESTAMP_DISTANCE};
+use replicas::{Resume, Stream};
 
-/// A leader logs a timestamp after this many entries at the latest, which bounds the search for one.
-const MAX_DISTANCE: u64 = 4096;
 /// The period of timestamps on an idle cluster that needs them. They keep replicas from timing out, like the pings of a
 /// stock master, and show that backups lack no write.
 const IDLE_PERIOD_MS: u64 = 10_000;
 
+/// Timestamps.
 impl Node {
     /// Whether the log must have a recent timestamp even if nothing is written.
     pub(super) fn needs_timestamps(&self) -> bool {
-        self.settings.replication_port != 0 || self.has_backups()
+        // Backups cover only times that the log shows, whichever member takes them.
+        self.settings.replication_port != 0
+            || self.backups.are_on()
+            || self.peers_with_backups().next().is_some()
     }
 
     /// The timestamp that this leader must append next, if one is due. `writes` is true if effects follow it.
@@ -45,7 +57,7 @@ impl Node {
             return Ok(None);
         };
         let is_recent = |(index, previous): (Index, Timestamp)| match writes {
-            true => previous.time_ms / 1000 == time_ms / 1000 && last - index < MAX_DISTANCE,
+            true => previous.time_ms / 1000 == time_ms / 1000 && last - index < MAX_TIMESTAMP_DISTANCE,
             false => previous.time_ms.abs_diff(time_ms) < IDLE_PERIOD_MS,
         };
         let previous = match self.server.timestamp() {
@@ -70,15 +82,186 @@ impl Node {
         world: &W,
         through: Index,
     ) -> Result<Option<(Index, Timestamp)>, Fatal> {
-        let first = self.first_index().max(through.saturating_sub(2 * MAX_DISTANCE));
-        let has_length = |index: &Index| self.raft.bytes_at(*index) == Timestamp::BYTES as u64;
-        for index in (first..=through).rev().filter(has_length) {
-            match world.read(index).map(|entry| Timestamp::decode(&entry.payload)) {
-                Ok(Some(timestamp)) => return Ok(Some((index, timestamp))),
-                Ok(None) | Err(LogError::Damaged(_)) => {}
-                Err(error) => return Err(error.into()),
+        LogView::new(&self.raft, world).timestamp_up_to(through)
+    }
+}
+
+/// Backups.
+impl Node {
+    pub(super) fn pump_backups<W: World>(&mut self, world: &mut W) {
+        if self.backups.are_on() || !self.settings.backup_dir.is_empty() {
+            let effects = self.backups.turn(&self.settings, world.now_us());
+            self.carry_out_for_backups(world, effects);
+        }
+    }
+
+    /// `RAFT.BACKUP NOW`.
+    pub(super) fn on_back_up<W: World>(&mut self, world: &mut W, ticket: Ticket) {
+        self.pump_backups(world);
+        let effect = self.backups.on_request(ticket, self.server.is_to_follow());
+        self.carry_out_for_backups(world, vec![effect]);
+    }
+
+    /// Answers the waiting requests for a backup. Call it before the server's role changes.
+    pub(super) fn give_up_backups<W: World>(&mut self, world: &mut W) {
+        let effects = self.backups.before_role_change();
+        self.carry_out_for_backups(world, effects);
+    }
+
+    /// A reply that finds no receiver is dropped: the thread has ended.
+    pub fn on_backup_request<W: World>(&mut self, world: &mut W, request: Request) -> Result<(), Fatal> {
+        self.pump_backups(world);
+        if !self.backups.are_on() {
+            return Ok(());
+        }
+        match request {
+            Request::Look(report, reply) => {
+                let place = self.backups.place(&self.cluster_id, &self.secret, self.id);
+                let effects = self.backups.on_look(report, &place, &self.settings, world.now_us());
+                self.carry_out_for_backups(world, effects);
+                let view = backups::View {
+                    place,
+                    settings: &self.settings,
+                    raft: &self.raft,
+                    current: self.current_index(),
+                    snapshot_bytes: self.snapshots.newest.as_ref().map_or(0, |about| about.id.bytes),
+                    is_copy: self.membership.duplicates.is_copy(),
+                    is_stalled: self.is_stalled(),
+                    cannot_snapshot: self.cannot_snapshot(world),
+                    peers: self.peers_with_backups().collect(),
+                };
+                drop(reply.send(self.backups.view_for_thread(view)));
+            }
+            Request::Entries(wanted, reply) => {
+                drop(reply.send(backups::entries(&LogView::new(&self.raft, world), wanted)?))
+            }
+            Request::Snapshot(wanted, reply) => {
+                if let Some(base) = self.base_for_replica(world, wanted)? {
+                    drop(reply.send(base));
+                }
             }
         }
-        Ok(None)
+        Ok(())
+    }
+
+    fn peers_with_backups(&self) -> impl Iterator<Item = (NodeId, &BackupFacts)> {
+        let known = self.members().0.keys().filter_map(|id| Some((*id, &self.peers.facts_of(*id)?.backup)));
+        known.filter(|(id, facts)| facts.interval_secs != 0 && !self.has_failed(*id))
+    }
+
+    fn carry_out_for_backups<W: World>(&mut self, world: &mut W, effects: Vec<backups::Effect>) {
+        for effect in effects {
+            match effect {
+                backups::Effect::Answer(ticket, answer) => world.bridge().answer(ticket, answer),
+                backups::Effect::WakeThread => world.bridge().wake_backups(),
+                backups::Effect::StatusChanged => self.reports.touch(),
+                backups::Effect::Publish => self.report_now(world),
+            }
+        }
+    }
+}
+
+/// Readers of `RAFT.CHANGES`.
+impl Node {
+    pub(super) fn on_reader<W: World>(&mut self, world: &W, call: Call, question: Question) {
+        let request = self.want_read_index();
+        self.readers.on_call(call, question, request, self.committed, world.now_us());
+    }
+
+    pub(super) fn pump_readers<W: World>(&mut self, world: &W) -> Result<(), Fatal> {
+        if !self.readers.has_work() {
+            return Ok(());
+        }
+        let view = changes::View {
+            log: LogView::new(&self.raft, world),
+            now_us: world.now_us(),
+            committed: self.committed,
+            hears_leader: self.current_index().is_some(),
+            has_users: self.sharing.ledger.is_applied(),
+            index_for: &|request| self.server.follower_reads.index_for(request),
+            leader_wait_ms: self.settings.leader_wait_ms,
+            cluster_id: &self.cluster_id,
+            secret: &self.secret,
+        };
+        for (call, outcome) in self.readers.turn(&view)? {
+            world.bridge().tell_main(ToMain::Changes(call, outcome));
+        }
+        Ok(())
+    }
+}
+
+/// External replicas, for which `runtime/replicas.rs` asks.
+impl Node {
+    fn stream<'a, W: World>(&'a self, world: &'a W) -> Stream<'a, W> {
+        Stream { log: LogView::new(&self.raft, world), cluster_id: &self.cluster_id }
+    }
+
+    /// The replication id, and the offset at the end of the committed entry `index`.
+    pub fn stream_position<W: World>(&self, world: &W, index: Index) -> Result<Option<(String, u64)>, Fatal> {
+        self.stream(world).position(index)
+    }
+
+    /// Finds the byte after `offset` of stream `replid`.
+    pub fn resume_replica<W: World>(&self, world: &W, replid: &str, offset: u64) -> Result<Resume, Fatal> {
+        self.stream(world).resume(replid, offset)
+    }
+
+    /// The stream from entry `from` on.
+    pub fn chunk_for_replica<W: World>(&self, world: &W, from: Index) -> Result<Chunk, Fatal> {
+        self.stream(world).chunk(from, self.sharing.ledger.is_applied())
+    }
+
+    /// The newest snapshot, if it holds entry `wanted`. Otherwise one is made as soon as the server has that entry.
+    pub fn base_for_replica<W: World>(
+        &mut self,
+        world: &mut W,
+        wanted: Index,
+    ) -> Result<Option<Base>, Fatal> {
+        if !self.sharing.ledger.is_applied() {
+            return Ok(None); // N13
+        }
+        let is_usable = |about: &&About| (wanted..=self.raft.commit()).contains(&about.id.index);
+        let Some(about) = self.snapshots.to_offer().filter(is_usable).cloned() else {
+            let has_rested = world.now_us() >= self.snapshots.rests_until_us && !self.snapshots.is_making();
+            self.snapshots.asked |= has_rested && self.server.dataset_holds(wanted);
+            return Ok(None);
+        };
+        // A log without timestamps gives a stream that no node can continue.
+        let (replid, offset) =
+            self.stream_position(world, about.id.index)?.unwrap_or_else(|| (world.fresh_replid(), 0));
+        let time_ms = self.stream(world).time_ms(about.id.index, about.id.term)?;
+        Ok(Some(Base { about, replid, offset, time_ms }))
+    }
+
+    /// Sets the last entry that each replica has. The log keeps the later ones as it does for a slow follower.
+    pub fn keep_log_for_replicas(&mut self, sent: impl Iterator<Item = Index>) {
+        self.snapshots.sent_to_replicas.clear();
+        self.snapshots.sent_to_replicas.extend(sent);
+    }
+
+    /// The last entry that a copy begun now must hold, or `None` if this node cannot know it, because it hears no leader.
+    pub fn current_index(&self) -> Option<Index> {
+        let is_heard = self.raft.leader().is_some() && !self.peers.failures.leader_is_silent();
+        is_heard.then(|| self.raft.last().index.max(self.reports.lag.leader_commit))
+    }
+
+    /// Asks the leader for an index that covers all answered writes. Returns the number for [`Node::read_index`].
+    pub(crate) fn want_read_index(&mut self) -> u64 {
+        self.server.follower_reads.want_index()
+    }
+
+    pub(crate) fn read_index(&self, request: u64) -> Option<Index> {
+        self.server.follower_reads.index_for(request)
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        self.leadership.watchdog.stalls.any() || self.server.outage.refuses_writes()
+    }
+
+    /// Whether a wait for a snapshot would have no end in sight.
+    pub fn cannot_snapshot<W: World>(&self, world: &W) -> bool {
+        self.snapshots.keep_failing(world.now_us())
+            || !self.server.trouble.is_empty()
+            || self.repair.datasets.differs()
     }
 }
