@@ -260,12 +260,14 @@ impl Node {
     }
 
     fn handover_status(&self) -> HandoverStatus {
+        let (done, failed) = self.leadership.handover.counts();
+        let (disk_stalls, main_stalls) = self.leadership.watchdog.stall_counts();
         HandoverStatus {
-            done: self.leadership.handover.done,
-            failed: self.leadership.handover.failed,
-            disk_stalls: self.leadership.watchdog.disk_stalls,
-            main_stalls: self.leadership.watchdog.main_stalls,
-            stalled: self.leadership.watchdog.stalls.any(),
+            done,
+            failed,
+            disk_stalls,
+            main_stalls,
+            stalled: self.leadership.watchdog.stalls().any(),
         }
     }
 

@@ -9,11 +9,9 @@
 //! other, the pause between hand-overs also grows.
 
 use super::backoff::Backoff;
-use crate::consensus::{NodeId, Role};
-use crate::model::version::can_follow;
-use crate::model::version::Server;
-use crate::node::frames::Facts;
-use crate::node::{Node, World};
+use super::view::View;
+use crate::consensus::NodeId;
+use crate::model::version::{can_follow, Server};
 
 /// How often a leader checks the versions.
 const LOOK_US: u64 = 100_000;
@@ -21,7 +19,7 @@ const LOOK_US: u64 = 100_000;
 const PAUSE_US: u64 = 5_000_000;
 
 #[derive(Default)]
-pub(crate) struct MixedVersions {
+pub(super) struct MixedVersions {
     look_us: u64,
     /// When leadership was last offered for this reason.
     offered_us: Option<u64>,
@@ -30,47 +28,26 @@ pub(crate) struct MixedVersions {
     has_warned: bool,
 }
 
-impl Node {
-    pub(crate) fn server_of<W: World>(&self, world: &W, id: NodeId) -> Option<Server> {
-        match id == self.id {
-            true => world.server(),
-            false => self.peers.facts_of(id).and_then(|facts| facts.server),
+impl MixedVersions {
+    /// Whether it is time to ask for a [`Self::successor`]. `serves` is true on a leader that serves clients.
+    pub fn is_due(&mut self, serves: bool, now_us: u64) -> bool {
+        if !serves {
+            (self.look_us, self.has_warned) = (now_us, false);
         }
-    }
-
-    /// The voters whose servers may be unable to follow the server of `leader`. Unknown servers are left out,
-    /// and so are those of witnesses, which execute nothing.
-    pub(super) fn left_behind<W: World>(&self, world: &W, leader: NodeId) -> Vec<(NodeId, Server)> {
-        let Some(leading) = self.server_of(world, leader) else { return Vec::new() };
-        let voters = self
-            .members()
-            .0
-            .iter()
-            .filter(|(id, member)| member.voting && !self.node_role_of(**id).is_witness);
-        let known = voters.filter_map(|(id, _)| Some((*id, self.server_of(world, *id)?)));
-        known.filter(|(_, server)| !can_follow(*server, leading)).collect()
+        serves && now_us >= self.look_us
     }
 
     /// The voter that should take over because more voters can follow its server, if there is one.
-    pub(super) fn more_compatible_successor<W: World>(&mut self, world: &W) -> Option<NodeId> {
-        let now_us = world.now_us();
-        if self.raft.role() != Role::Leader || !self.server.serves() {
-            self.leadership.mixed_versions.look_us = now_us;
-            self.leadership.mixed_versions.has_warned = false;
-            return None;
-        }
-        if now_us < self.leadership.mixed_versions.look_us {
-            return None;
-        }
-        self.leadership.mixed_versions.look_us = now_us + LOOK_US;
-        let left_behind = self.left_behind(world, self.id);
-        let Some((behind, server)) = left_behind.first() else {
-            self.leadership.mixed_versions.has_warned = false;
+    pub fn successor(&mut self, view: &View) -> Option<NodeId> {
+        let now_us = view.now_us;
+        self.look_us = now_us + LOOK_US;
+        let Some((behind, server)) = left_behind(view, view.server).next() else {
+            self.has_warned = false;
             return None;
         };
-        let own = world.server().map_or(String::new(), |server| server.to_string());
-        let Some(successor) = self.least_left_behind(world, left_behind.len()) else {
-            if !std::mem::replace(&mut self.leadership.mixed_versions.has_warned, true) {
+        let own = view.server.map_or(String::new(), |server| server.to_string());
+        let Some(successor) = most_compatible(view) else {
+            if !std::mem::replace(&mut self.has_warned, true) {
                 log::warn!(
                     "node {behind} runs {server}, and may not know commands that this leader's {own} replicates: its server \
                      would end. No voter with an older server can lead: upgrade node {behind}"
@@ -78,39 +55,39 @@ impl Node {
             }
             return None;
         };
-        let pause_us = self.leadership.mixed_versions.backoff.stretch(PAUSE_US, now_us);
-        if self.leadership.mixed_versions.offered_us.is_some_and(|offered_us| now_us < offered_us + pause_us)
-        {
+        let pause_us = self.backoff.stretch(PAUSE_US, now_us);
+        if self.offered_us.is_some_and(|offered_us| now_us < offered_us + pause_us) {
             return None;
         }
-        self.leadership.mixed_versions.offered_us = Some(now_us);
-        self.leadership.mixed_versions.backoff.handed_over(now_us);
+        self.offered_us = Some(now_us);
+        self.backoff.handed_over(now_us);
         log::info!(
             "node {behind} runs {server}, and may not be able to follow {own}: node {successor} is to lead"
         );
         Some(successor)
     }
+}
 
-    /// The voter that can lead and leaves the fewest behind, if these are fewer than `limit`.
-    fn least_left_behind<W: World>(&self, world: &W, limit: usize) -> Option<NodeId> {
-        let now_us = world.now_us();
-        let may_lead = |facts: &Facts| !facts.abstains && facts.trouble.is_empty() && facts.server.is_some();
-        let voters = self.raft.progress().filter(|(id, peer)| {
-            self.may_succeed(*id, peer, now_us)
-                && self.peers.facts_of(*id).is_some_and(may_lead)
-                && (self.can_serve(*id, now_us) || self.is_hindered(world))
-        });
-        let ranked = voters.map(|(id, peer)| {
-            let has_failed = self.leadership.handover.failed_target == Some(id);
-            (
-                self.left_behind(world, id).len(),
-                has_failed,
-                !self.can_serve(id, now_us),
-                self.sharing.differences.is_outvoted(id),
-                u64::MAX - peer.matched,
-                id,
-            )
-        });
-        ranked.filter(|(behind, ..)| *behind < limit).min().map(|(.., id)| id)
-    }
+/// The voters whose servers may be unable to follow the server `leading`. Unknown servers are left out, and so are those
+/// of witnesses, which execute nothing.
+pub(super) fn left_behind(
+    view: &View,
+    leading: Option<Server>,
+) -> impl Iterator<Item = (NodeId, Server)> + '_ {
+    let voters = view.members.iter().filter(|(_, member)| member.votes && !member.is_witness);
+    let known = voters.filter_map(|(id, member)| Some((*id, member.server?)));
+    known.filter(move |(_, server)| leading.is_some_and(|leading| !can_follow(*server, leading)))
+}
+
+/// The voter that can lead and leaves the fewest behind, if these are fewer than this node leaves.
+fn most_compatible(view: &View) -> Option<NodeId> {
+    let limit = left_behind(view, view.server).count();
+    let voters = view
+        .candidates()
+        .filter(|peer| peer.server.is_some() && !peer.is_troubled && (peer.can_serve() || view.is_hindered));
+    let ranked = voters.map(|peer| {
+        let behind = left_behind(view, peer.server).count();
+        (behind, peer.has_failed, !peer.can_serve(), peer.differs, u64::MAX - peer.progress.matched, peer.id)
+    });
+    ranked.filter(|(behind, ..)| *behind < limit).min().map(|(.., id)| id)
 }

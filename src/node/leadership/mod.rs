@@ -1,6 +1,9 @@
 //! When and how a leader hands over to another node.
 //!
-//! `handover.rs` has the stages. The threads and the target take these steps:
+//! `handover.rs` has the stages. `target.rs`, `not_ready.rs`, `mixed_versions.rs` and `placement.rs` choose a successor
+//! from a view (`view.rs`). This file builds the views, and carries out the decisions.
+//!
+//! The threads and the target take these steps:
 //!
 //! ```text
 //!   raft thread                                        main thread                        target
@@ -36,24 +39,30 @@
 mod backoff;
 mod fitness;
 mod handover;
-pub(super) mod mixed_versions;
+mod mixed_versions;
 mod not_ready;
 mod placement;
+mod target;
+mod view;
 mod watchdog;
 
-use handover::Handover;
+use super::{Fatal, Node, World};
+use crate::consensus::{Index, Input, NodeId, PeerProgress, Role};
+use crate::model::bridge::{Answer, Ticket, ToMain};
+use crate::model::version::Server;
+use handover::{Cause, Effect, Handover, Step};
 use mixed_versions::MixedVersions;
 use not_ready::NotReady;
 use placement::Placement;
-use watchdog::Watchdog;
+use view::{Member, Peer, View};
+use watchdog::{Stalls, Watchdog};
 
 /// The hand-over in progress, and the four observers that can start one.
 #[derive(Default)]
 pub(super) struct Leadership {
     pub handover: Handover,
     pub watchdog: Watchdog,
-    /// The self-test of the gate has failed.
-    pub is_unfit: bool,
+    is_unfit: bool,
     not_ready: NotReady,
     mixed_versions: MixedVersions,
     placement: Placement,
@@ -62,5 +71,310 @@ pub(super) struct Leadership {
 impl Leadership {
     pub fn deadline_us(&self) -> u64 {
         self.handover.deadline_us().min(self.watchdog.deadline_us())
+    }
+
+    /// Whether the self-test of the gate has failed.
+    pub fn is_unfit(&self) -> bool {
+        self.is_unfit
+    }
+
+    pub fn is_handing_over(&self) -> bool {
+        self.handover.target().is_some()
+    }
+
+    /// Records the loss of leadership. Returns `true` after a complete hand-over, in which case the main thread stays
+    /// sealed until the successor is known.
+    pub fn handed_over<W: World>(&mut self, world: &W, sealed: bool) -> bool {
+        let now_us = world.now_us();
+        let Some((target, cause)) = self.handover.on_leadership_lost(now_us) else { return false };
+        if cause == Cause::MainStalled {
+            self.watchdog.handed_over(now_us);
+        }
+        self.not_ready.relieved(target, now_us);
+        sealed
+    }
+}
+
+/// What this node knows of the members as leaders.
+impl Node {
+    /// Where clients find the leader (V4).
+    pub(super) fn address_of_leader(&self) -> Option<String> {
+        let leader = self.raft.leader().filter(|id| !self.node_role_of(*id).is_witness)?;
+        Some(self.members().0.get(&leader)?.address.clone())
+    }
+
+    pub(super) fn server_of<W: World>(&self, world: &W, id: NodeId) -> Option<Server> {
+        match id == self.id {
+            true => world.server(),
+            false => self.peers.facts_of(id).and_then(|facts| facts.server),
+        }
+    }
+
+    /// Whether the peer was heard within half an election timeout. The settings ensure that this exceeds the
+    /// heartbeat period.
+    pub(super) fn is_reachable(&self, peer: &PeerProgress, now_us: u64) -> bool {
+        peer.reachable && now_us.saturating_sub(peer.heard_us) <= self.settings.election_timeout_ms * 500
+    }
+
+    /// The voters that could serve in this leader's place, each with the last entry that it holds.
+    pub(super) fn fit_successors<W: World>(&self, world: &W, now_us: u64) -> Vec<(NodeId, Index)> {
+        let view = self.leadership_view(world, now_us);
+        let fit = view.candidates().filter(|peer| peer.can_serve() && !peer.is_troubled);
+        fit.map(|peer| (peer.id, peer.progress.matched)).collect()
+    }
+
+    fn leadership_view<W: World>(&self, world: &W, now_us: u64) -> View {
+        let member = |id, votes| Member {
+            votes,
+            is_witness: self.node_role_of(id).is_witness,
+            server: self.server_of(world, id),
+        };
+        let peer = |(id, progress)| {
+            let facts = self.peers.facts_of(id);
+            let (fitness, phrase) = fitness::assess(facts, self.recent_health(id, now_us));
+            Peer {
+                id,
+                progress,
+                role: self.node_role_of(id),
+                server: self.server_of(world, id),
+                is_reachable: self.is_reachable(&progress, now_us),
+                is_current: self.is_current(&progress, now_us),
+                fitness,
+                phrase,
+                is_troubled: fitness::is_troubled(facts),
+                differs: self.sharing.differences.is_outvoted(id),
+                has_failed: self.leadership.handover.failed_target() == Some(id),
+            }
+        };
+        View {
+            id: self.id,
+            now_us,
+            last: self.raft.last().index,
+            role: self.settings.node_role(),
+            server: world.server(),
+            obstacles: self.findings().obstacles.iter().copied().collect(),
+            is_hindered: self.settings.witness
+                || self.abstains()
+                || self.has_full_disk(world)
+                || self.outlook_of(self.id).is_some_and(|outlook| outlook.obstacle.is_some()),
+            members: self.members().0.iter().map(|(id, it)| (*id, member(*id, it.voting))).collect(),
+            peers: self.raft.progress().map(peer).collect(),
+        }
+    }
+}
+
+/// The reasons for a hand-over.
+impl Node {
+    /// `RAFT.TRANSFER_LEADER`, or a shutdown.
+    pub fn on_transfer<W: World>(&mut self, world: &mut W, ticket: Ticket, named: Option<NodeId>) {
+        if self.raft.role() != Role::Leader {
+            let answer = self.not_leader();
+            return world.bridge().answer(ticket, answer);
+        }
+        let begun = self.begin_on_request(world, named);
+        if let Err(reason) = begun.and_then(|()| self.leadership.handover.join(ticket, named)) {
+            world.bridge().answer(ticket, Answer::Refused(reason));
+        }
+    }
+
+    /// Starts a hand-over, unless one is in progress.
+    fn begin_on_request<W: World>(&mut self, world: &W, named: Option<NodeId>) -> Result<(), String> {
+        if !self.leadership.is_handing_over() {
+            self.review_outlook(world); // a shutdown is noted just before its request
+            let view = self.leadership_view(world, world.now_us());
+            self.hand_over_to(target::on_request(&view, named)?, named.is_none(), view.now_us);
+        }
+        Ok(())
+    }
+
+    /// Starts the hand-over of a leader that must go. No other one may be in progress.
+    pub(super) fn begin_handover<W: World>(
+        &mut self,
+        world: &W,
+        named: Option<NodeId>,
+    ) -> Result<(), String> {
+        let view = self.leadership_view(world, world.now_us());
+        self.hand_over_to(target::when_forced(&view, named)?, named.is_none(), view.now_us);
+        Ok(())
+    }
+
+    /// Checks the disk and the main thread, and starts a hand-over if this node should not stay the leader.
+    pub(super) fn watch<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+        let now_us = world.now_us();
+        self.review_outlook(world);
+        self.watch_for_stalls(world, now_us)?;
+        self.hand_over_if_unable(world, now_us);
+        if !self.leadership.is_handing_over() {
+            let successor = self.more_compatible_successor(world, now_us);
+            if let Some(successor) = successor.or_else(|| self.better_placed_successor(world, now_us)) {
+                self.hand_over_to(successor, true, now_us);
+            }
+        }
+        Ok(())
+    }
+
+    fn watch_for_stalls<W: World>(&mut self, world: &mut W, now_us: u64) -> Result<(), Fatal> {
+        let is_log_displaced = self.is_log_displaced();
+        let watchdog = &mut self.leadership.watchdog;
+        watchdog.set_log_displaced(is_log_displaced);
+        watchdog.disk_progressed(world.disk_progress(), now_us);
+        if watchdog.look(now_us, world.bridge().answered(), &self.settings) {
+            watchdog.stalls().log();
+            self.leadership.handover.end_pause(now_us);
+            self.abstain(world)?;
+            self.report_now(world);
+        }
+        let is_unfit = world.bridge().self_test_failure().is_some();
+        if std::mem::replace(&mut self.leadership.is_unfit, is_unfit) != is_unfit {
+            self.abstain(world)?;
+        }
+        if let Some(ping) = self.leadership.watchdog.ping(now_us) {
+            world.bridge().ping(ping);
+        }
+        Ok(())
+    }
+
+    /// Starts a hand-over if this leader cannot serve.
+    fn hand_over_if_unable<W: World>(&mut self, world: &W, now_us: u64) {
+        let (leads, is_stuck) = (self.raft.role() == Role::Leader, self.is_stuck(now_us));
+        self.leadership.handover.observe(is_stuck, now_us);
+        let (is_idle, limit_us) = (leads && !self.server.serves(), self.settings.server_timeout_us());
+        // A promotion is waited for, as it ends within moments.
+        let replacement =
+            match self.leadership.not_ready.is_overdue(is_idle, limit_us, now_us) && self.server.is_shut() {
+                true => self.leadership.not_ready.successor(&self.leadership_view(world, now_us)),
+                false => None,
+            };
+        // A stalled disk is no reason to hand over while no majority can write: no other node could do better.
+        let Stalls { disk, main } = self.leadership.watchdog.stalls();
+        let should_go = replacement.is_some()
+            || main
+            || self.leadership.is_unfit
+            || (disk && !self.server.outage.refuses_writes())
+            || self.repair.datasets.differs()
+            || is_stuck;
+        if leads && should_go && !self.settings.witness && self.leadership.handover.take_offer(now_us) {
+            if let Some(successor) = replacement {
+                log::warn!("the local server does not get ready: another node is to lead");
+                self.hand_over_to(successor, true, now_us);
+            } else if let Err(reason) = self.begin_handover(world, None) {
+                log::warn!("leadership cannot be handed over: {reason}");
+            }
+        }
+    }
+
+    /// The voter that should take over from this node now, because of their servers' versions.
+    fn more_compatible_successor<W: World>(&mut self, world: &W, now_us: u64) -> Option<NodeId> {
+        let serves = self.raft.role() == Role::Leader && self.server.serves();
+        if !self.leadership.mixed_versions.is_due(serves, now_us) {
+            return None;
+        }
+        let view = self.leadership_view(world, now_us);
+        self.leadership.mixed_versions.successor(&view)
+    }
+
+    /// The voter that should take over from this node now, because of their roles.
+    fn better_placed_successor<W: World>(&mut self, world: &mut W, now_us: u64) -> Option<NodeId> {
+        let (leads, has_obstacle) = (self.raft.role() == Role::Leader, !self.findings().obstacles.is_empty());
+        self.leadership.placement.observe(leads, has_obstacle);
+        let takes_writes = self.server.serves() && !self.server.outage.refuses_writes();
+        if !(leads && (self.settings.witness || takes_writes)) {
+            self.leadership.placement.pause();
+            return None;
+        }
+        if !self.leadership.placement.is_due(now_us) {
+            return None;
+        }
+        let view = self.leadership_view(world, now_us);
+        if self.settings.witness {
+            return self.leadership.placement.successor_of_witness(&view);
+        }
+        let rivals = self.leadership.placement.rivals(&view);
+        let rivals: Vec<_> = rivals.map(|peer| (peer, self.told_by(world, peer.id))).collect();
+        self.leadership.placement.steady_successor(&view, &rivals, self.membership.is_at_rest())
+    }
+}
+
+/// The hand-over.
+impl Node {
+    /// `any` is `true` if this node chose the target.
+    pub(super) fn hand_over_to(&mut self, target: NodeId, any: bool, now_us: u64) {
+        let cause = if self.is_stuck(now_us) {
+            Cause::Stuck
+        } else if self.leadership.watchdog.stalls().main {
+            Cause::MainStalled
+        } else {
+            Cause::Asked
+        };
+        let timeout_us = self.settings.transfer_timeout_ms * 1000;
+        self.leadership.handover.begin(&self.raft, target, any, cause, timeout_us, now_us);
+    }
+
+    /// The main thread has stopped executing, and its stream ends at `offset`.
+    pub fn on_sealed(&mut self, number: u64, offset: u64) {
+        self.server.sealed(number, offset);
+        self.leadership.handover.on_sealed(number, offset);
+    }
+
+    /// Advances the hand-over as far as possible.
+    pub(super) fn pump_handover<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+        let Some(target) = self.leadership.handover.target() else { return Ok(()) };
+        let now_us = world.now_us();
+        let progress =
+            self.raft.progress().find(|(id, peer)| *id == target && self.is_reachable(peer, now_us));
+        let view = handover::View {
+            id: self.id,
+            now_us,
+            raft: &self.raft,
+            server: &self.server,
+            is_main_stalled: self.leadership.watchdog.stalls().main,
+            matched: progress.map(|(_, peer)| peer.matched),
+        };
+        match self.leadership.handover.advance(&view) {
+            None => {}
+            Some(Step::Seal(attempt)) => {
+                self.server.begin_seal(attempt);
+                world.bridge().tell_main(ToMain::Seal { attempt });
+            }
+            Some(Step::Transfer(target)) => {
+                self.refused = None;
+                self.step(world, Input::Transfer { target: Some(target) }, &[])?;
+                if let Some(reason) = self.refused.take() {
+                    self.fail_handover(world, &format!("the transfer could not start: {reason}"));
+                }
+            }
+            Some(Step::End(effects)) => self.end_handover(world, effects),
+            Some(Step::Settle(effects)) => {
+                self.end_handover(world, effects);
+                if self.server.awaits_successor() {
+                    self.follow_again(world);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The core has abandoned the transfer.
+    pub(super) fn transfer_failed<W: World>(&mut self, world: &mut W) {
+        self.fail_handover(world, "it did not take over in time");
+    }
+
+    fn fail_handover<W: World>(&mut self, world: &mut W, reason: &str) {
+        let effects = self.leadership.handover.fail(reason, world.now_us());
+        self.end_handover(world, effects);
+    }
+
+    fn end_handover<W: World>(&mut self, world: &mut W, effects: Vec<Effect>) {
+        for effect in effects {
+            match effect {
+                Effect::Unseal => {
+                    if self.server.unseal() {
+                        world.bridge().tell_main(ToMain::Unseal);
+                    }
+                }
+                Effect::Publish => self.report_now(world),
+                Effect::Answer(ticket, answer) => world.bridge().answer(ticket, answer),
+            }
+        }
     }
 }

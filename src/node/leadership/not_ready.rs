@@ -8,11 +8,11 @@
 //! Unlike a stalled node, this node keeps campaigning, because it may hold the only complete log.
 
 use super::backoff::Backoff;
-use crate::consensus::{NodeId, PeerProgress, Role};
-use crate::node::{Node, World};
+use super::view::{Peer, View};
+use crate::consensus::NodeId;
 
 #[derive(Default)]
-pub(crate) struct NotReady {
+pub(super) struct NotReady {
     /// Since when this node has led without serving clients.
     since_us: Option<u64>,
     backoff: Backoff,
@@ -28,37 +28,24 @@ impl NotReady {
             self.relieved_by = Some(successor);
         }
     }
-}
 
-impl Node {
-    /// The voter that should take over if this leader has not served for too long. Returns `None` during a promotion,
-    /// which ends within moments.
-    pub(super) fn successor_if_not_ready<W: World>(&mut self, world: &W) -> Option<NodeId> {
-        let now_us = world.now_us();
-        if self.raft.role() != Role::Leader || self.server.serves() {
-            self.leadership.not_ready.since_us = None;
-            return None;
+    /// Whether this node has led without serving for longer than `limit_us`, or its multiple. Call it in every turn.
+    pub fn is_overdue(&mut self, leads_without_serving: bool, limit_us: u64, now_us: u64) -> bool {
+        if !leads_without_serving {
+            self.since_us = None;
+            return false;
         }
         // Opening the gate takes a few milliseconds after most elections.
-        let idle_us = now_us - *self.leadership.not_ready.since_us.get_or_insert(now_us);
-        let limit_us = self.settings.server_timeout_us();
-        let is_over = idle_us >= self.leadership.not_ready.backoff.stretch(limit_us, now_us);
-        if !is_over || !self.server.is_shut() {
-            return None;
-        }
-        let last = self.raft.last().index;
-        let may_lead = |id, peer: &PeerProgress| peer.matched == last && self.may_succeed(id, peer, now_us);
-        let voters = self.raft.progress().filter(|(id, peer)| may_lead(*id, peer));
-        let rank = |id: NodeId, heard_us: u64| {
-            let is_new = |former: Option<NodeId>| former != Some(id);
-            (
-                is_new(self.leadership.handover.failed_target),
-                self.fitness_of(id, now_us),
-                is_new(self.leadership.not_ready.relieved_by),
-                !self.sharing.differences.is_outvoted(id),
-                heard_us,
-            )
+        now_us - *self.since_us.get_or_insert(now_us) >= self.backoff.stretch(limit_us, now_us)
+    }
+
+    /// The voter that should take over from a leader that is overdue.
+    pub fn successor(&self, view: &View) -> Option<NodeId> {
+        let rank = |peer: &&Peer| {
+            let is_new = self.relieved_by != Some(peer.id);
+            (!peer.has_failed, peer.fitness, is_new, !peer.differs, peer.progress.heard_us)
         };
-        voters.max_by_key(|(id, peer)| rank(*id, peer.heard_us)).map(|(id, _)| id)
+        let holders = view.candidates().filter(|peer| peer.progress.matched == view.last);
+        holders.max_by_key(rank).map(|peer| peer.id)
     }
 }

@@ -33,6 +33,17 @@ impl Stalls {
     pub fn any(self) -> bool {
         self.disk || self.main
     }
+
+    /// Logs that the stalls have changed to these.
+    pub(super) fn log(self) {
+        let part = match (self.disk, self.main) {
+            (false, false) => return log::info!("the disk and the main thread are working again"),
+            (true, false) => "the disk",
+            (false, true) => "the main thread of the server",
+            (true, true) => "the disk and the main thread of the server",
+        };
+        log::warn!("{part} stands still: this node will not lead until it goes on");
+    }
 }
 
 /// Invariant: `durable <= submitted` and `answered <= asked`.
@@ -52,16 +63,34 @@ pub(crate) struct Watchdog {
     answered: u64,
     looked_us: u64,
     /// Stretches the limit for the main thread.
-    pub backoff: Backoff,
-    pub stalls: Stalls,
+    backoff: Backoff,
+    stalls: Stalls,
     /// The path of the log names another directory, which counts as a stalled disk at once.
-    pub is_log_displaced: bool,
+    is_log_displaced: bool,
     /// Stalls since the start.
-    pub disk_stalls: u64,
-    pub main_stalls: u64,
+    disk_stalls: u64,
+    main_stalls: u64,
 }
 
 impl Watchdog {
+    pub fn stalls(&self) -> Stalls {
+        self.stalls
+    }
+
+    /// How often the disk and the main thread have stalled since the start.
+    pub fn stall_counts(&self) -> (u64, u64) {
+        (self.disk_stalls, self.main_stalls)
+    }
+
+    pub(super) fn set_log_displaced(&mut self, is_displaced: bool) {
+        self.is_log_displaced = is_displaced;
+    }
+
+    /// Leadership was handed over because the main thread was stalled.
+    pub(super) fn handed_over(&mut self, now_us: u64) {
+        self.backoff.handed_over(now_us);
+    }
+
     pub fn submitted(&mut self, write: WriteId, bytes: u64, now_us: u64) {
         if self.submitted == self.durable {
             self.disk_moved_us = now_us;
@@ -210,7 +239,7 @@ mod tests {
     fn a_script_that_goes_from_leader_to_leader_is_given_more_and_more_time() {
         let mut dog = Watchdog::default();
         dog.look(0, 0, &Settings::default());
-        dog.backoff.handed_over(0);
+        dog.handed_over(0);
         watch(&mut dog, 0, 10 * SECOND_US, true);
         assert!(!watch(&mut dog, 10_500_000, 29 * SECOND_US, false).main);
         assert!(watch(&mut dog, 29_500_000, 31 * SECOND_US, false).main);

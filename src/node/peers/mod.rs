@@ -193,7 +193,7 @@ impl Node {
         let has = |problem: &Problem| match problem {
             Problem::Copy => self.membership.duplicates.is_copy(),
             Problem::Trouble => !self.server.trouble.is_empty(),
-            Problem::DiskStalled => self.leadership.watchdog.stalls.disk,
+            Problem::DiskStalled => self.leadership.watchdog.stalls().disk,
             Problem::DiskFull => has_full_disk,
             Problem::Repairing => {
                 !self.raft.is_trusted()
@@ -201,9 +201,9 @@ impl Node {
                     || self.is_witness_without_snapshot()
             }
             Problem::NoLeader => self.raft.role() != Role::Leader && !self.hears_other_leader(now_us),
-            Problem::MainStalled => self.leadership.watchdog.stalls.main,
+            Problem::MainStalled => self.leadership.watchdog.stalls().main,
             Problem::DatasetDiffers => self.repair.datasets.differs(),
-            Problem::SelfTestFailed => self.leadership.is_unfit,
+            Problem::SelfTestFailed => self.leadership.is_unfit(),
             Problem::Loading => !self.is_serving(),
             Problem::Executing => lag_ms.is_none_or(|lag_ms| lag_ms > MAX_LAG_MS),
         };

@@ -481,7 +481,9 @@ impl Node {
     }
 
     pub(crate) fn abstains(&self) -> bool {
-        self.leadership.watchdog.stalls.any() || self.repair.datasets.differs() || self.leadership.is_unfit
+        self.leadership.watchdog.stalls().any()
+            || self.repair.datasets.differs()
+            || self.leadership.is_unfit()
     }
 }
 

@@ -68,7 +68,7 @@ impl Node {
             return;
         }
         assert_eq!(world.bridge().applied(), last, "N2: the dataset is ahead of the log");
-        if self.makes_way(world.now_us()) {
+        if self.makes_way(world) {
             return;
         }
         self.server.epochs += 1;

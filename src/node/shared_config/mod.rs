@@ -206,18 +206,14 @@ impl Node {
     }
 
     /// Whether this elected node leaves its server a replica, because it hands over to a voter that does not differ.
-    pub(super) fn makes_way(&mut self, now_us: u64) -> bool {
+    pub(super) fn makes_way<W: World>(&mut self, world: &W) -> bool {
         let is_handing_over = self.leadership.is_handing_over();
         match self.sharing.differences.before_serving(self.id, self.raft.term(), is_handing_over) {
             BeforeServing::Serve => false,
             BeforeServing::Wait => true,
             BeforeServing::MakeWay => {
-                let fit = self.raft.progress().filter(|(id, peer)| {
-                    self.may_succeed(*id, peer, now_us)
-                        && self.can_serve(*id, now_us)
-                        && self.has_no_trouble(*id)
-                });
-                let fit = fit.map(|(id, peer)| (id, peer.matched));
+                let now_us = world.now_us();
+                let fit = self.fit_successors(world, now_us).into_iter();
                 let Some(successor) = self.sharing.differences.choose_successor(self.id, fit) else {
                     return false;
                 };

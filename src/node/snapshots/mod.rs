@@ -327,7 +327,7 @@ impl Node {
     fn waits_for_long_entry(&mut self, now_us: u64) -> bool {
         let held = self.server.fed_index().unwrap_or(self.committed);
         let next_bytes = self.raft.bytes_after(held) - self.raft.bytes_after(held + 1);
-        if self.leadership.watchdog.stalls.disk || self.server.outage.refuses_writes() {
+        if self.leadership.watchdog.stalls().disk || self.server.outage.refuses_writes() {
             self.snapshots.long_us = None;
         } else if next_bytes >= LONG_BYTES {
             self.snapshots.long_us.get_or_insert((now_us, now_us)).1 = now_us;

@@ -68,7 +68,7 @@ fn the_dataset_is_kept_and_clients_are_let_go_when_the_successor_is_known() {
     assert_eq!(leader.told(), [done(), ToMain::Demote { epoch: 1 }, ToMain::Follow { port: 7777 }]);
     let fed = leader.psync(REPLID, OFFSET + 1);
     assert!(matches!(fed[0], Fed::Continue(_)), "{fed:?}");
-    assert_eq!((leader.node.leadership.handover.done, leader.node.leadership.handover.failed), (1, 0));
+    assert_eq!(leader.node.leadership.handover.counts(), (1, 0));
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn a_target_that_does_not_catch_up_costs_nobody_anything() {
     }
     let told = leader.told();
     assert!(refusal(&told).contains("did not catch up") && told.len() == 1, "{told:?}");
-    assert_eq!((leader.node.leadership.handover.done, leader.node.leadership.handover.failed), (0, 1));
+    assert_eq!(leader.node.leadership.handover.counts(), (0, 1));
 }
 
 #[test]

@@ -715,7 +715,7 @@ fn a_leader_with_a_damaged_snapshot_that_voters_wait_for_hands_over_what_it_cann
     assert_eq!((driven.node.raft.commit(), driven.node.raft.last().index), (3, 4));
     super::handing_over::ask(&mut driven, Some(2));
     assert!(!told_to_stand(&mut driven, 8), "the snapshot is on its way to them");
-    assert_eq!(driven.node.leadership.handover.failed, 1, "which begins a pause");
+    assert_eq!(driven.node.leadership.handover.counts().1, 1, "which begins a pause");
     let error = crate::snapshot::SnapshotError::Received { expected: 1, found: 2 };
     driven.done(Done::Checked { id: kept.id, result: Err(error) });
     assert!(told_to_stand(&mut driven, 2), "node 2 has another one, or all entries");

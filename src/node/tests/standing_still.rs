@@ -33,10 +33,7 @@ fn a_leader_whose_disk_stands_still_hands_over_what_the_others_have() {
     assert_eq!(leader.told(), [ToMain::Seal { attempt: 1 }]);
     leader.node.on_sealed(1, OFFSET + stream(&WRITE).len() as u64);
     assert!(pass_until_told(&mut leader, 1).is_some());
-    assert_eq!(
-        (leader.node.leadership.watchdog.disk_stalls, leader.node.leadership.watchdog.main_stalls),
-        (1, 0)
-    );
+    assert_eq!(leader.node.leadership.watchdog.stall_counts(), (1, 0));
 }
 
 /// A hand-over reads the stream to its end, even while this disk lags.
@@ -73,10 +70,10 @@ fn a_disk_under_all_nodes_that_stands_still_moves_nobody() {
         (vec![], Role::Leader),
         "clients are not even paused"
     );
-    assert!(leader.node.leadership.handover.failed > 0);
+    assert!(leader.node.leadership.handover.counts().1 > 0);
     leader.persist();
     leader.pass(1);
-    assert_eq!((leader.released(), leader.node.leadership.watchdog.stalls.any()), (1, false));
+    assert_eq!((leader.released(), leader.node.leadership.watchdog.stalls().any()), (1, false));
 }
 
 #[test]
@@ -119,7 +116,7 @@ fn a_main_thread_that_comes_back_before_the_successor_leads_goes_on() {
     leader.acknowledge(2);
     assert_eq!((leader.world.last_index(), leader.released()), (3, 1));
     assert_eq!(leader.told(), [], "it was never sealed");
-    assert!(!leader.node.leadership.watchdog.stalls.any());
+    assert!(!leader.node.leadership.watchdog.stalls().any());
 }
 
 #[test]
@@ -154,7 +151,7 @@ fn a_main_thread_that_comes_back_before_the_core_is_asked_leads_on() {
         leader.acknowledge_only(2, 2);
         leader.acknowledge_only(3, 2);
     }
-    assert!(leader.node.leadership.watchdog.stalls.main, "and nobody holds entry 3 yet");
+    assert!(leader.node.leadership.watchdog.stalls().main, "and nobody holds entry 3 yet");
     leader.main_stalled = false;
     leader.turn();
     assert_eq!(pass_until_told(&mut leader, 6), None);

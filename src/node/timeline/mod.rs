@@ -255,7 +255,7 @@ impl Node {
     }
 
     pub fn is_stalled(&self) -> bool {
-        self.leadership.watchdog.stalls.any() || self.server.outage.refuses_writes()
+        self.leadership.watchdog.stalls().any() || self.server.outage.refuses_writes()
     }
 
     /// Whether a wait for a snapshot would have no end in sight.
