@@ -15,11 +15,14 @@ mod role;
 mod translator;
 mod witness;
 
+use super::{Fatal, Node, World};
 use crate::consensus::Index;
+use crate::model::bridge::ToMain;
 pub(crate) use batches::Held;
 use follower_reads::FollowerReads;
 use outage::Outage;
 use role::{Idle, ServerRole};
+use witness::LastDataset;
 
 /// The state of the server that this node runs in.
 pub(super) struct LocalServer {
@@ -39,8 +42,7 @@ pub(super) struct LocalServer {
     pub follower_reads: FollowerReads,
     pub messages: messages::Messages,
     pub outage: Outage,
-    /// This process is a witness, and has not yet heard of a voter with a dataset.
-    may_be_last: bool,
+    last_dataset: LastDataset,
 }
 
 impl LocalServer {
@@ -57,7 +59,7 @@ impl LocalServer {
             follower_reads: FollowerReads::new(nonce),
             messages: Default::default(),
             outage: Outage::default(),
-            may_be_last: is_witness,
+            last_dataset: LastDataset::new(is_witness),
         }
     }
 
@@ -69,5 +71,41 @@ impl LocalServer {
 
     pub fn deadline_us(&self) -> u64 {
         self.role.deadline_us().min(self.follower_reads.deadline_us())
+    }
+}
+
+impl Node {
+    /// Tells the main thread of the start and the end of an outage.
+    pub(super) fn pump_outage<W: World>(&mut self, world: &W) {
+        let LocalServer { role, outage, .. } = &mut self.server;
+        let Some(leading) = role.leading() else {
+            *outage = Outage::default();
+            return;
+        };
+        let view = outage::View {
+            now_us: world.now_us(),
+            committed: self.committed,
+            executed: leading.executed,
+            uncommitted_bytes: self.raft.bytes_after(self.committed),
+            limit_ms: self.settings.disk_stall_limit_ms,
+        };
+        if outage.look(view) {
+            let (epoch, refuses_writes) = (leading.epoch, outage.refuses_writes());
+            world.bridge().tell_main(ToMain::Outage { epoch, refuses_writes });
+        }
+    }
+
+    /// Stops a witness that was the last voter with a dataset (V5).
+    pub(super) fn refuse_last_conversion(&mut self) -> Result<(), Fatal> {
+        if !self.server.last_dataset.is_in_doubt() {
+            return Ok(());
+        }
+        let others = self.membership.history.latest().0.iter().filter(|(id, _)| **id != self.id);
+        let others =
+            others.map(|(id, it)| (it.voting, self.peers.facts_of(*id).map(|facts| facts.node_role)));
+        let are_current = self.raft.leader().is_some()
+            && self.raft.term_at(self.committed) == Some(self.raft.term())
+            && self.committed >= self.reports.lag.leader_commit;
+        self.server.last_dataset.check(others, are_current)
     }
 }

@@ -8,8 +8,6 @@
 //! answered before it, and before the uncommitted ones.
 
 use crate::consensus::Index;
-use crate::model::bridge::ToMain;
-use crate::node::{Node, World};
 
 /// A shorter time without a commit is no outage, whatever the setting says.
 const MIN_OUTAGE_US: u64 = 300_000;
@@ -26,35 +24,38 @@ pub(crate) struct Outage {
     looked_us: u64,
 }
 
+/// What a leader whose server is a master knows in each turn.
+pub(super) struct View {
+    pub now_us: u64,
+    pub committed: Index,
+    /// The last entry that holds effects of the server.
+    pub executed: Index,
+    pub uncommitted_bytes: u64,
+    /// `raft.disk-stall-limit`. With 0 there is no outage.
+    pub limit_ms: u64,
+}
+
 impl Outage {
     pub fn refuses_writes(&self) -> bool {
         self.refuses_writes
     }
-}
 
-impl Node {
-    /// Detects the start and the end of an outage.
-    pub(crate) fn pump_outage<W: World>(&mut self, world: &W) {
-        let Some(leading) = self.server.role.leading() else {
-            self.server.outage = Outage::default();
-            return;
-        };
-        let (epoch, executed, now_us) = (leading.epoch, leading.executed, world.now_us());
-        let own_us = now_us.saturating_sub(std::mem::replace(&mut self.server.outage.looked_us, now_us));
-        let (committed, since_us) = &mut self.server.outage.committed;
-        if *committed != self.committed || self.committed >= executed {
-            (*committed, *since_us) = (self.committed, now_us);
+    /// Returns whether an outage has started or ended.
+    pub(super) fn look(&mut self, view: View) -> bool {
+        let View { now_us, executed, .. } = view;
+        let own_us = now_us.saturating_sub(std::mem::replace(&mut self.looked_us, now_us));
+        let (committed, since_us) = &mut self.committed;
+        if *committed != view.committed || view.committed >= executed {
+            (*committed, *since_us) = (view.committed, now_us);
         } else if own_us > OWN_STALL_US {
             *since_us = (*since_us + own_us).min(now_us);
         }
         let waited_us = now_us - *since_us;
         // A long entry is given more time.
-        let limit_us =
-            self.settings.disk_stall_limit_ms * 1000 + self.raft.bytes_after(self.committed) / SLOWEST_DISK;
-        let refuses_writes =
-            self.settings.disk_stall_limit_ms > 0 && waited_us >= limit_us.max(MIN_OUTAGE_US);
-        if std::mem::replace(&mut self.server.outage.refuses_writes, refuses_writes) == refuses_writes {
-            return;
+        let limit_us = view.limit_ms * 1000 + view.uncommitted_bytes / SLOWEST_DISK;
+        let refuses_writes = view.limit_ms > 0 && waited_us >= limit_us.max(MIN_OUTAGE_US);
+        if std::mem::replace(&mut self.refuses_writes, refuses_writes) == refuses_writes {
+            return false;
         }
         match refuses_writes {
             true => log::error!(
@@ -64,6 +65,6 @@ impl Node {
             ),
             false => log::info!("a majority of the nodes writes again: new writes are accepted"),
         }
-        world.bridge().tell_main(ToMain::Outage { epoch, refuses_writes });
+        true
     }
 }

@@ -18,29 +18,39 @@ use super::following::PING_PERIOD_US;
 use super::role::{Idle, ServerRole};
 use super::LocalServer;
 use crate::model::bridge::ToMain;
-use crate::node::{Fatal, Node, World};
+use crate::model::node_role::NodeRole;
+use crate::node::{Fatal, World};
 use bytes::Bytes;
 
-impl Node {
-    /// V5. Node roles are in no log, so only the peers can tell that this node had the last dataset. The earlier witnesses
-    /// have heard of that dataset, and keep running.
-    pub(crate) fn refuse_last_conversion(&mut self) -> Result<(), Fatal> {
-        if !self.server.may_be_last {
-            return Ok(());
-        }
-        let others = self.members().0.iter().filter(|(id, _)| **id != self.id);
-        let may_serve = others.map(|(id, member)| {
-            let node_role = self.peers.facts_of(*id)?.node_role;
-            Some(!node_role.is_witness && (member.voting || !node_role.declines_vote))
-        });
-        // An older log may not name the nodes that have a dataset today.
-        let knows_members = self.raft.leader().is_some()
-            && self.raft.term_at(self.committed) == Some(self.raft.term())
-            && self.committed >= self.reports.lag.leader_commit;
-        if knows_members && may_serve.clone().all(|it| it == Some(false)) {
+/// V5. Node roles are in no log, so only the peers can tell that this node had the last dataset. The earlier witnesses
+/// have heard of that dataset, and keep running.
+pub(super) struct LastDataset {
+    /// This process is a witness, and has not yet heard of a voter with a dataset.
+    is_in_doubt: bool,
+}
+
+impl LastDataset {
+    pub fn new(is_witness: bool) -> LastDataset {
+        LastDataset { is_in_doubt: is_witness }
+    }
+
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
+    }
+
+    /// `others` has, for each other member, whether it votes and the role that it has told. `are_current` is `false` while
+    /// this node's log may be too old to name the nodes that have a dataset today.
+    pub fn check(
+        &mut self,
+        others: impl Iterator<Item = (bool, Option<NodeRole>)> + Clone,
+        are_current: bool,
+    ) -> Result<(), Fatal> {
+        let mut may_serve =
+            others.map(|(votes, role)| role.map(|role| !role.is_witness && (votes || !role.declines_vote)));
+        if are_current && may_serve.clone().all(|it| it == Some(false)) {
             return Err(Fatal::OnlyWitnesses);
         }
-        self.server.may_be_last = !may_serve.flatten().any(|it| it);
+        self.is_in_doubt = !may_serve.any(|it| it == Some(true));
         Ok(())
     }
 }
