@@ -9,7 +9,7 @@
 
 use crate::model::bridge::Bridge;
 use crate::redis::acl;
-use crate::redis::clients::{calls, data, send_away, slots, wait, Serving};
+use crate::redis::clients::{calls, data, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
@@ -51,14 +51,8 @@ impl FollowerReads {
         self.served.get()
     }
 
-    /// Whether this client's read is answered here.
-    pub fn serve(&self, ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> bool {
-        let client = ctx.client_id();
+    pub fn is_following(&self) -> bool {
         self.following.get()
-            && !wait::is_loading(ctx, &state.roles)
-            && (state.clients.get(client).is_readonly || send_away::serves_read(ctx, state, command))
-            && !state.tracks(client)
-            && ctx.can_block()
     }
 
     /// Blocks the client until the feed executes its command. Returns `None` if the client cannot be blocked.

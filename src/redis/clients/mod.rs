@@ -4,6 +4,7 @@ pub mod blocking;
 pub mod calls;
 pub mod data;
 pub mod effect;
+mod facts;
 pub mod follower_reads;
 pub mod foreign;
 pub mod forwarding;

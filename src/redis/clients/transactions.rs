@@ -10,14 +10,13 @@
 //! is disconnected when this node becomes the leader. The server frees a client only at the end of the turn: until then one of its
 //! waiting commands may be woken, and must not run either.
 
-use crate::model::errors::moved;
 use crate::model::status::State;
 use crate::redis::acl;
 use crate::redis::clients::wait::{self, Attempt};
-use crate::redis::clients::{data, lone_multi, redirect, slots, Serving};
+use crate::redis::clients::{data, redirect, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
-use crate::redis::sys::internals::{sender, symbols};
+use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
 use crate::server::clients::Clients;
 use crate::server::commands::{Class, Step};
@@ -95,36 +94,6 @@ pub fn begin(ctx: &Ctx, state: &Serving, command: &[&Str]) -> Done {
     command[1..].iter().for_each(|key| symbols::watch(client, key));
     slots::note_watch(state, client, &command[1..]);
     ctx.reply_status("OK")
-}
-
-/// Answers a `MULTI` that would be redirected. Returns `None` for other commands, and if no transaction can begin here.
-///
-/// `is_first_refusal`: no `WATCH` of this client was refused before.
-pub fn begin_on_follower(
-    ctx: &Ctx,
-    state: &'static Serving,
-    command: &[&Str],
-    is_first_refusal: bool,
-) -> Option<Done> {
-    let client = ctx.client_id();
-    let is_multi = command[0].bytes().eq_ignore_ascii_case(b"multi");
-    // A forwarding node sends its `MULTI` to the next leader. Without the sender the filter could not abort the transaction.
-    if !is_multi
-        || !ctx.can_block()
-        || state.forwarding.nodes.has(client)
-        || !sender::is_known()
-        || state.gate.leads()
-    {
-        return None;
-    }
-    if is_first_refusal {
-        state.clients.change(client, |client| client.is_refused = false);
-    }
-    let leader = state.bridge.status().leader_addr.clone();
-    Some(match leader.filter(|_| acl::refusal(ctx, command).is_none()) {
-        Some(address) => lone_multi::answer(ctx, state, moved(0, &address)),
-        None => begin(ctx, state, command),
-    })
 }
 
 /// Answers a command of an aborted transaction. Returns `None` if the calling client has none.

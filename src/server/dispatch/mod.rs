@@ -5,7 +5,7 @@
 //!
 //! | the command | is decided by |
 //! |---|---|
-//! | was wrapped in `RAFT`, and runs now | [`wrapped`] |
+//! | was wrapped in `RAFT`, and runs now | [`turn`], and then [`wrapped`] |
 //! | is `EXEC`, which runs the queued commands unseen | [`exec`] |
 //! | was left to a paused server | [`postponed`] |
 //! | arrives while another yields inside the module | [`while_busy`] |
@@ -19,6 +19,8 @@
 //! * D4: A transaction is all or nothing. The module refuses none of its commands later than the server queues it, and
 //!   nothing of an aborted one is executed.
 //! * D5: A command that the check of its slot does not let pass is never left to the server.
+
+pub mod wrapped;
 
 use super::clients::Client;
 use super::commands::{Class, Known, Step};
@@ -309,7 +311,7 @@ pub fn exec(
     }
     // Clients are paused during a hand-over, and the transaction must not run when that pause ends.
     if transaction.has_data
-        && !matches!(execution(transaction.shows, transaction.writes, admits), Turn::Executes(_))
+        && !matches!(admit(transaction.shows, transaction.writes, admits), Turn::Executes(_))
     {
         return Exec::IsDenied;
     }
@@ -327,22 +329,22 @@ pub enum Turn {
     Executes(Shows),
     /// No majority can write, so it is not executed.
     IsRefused,
-    /// See [`super::routing::elsewhere`].
+    /// See [`wrapped::elsewhere`].
     Elsewhere,
 }
 
-/// The verdict on a wrapped command.
-pub fn wrapped(command: &Known, admits: Admits) -> Turn {
+/// Whether the gate admits a wrapped command.
+pub fn turn(command: &Known, admits: Admits) -> Turn {
     match command.class {
         // The filter has wrapped the message to make its client wait.
-        Class::Publish => execution(Shows::Anything, true, admits),
+        Class::Publish => admit(Shows::Anything, true, admits),
         // The module answers with the number of nodes that have the client's earlier writes, whose replies leave first.
-        Class::Wait => execution(Shows::Keys, false, admits),
-        class => execution(command.shows, class.writes(), admits),
+        Class::Wait => admit(Shows::Keys, false, admits),
+        class => admit(command.shows, class.writes(), admits),
     }
 }
 
-fn execution(shows: Shows, writes: bool, admits: Admits) -> Turn {
+fn admit(shows: Shows, writes: bool, admits: Admits) -> Turn {
     match admits {
         Admits::Nothing | Admits::NothingNow => Turn::Elsewhere,
         Admits::Reads if writes => Turn::IsRefused,

@@ -24,7 +24,7 @@ fn commands() -> Vec<(String, Known)> {
     all.chain([("unknown 1 -".to_owned(), Known::UNKNOWN)]).collect()
 }
 
-fn named(name: &str) -> Known {
+pub(super) fn named(name: &str) -> Known {
     commands().into_iter().find(|(line, _)| line.starts_with(&format!("{name} "))).unwrap().1
 }
 
@@ -219,7 +219,7 @@ fn a_wrapped_command_is_executed_only_behind_an_open_gate_and_is_then_held() {
                 Admits::Reads if known.class.writes() => Turn::IsRefused,
                 _ => Turn::Executes(known.shows.max(Shows::Keys)),
             };
-            assert_eq!(wrapped(&known, admits), expected, "{line}");
+            assert_eq!(turn(&known, admits), expected, "{line}");
         }
     }
 }

@@ -42,9 +42,9 @@ pub use library::{hash_of, Hash, Use};
 pub use subscribers::Patterns;
 
 use super::commands::Class;
-use super::routing::{elsewhere, Elsewhere, ReadsHere};
 use super::scripts;
 use crate::limits::Secret;
+use crate::model::status::State;
 use leader::Admission;
 pub use pipeline::stream_ids;
 use switch::Switch;
@@ -251,7 +251,7 @@ fn is_wrapped(name: &[u8]) -> bool {
 
 /// Whether the calling client can be answered later.
 fn is_possible<H: Handles>(host: &impl Host<H>, client: u64) -> bool {
-    !matches!(elsewhere(&host.status(), false, ReadsHere::No), Elsewhere::NoCluster | Elsewhere::Removed)
+    matches!(host.status().state, State::Loading | State::Up)
         && host.is(Fact::CanWait)
         && host.is(Fact::IsConnected(client))
         && host.is(Fact::KnowsSenders)

@@ -10,7 +10,7 @@ use crate::model::clock;
 use crate::model::status::Status;
 use crate::redis::acl;
 use crate::redis::clients::wait::Attempt;
-use crate::redis::clients::{data, listeners, redirect, tracking, Serving};
+use crate::redis::clients::{data, facts, listeners, redirect, tracking, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
@@ -19,8 +19,8 @@ use crate::redis::sys::internals::placeholder::{self, Placeholder};
 use crate::redis::sys::internals::{self, sender, symbols};
 use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
-use crate::server::commands::{Class, Tree};
-use crate::server::dispatch::Admits;
+use crate::server::commands::{Known, Tree};
+use crate::server::dispatch::{wrapped, Admits};
 use crate::server::forwarding::{Call, Effect, Fact, Handles, Host, Route};
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,35 +53,36 @@ pub fn run(
     ctx: &Ctx,
     state: &'static Serving,
     command: &[&Str],
-    class: Class,
+    known: &Known,
     attempt: Attempt,
 ) -> Option<Done> {
-    let is_read_here = || data::is_read_here(ctx, state, command, class);
+    let is_read_here = || wrapped::is_read_here(known, |fact| facts::is(ctx, state, command, attempt, fact));
     Server { ctx, state, command }
-        .ask(class, attempt, |host, call| state.forwarding.run(host, call, is_read_here))
+        .ask(known, attempt, |host, call| state.forwarding.run(host, call, is_read_here))
 }
 
 /// Takes the place of a `-MOVED`, if forwarding has a use for the command.
 pub fn redirect(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Option<Done> {
-    let class = state.look_up(command).class;
+    let known = state.look_up(command);
     Server { ctx, state, command }
-        .ask(class, Attempt::Last, |host, call| state.forwarding.redirect(host, call))
+        .ask(&known, Attempt::Last, |host, call| state.forwarding.redirect(host, call))
 }
 
 impl Server<'_> {
     fn ask(
         mut self,
-        class: Class,
+        known: &Known,
         attempt: Attempt,
         decide: impl FnOnce(&mut Self, Call) -> Option<Route>,
     ) -> Option<Done> {
         let Server { ctx, state, command } = self;
         let word = &|index: usize| command.get(index).map(|word| word.bytes());
-        let call = Call { client: ctx.client_id(), class, word, is_fresh: attempt == Attempt::First };
+        let call =
+            Call { client: ctx.client_id(), class: known.class, word, is_fresh: attempt == Attempt::First };
         Some(match decide(&mut self, call)? {
             Route::Taken => Done,
             Route::Refused(reason) => ctx.reply_error(&reason),
-            Route::Execute => data::execute(ctx, state, command, class, attempt),
+            Route::Execute => data::execute(ctx, state, command, known, attempt),
             Route::SendHere => redirect::send_here(ctx, state, command),
             Route::PublishHere => {
                 publish(ctx, command).map_or_else(|| ctx.wrong_arity(), |reply| reply.forward(ctx))

@@ -37,7 +37,7 @@ pub fn answer_wrapped(
     };
     let stop = match outcome {
         Ok(Pass::AsItIs) => (is_of_module && known.class.writes()).then(closing)??,
-        Ok(Pass::Adapted) if dispatch::wrapped(known, state.gate.admits()) == Turn::IsRefused => return None,
+        Ok(Pass::Adapted) if dispatch::turn(known, state.gate.admits()) == Turn::IsRefused => return None,
         Ok(Pass::Adapted) => {
             state.gate.hold_caller(ctx, Shows::Anything, &[]);
             return Some(adapted::run(ctx, state, command));

@@ -7,10 +7,10 @@ use super::slots::Checked;
 use crate::coverage;
 use redisraft::model::bridge::changes::Call;
 use redisraft::server::commands::{Class, Known};
+use redisraft::server::dispatch::wrapped::{self, Elsewhere, Execution};
 use redisraft::server::dispatch::{self, dispatch, Exec, Fact, Verdict};
 use redisraft::server::gate::Shows;
 use redisraft::server::pause::Ending;
-use redisraft::server::routing::{elsewhere, Elsewhere, ReadsHere};
 use redisraft::server::slots::check::Command;
 
 /// A request that has passed the filter.
@@ -171,18 +171,20 @@ impl Server {
             return;
         }
         match self.admit_wrapped(id, &request) {
-            // The server does not postpone a command that has waited, so the client must send it again.
-            dispatch::Turn::Executes(_) if !is_fresh && self.pause.is_some() && request.step.may_write() => {
-                self.reply(id, request.number, Reply::NoLeader)
+            dispatch::Turn::Executes(_) => {
+                match wrapped::execution(&request.step.known(), self.facts_of_wrapped(id, &request, is_fresh))
+                {
+                    Execution::SendsHere => self.reply(id, request.number, Reply::NoLeader),
+                    _ => self.execute(id, Filtered { request, is_wrapped: true }, turn),
+                }
             }
-            dispatch::Turn::Executes(_) => self.execute(id, Filtered { request, is_wrapped: true }, turn),
             dispatch::Turn::IsRefused => self.reply(id, request.number, Reply::Refused),
             dispatch::Turn::Elsewhere => self.elsewhere(id, request, is_fresh, turn),
         }
     }
 
     fn admit_wrapped(&mut self, id: u64, request: &Request) -> dispatch::Turn {
-        let turn = dispatch::wrapped(&request.step.known(), self.gate.admits());
+        let turn = dispatch::turn(&request.step.known(), self.gate.admits());
         match turn {
             dispatch::Turn::Executes(shows) => {
                 self.hold(id, shows, &keys_read(request.bundle, &request.step).unwrap_or_default())
@@ -266,19 +268,33 @@ impl Server {
         }
     }
 
+    fn facts_of_wrapped(&self, id: u64, request: &Request, is_fresh: bool) -> impl Fn(wrapped::Fact) -> bool {
+        // `Step::Watch` is a read with a `WATCH` before it, which no follower answers.
+        let follows = matches!(self.role, Role::Replica(_)) && request.step != Step::Watch;
+        let (is_paused, is_readonly) = (self.pause.is_some(), self.clients.get(id).is_readonly);
+        move |fact| match fact {
+            wrapped::Fact::HasWaited => !is_fresh,
+            wrapped::Fact::CanBlock => true,
+            wrapped::Fact::IsPaused => is_paused,
+            wrapped::Fact::Follows => follows,
+            wrapped::Fact::IsReadonly => is_readonly,
+            _ => false,
+        }
+    }
+
     /// Whether this follower answers the request from its own dataset.
     pub(super) fn is_read_here(&self, id: u64, request: &Request) -> bool {
-        let only_reads = matches!(request.step, Step::Get | Step::ReadAll);
-        only_reads && matches!(self.role, Role::Replica(_)) && self.clients.get(id).is_readonly
+        wrapped::is_read_here(&request.step.known(), self.facts_of_wrapped(id, request, true))
     }
 
     fn elsewhere(&mut self, id: u64, request: Request, is_fresh: bool, turn: &mut Turn) {
-        let (status, is_read_here) = (turn.bridge.status(), self.is_read_here(id, &request));
+        let status = turn.bridge.status();
+        let is = self.facts_of_wrapped(id, &request, is_fresh);
+        let verdict = wrapped::elsewhere(&request.step.known(), &status, is_fresh, is);
         let is_node = self.proxy.forwarding.nodes.has(id);
         assert!(!is_node, "P2: a forwarded command waits, or is redirected like a client's");
         let connection = self.connections.get_mut(&id).expect("it asks");
-        let reads_here = if is_read_here { ReadsHere::IfUp } else { ReadsHere::No };
-        let reply = match elsewhere(&status, is_fresh, reads_here) {
+        let reply = match verdict {
             Elsewhere::ReadHere => {
                 connection.reading = true;
                 return self.reads.ask(id, request, turn.now_us + LEADER_WAIT_US, turn.bridge);
