@@ -1,13 +1,16 @@
 //! Answers the questions of `server/dispatch/` about a command that the filter sees.
 
 use crate::redis::clients::{listeners, Serving};
+use crate::redis::config::server_settings;
+use crate::redis::main_thread::MainThread;
 use crate::redis::sys::api::{self, users};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::sender;
 use crate::redis::sys::output;
 use crate::server::commands::Class;
-use crate::server::dispatch::Fact;
+use crate::server::dispatch::{local, Fact};
 use crate::server::{refusals, scripts};
+use crate::views::replication::changes_info;
 
 /// `client` is `None` for a script or a module. Forwarding and the check of the slot are asked by the caller.
 #[inline(always)]
@@ -44,5 +47,23 @@ pub fn is(
         Fact::ReplicatesWrongly => state.quirks.replicates_wrongly(word, transaction().is_some()),
         Fact::Blocks => state.table.borrow().blocks(&words()),
         Fact::IsServedByTime => state.table.borrow().is_served_by_time(&words()),
+    }
+}
+
+pub fn of_local(module: &MainThread, command: &Filtered, fact: local::Fact) -> bool {
+    let (state, admin) = (module.serving, module.admin);
+    let arguments = || (1..).map_while(|at| command.word(at));
+    match fact {
+        local::Fact::RunsScript => state.context.runs_script(),
+        local::Fact::IsDenied => {
+            command.sender_id().is_some_and(|id| users::is_denied_to(id, None, &command.words()))
+        }
+        local::Fact::IsQueuing => command.sender_id().is_some_and(api::is_in_transaction),
+        local::Fact::IsShared => admin.sharing.sees(admin, &command.words(), command.sender_id()),
+        local::Fact::ChangesInfo => changes_info(arguments()),
+        local::Fact::DelaysShutdown => admin.shutdown.takes(admin, &arguments().collect::<Vec<_>>()),
+        local::Fact::IsGroup => state.slots.is_group(),
+        local::Fact::ThreadsFindKeys => server_settings::threads_find_keys(),
+        local::Fact::WasServed(client) => state.blocking.was_served(client),
     }
 }

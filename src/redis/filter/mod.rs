@@ -44,24 +44,21 @@ use crate::config::saved_files::GRANTED;
 use crate::redis::admin::logins;
 use crate::redis::clients::slots::{doubt, inside};
 use crate::redis::clients::{data, effect, forwarding, listeners, lone_multi, redirect, Serving};
-use crate::redis::config::server_settings;
 use crate::redis::main_thread::{self, MainThread};
-use crate::redis::sys::api::{self, users, OwnedStr, Str};
+use crate::redis::sys::api::{self, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::io_jobs;
 use crate::redis::sys::output::{self, Client};
 use crate::replay::modules::is_correction;
 use crate::resp::key_slot;
 use crate::server::commands::{Class, Known};
+use crate::server::dispatch::local::{self, Rewrite};
 use crate::server::dispatch::{dispatch, postponed, while_busy, Fact, Verdict};
 use crate::server::forwarding::Word;
 use crate::server::gate::Shows;
 use crate::server::once;
 use crate::server::refusals::denial;
-use crate::server::shared_config::IN_TRANSACTION;
-use crate::server::slots::migrations::is_migration;
 use crate::server::slots::{check::Pass, span::Span, KEY};
-use crate::views::replication::changes_info;
 use std::cell::Cell;
 
 pub struct Filter {
@@ -208,13 +205,7 @@ fn rewrite(module: &MainThread, command: &mut Filtered, class: Class, verdict: V
         Verdict::Wraps { denies_oom: true } => command.insert(0, &module.filter.raft_denyoom),
         Verdict::Wraps { denies_oom: false } => command.insert(0, &module.filter.raft),
         Verdict::Fails => {}
-        _ => match wrapper(module, command, class) {
-            Some(wrapper) => command.insert(0, &OwnedStr::new(wrapper)),
-            None => {
-                amend(state, command, class);
-                return false;
-            }
-        },
+        _ => return rewrite_local(module, command, class),
     }
     command.count() > count
 }
@@ -246,67 +237,19 @@ fn hold(state: &Serving, command: &Filtered, known: &Known, client: Client, verd
     }
 }
 
-/// The wrapper of a command that touches no data, but that the module answers.
-fn wrapper(module: &MainThread, command: &Filtered, class: Class) -> Option<&'static str> {
-    let (is, runs_script) = (|at, wanted| command.has(at, wanted), || module.serving.context.runs_script());
-    let arguments = || (1..).map_while(|at| command.word(at));
-    // Scripts may not call the wrapper. A user without the right gets the server's own error, and an entry in `ACL LOG`.
-    let may_wrap = || {
-        !runs_script()
-            && !command.sender_id().is_some_and(|id| users::is_denied_to(id, None, &command.words()))
-    };
-    let sharing = &module.admin.sharing;
-    match class {
-        Class::Local
-            if (is(0, "acl") || is(0, "config"))
-                && sharing.sees(module.admin, &command.words(), command.sender_id()) =>
-        {
-            match command.sender_id().is_some_and(api::is_in_transaction) {
-                // The server refuses an unknown command, and with it the transaction.
-                true => Some(IN_TRANSACTION),
-                false => may_wrap().then_some("RAFT.ACL"),
-            }
+/// Rewrites a command that touches no data. Returns whether it has another name now.
+fn rewrite_local(module: &MainThread, command: &mut Filtered, class: Class) -> bool {
+    let rewrite = local::rewrite(class, |at| command.word(at), |fact| facts::of_local(module, command, fact));
+    match rewrite {
+        Some(Rewrite::Wraps(wrapper)) => command.insert(0, &OwnedStr::new(wrapper)),
+        Some(Rewrite::GrantsWrappers) => {
+            GRANTED.iter().for_each(|rule| command.insert(command.count(), &OwnedStr::new(rule)))
         }
-        Class::Local if (is(0, "info") || is(0, "role")) && changes_info(arguments()) && may_wrap() => {
-            Some("RAFT.TOPOLOGY")
-        }
-        Class::Local if is(0, "acl") && (is(1, "load") || is(1, "save")) && !runs_script() => {
-            Some("RAFT.ACL")
-        }
-        Class::Local if is(0, "config") && is(1, "rewrite") => Some("RAFT.ACL"),
-        Class::Shutdown if module.admin.shutdown.takes(module.admin, &arguments().collect::<Vec<_>>()) => {
-            Some("RAFT.SHUTDOWN")
-        }
-        Class::Cluster | Class::Unknown
-            if is(0, "cluster")
-                && command.word(1).is_some_and(is_migration)
-                && module.serving.slots.is_group()
-                && !runs_script() =>
-        {
-            Some("RAFT.SLOTS")
-        }
-        Class::Cluster | Class::ReadonlyMode => Some("RAFT.TOPOLOGY"),
-        _ => None,
+        Some(Rewrite::UnwrapsOnce) => (0..once::INNER).for_each(|_| command.delete(2)),
+        Some(Rewrite::UnblocksNobody) => command.replace(2, &OwnedStr::new("0")),
+        None => {}
     }
-}
-
-/// Changes the arguments of a command that the server runs itself.
-fn amend(state: &Serving, command: &mut Filtered, class: Class) {
-    let is = |name, second| class == Class::Local && command.has(0, name) && command.has(1, second);
-    // The server refuses a script's `ACL`. Valkey 9.1 would crash first, as it does if a script's command grows twice.
-    if is("acl", "setuser") && !state.context.runs_script() {
-        GRANTED.iter().for_each(|rule| command.insert(command.count(), &OwnedStr::new(rule)));
-    } else if (is("command", "getkeys") || is("command", "getkeysandflags"))
-        && server_settings::threads_find_keys()
-        && once::inner(&command.words()[2..], |word| word.bytes()).is_some()
-    {
-        (0..once::INNER).for_each(|_| command.delete(2));
-    } else if is("client", "unblock")
-        && command.get(2).and_then(Str::parse).is_some_and(|id| state.blocking.was_served(id))
-    {
-        // That client stays blocked until the turn ends, so the server would send it an error after its reply.
-        command.replace(2, &OwnedStr::new("0"));
-    }
+    matches!(rewrite, Some(Rewrite::Wraps(_)))
 }
 
 /// In a transaction the server itself must refuse the command, or the others would be executed. So it gets an unknown

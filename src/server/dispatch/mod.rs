@@ -10,6 +10,8 @@
 //! | was left to a paused server | [`postponed`] |
 //! | arrives while another yields inside the module | [`while_busy`] |
 //!
+//! A command that touches no data may still be the module's to answer: see [`local`].
+//!
 //! Invariants, which a test checks for all combinations of the inputs:
 //!
 //! * D1: A command that is left to the server is reported with at least what its reply may show. A watch shows anything.
@@ -20,6 +22,7 @@
 //!   nothing of an aborted one is executed.
 //! * D5: A command that the check of its slot does not let pass is never left to the server.
 
+pub mod local;
 pub mod wrapped;
 
 use super::clients::Client;
