@@ -23,6 +23,7 @@
 //! * D5: A command that the check of its slot does not let pass is never left to the server.
 
 pub mod local;
+pub mod recording;
 pub mod wrapped;
 
 use super::clients::Client;
