@@ -14,9 +14,9 @@ use crate::redis::sys::api::{self, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
 use crate::resp::Part;
 use crate::server::clients::Clients;
+use crate::server::dispatch::blocking::{self, Ended, Fact, Ready};
 use crate::server::slots::errors;
 use crate::server::slots::span::Span;
-use crate::text::number;
 use redis_module::raw::KeyType;
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -154,11 +154,14 @@ pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
     let on_nothing = if ctx.can_block() { OnNothing::Block } else { OnNothing::Answer };
     match try_now(ctx, state, &texts, on_nothing) {
         Tried::Answered => Done,
-        Tried::Empty => match timeout_ms(state, &texts) {
-            // The try has already refused an invalid timeout.
-            None => ctx.reply_error("ERR timeout is not a float or out of range"),
-            Some(timeout_ms) => block(ctx, state, &texts, timeout_ms),
-        },
+        Tried::Empty => {
+            let timeout_ms = blocking::timeout_ms(&state.table.borrow(), &bytes_of(&texts));
+            match timeout_ms {
+                // The try has already refused an invalid timeout.
+                None => ctx.reply_error("ERR timeout is not a float or out of range"),
+                Some(timeout_ms) => block(ctx, state, &texts, timeout_ms),
+            }
+        }
     }
 }
 
@@ -193,16 +196,11 @@ fn try_now(ctx: &Ctx, state: &'static Serving, command: &[&Str], on_nothing: OnN
     Tried::Answered
 }
 
-/// Whether an error in a later try goes to the client. As on a plain server, a key that changes its type wakes no
-/// client, because it may change back. A group reader, however, learns that its group or stream is gone.
+/// Whether an error in a later try goes to the client.
 fn ends_waiting(ctx: &Ctx, command: &[&Str], key: &Str) -> bool {
-    let awaited = match command[0].bytes().to_ascii_lowercase().as_slice() {
-        b"xreadgroup" => return true,
-        b"xread" => "stream",
-        name if name.starts_with(b"bz") => "zset",
-        _ => "list",
-    };
-    ctx.call_as(How::PLAIN, c"TYPE", &[key]).is_some_and(|reply| reply.text() == awaited)
+    blocking::error_ends_wait(command[0].bytes(), |awaited| {
+        ctx.call_as(How::PLAIN, c"TYPE", &[key]).is_some_and(|reply| reply.text() == awaited)
+    })
 }
 
 fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64) -> Done {
@@ -231,41 +229,49 @@ fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64) ->
     Done
 }
 
+impl Attempt {
+    fn is(&self, fact: Fact) -> bool {
+        match fact {
+            Fact::ServesKeys => self.state.slots.checker.serves(self.span),
+            Fact::IsPaused => api::is_paused(),
+        }
+    }
+}
+
 impl WaitsForKeys for Attempt {
     fn ready(&self, ctx: &Ctx, key: &Str) -> bool {
         let state = self.state;
-        if !state.gate.is_open() || !state.slots.checker.serves(self.span) {
-            return false;
+        match blocking::ready(state.gate.admits(), |fact| self.is(fact)) {
+            Ready::Stays => false,
+            Ready::Postpones => {
+                state.blocking.postponed.borrow_mut().insert((ctx.selected_database(), key.bytes().to_vec()));
+                state.blocking.look_later(ctx, state);
+                false
+            }
+            Ready::Retries => {
+                let tried = try_now(ctx, state, &OwnedStr::borrow_all(&self.words), OnNothing::Wait(key));
+                let is_served = matches!(tried, Tried::Answered);
+                if let Some(waiting) = state.blocking.clients.borrow_mut().get_mut(&self.client) {
+                    waiting.served |= is_served;
+                }
+                is_served
+            }
         }
-        if api::is_paused() {
-            state.blocking.postponed.borrow_mut().insert((ctx.selected_database(), key.bytes().to_vec()));
-            state.blocking.look_later(ctx, state);
-            return false;
-        }
-        let tried = try_now(ctx, state, &OwnedStr::borrow_all(&self.words), OnNothing::Wait(key));
-        let is_served = matches!(tried, Tried::Answered);
-        state
-            .blocking
-            .clients
-            .borrow_mut()
-            .entry(self.client)
-            .and_modify(|waiting| waiting.served |= is_served);
-        is_served
     }
 
     /// Also called when [`end_wait`] ends the wait.
     fn timed_out(&self, ctx: &Ctx) -> Done {
         let (state, texts) = (self.state, OwnedStr::borrow_all(&self.words));
-        if state.gate.is_open() && state.slots.checker.serves(self.span) {
-            // The last try of a group reader may give an error. An empty result is a null array for every command.
-            let is_empty =
-                api::is_paused() || matches!(try_now(ctx, state, &texts, OnNothing::Block), Tried::Empty);
-            return if is_empty { ctx.reply_part(Part::NullArray) } else { Done };
+        // An empty result is a null array for every command.
+        match blocking::ended(state.gate.admits(), |fact| self.is(fact)) {
+            Ended::IsEmpty => ctx.reply_part(Part::NullArray),
+            Ended::Retries => match try_now(ctx, state, &texts, OnNothing::Block) {
+                Tried::Empty => ctx.reply_part(Part::NullArray),
+                Tried::Answered => Done,
+            },
+            Ended::SendsHere => redirect::send_here(ctx, state, &texts),
+            Ended::StartsOver => data::again(state)(ctx, &[&[&*OwnedStr::new("RAFT")], &texts[..]].concat()),
         }
-        if state.gate.leads() {
-            return redirect::send_here(ctx, state, &texts); // the leadership or the slot is being handed over
-        }
-        data::again(state)(ctx, &[&[&*OwnedStr::new("RAFT")], &texts[..]].concat())
     }
 }
 
@@ -282,41 +288,12 @@ fn bytes_of<'a>(command: &[&'a Str]) -> Vec<&'a [u8]> {
     command.iter().map(|word| word.bytes()).collect()
 }
 
-/// The command's timeout, where 0 means no limit. Returns `None` if it cannot be parsed.
-fn timeout_ms(state: &'static Serving, command: &[&Str]) -> Option<i64> {
-    let words = bytes_of(command);
-    let name = words[0].to_ascii_lowercase();
-    let seconds = |word: &[u8]| -> Option<i64> {
-        let seconds: f64 = std::str::from_utf8(word).ok()?.trim().parse().ok()?;
-        (seconds.is_finite() && seconds >= 0.0).then(|| (seconds * 1000.0).ceil() as i64)
-    };
-    match name.as_slice() {
-        b"xread" | b"xreadgroup" => {
-            let at = state.table.borrow().stream_timeout(&words)?;
-            number(words[at])
-        }
-        b"blmpop" | b"bzmpop" => seconds(words.get(1)?),
-        _ => seconds(words.last()?),
-    }
-}
-
-/// Copies the command, replacing each `$` of `XREAD` by the stream's last id. In a later try `$` would skip the new
-/// entries.
+/// Copies the command, replacing each `$` of `XREAD` by the stream's last id.
 fn resolve_ids(ctx: &Ctx, command: &[&Str]) -> Vec<OwnedStr> {
     let words = bytes_of(command);
     let mut resolved: Vec<OwnedStr> = words.iter().map(OwnedStr::new).collect();
-    if !words[0].eq_ignore_ascii_case(b"xread") {
-        return resolved;
-    }
-    let Some(streams) = words.iter().position(|word| word.eq_ignore_ascii_case(b"streams")) else {
-        return resolved;
-    };
-    let count = (words.len() - streams - 1) / 2;
-    for i in 0..count {
-        let id = streams + 1 + count + i;
-        if words[id] == b"$" {
-            resolved[id] = OwnedStr::new(last_id(ctx, command[streams + 1 + i]).as_bytes());
-        }
+    for (id, stream) in blocking::open_ids(&words) {
+        resolved[id] = OwnedStr::new(last_id(ctx, command[stream]).as_bytes());
     }
     resolved
 }

@@ -6,6 +6,7 @@
 //! | the command | is decided by |
 //! |---|---|
 //! | was wrapped in `RAFT`, and runs now | [`turn`], and then [`wrapped`] |
+//! | was blocked by the module, and a key is ready or its time is up | [`blocking`] |
 //! | is `EXEC`, which runs the queued commands unseen | [`exec`] |
 //! | was left to a paused server | [`postponed`] |
 //! | arrives while another yields inside the module | [`while_busy`] |
@@ -22,6 +23,7 @@
 //!   nothing of an aborted one is executed.
 //! * D5: A command that the check of its slot does not let pass is never left to the server.
 
+pub mod blocking;
 pub mod local;
 pub mod recording;
 pub mod wrapped;
