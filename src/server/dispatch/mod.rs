@@ -11,7 +11,8 @@
 //! | was left to a paused server | [`postponed`] |
 //! | arrives while another yields inside the module | [`while_busy`] |
 //!
-//! A command that touches no data may still be the module's to answer: see [`local`].
+//! A command that touches no data may still be the module's to answer: see [`local`]. For one that the check of its
+//! slot stops inside the module, see [`stopped`].
 //!
 //! Invariants, which a test checks for all combinations of the inputs:
 //!
@@ -26,6 +27,7 @@
 pub mod blocking;
 pub mod local;
 pub mod recording;
+pub mod stopped;
 pub mod wrapped;
 
 use super::clients::Client;

@@ -1,4 +1,4 @@
-//! Answers a client's command that the check does not let pass.
+//! Answers a client's command that the check does not let pass, as `server/dispatch/stopped.rs` decides.
 
 use super::adapted;
 use super::command::{span_of, with_words};
@@ -9,8 +9,8 @@ use crate::redis::clients::wait::{self, Attempt};
 use crate::redis::clients::{data, redirect, Serving};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::resp::Part;
-use crate::server::commands::{Class, Known, Step};
-use crate::server::dispatch::{self, Turn};
+use crate::server::commands::{Class, Known};
+use crate::server::dispatch::stopped::{self, Checked, Destination, Discarded};
 use crate::server::gate::Shows;
 use crate::server::slots::check::{Command, Pass, Stop};
 use crate::server::slots::errors;
@@ -30,32 +30,28 @@ pub fn answer_wrapped(
         true => checker.in_exec(checked),
         false => checker.runs(checked, None),
     });
-    let is_of_module = known.is_foreign && known.step != Step::Once;
     let closing = || match (&*state.slots.closing.borrow(), span_of(state, command)) {
-        (Some(slots), Span::One(slot)) if slots.contains(slot) && ctx.can_block() => Some(Stop::Fenced(slot)),
+        (Some(slots), Span::One(slot)) if slots.contains(slot) && ctx.can_block() => Some(slot),
         _ => None,
     };
-    let stop = match outcome {
-        Ok(Pass::AsItIs) => (is_of_module && known.class.writes()).then(closing)??,
-        Ok(Pass::Adapted) if dispatch::turn(known, state.gate.admits()) == Turn::IsRefused => return None,
-        Ok(Pass::Adapted) => {
+    let denial = || acl::refusal_of_known(ctx, command).map(|refusal| ctx.reply_error(&refusal));
+    let known = *known;
+    Some(match stopped::checked(&known, outcome, state.gate.admits(), attempt == Attempt::Last, closing) {
+        Checked::Passes => return None,
+        Checked::Adapts => {
             state.gate.hold_caller(ctx, Shows::Anything, &[]);
-            return Some(adapted::run(ctx, state, command));
+            adapted::run(ctx, state, command)
         }
-        Err(stop) => stop,
-    };
-    Some(match (acl::refusal_of_known(ctx, command), stop) {
-        (Some(refusal), _) => ctx.reply_error(&refusal),
-        // A command can wait only once.
-        (None, Stop::Fenced(_)) if attempt == Attempt::Last => redirect::send_here(ctx, state, command),
-        (None, Stop::Fenced(slot)) => wait::at_fence(ctx, state, slot, move |ctx, words| {
-            // Another module could not block the client now.
-            match is_of_module && state.gate.is_open() && state.slots.checker.serves(Span::One(slot)) {
-                true => redirect::send_here(ctx, state, &words[1..]),
-                false => data::again(state)(ctx, words),
-            }
+        Checked::SendsHere => denial().unwrap_or_else(|| redirect::send_here(ctx, state, command)),
+        Checked::Refuses(stop) => denial().unwrap_or_else(|| refuse(ctx, state, stop)),
+        Checked::Waits(slot) => denial().unwrap_or_else(|| {
+            wait::at_fence(ctx, state, slot, move |ctx, words| {
+                match stopped::is_sent_again(&known, slot, state.gate.admits(), checker) {
+                    true => redirect::send_here(ctx, state, &words[1..]),
+                    false => data::again(state)(ctx, words),
+                }
+            })
         }),
-        (None, stop) => refuse(ctx, state, stop),
     })
 }
 
@@ -91,46 +87,41 @@ pub fn answer_aborted(
     if !class.is_data() {
         return answer_local(ctx, state, command);
     }
-    if !state.gate.is_open() || transaction.span == Span::Empty && !transaction.is_unfit {
-        return None;
-    }
     let checker = &state.slots.checker;
-    Some(
-        match with_words(state, command, |checked| {
-            (checker.runs(checked, Some(transaction.span)), checked.span())
-        }) {
-            (Err(stop), _) => refuse_transaction(ctx, state, stop, attempt),
-            (Ok(_), Span::One(slot)) if !transaction.is_unfit => send_again(ctx, state, slot),
-            (Ok(_), _) => ctx.reply_status("QUEUED"),
-        },
-    )
+    let check = || with_words(state, command, |it| (checker.runs(it, Some(transaction.span)), it.span()));
+    let verdict =
+        stopped::aborted(&transaction, state.gate.admits(), attempt == Attempt::Last, checker, check)?;
+    Some(answer_discarded(ctx, state, verdict))
 }
 
 /// Answers an `EXEC` whose transaction the filter has discarded. Returns `None` unless the check was the reason.
 pub fn answer_exec(ctx: &Ctx, state: &'static Serving) -> Option<Done> {
     let stop = state.clients.change(ctx.client_id(), |client| client.stopped_exec.take())?;
-    state.gate.is_open().then(|| refuse_transaction(ctx, state, stop, Attempt::First))
+    state
+        .gate
+        .is_open()
+        .then(|| answer_discarded(ctx, state, stopped::discarded(stop, false, &state.slots.checker)))
 }
 
-/// The client hears of a fence only when it is over, so that it sends its transaction to the right group.
-fn refuse_transaction(ctx: &Ctx, state: &'static Serving, stop: Stop, attempt: Attempt) -> Done {
-    match stop {
-        Stop::Fenced(slot) if attempt == Attempt::First && state.slots.checker.is_fenced(Span::One(slot)) => {
+fn answer_discarded(ctx: &Ctx, state: &'static Serving, verdict: Discarded) -> Done {
+    match verdict {
+        Discarded::Queues => ctx.reply_status("QUEUED"),
+        Discarded::SendsAgain(slot) => send_again(ctx, state, slot),
+        Discarded::Waits(slot) => {
             wait::at_fence(ctx, state, slot, move |ctx, _| send_again(ctx, state, slot))
         }
-        Stop::Fenced(slot) => send_again(ctx, state, slot),
-        _ => refuse(ctx, state, stop),
+        Discarded::Refuses(stop) => refuse(ctx, state, stop),
     }
 }
 
-/// Tells the client where to send its whole transaction again. The client of a forwarding node follows no redirection.
+/// Tells the client where to send its whole transaction again.
 fn send_again(ctx: &Ctx, state: &Serving, slot: u16) -> Done {
-    match (state.slots.checker.admit(Span::One(slot)), &state.bridge.status().leader_addr) {
-        (Err(stop @ (Stop::Foreign(_) | Stop::Down)), _) if state.gate.is_open() => refuse(ctx, state, stop),
-        (_, Some(leader)) if !state.forwarding.nodes.has(ctx.client_id()) => {
-            ctx.reply_error(&moved(slot, leader))
-        }
-        _ => ctx.reply_error(&errors::fenced(slot)),
+    let (status, is_node) = (state.bridge.status(), state.forwarding.nodes.has(ctx.client_id()));
+    let leader = status.leader_addr.as_deref();
+    match stopped::destination(slot, state.gate.admits(), &state.slots.checker, leader, is_node) {
+        Destination::OtherGroup(stop) => refuse(ctx, state, stop),
+        Destination::Leader(address) => ctx.reply_error(&moved(slot, address)),
+        Destination::SameNode => ctx.reply_error(&errors::fenced(slot)),
     }
 }
 
