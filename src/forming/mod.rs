@@ -26,7 +26,7 @@ pub use pledge::PledgeFile;
 pub use standing::{Stage, Standing};
 pub use traces::Traces;
 
-use crate::link::client::Client;
+use crate::link::client::{Client, ErrorCode};
 use crate::model::address;
 use crate::model::settings::Settings;
 use crate::resp::Reply;
@@ -53,18 +53,16 @@ pub fn survey(own: &Standing, settings: &Settings, client: &Client) -> Step {
 }
 
 fn ask(seed: &str, client: &Client) -> Result<Standing, String> {
-    let call =
-        |words: &[&str]| client.call(seed, words).map(|(_, reply)| reply).map_err(|error| error.to_string());
     let unknown = |reason: String| Standing { stage: Stage::Busy(reason), ..Standing::default() };
-    Ok(match call(&["RAFT.NODE", "STANDING"])? {
+    Ok(match client.call(seed, &["RAFT.NODE", "STANDING"])?.1 {
         Reply::Bulk(text) => {
             Standing::decode(&text).unwrap_or_else(|| unknown("gives an unreadable answer".into()))
         }
         // A node of release 0.1 cannot take part in an election, but may be a member.
-        Reply::Error(error) if error.starts_with("ERR unknown subcommand") => {
+        Reply::Error(error) if ErrorCode::of(&error) == ErrorCode::UnknownSubcommand => {
             Standing { stage: Stage::Member(None), ..Standing::default() }
         }
-        Reply::Error(error) if error.starts_with("NOAUTH") || error.starts_with("NOPERM") => {
+        Reply::Error(error) if ErrorCode::of(&error).lacks_rights() => {
             unknown(format!("refuses: {error} (set raft.cluster-user and raft.cluster-password)"))
         }
         Reply::Error(error) => unknown(format!("refuses: {error}")),

@@ -1,5 +1,7 @@
 //! Requests and their outcomes, as the machines see them.
 
+use crate::link::client::{CallError, Cause, ErrorCode};
+use crate::model::errors::NO_CLUSTER;
 use crate::resp::Reply;
 use crate::server::slots::Map;
 use std::str::FromStr;
@@ -34,61 +36,32 @@ impl Action {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
-    /// The request may have been executed or not. A later one may succeed, perhaps at another server.
-    Passing(String),
-    /// The request was refused, and would be again.
-    Lasting(String),
-}
+/// How the error of a step ends while its group is suspended. Release 0.3 gives that no code of its own.
+pub(super) const SUSPENDED: &str = "was restored, and waits for RAFT.GROUP RESUME";
 
-/// How the reason begins if a leader has accepted a connection, and then not answered on it.
-pub const BROKEN: &str = "the connection broke";
-
-impl Failure {
-    /// Classifies an error reply.
-    pub fn of(error: &str) -> Failure {
-        match error.split_once(' ') {
-            Some(("ERR", reason)) if !reason.starts_with("max number of clients") => {
-                Failure::Lasting(reason.into())
-            }
-            Some(("NOPERM" | "NOAUTH" | "WRONGPASS", _)) => Failure::Lasting(format!(
-                "{error} (raft.cluster-user needs its password, and +raft.step +raft.changes in all groups)"
-            )),
-            _ => Failure::Passing(error.into()),
-        }
-    }
-
-    /// The error reply that [`Failure::of`] reads.
-    pub fn reply(&self) -> String {
-        match self {
-            Failure::Passing(reason) => format!("TRYAGAIN {reason}"),
-            Failure::Lasting(reason) => format!("ERR {reason}"),
-        }
-    }
-
-    pub fn reason(&self) -> &str {
-        let (Failure::Passing(reason) | Failure::Lasting(reason)) = self;
-        reason
-    }
-
-    pub fn malformed() -> Failure {
-        Failure::Lasting("a call between groups is malformed: see that all run compatible releases".into())
+/// Classifies an error reply of a group.
+pub fn error_of(reply: &str) -> CallError {
+    let error = CallError::of_reply(reply);
+    match error.code() {
+        Some(code) if code.lacks_rights() => error.with_reason(format_args!(
+            "{reply} (raft.cluster-user needs its password, and +raft.step +raft.changes in all groups)"
+        )),
+        Some(ErrorCode::TryAgain) if reply.ends_with(SUSPENDED) => error.with_cause(Cause::Suspended),
+        _ if reply == NO_CLUSTER => error.with_cause(Cause::NoCluster),
+        _ => error,
     }
 }
 
-impl From<String> for Failure {
-    fn from(reason: String) -> Failure {
-        Failure::Lasting(reason)
-    }
+pub fn malformed() -> CallError {
+    CallError::permanent("a call between groups is malformed: see that all run compatible releases")
 }
 
 /// `Nil` at first, and after an action without a reply.
-pub type Outcome = Result<Reply, Failure>;
+pub type CallResult = Result<Reply, CallError>;
 
 /// A client of leaders, without sockets or a clock. It lives for one leadership.
 pub trait Machine {
-    fn next(&mut self, last: Outcome, now_us: u64) -> Action;
+    fn next(&mut self, last: CallResult, now_us: u64) -> Action;
 }
 
 pub fn words(words: &[&[u8]]) -> Words {
@@ -99,28 +72,45 @@ pub fn text(value: impl ToString) -> Vec<u8> {
     value.to_string().into_bytes()
 }
 
-pub fn parse<T: FromStr>(word: &[u8]) -> Result<T, Failure> {
-    std::str::from_utf8(word).ok().and_then(|text| text.parse().ok()).ok_or_else(Failure::malformed)
+pub fn parse<T: FromStr>(word: &[u8]) -> Result<T, CallError> {
+    std::str::from_utf8(word).ok().and_then(|text| text.parse().ok()).ok_or_else(malformed)
 }
 
-pub fn elements(reply: Reply) -> Result<Vec<Reply>, Failure> {
-    let Reply::Array(elements) = reply else { return Err(Failure::malformed()) };
+pub fn elements(reply: Reply) -> Result<Vec<Reply>, CallError> {
+    let Reply::Array(elements) = reply else { return Err(malformed()) };
     Ok(elements)
 }
 
-pub fn bulks(reply: Reply) -> Result<Words, Failure> {
-    let bulk = |element| if let Reply::Bulk(bytes) = element { Ok(bytes) } else { Err(Failure::malformed()) };
+pub fn bulks(reply: Reply) -> Result<Words, CallError> {
+    let bulk = |element| if let Reply::Bulk(bytes) = element { Ok(bytes) } else { Err(malformed()) };
     elements(reply)?.into_iter().map(bulk).collect()
 }
 
 /// The first elements. A later release may add others.
-pub fn first<T, const N: usize>(mut all: Vec<T>) -> Result<[T; N], Failure> {
+pub fn first<T, const N: usize>(mut all: Vec<T>) -> Result<[T; N], CallError> {
     all.truncate(N);
-    all.try_into().map_err(|_| Failure::malformed())
+    all.try_into().map_err(|_| malformed())
 }
 
 /// The map with which a reply begins.
-pub fn map_in(reply: Words) -> Result<Map, Failure> {
+pub fn map_in(reply: Words) -> Result<Map, CallError> {
     let [map] = first(reply)?;
     Ok(Map::decode(&map)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::errors::REMOVED;
+
+    #[test]
+    fn the_texts_of_release_0_3_are_recognized() {
+        let suspended = "TRYAGAIN group a was restored, and waits for RAFT.GROUP RESUME";
+        let outside =
+            "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
+        assert_eq!(
+            [suspended, outside, REMOVED].map(|reply| error_of(reply).cause),
+            [Cause::Suspended, Cause::NoCluster, Cause::Reply(ErrorCode::Other)]
+        );
+    }
 }

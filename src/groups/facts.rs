@@ -1,6 +1,7 @@
 //! What decides whether one group can hold the keys of another.
 
-use super::call::{parse, Failure};
+use super::call::parse;
+use crate::link::client::CallError;
 use crate::model::version::{can_follow, Server};
 
 /// Sent as lines of a name and a value. Unknown names are ignored.
@@ -30,7 +31,7 @@ impl Facts {
         self.0.into_bytes()
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Facts, Failure> {
+    pub fn decode(bytes: &[u8]) -> Result<Facts, CallError> {
         parse(bytes).map(Facts)
     }
 

@@ -1,13 +1,10 @@
-//! A connection to a leader, which finds the next one when that is lost. Blocking.
+//! Calls the leader of a group, which may be this node's own server. Blocking.
 
-use super::call::{bulks, text, Failure, Outcome, To, Words, BROKEN};
+use super::call::{bulks, error_of, text, CallResult, To, Words};
 use super::steps::recipient;
 use super::workers::GroupWorkers;
-use crate::link::client::{moved_to, Client, Conversation, JoinError};
-use crate::model::errors::NO_CLUSTER;
-use crate::resp::Reply;
-use std::collections::VecDeque;
-use std::io::ErrorKind;
+use crate::link::client::{moved_to, CallError, Cause, Client, ErrorCode, Outlook};
+use crate::link::client::{LeaderClient, Login, Route, Timeouts, Transport};
 use std::time::Duration;
 
 const NAME: &[u8] = b"RAFT.STEP";
@@ -15,186 +12,150 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const USUAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A step with a large key takes long, and a paused server postpones it.
 const LONG_TIMEOUT: Duration = Duration::from_secs(300);
-/// How often a step that waits looks whether its server still leads.
-const LOOK_PERIOD: Duration = Duration::from_millis(100);
-/// The bounds of what is sent and not answered yet. One step may exceed the bytes.
-const WINDOW_STEPS: usize = 2;
-const WINDOW_BYTES: usize = 4 << 20;
+const POLL_PERIOD: Duration = Duration::from_millis(100);
 
-pub struct Line {
-    workers: &'static GroupWorkers,
-    to: To,
-    timeout: Duration,
-    open: Option<Open>,
-}
+pub struct GroupClient(LeaderClient<GroupRoute>);
 
-struct Open {
-    conversation: Conversation,
-    address: String,
-    recipient: String,
-    /// The group's leader according to the map, when the connection was made.
-    named_leader: Option<String>,
-    /// The lengths of the commands whose replies are not read yet.
-    unanswered: VecDeque<usize>,
-    is_accepted: bool,
-}
-
-fn passing(reason: impl ToString) -> Failure {
-    Failure::Passing(reason.to_string())
-}
-
-impl Line {
-    pub fn new(workers: &'static GroupWorkers, to: To) -> Line {
+impl GroupClient {
+    pub fn new(workers: &'static GroupWorkers, to: To) -> GroupClient {
         let timeout = if to == To::Own { LONG_TIMEOUT } else { USUAL_TIMEOUT };
-        Line { workers, to, timeout, open: None }
+        GroupClient::with_timeout(workers, to, timeout)
     }
 
     /// For steps that carry keys.
-    pub fn patient(workers: &'static GroupWorkers, to: To) -> Line {
-        Line { timeout: LONG_TIMEOUT, ..Line::new(workers, to) }
+    pub fn for_keys(workers: &'static GroupWorkers, to: To) -> GroupClient {
+        GroupClient::with_timeout(workers, to, LONG_TIMEOUT)
+    }
+
+    fn with_timeout(workers: &'static GroupWorkers, to: To, call: Duration) -> GroupClient {
+        let timeouts = Timeouts { login: USUAL_TIMEOUT, call, poll: POLL_PERIOD };
+        GroupClient(LeaderClient::new(GroupRoute { workers, to }, timeouts))
     }
 
     /// Connects now. Unlike that of a step, a failure of this has changed nothing.
-    pub fn opened(self) -> Result<Line, Failure> {
-        Ok(Line { open: Some(self.connect()?), ..self })
+    pub fn connect(&mut self) -> Result<(), CallError> {
+        self.0.connect().map(drop)
     }
 
-    pub fn step(&mut self, step: &[&[u8]]) -> Result<Words, Failure> {
-        bulks(self.send_step(step, true)?)
+    pub fn step(&mut self, step: &[&[u8]]) -> Result<Words, CallError> {
+        bulks(self.call(step)?)
     }
 
-    pub fn send_step(&mut self, step: &[&[u8]], is_awaited: bool) -> Outcome {
-        let mut open = self.open.take().map_or_else(|| self.connect(), Ok)?;
-        let recipient = open.recipient.clone();
-        let outcome = self.exchange(
-            &mut open,
-            &[&[NAME, recipient.as_bytes()], step].concat(),
-            is_awaited,
-            self.timeout,
-        );
-        outcome.inspect(|_| self.open = Some(open))
+    pub fn call(&mut self, step: &[&[u8]]) -> CallResult {
+        let recipient = self.0.connect()?.recipient.clone();
+        self.0.call(&[&[NAME, recipient.as_bytes()], step].concat())
     }
 
-    pub fn changes(&mut self, index: Option<u64>) -> Outcome {
-        let (mut open, index) = (self.open.take().map_or_else(|| self.connect(), Ok)?, index.map(text));
-        let command: Vec<&[u8]> = [&b"RAFT.CHANGES"[..]].into_iter().chain(index.as_deref()).collect();
-        self.exchange(&mut open, &command, true, self.timeout).inspect(|_| self.open = Some(open))
+    /// Does not await the reply.
+    pub fn send(&mut self, step: &[&[u8]]) -> Result<(), CallError> {
+        let recipient = self.0.connect()?.recipient.clone();
+        self.0.send(&[&[NAME, recipient.as_bytes()], step].concat())
     }
 
-    /// Whether this address itself shows that no node of a cluster is there. It follows no redirection.
+    pub fn changes(&mut self, index: Option<u64>) -> CallResult {
+        let index = index.map(text);
+        self.0.call(&[&b"RAFT.CHANGES"[..]].into_iter().chain(index.as_deref()).collect::<Vec<_>>())
+    }
+
+    /// Whether this address itself shows that no node of a cluster is there.
     pub fn is_vacant(&self, address: &str) -> bool {
-        match (Client { tls: None, credentials: None, timeout: CONNECT_TIMEOUT }).converse(address) {
-            Err(JoinError::Connect { source, .. }) => source.kind() == ErrorKind::ConnectionRefused,
-            Err(_) => false,
-            Ok(_) => self.greet(address).is_err_and(|failure| failure.reason() == NO_CLUSTER),
-        }
+        let probed = self.0.probe(&Candidate::at(address.into()));
+        probed.is_err_and(|error| matches!(error.cause, Cause::PortClosed | Cause::NoCluster))
     }
+}
 
-    /// The connection must be dropped after a failure.
-    fn exchange(&self, open: &mut Open, command: &[&[u8]], is_awaited: bool, timeout: Duration) -> Outcome {
-        crate::halt::pass();
-        let broken = |error| {
-            if open.is_accepted {
-                passing(format_args!("{BROKEN}: {error}"))
-            } else {
-                passing(error)
-            }
-        };
-        open.conversation.send(command, timeout).map_err(broken)?;
-        open.unanswered.push_back(command.iter().map(|word| word.len()).sum());
-        // A leader whose host has vanished closes no connection, but its successor tells of itself.
-        let still_leads = || {
-            let leader = self.addresses().into_iter().next();
-            leader == open.named_leader || leader.as_ref() == Some(&open.address)
-        };
-        let (window, mut last) = (if is_awaited { 0 } else { WINDOW_STEPS }, Reply::Nil);
-        while open.unanswered.len() > window || open.unanswered.iter().sum::<usize>() > WINDOW_BYTES {
-            open.unanswered.pop_front();
-            last = open.conversation.receive(timeout, (LOOK_PERIOD, &still_leads)).map_err(broken)?;
-            if let Reply::Error(error) = &last {
-                return Err(Failure::of(error));
-            }
-        }
-        Ok(if is_awaited { last } else { Reply::Nil })
+struct GroupRoute {
+    workers: &'static GroupWorkers,
+    to: To,
+}
+
+#[derive(Clone, PartialEq)]
+struct Candidate {
+    address: String,
+    recipient: String,
+    /// The group's leader according to the map, when the search began.
+    named_leader: Option<String>,
+}
+
+impl Candidate {
+    /// A node of whichever group.
+    fn at(address: String) -> Candidate {
+        Candidate { address, recipient: "*".into(), named_leader: None }
     }
+}
 
-    /// Where the leader may be, the likeliest first.
-    fn addresses(&self) -> Vec<String> {
+impl Route for GroupRoute {
+    type Node = Candidate;
+
+    fn candidates(&self) -> Vec<Candidate> {
         match &self.to {
-            To::Own => vec![self.workers.server.to_string()],
-            To::Address(address) => vec![address.clone()],
+            To::Own => vec![Candidate::at(self.workers.server.to_string())],
+            To::Address(address) => vec![Candidate::at(address.clone())],
             To::Group(name) => {
-                let map = self.workers.map();
-                let group = map.as_ref().and_then(|map| map.groups.get(name));
-                group.iter().flat_map(|group| &group.nodes).map(|node| node.addr.clone()).collect()
+                let Some(map) = self.workers.map() else { return Vec::new() };
+                let addresses =
+                    || map.groups.get(name).into_iter().flat_map(|it| &it.nodes).map(|it| it.addr.clone());
+                let candidate = |address| Candidate {
+                    address,
+                    recipient: recipient(&map, name),
+                    named_leader: addresses().next(),
+                };
+                addresses().map(candidate).collect()
             }
         }
     }
 
-    fn connect(&self) -> Result<Open, Failure> {
-        let (mut addresses, mut tried) = (VecDeque::from(self.addresses()), Vec::new());
-        let mut failure = None;
-        while let Some(address) = addresses.pop_front() {
-            if tried.contains(&address) {
-                continue;
-            }
-            match self.greet(&address) {
-                Ok(open) => return Ok(open),
-                Err(Failure::Passing(error)) if error.starts_with("MOVED ") && self.to != To::Own => {
-                    if let Some(leader) = moved_to(&error, &address) {
-                        addresses.push_front(leader);
-                    }
-                }
-                // Another program may have the address of a node by now.
-                Err(Failure::Lasting(reason)) if matches!(self.to, To::Group(_)) => {
-                    failure = Some(passing(format_args!("{address}: {reason}")))
-                }
-                Err(other) => failure = failure.or(Some(other)),
-            }
-            tried.push(address);
-        }
-        Err(failure.unwrap_or_else(|| passing("no leader was found")))
-    }
-
-    fn greet(&self, address: &str) -> Result<Open, Failure> {
-        let workers = self.workers;
-        let encryption = workers.bridge.encryption().ok_or_else(|| passing("the node is stopping"))?;
-        let (tls, login) = match self.to {
-            To::Own => {
-                let login = vec!["RAFT.CAPTURE".into(), workers.capture_secret.clone()];
-                (encryption.tls().filter(|_| workers.server_in_tls), Some(login))
-            }
-            _ => {
-                let login = (workers.settings)()
-                    .credentials()?
-                    .map(|(user, password)| vec!["AUTH".into(), user, password]);
-                (encryption.required(), login)
-            }
-        };
-        let recipient = match &self.to {
-            To::Group(name) => {
-                recipient(workers.map().as_deref().ok_or_else(|| passing("this node does not lead"))?, name)
-            }
-            _ => "*".into(),
+    fn open(&self, node: &Candidate) -> Result<Box<dyn Transport>, CallError> {
+        let encryption =
+            self.workers.bridge.encryption().ok_or_else(|| CallError::transient("the node is stopping"))?;
+        let tls = match self.to {
+            To::Own => encryption.tls().filter(|_| self.workers.server_in_tls),
+            _ => encryption.required(),
         };
         let client = Client { tls: tls.cloned(), credentials: None, timeout: CONNECT_TIMEOUT };
-        let mut open = Open {
-            named_leader: self.addresses().into_iter().next(),
-            conversation: client.converse(address).map_err(passing)?,
-            address: address.into(),
-            recipient: recipient.clone(),
-            unanswered: VecDeque::new(),
-            is_accepted: false,
-        };
-        if let Some(login) = login {
-            self.exchange(
-                &mut open,
-                &login.iter().map(String::as_bytes).collect::<Vec<_>>(),
-                true,
-                USUAL_TIMEOUT,
-            )?;
+        Ok(Box::new(client.connect(&node.address)?))
+    }
+
+    fn log_in(&self, node: &Candidate, call: Login) -> Result<(), CallError> {
+        if self.to == To::Own {
+            call(&[b"RAFT.CAPTURE", self.workers.capture_secret.as_bytes()])?;
+        } else if let Some((user, password)) = (self.workers.settings)().credentials()? {
+            call(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
         }
-        self.exchange(&mut open, &[NAME, recipient.as_bytes(), b"HELLO"], true, USUAL_TIMEOUT)?;
-        Ok(Open { is_accepted: true, ..open })
+        call(&[NAME, node.recipient.as_bytes(), b"HELLO"]).map(drop)
+    }
+
+    fn redirect(&self, from: &Candidate, error: &CallError) -> Option<Candidate> {
+        let is_followed = error.code() == Some(ErrorCode::Moved) && self.to != To::Own;
+        let address = moved_to(error.reason(), &from.address).filter(|_| is_followed)?;
+        Some(Candidate { address, ..from.clone() })
+    }
+
+    fn still_leads(&self, node: &Candidate) -> bool {
+        let To::Group(_) = self.to else { return true };
+        let leader = self.candidates().into_iter().next().map(|it| it.address);
+        leader == node.named_leader || leader.as_ref() == Some(&node.address)
+    }
+
+    fn refused(&self, _: &Candidate, reply: &str) -> CallError {
+        error_of(reply)
+    }
+
+    fn lost(&self, error: CallError) -> CallError {
+        match error.cause {
+            Cause::LeaderLost => error.with_context("the connection broke"),
+            _ => error,
+        }
+    }
+
+    fn not_found(&self, failure: Option<(Candidate, CallError)>) -> CallError {
+        match failure {
+            None => CallError::transient("no leader was found"),
+            // Another program may have the address of a node by now.
+            Some((node, error)) if !error.is_transient() && matches!(self.to, To::Group(_)) => {
+                error.with_context(node.address).with_outlook(Outlook::Transient)
+            }
+            Some((_, error)) => error,
+        }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! While slots are fenced for that group, the exchange also asks what has become of the attempt.
 
-use super::call::{bulks, first, words, Action, Failure, Machine, Outcome, To};
+use super::call::{bulks, first, words, Action, CallResult, Machine, To};
+use crate::link::client::CallError;
 
 const PERIOD_MS: u64 = 1000;
 /// The period while clients wait at a fence.
@@ -33,7 +34,7 @@ impl MapSync {
         MapSync { group: group.into(), awaited: Awaited::Rest, failing_since_us: None }
     }
 
-    fn missed(&mut self, failure: &Failure, now_us: u64) -> (Awaited, Action) {
+    fn missed(&mut self, failure: &CallError, now_us: u64) -> (Awaited, Action) {
         if now_us - *self.failing_since_us.get_or_insert(now_us) < SILENCE_US {
             return (Awaited::Rest, Action::Rest(RETRY_MS));
         }
@@ -43,7 +44,7 @@ impl MapSync {
 }
 
 impl Machine for MapSync {
-    fn next(&mut self, last: Outcome, now_us: u64) -> Action {
+    fn next(&mut self, last: CallResult, now_us: u64) -> Action {
         let (last, action) = (last.and_then(bulks), |step: &[&[u8]]| Action::Step(To::Own, words(step)));
         let (awaited, action) = match self.awaited.clone() {
             Awaited::Rest => (Awaited::OwnMap, action(&[b"TELL", self.group.as_bytes()])),

@@ -3,9 +3,10 @@
 //! The receiver publishes them in another database than 0, so they are not passed on again. Each group has a queue and a
 //! thread of its own, so one that is slow delays neither the others nor a client.
 
-use super::call::{Failure, To};
-use super::line::Line;
+use super::call::To;
+use super::line::GroupClient;
 use super::workers::GroupWorkers;
+use crate::link::client::{retry, CallError, Executed, RetryPolicy, SystemClock};
 use crate::model::bridge::Relay;
 use crate::model::touched::is_message;
 use crate::resp::{parse_command, Limits};
@@ -14,7 +15,7 @@ use crate::threads;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A queue takes no further entry once it holds this much. An entry keeps more memory than its payload.
 const QUEUE_BYTES: usize = 32 << 20;
@@ -83,14 +84,14 @@ impl Queues {
     }
 
     fn serve(&self, workers: &'static GroupWorkers, name: &str) {
-        let (mut line, mut was_losing) = (Line::new(workers, To::Group(name.into())), false);
+        let (mut client, mut was_losing) = (GroupClient::new(workers, To::Group(name.into())), false);
         while let Some(Queue { entries, has_overflowed, .. }) = self.take(name) {
             let words: Vec<&[u8]> = entries.iter().flat_map(|entry| messages_in(entry)).collect();
             let sent = words
                 .chunks(3 * STEP_MESSAGES)
-                .try_for_each(|words| send(|step| line.step(step).map(drop), words));
+                .try_for_each(|words| send(|step| client.step(step).map(drop), words));
             let loss =
-                sent.as_ref().err().map(Failure::reason).or(has_overflowed.then_some("it is too slow"));
+                sent.as_ref().err().map(CallError::reason).or(has_overflowed.then_some("it is too slow"));
             if let Some(reason) = loss.filter(|_| !was_losing) {
                 log::warn!("the subscribers of group {name} may miss messages: {reason}");
             }
@@ -100,19 +101,16 @@ impl Queues {
 }
 
 /// Repeats the step only if it was not executed. `HELLO` finds out whether the connection has ended since its last use.
-fn send(mut step: impl FnMut(&[&[u8]]) -> Result<(), Failure>, messages: &[&[u8]]) -> Result<(), Failure> {
-    let is_refusal = |it: &Failure| {
-        ["MOVED ", "TRYAGAIN ", "CLUSTERDOWN ", "BUSY "].iter().any(|code| it.reason().starts_with(code))
-    };
-    let since = Instant::now();
-    loop {
-        crate::halt::pass();
-        match step(&[b"HELLO"]).map(|()| step(&[&[&b"PUBLISH"[..]], messages].concat())) {
-            Ok(sent) if !sent.as_ref().is_err_and(is_refusal) => return sent,
-            Ok(Err(failure)) | Err(failure) if since.elapsed() >= TIMEOUT => return Err(failure),
-            _ => std::thread::sleep(PAUSE),
-        }
-    }
+fn send(
+    mut step: impl FnMut(&[&[u8]]) -> Result<(), CallError>,
+    messages: &[&[u8]],
+) -> Result<(), CallError> {
+    let policy =
+        RetryPolicy { timeout: TIMEOUT, pause: PAUSE, retries: |error| error.executed == Executed::No };
+    retry(policy, &SystemClock, || {
+        step(&[b"HELLO"]).map_err(CallError::unsent)?;
+        step(&[&[&b"PUBLISH"[..]], messages].concat())
+    })
 }
 
 /// The three words of each message in database 0.
@@ -149,7 +147,7 @@ mod tests {
         let (mut failures, mut steps) = (["closed", "", "MOVED 0 a:1", "", "closed"].into_iter(), Vec::new());
         let step = |words: &[&[u8]]| {
             steps.push(words[0][0]);
-            failures.next().filter(|it| !it.is_empty()).map_or(Ok(()), |it| Err(Failure::of(it)))
+            failures.next().filter(|it| !it.is_empty()).map_or(Ok(()), |it| Err(CallError::of_reply(it)))
         };
         assert!(send(step, &[]).is_err());
         assert_eq!(steps, b"HHPHP");

@@ -1,6 +1,7 @@
 //! What travels from a source to its target. The mover passes these bytes on as they are.
 
-use super::call::Failure;
+use super::call::malformed;
+use crate::link::client::CallError;
 use crate::resp::{encode_command, parse_command, Limits};
 use crate::server::slots::Lapse;
 
@@ -48,17 +49,17 @@ impl<'r> Record<'r> {
         }
     }
 
-    pub fn decode_all(mut bytes: &'r [u8]) -> Result<Vec<Record<'r>>, Failure> {
+    pub fn decode_all(mut bytes: &'r [u8]) -> Result<Vec<Record<'r>>, CallError> {
         let (mut records, mut words) = (Vec::new(), Vec::new());
         while !bytes.is_empty() {
             let Ok(Some(length)) = parse_command(bytes, &Limits::STREAM, &mut words) else {
-                return Err(Failure::malformed());
+                return Err(malformed());
             };
             let word = |at: usize| words.get(at).map(|place| &bytes[place.clone()]);
             records.push(match [0, 1, 2, 3, 4].map(word) {
                 [Some(b"a"), Some(key), None, ..] => Record::Absent(key),
                 [Some(b"l"), Some(key), Some(event), None, _] => {
-                    Record::Lapse(key, Lapse::of_event(event).ok_or_else(Failure::malformed)?)
+                    Record::Lapse(key, Lapse::of_event(event).ok_or_else(malformed)?)
                 }
                 [Some(b"o"), Some(field), Some(record), None, _] => Record::Once { field, record },
                 [Some(name @ (b"s" | b"d")), Some(key), Some(value), expiry, None] => Record::Key {
@@ -67,7 +68,7 @@ impl<'r> Record<'r> {
                     form: if name == b"s" { Form::String } else { Form::Dump },
                     value,
                 },
-                _ => return Err(Failure::malformed()),
+                _ => return Err(malformed()),
             });
             bytes = &bytes[length..];
         }

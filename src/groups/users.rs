@@ -1,7 +1,7 @@
 //! The calls of `RAFT.USERS` at another group (`server/shared_config/gossip.rs`). Each blocks a thread of its own.
 
 use crate::limits::MAX_SHARED_BYTES;
-use crate::link::client::{request, Client};
+use crate::link::client::{retry, CallError, Client, ErrorCode, Outlook, RetryPolicy, SystemClock};
 use crate::model::bridge::{Answer, Bridge, Ticket};
 use crate::model::settings::Settings;
 use crate::model::shared_config::Items;
@@ -10,7 +10,7 @@ use crate::server::shared_config::gossip::{Callee, Pulled, NEW, OFF, SAME};
 use crate::threads;
 use std::sync::mpsc::{channel, Receiver};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(100);
 const MALFORMED: &str = "its reply is malformed";
@@ -49,26 +49,29 @@ impl Caller {
 
     /// Asks each node in turn, and again while one says that it may soon answer.
     fn ask(&self, call: &[&[u8]]) -> Result<Reply, String> {
-        let (Client { tls, credentials, timeout }, Callee { deployment, name, addresses }) =
-            (&self.client, &self.callee);
+        let Callee { deployment, name, .. } = &self.callee;
         let words = [&[&b"RAFT.USERS"[..], deployment.as_bytes(), name.as_bytes()], call].concat();
-        let credentials = credentials.as_ref().map(|(user, password)| (user.as_str(), password.as_str()));
-        let since = Instant::now();
-        loop {
-            let mut reasons = Vec::new();
-            for address in addresses {
-                crate::halt::pass();
-                match request(address, tls.as_ref(), credentials, &words, *timeout) {
-                    Ok((_, Reply::Error(error))) => reasons.push(error),
-                    Ok((_, reply)) => return Ok(reply),
-                    Err(error) => reasons.push(error.to_string()),
-                }
-            }
-            if since.elapsed() >= *timeout || !reasons.iter().any(|it| it.starts_with("TRYAGAIN")) {
-                return Err(reasons.into_iter().next().unwrap_or("none of its nodes is known".into()));
-            }
-            std::thread::sleep(PAUSE);
+        let policy =
+            RetryPolicy { timeout: self.client.timeout, pause: PAUSE, retries: CallError::is_transient };
+        Ok(retry(policy, &SystemClock, || self.ask_each(&words))?)
+    }
+
+    /// Fails with the reason of the first node. A client may be waiting, so a group that is down is not tried again.
+    fn ask_each(&self, words: &[&[u8]]) -> Result<Reply, CallError> {
+        let mut errors = Vec::new();
+        for address in &self.callee.addresses {
+            crate::halt::pass();
+            errors.push(match self.client.call(address, words) {
+                Ok((_, Reply::Error(reply))) => CallError::of_reply(&reply).with_reason(reply),
+                Ok((_, reply)) => return Ok(reply),
+                Err(error) => error,
+            });
         }
+        let may_answer_soon =
+            errors.iter().any(|it| matches!(it.code(), Some(ErrorCode::TryAgain | ErrorCode::Full)));
+        let first =
+            errors.into_iter().next().unwrap_or_else(|| CallError::permanent("none of its nodes is known"));
+        Err(first.with_outlook(if may_answer_soon { Outlook::Transient } else { Outlook::Permanent }))
     }
 
     /// The pages need not be of one moment, as each record is merged by itself.

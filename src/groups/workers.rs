@@ -2,7 +2,7 @@
 
 use super::admin::{self, AdminCommand};
 use super::call::{Action, Machine, To};
-use super::line::Line;
+use super::line::GroupClient;
 use super::map_sync::MapSync;
 use super::mover::Mover;
 use crate::model::bridge::{Answer, Bridge, Ticket};
@@ -120,10 +120,10 @@ impl GroupWorkers {
     fn work(&'static self, job: &Job) {
         match job {
             Job::Seeds => self.join_by_seeds(),
-            Job::MapSync(group) => self.drive(job, MapSync::new(group), Line::new),
+            Job::MapSync(group) => self.drive(job, MapSync::new(group), GroupClient::new),
             Job::Mover => {
                 let name = random_name().expect("the system has given random numbers at the load");
-                self.drive(job, Mover::new(&name), Line::patient)
+                self.drive(job, Mover::new(&name), GroupClient::for_keys)
             }
         }
     }
@@ -132,9 +132,9 @@ impl GroupWorkers {
         &'static self,
         job: &Job,
         mut machine: impl Machine,
-        open: fn(&'static GroupWorkers, To) -> Line,
+        open: fn(&'static GroupWorkers, To) -> GroupClient,
     ) {
-        let (mut lines, mut last, mut seen) = (BTreeMap::new(), Ok(Reply::Nil), self.view().version);
+        let (mut clients, mut last, mut seen) = (BTreeMap::new(), Ok(Reply::Nil), self.view().version);
         let mut last_slice = Instant::now();
         while self.goes_on(job) {
             let action = machine.next(last, clock::now_us());
@@ -142,21 +142,23 @@ impl GroupWorkers {
                 std::thread::sleep(SLICE_PERIOD.saturating_sub(last_slice.elapsed()));
                 last_slice = Instant::now();
             }
-            let line = |to: &To| open(self, to.clone());
+            let client = |to: &To| open(self, to.clone());
             last = match &action {
-                Action::Step(to, step) | Action::Send(to, step) => {
-                    let step: Vec<&[u8]> = step.iter().map(Vec::as_slice).collect();
-                    lines
-                        .entry(to.clone())
-                        .or_insert_with_key(line)
-                        .send_step(&step, matches!(action, Action::Step(..)))
-                }
+                Action::Step(to, step) => clients
+                    .entry(to.clone())
+                    .or_insert_with_key(client)
+                    .call(&Vec::from_iter(step.iter().map(Vec::as_slice))),
+                Action::Send(to, step) => clients
+                    .entry(to.clone())
+                    .or_insert_with_key(client)
+                    .send(&Vec::from_iter(step.iter().map(Vec::as_slice)))
+                    .map(|()| Reply::Nil),
                 Action::Changes(to, index) => {
-                    lines.entry(to.clone()).or_insert_with_key(line).changes(*index)
+                    clients.entry(to.clone()).or_insert_with_key(client).changes(*index)
                 }
                 Action::Rest(time_ms) => {
                     // A source keeps its log for a reader that is connected.
-                    lines.retain(|to, _| *to == To::Own || *job != Job::Mover);
+                    clients.retain(|to, _| *to == To::Own || *job != Job::Mover);
                     let time = Duration::from_millis(*time_ms);
                     let waited =
                         self.changed.wait_timeout_while(self.view(), time, |view| view.version == seen);

@@ -18,6 +18,8 @@
 //! Registration is edge-triggered: a socket that used up its budget of the turn is remembered and served in the
 //! next one, which then does not wait.
 //!
+//! `client/` stands apart: it has the blocking calls of other threads to a node's Redis port.
+//!
 //! This folder does not interpret frames or the effect stream. Its only threads are the short-lived ones that resolve
 //! host names.
 

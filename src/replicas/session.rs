@@ -2,7 +2,7 @@
 
 use super::handshake::{Connection, Wish};
 use super::Port;
-use crate::link::client::Client;
+use crate::link::client::{retry, CallError, Client, ErrorCode, Outlook, RetryPolicy, SystemClock};
 use crate::link::BlockingStream;
 use crate::log::disk::Mode;
 use crate::model::bridge::replicas::{Base, Chunk, Cursor, Reply, Request};
@@ -27,6 +27,8 @@ const SHORT_BYTES: usize = 64 << 10;
 const PAUSE: Duration = Duration::from_millis(1);
 /// A replica keeps its position after this error, and asks again.
 const TRY_AGAIN: &str = "NOMASTERLINK";
+/// Asks for the rights as the server knows them, without a confirmation by the cluster.
+const AS_KNOWN: &str = "-1";
 
 pub(super) struct Session<'p> {
     port: &'p Port,
@@ -64,19 +66,22 @@ impl<'p> Session<'p> {
     }
 
     /// With `confirm` the server asks the cluster as well, because it may not know yet that the user is deleted (N14).
-    fn ask_for_rights(&self, how: &str) -> Result<(), String> {
+    /// The reason of an error is the reply for the replica. Only a refusal of the user is permanent.
+    fn ask_for_rights(&self, how: &str) -> Result<(), CallError> {
         let origin = if self.remote.ip().to_canonical().is_loopback() { "local" } else { "remote" };
         match self.user.ask(&self.port.server.to_string(), &["RAFT.ACL", "PSYNC", origin, how]) {
             Ok(resp::Reply::Status(_)) => Ok(()),
-            Ok(resp::Reply::Error(error))
-                if ["NOAUTH", "NOPERM", "WRONGPASS", "DENIED"].iter().any(|code| error.starts_with(code)) =>
-            {
-                Err(error)
+            Ok(resp::Reply::Error(reply)) => Err(match ErrorCode::of(&reply) {
+                code if code.lacks_rights() || code == ErrorCode::Denied => {
+                    CallError::of_reply(&reply).with_outlook(Outlook::Permanent)
+                }
+                _ => CallError::transient(format_args!(
+                    "{TRY_AGAIN} the server cannot check rights now: {reply}"
+                )),
+            }),
+            Ok(_) | Err(_) => {
+                Err(CallError::transient(format_args!("{TRY_AGAIN} the server does not answer")))
             }
-            Ok(resp::Reply::Error(error)) => {
-                Err(format!("{TRY_AGAIN} the server cannot check rights now: {error}"))
-            }
-            Ok(_) | Err(_) => Err(format!("{TRY_AGAIN} the server does not answer")),
         }
     }
 
@@ -186,21 +191,18 @@ impl<'p> Session<'p> {
     fn look(&mut self) -> io::Result<bool> {
         // Nothing is sent between a change of the shared users and the next check.
         let user_changes = self.port.bridge.user_changes();
-        while self.checked_at.is_some() && user_changes != self.user_changes {
-            match self.check_rights() {
-                Ok(()) => self.user_changes = user_changes,
-                Err(error) if error.starts_with(TRY_AGAIN) && self.looked_at.elapsed() < TIMEOUT => {
-                    std::thread::sleep(PERIOD)
-                }
-                Err(error) => return Err(io::Error::other(error)),
-            }
+        if self.checked_at.is_some() && user_changes != self.user_changes {
+            let timeout = TIMEOUT.saturating_sub(self.looked_at.elapsed());
+            let policy = RetryPolicy { timeout, pause: PERIOD, retries: CallError::is_transient };
+            retry(policy, &SystemClock, || self.ask_for_rights(AS_KNOWN)).map_err(io::Error::other)?;
+            self.user_changes = user_changes;
         }
         let Some(checked_at) = self.checked_at.filter(|_| self.looked_at.elapsed() >= PERIOD) else {
             return Ok(false);
         };
         self.looked_at = Instant::now();
         if checked_at.elapsed() >= RIGHTS_PERIOD {
-            if let Some(error) = self.check_rights().err().filter(|error| !error.starts_with(TRY_AGAIN)) {
+            if let Some(error) = self.ask_for_rights(AS_KNOWN).err().filter(|error| !error.is_transient()) {
                 return Err(io::Error::other(error));
             }
             self.checked_at = Some(Instant::now());
@@ -216,14 +218,14 @@ impl Connection for Session<'_> {
 
     fn authenticate(&mut self, user: &str, password: &str) -> Result<String, String> {
         self.user.credentials = Some((user.into(), password.into()));
-        match self.check_rights() {
-            Err(error) if !error.starts_with("NOPERM") => Err(error),
+        match self.ask_for_rights(AS_KNOWN) {
+            Err(error) if error.code() != Some(ErrorCode::NoPerm) => Err(error.into()),
             _ => Ok("+OK".into()),
         }
     }
 
     fn check_rights(&self) -> Result<(), String> {
-        self.ask_for_rights("-1")
+        Ok(self.ask_for_rights(AS_KNOWN)?)
     }
 
     fn info(&mut self) -> Result<String, String> {

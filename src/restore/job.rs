@@ -4,7 +4,7 @@ use super::auth::Claim;
 use super::command::Wish;
 use super::files::{Scratch, SpoolFile};
 use super::history::{self, Check, OwnLog, PERIOD};
-use super::leader::{Failure, Leader};
+use super::leader::Leader;
 use super::past::{PastServer, Recipe, PAST_FILE};
 use super::plan::{Difference, Facts, Plan, Way, DELETE_BYTES, RESTORE_BYTES};
 use super::platform::{Platform, System};
@@ -15,6 +15,7 @@ use super::state::RestoreState;
 use super::undo::{Filling, Outcome, Recorder};
 use crate::keyspace::dump::{fingerprint, hash, is_time_series};
 use crate::keyspace::Cursor;
+use crate::link::client::{retry, CallError, RetryPolicy};
 use crate::log::disk::{Disk, OpenDirectory};
 use crate::model::bridge::{Answer, Bridge, Ticket, ToNode};
 use crate::model::setup::Setup;
@@ -29,7 +30,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long a plan can be confirmed.
 const VALIDITY: Duration = Duration::from_secs(600);
@@ -77,7 +78,7 @@ impl Restorer {
     /// `tie` makes a program end with the thread that starts it.
     pub fn new(setup: &Setup, bridge: Arc<Bridge>, home: &Path, tie: fn(&mut Command)) -> Arc<Restorer> {
         let Setup { server, server_in_tls, server_release: release, .. } = *setup;
-        let system = System { bridge: bridge.clone(), server, server_in_tls, tie, started: Instant::now() };
+        let system = System { bridge: bridge.clone(), server, server_in_tls, tie };
         let (disk, log_directory) = (setup.disk.clone(), setup.log_directory.clone());
         let site = Site { disk, log_directory, home: home.into(), port: server.port(), release };
         Restorer::on(Box::new(system), site, bridge)
@@ -236,30 +237,28 @@ impl Job {
     }
 
     /// The job token is sent anew each time, as a frame may be lost. The state's lock keeps those of two jobs in order.
-    fn connect(&self) -> Result<Leader<'_>, Failure> {
+    fn announce(&self) {
         let state = self.node.state();
         if state.wants(&self.claim.id) {
             self.node.bridge.tell_raft(ToNode::Vouch(self.claim.job_token()));
         }
-        drop(state);
-        Leader::connect(&self.node, &self.claim)
+    }
+
+    fn leader(&self) -> Leader<'_> {
+        Leader::new(&self.node, &self.claim)
     }
 
     /// Runs a step that may be repeated, with whichever node leads.
-    fn insist<'j>(&'j self, leader: &mut Option<Leader<'j>>, words: &[&[u8]]) -> Result<Vec<u8>, String> {
-        let (platform, since) = (&self.node.platform, self.node.platform.now());
-        loop {
+    fn insist(&self, leader: &mut Leader, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+        let policy = RetryPolicy { timeout: TIMEOUT, pause: PERIOD, retries: CallError::is_transient };
+        let attempt = || {
             self.check()?;
-            let connected = leader.take().map_or_else(|| self.connect(), Ok);
-            match connected.and_then(|mut connected| Ok((connected.step(words)?, connected))) {
-                Ok((reply, connected)) => {
-                    *leader = Some(connected);
-                    return Ok(reply);
-                }
-                Err(Failure::Passing(_)) if platform.now() - since < TIMEOUT => platform.sleep(PERIOD),
-                Err(failure) => return Err(failure.into()),
+            if !leader.is_connected() {
+                self.announce();
             }
-        }
+            leader.step(words)
+        };
+        Ok(retry(policy, &*self.node.platform, attempt)?)
     }
 
     /// The values are dumps of this node's server, and a follower stops at one that it cannot read.
@@ -291,7 +290,7 @@ impl Job {
             }
             (own, wished) => own.or(wished),
         };
-        let mut leader = None;
+        let mut leader = self.leader();
         let mut ask = |words: &[&[u8]]| self.insist(&mut leader, words);
         let databases = Facts::decode(&ask(&[b"FACTS"])?).ok_or(UNREADABLE)?.databases;
         self.report("A second server is loading the past.");
@@ -354,7 +353,7 @@ impl Job {
         let mut has_committed = false;
         let sent = self.send(prepared, &filling, &|| recorded.get().is_some(), &mut has_committed);
         // U3: whichever receipt comes first is the outcome.
-        let is_decided = sent.is_ok() || self.insist(&mut None, &[b"END", id.as_bytes()]).is_ok();
+        let is_decided = sent.is_ok() || self.insist(&mut self.leader(), &[b"END", id.as_bytes()]).is_ok();
         let (platform, since) = (&self.node.platform, self.node.platform.now());
         loop {
             if let Some(outcome) = recorded.get() {
@@ -375,9 +374,9 @@ impl Job {
         has_committed: &mut bool,
     ) -> Result<String, String> {
         let Prepared { plan, pattern, records, length, functions, retries, map, .. } = prepared;
-        let mut leader = None;
+        let mut leader = self.leader();
         self.insist(&mut leader, &[b"SLOTS", map])?;
-        let mut leader = leader.expect("it has answered");
+        // All further steps must take this connection, so the first error ends them.
         let mut words = vec![
             b"BEGIN".to_vec(),
             self.claim.id.clone().into(),

@@ -4,7 +4,7 @@
 
 use super::auth::{forwarded_session, Claim};
 use super::job::Restorer;
-use super::platform::Connection;
+use crate::link::client::{CallError, ErrorCode, LeaderClient, Login, Route, Timeouts, Transport};
 use crate::link::proof;
 use crate::model::status::MemberStatus;
 use crate::resp::Reply;
@@ -14,74 +14,98 @@ use std::time::Duration;
 const NAME: &[u8] = b"RAFT.RESTORING";
 /// How long a step may take. The leader may be paused, or busy with a large transaction.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUTS: Timeouts = Timeouts { login: STEP_TIMEOUT, call: STEP_TIMEOUT, poll: Duration::from_secs(1) };
+const NO_MEMBER: &str = "this node is not a member of a cluster";
 
-pub enum Failure {
-    /// Another attempt, with the leader of that time, may succeed.
-    Passing(String),
-    Lasting(String),
-}
-
-impl From<Failure> for String {
-    fn from(failure: Failure) -> String {
-        let (Failure::Passing(reason) | Failure::Lasting(reason)) = failure;
-        reason
-    }
-}
-
-pub struct Leader<'n> {
-    node: &'n Restorer,
-    id: u64,
-    connection: Box<dyn Connection>,
-}
+pub struct Leader<'n>(LeaderClient<RestoreRoute<'n>>);
 
 impl<'n> Leader<'n> {
-    pub fn connect(node: &'n Restorer, claim: &Claim) -> Result<Self, Failure> {
-        let status = node.bridge.status();
-        let leader = status.leader_id.zip(status.leader_addr.clone());
-        let (id, address) = leader.ok_or(Failure::Passing("there is no leader".into()))?;
-        let mut leader = Leader::greet(node, id, address)?;
-        leader.step(&[&[&b"JOB"[..]][..], &claim.words().each_ref().map(Vec::as_slice)].concat())?;
-        Ok(leader)
+    /// It connects at its first step, and at the next one after a failure.
+    pub fn new(node: &'n Restorer, claim: &'n Claim) -> Self {
+        Leader(LeaderClient::new(RestoreRoute { node, to: To::Leader(claim) }, TIMEOUTS))
     }
 
     /// The oldest entry that a member can return to, if it answers soon.
-    pub fn reach_of(node: &'n Restorer, member: &MemberStatus) -> Option<u64> {
-        number(
-            &Leader::greet(node, member.id, member.addr.clone())
-                .and_then(|mut it| it.step(&[b"REACH"]))
-                .ok()?,
-        )
+    pub fn reach_of(node: &'n Restorer, member: &'n MemberStatus) -> Option<u64> {
+        let mut client = Leader(LeaderClient::new(RestoreRoute { node, to: To::Member(member) }, TIMEOUTS));
+        number(&client.step(&[b"REACH"]).ok()?)
     }
 
-    fn greet(node: &'n Restorer, id: u64, address: String) -> Result<Self, Failure> {
-        let identity = node
-            .bridge
-            .identity()
-            .ok_or(Failure::Lasting("this node is not a member of a cluster".into()))?;
-        let address = (id != node.bridge.status().node_id).then_some(address.as_str());
-        let mut leader =
-            Leader { node, id, connection: node.platform.connect(address).map_err(Failure::Passing)? };
-        let nonce = leader.step(&[b"HELLO"])?;
-        leader.step(&[b"PROOF", proof(&identity, id, &nonce, &forwarded_session()).as_bytes()])?;
-        Ok(leader)
+    pub fn is_connected(&self) -> bool {
+        self.0.is_connected()
     }
 
-    pub fn step(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, Failure> {
-        // A leader whose host has vanished closes no connection.
-        let still_leads = || self.node.bridge.status().leader_id.is_none_or(|id| id == self.id);
-        match self.connection.ask(&[&[NAME], words].concat(), STEP_TIMEOUT, &still_leads) {
-            Ok(Reply::Bulk(reply)) => Ok(reply),
-            Ok(Reply::Error(error)) if error.starts_with("ERR unknown command") => Err(Failure::Lasting(format!(
-                "the leader, node {}, runs an older release of the module: let this node lead, by RAFT.TRANSFER_LEADER {} there",
-                self.id,
-                self.node.bridge.status().node_id
-            ))),
-            Ok(Reply::Error(error)) => Err(match error.strip_prefix("ERR ") {
-                Some(reason) => Failure::Lasting(reason.into()),
-                None => Failure::Passing(format!("the leader says: {error}")),
-            }),
-            Ok(other) => Err(Failure::Lasting(format!("the leader has answered {other:?}"))),
-            Err(error) => Err(Failure::Passing(format!("the leader was lost: {error}"))),
+    pub fn step(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, CallError> {
+        step(&mut |command| self.0.call(command), words)
+    }
+}
+
+fn step(call: Login, words: &[&[u8]]) -> Result<Vec<u8>, CallError> {
+    match call(&[&[NAME], words].concat())? {
+        Reply::Bulk(reply) => Ok(reply),
+        other => Err(format!("the leader has answered {other:?}").into()),
+    }
+}
+
+struct RestoreRoute<'n> {
+    node: &'n Restorer,
+    to: To<'n>,
+}
+
+enum To<'n> {
+    /// Whichever node leads, for this job.
+    Leader(&'n Claim),
+    Member(&'n MemberStatus),
+}
+
+impl Route for RestoreRoute<'_> {
+    /// The id and the address.
+    type Node = (u64, String);
+
+    fn candidates(&self) -> Vec<Self::Node> {
+        let status = self.node.bridge.status();
+        match self.to {
+            To::Leader(_) => Vec::from_iter(status.leader_id.zip(status.leader_addr.clone())),
+            To::Member(member) => vec![(member.id, member.addr.clone())],
         }
+    }
+
+    fn open(&self, (id, address): &Self::Node) -> Result<Box<dyn Transport>, CallError> {
+        self.node.bridge.identity().ok_or_else(|| CallError::permanent(NO_MEMBER))?;
+        self.node.platform.connect((*id != self.node.bridge.status().node_id).then_some(address))
+    }
+
+    fn log_in(&self, (id, _): &Self::Node, call: Login) -> Result<(), CallError> {
+        let identity = self.node.bridge.identity().ok_or_else(|| CallError::permanent(NO_MEMBER))?;
+        let nonce = step(call, &[b"HELLO"])?;
+        step(call, &[b"PROOF", proof(&identity, *id, &nonce, &forwarded_session()).as_bytes()])?;
+        if let To::Leader(claim) = self.to {
+            step(call, &[&[&b"JOB"[..]][..], &claim.words().each_ref().map(Vec::as_slice)].concat())?;
+        }
+        Ok(())
+    }
+
+    fn still_leads(&self, (id, _): &Self::Node) -> bool {
+        self.node.bridge.status().leader_id.is_none_or(|leader| leader == *id)
+    }
+
+    fn refused(&self, (id, _): &Self::Node, reply: &str) -> CallError {
+        let error = CallError::of_reply(reply);
+        match error.code() {
+            Some(ErrorCode::UnknownCommand) => error.with_reason(format_args!(
+                "the leader, node {id}, runs an older release of the module: let this node lead, by RAFT.TRANSFER_LEADER {} there",
+                self.node.bridge.status().node_id
+            )),
+            Some(code) if error.is_transient() || code.lacks_rights() => error.with_context("the leader says"),
+            _ => error,
+        }
+    }
+
+    fn lost(&self, error: CallError) -> CallError {
+        error.with_context("the leader was lost")
+    }
+
+    fn not_found(&self, failure: Option<(Self::Node, CallError)>) -> CallError {
+        failure.map_or_else(|| CallError::transient("there is no leader"), |(_, error)| error)
     }
 }

@@ -1,7 +1,7 @@
 //! The blocking request client, against servers simulated by threads.
 
 use crate::support::command;
-use redisraft::link::client::{request, JoinError};
+use redisraft::link::client::{CallError, Cause, Client, ErrorCode, Executed};
 use redisraft::resp::Reply;
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -37,8 +37,11 @@ fn asked() -> Vec<u8> {
     command(&["RAFT.NODE", "ADD"])
 }
 
-fn ask(address: &str, credentials: Option<(&str, &str)>) -> Result<Reply, JoinError> {
-    request(address, None, credentials, &[b"RAFT.NODE", b"ADD"], TIMEOUT).map(|(_, reply)| reply)
+fn ask(address: &str, credentials: Option<(&str, &str)>) -> Result<Reply, CallError> {
+    let credentials = credentials.map(|(user, password)| (user.into(), password.into()));
+    Client { tls: None, credentials, timeout: TIMEOUT }
+        .call(address, &["RAFT.NODE", "ADD"])
+        .map(|(_, reply)| reply)
 }
 
 #[test]
@@ -68,30 +71,47 @@ fn wrong_credentials_endless_redirects_garbage_and_ends_are_named() {
     let auth = (command(&["AUTH", "u", "pw"]), "-WRONGPASS no\r\n".to_string());
     let address = server(vec![vec![auth]]);
     let error = ask(&address, Some(("u", "pw"))).unwrap_err();
-    assert!(matches!(error, JoinError::Credentials { .. }) && !error.to_string().contains("pw"));
+    assert!(
+        error.code() == Some(ErrorCode::WrongPass)
+            && !error.is_transient()
+            && !error.to_string().contains("pw")
+    );
     assert!(error.to_string().contains(&address));
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let moved = format!("-MOVED 0 {}\r\n", listener.local_addr().unwrap());
     let address = serve(listener, vec![vec![(asked(), moved)]; 6]);
-    assert!(matches!(ask(&address, None), Err(JoinError::Redirect { .. })));
+    assert_eq!(ask(&address, None).unwrap_err().cause, Cause::Redirect);
     let address = server(vec![vec![(asked(), "-MOVED nowhere\r\n".into())]]);
-    assert!(matches!(ask(&address, None), Err(JoinError::Redirect { .. })));
+    assert_eq!(ask(&address, None).unwrap_err().cause, Cause::Redirect);
 
     let address = server(vec![vec![(asked(), "HTTP/1.1 400\r\n".into())]]);
-    assert!(matches!(ask(&address, None), Err(JoinError::Protocol { .. })));
+    assert_eq!(ask(&address, None).unwrap_err().cause, Cause::Protocol);
     let address = server(vec![vec![(asked(), "+hal".into())]]);
-    assert!(matches!(ask(&address, None), Err(JoinError::Connection { .. })));
+    assert_eq!(ask(&address, None).unwrap_err().cause, Cause::Disconnected);
+}
+
+#[test]
+fn a_full_server_is_a_transient_error_also_at_the_login() {
+    let auth = (command(&["AUTH", "u", "pw"]), "-ERR max number of clients reached\r\n".to_string());
+    let error = ask(&server(vec![vec![auth]]), Some(("u", "pw"))).unwrap_err();
+    assert!(error.is_transient() && error.executed == Executed::No, "{error:?}");
 }
 
 #[test]
 fn nobody_there_and_nobody_answering() {
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let error = ask(&address, None).unwrap_err();
-    assert!(matches!(error, JoinError::Connect { .. }) && error.to_string().contains(&address), "{error}");
-    assert!(matches!(ask("no-such-host.invalid:1", None), Err(JoinError::Resolve { .. })));
+    assert!(
+        (error.cause, error.executed) == (Cause::PortClosed, Executed::No)
+            && error.to_string().contains(&address),
+        "{error}"
+    );
+    assert_eq!(ask("no-such-host.invalid:1", None).unwrap_err().cause, Cause::Unreachable);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let error = request(&address, None, None, &[b"PING"], Duration::from_millis(50)).unwrap_err();
-    assert!(matches!(error, JoinError::Timeout { .. }), "{error}");
+    let error = Client { tls: None, credentials: None, timeout: Duration::from_millis(50) }
+        .call(&address, &["PING"])
+        .unwrap_err();
+    assert_eq!(error.cause, Cause::Timeout, "{error}");
 }

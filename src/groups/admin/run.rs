@@ -3,30 +3,32 @@
 //! An order checks all that it can before its first change.
 
 use super::{balance, describe, AdminCommand, Found, Survey};
-use crate::groups::call::{first, map_in, text, Failure, To, Words};
+use crate::groups::call::{first, map_in, text, To, Words};
 use crate::groups::facts::Facts;
-use crate::groups::line::Line;
+use crate::groups::line::GroupClient;
 use crate::groups::workers::{random_name, GroupWorkers, SLICE_PERIOD};
+use crate::link::client::{retry, CallError, Cause, Outlook, RetryPolicy, SystemClock};
 use crate::model::bridge::Answer;
 use crate::model::settings::SentinelClients;
 use crate::server::slots::{Map, MoveState, Slots};
 use std::time::{Duration, Instant};
 
-/// For how long a step is repeated at a group that elects a leader.
-const TIMEOUT: Duration = Duration::from_secs(5);
 const PERIOD: Duration = Duration::from_millis(50);
+/// A step is repeated at a group that elects a leader.
+const RETRIES: RetryPolicy =
+    RetryPolicy { timeout: Duration::from_secs(5), pause: PERIOD, retries: CallError::is_transient };
 /// For how long `RESUME` waits for the other groups to find its original silent, and how often it asks them.
 const SIGHTING_TIMEOUT: Duration = Duration::from_secs(8);
 const SIGHTING_PERIOD: Duration = Duration::from_millis(250);
 
 struct GroupAdmin {
     workers: &'static GroupWorkers,
-    own: Line,
+    own: GroupClient,
 }
 
 pub fn run(workers: &'static GroupWorkers, order: AdminCommand) -> Result<Answer, String> {
-    let own = Line::new(workers, To::Own).opened();
-    let own = own
+    let mut own = GroupClient::new(workers, To::Own);
+    own.connect()
         .map_err(|it| format!("nothing was changed, as this node cannot call its server: {}", it.reason()))?;
     let mut admin = GroupAdmin { workers, own };
     let done = |()| Answer::Ok;
@@ -50,30 +52,25 @@ pub fn run(workers: &'static GroupWorkers, order: AdminCommand) -> Result<Answer
 
 impl GroupAdmin {
     /// A step at this node. It is never repeated.
-    fn here(&mut self, step: &[&[u8]]) -> Result<Words, Failure> {
-        self.own.step(step).map_err(|failure| match failure {
-            Failure::Passing(reason) if !reason.contains("RAFT.GROUP RESUME") => Failure::Passing(format!(
-                "this node was interrupted ({reason}), so the change may have been made or not: see RAFT.GROUP LIST and RAFT.SLOTS MOVES"
-            )),
-            other => other,
-        })
+    fn here(&mut self, step: &[&[u8]]) -> Result<Words, CallError> {
+        self.own.step(step).map_err(|error| {
+ if !error.is_transient() || error.cause == Cause::Suspended { return error; }
+ let reason = format!(
+                "this node was interrupted ({error}), so the change may have been made or not: see RAFT.GROUP LIST and RAFT.SLOTS MOVES"
+ );
+ error.with_reason(reason) })
     }
 
     /// A step that may be repeated, at any group.
-    fn at(&mut self, map: &Map, group: &str, step: &[&[u8]]) -> Result<Words, Failure> {
+    fn at(&mut self, map: &Map, group: &str, step: &[&[u8]]) -> Result<Words, CallError> {
         if group == map.name {
             return self.here(step);
         }
-        let (mut line, since) = (Line::new(self.workers, To::Group(group.into())), Instant::now());
-        loop {
-            match line.step(step) {
-                Err(Failure::Passing(_)) if since.elapsed() < TIMEOUT => std::thread::sleep(PERIOD),
-                Err(Failure::Passing(reason)) => {
-                    return Err(Failure::Passing(format!("group {group} does not answer: {reason}")))
-                }
-                other => return other,
-            }
-        }
+        let mut client = GroupClient::new(self.workers, To::Group(group.into()));
+        retry(RETRIES, &SystemClock, || client.step(step)).map_err(|error| match error.outlook {
+            Outlook::Transient => error.with_context(format_args!("group {group} does not answer")),
+            Outlook::Permanent => error,
+        })
     }
 
     /// A step at the first of these addresses that takes it.
@@ -81,10 +78,10 @@ impl GroupAdmin {
         &self,
         addresses: impl IntoIterator<Item = &'a String>,
         step: &[&[u8]],
-    ) -> Result<Words, Failure> {
+    ) -> Result<Words, CallError> {
         let mut reasons = Vec::new();
         for address in addresses {
-            match Line::new(self.workers, To::Address(address.clone())).step(step) {
+            match GroupClient::new(self.workers, To::Address(address.clone())).step(step) {
                 Ok(reply) => return Ok(reply),
                 Err(failure) => reasons.push(format!("{address}: {}", failure.reason())),
             }
@@ -92,17 +89,17 @@ impl GroupAdmin {
         Err(if reasons.is_empty() { "no address is given".into() } else { reasons.join("; ") }.into())
     }
 
-    fn hear(&mut self, reply: Words) -> Result<Map, Failure> {
+    fn hear(&mut self, reply: Words) -> Result<Map, CallError> {
         let [map] = first(reply)?;
         map_in(self.here(&[b"HEAR", &map, b""])?)
     }
 
-    fn sync(&mut self, map: &Map, group: &str) -> Result<Words, Failure> {
+    fn sync(&mut self, map: &Map, group: &str) -> Result<Words, CallError> {
         self.at(map, group, &[b"SYNC", &map.encode(), b"", b"false"])
     }
 
-    /// Exchanges maps with the groups that answer, and returns the result. The others learn later from their envoys.
-    fn exchange(&mut self) -> Result<Map, Failure> {
+    /// Exchanges maps with the groups that answer, and returns the result. The others learn later, by `map_sync.rs`.
+    fn exchange(&mut self) -> Result<Map, CallError> {
         let known = map_in(self.here(&[b"TELL", b""])?)?;
         let mut map = known.clone();
         for (name, _) in known.others().filter(|(_, group)| !group.is_silent()) {
@@ -114,14 +111,14 @@ impl GroupAdmin {
     }
 
     /// Changes this group's map, with all that the others know, and tells them.
-    fn announce(&mut self, step: &[&[u8]]) -> Result<(), Failure> {
+    fn announce(&mut self, step: &[&[u8]]) -> Result<(), CallError> {
         self.exchange()?;
         self.here(step)?;
         self.exchange().map(drop)
     }
 
     /// Each `TAKE` sweeps a slice of what a move has left in these slots, and the last one takes them.
-    fn take(&mut self, slots: &Slots) -> Result<(), Failure> {
+    fn take(&mut self, slots: &Slots) -> Result<(), CallError> {
         self.exchange()?;
         while !slots.difference(&map_in(self.here(&[b"TAKE", &text(slots)])?)?.served()).is_empty() {
             std::thread::sleep(SLICE_PERIOD);
@@ -130,7 +127,7 @@ impl GroupAdmin {
     }
 
     /// The silent group may have completed a move of which only its source knows, so each possible source must answer.
-    fn forget(&mut self, name: &str) -> Result<(), Failure> {
+    fn forget(&mut self, name: &str) -> Result<(), CallError> {
         let map = self.exchange()?;
         if map.member(name)?.is_silent() {
             for source in map.sources(&Slots::all()).iter().filter(|source| *source != name) {
@@ -148,11 +145,11 @@ impl GroupAdmin {
     }
 
     /// Makes the log unreadable for the releases that would ignore a map.
-    fn need_groups(&mut self) -> Result<(), Failure> {
-        self.own.send_step(&[b"NEED"], true).map(drop)
+    fn need_groups(&mut self) -> Result<(), CallError> {
+        self.own.call(&[b"NEED"]).map(drop)
     }
 
-    fn init(&mut self, name: &str, is_forced: bool) -> Result<(), Failure> {
+    fn init(&mut self, name: &str, is_forced: bool) -> Result<(), CallError> {
         let [map] = first(self.here(&[b"FOUNDER", random_name()?.as_bytes(), name.as_bytes()])?)?;
         let has_sentinel_clients = match (self.workers.settings)().sentinel_clients {
             SentinelClients::Auto => self.workers.bridge.has_sentinel_clients(),
@@ -160,13 +157,13 @@ impl GroupAdmin {
         };
         if has_sentinel_clients && !is_forced {
             let reason = "this cluster has Sentinel clients, which reach only one group: make them cluster clients, then add FORCE";
-            return Err(Failure::Lasting(reason.into()));
+            return Err(CallError::permanent(reason));
         }
         self.need_groups()?;
         self.here(&[b"CREATE", &map]).map(drop)
     }
 
-    fn join(&mut self, name: &str, seeds: &[String]) -> Result<(), Failure> {
+    fn join(&mut self, name: &str, seeds: &[String]) -> Result<(), CallError> {
         let theirs = map_in(self.at_any(seeds, &[b"MAP"])?)?;
         let own = map_in(self.here(&[b"NEWCOMER", theirs.deployment.as_bytes(), name.as_bytes()])?)?;
         theirs.check_newcomer(name, &own.own().cluster_id)?;
@@ -183,7 +180,7 @@ impl GroupAdmin {
     }
 
     /// The nodes may be stopped afterwards, so every group must know, and none may have a fence for this one.
-    fn leave(&mut self) -> Result<(), Failure> {
+    fn leave(&mut self) -> Result<(), CallError> {
         self.exchange()?;
         let map = map_in(self.here(&[b"LEAVE"])?)?;
         let again = |reason: &str| {
@@ -199,7 +196,7 @@ impl GroupAdmin {
     }
 
     /// `addresses` name the groups that are no longer where the backup has them.
-    fn resume(&mut self, addresses: &[String], is_forced: bool) -> Result<(), Failure> {
+    fn resume(&mut self, addresses: &[String], is_forced: bool) -> Result<(), CallError> {
         let (own, cluster_id) =
             (map_in(self.here(&[b"MAP"])?)?, self.workers.bridge.status().cluster_id.clone());
         if !own.is_suspended(&cluster_id) {
@@ -222,13 +219,15 @@ impl GroupAdmin {
             .map(drop)
     }
 
-    fn survey(&self, own: &Map, addresses: &[String]) -> Result<Survey, Failure> {
+    fn survey(&self, own: &Map, addresses: &[String]) -> Result<Survey, CallError> {
         let (mut survey, status) = (Survey::new(own), self.workers.bridge.status());
         while let Some(address) = survey.next_address(addresses) {
-            let mut line = Line::new(self.workers, To::Address(address.clone()));
-            let found = match line.step(&[b"MAP"]).and_then(first) {
+            let mut client = GroupClient::new(self.workers, To::Address(address.clone()));
+            let found = match client.step(&[b"MAP"]).and_then(first) {
                 Ok([map, id]) => Found::Map(Map::decode(&map)?.into(), String::from_utf8_lossy(&id).into()),
-                Err(_) if status.members.iter().any(|it| it.addr == address) || line.is_vacant(&address) => {
+                Err(_)
+                    if status.members.iter().any(|it| it.addr == address) || client.is_vacant(&address) =>
+                {
                     Found::Vacant
                 }
                 Err(failure) => Found::Unclear(failure.reason().into()),
@@ -239,7 +238,7 @@ impl GroupAdmin {
     }
 
     /// Exchanges maps at these addresses. Groups that have all changed theirs at once find each other in no other way.
-    fn meet(&mut self, own: &Map, addresses: &[String]) -> Result<(), Failure> {
+    fn meet(&mut self, own: &Map, addresses: &[String]) -> Result<(), CallError> {
         if addresses.is_empty() {
             return Err(format!(
                 "group {} is not suspended: to find a silent group, add its host:port",
@@ -255,7 +254,7 @@ impl GroupAdmin {
         Ok(())
     }
 
-    fn cancel(&mut self, names: &[String]) -> Result<Answer, Failure> {
+    fn cancel(&mut self, names: &[String]) -> Result<Answer, CallError> {
         let map = self.exchange()?;
         let target = |name: &String| {
             let found = map.moves().find(|(_, it)| it.name == *name).map(|(target, _)| target);
@@ -268,7 +267,7 @@ impl GroupAdmin {
         Ok(Answer::Count(names.len() as _))
     }
 
-    fn move_slots(&mut self, slots: Slots, target: String, waits: bool) -> Result<Answer, Failure> {
+    fn move_slots(&mut self, slots: Slots, target: String, waits: bool) -> Result<Answer, CallError> {
         let (map, plan) = (self.exchange()?, [(target, slots)]);
         self.check(&map, &plan)?;
         let names = self.begin(&map, &plan)?;
@@ -281,7 +280,7 @@ impl GroupAdmin {
         plan: &[(String, Slots)],
         is_dry_run: bool,
         waits: bool,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<Vec<String>, CallError> {
         self.check(map, plan)?;
         if plan.is_empty() {
             return Ok(vec!["the slots are balanced".into()]);
@@ -296,13 +295,13 @@ impl GroupAdmin {
         self.follow(&names, waits)
     }
 
-    fn facts(&mut self, map: &Map, group: &str) -> Result<Facts, Failure> {
+    fn facts(&mut self, map: &Map, group: &str) -> Result<Facts, CallError> {
         let [facts] = first(self.at(map, group, &[b"FACTS"])?)?;
         Facts::decode(&facts)
     }
 
     /// Checks that each target can take its slots.
-    fn check(&mut self, map: &Map, plan: &[(String, Slots)]) -> Result<(), Failure> {
+    fn check(&mut self, map: &Map, plan: &[(String, Slots)]) -> Result<(), CallError> {
         for (target, slots) in plan {
             map.member(target)?;
             let (theirs, facts) = (map_in(self.sync(map, target)?)?, self.facts(map, target)?);
@@ -316,7 +315,7 @@ impl GroupAdmin {
     }
 
     /// Returns the names of the moves, which this group lists by then.
-    fn begin(&mut self, map: &Map, plan: &[(String, Slots)]) -> Result<Vec<String>, Failure> {
+    fn begin(&mut self, map: &Map, plan: &[(String, Slots)]) -> Result<Vec<String>, CallError> {
         let mut names = Vec::new();
         for (target, slots) in plan {
             let name = random_name()?;
@@ -332,7 +331,7 @@ impl GroupAdmin {
     }
 
     /// Describes these moves: at once, or when all have ended. Fails if one has not succeeded.
-    fn follow(&mut self, names: &[String], waits: bool) -> Result<Vec<String>, Failure> {
+    fn follow(&mut self, names: &[String], waits: bool) -> Result<Vec<String>, CallError> {
         loop {
             let map = map_in(self.here(&[b"MAP"])?)?;
             let moves = || map.moves().filter(|(_, it)| names.contains(&it.name));

@@ -2,10 +2,11 @@
 
 use super::backlog::Backlog;
 use super::RETRY_MS;
-use crate::groups::call::{bulks, first, map_in, parse, text, words, Action, Failure, Outcome, To, BROKEN};
+use crate::groups::call::{bulks, first, malformed, map_in, parse, text, words, Action, CallResult, To};
 use crate::groups::facts::Facts;
 use crate::groups::records::Record;
 use crate::groups::steps::{FIRST_CURSOR, SLICE_KEYS};
+use crate::link::client::{CallError, Cause, ErrorCode};
 use crate::resp::Reply;
 use crate::server::slots::{Arrival, Ending, Map};
 use crate::text::echo;
@@ -87,9 +88,9 @@ enum Awaited {
 }
 
 impl Attempt {
-    pub fn begin(map: Map, facts: Facts, pause_us: u64) -> Result<(Attempt, Action), Failure> {
+    pub fn begin(map: Map, facts: Facts, pause_us: u64) -> Result<(Attempt, Action), CallError> {
         let mut attempt = Attempt {
-            arrival: map.arriving.clone().ok_or_else(Failure::malformed)?,
+            arrival: map.arriving.clone().ok_or_else(malformed)?,
             map,
             word_limit: facts.word_limit(),
             facts: Some(facts),
@@ -115,39 +116,38 @@ impl Attempt {
     }
 
     /// Returns `None` when the attempt is over. If it is still open then, the next `NEXT` closes it.
-    pub fn next(&mut self, last: Outcome, now_us: u64) -> Option<Action> {
+    pub fn next(&mut self, last: CallResult, now_us: u64) -> Option<Action> {
         use Awaited::{Complaint, EndOfRound, Farewell, Nothing, Ownership};
         if self.awaited == Farewell
             || last.is_err() && matches!(self.awaited, Nothing | EndOfRound | Complaint | Ownership)
         {
             return None;
         }
-        self.broken_connections += u32::from(last.as_ref().is_err_and(|it| it.reason().starts_with(BROKEN)));
+        self.broken_connections += u32::from(last.as_ref().is_err_and(|it| it.cause == Cause::LeaderLost));
         Some(match last.and_then(|reply| self.take(reply, now_us)) {
             Ok(action) => action,
-            Err(Failure::Lasting(reason)) => self.give_up(Ending::Failure, &reason),
+            Err(error) if !error.is_transient() => self.give_up(Ending::Failure, error.reason()),
             Err(_) if self.broken_connections >= MAX_BROKEN_CONNECTIONS => self.give_up(
                 Ending::Setback,
                 "the source keeps closing the connection: see its log, and raise its client-output-buffer-limit normal above the largest key",
             ),
-            Err(Failure::Passing(reason))
-                if reason.starts_with("PURGED") || reason.starts_with("HISTORY") =>
+            Err(error) if matches!(error.code(), Some(ErrorCode::Purged | ErrorCode::History)) =>
             {
                 self.give_up(
                     Ending::Setback,
                     "the source has purged its log during the copy: raise raft.log-keep-size there",
                 )
             }
-            Err(Failure::Passing(reason)) => {
+            Err(error) => {
                 // A cursor is valid only at the server that has given it.
                 self.scan = self.scan.take().map(|_| Scan::new());
                 (self.round_us, self.deadline_us) = (None, None);
-                self.note(Complaint, &format!("waits for group {}: {reason}", self.arrival.source))
+                self.note(Complaint, &format!("waits for group {}: {error}", self.arrival.source))
             }
         })
     }
 
-    fn take(&mut self, reply: Reply, now_us: u64) -> Result<Action, Failure> {
+    fn take(&mut self, reply: Reply, now_us: u64) -> Result<Action, CallError> {
         match std::mem::replace(&mut self.awaited, Awaited::Nothing) {
             Awaited::Nothing | Awaited::Farewell => {}
             Awaited::Complaint => return Ok(Action::Rest(RETRY_MS)),
@@ -209,7 +209,7 @@ impl Attempt {
     }
 
     /// Takes records for the next `PUT`, and returns their number.
-    fn carry(&mut self, records: Vec<u8>) -> Result<usize, Failure> {
+    fn carry(&mut self, records: Vec<u8>) -> Result<usize, CallError> {
         let decoded = Record::decode_all(&records)?;
         if std::mem::replace(&mut self.largest_round_us, self.round_us) != self.round_us {
             self.largest = Default::default();

@@ -1,8 +1,9 @@
 //! What the target still lacks, according to the source's log.
 
-use crate::groups::call::{bulks, elements, first, Failure, Words};
+use crate::groups::call::{bulks, elements, first, malformed, Words};
 use crate::groups::facts::Facts;
 use crate::groups::records::Record;
+use crate::link::client::CallError;
 use crate::resp::{key_slot, Reply};
 use crate::server::once;
 use crate::server::slots::{Arrival, Map, DATABASE, KEY};
@@ -64,9 +65,9 @@ impl Backlog {
     }
 
     /// Takes a reply of `RAFT.CHANGES`, and returns the next index.
-    pub fn read(&mut self, reply: Reply, arrival: &Arrival) -> Result<u64, Failure> {
+    pub fn read(&mut self, reply: Reply, arrival: &Arrival) -> Result<u64, CallError> {
         let [Reply::Integer(next @ 0..), entries] = first(elements(reply)?)? else {
-            return Err(Failure::malformed());
+            return Err(malformed());
         };
         for entry in elements(entries)? {
             let ([_, effects], mut database) = (first(elements(entry)?)?, 0);
@@ -79,8 +80,8 @@ impl Backlog {
         Ok(next as u64)
     }
 
-    fn note(&mut self, mut effect: Words, database: &mut i32, arrival: &Arrival) -> Result<(), Failure> {
-        effect.first_mut().ok_or_else(Failure::malformed)?.make_ascii_lowercase();
+    fn note(&mut self, mut effect: Words, database: &mut i32, arrival: &Arrival) -> Result<(), CallError> {
+        effect.first_mut().ok_or_else(malformed)?.make_ascii_lowercase();
         match (&effect[0][..], &effect[1..], *database) {
             (b"select", [number], _) => *database = crate::groups::call::parse(number)?,
             (b"flushall" | b"swapdb", _, _) | (b"flushdb" | b"sflush", _, 0) => self.is_void = true,

@@ -6,8 +6,9 @@
 mod attempt;
 pub(super) mod backlog;
 
-use super::call::{bulks, first, text, words, Action, Failure, Machine, Outcome, To};
+use super::call::{bulks, first, text, words, Action, CallResult, Machine, To};
 use super::facts::Facts;
+use crate::link::client::CallError;
 use crate::server::slots::Map;
 use attempt::Attempt;
 
@@ -52,7 +53,7 @@ impl Mover {
         self.rest(RETRY_MS)
     }
 
-    fn take_work(&mut self, last: Outcome) -> Result<Action, Failure> {
+    fn take_work(&mut self, last: CallResult) -> Result<Action, CallError> {
         let work = bulks(last?)?;
         Ok(match work.first().map(Vec::as_slice) {
             Some(b"idle") => self.rest(IDLE_MS),
@@ -69,7 +70,7 @@ impl Mover {
 }
 
 impl Machine for Mover {
-    fn next(&mut self, last: Outcome, now_us: u64) -> Action {
+    fn next(&mut self, last: CallResult, now_us: u64) -> Action {
         let action = match &mut self.phase {
             Phase::Resting => Some(self.ask_for_work()),
             Phase::AskingForWork => self.take_work(last).ok(),

@@ -1,8 +1,9 @@
 //! The steps that need no valid map: those that describe the cluster, make it a group, or resume it.
 
 use super::{of_deployment, readable, Context, Server, NO_GROUP};
-use crate::groups::call::{elements, text, Failure, Words};
+use crate::groups::call::{elements, text, Words};
 use crate::groups::facts::Facts;
+use crate::link::client::CallError;
 use crate::model::capabilities::Capabilities;
 use crate::resp::Reply;
 use crate::server::slots::rules::{sparing_policy, POLICY};
@@ -20,7 +21,7 @@ pub fn check_commands(server_has: impl Fn(&str) -> bool) -> Result<(), String> {
 }
 
 /// Returns `None` for any other step.
-pub fn take(server: &mut impl Server, context: &Context, step: &[&[u8]]) -> Result<Option<Words>, Failure> {
+pub fn take(server: &mut impl Server, context: &Context, step: &[&[u8]]) -> Result<Option<Words>, CallError> {
     let (cluster_id, stored) = (&context.status.cluster_id, server.map());
     let map = || stored.as_deref().ok_or_else(|| NO_GROUP.to_string());
     Ok(Some(match *step {

@@ -24,7 +24,8 @@ mod target;
 pub use founding::check_commands;
 pub use source::{FIRST_CURSOR, SLICE_KEYS};
 
-use super::call::{parse, text, Failure, Words};
+use super::call::{malformed, parse, text, Words, SUSPENDED};
+use crate::link::client::CallError;
 use crate::model::status::Status;
 use crate::resp::Reply;
 use crate::server::slots::{check_name, Ending, Hidden, Lapse, Map, Node};
@@ -112,24 +113,21 @@ impl Steps {
         server: &mut impl Server,
         context: &Context,
         words: &[&[u8]],
-    ) -> Result<Words, Failure> {
+    ) -> Result<Words, CallError> {
         if self.epoch != context.epoch {
             *self = Steps { epoch: context.epoch, ..Steps::default() };
         }
-        let ([meant, step @ ..], stored) = (words, server.map()) else { return Err(Failure::malformed()) };
+        let ([meant, step @ ..], stored) = (words, server.map()) else { return Err(malformed()) };
         if *meant != b"*" && stored.as_ref().is_none_or(|map| recipient(map, &map.name).as_bytes() != *meant)
         {
-            return Err(Failure::Passing("this node belongs to another group, or to none".into()));
+            return Err(CallError::transient("this node belongs to another group, or to none"));
         }
         if let Some(reply) = founding::take(server, context, step)? {
             return Ok(reply);
         }
         let stored = stored.ok_or_else(|| NO_GROUP.to_string())?;
         if stored.is_suspended(&context.status.cluster_id) {
-            return Err(Failure::Passing(format!(
-                "group {} was restored, and waits for RAFT.GROUP RESUME",
-                stored.name
-            )));
+            return Err(CallError::transient(format!("group {} {SUSPENDED}", stored.name)));
         }
         if let [b"SCAN" | b"STATES", ..] = step {
             if !context.confirms_reads {
@@ -154,7 +152,7 @@ impl Steps {
         context: &Context,
         map: &mut Map,
         step: &[&[u8]],
-    ) -> Result<Words, Failure> {
+    ) -> Result<Words, CallError> {
         match *step {
             [b"SYNC", theirs, attempt, is_overdue] => {
                 hear(map, theirs)?;
@@ -171,14 +169,14 @@ impl Steps {
                 if let Some(fence) = map.fence_for(&theirs).filter(|fence| !map.is_fenced_for(&fence.attempt))
                 {
                     if map.fence.is_some() {
-                        return Err(Failure::Passing("it has a fence for another move".into()));
+                        return Err(CallError::transient("it has a fence for another move"));
                     }
-                    server.prepare_fence(&fence.slots).map_err(Failure::Passing)?;
+                    server.prepare_fence(&fence.slots).map_err(CallError::transient)?;
                     map.put_up(fence);
                 }
             }
             [b"ADMIT", _] if !map.served().contains(0) => {
-                return Err(Failure::Passing("slot 0 is moving".into()))
+                return Err(CallError::transient("slot 0 is moving"))
             }
             [b"ADMIT", newcomer] => {
                 let newcomer = of_deployment(map, newcomer)?;
@@ -196,7 +194,7 @@ impl Steps {
                 messages.as_chunks().0.iter().filter(is_message).for_each(|words| server.publish(words));
                 return Ok(Vec::new());
             }
-            _ if !context.is_own => return Err(Failure::malformed()),
+            _ if !context.is_own => return Err(malformed()),
             [b"TELL", group] => return Ok(self.tell(context, map, group)),
             [b"HEAR", theirs, attempt] => {
                 let theirs = of_deployment(map, theirs)?;
@@ -239,7 +237,7 @@ impl Steps {
 }
 
 /// Refuses a map that no node could read again, as one with a counter of another group at its limit.
-fn readable(map: Map) -> Result<Map, Failure> {
+fn readable(map: Map) -> Result<Map, CallError> {
     Map::decode(&map.encode()).map_err(|error| format!("the step is refused, as afterwards {error}"))?;
     Ok(map)
 }
@@ -268,7 +266,7 @@ fn store(server: &mut impl Server, map: Map) {
     }
 }
 
-fn of_deployment(map: &Map, theirs: &[u8]) -> Result<Map, Failure> {
+fn of_deployment(map: &Map, theirs: &[u8]) -> Result<Map, CallError> {
     let theirs = Map::decode(theirs)?;
     match theirs.deployment == map.deployment {
         true => Ok(theirs),
@@ -279,12 +277,12 @@ fn of_deployment(map: &Map, theirs: &[u8]) -> Result<Map, Failure> {
 }
 
 /// Merges another group's map, and returns it. Fails if that shows this group to be outdated.
-fn hear(map: &mut Map, theirs: &[u8]) -> Result<Map, Failure> {
+fn hear(map: &mut Map, theirs: &[u8]) -> Result<Map, CallError> {
     let theirs = of_deployment(map, theirs)?;
     map.merge(&theirs);
     match map.cluster_id {
         Some(_) => Ok(theirs),
-        None => Err(Failure::Passing(format!("group {} was replaced, or has lost its past", map.name))),
+        None => Err(CallError::transient(format!("group {} was replaced, or has lost its past", map.name))),
     }
 }
 

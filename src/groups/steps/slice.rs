@@ -5,8 +5,9 @@
 
 use super::founding::field;
 use super::{Peek, Server};
-use crate::groups::call::{elements, text, Failure};
+use crate::groups::call::{elements, malformed, text};
 use crate::groups::records::{Form, Record};
+use crate::link::client::CallError;
 use crate::model::capabilities::module_names;
 use crate::replay::modules::MODULE_TYPE;
 use crate::resp::Reply;
@@ -39,7 +40,7 @@ impl Slice {
     }
 
     /// Adds a record for each of the first keys, in any order. Returns how many have fitted.
-    pub fn add(&mut self, server: &mut impl Server, keys: &[impl AsRef<[u8]>]) -> Result<usize, Failure> {
+    pub fn add(&mut self, server: &mut impl Server, keys: &[impl AsRef<[u8]>]) -> Result<usize, CallError> {
         let (mut strings, mut string_bytes, mut count) = (Vec::new(), 0, 0);
         while count < keys.len() && self.records.len() + string_bytes < MAX_BYTES {
             let key = keys[count].as_ref();
@@ -75,12 +76,12 @@ impl Slice {
         Ok(count)
     }
 
-    fn push(&mut self, key: &[u8], expiry: Option<u64>, form: Form, value: &Reply) -> Result<(), Failure> {
+    fn push(&mut self, key: &[u8], expiry: Option<u64>, form: Form, value: &Reply) -> Result<(), CallError> {
         let expiry = expiry.map(text);
         let record = match value {
             Reply::Bulk(value) => Record::Key { key, expiry: expiry.as_deref(), form, value },
             Reply::Nil => Record::Absent(key), // it has just expired
-            _ => return Err(Failure::malformed()),
+            _ => return Err(malformed()),
         };
         record.encode(&mut self.records);
         Ok(())

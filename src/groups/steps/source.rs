@@ -2,8 +2,9 @@
 
 use super::slice::Slice;
 use super::Server;
-use crate::groups::call::{bulks, elements, first, parse, text, Failure, Words};
+use crate::groups::call::{bulks, elements, first, malformed, parse, text, Words};
 use crate::groups::records::Record;
+use crate::link::client::CallError;
 use crate::resp::{key_slot, Reply};
 use crate::server::once;
 use crate::server::slots::Slots;
@@ -24,7 +25,7 @@ pub fn take(
     generation: u64,
     batch: usize,
     step: &[&[u8]],
-) -> Result<Words, Failure> {
+) -> Result<Words, CallError> {
     match *step {
         [b"STATES", ref keys @ ..] => {
             let mut slice = Slice::new(server);
@@ -55,7 +56,7 @@ pub fn take(
             }
             Ok(vec![records, next_cursor(part, cursor), text(100)])
         }
-        _ => Err(Failure::malformed()),
+        _ => Err(malformed()),
     }
 }
 
@@ -66,8 +67,8 @@ fn next_cursor(part: u8, cursor: u64) -> Vec<u8> {
     }
 }
 
-fn page(reply: Reply) -> Result<(u64, Words), Failure> {
-    let [Reply::Bulk(cursor), found] = first(elements(reply)?)? else { return Err(Failure::malformed()) };
+fn page(reply: Reply) -> Result<(u64, Words), CallError> {
+    let [Reply::Bulk(cursor), found] = first(elements(reply)?)? else { return Err(malformed()) };
     Ok((parse(&cursor)?, bulks(found)?))
 }
 
@@ -77,8 +78,8 @@ pub fn scan<S: Server>(
     server: &mut S,
     slots: &Slots,
     mut cursor: u64,
-    mut take: impl FnMut(&mut S, Words) -> Result<bool, Failure>,
-) -> Result<u64, Failure> {
+    mut take: impl FnMut(&mut S, Words) -> Result<bool, CallError>,
+) -> Result<u64, CallError> {
     for _ in 0..SLICE_CALLS {
         let (next, mut keys) = page(server.read(&[b"SCAN", &text(cursor), b"COUNT", b"128"])?)?;
         keys.retain(|key| slots.contains(key_slot(key)) && !once::KEYS.contains(&&key[..]));

@@ -1,8 +1,9 @@
 //! The steps of this group's own mover: it asks for work, puts keys, and ends its attempt.
 
 use super::{founding, hear, source, Context, Server, OVERDUE_PAUSES};
-use crate::groups::call::{parse, text, words, Failure, Words};
+use crate::groups::call::{malformed, parse, text, words, Words};
 use crate::groups::records::{Form, Record};
+use crate::link::client::CallError;
 use crate::resp::{key_slot, Reply};
 use crate::server::once;
 use crate::server::slots::{check_name, Ending, Lapse, Map, Slots};
@@ -42,13 +43,13 @@ impl Target {
         context: &Context,
         map: &mut Map,
         step: &[&[u8]],
-    ) -> Result<Words, Failure> {
+    ) -> Result<Words, CallError> {
         let (name, attempt, puts, rest) = match *step {
             [b"NEXT", attempt] => return self.next(server, context, map, check_name(attempt)?),
             [name, attempt, puts, ref rest @ ..] => (name, check_name(attempt)?, parse::<u64>(puts)?, rest),
-            _ => return Err(Failure::malformed()),
+            _ => return Err(malformed()),
         };
-        let (session, closed) = (&mut self.session, || Failure::Passing("the attempt is closed".into()));
+        let (session, closed) = (&mut self.session, || CallError::transient("the attempt is closed"));
         let is_its_turn =
             (&session.attempt[..], session.client, session.puts) == (attempt, context.client, puts);
         if !is_its_turn || !map.is_arriving(attempt) {
@@ -58,7 +59,7 @@ impl Target {
         if matches!(name, b"PUT" | b"OWN") && server.evictions() != session.evicted {
             let reason = "the target has evicted keys during the copy: raise its maxmemory";
             map.give_up(Ending::Failure, reason);
-            return Err(Failure::Lasting(reason.into()));
+            return Err(CallError::permanent(reason));
         }
         match (name, rest) {
             (b"PUT", [records]) => {
@@ -94,7 +95,7 @@ impl Target {
             (b"RETRY", [reason]) => map.give_up(Ending::Retry, &parse::<String>(reason)?),
             (b"SETBACK", [reason]) => map.give_up(Ending::Setback, &parse::<String>(reason)?),
             (b"FAIL", [reason]) => map.give_up(Ending::Failure, &parse::<String>(reason)?),
-            _ => return Err(Failure::malformed()),
+            _ => return Err(malformed()),
         }
         Ok(Vec::new())
     }
@@ -106,7 +107,7 @@ impl Target {
         context: &Context,
         map: &mut Map,
         attempt: &str,
-    ) -> Result<Words, Failure> {
+    ) -> Result<Words, CallError> {
         map.give_up(Ending::Retry, "the target has changed its leader, or was interrupted");
         if !map.unswept.is_empty() {
             self.sweep(server, map)?;
@@ -132,7 +133,7 @@ impl Target {
     }
 
     /// Deletes a slice of the keys of the unswept slots.
-    pub fn sweep(&mut self, server: &mut impl Server, map: &mut Map) -> Result<(), Failure> {
+    pub fn sweep(&mut self, server: &mut impl Server, map: &mut Map) -> Result<(), CallError> {
         let (slots, epoch, cursor) = std::mem::take(&mut self.sweep);
         let cursor = if slots == map.unswept && epoch == map.owners.epoch() { cursor } else { 0 };
         let mut keys = Vec::new();
@@ -163,7 +164,7 @@ impl Target {
 }
 
 impl Session {
-    fn put(&mut self, server: &mut impl Server, slots: &Slots, records: &[u8]) -> Result<(), Failure> {
+    fn put(&mut self, server: &mut impl Server, slots: &Slots, records: &[u8]) -> Result<(), CallError> {
         let refused = |key: &[u8], value: &[u8], error| {
             format!("the target refuses the key '{}' with {} bytes: {error}", echo(key), value.len())
         };
@@ -175,7 +176,7 @@ impl Session {
                 Record::Absent(key) | Record::Key { key, .. } | Record::Lapse(key, _)
                     if !slots.contains(key_slot(key)) =>
                 {
-                    return Err(Failure::malformed())
+                    return Err(malformed())
                 }
                 Record::Absent(key) => server.write(&[b"UNLINK", key])?,
                 Record::Key { key, expiry, form, value } => {

@@ -1,49 +1,29 @@
-//! One request to another node's Redis port: for joining, before there is a link.
+//! The one way to call another node, as a client of its Redis port. Everything here blocks, so it needs a thread that may.
 //!
-//! Blocking, to be run on a short-lived thread of its own.
+//! | part | job |
+//! |---|---|
+//! | [`Client`] | one request, on a connection of its own; or a [`Connection`] that stays open |
+//! | [`LeaderClient`] | finds a leader, logs in, and notices a successor. A [`Route`] adapts it to a protocol |
+//! | [`retry`] | repeats a call as a [`RetryPolicy`] says |
+//! | [`CallError`] | whether a failed call was executed, and whether a retry may help |
+
+mod connection;
+mod error;
+mod leader;
+mod retry;
+
+pub use connection::{try_port, Connection};
+pub use error::{CallError, Cause, ErrorCode, Executed, Outlook};
+pub use leader::{LeaderClient, Login, Route, Timeouts, Transport};
+pub use retry::{retry, Clock, RetryPolicy, SystemClock};
 
 use super::limits::MAX_REDIRECTS;
-use super::tls::{Session, Tls};
-use super::BlockingStream;
-use crate::resp::limits::MAX_LONG_REPLY_BYTES;
-use crate::resp::{encode_command, parse_long_reply, parse_reply, Reply, ReplyEnd, RespError};
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use super::tls::Tls;
+use crate::resp::Reply;
 use std::time::{Duration, Instant};
 
 /// How long after the first reply of a pipeline the second one is awaited.
 const SECOND_REPLY: Duration = Duration::from_millis(100);
-
-/// Why there is no reply.
-#[derive(Debug, thiserror::Error)]
-pub enum JoinError {
-    #[error("cannot resolve {address}: {source}")]
-    Resolve { address: String, source: io::Error },
-    #[error("cannot connect to {address}: {source}")]
-    Connect { address: String, source: io::Error },
-    #[error("connection to {address} failed: {source}")]
-    Connection { address: String, source: io::Error },
-    #[error("{address}: {source}")]
-    Tls { address: String, source: io::Error },
-    #[error("{address} does not answer in TLS: with raft.tls-enabled yes a node is asked on its tls-port")]
-    NoTls { address: String },
-    #[error("{address} did not answer within {} ms", timeout.as_millis())]
-    Timeout { address: String, timeout: Duration },
-    #[error("{address} does not speak RESP: {source}")]
-    Protocol { address: String, source: RespError },
-    #[error("{address} refused the credentials: {error}; check raft.cluster-user and raft.cluster-password. Blanks in a password file count")]
-    Credentials { address: String, error: String },
-    #[error("{address} is redirecting in a loop, or to an invalid address: {error}")]
-    Redirect { address: String, error: String },
-}
-
-impl JoinError {
-    /// Whether the error may be transient, so that a retry is worthwhile.
-    pub fn is_passing(&self) -> bool {
-        use JoinError::{Connect, Connection, Redirect, Resolve, Timeout};
-        matches!(self, Resolve { .. } | Connect { .. } | Connection { .. } | Timeout { .. } | Redirect { .. })
-    }
-}
 
 /// Sends commands to other servers, each on a connection of its own.
 #[derive(Clone)]
@@ -52,90 +32,95 @@ pub struct Client {
     pub tls: Option<Tls>,
     /// User and password.
     pub credentials: Option<(String, String)>,
-    /// The timeout of one request, including redirects.
+    /// The timeout of one request, including redirects. It covers everything but name resolution.
     pub timeout: Duration,
 }
 
+/// The reply to a request, or the error reply to the login before it.
+type Answer = Result<Reply, String>;
+
 impl Client {
-    /// See [`request`].
-    pub fn call(&self, address: &str, words: &[&str]) -> Result<(String, Reply), JoinError> {
-        let credentials =
-            self.credentials.as_ref().map(|(user, password)| (user.as_str(), password.as_str()));
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        request(address, self.tls.as_ref(), credentials, &words, self.timeout)
+    /// Logs in at `address` (`host:port`), sends a command, and follows `MOVED`. Returns the address that has answered,
+    /// and its reply, which may be an error.
+    pub fn call(&self, address: &str, words: &[impl AsRef<[u8]>]) -> Result<(String, Reply), CallError> {
+        let (address, answer) = self.request(address, words)?;
+        let reply = answer.map_err(|error| refused_login(&address, &error))?;
+        Ok((address, reply))
     }
 
     /// Like [`call`](Self::call), but refused credentials are an error reply too.
-    pub fn ask(&self, address: &str, words: &[&str]) -> Result<Reply, JoinError> {
-        match self.call(address, words) {
-            Err(JoinError::Credentials { error, .. }) => Ok(Reply::Error(error)),
-            other => other.map(|(_, reply)| reply),
-        }
+    pub fn ask(&self, address: &str, words: &[&str]) -> Result<Reply, CallError> {
+        Ok(self.request(address, words)?.1.unwrap_or_else(Reply::Error))
     }
 
-    /// Opens a connection for several commands, without credentials.
-    pub fn converse(&self, address: &str) -> Result<Conversation, JoinError> {
-        let deadline = Instant::now() + self.timeout;
-        let connection = JoinConnection::open(address, self.tls.as_ref(), deadline, self.timeout)?;
-        connection.stream.socket.set_nodelay(true).map_err(|error| connection.failed(error))?;
-        Ok(Conversation(connection))
+    /// Opens a connection for several commands. It does not log in, and follows no redirection.
+    pub fn connect(&self, address: &str) -> Result<Connection, CallError> {
+        self.open(address, Instant::now() + self.timeout)?.without_delay()
     }
 
     /// Whether the server postpones this command, as it does with a write during `CLIENT PAUSE`.
     ///
     /// A `PING` goes before it in the same packet. A server that is only slow sends both replies together.
-    pub fn is_postponed(&self, address: &str, words: &[&str]) -> Result<bool, JoinError> {
-        let deadline = Instant::now() + self.timeout;
-        let mut connection = JoinConnection::open(address, self.tls.as_ref(), deadline, self.timeout)?;
-        if let Some((user, password)) = &self.credentials {
-            connection.authenticate(user, password)?;
+    pub fn is_postponed(&self, address: &str, words: &[&str]) -> Result<bool, CallError> {
+        let mut connection = self.open(address, Instant::now() + self.timeout)?;
+        if let Some(error) = self.log_in(&mut connection)? {
+            return Err(refused_login(address, &error));
         }
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        connection.send(&[&[b"PING"], &words])?;
-        connection.receive()?;
-        connection.deadline = Instant::now() + SECOND_REPLY;
-        match connection.receive() {
-            Err(JoinError::Timeout { .. }) => Ok(true),
+        connection.write(&[&[b"PING"], &words])?;
+        connection.read()?;
+        connection.set_timeout(SECOND_REPLY);
+        match connection.read() {
+            Err(error) if error.cause == Cause::Timeout => Ok(true),
             other => other.map(|_| false),
         }
     }
-}
 
-/// Sends `args` to the server at `address` (`host:port`), over TLS if `tls` is given. Returns the reply, which may be
-/// an error reply, and the address that gave it.
-///
-/// Authenticates first if `credentials` (user, password) are given, and follows `-MOVED`. `timeout` covers everything
-/// but name resolution.
-pub fn request(
-    address: &str,
-    tls: Option<&Tls>,
-    credentials: Option<(&str, &str)>,
-    args: &[&[u8]],
-    timeout: Duration,
-) -> Result<(String, Reply), JoinError> {
-    let deadline = Instant::now() + timeout;
-    let mut address = address.to_string();
-    let mut redirects = 0;
-    loop {
-        let mut connection = JoinConnection::open(&address, tls, deadline, timeout)?;
-        if let Some((user, password)) = credentials {
-            connection.authenticate(user, password)?;
+    fn request(&self, address: &str, words: &[impl AsRef<[u8]>]) -> Result<(String, Answer), CallError> {
+        let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
+        let (deadline, mut address, mut redirects) = (Instant::now() + self.timeout, address.to_string(), 0);
+        loop {
+            let mut connection = self.open(&address, deadline)?;
+            if let Some(error) = self.log_in(&mut connection).map_err(CallError::unsent)? {
+                return Ok((address, Err(error)));
+            }
+            let error = match connection.exchange(&words)? {
+                Reply::Error(error) if ErrorCode::of(&error) == ErrorCode::Moved => error,
+                reply => return Ok((address, Ok(reply))),
+            };
+            redirects += 1;
+            address = moved_to(&error, &address).filter(|_| redirects <= MAX_REDIRECTS).ok_or_else(|| {
+                let reason = format!("{address} is redirecting in a loop, or to an invalid address: {error}");
+                CallError::transient(reason).with_cause(Cause::Redirect).unsent()
+            })?;
         }
-        let error = match connection.exchange(args)? {
-            Reply::Error(error) if error.starts_with("MOVED ") => error,
-            reply => return Ok((address, reply)),
-        };
-        redirects += 1;
-        match moved_to(&error, &address) {
-            Some(next) if redirects <= MAX_REDIRECTS => address = next,
-            _ => return Err(JoinError::Redirect { address, error }),
+    }
+
+    fn open(&self, address: &str, deadline: Instant) -> Result<Connection, CallError> {
+        Connection::open(address, self.tls.as_ref(), deadline, self.timeout).map_err(CallError::unsent)
+    }
+
+    /// Returns the error reply if the server refuses the credentials.
+    fn log_in(&self, connection: &mut Connection) -> Result<Option<String>, CallError> {
+        let Some((user, password)) = &self.credentials else { return Ok(None) };
+        let mut reply = connection.exchange(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
+        // The source of an import may be older than Redis 6, and know no users.
+        if user == "default"
+            && matches!(&reply, Reply::Error(it) if ErrorCode::of(it) == ErrorCode::WrongArity)
+        {
+            reply = connection.exchange(&[b"AUTH", password.as_bytes()])?;
         }
+        Ok(if let Reply::Error(error) = reply { Some(error) } else { None })
     }
 }
 
-/// Checks that `address` accepts a connection, without sending anything.
-pub fn try_port(address: &str, timeout: Duration) -> Result<(), JoinError> {
-    connect(address, Instant::now() + timeout, timeout).map(drop)
+/// A full server gives its error to whichever command comes first, so that one says nothing about the credentials.
+fn refused_login(address: &str, reply: &str) -> CallError {
+    let error = CallError::of_reply(reply).unsent().with_reason(format_args!(
+        "{address} refused the credentials: {reply}; check raft.cluster-user and raft.cluster-password. Blanks in a password file count"
+    ));
+    let outlook = if error.code() == Some(ErrorCode::Full) { Outlook::Transient } else { Outlook::Permanent };
+    error.with_outlook(outlook)
 }
 
 /// Address in `MOVED <slot> <host>:<port>`; an empty host is the one that answered.
@@ -147,189 +132,6 @@ pub fn moved_to(error: &str, answered: &str) -> Option<String> {
     // A bare IPv6 address, as Redis prints it, needs its brackets to be parsed again.
     let bare_v6 = host.contains(':') && !host.starts_with('[');
     Some(if bare_v6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
-}
-
-/// A connection that stays open. It follows no redirection.
-pub struct Conversation(JoinConnection);
-
-impl Conversation {
-    /// Sends one command, and waits for its reply for at most `timeout`. After each `period` it asks `goes_on`.
-    pub fn ask(
-        &mut self,
-        words: &[&[u8]],
-        timeout: Duration,
-        (period, goes_on): (Duration, &dyn Fn() -> bool),
-    ) -> Result<Reply, JoinError> {
-        self.send(words, timeout)?;
-        self.receive(timeout, (period, goes_on))
-    }
-
-    /// The first half of [`Conversation::ask`].
-    pub fn send(&mut self, words: &[&[u8]], timeout: Duration) -> Result<(), JoinError> {
-        (self.0.deadline, self.0.timeout) = (Instant::now() + timeout, timeout);
-        self.0.send(&[words])
-    }
-
-    /// The second half. The reply may be long, so it is parsed only when it is whole.
-    pub fn receive(
-        &mut self,
-        timeout: Duration,
-        (period, goes_on): (Duration, &dyn Fn() -> bool),
-    ) -> Result<Reply, JoinError> {
-        let (since, mut end) = (Instant::now(), ReplyEnd::default());
-        let mut parse = |input: &[u8]| match end.find(input)? {
-            None if input.len() < MAX_LONG_REPLY_BYTES => Ok(None),
-            _ => parse_long_reply(input),
-        };
-        loop {
-            (self.0.deadline, self.0.timeout) = (Instant::now() + period, since.elapsed() + period);
-            match self.0.receive_by(&mut parse) {
-                Err(JoinError::Timeout { .. }) if since.elapsed() < timeout && goes_on() => {}
-                other => return other,
-            }
-        }
-    }
-}
-
-struct JoinConnection {
-    stream: BlockingStream,
-    address: String,
-    deadline: Instant,
-    timeout: Duration,
-    input: Vec<u8>,
-}
-
-impl JoinConnection {
-    fn open(
-        address: &str,
-        tls: Option<&Tls>,
-        deadline: Instant,
-        timeout: Duration,
-    ) -> Result<JoinConnection, JoinError> {
-        let stream = BlockingStream { socket: connect(address, deadline, timeout)?, tls: None };
-        let mut connection =
-            JoinConnection { stream, address: address.into(), deadline, timeout, input: Vec::new() };
-        tls.map_or(Ok(()), |tls| connection.begin_tls(tls))?;
-        Ok(connection)
-    }
-
-    /// A server that talks no TLS never answers: it waits for the end of a line.
-    fn begin_tls(&mut self, tls: &Tls) -> Result<(), JoinError> {
-        let left = self.left()?;
-        match talk_tls(&mut self.stream, tls, left).map_err(|error| self.failed(error)) {
-            Ok(true) => Ok(()),
-            Ok(false) | Err(JoinError::Timeout { .. }) => {
-                Err(JoinError::NoTls { address: self.address.clone() })
-            }
-            Err(other) => Err(other),
-        }
-    }
-
-    fn authenticate(&mut self, user: &str, password: &str) -> Result<(), JoinError> {
-        let mut reply = self.exchange(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
-        // The source of an import may be older than Redis 6, and know no users.
-        if user == "default" && matches!(&reply, Reply::Error(error) if error.starts_with("ERR wrong number"))
-        {
-            reply = self.exchange(&[b"AUTH", password.as_bytes()])?;
-        }
-        match reply {
-            Reply::Error(error) => Err(JoinError::Credentials { address: self.address.clone(), error }),
-            _ => Ok(()),
-        }
-    }
-
-    /// Sends one command and waits for its reply.
-    fn exchange(&mut self, args: &[&[u8]]) -> Result<Reply, JoinError> {
-        self.send(&[args])?;
-        self.receive()
-    }
-
-    fn send(&mut self, commands: &[&[&[u8]]]) -> Result<(), JoinError> {
-        let mut bytes = Vec::new();
-        commands.iter().for_each(|args| encode_command(&mut bytes, args));
-        let left = self.left()?;
-        let sent = self
-            .stream
-            .socket
-            .set_write_timeout(Some(left))
-            .and_then(|()| self.stream.write_all(&bytes))
-            .and_then(|()| self.stream.flush());
-        sent.map_err(|error| self.failed(error))
-    }
-
-    fn receive(&mut self) -> Result<Reply, JoinError> {
-        self.receive_by(parse_reply)
-    }
-
-    fn receive_by(
-        &mut self,
-        mut parse: impl FnMut(&[u8]) -> Result<Option<(Reply, usize)>, RespError>,
-    ) -> Result<Reply, JoinError> {
-        let mut piece = [0; 32 << 10];
-        loop {
-            let protocol = |source| JoinError::Protocol { address: self.address.clone(), source };
-            if let Some((reply, length)) = parse(&self.input).map_err(protocol)? {
-                self.input.drain(..length);
-                return Ok(reply);
-            }
-            let left = self.left()?;
-            let read =
-                self.stream.socket.set_read_timeout(Some(left)).and_then(|()| self.stream.read(&mut piece));
-            match read {
-                Ok(0) => return Err(self.failed(io::ErrorKind::UnexpectedEof.into())),
-                Ok(length) => self.input.extend_from_slice(&piece[..length]),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => (),
-                Err(error) => return Err(self.failed(error)),
-            }
-        }
-    }
-
-    fn left(&self) -> Result<Duration, JoinError> {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(JoinError::Timeout { address: self.address.clone(), timeout: self.timeout });
-        }
-        Ok(left)
-    }
-
-    fn failed(&self, source: io::Error) -> JoinError {
-        let address = self.address.clone();
-        match source.kind() {
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-                JoinError::Timeout { address, timeout: self.timeout }
-            }
-            io::ErrorKind::InvalidData => JoinError::Tls { address, source },
-            _ => JoinError::Connection { address, source },
-        }
-    }
-}
-
-/// Connects to one of the addresses that `address` resolves to.
-fn connect(address: &str, deadline: Instant, timeout: Duration) -> Result<TcpStream, JoinError> {
-    let resolve = |source| JoinError::Resolve { address: address.into(), source };
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    let mut candidates = address.to_socket_addrs().map_err(resolve)?;
-    while let Some(candidate) = candidates.next() {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(JoinError::Timeout { address: address.into(), timeout });
-        }
-        // Each address gets a share of the time, so that one that drops packets leaves time for the others.
-        let share = left / (1 + candidates.len() as u32);
-        match TcpStream::connect_timeout(&candidate, share) {
-            Ok(socket) => return Ok(socket),
-            Err(error) => failure = error,
-        }
-    }
-    Err(JoinError::Connect { address: address.into(), source: failure })
-}
-
-/// Completes the TLS handshake. Returns `false` if the other side does not talk TLS.
-fn talk_tls(stream: &mut BlockingStream, tls: &Tls, timeout: Duration) -> io::Result<bool> {
-    stream.socket.set_read_timeout(Some(timeout))?;
-    stream.socket.set_write_timeout(Some(timeout))?;
-    let session = Session::call(tls, stream.socket.peer_addr()?.ip())?;
-    stream.tls.insert(session).shake_hands(&mut stream.socket)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 
 use crate::consensus::NodeId;
 use crate::limits::SECRET_BYTES;
-use crate::link::client::{try_port, Client, JoinError};
+use crate::link::client::{retry, try_port, CallError, Client, ErrorCode, Outlook, RetryPolicy, SystemClock};
 use crate::link::is_cluster_id;
 use crate::model::address::Addresses;
 use crate::model::capabilities::Capabilities;
@@ -43,59 +43,43 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The kernel accepts a connection within one round trip, however busy the process is.
 pub(super) const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why an address gave no invitation.
-#[derive(Clone, PartialEq, Eq)]
-enum Obstacle {
-    /// A retry may succeed: for example, the server is down or has no leader yet.
-    Temporary(String),
-    /// A retry would get the same reply.
-    Permanent(String),
-}
-
-impl Obstacle {
-    fn text(&self) -> &str {
-        match self {
-            Obstacle::Temporary(text) | Obstacle::Permanent(text) => text,
-        }
-    }
-}
-
-/// Asks each address in turn until one invites. Retries for up to `whole` while any failure is temporary.
+/// Asks each address in turn until one invites. Retries for up to `whole` while any failure is transient.
 ///
 /// The error holds the last failure of each address.
 pub(super) fn ask(addresses: &[String], client: &Client, joiner: &Joiner, whole: Duration) -> JoinResult {
     let until = Instant::now() + whole;
-    let mut obstacles: Vec<Option<Obstacle>> = vec![None; addresses.len()];
-    loop {
-        for (address, obstacle) in addresses.iter().zip(&mut obstacles) {
+    let mut errors: Vec<Option<CallError>> = vec![None; addresses.len()];
+    let ask_each = || {
+        for (address, last) in addresses.iter().zip(&mut errors) {
             let timeout = client.timeout.min(until.saturating_duration_since(Instant::now()));
-            if timeout.is_zero() && obstacle.is_some() {
+            if timeout.is_zero() && last.is_some() {
                 break; // the earlier failure is more useful than a timeout
             }
             match ask_one(address, &Client { timeout, ..client.clone() }, joiner) {
                 Ok(invitation) => return Ok(invitation),
-                Err(found) if obstacle.as_ref() != Some(&found) => {
-                    let is_passing = matches!(found, Obstacle::Temporary(_));
-                    let level = if is_passing { log::Level::Info } else { log::Level::Warn };
-                    log::log!(level, "no invitation into a cluster yet: {}", found.text());
-                    *obstacle = Some(found);
+                Err(error) if last.as_ref() != Some(&error) => {
+                    let level = if error.is_transient() { log::Level::Info } else { log::Level::Warn };
+                    log::log!(level, "no invitation into a cluster yet: {error}");
+                    *last = Some(error);
                 }
                 Err(_) => {}
             }
         }
-        let reasons: Vec<&str> = obstacles.iter().flatten().map(Obstacle::text).collect();
-        let reasons = reasons.join("; ");
-        if obstacles.iter().flatten().all(|obstacle| matches!(obstacle, Obstacle::Permanent(_))) {
-            return Err(reasons);
+        let reasons = errors.iter().flatten().map(CallError::reason).collect::<Vec<_>>().join("; ");
+        if errors.iter().flatten().any(CallError::is_transient) {
+            return Err(CallError::transient(format_args!(
+                "gave up after {} ms: {reasons}",
+                whole.as_millis()
+            )));
         }
-        if Instant::now() + PAUSE >= until {
-            return Err(format!("gave up after {} ms: {reasons}", whole.as_millis()));
-        }
-        std::thread::sleep(PAUSE);
-    }
+        Err(CallError::permanent(reasons))
+    };
+    let policy =
+        RetryPolicy { timeout: whole.saturating_sub(PAUSE), pause: PAUSE, retries: CallError::is_transient };
+    Ok(retry(policy, &SystemClock, ask_each)?)
 }
 
-fn ask_one(address: &str, client: &Client, joiner: &Joiner) -> Result<Invitation, Obstacle> {
+fn ask_one(address: &str, client: &Client, joiner: &Joiner) -> Result<Invitation, CallError> {
     let named_cluster = check_name(address, client, &joiner.cluster_name)?;
     if let Some(own) = &joiner.capabilities {
         compare(address, client, own)?;
@@ -114,73 +98,69 @@ fn ask_one(address: &str, client: &Client, joiner: &Joiner) -> Result<Invitation
         Ok((address, Reply::Error(error))) => Err(refusal(&address, &error)),
         Ok((address, reply)) => {
             let no_invitation =
-                || Obstacle::Permanent(format!("{address} gave an answer that is not an invitation"));
+                || CallError::permanent(format!("{address} gave an answer that is not an invitation"));
             let invitation = decode(reply).ok_or_else(no_invitation)?;
             if named_cluster.is_some_and(|cluster_id| cluster_id != invitation.cluster_id) {
                 // A redirect has led to an address that a node of another cluster has taken over.
                 let reason = format!("{address} belongs to another cluster than the node that was asked");
-                return Err(Obstacle::Permanent(withdraw(&[address], client, invitation.id, reason)));
+                return Err(CallError::permanent(withdraw(&[address], client, invitation.id, reason)));
             }
             check_inviters_port(&address, client, &invitation, joiner.id)?;
             Ok(invitation)
         }
-        Err(error) => Err(obstacle(&error)),
+        Err(error) => Err(error),
     }
 }
 
-fn refusal(address: &str, error: &str) -> Obstacle {
-    let missing = error.starts_with("NOAUTH") || error.starts_with("NOPERM");
-    let hint = if missing { "; set raft.cluster-user and raft.cluster-password" } else { "" };
-    let text = format!("{address} refused: {error}{hint}");
-    // A missing leader or a load in progress will pass.
-    match error.starts_with("CLUSTERDOWN") || error.starts_with("LOADING") {
-        true => Obstacle::Temporary(text),
-        false => Obstacle::Permanent(text),
-    }
-}
-
-fn obstacle(error: &JoinError) -> Obstacle {
-    let text = error.to_string();
-    if error.is_passing() {
-        Obstacle::Temporary(text)
-    } else {
-        Obstacle::Permanent(text)
-    }
+/// A missing leader, a load in progress and a full server will pass. Other errors come from a wrong address or request.
+fn refusal(address: &str, reply: &str) -> CallError {
+    use ErrorCode::{ClusterDown, Full, Loading, NoAuth, NoPerm};
+    let error = CallError::of_reply(reply);
+    let (outlook, hint) = match error.code() {
+        Some(ClusterDown | Loading | Full) => (Outlook::Transient, ""),
+        Some(NoAuth | NoPerm) => (Outlook::Permanent, "; set raft.cluster-user and raft.cluster-password"),
+        _ => (Outlook::Permanent, ""),
+    };
+    error.with_outlook(outlook).with_reason(format_args!("{address} refused: {reply}{hint}"))
 }
 
 /// Checks that the node at `address` has the joiner's `raft.cluster-name`, and returns the id of its cluster. Returns
 /// `None` if the joiner has no name, or if the node's release knows no names.
-fn check_name(address: &str, client: &Client, own: &str) -> Result<Option<String>, Obstacle> {
+fn check_name(address: &str, client: &Client, own: &str) -> Result<Option<String>, CallError> {
     if own.is_empty() {
         return Ok(None);
     }
-    let standing = match client.call(address, &["RAFT.NODE", "STANDING"]).map_err(|error| obstacle(&error))? {
+    let standing = match client.call(address, &["RAFT.NODE", "STANDING"])? {
         (_, Reply::Bulk(text)) => String::from_utf8_lossy(&text).into_owned(),
-        (_, Reply::Error(error)) if error.starts_with("ERR unknown subcommand") => String::new(),
+        (_, Reply::Error(error)) if ErrorCode::of(&error) == ErrorCode::UnknownSubcommand => String::new(),
         (_, Reply::Error(error)) => return Err(refusal(address, &error)),
-        _ => return Err(Obstacle::Permanent(format!("{address} gave an unexpected answer"))),
+        _ => return Err(CallError::permanent(format!("{address} gave an unexpected answer"))),
     };
     let Some(theirs) = info_field(&standing, "name") else {
         log::info!("{address} runs a release without raft.cluster-name, so its name is not checked");
         return Ok(None);
     };
-    check_cluster_name(own, theirs).map_err(|reason| Obstacle::Permanent(format!("{address} {reason}")))?;
+    check_cluster_name(own, theirs).map_err(|reason| CallError::permanent(format!("{address} {reason}")))?;
     let is_member = info_field(&standing, "stage") == Some("member");
     Ok(info_field(&standing, "detail").filter(|_| is_member).map(String::from))
 }
 
 /// Checks that this server can hold the dataset of the one at `address`, as far as that one reports its capabilities.
-fn compare(address: &str, client: &Client, own: &Capabilities) -> Result<(), Obstacle> {
+fn compare(address: &str, client: &Client, own: &Capabilities) -> Result<(), CallError> {
     let mut failure = None;
     let mut ask = |words: &[&str]| {
         if failure.is_some() {
             return None;
         }
         match client.call(address, words) {
+            Ok((_, Reply::Error(error))) if ErrorCode::of(&error) == ErrorCode::Full => {
+                failure = Some(refusal(address, &error));
+                None
+            }
             Ok((_, Reply::Error(_))) => None, // not permitted, or not possible now
             Ok((_, reply)) => Some(reply),
             Err(error) => {
-                failure = Some(obstacle(&error));
+                failure = Some(error);
                 None
             }
         }
@@ -189,9 +169,9 @@ fn compare(address: &str, client: &Client, own: &Capabilities) -> Result<(), Obs
     let begins_late = ask(&["RAFT.INFO"]).is_some_and(|info| log_begins_late(&info));
     match (failure, own.shortcoming(&theirs, begins_late)) {
         (Some(failure), _) => Err(failure),
-        (None, Some(shortcoming)) => {
-            Err(Obstacle::Permanent(format!("not asking {address}: {shortcoming}. Add FORCE to join anyway")))
-        }
+        (None, Some(shortcoming)) => Err(CallError::permanent(format!(
+            "not asking {address}: {shortcoming}. Add FORCE to join anyway"
+        ))),
         (None, None) => Ok(()),
     }
 }
@@ -211,7 +191,7 @@ fn check_inviters_port(
     client: &Client,
     invitation: &Invitation,
     wished: NodeId,
-) -> Result<(), Obstacle> {
+) -> Result<(), CallError> {
     // The inviter is not found if `address` uses another name for its host. `first_contact` then detects a closed
     // port.
     let host = invitation.members.0.values().find(|member| member.address == address);
@@ -219,7 +199,7 @@ fn check_inviters_port(
         return Ok(());
     };
     let reason = format!("{error}: it is the port for peers of {address}. {OPEN_IT}{}", used_up(wished));
-    Err(Obstacle::Permanent(withdraw(&[address.to_string()], client, invitation.id, reason)))
+    Err(CallError::permanent(withdraw(&[address.to_string()], client, invitation.id, reason)))
 }
 
 /// The advice for an unreachable peer port.
@@ -360,6 +340,14 @@ mod tests {
         let down = answering(vec![b"-CLUSTERDOWN No Raft leader\r\n".to_vec(), invitation()]);
         let plain = answering(vec![b"-ERR unknown command\r\n".to_vec(); 2]);
         assert_eq!(ask_these(&[plain, down]).expect("an invitation").id, 9);
+    }
+
+    #[test]
+    fn a_full_server_is_asked_again_and_its_capabilities_are_not_taken_for_unknown() {
+        let full = || b"-ERR max number of clients reached\r\n".to_vec();
+        assert_eq!(ask_these(&[answering(vec![full(), invitation()])]).expect("an invitation").id, 9);
+        let compared = compare(&answering(vec![full()]), &client(), &Capabilities::of(|_| None));
+        assert_eq!(compared.unwrap_err().code(), Some(ErrorCode::Full));
     }
 
     #[test]

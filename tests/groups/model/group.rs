@@ -4,8 +4,9 @@ use super::clients::Write;
 use super::server::{array, Data, Execution, Key};
 use super::shared::Shared;
 use super::{Answer, Setup, Way, PAUSE_US};
-use redisraft::groups::call::{Action, Failure, To, Words};
+use redisraft::groups::call::{error_of, malformed, Action, To, Words};
 use redisraft::groups::steps::{Context, Steps};
+use redisraft::link::client::CallError;
 use redisraft::model::status::{MemberStatus, Status};
 use redisraft::resp::Reply;
 
@@ -81,8 +82,8 @@ impl Leader {
             };
             let words: Vec<&[u8]> = [&b"*"[..]].into_iter().chain(step.iter().map(Vec::as_slice)).collect();
             let (mut server, mut steps) = (self.server(setup, way == Way::OutOfMemory), self.steps.clone());
-            let outcome = steps.take(&mut server, &context, &words).map_err(|it| Failure::of(&it.reply()));
-            assert_ne!(outcome, Err(Failure::malformed()));
+            let outcome = steps.take(&mut server, &context, &words).map_err(|it| error_of(&it.reply()));
+            assert_ne!(outcome, Err(malformed()));
             let entry = Entry {
                 effects: server.effects.into(),
                 data: server.data,

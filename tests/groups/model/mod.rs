@@ -13,9 +13,10 @@ pub use shared::{fingerprint, Shared};
 
 use clients::Truth;
 use group::{Entry, Group, Leader, Request, Taken};
-use redisraft::groups::call::{text, words, Action, Failure, Machine, Outcome, To};
+use redisraft::groups::call::{error_of, text, words, Action, CallResult, Machine, To};
 use redisraft::groups::map_sync::MapSync;
 use redisraft::groups::mover::Mover;
+use redisraft::link::client::CallError;
 use redisraft::resp::Reply;
 use redisraft::server::slots::{Map, Node, Slots};
 use server::{Data, Key};
@@ -66,7 +67,7 @@ impl Default for Setup {
 }
 
 #[derive(Clone)]
-pub struct Answer(Outcome);
+pub struct Answer(CallResult);
 
 impl Answer {
     fn nil() -> Shared<Answer> {
@@ -74,7 +75,7 @@ impl Answer {
     }
 
     fn error(error: &str) -> Shared<Answer> {
-        Answer(Err(Failure::of(error))).into()
+        Answer(Err(error_of(error))).into()
     }
 }
 
@@ -88,7 +89,7 @@ impl Hash for Answer {
                 other => fingerprint(format!("{other:?}")),
             }
         }
-        self.0.as_ref().map(of).map_err(Failure::reply).hash(hasher);
+        self.0.as_ref().map(of).map_err(CallError::reply).hash(hasher);
     }
 }
 

@@ -6,7 +6,7 @@ use super::plan::NAMES;
 use super::{Deployment, Event, Place};
 use crate::redis::Delivery;
 use crate::trace;
-use redisraft::groups::call::{text, Action, Failure, Machine, Outcome, To};
+use redisraft::groups::call::{malformed, text, Action, CallResult, Machine, To};
 use redisraft::groups::map_sync::MapSync;
 use redisraft::groups::mover::Mover;
 use redisraft::groups::steps::recipient;
@@ -110,7 +110,7 @@ impl Deployment {
         while let Some(outcome) = self.carry_out(id, &mut thread) {
             if let Err(failure) = &outcome {
                 log::debug!("{:?}: {failure:?}", thread.job);
-                assert_ne!(*failure, Failure::malformed(), "{}", describe(&thread.action));
+                assert_ne!(*failure, malformed(), "{}", describe(&thread.action));
             }
             (thread.action, thread.begun_us) = (thread.machine.next(outcome, local_us), None);
             let goes_on = match thread.job {
@@ -126,7 +126,7 @@ impl Deployment {
     }
 
     /// Goes on with the thread's action. Returns `None` while that waits.
-    fn carry_out(&mut self, id: u64, thread: &mut Thread) -> Option<Outcome> {
+    fn carry_out(&mut self, id: u64, thread: &mut Thread) -> Option<CallResult> {
         let to = match &thread.action {
             Action::Rest(time_ms) => return self.rest(id, time_ms * 1000, thread).then_some(Ok(Reply::Nil)),
             Action::Step(to, _) | Action::Send(to, _) | Action::Changes(to, _) => to.clone(),
@@ -139,7 +139,7 @@ impl Deployment {
         Some(outcome.inspect_err(|_| self.close_lines(thread, |other| *other == to)))
     }
 
-    fn call(&mut self, line: &mut Line, action: &Action, is_new: bool) -> Option<Outcome> {
+    fn call(&mut self, line: &mut Line, action: &Action, is_new: bool) -> Option<CallResult> {
         match action {
             Action::Step(_, step) | Action::Send(_, step) if is_new => line.send_step(self, step),
             Action::Changes(_, index) if is_new => {

@@ -3,7 +3,9 @@
 use super::links::Caller;
 use super::Deployment;
 use crate::redis::{Delivery, Reply, Request, Step};
-use redisraft::groups::call::{words, Failure, Outcome, Words, BROKEN};
+use redisraft::groups::call::{error_of, words, CallResult, Words};
+use redisraft::link::client::CallError;
+use redisraft::link::client::Cause;
 use redisraft::resp;
 use std::collections::VecDeque;
 
@@ -40,7 +42,7 @@ impl Line {
     }
 
     /// Goes on looking for the leader. Returns `None` while it waits.
-    pub fn connect(&mut self, world: &mut Deployment) -> Option<Result<(), Failure>> {
+    pub fn connect(&mut self, world: &mut Deployment) -> Option<Result<(), CallError>> {
         while !self.is_greeted {
             if self.link.is_some() {
                 match self.input.pop_front()? {
@@ -57,7 +59,7 @@ impl Line {
             }
             self.addresses.retain(|address| !self.tried.contains(address));
             let Some(address) = self.addresses.pop_front() else {
-                return Some(Err(Failure::Passing("no leader was found".into())));
+                return Some(Err(CallError::transient("no leader was found")));
             };
             self.link = world.open(self.caller, world.place_of(&address));
             self.tried.push(address);
@@ -80,16 +82,20 @@ impl Line {
     }
 
     /// Reads replies until only `window` are left, and returns the last one or the first error. `None` while it waits.
-    pub fn receive(&mut self, window: u64) -> Option<Outcome> {
+    pub fn receive(&mut self, window: u64) -> Option<CallResult> {
         let mut last = resp::Reply::Nil;
         while self.sent - self.read > window {
             last = match self.input.pop_front()? {
                 Delivery::Reply { reply: Reply::Called(resp::Reply::Error(error)), .. } => {
-                    return Some(Err(Failure::of(&error)))
+                    return Some(Err(error_of(&error)))
                 }
                 Delivery::Reply { reply: Reply::Called(reply), .. } => reply,
-                Delivery::Closed { .. } => return Some(Err(Failure::Passing(BROKEN.into()))),
-                _ => return Some(Err(Failure::Passing("the server is busy, or does not lead".into()))),
+                Delivery::Closed { .. } => {
+                    return Some(Err(
+                        CallError::transient("the connection broke").with_cause(Cause::LeaderLost)
+                    ))
+                }
+                _ => return Some(Err(CallError::transient("the server is busy, or does not lead"))),
             };
             self.read += 1;
         }

@@ -3,7 +3,7 @@
 use super::desk::Job;
 use super::plan::NAMES;
 use super::{Deployment, Event};
-use redisraft::groups::call::{bulks, text, words, Action, Machine, Outcome, To, Words};
+use redisraft::groups::call::{bulks, text, words, Action, CallResult, Machine, To, Words};
 use redisraft::server::slots::{Slots, COUNT};
 use std::collections::VecDeque;
 
@@ -16,7 +16,7 @@ const PARTS: u16 = 4;
 struct Order(VecDeque<(To, Words)>);
 
 impl Machine for Order {
-    fn next(&mut self, last: Outcome, _: u64) -> Action {
+    fn next(&mut self, last: CallResult, _: u64) -> Action {
         match (last, self.0.pop_front()) {
             (Ok(reply), Some((to, step))) => {
                 Action::Step(to, [step, bulks(reply).unwrap_or_default()].concat())

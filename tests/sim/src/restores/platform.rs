@@ -7,9 +7,10 @@ use crate::redis::dataset::Dataset;
 use crate::redis::keyspace;
 use crate::threads::{self, Wait, SPEED};
 use redisraft::groups::call::{self, Words};
+use redisraft::link::client::{CallError, Clock, Transport};
 use redisraft::log::disk::Disk;
 use redisraft::resp::{parse_command, Limits, Reply};
-use redisraft::restore::platform::{Connection, Platform, Receive, Stream};
+use redisraft::restore::platform::{Platform, Receive, Stream};
 use redisraft::restore::{Recipe, PAST_FILE};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
@@ -70,18 +71,20 @@ impl Simulated {
     }
 }
 
-impl Platform for Simulated {
+impl Clock for Simulated {
     fn now(&self) -> Duration {
         threads::now()
-    }
-
-    fn wall_clock(&self) -> i64 {
-        threads::wall_clock()
     }
 
     /// Longer than asked, as each turn of a thread costs two switches.
     fn sleep(&self, time: Duration) {
         threads::wait(Wait::Time(POLL_US.1.min(time.as_micros() as u64 / SPEED * 4)));
+    }
+}
+
+impl Platform for Simulated {
+    fn wall_clock(&self) -> i64 {
+        threads::wall_clock()
     }
 
     fn wait(&self, timeout: Duration, receive: Receive) -> Result<(), RecvTimeoutError> {
@@ -109,7 +112,7 @@ impl Platform for Simulated {
         Ok(())
     }
 
-    fn connect(&self, address: Option<&str>) -> Result<Box<dyn Connection>, String> {
+    fn connect(&self, address: Option<&str>) -> Result<Box<dyn Transport>, CallError> {
         let mut mail = self.mailbox.open();
         mail.lines += 1;
         Ok(Box::new(Line { platform: self.clone(), line: mail.lines, address: address.map(String::from) }))
@@ -140,27 +143,32 @@ struct Line {
     address: Option<String>,
 }
 
-impl Connection for Line {
-    fn ask(
-        &mut self,
-        words: &[&[u8]],
-        timeout: Duration,
-        goes_on: &dyn Fn() -> bool,
-    ) -> Result<Reply, String> {
+impl Transport for Line {
+    fn send(&mut self, words: &[&[u8]], _: Duration) -> Result<(), CallError> {
         let Line { platform, line, address } = &*self;
         if !threads::is_dead() {
             platform.post(Post::Send { line: *line, address: address.clone(), words: call::words(words) });
         }
+        Ok(())
+    }
+
+    fn receive(
+        &mut self,
+        timeout: Duration,
+        period: Duration,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Reply, CallError> {
+        let Line { platform, line, .. } = &*self;
         let (until, mut reply) = (threads::now() + timeout, None);
         let mut receive = |_| {
             reply = platform.mailbox.open().replies.remove(line);
             reply.as_ref().map(drop).ok_or(RecvTimeoutError::Timeout)
         };
         loop {
-            match platform.wait(Duration::from_secs(1), &mut receive) {
-                Ok(()) => return reply.expect("it has come"),
-                Err(RecvTimeoutError::Timeout) if threads::now() < until && goes_on() => {}
-                Err(_) => return Err("no reply has come".into()),
+            match platform.wait(period, &mut receive) {
+                Ok(()) => return reply.expect("it has come").map_err(CallError::transient),
+                Err(RecvTimeoutError::Timeout) if threads::now() < until && is_wanted() => {}
+                Err(_) => return Err(CallError::transient("no reply has come")),
             }
         }
     }
