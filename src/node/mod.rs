@@ -28,7 +28,7 @@
 //! `bridge.rs`, `frames/` and the plain types that they carry lie below all of these, and name none of them.
 //!
 //! These invariants are asserted where they are cited. `snapshots/mod.rs`, `timeline/replicas.rs`,
-//! `membership/identity.rs`, `membership/replacement.rs`, `sharing/mod.rs`, `rotation/mod.rs` and `server/witness.rs`
+//! `copies/mod.rs`, `membership/replacement.rs`, `sharing/mod.rs`, `rotation/mod.rs` and `server/witness.rs`
 //! have more.
 //! * N1 The local server is fed only committed entries.
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
@@ -40,6 +40,7 @@
 //! * N6 A follower read runs on a dataset that equals the log at one committed position. That position is at or after
 //!   an index which a leader confirmed after the read arrived.
 
+mod copies;
 mod fatal;
 pub mod frames;
 mod leadership;

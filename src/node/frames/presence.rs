@@ -1,4 +1,4 @@
-//! The frames with which a process says where it is and what it holds; see `membership/identity.rs`.
+//! The frames with which a process says where it is and what it holds; see `copies/mod.rs`.
 
 use super::fields::Fields;
 use super::kinds::{DUPLICATE, PRESENCE};

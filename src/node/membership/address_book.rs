@@ -3,14 +3,14 @@
 //!
 //! A frame travels only on a link that its sender has dialled. This node could therefore not answer a leader that its
 //! log does not name yet, and a leader sends no entries without an answer. So a node announces its addresses to each
-//! peer that it dials. The book holds the announcements that this node has admitted (`identity.rs`). They do not change
+//! peer that it dials. The book holds the announcements that this node has admitted (`copies/`). They do not change
 //! the membership, but the leader writes a member's new addresses to the log.
 
-use super::claims::rank;
 use super::history::History;
 use crate::consensus::{Index, NodeId, Position};
 use crate::model::address::Addresses;
 use crate::model::members::Members;
+use crate::node::copies::claims::rank;
 use std::collections::BTreeMap;
 
 /// The limit on announcements from non-members. It exceeds the number of nodes that can join while one is away.

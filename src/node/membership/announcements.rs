@@ -65,7 +65,7 @@ impl Node {
     }
 
     /// Dials node `id` at `addresses` from now on, so that the process which answers there counts.
-    pub(super) fn admit<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses, basis: Basis) {
+    pub(crate) fn admit<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses, basis: Basis) {
         let is_elsewhere = self.members().0.get(&id).is_some_and(|member| !member.is_at(&addresses));
         let log = self.membership.history.current(self.committed);
         if self.membership.address_book.heard(id, addresses.clone(), basis, log) {
@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// Relays to the leader. Without one it relays to all peers, because moved nodes may need each other's votes.
-    pub(super) fn relay_announcement<W: World>(&self, world: &mut W, id: NodeId, addresses: Addresses) {
+    pub(crate) fn relay_announcement<W: World>(&self, world: &mut W, id: NodeId, addresses: Addresses) {
         let notice = MembershipFrame::AddressOf { id, addresses };
         match self.raft.leader() {
             Some(leader) if leader == self.id || leader == id => {}

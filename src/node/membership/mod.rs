@@ -12,18 +12,15 @@
 //!   promotes it only when it has executed the log.
 //! * **A learner can have the newest log** while another node's log already counts it as a voter. If it has to refuse
 //!   that node's pre-vote, it campaigns without a vote of its own, commits one entry, and hands over.
-//! * **A node that has moved** repeats its *presence* to each peer: its addresses and the end of its log. `claims.rs`
+//! * **A node that has moved** repeats its *presence* to each peer: its addresses and the end of its log. `copies/`
 //!   tells it from a copy. The leader logs the move unless another member has one of the addresses. The scheme needs a
-//!   majority that has not moved; `identity.rs` has the argument.
+//!   majority that has not moved; `copies/mod.rs` has the argument.
 //! * **A node that has lost its log** joins under a new id, which replaces the old one (`replacement.rs`).
 
 mod address_book;
 mod announcements;
 mod changes;
-mod claims;
-mod duplicates;
 mod history;
-mod identity;
 mod learners;
 mod moves;
 mod needs;
@@ -31,6 +28,9 @@ mod removal;
 mod removed;
 mod replacement;
 
+use super::copies::claims::Claims;
+use super::copies::duplicates::Duplicates;
+use super::copies::EarlyNotices;
 use super::frames::MembershipFrame;
 use super::{Node, World};
 use crate::consensus::{Index, NodeId};
@@ -38,12 +38,10 @@ use crate::model::address::Addresses;
 use crate::model::members::{Member, Members};
 use crate::model::settings::Settings;
 use address_book::AddressBook;
+pub(super) use address_book::Basis;
 pub(super) use changes::random_id;
 use changes::Changes;
-use claims::Claims;
-use duplicates::Duplicates;
 use history::History;
-use identity::EarlyNotices;
 use learners::Learners;
 pub(super) use needs::Needs;
 use removal::Leaving;
@@ -60,7 +58,7 @@ pub(super) struct ClusterMembership {
     pub address_book: AddressBook,
     pub claims: Claims,
     pub duplicates: Duplicates,
-    early_notices: EarlyNotices,
+    pub early_notices: EarlyNotices,
     /// When silent peers are next sent `own_addresses`.
     announce_at_us: u64,
     pub removed: RemovedNodes,

@@ -1,6 +1,6 @@
 //! When a node sends its [`Presence`](crate::node::frames::Presence) to its peers.
 //!
-//! A presence serves two ends. From a process that does not count it is a claim (`membership/claims.rs`). From one that
+//! A presence serves two ends. From a process that does not count it is a claim (`copies/claims.rs`). From one that
 //! counts it shows how much that node has on its disk, and whether frames get through in both directions. It also
 //! carries the node's health.
 

@@ -25,7 +25,7 @@ const MAX_COPIES: usize = 8;
 /// How long a copy runs at most.
 const LIFE_US: u64 = 9_000_000;
 /// The atlas stops a copy that nobody has recognised before a node could admit it without a majority, which
-/// `membership/identity.rs` does not promise to survive. A copy of a machine that must stay is stopped before any move.
+/// `copies/mod.rs` does not promise to survive. A copy of a machine that must stay is stopped before any move.
 const UNRECOGNISED_US: u64 = 5_300_000;
 const UNRECOGNISED_OF_FIXED_US: u64 = 2_600_000;
 /// From the end of the copies until the nodes have forgotten them.

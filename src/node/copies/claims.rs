@@ -3,18 +3,18 @@
 //! A claimant repeats its claim to every peer, and each peer judges by what it knows itself. One sign of a copy is
 //! enough: the claimant is turned away, and withdraws its claim everywhere (`duplicates.rs`). A claim is *ripe* when the
 //! old address has been silent for [`TIMEOUT_US`], which leaves the peers time to object. The leader logs
-//! ripe claims as moves. `identity.rs` has the argument.
+//! ripe claims as moves. `mod.rs` has the argument.
 
-use super::address_book::Basis;
 use crate::consensus::{NodeId, Position};
 use crate::link::{Caller, NO_INCARNATION};
 use crate::model::address::Addresses;
 use crate::node::frames::Presence;
+use crate::node::membership::Basis;
 use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// How long an address must be silent before its node may move. That covers several attempts to connect.
-pub(super) const TIMEOUT_US: u64 = 3_000_000;
+pub(crate) const TIMEOUT_US: u64 = 3_000_000;
 /// A frame that arrives this long after a claim was not left in a buffer by a process that has ended.
 const OVERLAP_US: u64 = 1_000_000;
 /// The most claims that are judged at once. Further ones are repeated.
@@ -111,17 +111,17 @@ enum Verdict {
 }
 
 /// Orders logs as elections do.
-pub(super) fn rank(last: Position) -> (u64, u64) {
+pub(crate) fn rank(last: Position) -> (u64, u64) {
     (last.term, last.index)
 }
 
 impl Node {
     /// The peer address at which this node dials node `id`.
-    pub(super) fn dialled_address(&self, id: NodeId) -> Option<String> {
+    pub(crate) fn dialled_address(&self, id: NodeId) -> Option<String> {
         self.membership.peer_addresses(self.committed).remove(&id)
     }
 
-    pub(super) fn on_presence_of_stranger<W: World>(
+    pub(crate) fn on_presence_of_stranger<W: World>(
         &mut self,
         world: &mut W,
         caller: Caller,
@@ -154,7 +154,7 @@ impl Node {
     }
 
     /// A process of an earlier release announces its addresses.
-    pub(super) fn on_address_of_stranger<W: World>(
+    pub(crate) fn on_address_of_stranger<W: World>(
         &mut self,
         world: &mut W,
         caller: Caller,
@@ -170,7 +170,7 @@ impl Node {
     }
 
     /// A peer reports that member `id` is not at the addresses in the log.
-    pub(super) fn on_relayed_claim<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses) {
+    pub(crate) fn on_relayed_claim<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses) {
         let listens = self.raft.leader().is_none_or(|leader| leader == self.id);
         if listens && id != self.id && self.members().0.contains_key(&id) {
             let verdict =

@@ -35,6 +35,9 @@
 //!
 //! Processes of earlier releases name no incarnation, so two of them with one id cannot be told apart.
 
+pub(super) mod claims;
+pub(super) mod duplicates;
+
 use crate::consensus::{Index, NodeId};
 use crate::link::{Caller, NO_INCARNATION};
 use crate::node::frames::{kinds, Frame, MembershipFrame, Payload, PresenceFrame};

@@ -89,7 +89,7 @@ impl Duplicates {
 
 impl Node {
     /// A second process with the id of another node has called.
-    pub(super) fn on_duplicate<W: World>(
+    pub(crate) fn on_duplicate<W: World>(
         &mut self,
         world: &mut W,
         id: NodeId,
