@@ -14,6 +14,7 @@
 //! | folder | component | subject |
 //! |---|---|---|
 //! | `membership/` | `ClusterMembership` | members, their addresses, and changes of both |
+//! | `copies/` | `Copies` | which process is a node, when several have its id |
 //! | `peers/` | `Peers` | each peer's facts and liveness |
 //! | `server/` | `LocalServer` | the local server: capture while it leads, the feed while it follows |
 //! | `leadership/` | `Leadership` | the hand-over, and the reasons for one |
@@ -70,6 +71,7 @@ use crate::log::{Entry, HardState, Secrets};
 use crate::model::address::Addresses;
 use crate::node::limits::MAX_MESSAGE_BYTES;
 use crate::snapshot::About;
+use copies::Copies;
 use frames::{Frame, MembershipFrame, Payload};
 use leadership::Leadership;
 use members::Members;
@@ -131,6 +133,7 @@ pub struct Node {
     settings: Arc<Settings>,
     raft: Raft,
     membership: ClusterMembership,
+    copies: Copies,
     peers: Peers,
     server: LocalServer,
     leadership: Leadership,
@@ -170,7 +173,9 @@ impl Node {
             distrusted: (!start.trusted).then_some(start.seed),
         };
         let core = core_settings(start.id, &start.settings, start.seed);
-        let mut membership = ClusterMembership::new(start.id, start.addresses, start.members, world.now_us());
+        let mut membership = ClusterMembership::new(start.id, start.addresses, start.members);
+        let copies =
+            Copies::new(start.id, &membership.own_addresses, membership.history.latest(), world.now_us());
         membership.needs = needs;
         membership.announce_later(world.now_us(), &start.settings);
         let raft = Raft::with_entries(core, restored, start.entries.iter(), world.now_us());
@@ -185,6 +190,7 @@ impl Node {
             settings: start.settings,
             raft: if is_witness { raft.into_witness() } else { raft },
             membership,
+            copies,
             peers: Peers::default(),
             server: LocalServer::new(start.feed_token, start.seed, is_witness),
             leadership: Leadership::default(),

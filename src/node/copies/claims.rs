@@ -5,16 +5,15 @@
 //! old address has been silent for [`TIMEOUT_US`], which leaves the peers time to object. The leader logs
 //! ripe claims as moves. `mod.rs` has the argument.
 
-use crate::consensus::{NodeId, Position};
+use super::view::View;
+use crate::consensus::NodeId;
 use crate::link::{Caller, NO_INCARNATION};
 use crate::model::address::Addresses;
 use crate::node::frames::Presence;
-use crate::node::membership::Basis;
-use crate::node::{Node, World};
 use std::collections::BTreeMap;
 
 /// How long an address must be silent before its node may move. That covers several attempts to connect.
-pub(crate) const TIMEOUT_US: u64 = 3_000_000;
+pub(super) const TIMEOUT_US: u64 = 3_000_000;
 /// A frame that arrives this long after a claim was not left in a buffer by a process that has ended.
 const OVERLAP_US: u64 = 1_000_000;
 /// The most claims that are judged at once. Further ones are repeated.
@@ -36,12 +35,78 @@ struct Claim {
 pub(crate) struct Claims {
     open: BTreeMap<Caller, Claim>,
     /// When this node last followed a leader that it heard.
-    pub led_us: u64,
+    led_us: u64,
 }
 
 impl Claims {
+    /// Records a claim and judges it. `other_copy` is another node of which a copy runs, and since when.
+    pub(super) fn judge(
+        &mut self,
+        view: &View,
+        caller: Caller,
+        addresses: &Addresses,
+        presence: Option<&Presence>,
+        other_copy: Option<(NodeId, u64)>,
+    ) -> Verdict {
+        let (id, now_us) = (caller.id, view.now_us);
+        let leaderless_us = now_us.saturating_sub(self.led_us);
+        let Some(claim) = self.repeat(caller, addresses, now_us) else { return Verdict::Wait };
+        if let Some(reason) = &claim.objection {
+            return Verdict::Copy(reason.clone());
+        }
+        let dialled = view.dialled_address(id).unwrap_or_default();
+        let heard_us = view.peers.heard_us(id).unwrap_or(0);
+        let is_fenced_here = dialled == addresses.peers && view.fence_of(id).is_some();
+        let is_connected = view.link.is_connected && !is_fenced_here;
+        let another_answers = is_connected && view.link.incarnation != Some(caller.incarnation);
+        if another_answers && heard_us > claim.since_us + OVERLAP_US {
+            return Verdict::Copy(format!("the other one answers at {dialled}"));
+        }
+        if dialled == addresses.peers && !is_fenced_here {
+            return Verdict::Wait; // it counts as soon as it answers there
+        }
+        let held = view.peers.held_by(id, view.raft);
+        if let Some(last) =
+            presence.filter(|it| !it.is_distrusted && it.last.index < held).map(|it| it.last.index)
+        {
+            return Verdict::Copy(format!(
+                "the other one had entry {held}, and this log ends at entry {last}"
+            ));
+        }
+        // A copy that was started with the others has not met its original, if that was down all the time.
+        if let Some((other, _)) = other_copy.filter(|(_, seen_us)| heard_us < seen_us + TIMEOUT_US) {
+            return Verdict::Copy(format!(
+                "the other one has been down since a copy of node {other} was started"
+            ));
+        }
+        let silent_us = now_us.saturating_sub(claim.since_us.max(heard_us));
+        if silent_us < TIMEOUT_US || is_connected {
+            return Verdict::Wait;
+        }
+        claim.is_ripe = true;
+        // The mover does not know of a lease that the node has promised, which lasts for an election timeout.
+        let overdue_us = TIMEOUT_US + TIMEOUT_US.max(view.election_timeout_us);
+        match silent_us.min(leaderless_us) >= overdue_us {
+            true => Verdict::Overdue,
+            false => Verdict::Ripe,
+        }
+    }
+
+    /// Records why `caller` is turned away.
+    pub(super) fn object(&mut self, caller: Caller, addresses: &Addresses, reason: &str) {
+        // A process without an incarnation cannot be told from the next one, which starts afresh.
+        self.close_relayed(caller.id, addresses);
+        if let Some(claim) = self.open.get_mut(&caller) {
+            claim.objection = Some(reason.to_string());
+        }
+    }
+
+    pub(super) fn heard_leader(&mut self, now_us: u64) {
+        self.led_us = now_us;
+    }
+
     /// Records a claim, which is not ripe until it is judged so. Returns `None` if there are too many.
-    fn repeat(&mut self, caller: Caller, addresses: &Addresses, now_us: u64) -> Option<&Claim> {
+    fn repeat(&mut self, caller: Caller, addresses: &Addresses, now_us: u64) -> Option<&mut Claim> {
         let before = self.open.remove(&caller).filter(|claim| claim.addresses == *addresses);
         let (since_us, is_refused, objection) =
             before.map_or((now_us, false, None), |claim| (claim.since_us, claim.is_refused, claim.objection));
@@ -53,11 +118,11 @@ impl Claims {
             is_refused,
             objection,
         };
-        (self.open.len() < MAX_CLAIMS).then(|| &*self.open.entry(caller).or_insert(claim))
+        (self.open.len() < MAX_CLAIMS).then(|| self.open.entry(caller).or_insert(claim))
     }
 
     /// Drops the claims that are no longer repeated. One without an incarnation comes once in an election timeout.
-    pub fn expire(&mut self, now_us: u64, election_timeout_us: u64) {
+    pub(super) fn expire(&mut self, now_us: u64, election_timeout_us: u64) {
         self.open.retain(|caller, claim| {
             let period_us = if caller.incarnation == NO_INCARNATION { election_timeout_us } else { 0 };
             now_us <= claim.repeated_us + period_us + TIMEOUT_US
@@ -65,7 +130,7 @@ impl Claims {
     }
 
     /// Drops the claim of `caller`, also as it was relayed.
-    pub fn close(&mut self, caller: Caller, addresses: &Addresses) {
+    pub(super) fn close(&mut self, caller: Caller, addresses: &Addresses) {
         self.open.remove(&caller);
         self.close_relayed(caller.id, addresses);
     }
@@ -92,7 +157,7 @@ impl Claims {
     }
 
     /// Marks the claims to be node `id` as refused.
-    pub fn refuse(&mut self, id: NodeId) {
+    pub(super) fn refuse(&mut self, id: NodeId) {
         self.open
             .iter_mut()
             .filter(|(caller, _)| caller.id == id)
@@ -101,190 +166,11 @@ impl Claims {
 }
 
 /// What this node makes of a claim.
-enum Verdict {
+pub(super) enum Verdict {
     Wait,
     Ripe,
     /// Ripe for so long that the others would have committed the move by now, if they could.
     Overdue,
     /// The claimant is a copy, for this reason.
     Copy(String),
-}
-
-/// Orders logs as elections do.
-pub(crate) fn rank(last: Position) -> (u64, u64) {
-    (last.term, last.index)
-}
-
-impl Node {
-    /// The peer address at which this node dials node `id`.
-    pub(crate) fn dialled_address(&self, id: NodeId) -> Option<String> {
-        self.membership.peer_addresses(self.committed).remove(&id)
-    }
-
-    pub(crate) fn on_presence_of_stranger<W: World>(
-        &mut self,
-        world: &mut W,
-        caller: Caller,
-        presence: Presence,
-    ) {
-        let Caller { id, incarnation } = caller;
-        let addresses = &presence.addresses;
-        if id == self.id {
-            if incarnation != world.incarnation() {
-                self.on_own_duplicate(world, &addresses.peers);
-            }
-            return;
-        }
-        let dialled = self.dialled_address(id);
-        if !presence.is_displaced && self.is_newer(id, dialled.as_ref(), &presence) {
-            let basis = Basis { overrides: None, as_of: presence.last };
-            return self.admit(world, id, presence.addresses, basis);
-        }
-        if presence.is_copy {
-            self.membership.claims.close(caller, addresses);
-            return self.on_duplicate(world, id, addresses, None);
-        }
-        match self.judge_claim(world, caller, addresses, Some(&presence)) {
-            Verdict::Copy(reason) => self.turn_away(world, caller, addresses, &reason),
-            Verdict::Wait if dialled.as_ref() == Some(&addresses.peers) => {
-                self.note_way_back(world, id, &presence)
-            }
-            verdict => self.act_on(world, verdict, id, presence.addresses, true),
-        }
-    }
-
-    /// A process of an earlier release announces its addresses.
-    pub(crate) fn on_address_of_stranger<W: World>(
-        &mut self,
-        world: &mut W,
-        caller: Caller,
-        addresses: Addresses,
-    ) {
-        if self.dialled_address(caller.id).is_none() {
-            return self.admit(world, caller.id, addresses, Basis::LASTING);
-        }
-        match self.judge_claim(world, caller, &addresses, None) {
-            Verdict::Copy(reason) => self.turn_away(world, caller, &addresses, &reason),
-            verdict => self.act_on(world, verdict, caller.id, addresses, true),
-        }
-    }
-
-    /// A peer reports that member `id` is not at the addresses in the log.
-    pub(crate) fn on_relayed_claim<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses) {
-        let listens = self.raft.leader().is_none_or(|leader| leader == self.id);
-        if listens && id != self.id && self.members().0.contains_key(&id) {
-            let verdict =
-                self.judge_claim(world, Caller { id, incarnation: NO_INCARNATION }, &addresses, None);
-            self.act_on(world, verdict, id, addresses, false);
-        }
-    }
-
-    /// Whether a process that its own log has at its address knows better than this node where node `id` is.
-    fn is_newer(&self, id: NodeId, dialled: Option<&String>, presence: &Presence) -> bool {
-        match dialled {
-            None => true,
-            Some(dialled) if *dialled == presence.addresses.peers => {
-                let entry = self.fence_of(id).and_then(|index| Some((self.raft.term_at(index)?, index)));
-                entry.is_some_and(|entry| rank(presence.last) >= entry)
-            }
-            Some(_) => {
-                let admitted = self.membership.address_book.get(id).map(|known| rank(known.basis.as_of));
-                rank(presence.last) > rank(self.raft.last()).max(admitted.unwrap_or_default())
-            }
-        }
-    }
-
-    fn judge_claim<W: World>(
-        &mut self,
-        world: &mut W,
-        caller: Caller,
-        addresses: &Addresses,
-        presence: Option<&Presence>,
-    ) -> Verdict {
-        let (id, now_us) = (caller.id, world.now_us());
-        let since_us = match self.membership.claims.repeat(caller, addresses, now_us) {
-            None => return Verdict::Wait,
-            Some(Claim { objection: Some(reason), .. }) => return Verdict::Copy(reason.clone()),
-            Some(claim) => claim.since_us,
-        };
-        let dialled = self.dialled_address(id).unwrap_or_default();
-        let heard_us = self.peers.records().heard_us(id).unwrap_or(0);
-        let is_fenced_here = dialled == addresses.peers && self.fence_of(id).is_some();
-        let another_answers = world.peer_report(id).connected
-            && !is_fenced_here
-            && world.incarnation_at(id) != Some(caller.incarnation);
-        if another_answers && heard_us > since_us + OVERLAP_US {
-            return Verdict::Copy(format!("the other one answers at {dialled}"));
-        }
-        if dialled == addresses.peers && !is_fenced_here {
-            return Verdict::Wait; // it counts as soon as it answers there
-        }
-        let held = self.peers.records().held_by(id, &self.raft);
-        if let Some(last) =
-            presence.filter(|it| !it.is_distrusted && it.last.index < held).map(|it| it.last.index)
-        {
-            return Verdict::Copy(format!(
-                "the other one had entry {held}, and this log ends at entry {last}"
-            ));
-        }
-        // A copy that was started with the others has not met its original, if that was down all the time.
-        if let Some((other, _)) = self
-            .membership
-            .duplicates
-            .oldest_besides(id)
-            .filter(|(_, seen_us)| heard_us < seen_us + TIMEOUT_US)
-        {
-            return Verdict::Copy(format!(
-                "the other one has been down since a copy of node {other} was started"
-            ));
-        }
-        let silent_us = now_us.saturating_sub(since_us.max(heard_us));
-        if silent_us < TIMEOUT_US || world.peer_report(id).connected && !is_fenced_here {
-            return Verdict::Wait;
-        }
-        if let Some(claim) = self.membership.claims.open.get_mut(&caller) {
-            claim.is_ripe = true;
-        }
-        let leaderless_us = now_us.saturating_sub(self.membership.claims.led_us);
-        // The mover does not know of a lease that the node has promised, which lasts for an election timeout.
-        let overdue_us = TIMEOUT_US + TIMEOUT_US.max(self.settings.election_timeout_ms * 1000);
-        match silent_us.min(leaderless_us) >= overdue_us {
-            true => Verdict::Overdue,
-            false => Verdict::Ripe,
-        }
-    }
-
-    /// `is_first_hand`: the claimant itself has called. Hearsay is not passed on.
-    fn act_on<W: World>(
-        &mut self,
-        world: &mut W,
-        verdict: Verdict,
-        id: NodeId,
-        addresses: Addresses,
-        is_first_hand: bool,
-    ) {
-        if matches!(verdict, Verdict::Wait | Verdict::Copy(_)) {
-            return;
-        }
-        let logged = self.members().0.get(&id).map(|member| member.peer_address.clone());
-        let is_logged = logged.as_ref() == Some(&addresses.peers);
-        if is_first_hand && !is_logged {
-            self.relay_announcement(world, id, addresses.clone());
-        }
-        // A node may have left the address at which it was admitted before that was logged.
-        let is_back = is_logged && self.membership.address_book.get(id).is_some();
-        if is_back || matches!(verdict, Verdict::Overdue) {
-            self.admit(world, id, addresses, Basis { overrides: logged, as_of: Position::default() });
-        }
-    }
-
-    fn turn_away<W: World>(&mut self, world: &mut W, caller: Caller, addresses: &Addresses, reason: &str) {
-        // A process without an incarnation cannot be told from the next one, which starts afresh.
-        self.membership.claims.close_relayed(caller.id, addresses);
-        if let Some(claim) = self.membership.claims.open.get_mut(&caller) {
-            claim.objection = Some(reason.to_string());
-        }
-        self.on_duplicate(world, caller.id, addresses, Some(reason));
-        world.turn_away(caller, reason);
-    }
 }

@@ -8,12 +8,10 @@
 //! as a move takes, and a copy does so for good.
 
 use super::claims::TIMEOUT_US;
+use super::view::{Effect, View};
 use crate::consensus::NodeId;
-use crate::link::INCARNATIONS_VERSION;
 use crate::model::address::Addresses;
 use crate::model::members::Members;
-use crate::node::frames::{Frame, PresenceFrame};
-use crate::node::{Node, World};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What to do about a copy.
@@ -38,7 +36,7 @@ struct Arrival {
 }
 
 #[derive(Default)]
-pub(crate) struct Duplicates {
+pub(super) struct Duplicates {
     sightings: BTreeMap<NodeId, Sighting>,
     arrival: Option<Arrival>,
     /// Why this process is a copy, if it is known to be one.
@@ -85,140 +83,105 @@ impl Duplicates {
         let sighting = self.sightings.get(&own_id).or(self.sightings.values().next());
         self.verdict.as_ref().or(sighting.map(|sighting| &sighting.report)).cloned().unwrap_or_default()
     }
-}
 
-impl Node {
     /// A second process with the id of another node has called.
-    pub(crate) fn on_duplicate<W: World>(
+    pub fn on_copy_of_peer(
         &mut self,
-        world: &mut W,
+        view: &View,
         id: NodeId,
         addresses: &Addresses,
         reason: Option<&str>,
-    ) {
+    ) -> Vec<Effect> {
         let because = reason.map_or(String::new(), |reason| format!(" ({reason})"));
         let report = format!(
             "two processes have id {id}: the one that calls itself {} is a copy, and is ignored{because}",
             addresses.peers
         );
-        self.sight(world, id, report);
-        world.send(id, Frame::Presence(PresenceFrame::Duplicate(addresses.clone())));
+        let mut effects = self.sight(id, report, view.now_us);
+        effects.push(Effect::TellOriginal(id, addresses.clone()));
+        effects
     }
 
     /// A second process with this node's id gives `peer_address` as its own.
-    pub(crate) fn on_own_duplicate<W: World>(&mut self, world: &mut W, peer_address: &str) {
+    pub fn on_own_duplicate(&mut self, view: &View, peer_address: &str) -> Vec<Effect> {
         let report =
-            format!("two processes have id {}: this one, and one that calls itself {peer_address}", self.id);
-        self.sight(world, self.id, report);
+            format!("two processes have id {}: this one, and one that calls itself {peer_address}", view.id);
+        self.sight(view.id, report, view.now_us)
     }
 
-    fn sight<W: World>(&mut self, world: &mut W, id: NodeId, report: String) {
-        let (now_us, reports) = (world.now_us(), &mut self.reports);
-        let sighting = self.membership.duplicates.sightings.entry(id).or_insert_with(|| {
-            log::error!("{report}. {REMEDY}");
-            reports.touch();
-            Sighting { report, since_us: now_us, last_us: now_us }
-        });
-        sighting.last_us = now_us;
+    fn sight(&mut self, id: NodeId, report: String, now_us: u64) -> Vec<Effect> {
+        if let Some(sighting) = self.sightings.get_mut(&id) {
+            sighting.last_us = now_us;
+            return Vec::new();
+        }
+        log::error!("{report}. {REMEDY}");
+        self.sightings.insert(id, Sighting { report, since_us: now_us, last_us: now_us });
+        vec![Effect::Touch]
     }
 
     /// Node `by` takes this process for a copy. A process that has a leader knows better.
-    pub fn on_turned_away<W: World>(&mut self, world: &mut W, by: NodeId, reason: &str) {
-        if self.membership.duplicates.is_copy() || self.is_accepted() {
-            return;
+    pub fn on_turned_away(&mut self, view: &View, by: NodeId, reason: &str) -> Vec<Effect> {
+        if self.is_copy() || view.is_accepted() {
+            return Vec::new();
         }
-        let witness = if by == self.id { String::new() } else { format!(", says node {by}") };
-        let verdict = format!("two processes have id {}, and this one is a copy: {reason}{witness}", self.id);
+        let witness = if by == view.id { String::new() } else { format!(", says node {by}") };
+        let verdict = format!("two processes have id {}, and this one is a copy: {reason}{witness}", view.id);
         log::error!("{verdict}. It takes no part in the cluster. {REMEDY}");
-        self.membership.duplicates.verdict = Some(verdict);
-        self.send_presences(world);
-        self.report_now(world);
+        self.verdict = Some(verdict);
+        vec![Effect::PresenceToAll, Effect::Report]
     }
 
-    /// Whether a majority counts this process as the node. A sole voter proves nothing by electing itself, but without
-    /// other members it can harm nobody.
-    fn is_accepted(&self) -> bool {
-        let has_voters = self.raft.membership().voters.iter().any(|id| *id != self.id);
-        self.members().0.keys().eq([&self.id]) || has_voters && self.raft.leader().is_some()
-    }
-
-    /// Called when the link to `peer` is up. Returns whether it is to be used.
-    pub(crate) fn may_use_link<W: World>(&mut self, world: &mut W, peer: NodeId) -> bool {
-        if peer == self.id {
-            self.ask_former_address(world);
-            return false;
-        }
-        let duplicates = &mut self.membership.duplicates;
-        let avoids = duplicates.is_in_doubt() && world.peer_version(peer) < INCARNATIONS_VERSION;
-        if let Some(arrival) = duplicates.arrival.as_mut().filter(|_| avoids) {
+    /// The link to a peer of an earlier release is up. Returns whether this process must hang up on it.
+    pub fn avoid(&mut self, peer: NodeId) -> bool {
+        let avoids = self.is_in_doubt();
+        if let Some(arrival) = self.arrival.as_mut().filter(|_| avoids) {
             arrival.avoided.insert(peer);
-            self.dial(world);
         }
-        !avoids
+        avoids
     }
 
-    /// Acts on who answers at the address that the log had for this node.
-    fn ask_former_address<W: World>(&mut self, world: &mut W) {
-        let Some(Arrival { former_address, .. }) = &self.membership.duplicates.arrival else { return };
-        let former_address = former_address.clone();
-        match world.incarnation_at(self.id).filter(|_| world.peer_report(self.id).connected) {
-            None => {}
-            // The address is another name of the present one.
-            Some(incarnation) if incarnation == world.incarnation() => {
-                self.membership.duplicates.arrival = None;
-                self.dial(world);
-            }
-            Some(_) => {
-                self.on_turned_away(world, self.id, &format!("the other one answers at {former_address}"));
-                if !self.membership.duplicates.is_copy() {
-                    self.on_own_duplicate(world, &former_address);
-                }
-                self.send_presence(world, self.id);
-            }
+    /// Acts on who answers at the address that the log had for this node. `view.link` is the link to it.
+    pub fn check_former_address(&mut self, view: &View) -> Vec<Effect> {
+        let answers = view.link.incarnation.filter(|_| view.link.is_connected);
+        let (Some(arrival), Some(incarnation)) = (&self.arrival, answers) else { return Vec::new() };
+        // The address is another name of the present one.
+        if incarnation == view.incarnation {
+            self.arrival = None;
+            return vec![Effect::Dial];
         }
+        let address = arrival.former_address.clone();
+        let mut effects = self.on_turned_away(view, view.id, &format!("the other one answers at {address}"));
+        if !self.is_copy() {
+            effects.extend(self.on_own_duplicate(view, &address));
+        }
+        effects.push(Effect::PresenceToFormerAddress);
+        effects
     }
 
-    /// Lets go of what is no longer true. Called with each round of presences.
-    pub(crate) fn review_duplicates<W: World>(&mut self, world: &mut W) {
-        self.ask_former_address(world);
-        let now_us = world.now_us();
-        let (is_accepted, is_displaced) = (self.is_accepted(), self.is_displaced());
-        let duplicates = &mut self.membership.duplicates;
-        duplicates.sightings.retain(|id, sighting| {
-            let is_gone = now_us > sighting.last_us + TIMEOUT_US;
+    /// Drops the sightings, the verdict and the doubt that no longer hold.
+    pub fn review(&mut self, view: &View) -> Vec<Effect> {
+        let is_accepted = view.is_accepted();
+        self.sightings.retain(|id, sighting| {
+            let is_gone = view.now_us > sighting.last_us + TIMEOUT_US;
             if is_gone {
                 log::info!("the second process with id {id} is no longer heard");
             }
             !is_gone
         });
-        if duplicates.verdict.take_if(|_| is_accepted).is_some() {
-            log::info!("the cluster counts this process as node {} after all", self.id);
+        if self.verdict.take_if(|_| is_accepted).is_some() {
+            log::info!("the cluster counts this process as node {} after all", view.id);
         }
-        let Some(arrival) = duplicates.arrival.as_mut().filter(|_| duplicates.verdict.is_none()) else {
-            return;
+        let Some(arrival) = self.arrival.as_mut().filter(|_| self.verdict.is_none()) else {
+            return Vec::new();
         };
-        let has_waited = now_us >= arrival.started_us + TIMEOUT_US;
+        let has_waited = view.now_us >= arrival.started_us + TIMEOUT_US;
         if has_waited || is_accepted {
             arrival.is_over = true;
             arrival.avoided.clear();
         }
-        if has_waited && !is_displaced && !duplicates.sightings.contains_key(&self.id) {
-            duplicates.arrival = None;
+        if has_waited && !view.membership.is_displaced() && !self.sightings.contains_key(&view.id) {
+            self.arrival = None;
         }
-        self.dial(world);
-    }
-
-    /// As [`Self::is_displaced`], by the last membership that names this node. Its removal may not be committed, so the
-    /// others may still count it, and must not take a copy for the process that its log vouches for (N11).
-    pub(crate) fn was_last_elsewhere(&self) -> bool {
-        let last =
-            self.membership.history.entries.iter().rev().find_map(|(_, members)| members.0.get(&self.id));
-        last.is_some_and(|member| member.peer_address != self.membership.own_addresses.peers)
-    }
-
-    /// Whether the log has this node at another peer address.
-    pub(crate) fn is_displaced(&self) -> bool {
-        let own = &self.membership.own_addresses.peers;
-        self.members().0.get(&self.id).is_some_and(|member| member.peer_address != *own)
+        vec![Effect::Dial]
     }
 }

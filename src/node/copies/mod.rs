@@ -35,38 +35,21 @@
 //!
 //! Processes of earlier releases name no incarnation, so two of them with one id cannot be told apart.
 
-pub(super) mod claims;
-pub(super) mod duplicates;
+mod claims;
+mod duplicates;
+mod early_notices;
+mod machine;
+mod view;
 
-use crate::consensus::{Index, NodeId};
-use crate::link::{Caller, NO_INCARNATION};
-use crate::node::frames::{kinds, Frame, MembershipFrame, Payload, PresenceFrame};
-use crate::node::{Fatal, Node, World};
+pub(super) use machine::Copies;
+
+use super::frames::{kinds, Frame, MembershipFrame, Payload, PresenceFrame};
+use super::{Fatal, Node, World};
+use crate::consensus::NodeId;
+use crate::link::{Caller, INCARNATIONS_VERSION, NO_INCARNATION};
+use crate::model::address::Addresses;
 use bytes::Bytes;
-use std::collections::VecDeque;
-
-/// The most notices that wait, of all callers together.
-const MAX_EARLY_NOTICES: usize = 64;
-
-/// Notices that arrived before this node had reached their sender. Unlike consensus messages they are not repeated.
-#[derive(Default)]
-pub(crate) struct EarlyNotices(VecDeque<(Caller, u8, Vec<u8>)>);
-
-impl EarlyNotices {
-    /// Keeps the newest notice of each kind and caller.
-    fn keep(&mut self, caller: Caller, kind: u8, header: &[u8]) {
-        self.0.retain(|notice| (notice.0, notice.1) != (caller, kind));
-        if self.0.len() == MAX_EARLY_NOTICES {
-            self.0.pop_front();
-        }
-        self.0.push_back((caller, kind, header.to_vec()));
-    }
-
-    fn take(&mut self, caller: Caller) -> Option<(u8, Vec<u8>)> {
-        let at = self.0.iter().position(|notice| notice.0 == caller)?;
-        self.0.remove(at).map(|(_, kind, header)| (kind, header))
-    }
-}
+use view::{Effect, Link, View};
 
 impl Node {
     /// A frame has arrived from an authenticated process, which may or may not be the node whose id it has.
@@ -91,31 +74,19 @@ impl Node {
     /// Whether the frames of `caller` are those of the node with its id (N10, N11).
     pub(crate) fn counts<W: World>(&self, world: &W, Caller { id, incarnation }: Caller) -> bool {
         // A process of an earlier release cannot show that its move is committed.
-        let is_fenced = || incarnation != NO_INCARNATION && self.fence_of(id).is_some();
+        let is_fenced =
+            || incarnation != NO_INCARNATION && self.membership.fence_of(id, self.committed).is_some();
         id != self.id && world.incarnation_at(id) == Some(incarnation) && !is_fenced()
-    }
-
-    /// The index of the entry that keeps node `id` from counting (N11). Only the last membership can be uncommitted.
-    pub(crate) fn fence_of(&self, id: NodeId) -> Option<Index> {
-        let [.., (before_index, before), (index, latest)] = &self.membership.history.entries[..] else {
-            return None;
-        };
-        // Index 0 is an invitation, which is newer than the first entries of the log.
-        if *index <= self.committed || *before_index == 0 {
-            return None;
-        }
-        let (old, new) = (&before.0.get(&id)?.peer_address, &latest.0.get(&id)?.peer_address);
-        (old != new && self.membership.address_book.get(id).is_none()).then_some(*index)
     }
 
     /// Handles the notices that node `id` has sent before it counted.
     pub(crate) fn take_early_notices<W: World>(&mut self, world: &mut W, id: NodeId) -> Result<(), Fatal> {
-        if self.membership.early_notices.0.is_empty() {
+        if !self.copies.has_notices() {
             return Ok(());
         }
         let caller = world.incarnation_at(id).map(|incarnation| Caller { id, incarnation });
         let Some(caller) = caller.filter(|caller| self.counts(world, *caller)) else { return Ok(()) };
-        while let Some((kind, header)) = self.membership.early_notices.take(caller) {
+        while let Some((kind, header)) = self.copies.take_notice(caller) {
             self.on_peer_frame(world, id, kind, &header, &Bytes::new())?;
         }
         Ok(())
@@ -130,23 +101,92 @@ impl Node {
         header: &[u8],
         payload: Payload,
     ) {
-        let is_old = caller.incarnation == NO_INCARNATION;
         if kinds::NOTICES.contains(&kind) && payload.bytes.is_empty() {
-            self.membership.early_notices.keep(caller, kind, header);
+            self.copies.keep_notice(caller, kind, header);
         }
-        let frame = match kind {
-            kinds::PRESENCE => Frame::decode(kind, header, payload),
-            kinds::MY_ADDRESS if is_old => Frame::decode(kind, header, payload),
-            _ => return,
-        };
-        match frame {
+        let is_old = caller.incarnation == NO_INCARNATION;
+        if !(kind == kinds::PRESENCE || is_old && kind == kinds::MY_ADDRESS) {
+            return;
+        }
+        match Frame::decode(kind, header, payload) {
             Ok(Frame::Presence(PresenceFrame::Presence(presence))) => {
-                self.on_presence_of_stranger(world, caller, presence)
+                self.ask_copies(world, caller.id, |copies, view| copies.on_presence(view, caller, presence))
             }
             Ok(Frame::Membership(MembershipFrame::MyAddress(addresses))) => {
-                self.on_address_of_stranger(world, caller, addresses)
+                self.ask_copies(world, caller.id, |copies, view| copies.on_address(view, caller, addresses))
             }
             _ => self.reports.bad_frames += 1,
+        }
+    }
+
+    pub(crate) fn on_relayed_claim<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses) {
+        self.ask_copies(world, id, |copies, view| copies.on_relayed_claim(view, id, addresses));
+    }
+
+    pub(crate) fn on_own_duplicate<W: World>(&mut self, world: &mut W, peer_address: &str) {
+        self.ask_copies(world, self.id, |copies, view| copies.on_own_duplicate(view, peer_address));
+    }
+
+    /// Node `by` takes this process for a copy.
+    pub fn on_turned_away<W: World>(&mut self, world: &mut W, by: NodeId, reason: &str) {
+        self.ask_copies(world, self.id, |copies, view| copies.on_turned_away(view, by, reason));
+    }
+
+    /// Called when the link to `peer` is up. Returns whether it is to be used.
+    pub(crate) fn may_use_link<W: World>(&mut self, world: &mut W, peer: NodeId) -> bool {
+        if peer == self.id {
+            self.ask_copies(world, self.id, Copies::check_former_address);
+            return false;
+        }
+        let avoids = world.peer_version(peer) < INCARNATIONS_VERSION && self.copies.avoid(peer);
+        if avoids {
+            self.dial(world);
+        }
+        !avoids
+    }
+
+    /// Called with each round of presences.
+    pub(crate) fn review_copies<W: World>(&mut self, world: &mut W) {
+        self.ask_copies(world, self.id, Copies::check_former_address);
+        self.ask_copies(world, self.id, Copies::review);
+    }
+
+    /// Lets `decide` handle an event about node `about`, and carries out the effects.
+    fn ask_copies<W: World>(
+        &mut self,
+        world: &mut W,
+        about: NodeId,
+        decide: impl FnOnce(&mut Copies, &View) -> Vec<Effect>,
+    ) {
+        let view = View {
+            id: self.id,
+            incarnation: world.incarnation(),
+            raft: &self.raft,
+            committed: self.committed,
+            membership: &self.membership,
+            peers: self.peers.records(),
+            link: Link {
+                is_connected: world.peer_report(about).connected,
+                incarnation: world.incarnation_at(about),
+            },
+            election_timeout_us: self.settings.election_timeout_ms * 1000,
+            now_us: world.now_us(),
+        };
+        for effect in decide(&mut self.copies, &view) {
+            match effect {
+                Effect::Admit(id, addresses, basis) => self.admit(world, id, addresses, basis),
+                Effect::Relay(id, addresses) => self.relay_announcement(world, id, addresses),
+                Effect::TellOriginal(id, copy) => {
+                    world.send(id, Frame::Presence(PresenceFrame::Duplicate(copy)))
+                }
+                Effect::TurnAway(caller, reason) => world.turn_away(caller, &reason),
+                Effect::NoteWayBack(id, presence) => self.note_way_back(world, id, &presence),
+                Effect::Dial => self.dial(world),
+                Effect::PresenceToFormerAddress => self.send_presence(world, self.id),
+                Effect::PresenceToAll => self.send_presences(world),
+                Effect::Touch => self.reports.touch(),
+                Effect::Report => self.report_now(world),
+            }
         }
     }
 }

@@ -10,7 +10,6 @@ use super::history::History;
 use crate::consensus::{Index, NodeId, Position};
 use crate::model::address::Addresses;
 use crate::model::members::Members;
-use crate::node::copies::claims::rank;
 use std::collections::BTreeMap;
 
 /// The limit on announcements from non-members. It exceeds the number of nodes that can join while one is away.
@@ -28,6 +27,11 @@ pub(crate) struct Basis {
 impl Basis {
     /// For a process of an earlier release, which does not say where its log ends.
     pub const LASTING: Basis = Basis { overrides: None, as_of: Position { index: u64::MAX, term: u64::MAX } };
+}
+
+/// Orders logs as elections do.
+pub(crate) fn rank(last: Position) -> (u64, u64) {
+    (last.term, last.index)
 }
 
 /// The addresses that a peer has announced.

@@ -254,7 +254,8 @@ impl Node {
         if waits || !self.raft.own_term_committed() {
             return Ok(());
         }
-        let change = self.membership.changes.queue.pop_front().or_else(|| self.membership.next_move());
+        let change =
+            self.membership.changes.queue.pop_front().or_else(|| self.membership.next_move(&mut self.copies));
         let Some(mut change) = change.or_else(|| self.next_demotion(world.now_us())) else { return Ok(()) };
         if let Change::Add { id: id @ 0, member, .. } = &mut change {
             *id = self.invited_before(0, member).unwrap_or_else(|| self.membership.unused_id(world));

@@ -28,9 +28,6 @@ mod removal;
 mod removed;
 mod replacement;
 
-use super::copies::claims::Claims;
-use super::copies::duplicates::Duplicates;
-use super::copies::EarlyNotices;
 use super::frames::MembershipFrame;
 use super::{Node, World};
 use crate::consensus::{Index, NodeId};
@@ -38,7 +35,7 @@ use crate::model::address::Addresses;
 use crate::model::members::{Member, Members};
 use crate::model::settings::Settings;
 use address_book::AddressBook;
-pub(super) use address_book::Basis;
+pub(super) use address_book::{rank, Basis};
 pub(super) use changes::random_id;
 use changes::Changes;
 use history::History;
@@ -56,9 +53,6 @@ pub(super) struct ClusterMembership {
     pub history: History,
     pub needs: Needs,
     pub address_book: AddressBook,
-    pub claims: Claims,
-    pub duplicates: Duplicates,
-    pub early_notices: EarlyNotices,
     /// When silent peers are next sent `own_addresses`.
     announce_at_us: u64,
     pub removed: RemovedNodes,
@@ -72,16 +66,11 @@ impl ClusterMembership {
         own_id: NodeId,
         own_addresses: Addresses,
         history: Vec<(Index, Members)>,
-        now_us: u64,
     ) -> ClusterMembership {
-        let history = History::new(history);
         ClusterMembership {
             own_id,
-            claims: Claims::default(),
-            duplicates: Duplicates::new(own_id, &own_addresses, history.latest(), now_us),
-            early_notices: EarlyNotices::default(),
             own_addresses,
-            history,
+            history: History::new(history),
             needs: Needs::default(),
             address_book: AddressBook::default(),
             announce_at_us: 0,
@@ -118,6 +107,16 @@ impl ClusterMembership {
         peers.remove(&self.own_id);
         peers
     }
+
+    /// The peer address at which this node dials node `id`.
+    pub fn dialled_address(&self, id: NodeId, committed: Index) -> Option<String> {
+        self.peer_addresses(committed).remove(&id)
+    }
+
+    /// Why this node has admitted an announcement of node `id`, if it has.
+    pub fn admitted(&self, id: NodeId) -> Option<&Basis> {
+        self.address_book.get(id).map(|announced| &announced.basis)
+    }
 }
 
 impl Node {
@@ -153,7 +152,7 @@ impl Node {
     pub(crate) fn dial<W: World>(&mut self, world: &mut W) {
         self.membership.address_book.drop_outdated(self.membership.history.latest(), self.raft.last());
         let mut peers = self.membership.peer_addresses(self.committed);
-        self.membership.duplicates.adjust(self.id, &mut peers);
+        self.copies.adjust_peers(self.id, &mut peers);
         world.set_peers(&peers.into_iter().collect::<Vec<_>>());
     }
 }

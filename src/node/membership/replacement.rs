@@ -86,8 +86,11 @@ impl Node {
     fn place<W: World>(&self, world: &W, id: NodeId, joiner: &Member) -> Place {
         Place {
             is_vacant: world.is_vacant(id),
-            is_claimed: self.membership.claims.has_open(id)
-                || self.dialled_address(id).is_some_and(|address| address != joiner.peer_address),
+            is_claimed: self.copies.claims().has_open(id)
+                || self
+                    .membership
+                    .dialled_address(id, self.committed)
+                    .is_some_and(|address| address != joiner.peer_address),
             joiner_is_in_memory: joiner.in_memory,
             leader_has_holes: !world.holes().is_empty(),
         }

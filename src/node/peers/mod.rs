@@ -191,7 +191,7 @@ impl Node {
         let disk_free_bytes = world.bridge().disk_free_bytes();
         let has_full_disk = self.has_full_disk(world);
         let has = |problem: &Problem| match problem {
-            Problem::Copy => self.membership.duplicates.is_copy(),
+            Problem::Copy => self.copies.is_copy(),
             Problem::Trouble => !self.server.trouble.is_empty(),
             Problem::DiskStalled => self.leadership.watchdog.stalls().disk,
             Problem::DiskFull => has_full_disk,
@@ -288,7 +288,7 @@ impl Node {
             PresenceFrame::Presence(presence) => {
                 let incarnation = world.incarnation_at(from);
                 if let Some(incarnation) = incarnation {
-                    self.membership.claims.close(Caller { id: from, incarnation }, &presence.addresses);
+                    self.copies.close_claim(Caller { id: from, incarnation }, &presence.addresses);
                 }
                 self.note_way_back(world, from, &presence);
                 if self.peers.records.on_presence(from, incarnation, presence, world.now_us()) {
@@ -309,14 +309,13 @@ impl Node {
     pub(crate) fn pump_presences<W: World>(&mut self, world: &mut W) {
         let now_us = world.now_us();
         if self.hears_other_leader(now_us) {
-            self.membership.claims.led_us = now_us;
+            self.copies.heard_leader(now_us);
         }
         if self.membership.address_book.drop_outdated(self.membership.history.latest(), self.raft.last()) {
             self.dial(world);
         }
         if self.peers.presence_timer.poll(self.held(), now_us) {
-            self.membership.claims.expire(now_us, self.settings.election_timeout_ms * 1000);
-            self.review_duplicates(world);
+            self.review_copies(world);
             self.peers.lags.note_unproven(&self.raft, now_us);
             self.send_presences(world);
         }
@@ -338,9 +337,9 @@ impl Node {
             addresses: self.membership.own_addresses.clone(),
             last: self.raft.last(),
             held: self.held(),
-            is_displaced: self.was_last_elsewhere(),
+            is_displaced: self.membership.was_last_elsewhere(),
             is_distrusted: !self.raft.is_trusted(),
-            is_copy: self.membership.duplicates.is_copy(),
+            is_copy: self.copies.is_copy(),
             has_leader: self.raft.leader() == Some(self.id) || self.hears_other_leader(now_us),
             hears_you: heard_us.is_some_and(|heard_us| now_us <= heard_us + SILENCE_US),
             health: self.own_health(world),

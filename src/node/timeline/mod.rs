@@ -125,7 +125,7 @@ impl Node {
                     raft: &self.raft,
                     current: self.current_index(),
                     snapshot_bytes: self.snapshots.newest.as_ref().map_or(0, |about| about.id.bytes),
-                    is_copy: self.membership.duplicates.is_copy(),
+                    is_copy: self.copies.is_copy(),
                     is_stalled: self.is_stalled(),
                     cannot_snapshot: self.cannot_snapshot(world),
                     peers: self.peers_with_backups().collect(),
