@@ -302,7 +302,7 @@ impl Node {
             world.send(peer, Frame::Membership(MembershipFrame::YouWereRemoved { id: peer }));
             return Ok(());
         }
-        self.announce_to(world, peer);
+        world.send(peer, Frame::Membership(self.membership.announcement()));
         self.send_facts(world, peer);
         self.sharing.differences.tell_again();
         self.take_early_notices(world, peer)?;

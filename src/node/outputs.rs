@@ -138,7 +138,6 @@ impl Node {
             self.server.follower_reads.leadership_lost();
             self.leadership_lost(world);
             self.changes_lost(world);
-            self.membership.learners.forget();
         }
         self.report_now(world);
         world.bridge().tell_main(bridge::ToMain::LeaderChanged);

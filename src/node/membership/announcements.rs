@@ -7,88 +7,109 @@
 //! none. The same two rules correct wrong addresses.
 
 use super::address_book::Basis;
-use crate::consensus::{NodeId, Role};
-use crate::link::NO_INCARNATION;
+use super::{ClusterMembership, Effect};
+use crate::consensus::{Index, NodeId, Raft, Role};
+use crate::link::{Incarnation, NO_INCARNATION};
 use crate::model::address::Addresses;
-use crate::node::frames::{Frame, MembershipFrame};
-use crate::node::{Node, World};
+use crate::model::settings::Settings;
+use crate::node::frames::MembershipFrame;
 
-impl Node {
-    pub(crate) fn pump_announcements<W: World>(&mut self, world: &mut W) {
-        let now_us = world.now_us();
-        if now_us < self.membership.announce_at_us {
-            return;
+#[derive(Clone, Copy)]
+pub(super) struct View<'a> {
+    pub raft: &'a Raft,
+    pub committed: Index,
+}
+
+impl ClusterMembership {
+    /// Schedules the next repeated announcement one election timeout from now.
+    pub fn announce_later(&mut self, now_us: u64, settings: &Settings) {
+        self.announce_at_us = now_us + settings.election_timeout_ms * 1000;
+    }
+
+    pub fn announcement(&self) -> MembershipFrame {
+        MembershipFrame::MyAddress(self.own_addresses.clone())
+    }
+
+    /// Repeats this node's addresses to the silent peers, if that is due.
+    pub(super) fn repeat_announcement(
+        &mut self,
+        view: View,
+        settings: &Settings,
+        now_us: u64,
+    ) -> Vec<Effect> {
+        if now_us < self.announce_at_us {
+            return Vec::new();
         }
-        let timeout_us = self.settings.election_timeout_ms * 1000;
-        self.membership.announce_at_us = now_us + timeout_us;
-        for peer in self.silent_peers(now_us, timeout_us) {
-            self.announce_to(world, peer);
-        }
+        self.announce_later(now_us, settings);
+        let silent = self.silent_peers(view, now_us, settings.election_timeout_ms * 1000);
+        silent.into_iter().map(|peer| Effect::Send(peer, self.announcement())).collect()
     }
 
     /// On a leader, the peers that do not answer. On any other node, all peers while no leader is heard.
-    fn silent_peers(&self, now_us: u64, timeout_us: u64) -> Vec<NodeId> {
-        if self.raft.role() == Role::Leader {
+    fn silent_peers(&self, View { raft, committed }: View, now_us: u64, timeout_us: u64) -> Vec<NodeId> {
+        if raft.role() == Role::Leader {
             let silent =
-                self.raft.progress().filter(|(_, peer)| now_us.saturating_sub(peer.heard_us) > timeout_us);
+                raft.progress().filter(|(_, peer)| now_us.saturating_sub(peer.heard_us) > timeout_us);
             return silent.map(|(id, _)| id).collect();
         }
-        match self.raft.leader_silence_us(now_us).is_some_and(|silent_us| silent_us <= timeout_us) {
+        match raft.leader_silence_us(now_us).is_some_and(|silent_us| silent_us <= timeout_us) {
             true => Vec::new(),
-            false => self
-                .membership
-                .peer_addresses(self.committed)
-                .into_keys()
-                .filter(|id| !self.was_removed(*id))
-                .collect(),
+            false => self.peers_not_removed(committed),
         }
     }
 
-    pub(crate) fn announce_to<W: World>(&self, world: &mut W, peer: NodeId) {
-        let addresses = self.membership.own_addresses.clone();
-        world.send(peer, Frame::Membership(MembershipFrame::MyAddress(addresses)));
+    fn peers_not_removed(&self, committed: Index) -> Vec<NodeId> {
+        let peers = self.peer_addresses(committed).into_keys();
+        peers.filter(|id| !self.history.was_removed(*id, committed)).collect()
     }
 
-    /// Handles the addresses that node `id` has announced. It counts, so it also answers where it was dialled so far.
-    pub(super) fn on_announcement<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses) {
+    /// Handles the addresses that node `id` has announced. It counts, so `process` answers where it was dialled so far.
+    pub(super) fn on_announcement(
+        &mut self,
+        view: View,
+        id: NodeId,
+        process: Option<Incarnation>,
+        addresses: Addresses,
+    ) -> Vec<Effect> {
+        let mut effects = Vec::new();
         // Use the latest membership: nothing is known to be committed after a restart, and members may need each
         // other to make progress.
-        let in_log = self.members().0.get(&id);
+        let in_log = self.history.latest().0.get(&id);
         if in_log.is_some_and(|member| !member.is_at(&addresses)) {
-            self.relay_announcement(world, id, addresses.clone());
+            effects = self.relay(view, id, addresses.clone());
         }
-        let basis = match world.incarnation_at(id) {
+        let basis = match process {
             Some(NO_INCARNATION) => Basis::LASTING,
             _ => Basis { overrides: in_log.map(|member| member.peer_address.clone()), ..Basis::default() },
         };
-        self.admit(world, id, addresses, basis);
+        effects.extend(self.admit(view, id, addresses, basis));
+        effects
     }
 
     /// Dials node `id` at `addresses` from now on, so that the process which answers there counts.
-    pub(crate) fn admit<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses, basis: Basis) {
-        let is_elsewhere = self.members().0.get(&id).is_some_and(|member| !member.is_at(&addresses));
-        let log = self.membership.history.current(self.committed);
-        if self.membership.address_book.heard(id, addresses.clone(), basis, log) {
-            match is_elsewhere {
-                true => log::info!("node {id} has moved to {}", addresses.peers),
-                false => log::debug!("node {id} is at {}", addresses.peers),
-            }
-            self.dial(world);
+    pub(super) fn admit(
+        &mut self,
+        view: View,
+        id: NodeId,
+        addresses: Addresses,
+        basis: Basis,
+    ) -> Vec<Effect> {
+        if !self.address_book.heard(id, addresses.clone(), basis, self.history.current(view.committed)) {
+            return Vec::new();
         }
+        match self.history.latest().0.get(&id).is_some_and(|member| !member.is_at(&addresses)) {
+            true => log::info!("node {id} has moved to {}", addresses.peers),
+            false => log::debug!("node {id} is at {}", addresses.peers),
+        }
+        vec![Effect::Dial]
     }
 
     /// Relays to the leader. Without one it relays to all peers, because moved nodes may need each other's votes.
-    pub(crate) fn relay_announcement<W: World>(&self, world: &mut W, id: NodeId, addresses: Addresses) {
+    pub(super) fn relay(&self, view: View, id: NodeId, addresses: Addresses) -> Vec<Effect> {
         let notice = MembershipFrame::AddressOf { id, addresses };
-        match self.raft.leader() {
-            Some(leader) if leader == self.id || leader == id => {}
-            Some(leader) => world.send(leader, Frame::Membership(notice.clone())),
-            None => {
-                let others = self.membership.peer_addresses(self.committed).into_keys();
-                others
-                    .filter(|to| *to != id && !self.was_removed(*to))
-                    .for_each(|to| world.send(to, Frame::Membership(notice.clone())))
-            }
-        }
+        let targets =
+            view.raft.leader().map_or_else(|| self.peers_not_removed(view.committed), |it| vec![it]);
+        let others = targets.into_iter().filter(|to| *to != id && *to != self.own_id);
+        others.map(|to| Effect::Send(to, notice.clone())).collect()
     }
 }

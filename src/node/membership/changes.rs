@@ -199,10 +199,12 @@ impl Node {
             return world.bridge().answer(ticket, answer);
         }
         let again = id != 0 && self.members().0.get(&id) == Some(&member);
-        let refusal = match () {
-            _ if !self.membership.changes.have_room() => Some(too_many()),
-            _ if again => None, // the joiner missed its invitation and asks again
-            _ => self.membership.used_before(id),
+        let refusal = if !self.membership.changes.have_room() {
+            Some(too_many())
+        } else if again {
+            None // the joiner missed its invitation and asks again
+        } else {
+            self.membership.used_before(id)
         };
         match refusal {
             Some(reason) => world.bridge().answer(ticket, Answer::Refused(reason)),
@@ -215,12 +217,12 @@ impl Node {
 
     pub(crate) fn on_need_groups<W: World>(&mut self, world: &mut W, ticket: Ticket) {
         let wait_until_us = self.wait_until_us(world.now_us());
-        match () {
-            _ if self.raft.role() != Role::Leader => world.bridge().answer(ticket, self.not_leader()),
-            _ if !self.membership.changes.have_room() => {
-                world.bridge().answer(ticket, Answer::Refused(too_many()))
-            }
-            _ => self.membership.changes.push(Change::NeedGroups { ticket, wait_until_us }),
+        if self.raft.role() != Role::Leader {
+            world.bridge().answer(ticket, self.not_leader());
+        } else if self.membership.changes.have_room() {
+            self.membership.changes.push(Change::NeedGroups { ticket, wait_until_us });
+        } else {
+            world.bridge().answer(ticket, Answer::Refused(too_many()));
         }
     }
 
@@ -288,6 +290,14 @@ impl Node {
             Next::Refuse(reason) => self.refuse_change(world, &change, reason),
         }
         Ok(())
+    }
+
+    /// The next voter that declines its vote, and can do without. A leader that declines hands over instead.
+    fn next_demotion(&self, now_us: u64) -> Option<Change> {
+        let mut voters = self.raft.membership().voters.iter().copied().filter(|id| *id != self.id);
+        let id = voters
+            .find(|id| self.node_role_of(*id).declines_vote && self.check_removal(*id, now_us).is_ok())?;
+        Some(Change::Demote { id })
     }
 
     fn next_members<W: World>(&self, world: &W, change: &Change) -> Next {
@@ -460,6 +470,7 @@ impl Node {
     /// Leadership is lost. Queued requests are redirected to the new leader, and the one in flight has an unknown
     /// outcome.
     pub(crate) fn changes_lost<W: World>(&mut self, world: &mut W) {
+        self.membership.learners.forget();
         let elsewhere = self.not_leader();
         for change in self.membership.changes.queue.drain(..) {
             match change {

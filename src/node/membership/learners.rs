@@ -5,15 +5,23 @@
 //!
 //! A member with `raft.voter no` stays a learner. If it has a vote, it loses that under the conditions of a removal.
 
-use super::changes::Change;
 use crate::consensus::{Index, NodeId};
-use crate::node::frames::kinds;
-use crate::node::{Node, World};
+use crate::node::frames::Facts;
 use std::collections::BTreeMap;
+
+/// What the leader knows when the log of a learner has caught up.
+pub(super) struct View<'a> {
+    pub committed: Index,
+    /// A promotion of this learner can be queued now.
+    pub may_promote: bool,
+    /// Its release sends facts. If not, its log must suffice.
+    pub sends_facts: bool,
+    pub facts: Option<&'a Facts>,
+}
 
 /// The entry that each learner's server must reach: the commit index at the time its log first caught up.
 #[derive(Default)]
-pub(crate) struct Learners {
+pub(super) struct Learners {
     goals: BTreeMap<NodeId, Index>,
 }
 
@@ -22,34 +30,19 @@ impl Learners {
     pub fn forget(&mut self) {
         self.goals.clear();
     }
-}
 
-impl Node {
-    /// The core reports that a learner's log has caught up. It repeats this until the learner votes.
-    pub(crate) fn learner_ready<W: World>(&mut self, world: &W, id: NodeId) {
-        if !self.node_role_of(id).declines_vote
-            && self.membership.changes.may_promote(id)
-            && self.has_executed(world, id)
-        {
-            self.membership.changes.push(Change::Promote { id });
-        }
+    /// Whether learner `id`, whose log has caught up, gets its vote now.
+    pub fn is_ready(&mut self, id: NodeId, view: &View) -> bool {
+        let declines_vote = view.facts.is_some_and(|facts| facts.node_role.declines_vote);
+        !declines_vote && view.may_promote && self.has_executed(id, view)
     }
 
-    /// The next voter that declines its vote, and can do without. A leader that declines hands over instead.
-    pub(super) fn next_demotion(&self, now_us: u64) -> Option<Change> {
-        let mut voters = self.raft.membership().voters.iter().copied().filter(|id| *id != self.id);
-        let id = voters
-            .find(|id| self.node_role_of(*id).declines_vote && self.check_removal(*id, now_us).is_ok())?;
-        Some(Change::Demote { id })
-    }
-
-    /// Whether the learner's server has reached its goal. A peer without [`kinds::FACTS`] cannot report that, so its
-    /// log must suffice.
-    fn has_executed<W: World>(&mut self, world: &W, id: NodeId) -> bool {
-        if world.peer_version(id) < kinds::since(kinds::FACTS) {
+    /// Whether the learner's server has reached its goal.
+    fn has_executed(&mut self, id: NodeId, view: &View) -> bool {
+        if !view.sends_facts {
             return true;
         }
-        let goal = *self.membership.learners.goals.entry(id).or_insert(self.committed);
-        self.peers.facts_of(id).is_some_and(|facts| facts.applied >= goal && facts.trouble.is_empty())
+        let goal = *self.goals.entry(id).or_insert(view.committed);
+        view.facts.is_some_and(|facts| facts.applied >= goal && facts.trouble.is_empty())
     }
 }

@@ -28,21 +28,23 @@ mod removal;
 mod removed;
 mod replacement;
 
-use super::frames::MembershipFrame;
+use super::frames::{kinds, Frame, MembershipFrame};
 use super::{Node, World};
-use crate::consensus::{Index, NodeId};
+use crate::consensus::{Index, NodeId, Position};
 use crate::model::address::Addresses;
+use crate::model::bridge::Answer;
 use crate::model::members::{Member, Members};
-use crate::model::settings::Settings;
 use address_book::AddressBook;
 pub(super) use address_book::{rank, Basis};
 pub(super) use changes::random_id;
-use changes::Changes;
+use changes::{Change, Changes};
 use history::History;
 use learners::Learners;
 pub(super) use needs::Needs;
-use removal::Leaving;
+use needs::Release;
+use removal::{Leaving, Obstacle};
 use removed::RemovedNodes;
+use replacement::Place;
 use std::collections::BTreeMap;
 
 /// This node's view of who belongs to the cluster, and the changes that are in progress.
@@ -52,13 +54,20 @@ pub(super) struct ClusterMembership {
     pub own_addresses: Addresses,
     pub history: History,
     pub needs: Needs,
-    pub address_book: AddressBook,
+    address_book: AddressBook,
     /// When silent peers are next sent `own_addresses`.
     announce_at_us: u64,
-    pub removed: RemovedNodes,
+    removed: RemovedNodes,
     changes: Changes,
-    pub learners: Learners,
+    learners: Learners,
     leaving: Option<Leaving>,
+}
+
+/// What an announcement or a removal asks the node to do.
+enum Effect {
+    Send(NodeId, MembershipFrame),
+    /// The addresses to dial have changed.
+    Dial,
 }
 
 impl ClusterMembership {
@@ -86,9 +95,24 @@ impl ClusterMembership {
         self.changes.are_idle() && self.leaving.is_none()
     }
 
-    /// Schedules the next repeated announcement one election timeout from now.
-    pub fn announce_later(&mut self, now_us: u64, settings: &Settings) {
-        self.announce_at_us = now_us + settings.election_timeout_ms * 1000;
+    /// The number of frames from removed nodes that were ignored.
+    pub fn refused_frames(&self) -> u64 {
+        self.removed.refused_frames()
+    }
+
+    /// Drops the announcements that a log which ends at `last` has outdated. Returns whether there were any.
+    pub fn drop_outdated(&mut self, last: Position) -> bool {
+        self.address_book.drop_outdated(self.history.latest(), last)
+    }
+
+    #[cfg(test)]
+    pub fn knows_of_own_removal(&self) -> bool {
+        self.removed.is_own()
+    }
+
+    #[cfg(test)]
+    pub fn dials_by_invitation(&self) -> bool {
+        !self.address_book.invited.is_empty()
     }
 
     pub fn deadline_us(&self) -> u64 {
@@ -119,6 +143,7 @@ impl ClusterMembership {
     }
 }
 
+/// Addresses and links.
 impl Node {
     /// Sets the members from a joiner's invitation. They apply until the log holds a membership.
     pub fn set_known_members<W: World>(&mut self, world: &mut W, members: Members) {
@@ -135,7 +160,12 @@ impl Node {
         notice: MembershipFrame,
     ) {
         match notice {
-            MembershipFrame::MyAddress(addresses) => self.on_announcement(world, from, addresses),
+            MembershipFrame::MyAddress(addresses) => {
+                let process = world.incarnation_at(from);
+                self.announce(world, |membership, view| {
+                    membership.on_announcement(view, from, process, addresses)
+                })
+            }
             MembershipFrame::AddressOf { id, addresses } => self.on_relayed_claim(world, id, addresses),
             MembershipFrame::RemoveMe => self.on_remove_me(world, from),
             MembershipFrame::RemoveRefused { reason } => self.membership.leaving_failed(world, &reason),
@@ -150,9 +180,159 @@ impl Node {
     /// recently removed nodes. A joiner also dials the members of its invitation until its log names them. Its first
     /// entries hold old memberships that may lack the leader, which sends no more entries without an answer.
     pub(crate) fn dial<W: World>(&mut self, world: &mut W) {
-        self.membership.address_book.drop_outdated(self.membership.history.latest(), self.raft.last());
+        self.membership.drop_outdated(self.raft.last());
         let mut peers = self.membership.peer_addresses(self.committed);
         self.copies.adjust_peers(self.id, &mut peers);
         world.set_peers(&peers.into_iter().collect::<Vec<_>>());
+    }
+
+    pub(crate) fn pump_announcements<W: World>(&mut self, world: &mut W) {
+        let view = announcements::View { raft: &self.raft, committed: self.committed };
+        let effects = self.membership.repeat_announcement(view, &self.settings, world.now_us());
+        self.carry_out_for_members(world, effects);
+    }
+
+    pub(crate) fn admit<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses, basis: Basis) {
+        self.announce(world, |membership, view| membership.admit(view, id, addresses, basis));
+    }
+
+    pub(crate) fn relay_announcement<W: World>(&mut self, world: &mut W, id: NodeId, addresses: Addresses) {
+        self.announce(world, |membership, view| membership.relay(view, id, addresses));
+    }
+
+    fn announce<W: World>(
+        &mut self,
+        world: &mut W,
+        decide: impl FnOnce(&mut ClusterMembership, announcements::View) -> Vec<Effect>,
+    ) {
+        let view = announcements::View { raft: &self.raft, committed: self.committed };
+        let effects = decide(&mut self.membership, view);
+        self.carry_out_for_members(world, effects);
+    }
+
+    fn carry_out_for_members<W: World>(&mut self, world: &mut W, effects: Vec<Effect>) {
+        for effect in effects {
+            match effect {
+                Effect::Send(to, notice) => world.send(to, Frame::Membership(notice)),
+                Effect::Dial => self.dial(world),
+            }
+        }
+    }
+}
+
+/// The conditions of changes.
+impl Node {
+    /// Encodes `members` for the end of the log.
+    pub(crate) fn encode_members(&self, members: &Members) -> Vec<u8> {
+        self.membership.needs.encode(members)
+    }
+
+    /// The core reports that a learner's log has caught up. It repeats this until the learner votes.
+    pub(crate) fn learner_ready<W: World>(&mut self, world: &W, id: NodeId) {
+        let view = learners::View {
+            committed: self.committed,
+            may_promote: self.membership.changes.may_promote(id),
+            sends_facts: world.peer_version(id) >= kinds::since(kinds::FACTS),
+            facts: self.peers.facts_of(id),
+        };
+        if self.membership.learners.is_ready(id, &view) {
+            self.membership.changes.push(Change::Promote { id });
+        }
+    }
+
+    /// Names a member that this leader does not know to understand `NEEDS groups`.
+    fn obstacle_to_groups<W: World>(&self, world: &W) -> Option<String> {
+        self.members().0.iter().filter(|(id, _)| **id != self.id).find_map(|(&id, member)| {
+            let release = Release {
+                id,
+                address: &member.address,
+                may_be_up: self.may_be_up(id, world.now_us()),
+                version: world.peer_version(id),
+                facts: self.peers.facts_of(id),
+            };
+            release.obstacle_to_groups()
+        })
+    }
+
+    /// The member that `joiner` would replace, and what keeps it from that.
+    fn predecessor<W: World>(&self, world: &W, joiner: &Member) -> Option<(NodeId, Option<Obstacle>)> {
+        let id = replacement::predecessor(self.members(), self.id, joiner, self.settings.replace_lost_nodes)?;
+        let dialled = self.membership.dialled_address(id, self.committed);
+        let place = Place {
+            id,
+            may_be_up: self.may_be_up(id, world.now_us()),
+            is_in_memory: self.members().0[&id].in_memory,
+            is_vacant: world.is_vacant(id),
+            is_claimed: self.copies.claims().has_open(id)
+                || dialled.is_some_and(|it| it != joiner.peer_address),
+            leader_has_holes: !world.holes().is_empty(),
+        };
+        Some((id, place.obstacle(joiner)))
+    }
+}
+
+/// Removed nodes, this one included.
+impl Node {
+    /// Whether the removal of node `id` is committed.
+    pub(crate) fn was_removed(&self, id: NodeId) -> bool {
+        self.membership.history.was_removed(id, self.committed)
+    }
+
+    /// Whether this node has been removed and its server no longer leads, so that it can retire.
+    pub fn is_removed(&self) -> bool {
+        self.membership.removed.is_own() && self.server.follows()
+    }
+
+    /// Handles the memberships among the newly committed entries after `before`.
+    pub(crate) fn members_committed<W: World>(&mut self, world: &mut W, before: Index) {
+        let ClusterMembership { history, removed, address_book, .. } = &mut self.membership;
+        if !history.entries.iter().any(|(index, _)| *index > before && *index <= self.committed) {
+            return;
+        }
+        let effects = removed.on_commit(self.id, history, before, self.committed, world.now_us());
+        address_book.committed(history, self.committed);
+        self.carry_out_for_members(world, effects);
+        self.dial(world);
+        self.report_now(world);
+    }
+
+    pub(crate) fn pump_removed<W: World>(&mut self, world: &mut W) {
+        if self.membership.removed.expire(world.now_us()) {
+            self.dial(world);
+        }
+    }
+
+    pub(crate) fn on_frame_of_removed<W: World>(
+        &mut self,
+        world: &mut W,
+        from: NodeId,
+        frame: Option<Frame>,
+    ) {
+        let effects = self.membership.removed.on_frame(from, frame, world.now_us());
+        self.carry_out_for_members(world, effects);
+        self.reports.touch();
+    }
+
+    /// Answers all waiting requests of this removed node and closes its links. The caller disposes of the dataset and
+    /// the log.
+    pub fn retire<W: World>(&mut self, world: &mut W) {
+        self.give_up_sharing(world);
+        assert!(self.is_removed(), "a member does not retire");
+        self.membership.has_left(world);
+        self.changes_lost(world);
+        let refusal =
+            Answer::Refused("this node was removed meanwhile: repeat the command at a member".into());
+        self.rotation.take_requests().for_each(|ticket| world.bridge().answer(ticket, refusal.clone()));
+        self.snapshots.answer_before_role_change(world);
+        self.give_up_backups(world);
+        world.set_peers(&[]);
+    }
+
+    /// The address to which clients are redirected after this node's removal.
+    pub fn where_to_go(&self) -> Option<String> {
+        let serves = |id: NodeId| id != self.id && !self.node_role_of(id).is_witness;
+        let others = || self.members().0.iter().filter(|(id, member)| serves(**id) && member.voting);
+        let leader = others().find(|(id, _)| self.raft.leader() == Some(**id));
+        leader.or_else(|| others().next()).map(|(_, member)| member.address.clone())
     }
 }

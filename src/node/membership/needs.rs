@@ -3,9 +3,9 @@
 //! Before the map is written, a membership with the line `NEEDS groups` is committed. Those releases cannot decode it, so
 //! they take no such entry, snapshot or invitation, and do not start on one. Every later membership repeats the line.
 
-use crate::consensus::Index;
+use crate::consensus::{Index, NodeId};
 use crate::model::members::{needs_groups, Members};
-use crate::node::{Node, World};
+use crate::node::frames::Facts;
 
 /// The version of the peer protocol of the first release that has groups.
 const GROUPS_VERSION: u32 = 3;
@@ -30,28 +30,34 @@ impl Needs {
     pub fn groups_at(&self, index: Index) -> bool {
         self.0.is_some_and(|first| first <= index)
     }
+
+    /// Encodes `members` for the end of the log.
+    pub fn encode(&self, members: &Members) -> Vec<u8> {
+        members.encode_with(self.groups_at(Index::MAX))
+    }
 }
 
-impl Node {
-    /// Encodes `members` for the end of the log.
-    pub(crate) fn encode_members(&self, members: &Members) -> Vec<u8> {
-        members.encode_with(self.membership.needs.groups_at(Index::MAX))
-    }
+/// What the leader knows of the release of another member.
+pub(super) struct Release<'a> {
+    pub id: NodeId,
+    pub address: &'a str,
+    pub may_be_up: bool,
+    /// The version of the peer protocol that is spoken with it.
+    pub version: u32,
+    pub facts: Option<&'a Facts>,
+}
 
-    /// Names a member that this leader does not know to understand the line.
-    pub(super) fn obstacle_to_groups<W: World>(&self, world: &W) -> Option<String> {
-        self.members().0.iter().filter(|(id, _)| **id != self.id).find_map(|(id, member)| {
-            let is_older = world.peer_version(*id) < GROUPS_VERSION;
-            let trouble = match self.peers.facts_of(*id) {
-                _ if !self.may_be_up(*id, world.now_us()) => "is not heard: start or remove it".into(),
-                Some(facts) if is_older => format!("runs release {}: upgrade it", facts.module),
-                None if is_older => "is not heard, or runs an earlier release".into(),
-                _ => return None,
-            };
-            Some(format!(
-                "groups need release 0.3 on all members, and node {id} ({}) {trouble}",
-                member.address
-            ))
-        })
+impl Release<'_> {
+    /// Why the line cannot be logged, unless this member is known to understand it.
+    pub fn obstacle_to_groups(self) -> Option<String> {
+        let Release { id, address, may_be_up, version, facts } = self;
+        let is_older = version < GROUPS_VERSION;
+        let trouble = match facts {
+            _ if !may_be_up => "is not heard: start or remove it".into(),
+            Some(facts) if is_older => format!("runs release {}: upgrade it", facts.module),
+            None if is_older => "is not heard, or runs an earlier release".into(),
+            _ => return None,
+        };
+        Some(format!("groups need release 0.3 on all members, and node {id} ({address}) {trouble}"))
     }
 }

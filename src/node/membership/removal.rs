@@ -80,24 +80,17 @@ impl Node {
             return world.bridge().answer(ticket, answer);
         }
         let now_us = world.now_us();
-        let obstacle = match () {
-            _ if self.was_removed(id) => Some(format!("node {id} was removed already")),
-            _ if !self.members().0.contains_key(&id) => {
-                Some(format!("node {id} is not a member, see RAFT.INFO"))
-            }
-            _ if !self.membership.changes.have_room() => Some(too_many()),
-            _ if id == self.id => {
-                self.want_to_leave(ticket, now_us);
-                None
-            }
-            _ => {
-                let asked_by = AskedBy::Administrator(ticket);
-                self.push_removal(id, asked_by, now_us);
-                None
-            }
-        };
-        if let Some(reason) = obstacle {
-            world.bridge().answer(ticket, Answer::Refused(reason));
+        let refuse = |reason| world.bridge().answer(ticket, Answer::Refused(reason));
+        if self.was_removed(id) {
+            refuse(format!("node {id} was removed already"));
+        } else if !self.members().0.contains_key(&id) {
+            refuse(format!("node {id} is not a member, see RAFT.INFO"));
+        } else if !self.membership.changes.have_room() {
+            refuse(too_many());
+        } else if id == self.id {
+            self.want_to_leave(ticket, now_us);
+        } else {
+            self.push_removal(id, AskedBy::Administrator(ticket), now_us);
         }
     }
 

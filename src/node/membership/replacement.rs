@@ -20,79 +20,59 @@
 
 use super::removal::Obstacle;
 use crate::consensus::NodeId;
-use crate::model::members::Member;
-use crate::node::{Node, World};
+use crate::model::members::{Member, Members};
 
-/// What the leader knows of a member with a log on disk, whose peer address a joiner has.
-#[derive(Clone, Copy, Debug)]
-struct Place {
-    /// The process at that address has told the leader that it belongs to no cluster.
-    is_vacant: bool,
+/// The member that `joiner` would replace. `replaces_lost` is `raft.replace-lost-nodes`.
+pub(super) fn predecessor(
+    members: &Members,
+    leader: NodeId,
+    joiner: &Member,
+    replaces_lost: bool,
+) -> Option<NodeId> {
+    let addresses = joiner.addresses();
+    let sharing = || members.0.iter().filter(|(_, member)| member.addresses().overlap(&addresses));
+    // One address is enough for a log in memory, as the other may have changed with the restart.
+    let in_memory = sharing().find(|(id, member)| member.in_memory && **id != leader);
+    let on_disk = || {
+        let is_wanted = replaces_lost && sharing().count() == 1;
+        sharing().find(|(id, member)| is_wanted && **id != leader && member.peer_address == addresses.peers)
+    };
+    in_memory.or_else(on_disk).map(|(id, _)| *id)
+}
+
+/// What the leader knows of a [`predecessor`].
+pub(super) struct Place {
+    pub id: NodeId,
+    pub may_be_up: bool,
+    pub is_in_memory: bool,
+    /// The process at its address has told the leader that it belongs to no cluster.
+    pub is_vacant: bool,
     /// A process at another address claims to be the member.
-    is_claimed: bool,
-    joiner_is_in_memory: bool,
-    leader_has_holes: bool,
+    pub is_claimed: bool,
+    pub leader_has_holes: bool,
 }
 
 impl Place {
-    /// Why the member stays. The text follows its id.
-    fn obstacle(self) -> Option<Obstacle> {
-        let (reason, lasting) = match () {
+    /// What keeps `joiner` from replacing the member.
+    pub fn obstacle(&self, joiner: &Member) -> Option<Obstacle> {
+        let (reason, lasting) = if self.may_be_up {
+            ("which is up", false)
+        } else if self.is_in_memory {
+            return None;
+        } else if joiner.in_memory {
             // Node by node, all copies of the log would end up in memory.
-            _ if self.joiner_is_in_memory => {
-                ("which keeps its log on disk, and this node has raft.persist no", true)
-            }
-            _ if self.is_claimed => ("which is moving to another address", true),
+            ("which keeps its log on disk, and this node has raft.persist no", true)
+        } else if self.is_claimed {
+            ("which is moving to another address", true)
+        } else if self.leader_has_holes {
             // The member's disk may hold the only intact copy, and may come back.
-            _ if self.leader_has_holes => ("which stays while the leader's log has damaged entries", false),
-            _ if !self.is_vacant => ("and the leader has not found an empty node there", false),
-            _ => return None,
+            ("which stays while the leader's log has damaged entries", false)
+        } else if !self.is_vacant {
+            ("and the leader has not found an empty node there", false)
+        } else {
+            return None;
         };
-        Some(Obstacle { reason: reason.into(), lasting })
-    }
-}
-
-impl Node {
-    /// The member that `joiner` would replace, and what keeps it from that.
-    pub(super) fn predecessor<W: World>(
-        &self,
-        world: &W,
-        joiner: &Member,
-    ) -> Option<(NodeId, Option<Obstacle>)> {
-        let addresses = joiner.addresses();
-        let sharing = || self.members().0.iter().filter(|(_, member)| member.addresses().overlap(&addresses));
-        // One address is enough for a log in memory, as the other may have changed with the restart.
-        let in_memory = sharing().find(|(id, member)| member.in_memory && **id != self.id);
-        let on_disk = || {
-            let is_wanted = self.settings.replace_lost_nodes && sharing().count() == 1;
-            sharing()
-                .find(|(id, member)| is_wanted && **id != self.id && member.peer_address == addresses.peers)
-        };
-        let (&id, member) = in_memory.or_else(on_disk)?;
-        let obstacle = match () {
-            _ if self.may_be_up(id, world.now_us()) => {
-                Some(Obstacle { reason: "which is up".into(), lasting: false })
-            }
-            _ if member.in_memory => None,
-            _ => self.place(world, id, joiner).obstacle(),
-        };
-        let explain = |Obstacle { reason, lasting }| Obstacle {
-            reason: format!("{addresses} is the address of node {id}, {reason}"),
-            lasting,
-        };
-        Some((id, obstacle.map(explain)))
-    }
-
-    fn place<W: World>(&self, world: &W, id: NodeId, joiner: &Member) -> Place {
-        Place {
-            is_vacant: world.is_vacant(id),
-            is_claimed: self.copies.claims().has_open(id)
-                || self
-                    .membership
-                    .dialled_address(id, self.committed)
-                    .is_some_and(|address| address != joiner.peer_address),
-            joiner_is_in_memory: joiner.in_memory,
-            leader_has_holes: !world.holes().is_empty(),
-        }
+        let reason = format!("{} is the address of node {}, {reason}", joiner.addresses(), self.id);
+        Some(Obstacle { reason, lasting })
     }
 }

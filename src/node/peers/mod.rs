@@ -311,7 +311,7 @@ impl Node {
         if self.hears_other_leader(now_us) {
             self.copies.heard_leader(now_us);
         }
-        if self.membership.address_book.drop_outdated(self.membership.history.latest(), self.raft.last()) {
+        if self.membership.drop_outdated(self.raft.last()) {
             self.dial(world);
         }
         if self.peers.presence_timer.poll(self.held(), now_us) {

@@ -90,7 +90,7 @@ fn a_joiner_dials_whom_it_was_told_of_until_its_log_knows_them() {
     let now = super::membership_entry(3, 2, &super::members(&[1, 2, 9]));
     node.append(9, 2, (2, 2), &[now], 3);
     assert_eq!(node.world.dialled, [2, 9]);
-    assert!(node.node.membership.address_book.invited.is_empty(), "from now on the log says where it is");
+    assert!(!node.node.membership.dials_by_invitation(), "from now on the log says where it is");
 }
 
 pub(super) fn notice(driven: &mut Driven, from: u64, notice: &MembershipFrame) {

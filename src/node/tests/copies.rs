@@ -107,7 +107,7 @@ fn acknowledgements_appends_and_votes_of_a_copy_do_not_count() {
         leader.call(copy, Frame::Membership(MembershipFrame::YouWereRemoved { id: OWN }));
     }
     assert_eq!((leader.node.committed, leader.node.raft.term()), (2, 2));
-    assert!(!leader.node.membership.removed.is_own());
+    assert!(!leader.node.membership.knows_of_own_removal());
     leader.say(original(3), 2, Body::Appended { matched: 3, round: 0 });
     assert_eq!(leader.node.committed, 3);
 }
