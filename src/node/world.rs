@@ -43,8 +43,9 @@ pub trait World {
     /// Encodes and queues a frame, unless its kind is newer than the protocol version spoken with `to`.
     fn send(&mut self, to: NodeId, frame: Frame) {
         let frame = frame.encode();
-        let since = kinds::since(frame.kind);
-        if since == FIRST_VERSION || since <= self.peer_version(to) {
+        if kinds::is_known_in(frame.kind, FIRST_VERSION)
+            || kinds::is_known_in(frame.kind, self.peer_version(to))
+        {
             self.send_encoded(to, frame);
         }
     }

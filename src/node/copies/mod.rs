@@ -101,11 +101,12 @@ impl Node {
         header: &[u8],
         payload: Payload,
     ) {
-        if kinds::NOTICES.contains(&kind) && payload.bytes.is_empty() {
+        if kinds::Membership::try_from(kind).is_ok() && payload.bytes.is_empty() {
             self.copies.keep_notice(caller, kind, header);
         }
         let is_old = caller.incarnation == NO_INCARNATION;
-        if !(kind == kinds::PRESENCE || is_old && kind == kinds::MY_ADDRESS) {
+        if !(kind == kinds::Presence::Presence as u8 || is_old && kind == kinds::Membership::MyAddress as u8)
+        {
             return;
         }
         match Frame::decode(kind, header, payload) {

@@ -1,7 +1,7 @@
 //! The frames with which nodes compare their datasets; see `repair/datasets.rs`.
 
 use super::fields::Fields;
-use super::kinds::{COMPARE, DIFFERS, DIGEST, RENEW, VALUES};
+use super::kinds::Comparison as Kind;
 use super::{Encoded, WireError};
 use crate::consensus::{Index, Position};
 use crate::model::digest::{Digest, ModuleValues, DIGEST_BYTES};
@@ -24,26 +24,26 @@ pub enum ComparisonFrame {
 pub(super) fn encode(frame: &ComparisonFrame) -> Encoded {
     let position = |at: &Position| [at.index.to_le_bytes(), at.term.to_le_bytes()].concat();
     let (kind, header) = match frame {
-        ComparisonFrame::Compare { at } => (COMPARE, position(at)),
+        ComparisonFrame::Compare { at } => (Kind::Compare, position(at)),
         ComparisonFrame::Digest { at, digest } => {
-            (DIGEST, [position(at), digest.map_or(Vec::new(), Vec::from)].concat())
+            (Kind::Digest, [position(at), digest.map_or(Vec::new(), Vec::from)].concat())
         }
         ComparisonFrame::Values { at, values } => {
-            (VALUES, [&position(at)[..], &values.readers, &values.digest].concat())
+            (Kind::Values, [&position(at)[..], &values.readers, &values.digest].concat())
         }
-        ComparisonFrame::Differs { at } => (DIFFERS, position(at)),
-        ComparisonFrame::Renew { through } => (RENEW, through.to_le_bytes().to_vec()),
+        ComparisonFrame::Differs { at } => (Kind::Differs, position(at)),
+        ComparisonFrame::Renew { through } => (Kind::Renew, through.to_le_bytes().to_vec()),
     };
-    Encoded { kind, header, payloads: Vec::new() }
+    Encoded { kind: kind as u8, header, payloads: Vec::new() }
 }
 
 /// # Errors
 /// The bytes are not in the form that [`encode`] writes.
 pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<ComparisonFrame, WireError> {
     let mut fields = Fields::new(kind, header);
-    let frame = match kind {
-        COMPARE => ComparisonFrame::Compare { at: fields.position()? },
-        DIGEST => {
+    let frame = match Kind::try_from(kind)? {
+        Kind::Compare => ComparisonFrame::Compare { at: fields.position()? },
+        Kind::Digest => {
             let at = fields.position()?;
             let digest = match fields.is_empty() {
                 true => None,
@@ -51,13 +51,12 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Compari
             };
             ComparisonFrame::Digest { at, digest }
         }
-        VALUES => ComparisonFrame::Values {
+        Kind::Values => ComparisonFrame::Values {
             at: fields.position()?,
             values: ModuleValues { readers: digest(&mut fields)?, digest: digest(&mut fields)? },
         },
-        DIFFERS => ComparisonFrame::Differs { at: fields.position()? },
-        RENEW => ComparisonFrame::Renew { through: fields.u64()? },
-        kind => return Err(WireError::UnknownKind { kind }),
+        Kind::Differs => ComparisonFrame::Differs { at: fields.position()? },
+        Kind::Renew => ComparisonFrame::Renew { through: fields.u64()? },
     };
     fields.end()?;
     match payload.is_empty() {

@@ -3,7 +3,7 @@
 //! These frames bypass the consensus core, because an index and a term identify an entry under any leader.
 
 use super::fields::{decode_entries, put_entries, Fields};
-use super::kinds::{FETCH, FETCHED};
+use super::kinds::Entry as Kind;
 use super::{Encoded, Payload, WireError};
 use crate::consensus::Position;
 use crate::log::Entry;
@@ -18,8 +18,8 @@ pub enum EntryFrame {
 
 pub(super) fn encode(frame: &EntryFrame) -> Encoded {
     let (kind, wanted, entries) = match frame {
-        EntryFrame::Fetch(wanted) => (FETCH, wanted, None),
-        EntryFrame::Fetched(wanted, entry) => (FETCHED, wanted, Some(entry.as_slice())),
+        EntryFrame::Fetch(wanted) => (Kind::Fetch, wanted, None),
+        EntryFrame::Fetched(wanted, entry) => (Kind::Fetched, wanted, Some(entry.as_slice())),
     };
     let mut header = Vec::with_capacity(48);
     header.extend_from_slice(&wanted.index.to_le_bytes());
@@ -28,7 +28,7 @@ pub(super) fn encode(frame: &EntryFrame) -> Encoded {
         put_entries(&mut header, entries);
     }
     let payloads = entries.unwrap_or_default().iter().map(|entry| entry.payload.clone()).collect();
-    Encoded { kind, header, payloads }
+    Encoded { kind: kind as u8, header, payloads }
 }
 
 /// # Errors
@@ -41,9 +41,10 @@ pub(super) fn decode<'a>(
     let payload = payload.into();
     let mut fields = Fields::new(kind, header);
     let wanted = fields.position()?;
-    let frame = match kind {
-        FETCH if payload.bytes.is_empty() => EntryFrame::Fetch(wanted),
-        FETCHED => {
+    let frame = match Kind::try_from(kind)? {
+        Kind::Fetch if payload.bytes.is_empty() => EntryFrame::Fetch(wanted),
+        Kind::Fetch => return Err(WireError::Length { kind, length: header.len() + payload.bytes.len() }),
+        Kind::Fetched => {
             let mut entries = decode_entries(&mut fields, wanted.index.saturating_sub(1), payload)?;
             let entry = entries.pop();
             let is_wanted = |entry: &Entry| (entry.index, entry.term) == (wanted.index, wanted.term);
@@ -52,7 +53,6 @@ pub(super) fn decode<'a>(
             }
             EntryFrame::Fetched(wanted, entry)
         }
-        kind => return Err(WireError::UnknownKind { kind }),
     };
     fields.end()?;
     Ok(frame)
@@ -61,13 +61,13 @@ pub(super) fn decode<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::Kind;
+
     use bytes::Bytes;
 
     const WANTED: Position = Position { index: 7, term: 3 };
 
     fn entry(index: u64, term: u64) -> Entry {
-        Entry::new(index, term, Kind::Normal, Bytes::from_static(b"payload"))
+        Entry::new(index, term, crate::log::Kind::Normal, Bytes::from_static(b"payload"))
     }
 
     fn pass(frame: &EntryFrame) -> Result<EntryFrame, WireError> {
@@ -96,7 +96,7 @@ mod tests {
         encoded.header.truncate(16);
         put_entries(&mut encoded.header, &[entry(7, 3), entry(8, 3)]);
         let payload = Bytes::from_static(b"payloadpayload");
-        assert_eq!(decode(FETCHED, &encoded.header, &payload), refused, "two entries");
+        assert_eq!(decode(Kind::Fetched as u8, &encoded.header, &payload), refused, "two entries");
     }
 
     #[test]
@@ -104,19 +104,19 @@ mod tests {
         let encoded = encode(&EntryFrame::Fetched(WANTED, Some(entry(7, 3))));
         let payload = Bytes::from(encoded.payloads.concat());
         for cut in 0..encoded.header.len() {
-            assert!(decode(FETCHED, &encoded.header[..cut], &payload).is_err());
+            assert!(decode(Kind::Fetched as u8, &encoded.header[..cut], &payload).is_err());
         }
         for cut in 0..payload.len() {
-            assert!(decode(FETCHED, &encoded.header, &payload.slice(..cut)).is_err());
+            assert!(decode(Kind::Fetched as u8, &encoded.header, &payload.slice(..cut)).is_err());
             let mut flipped = payload.to_vec();
             flipped[cut] ^= 4;
-            assert!(decode(FETCHED, &encoded.header, &Bytes::from(flipped)).is_err());
+            assert!(decode(Kind::Fetched as u8, &encoded.header, &Bytes::from(flipped)).is_err());
         }
         let grown = [&encoded.header[..], b"x"].concat();
-        assert!(decode(FETCHED, &grown, &payload).is_err());
+        assert!(decode(Kind::Fetched as u8, &grown, &payload).is_err());
         let asked = encode(&EntryFrame::Fetch(WANTED));
-        assert!(decode(FETCH, &asked.header, &payload).is_err(), "a question has no payload");
-        assert!(decode(FETCH, &grown, &Bytes::new()).is_err());
+        assert!(decode(Kind::Fetch as u8, &asked.header, &payload).is_err(), "a question has no payload");
+        assert!(decode(Kind::Fetch as u8, &grown, &Bytes::new()).is_err());
         assert_eq!(decode(5, &encoded.header, &payload), Err(WireError::UnknownKind { kind: 5 }));
     }
 }

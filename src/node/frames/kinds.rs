@@ -1,77 +1,120 @@
-//! The numbers that identify the kinds of frames on the wire.
+//! The kinds of frames: the number of each on the wire, and the protocol version that introduced it.
 //!
-//! Each family of frames owns a range of kinds. A released kind never changes its number or its form.
+//! A released kind never changes its number or its form. A peer is never sent a kind of a later version than its own.
 
-use crate::link::{FIRST_VERSION, INCARNATIONS_VERSION};
-use std::ops::RangeInclusive;
+use super::WireError;
 
-// Frame::Raft: 1 to 31.
-pub const PRE_VOTE: u8 = 1;
-pub const PRE_VOTE_REPLY: u8 = 2;
-pub const VOTE: u8 = 3;
-pub const VOTE_REPLY: u8 = 4;
-pub const APPEND: u8 = 5;
-pub const APPENDED: u8 = 6;
-pub const REFUSED: u8 = 7;
-pub const TIMEOUT_NOW: u8 = 8;
-pub const FORGOT: u8 = 9;
-pub const REMEMBER: u8 = 10;
-pub const MISSING: u8 = 11;
+/// Defines an enum of kinds for each family, so that its decoder must handle them all, and [`Family`].
+macro_rules! kinds {
+    ($($family:ident { $($kind:ident = $number:literal since $version:literal,)+ })+) => {
+        /// The variants of [`Frame`](super::Frame).
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Family {
+            $($family,)+
+        }
 
-// Frame::Entry: 32 to 47.
-pub const FETCH: u8 = 32;
-pub const FETCHED: u8 = 33;
+        /// The family and the protocol version of the kind with this number, if there is one.
+        #[deny(unreachable_patterns)] // two kinds have one number
+        pub fn look_up(number: u8) -> Option<(Family, u32)> {
+            match number {
+                $($($number => Some((Family::$family, $version)),)+)+
+                _ => None,
+            }
+        }
 
-// Frame::Membership: 48 to 63.
-pub const NOTICES: RangeInclusive<u8> = 48..=63;
-pub const MY_ADDRESS: u8 = 48;
-pub const REMOVE_ME: u8 = 49;
-pub const REMOVE_REFUSED: u8 = 50;
-pub const YOU_WERE_REMOVED: u8 = 51;
-pub const ADDRESS_OF: u8 = 52;
-pub const FACTS: u8 = 53;
+        $(
+            #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+            #[repr(u8)]
+            pub enum $family {
+                $($kind = $number,)+
+            }
 
-// Frame::Snapshot: 64 to 79.
-pub const OFFER: u8 = 64;
-pub const WANT: u8 = 65;
-pub const PART: u8 = 66;
+            impl $family {
+                /// The protocol version that introduced this kind.
+                pub fn since(self) -> u32 {
+                    match self {
+                        $(Self::$kind => $version,)+
+                    }
+                }
+            }
 
-// Frame::Read: 80 to 95.
-pub const READ_ASK: u8 = 80;
-pub const READ_INDEX: u8 = 81;
+            impl TryFrom<u8> for $family {
+                type Error = WireError;
 
-// Frame::Comparison: 96 to 111.
-pub const COMPARE: u8 = 96;
-pub const DIGEST: u8 = 97;
-pub const DIFFERS: u8 = 98;
-pub const RENEW: u8 = 99;
-pub const VALUES: u8 = 100;
+                fn try_from(kind: u8) -> Result<Self, WireError> {
+                    match kind {
+                        $($number => Ok(Self::$kind),)+
+                        _ => Err(WireError::UnknownKind { kind }),
+                    }
+                }
+            }
+        )+
+    };
+}
 
-// Frame::Presence: 112 to 127.
-pub const PRESENCE: u8 = 112;
-pub const DUPLICATE: u8 = 113;
-
-// Frame::Sharing: 160 to 164.
-pub const CONFIG_ASK: u8 = 160;
-pub const CONFIG_OUTCOME: u8 = 161;
-pub const CONFIG_CHECK: u8 = 162;
-pub const CONFIG_CHECKED: u8 = 163;
-pub const CONFIG_PROFILE: u8 = 164;
-
-// Frame::Rotation: 176 to 191.
-pub const ROTATE: u8 = 176;
-pub const ROTATED: u8 = 177;
-pub const SECRETS_ASK: u8 = 178;
-pub const SECRETS_HELD: u8 = 179;
-pub const SECRETS_ORDER: u8 = 180;
-
-/// The protocol version that introduced this kind. Peers with a lower version are never sent it.
-pub fn since(kind: u8) -> u32 {
-    match kind {
-        FACTS | COMPARE | DIGEST | DIFFERS | RENEW => 2,
-        PRESENCE | DUPLICATE | VALUES => INCARNATIONS_VERSION,
-        CONFIG_ASK..=CONFIG_PROFILE => INCARNATIONS_VERSION,
-        ROTATE..=SECRETS_ORDER => INCARNATIONS_VERSION,
-        _ => FIRST_VERSION,
+kinds! {
+    Raft {
+        PreVote = 1 since 1,
+        PreVoteReply = 2 since 1,
+        Vote = 3 since 1,
+        VoteReply = 4 since 1,
+        Append = 5 since 1,
+        Appended = 6 since 1,
+        Refused = 7 since 1,
+        TimeoutNow = 8 since 1,
+        Forgot = 9 since 1,
+        Remember = 10 since 1,
+        Missing = 11 since 1,
     }
+    Entry {
+        Fetch = 32 since 1,
+        Fetched = 33 since 1,
+    }
+    Membership {
+        MyAddress = 48 since 1,
+        RemoveMe = 49 since 1,
+        RemoveRefused = 50 since 1,
+        YouWereRemoved = 51 since 1,
+        AddressOf = 52 since 1,
+        Facts = 53 since 2,
+    }
+    Snapshot {
+        Offer = 64 since 1,
+        Want = 65 since 1,
+        Part = 66 since 1,
+    }
+    Read {
+        Ask = 80 since 1,
+        Index = 81 since 1,
+    }
+    Comparison {
+        Compare = 96 since 2,
+        Digest = 97 since 2,
+        Differs = 98 since 2,
+        Renew = 99 since 2,
+        Values = 100 since 3,
+    }
+    Presence {
+        Presence = 112 since 3,
+        Duplicate = 113 since 3,
+    }
+    Sharing {
+        Ask = 160 since 3,
+        Outcome = 161 since 3,
+        Check = 162 since 3,
+        Checked = 163 since 3,
+        Profile = 164 since 3,
+    }
+    Rotation {
+        Rotate = 176 since 3,
+        Rotated = 177 since 3,
+        Ask = 178 since 3,
+        Held = 179 since 3,
+        Order = 180 since 3,
+    }
+}
+
+/// Whether a peer that speaks `version` knows the kind with this number.
+pub fn is_known_in(number: u8, version: u32) -> bool {
+    look_up(number).is_some_and(|(_, since)| since <= version)
 }

@@ -1,7 +1,7 @@
 //! The frames about members, also called notices: addresses, facts and removals. They are text and bypass the
 //! consensus core. Each is only a hint or a request, as the log alone decides who is a member.
 
-use super::kinds::{ADDRESS_OF, FACTS, MY_ADDRESS, REMOVE_ME, REMOVE_REFUSED, YOU_WERE_REMOVED};
+use super::kinds::Membership as Kind;
 use super::{Encoded, Facts, WireError};
 use crate::consensus::NodeId;
 use crate::model::address::{Addresses, HostPort};
@@ -32,18 +32,18 @@ pub enum MembershipFrame {
 
 pub(super) fn encode(notice: &MembershipFrame) -> Encoded {
     let (kind, header) = match notice {
-        MembershipFrame::MyAddress(addresses) => (MY_ADDRESS, format_addresses(addresses)),
+        MembershipFrame::MyAddress(addresses) => (Kind::MyAddress, format_addresses(addresses)),
         MembershipFrame::AddressOf { id, addresses } => {
-            (ADDRESS_OF, format!("{id} {}", format_addresses(addresses)))
+            (Kind::AddressOf, format!("{id} {}", format_addresses(addresses)))
         }
-        MembershipFrame::RemoveMe => (REMOVE_ME, String::new()),
-        MembershipFrame::YouWereRemoved { id } => (YOU_WERE_REMOVED, id.to_string()),
-        MembershipFrame::Facts(facts) => (FACTS, facts.to_text()),
+        MembershipFrame::RemoveMe => (Kind::RemoveMe, String::new()),
+        MembershipFrame::YouWereRemoved { id } => (Kind::YouWereRemoved, id.to_string()),
+        MembershipFrame::Facts(facts) => (Kind::Facts, facts.to_text()),
         MembershipFrame::RemoveRefused { reason } => {
-            (REMOVE_REFUSED, truncated(reason, MAX_REASON_BYTES).to_string())
+            (Kind::RemoveRefused, truncated(reason, MAX_REASON_BYTES).to_string())
         }
     };
-    Encoded { kind, header: (header + END).into_bytes(), payloads: Vec::new() }
+    Encoded { kind: kind as u8, header: (header + END).into_bytes(), payloads: Vec::new() }
 }
 
 /// # Errors
@@ -52,22 +52,21 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Members
     let error = WireError::Length { kind, length: header.len() + payload.len() };
     let text = std::str::from_utf8(header).ok().and_then(|text| text.strip_suffix(END));
     let Some(text) = text.filter(|_| payload.is_empty()) else { return Err(error) };
-    match kind {
-        MY_ADDRESS => parse_addresses(text).map(MembershipFrame::MyAddress).ok_or(error),
-        ADDRESS_OF => {
+    match Kind::try_from(kind)? {
+        Kind::MyAddress => parse_addresses(text).map(MembershipFrame::MyAddress).ok_or(error),
+        Kind::AddressOf => {
             let named =
                 text.split_once(' ').and_then(|(id, rest)| Some((node_id(id)?, parse_addresses(rest)?)));
             let (id, addresses) = named.ok_or(error)?;
             Ok(MembershipFrame::AddressOf { id, addresses })
         }
-        REMOVE_ME if text.is_empty() => Ok(MembershipFrame::RemoveMe),
-        YOU_WERE_REMOVED => node_id(text).map(|id| MembershipFrame::YouWereRemoved { id }).ok_or(error),
-        REMOVE_REFUSED if text.len() <= MAX_REASON_BYTES && !text.contains(char::is_control) => {
+        Kind::RemoveMe if text.is_empty() => Ok(MembershipFrame::RemoveMe),
+        Kind::YouWereRemoved => node_id(text).map(|id| MembershipFrame::YouWereRemoved { id }).ok_or(error),
+        Kind::RemoveRefused if text.len() <= MAX_REASON_BYTES && !text.contains(char::is_control) => {
             Ok(MembershipFrame::RemoveRefused { reason: text.to_string() })
         }
-        FACTS => Facts::from_text(text).map(MembershipFrame::Facts).ok_or(error),
-        REMOVE_ME | REMOVE_REFUSED => Err(error),
-        kind => Err(WireError::UnknownKind { kind }),
+        Kind::Facts => Facts::from_text(text).map(MembershipFrame::Facts).ok_or(error),
+        Kind::RemoveMe | Kind::RemoveRefused => Err(error),
     }
 }
 
@@ -115,29 +114,29 @@ mod tests {
     #[test]
     fn what_is_no_notice_is_refused() {
         for (kind, header) in [
-            (MY_ADDRESS, &b"host:1"[..]),
-            (MY_ADDRESS, b"host:1 nowhere"),
-            (MY_ADDRESS, b"nowhere host:1"),
-            (MY_ADDRESS, b"host:1 host:2 host:3"),
-            (MY_ADDRESS, b"\xff:1 host:2"),
-            (ADDRESS_OF, b"host:1 host:2"),
-            (ADDRESS_OF, b"3 host:1"),
-            (ADDRESS_OF, b"-3 host:1 host:2"),
-            (ADDRESS_OF, b"3 host:1 host:2 host:3"),
-            (REMOVE_ME, b"x"),
-            (YOU_WERE_REMOVED, b"x"),
-            (YOU_WERE_REMOVED, b""),
-            (YOU_WERE_REMOVED, b"+7"),
-            (YOU_WERE_REMOVED, b"07"),
-            (YOU_WERE_REMOVED, b"99999999999999999999"),
-            (REMOVE_REFUSED, b"two\r\nlines"),
-            (REMOVE_REFUSED, &[b'x'; MAX_REASON_BYTES + 1]),
+            (Kind::MyAddress as u8, &b"host:1"[..]),
+            (Kind::MyAddress as u8, b"host:1 nowhere"),
+            (Kind::MyAddress as u8, b"nowhere host:1"),
+            (Kind::MyAddress as u8, b"host:1 host:2 host:3"),
+            (Kind::MyAddress as u8, b"\xff:1 host:2"),
+            (Kind::AddressOf as u8, b"host:1 host:2"),
+            (Kind::AddressOf as u8, b"3 host:1"),
+            (Kind::AddressOf as u8, b"-3 host:1 host:2"),
+            (Kind::AddressOf as u8, b"3 host:1 host:2 host:3"),
+            (Kind::RemoveMe as u8, b"x"),
+            (Kind::YouWereRemoved as u8, b"x"),
+            (Kind::YouWereRemoved as u8, b""),
+            (Kind::YouWereRemoved as u8, b"+7"),
+            (Kind::YouWereRemoved as u8, b"07"),
+            (Kind::YouWereRemoved as u8, b"99999999999999999999"),
+            (Kind::RemoveRefused as u8, b"two\r\nlines"),
+            (Kind::RemoveRefused as u8, &[b'x'; MAX_REASON_BYTES + 1]),
             (99, b""),
         ] {
             let ended = [header, END.as_bytes()].concat();
             assert!(decode(kind, &ended, &Bytes::new()).is_err(), "{kind} {header:?}");
         }
-        assert!(decode(REMOVE_ME, END.as_bytes(), &Bytes::from_static(b"x")).is_err());
+        assert!(decode(Kind::RemoveMe as u8, END.as_bytes(), &Bytes::from_static(b"x")).is_err());
     }
 
     #[test]

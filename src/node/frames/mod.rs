@@ -25,6 +25,7 @@ use bytes::Bytes;
 pub use comparison::ComparisonFrame;
 pub use entry::EntryFrame;
 pub use facts::Facts;
+use kinds::Family;
 pub use membership::MembershipFrame;
 pub use presence::{Presence, PresenceFrame};
 pub use raft::entry_meta;
@@ -76,19 +77,19 @@ impl Frame {
     /// The kind is unknown, or the bytes are not a whole and intact frame of that kind.
     pub fn decode<'a>(kind: u8, header: &[u8], payload: impl Into<Payload<'a>>) -> Result<Frame, WireError> {
         let payload = payload.into();
-        match kind {
-            1..=31 => {
+        let (family, _) = kinds::look_up(kind).ok_or(WireError::UnknownKind { kind })?;
+        match family {
+            Family::Raft => {
                 raft::decode(kind, header, payload).map(|(message, entries)| Frame::Raft(message, entries))
             }
-            32..=47 => entry::decode(kind, header, payload).map(Frame::Entry),
-            48..=63 => membership::decode(kind, header, payload.bytes).map(Frame::Membership),
-            64..=79 => snapshot::decode(kind, header, payload.bytes).map(Frame::Snapshot),
-            80..=95 => read::decode(kind, header, payload.bytes).map(Frame::Read),
-            96..=111 => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
-            112..=127 => presence::decode(kind, header, payload.bytes).map(Frame::Presence),
-            160..=164 => sharing::decode(kind, header, payload.bytes).map(Frame::Sharing),
-            176..=191 => rotation::decode(kind, header, payload.bytes).map(Frame::Rotation),
-            _ => Err(WireError::UnknownKind { kind }),
+            Family::Entry => entry::decode(kind, header, payload).map(Frame::Entry),
+            Family::Membership => membership::decode(kind, header, payload.bytes).map(Frame::Membership),
+            Family::Snapshot => snapshot::decode(kind, header, payload.bytes).map(Frame::Snapshot),
+            Family::Read => read::decode(kind, header, payload.bytes).map(Frame::Read),
+            Family::Comparison => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
+            Family::Presence => presence::decode(kind, header, payload.bytes).map(Frame::Presence),
+            Family::Sharing => sharing::decode(kind, header, payload.bytes).map(Frame::Sharing),
+            Family::Rotation => rotation::decode(kind, header, payload.bytes).map(Frame::Rotation),
         }
     }
 }

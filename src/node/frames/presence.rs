@@ -1,7 +1,7 @@
 //! The frames with which a process says where it is and what it holds; see `copies/mod.rs`.
 
 use super::fields::Fields;
-use super::kinds::{DUPLICATE, PRESENCE};
+use super::kinds::Presence as Kind;
 use super::membership::{format_addresses, parse_addresses, END};
 use super::{health, Encoded, WireError};
 use crate::consensus::{Index, Position};
@@ -46,12 +46,12 @@ pub(super) fn encode(frame: &PresenceFrame) -> Encoded {
             let mut header = [last.index, last.term, held].map(u64::to_le_bytes).concat();
             header.extend([is_displaced, is_distrusted, is_copy, has_leader, hears_you].map(u8::from));
             health::put(&mut header, &presence.health);
-            (PRESENCE, header, &presence.addresses)
+            (Kind::Presence, header, &presence.addresses)
         }
-        PresenceFrame::Duplicate(addresses) => (DUPLICATE, Vec::new(), addresses),
+        PresenceFrame::Duplicate(addresses) => (Kind::Duplicate, Vec::new(), addresses),
     };
     header.extend((format_addresses(addresses) + END).into_bytes());
-    Encoded { kind, header, payloads: Vec::new() }
+    Encoded { kind: kind as u8, header, payloads: Vec::new() }
 }
 
 /// # Errors
@@ -63,8 +63,8 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Presenc
         addresses.ok_or(WireError::Length { kind, length: header.len() + payload.len() })
     };
     let mut fields = Fields::new(kind, header);
-    match kind {
-        PRESENCE => Ok(PresenceFrame::Presence(Presence {
+    match Kind::try_from(kind)? {
+        Kind::Presence => Ok(PresenceFrame::Presence(Presence {
             last: fields.position()?,
             held: fields.u64()?,
             is_displaced: fields.bool()?,
@@ -75,8 +75,7 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Presenc
             health: health::take(&mut fields)?,
             addresses: addresses(fields)?,
         })),
-        DUPLICATE => addresses(fields).map(PresenceFrame::Duplicate),
-        kind => Err(WireError::UnknownKind { kind }),
+        Kind::Duplicate => addresses(fields).map(PresenceFrame::Duplicate),
     }
 }
 

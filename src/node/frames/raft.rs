@@ -4,7 +4,7 @@
 //! other.
 
 use super::fields::{decode_entries, put_entries, Fields, ENTRY_HEADER_BYTES};
-use super::kinds::*;
+use super::kinds::Raft;
 use super::{Encoded, Payload, WireError};
 use crate::consensus::{Body, EntryKind, EntryMeta, Message};
 use crate::log::{Entry, Kind};
@@ -20,21 +20,21 @@ pub(super) fn encode(message: &Message, entries: &[Entry]) -> Encoded {
         Body::PreVote { last } => {
             put(last.index);
             put(last.term);
-            PRE_VOTE
+            Raft::PreVote
         }
         Body::PreVoteReply { granted } => {
             header.push(u8::from(*granted));
-            PRE_VOTE_REPLY
+            Raft::PreVoteReply
         }
         Body::Vote { last, transfer } => {
             put(last.index);
             put(last.term);
             header.push(u8::from(*transfer));
-            VOTE
+            Raft::Vote
         }
         Body::VoteReply { granted } => {
             header.push(u8::from(*granted));
-            VOTE_REPLY
+            Raft::VoteReply
         }
         Body::Append { prev, entries: metas, commit, round, lease_us } => {
             assert_eq!(metas.len(), entries.len(), "an Append leaves with the payloads of its entries");
@@ -45,34 +45,34 @@ pub(super) fn encode(message: &Message, entries: &[Entry]) -> Encoded {
             if *lease_us > 0 {
                 header.extend_from_slice(&lease_us.to_le_bytes());
             }
-            APPEND
+            Raft::Append
         }
         Body::Appended { matched, round } => {
             put(*matched);
             put(*round);
-            APPENDED
+            Raft::Appended
         }
         Body::Refused { prev, conflict, last, round } => {
             [*prev, conflict.index, conflict.term, *last, *round].into_iter().for_each(&mut put);
-            REFUSED
+            Raft::Refused
         }
-        Body::TimeoutNow => TIMEOUT_NOW,
+        Body::TimeoutNow => Raft::TimeoutNow,
         Body::Forgot { nonce } => {
             put(*nonce);
-            FORGOT
+            Raft::Forgot
         }
         Body::Remember { nonce, through } => {
             put(*nonce);
             put(*through);
-            REMEMBER
+            Raft::Remember
         }
         Body::Missing { entry } => {
             put(entry.index);
             put(entry.term);
-            MISSING
+            Raft::Missing
         }
     };
-    Encoded { kind, header, payloads: entries.iter().map(|e| e.payload.clone()).collect() }
+    Encoded { kind: kind as u8, header, payloads: entries.iter().map(|e| e.payload.clone()).collect() }
 }
 
 /// Decodes a message and, for an `Append`, its verified entries. Their payloads are slices of `payload`.
@@ -85,12 +85,12 @@ pub(super) fn decode<'a>(
     let mut fields = Fields::new(kind, header);
     let term = fields.u64()?;
     let mut entries = Vec::new();
-    let body = match kind {
-        PRE_VOTE => Body::PreVote { last: fields.position()? },
-        PRE_VOTE_REPLY => Body::PreVoteReply { granted: fields.bool()? },
-        VOTE => Body::Vote { last: fields.position()?, transfer: fields.bool()? },
-        VOTE_REPLY => Body::VoteReply { granted: fields.bool()? },
-        APPEND => {
+    let body = match Raft::try_from(kind)? {
+        Raft::PreVote => Body::PreVote { last: fields.position()? },
+        Raft::PreVoteReply => Body::PreVoteReply { granted: fields.bool()? },
+        Raft::Vote => Body::Vote { last: fields.position()?, transfer: fields.bool()? },
+        Raft::VoteReply => Body::VoteReply { granted: fields.bool()? },
+        Raft::Append => {
             let prev = fields.position()?;
             let (commit, round) = (fields.u64()?, fields.u64()?);
             entries = decode_entries(&mut fields, prev.index, payload)?;
@@ -98,21 +98,20 @@ pub(super) fn decode<'a>(
             let lease_us = if fields.is_empty() { 0 } else { fields.u64()? };
             Body::Append { prev, entries: metas, commit, round, lease_us }
         }
-        APPENDED => Body::Appended { matched: fields.u64()?, round: fields.u64()? },
-        REFUSED => Body::Refused {
+        Raft::Appended => Body::Appended { matched: fields.u64()?, round: fields.u64()? },
+        Raft::Refused => Body::Refused {
             prev: fields.u64()?,
             conflict: fields.position()?,
             last: fields.u64()?,
             round: fields.u64()?,
         },
-        TIMEOUT_NOW => Body::TimeoutNow,
-        FORGOT => Body::Forgot { nonce: fields.u64()? },
-        REMEMBER => Body::Remember { nonce: fields.u64()?, through: fields.u64()? },
-        MISSING => Body::Missing { entry: fields.position()? },
-        kind => return Err(WireError::UnknownKind { kind }),
+        Raft::TimeoutNow => Body::TimeoutNow,
+        Raft::Forgot => Body::Forgot { nonce: fields.u64()? },
+        Raft::Remember => Body::Remember { nonce: fields.u64()?, through: fields.u64()? },
+        Raft::Missing => Body::Missing { entry: fields.position()? },
     };
     fields.end()?;
-    if kind != APPEND && !payload.bytes.is_empty() {
+    if kind != Raft::Append as u8 && !payload.bytes.is_empty() {
         return Err(WireError::Length { kind, length: header.len() + payload.bytes.len() });
     }
     Ok((Message { term, body }, entries))

@@ -1,7 +1,7 @@
 //! The frames with which a follower asks its leader for a read index.
 
 use super::fields::Fields;
-use super::kinds::{READ_ASK, READ_INDEX};
+use super::kinds::Read as Kind;
 use super::{Encoded, WireError};
 use crate::consensus::Index;
 use bytes::Bytes;
@@ -25,11 +25,11 @@ pub enum ReadFrame {
 
 pub(super) fn encode(frame: &ReadFrame) -> Encoded {
     let (kind, numbers) = match frame {
-        ReadFrame::Ask(request) => (READ_ASK, vec![request.nonce, request.number]),
-        ReadFrame::Index { request, index } => (READ_INDEX, vec![request.nonce, request.number, *index]),
+        ReadFrame::Ask(request) => (Kind::Ask, vec![request.nonce, request.number]),
+        ReadFrame::Index { request, index } => (Kind::Index, vec![request.nonce, request.number, *index]),
     };
     let header = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
-    Encoded { kind, header, payloads: Vec::new() }
+    Encoded { kind: kind as u8, header, payloads: Vec::new() }
 }
 
 /// # Errors
@@ -37,10 +37,9 @@ pub(super) fn encode(frame: &ReadFrame) -> Encoded {
 pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<ReadFrame, WireError> {
     let mut fields = Fields::new(kind, header);
     let request = ReadRequest { nonce: fields.u64()?, number: fields.u64()? };
-    let frame = match kind {
-        READ_ASK => ReadFrame::Ask(request),
-        READ_INDEX => ReadFrame::Index { request, index: fields.u64()? },
-        kind => return Err(WireError::UnknownKind { kind }),
+    let frame = match Kind::try_from(kind)? {
+        Kind::Ask => ReadFrame::Ask(request),
+        Kind::Index => ReadFrame::Index { request, index: fields.u64()? },
     };
     fields.end()?;
     match payload.is_empty() {

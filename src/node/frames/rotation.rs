@@ -1,7 +1,7 @@
 //! The frames with which the cluster's secret is rotated (`crate::node::rotation`). None shows a secret.
 
 use super::fields::Fields;
-use super::kinds::{ROTATE, ROTATED, SECRETS_ASK, SECRETS_HELD, SECRETS_ORDER};
+use super::kinds::Rotation as Kind;
 use super::{Encoded, WireError};
 use crate::consensus::Term;
 use crate::limits::Secret;
@@ -56,20 +56,20 @@ fn key(fields: &mut Fields) -> Result<[u8; 32], WireError> {
 
 pub(super) fn encode(frame: &RotationFrame) -> Encoded {
     let (kind, number, rest) = match frame {
-        RotationFrame::Rotate { number } => (ROTATE, number, Vec::new()),
+        RotationFrame::Rotate { number } => (Kind::Rotate, number, Vec::new()),
         RotationFrame::Rotated { number, refusal } => {
-            (ROTATED, number, [&(refusal.len() as u32).to_le_bytes(), refusal.as_bytes()].concat())
+            (Kind::Rotated, number, [&(refusal.len() as u32).to_le_bytes(), refusal.as_bytes()].concat())
         }
-        RotationFrame::Ask { term } => (SECRETS_ASK, term, Vec::new()),
+        RotationFrame::Ask { term } => (Kind::Ask, term, Vec::new()),
         RotationFrame::Held { term, held, key } => {
-            (SECRETS_HELD, term, [&names_bytes(held), &key[..]].concat())
+            (Kind::Held, term, [&names_bytes(held), &key[..]].concat())
         }
         RotationFrame::Order { term, from, to, sealed } => {
             let sealed = sealed.map_or(vec![0], |it| [&[1][..], &it.from, &it.to, &it.bytes].concat());
-            (SECRETS_ORDER, term, [names_bytes(from), names_bytes(to), sealed].concat())
+            (Kind::Order, term, [names_bytes(from), names_bytes(to), sealed].concat())
         }
     };
-    Encoded { kind, header: [&number.to_le_bytes()[..], &rest].concat(), payloads: Vec::new() }
+    Encoded { kind: kind as u8, header: [&number.to_le_bytes()[..], &rest].concat(), payloads: Vec::new() }
 }
 
 /// # Errors
@@ -77,18 +77,18 @@ pub(super) fn encode(frame: &RotationFrame) -> Encoded {
 pub(super) fn decode(kind: u8, header: &[u8], payload: &[u8]) -> Result<RotationFrame, WireError> {
     let malformed = || WireError::Length { kind, length: header.len() + payload.len() };
     let fields = &mut Fields::new(kind, header);
-    let frame = match kind {
+    let frame = match Kind::try_from(kind)? {
         _ if !payload.is_empty() => return Err(malformed()),
-        ROTATE => RotationFrame::Rotate { number: fields.u64()? },
-        ROTATED => {
+        Kind::Rotate => RotationFrame::Rotate { number: fields.u64()? },
+        Kind::Rotated => {
             let (number, length) = (fields.u64()?, fields.u32()?);
             let text = std::str::from_utf8(fields.take(length as usize)?).ok();
             let refusal = text.filter(|text| !text.contains(char::is_control)).ok_or_else(malformed)?;
             RotationFrame::Rotated { number, refusal: refusal.into() }
         }
-        SECRETS_ASK => RotationFrame::Ask { term: fields.u64()? },
-        SECRETS_HELD => RotationFrame::Held { term: fields.u64()?, held: names(fields)?, key: key(fields)? },
-        SECRETS_ORDER => {
+        Kind::Ask => RotationFrame::Ask { term: fields.u64()? },
+        Kind::Held => RotationFrame::Held { term: fields.u64()?, held: names(fields)?, key: key(fields)? },
+        Kind::Order => {
             let (term, from, to) = (fields.u64()?, names(fields)?, names(fields)?);
             let sealed = match fields.bool()? {
                 true => Some(Sealed { from: key(fields)?, to: key(fields)?, bytes: key(fields)? }),
@@ -96,7 +96,6 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &[u8]) -> Result<Rotation
             };
             RotationFrame::Order { term, from, to, sealed }
         }
-        kind => return Err(WireError::UnknownKind { kind }),
     };
     fields.end().map(|()| frame)
 }

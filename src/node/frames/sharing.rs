@@ -1,7 +1,7 @@
 //! The frames with which users and settings are changed and compared. `sharing/mod.rs` has their order.
 
 use super::fields::Fields;
-use super::kinds::{CONFIG_ASK, CONFIG_CHECK, CONFIG_CHECKED, CONFIG_OUTCOME, CONFIG_PROFILE};
+use super::kinds::Sharing as Kind;
 use super::{Encoded, WireError};
 use crate::consensus::Term;
 use crate::model::shared_config::profile::Profile;
@@ -69,7 +69,7 @@ pub(super) fn encode(frame: &SharingFrame) -> Encoded {
                 Scope::AllUsers => 1,
                 Scope::Begin { after } => after + 2,
             };
-            (CONFIG_ASK, [*term, request.nonce, request.number, scope])
+            (Kind::Ask, [*term, request.nonce, request.number, scope])
         }
         SharingFrame::Outcome { request, result } => {
             let made = match result {
@@ -80,24 +80,24 @@ pub(super) fn encode(frame: &SharingFrame) -> Encoded {
                     [0, 0]
                 }
             };
-            (CONFIG_OUTCOME, [request.nonce, request.number, made[0], made[1]])
+            (Kind::Outcome, [request.nonce, request.number, made[0], made[1]])
         }
         SharingFrame::Check { term, number, items } => {
             items.encode(&mut rest);
-            (CONFIG_CHECK, [*term, *number, 0, 0])
+            (Kind::Check, [*term, *number, 0, 0])
         }
         SharingFrame::Checked { term, number, refusal } => {
             rest.extend(refusal.as_ref().map_or(&[][..], String::as_bytes));
-            (CONFIG_CHECKED, [*term, *number, refusal.is_some().into(), 0])
+            (Kind::Checked, [*term, *number, refusal.is_some().into(), 0])
         }
         SharingFrame::Profile(Profile { version, has_majority, values }) => {
             Items { settings: values.clone(), ..Items::default() }.encode(&mut rest);
-            (CONFIG_PROFILE, [*version, (*has_majority).into(), 0, 0])
+            (Kind::Profile, [*version, (*has_majority).into(), 0, 0])
         }
     };
     let body: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).chain(rest).collect();
-    let header = [&checksum(kind, &body).to_le_bytes()[..], &body].concat();
-    Encoded { kind, header, payloads: Vec::new() }
+    let header = [&checksum(kind as u8, &body).to_le_bytes()[..], &body].concat();
+    Encoded { kind: kind as u8, header, payloads: Vec::new() }
 }
 
 fn checksum(kind: u8, body: &[u8]) -> u32 {
@@ -113,7 +113,7 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Sharing
         return Err(malformed());
     }
     let numbers = [fields.u64()?, fields.u64()?, fields.u64()?, fields.u64()?];
-    let checked_rights = match kind == CONFIG_ASK && fields.bool()? {
+    let checked_rights = match kind == Kind::Ask as u8 && fields.bool()? {
         true => {
             let (rights, length) = (fields.u64()?, fields.u32()?);
             Some(CheckedRights { user: fields.take(length as usize)?.to_vec(), rights })
@@ -123,8 +123,8 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Sharing
     let rest = fields.rest();
     let items = || Items::decode(rest).ok_or_else(malformed);
     let text = || String::from_utf8(rest.to_vec()).map_err(|_| malformed());
-    Ok(match (kind, numbers) {
-        (CONFIG_ASK, [term, nonce, number, scope]) => {
+    Ok(match (Kind::try_from(kind)?, numbers) {
+        (Kind::Ask, [term, nonce, number, scope]) => {
             let scope = match scope {
                 0 => Scope::Amend,
                 1 => Scope::AllUsers,
@@ -136,7 +136,7 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Sharing
                 edit: Edit { scope, items: items()?, checked_rights },
             }
         }
-        (CONFIG_OUTCOME, [nonce, number, version, deleted_users]) => {
+        (Kind::Outcome, [nonce, number, version, deleted_users]) => {
             let result = match deleted_users {
                 _ if !rest.is_empty() => Outcome::Refused(text()?),
                 OUTDATED => Outcome::Outdated { version },
@@ -144,16 +144,15 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Sharing
             };
             SharingFrame::Outcome { request: RequestId { nonce, number }, result }
         }
-        (CONFIG_CHECK, [term, number, ..]) => SharingFrame::Check { term, number, items: items()? },
-        (CONFIG_CHECKED, [term, number, refuses, _]) => {
+        (Kind::Check, [term, number, ..]) => SharingFrame::Check { term, number, items: items()? },
+        (Kind::Checked, [term, number, refuses, _]) => {
             SharingFrame::Checked { term, number, refusal: (refuses != 0).then(text).transpose()? }
         }
-        (CONFIG_PROFILE, [version, has_majority, ..]) => SharingFrame::Profile(Profile {
+        (Kind::Profile, [version, has_majority, ..]) => SharingFrame::Profile(Profile {
             version,
             has_majority: has_majority != 0,
             values: items()?.settings,
         }),
-        _ => return Err(WireError::UnknownKind { kind }),
     })
 }
 

@@ -8,7 +8,7 @@
 //! ```
 
 use super::fields::Fields;
-use super::kinds::{OFFER, PART, WANT};
+use super::kinds::Snapshot as Kind;
 use super::{Encoded, WireError};
 use crate::snapshot::{About, Id};
 use bytes::Bytes;
@@ -42,20 +42,20 @@ pub(super) fn encode(frame: &SnapshotFrame) -> Encoded {
     let (kind, payloads) = match frame {
         SnapshotFrame::Offer(about) => {
             header = about.encode();
-            (OFFER, Vec::new())
+            (Kind::Offer, Vec::new())
         }
         SnapshotFrame::Want { id, offset, bytes } => {
             put_id(&mut header, *id, *offset);
             header.extend_from_slice(&bytes.to_le_bytes());
-            (WANT, Vec::new())
+            (Kind::Want, Vec::new())
         }
         SnapshotFrame::Part { id, offset, bytes } => {
             put_id(&mut header, *id, *offset);
             header.extend_from_slice(&crc32fast::hash(bytes).to_le_bytes());
-            (PART, vec![bytes.clone()])
+            (Kind::Part, vec![bytes.clone()])
         }
     };
-    Encoded { kind, header, payloads }
+    Encoded { kind: kind as u8, header, payloads }
 }
 
 fn id_and_offset(fields: &mut Fields) -> Result<(Id, u64), WireError> {
@@ -68,18 +68,21 @@ fn id_and_offset(fields: &mut Fields) -> Result<(Id, u64), WireError> {
 /// The frame is too short or too long, or fails its checksum.
 pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<SnapshotFrame, WireError> {
     let mut fields = Fields::new(kind, header);
-    let frame = match kind {
-        OFFER if payload.is_empty() => {
+    let frame = match Kind::try_from(kind)? {
+        Kind::Offer if payload.is_empty() => {
             let about = About::decode(header, Path::new("a peer's offer"));
             return about
                 .map(|about| SnapshotFrame::Offer(Box::new(about)))
                 .map_err(|error| WireError::Offer { error: error.to_string() });
         }
-        WANT if payload.is_empty() => {
+        Kind::Want if payload.is_empty() => {
             let (id, offset) = id_and_offset(&mut fields)?;
             SnapshotFrame::Want { id, offset, bytes: fields.u32()? }
         }
-        PART => {
+        Kind::Offer | Kind::Want => {
+            return Err(WireError::Length { kind, length: header.len() + payload.len() })
+        }
+        Kind::Part => {
             let (id, offset) = id_and_offset(&mut fields)?;
             let (expected, found) = (fields.u32()?, crc32fast::hash(payload));
             if expected != found {
@@ -87,7 +90,6 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Snapsho
             }
             SnapshotFrame::Part { id, offset, bytes: payload.clone() }
         }
-        kind => return Err(WireError::UnknownKind { kind }),
     };
     fields.end()?;
     Ok(frame)

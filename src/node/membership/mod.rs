@@ -232,7 +232,7 @@ impl Node {
         let view = learners::View {
             committed: self.committed,
             may_promote: self.membership.changes.may_promote(id),
-            sends_facts: world.peer_version(id) >= kinds::since(kinds::FACTS),
+            sends_facts: world.peer_version(id) >= kinds::Membership::Facts.since(),
             facts: self.peers.facts_of(id),
         };
         if self.membership.learners.is_ready(id, &view) {

@@ -129,7 +129,7 @@ impl Node {
             module: facts.map(|facts| facts.module.clone()),
             trouble: facts.map_or(String::new(), |facts| facts.trouble.clone()),
             abstains: facts.is_some_and(|facts| facts.abstains),
-            is_earlier_release: world.peer_version(id) < kinds::since(kinds::PRESENCE),
+            is_earlier_release: world.peer_version(id) < kinds::Presence::Presence.since(),
             health: self.peers.records.health_of(id, world.incarnation_at(id), world.now_us()).cloned(),
             outlook,
         }

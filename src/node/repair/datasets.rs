@@ -268,7 +268,7 @@ impl Node {
         let Some(comparison) = current.filter(|comparison| comparison.attempt == attempt) else { return };
         comparison.at = Some(at);
         for peer in self.members().0.keys().copied().filter(|id| *id != self.id).collect::<Vec<_>>() {
-            match world.peer_version(peer) >= kinds::since(kinds::COMPARE) {
+            match world.peer_version(peer) >= kinds::Comparison::Compare.since() {
                 true => world.send(peer, Frame::Comparison(ComparisonFrame::Compare { at })),
                 false => self.repair.datasets.take_digest(peer, at, None),
             }

@@ -263,5 +263,5 @@ impl Node {
 }
 
 fn sends_profiles<W: World>(world: &W, peer: NodeId) -> bool {
-    world.peer_version(peer) >= kinds::since(kinds::CONFIG_PROFILE)
+    world.peer_version(peer) >= kinds::Sharing::Profile.since()
 }

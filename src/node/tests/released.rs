@@ -4,8 +4,8 @@
 use super::Driven;
 use crate::link::{self, FrameParser, OutFrame};
 use crate::model::bridge::{AdminRequest, Answer, ToMain, ToNode};
-use crate::node::frames::{kinds, Encoded, Frame, WireError};
-use bytes::{Bytes, BytesMut};
+use crate::node::frames::{kinds, Encoded, Frame};
+use bytes::BytesMut;
 use std::collections::BTreeSet;
 
 const RELEASE_0_1: &[u8] = include_bytes!("../../../tests/fixtures/released/7d78648/frames");
@@ -44,7 +44,7 @@ fn a_peer_of_release_0_1_is_sent_the_address_once_when_its_link_is_up() {
     node.node.on_peer_up(&mut node.world, 3).unwrap();
     let to_it = node.world.sent.iter().filter(|(to, _)| *to == 3);
     let sent: Vec<_> = to_it.map(|(_, frame)| (frame.kind, &frame.header[..])).collect();
-    assert_eq!(sent, [(kinds::MY_ADDRESS, &b"host:15001 host:5001\n"[..])]);
+    assert_eq!(sent, [(kinds::Membership::MyAddress as u8, &b"host:15001 host:5001\n"[..])]);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn frames_of_release_0_2_are_understood_and_spoken() {
         let kind = frame.kind;
         let decoded = Frame::decode(kind, &frame.header, &frame.payload);
         let again = decoded.unwrap_or_else(|error| panic!("kind {kind}: {error}")).encode();
-        if kind == kinds::FACTS {
+        if kind == kinds::Membership::Facts as u8 {
             // Later releases tell more facts.
             let lines = |header: &[u8]| String::from_utf8_lossy(header).lines().map(str::to_owned).collect();
             let [recorded, own]: [BTreeSet<String>; 2] = [lines(&frame.header), lines(&again.header)];
@@ -75,17 +75,13 @@ fn frames_of_release_0_2_are_understood_and_spoken() {
     }
 }
 
-/// A new kind that is missing in `kinds::since` would be sent to peers that cannot read it.
+/// A new kind that claims a released version would be sent to peers that cannot read it.
 #[test]
 fn each_released_version_has_exactly_the_kinds_that_were_recorded() {
-    // Long enough, and terminated, so that every family's decoder gets as far as the kind.
-    let header = [b'\n'; 64];
-    let exists = |kind| Frame::decode(kind, &header, &Bytes::new()) != Err(WireError::UnknownKind { kind });
     let mut recorded = BTreeSet::new();
     for (version, recording) in [(1, RELEASE_0_1), (2, RELEASE_0_2)] {
-        let claimed: BTreeSet<u8> =
-            (0..=u8::MAX).filter(|kind| exists(*kind) && kinds::since(*kind) <= version).collect();
+        let claimed: BTreeSet<u8> = (0..=u8::MAX).filter(|kind| kinds::is_known_in(*kind, version)).collect();
         recorded.extend(frames(recording).iter().map(|(frame, _)| frame.kind));
-        assert_eq!(claimed, recorded, "list each new kind in `kinds::since`");
+        assert_eq!(claimed, recorded, "a new kind needs a new protocol version");
     }
 }

@@ -205,11 +205,11 @@ impl World for PaperWorld {
 
     fn send_encoded(&mut self, to: NodeId, frame: Encoded) {
         assert!(
-            kinds::since(frame.kind) <= self.peer_version(to),
+            kinds::is_known_in(frame.kind, self.peer_version(to)),
             "node {to} does not know kind {}",
             frame.kind
         );
-        let hands_over = frame.kind == kinds::TIMEOUT_NOW;
+        let hands_over = frame.kind == kinds::Raft::TimeoutNow as u8;
         assert!(!hands_over || self.bridge.lease_until_us() == 0, "a successor is called under a lease");
         self.sent.push((to, frame));
     }

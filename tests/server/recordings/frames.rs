@@ -6,7 +6,7 @@ use super::tap::address;
 use cluster::damage::flip_bit;
 use cluster::{wait_for, PATIENCE};
 use redisraft::link::{FrameParser, OutFrame};
-use redisraft::node::frames::{kinds, Encoded, Frame, WireError};
+use redisraft::node::frames::{kinds, Encoded, Frame};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -39,7 +39,10 @@ pub fn record(module: PathBuf) -> Vec<(u8, Vec<u8>)> {
     write(&nodes, "small", &[2]);
     nodes.until(1, "RAFT.DEBUG COMPACT", "OK");
     nodes.join(3, 1, ARGUMENTS);
-    wait_sent(&nodes, &[kinds::OFFER, kinds::WANT, kinds::PART]);
+    wait_sent(
+        &nodes,
+        &[kinds::Snapshot::Offer as u8, kinds::Snapshot::Want as u8, kinds::Snapshot::Part as u8],
+    );
     administer(&nodes);
     repair(&mut nodes);
     copy_and_move(&mut nodes);
@@ -70,7 +73,7 @@ fn repair(nodes: &mut Nodes) {
     copy(&nodes.log(3), &older, |_| {});
     flip_bit(&nodes.log(3), b"damaged-later");
     nodes.start(3, ARGUMENTS);
-    wait_sent(nodes, &[kinds::FETCH, kinds::FETCHED]);
+    wait_sent(nodes, &[kinds::Entry::Fetch as u8, kinds::Entry::Fetched as u8]);
 
     // The node acknowledges an entry, and then gets its older directory back.
     nodes.kill(2);
@@ -79,7 +82,15 @@ fn repair(nodes: &mut Nodes) {
     nodes.shut_down(3);
     fs::remove_dir_all(nodes.log(3)).and_then(|()| fs::rename(older, nodes.log(3))).unwrap();
     nodes.start(3, ARGUMENTS);
-    wait_sent(nodes, &[kinds::REFUSED, kinds::MISSING, kinds::FORGOT, kinds::REMEMBER]);
+    wait_sent(
+        nodes,
+        &[
+            kinds::Raft::Refused as u8,
+            kinds::Raft::Missing as u8,
+            kinds::Raft::Forgot as u8,
+            kinds::Raft::Remember as u8,
+        ],
+    );
     write(nodes, "repaired", &[2, 3]);
 }
 
@@ -90,7 +101,7 @@ fn copy_and_move(nodes: &mut Nodes) {
     copy(&nodes.log(3), &nodes.log(8), |_| {});
     nodes.start(3, ARGUMENTS);
     nodes.start(8, &format!("{ARGUMENTS} id=3"));
-    wait_sent(nodes, &[kinds::DUPLICATE]);
+    wait_sent(nodes, &[kinds::Presence::Duplicate as u8]);
     nodes.kill(8);
     nodes.shut_down(3);
     copy(&nodes.log(3), &nodes.log(7), |_| {});
@@ -102,7 +113,7 @@ fn copy_and_move(nodes: &mut Nodes) {
 fn elect_and_remove(nodes: &mut Nodes) {
     // A successor refuses to remove the former leader, because the third node has died meanwhile.
     nodes.order(1, "CONFIG SET raft.election-timeout 20000");
-    nodes.tap.hold(&format!("RAFT {} ", kinds::REMOVE_ME));
+    nodes.tap.hold(&format!("RAFT {} ", kinds::Membership::RemoveMe as u8));
     let mut administrator = nodes.server(1).connect();
     administrator.send(&["RAFT.NODE", "REMOVE", "1"]).unwrap();
     nodes.tap.wait_held();
@@ -111,7 +122,7 @@ fn elect_and_remove(nodes: &mut Nodes) {
     nodes.until(successor, "RAFT.INFO", "state=disconnected");
     nodes.tap.release();
     assert!(administrator.receive().unwrap().is_error(""));
-    wait_sent(nodes, &[kinds::REMOVE_REFUSED]);
+    wait_sent(nodes, &[kinds::Membership::RemoveRefused as u8]);
 
     nodes.start(third, &format!("{ARGUMENTS} id={}", third.min(3)));
     nodes.until(successor, "RAFT.NODE REMOVE 1", "OK");
@@ -139,11 +150,6 @@ fn frames_of_protocol_3_are_recorded_in_every_kind_and_encode_to_the_same_bytes(
         offset = end;
     }
     assert_eq!(offset, recording.len());
-    // The header is long enough, and terminated, so that each decoder gets as far as the kind.
-    let exists = |kind| {
-        Frame::decode(kind, &[b'\n'; 64], &bytes::Bytes::new()) != Err(WireError::UnknownKind { kind })
-    };
-    let claimed: BTreeSet<u8> =
-        (0..=u8::MAX).filter(|kind| exists(*kind) && kinds::since(*kind) <= 3).collect();
-    assert_eq!(claimed, recorded, "list each new kind in `kinds::since`");
+    let claimed: BTreeSet<u8> = (0..=u8::MAX).filter(|kind| kinds::is_known_in(*kind, 3)).collect();
+    assert_eq!(claimed, recorded, "a new kind needs a new protocol version");
 }

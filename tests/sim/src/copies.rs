@@ -314,7 +314,7 @@ impl Simulation {
                 return; // it is about to be restarted as the node
             }
             assert!(
-                frame.kind > kinds::MISSING,
+                kinds::Raft::try_from(frame.kind).is_err(),
                 "N11: node {} counts a copy of node {to} before the move is committed",
                 from.id
             );

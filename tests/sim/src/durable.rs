@@ -56,7 +56,8 @@ impl Durable {
 
 /// Panics if `frame` tells node `to` something that a loss of power could make untrue.
 pub fn check(store: &Store, to: NodeId, frame: &Encoded) {
-    if ![kinds::PRE_VOTE_REPLY, kinds::VOTE, kinds::VOTE_REPLY, kinds::APPENDED].contains(&frame.kind) {
+    use kinds::Raft::{Appended, PreVoteReply, Vote, VoteReply};
+    if !matches!(frame.kind.try_into(), Ok(PreVoteReply | Vote | VoteReply | Appended)) {
         return;
     }
     let Ok(Frame::Raft(message, _)) = Frame::decode(frame.kind, &frame.header, &Bytes::new()) else {

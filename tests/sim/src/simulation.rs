@@ -635,8 +635,9 @@ impl Simulation {
         let address =
             |id| process.world.peers.iter().find(|(peer, _)| *peer == id).map(|(_, address)| address.clone());
         let addresses: Vec<_> = sent.iter().map(|(id, _)| address(*id)).collect();
-        let sends_snapshot = sent.iter().any(|(_, frame)| frame.kind == kinds::PART);
-        let told = sent.iter().find(|(_, frame)| frame.kind == kinds::TIMEOUT_NOW).map(|(id, _)| *id);
+        let sends_snapshot = sent.iter().any(|(_, frame)| frame.kind == kinds::Snapshot::Part as u8);
+        let told =
+            sent.iter().find(|(_, frame)| frame.kind == kinds::Raft::TimeoutNow as u8).map(|(id, _)| *id);
         for ((to_id, frame), address) in sent.into_iter().zip(addresses) {
             // Frames leave only on links that were dialled.
             let Some(address) = &address else { continue };

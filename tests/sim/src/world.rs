@@ -195,14 +195,14 @@ impl World for SimWorld {
         if self.lives() {
             let version = self.peer_version(to);
             assert!(
-                kinds::since(frame.kind) <= version,
+                kinds::is_known_in(frame.kind, version),
                 "node {to} speaks version {version}, and is sent a frame of kind {}",
                 frame.kind
             );
-            match frame.kind {
-                kinds::REFUSED => coverage::mark("append refused"),
-                kinds::WANT => self.note_want(&frame.header),
-                _ => {}
+            if frame.kind == kinds::Raft::Refused as u8 {
+                coverage::mark("append refused");
+            } else if frame.kind == kinds::Snapshot::Want as u8 {
+                self.note_want(&frame.header);
             }
             if let Some(store) = &self.store {
                 crate::durable::check(store, to, &frame);
