@@ -232,7 +232,7 @@ impl Node {
             term: self.raft.term(),
             vote: self.raft.vote(),
             leader_id: leader,
-            leader_is_silent: self.peers.failures.leader_is_silent(),
+            leader_is_silent: self.peers.leader_is_silent(),
             leader_addr: self.address_of_leader(),
             members: self.member_statuses(world),
             former_voters: self.former_voters(),
@@ -324,7 +324,7 @@ impl Node {
                 voting: member.voting,
                 node_role: self.node_role_of(*id),
                 connection,
-                failed: self.peers.failures.has_failed(*id),
+                failed: self.has_failed(*id),
                 is_one_way: self.is_one_way(*id, world.now_us()),
                 last_conn_secs: if *id == self.id {
                     Some(0)

@@ -28,7 +28,7 @@ struct Signs {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct FailureDetector {
+pub(super) struct FailureDetector {
     members: BTreeMap<NodeId, Signs>,
     look_us: u64,
     leader_is_silent: bool,

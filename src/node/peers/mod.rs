@@ -33,7 +33,7 @@ use warnings::{Contact, Warnings};
 #[derive(Default)]
 pub(super) struct Peers {
     records: Records,
-    pub failures: FailureDetector,
+    failures: FailureDetector,
     lags: PeerLags,
     warnings: Warnings,
     /// This node's [`Facts::job_token`].
@@ -61,6 +61,11 @@ impl Peers {
     /// A member has shown that it has not failed.
     pub fn note_alive(&mut self, member: NodeId, now_us: u64) {
         self.failures.heard(member, now_us);
+    }
+
+    /// Whether a leader is known and its heartbeats are overdue.
+    pub fn leader_is_silent(&self) -> bool {
+        self.failures.leader_is_silent()
     }
 
     #[cfg(test)]

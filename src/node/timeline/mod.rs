@@ -241,7 +241,7 @@ impl Node {
 
     /// The last entry that a copy begun now must hold, or `None` if this node cannot know it, because it hears no leader.
     pub fn current_index(&self) -> Option<Index> {
-        let is_heard = self.raft.leader().is_some() && !self.peers.failures.leader_is_silent();
+        let is_heard = self.raft.leader().is_some() && !self.peers.leader_is_silent();
         is_heard.then(|| self.raft.last().index.max(self.reports.lag.leader_commit))
     }
 
