@@ -170,10 +170,12 @@ fn aborted(command: &Known, client: &Client, admits: Admits, is: impl Fn(Fact) -
         _ => command.class == Class::Unknown,
     };
     let is_misplaced = !admits.leads() && command.class.is_data() && command.step != Step::Multi;
-    match () {
-        _ if is_left_to_server => None,
-        _ if (client.is_aborted() || is_misplaced) && is(Fact::IsQueuing) => Some(Verdict::Aborts),
-        _ => client.is_aborted().then_some(WRAPS),
+    if is_left_to_server {
+        None
+    } else if (client.is_aborted() || is_misplaced) && is(Fact::IsQueuing) {
+        Some(Verdict::Aborts)
+    } else {
+        client.is_aborted().then_some(WRAPS)
     }
 }
 
@@ -241,10 +243,12 @@ fn data(command: &Known, admits: Admits, is: impl Fn(Fact) -> bool) -> Verdict {
         return Verdict::Queues(command.shows);
     }
     let blocks = matches!(command.class, Class::Blocking { .. }) && is(Fact::Blocks);
-    match () {
-        _ if writes && admits == Admits::Reads || blocks && is(Fact::IsServedByTime) => wrap,
-        _ if blocks => Verdict::Blocks(command.shows),
-        _ => Verdict::Native(command.shows),
+    if writes && admits == Admits::Reads || blocks && is(Fact::IsServedByTime) {
+        wrap
+    } else if blocks {
+        Verdict::Blocks(command.shows)
+    } else {
+        Verdict::Native(command.shows)
     }
 }
 
