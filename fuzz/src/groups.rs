@@ -6,9 +6,11 @@ use crate::memory::within;
 use crate::Seeds;
 use redisraft::groups::admin::{AdminCommand, Request};
 use redisraft::groups::fuzz::{Backlog, Facts, Record};
+use redisraft::groups::step::{slices, Step};
 use redisraft::groups::steps::{Context, Peek, Server, Steps};
 use redisraft::model::status::Status;
 use redisraft::resp::{key_slot, parse_reply, Reply};
+use redisraft::server::shared_config::gossip::UsersCall;
 use redisraft::server::slots::migrations::{translate, Translation};
 use redisraft::server::slots::{check_name, Arrival, Group, Hidden, Map, Slots, COUNT};
 use sha2::{Digest, Sha256};
@@ -142,6 +144,7 @@ fn steps(bytes: &[u8]) {
         let other = groups[usize::from(sender % 2)].1.map.as_ref().expect("a group").encode();
         let words: Vec<&[u8]> =
             words.into_iter().map(|word| if word == b"@" { &other } else { word }).collect();
+        decoders(words.get(1..).unwrap_or_default());
         let (steps, leader, status) = &mut groups[usize::from(1 - sender % 2)];
         let (is_own, writes) = (b"AB".contains(&sender), leader.writes);
         let context = Context {
@@ -158,6 +161,17 @@ fn steps(bytes: &[u8]) {
             assert!(!failure.reason().is_empty() && !failure.reason().contains(['\r', '\n']), "{failure:?}");
         }
         assert!(is_own || leader.writes == writes, "S4: keys arrive only by the group's own mover");
+    }
+}
+
+/// The words follow the recipient of `RAFT.STEP`, or that of `RAFT.USERS`.
+fn decoders(words: &[&[u8]]) {
+    if let Ok(step) = Step::decode(words) {
+        assert_eq!(Step::decode(&slices(&step.encode())).as_ref(), Ok(&step), "what is encoded comes back");
+    }
+    if let Some(call) = UsersCall::decode(words) {
+        let encoded = call.encode();
+        assert_eq!(UsersCall::decode(&Vec::from_iter(encoded.iter().map(Vec::as_slice))), Some(call));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Requests and their outcomes, as the machines see them.
 
+use super::step::Step;
 use crate::link::client::{CallError, Cause, ErrorCode};
 use crate::model::errors::NO_CLUSTER;
 use crate::resp::Reply;
@@ -20,9 +21,9 @@ pub enum To {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    Step(To, Words),
+    Step(To, Step<'static>),
     /// A step whose reply is not awaited. Its failure is the outcome of a later action on that connection.
-    Send(To, Words),
+    Send(To, Step<'static>),
     /// `RAFT.CHANGES`, with this index.
     Changes(To, Option<u64>),
     /// Waits for so many milliseconds, or until the map changes.
@@ -32,7 +33,7 @@ pub enum Action {
 impl Action {
     /// Whether this may be a slice of a scan or a sweep, for which no client waits.
     pub fn is_slice(&self) -> bool {
-        matches!(self, Action::Step(_, step) if step[0] == b"SCAN" || step[0] == b"NEXT")
+        matches!(self, Action::Step(_, Step::Scan { .. } | Step::Next { .. }))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Calls the leader of a group, which may be this node's own server. Blocking.
 
 use super::call::{bulks, error_of, text, CallResult, To, Words};
+use super::step::{slices, Step, Word};
 use super::steps::recipient;
 use super::workers::GroupWorkers;
 use crate::link::client::{moved_to, CallError, Cause, Client, ErrorCode, Outlook};
@@ -37,19 +38,19 @@ impl GroupClient {
         self.0.connect().map(drop)
     }
 
-    pub fn step(&mut self, step: &[&[u8]]) -> Result<Words, CallError> {
+    pub fn step(&mut self, step: &Step) -> Result<Words, CallError> {
         bulks(self.call(step)?)
     }
 
-    pub fn call(&mut self, step: &[&[u8]]) -> CallResult {
+    pub fn call(&mut self, step: &Step) -> CallResult {
         let recipient = self.0.connect()?.recipient.clone();
-        self.0.call(&[&[NAME, recipient.as_bytes()], step].concat())
+        self.0.call(&command(&recipient, &step.encode()))
     }
 
     /// Does not await the reply.
-    pub fn send(&mut self, step: &[&[u8]]) -> Result<(), CallError> {
+    pub fn send(&mut self, step: &Step) -> Result<(), CallError> {
         let recipient = self.0.connect()?.recipient.clone();
-        self.0.send(&[&[NAME, recipient.as_bytes()], step].concat())
+        self.0.send(&command(&recipient, &step.encode()))
     }
 
     pub fn changes(&mut self, index: Option<u64>) -> CallResult {
@@ -62,6 +63,10 @@ impl GroupClient {
         let probed = self.0.probe(&Candidate::at(address.into()));
         probed.is_err_and(|error| matches!(error.cause, Cause::PortClosed | Cause::NoCluster))
     }
+}
+
+fn command<'a>(recipient: &'a str, step: &'a [Word]) -> Vec<&'a [u8]> {
+    [NAME, recipient.as_bytes()].into_iter().chain(slices(step)).collect()
 }
 
 struct GroupRoute {
@@ -122,7 +127,7 @@ impl Route for GroupRoute {
         } else if let Some((user, password)) = (self.workers.settings)().credentials()? {
             call(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
         }
-        call(&[NAME, node.recipient.as_bytes(), b"HELLO"]).map(drop)
+        call(&command(&node.recipient, &Step::Hello.encode())).map(drop)
     }
 
     fn redirect(&self, from: &Candidate, error: &CallError) -> Option<Candidate> {

@@ -2,7 +2,9 @@
 //!
 //! While slots are fenced for that group, the exchange also asks what has become of the attempt.
 
-use super::call::{bulks, first, words, Action, CallResult, Machine, To};
+use super::call::Words;
+use super::call::{bulks, first, parse, Action, CallResult, Machine, To};
+use super::step::Step;
 use crate::link::client::CallError;
 
 const PERIOD_MS: u64 = 1000;
@@ -24,7 +26,7 @@ enum Awaited {
     Rest,
     OwnMap,
     /// With the attempt that was asked about; empty if none.
-    Answer(Vec<u8>),
+    Answer(String),
     /// A step that notes the result, and the rest after it.
     Note(u64),
 }
@@ -38,19 +40,25 @@ impl MapSync {
         if now_us - *self.failing_since_us.get_or_insert(now_us) < SILENCE_US {
             return (Awaited::Rest, Action::Rest(RETRY_MS));
         }
-        let step = words(&[b"SILENT", self.group.as_bytes(), failure.reason().as_bytes()]);
+        let step = Step::Silent { group: self.group.clone(), reason: failure.reason().into() };
         (Awaited::Note(PERIOD_MS), Action::Step(To::Own, step))
     }
 }
 
+/// The reply to `TELL`: the map, the attempt of its fence, and whether that is overdue.
+fn told(reply: Words) -> Result<(Vec<u8>, String, bool), CallError> {
+    let [map, attempt, is_overdue] = first(reply)?;
+    Ok((map, parse(&attempt)?, parse(&is_overdue)?))
+}
+
 impl Machine for MapSync {
     fn next(&mut self, last: CallResult, now_us: u64) -> Action {
-        let (last, action) = (last.and_then(bulks), |step: &[&[u8]]| Action::Step(To::Own, words(step)));
+        let (last, action) = (last.and_then(bulks), |step| Action::Step(To::Own, step));
         let (awaited, action) = match self.awaited.clone() {
-            Awaited::Rest => (Awaited::OwnMap, action(&[b"TELL", self.group.as_bytes()])),
-            Awaited::OwnMap => match last.and_then(first) {
-                Ok([map, attempt, is_overdue]) => {
-                    let step = words(&[b"SYNC", &map, &attempt, &is_overdue]);
+            Awaited::Rest => (Awaited::OwnMap, action(Step::Tell { group: self.group.clone() })),
+            Awaited::OwnMap => match last.and_then(told) {
+                Ok((map, attempt, is_overdue)) => {
+                    let step = Step::Sync { map: map.into(), attempt: attempt.clone(), is_overdue };
                     (Awaited::Answer(attempt), Action::Step(To::Group(self.group.clone()), step))
                 }
                 Err(_) => (Awaited::Rest, Action::Rest(RETRY_MS)),
@@ -59,7 +67,7 @@ impl Machine for MapSync {
                 Ok([map]) => {
                     self.failing_since_us = None;
                     let rest_ms = if attempt.is_empty() { PERIOD_MS } else { FENCED_PERIOD_MS };
-                    (Awaited::Note(rest_ms), action(&[b"HEAR", &map, &attempt]))
+                    (Awaited::Note(rest_ms), action(Step::Hear { map: map.into(), attempt }))
                 }
                 Err(failure) => self.missed(&failure, now_us),
             },

@@ -5,6 +5,7 @@
 
 use super::call::To;
 use super::line::GroupClient;
+use super::step::{Step, Word};
 use super::workers::GroupWorkers;
 use crate::link::client::{retry, CallError, Executed, RetryPolicy, SystemClock};
 use crate::model::bridge::Relay;
@@ -101,15 +102,13 @@ impl Queues {
 }
 
 /// Repeats the step only if it was not executed. `HELLO` finds out whether the connection has ended since its last use.
-fn send(
-    mut step: impl FnMut(&[&[u8]]) -> Result<(), CallError>,
-    messages: &[&[u8]],
-) -> Result<(), CallError> {
+fn send(mut step: impl FnMut(&Step) -> Result<(), CallError>, messages: &[&[u8]]) -> Result<(), CallError> {
     let policy =
         RetryPolicy { timeout: TIMEOUT, pause: PAUSE, retries: |error| error.executed == Executed::No };
+    let publish = Step::Publish { messages: messages.iter().copied().map(Word::from).collect() };
     retry(policy, &SystemClock, || {
-        step(&[b"HELLO"]).map_err(CallError::unsent)?;
-        step(&[&[&b"PUBLISH"[..]], messages].concat())
+        step(&Step::Hello).map_err(CallError::unsent)?;
+        step(&publish)
     })
 }
 
@@ -145,8 +144,8 @@ mod tests {
     #[test]
     fn messages_whose_fate_is_unknown_are_not_sent_again() {
         let (mut failures, mut steps) = (["closed", "", "MOVED 0 a:1", "", "closed"].into_iter(), Vec::new());
-        let step = |words: &[&[u8]]| {
-            steps.push(words[0][0]);
+        let step = |step: &Step| {
+            steps.push(step.verb()[0]);
             failures.next().filter(|it| !it.is_empty()).map_or(Ok(()), |it| Err(CallError::of_reply(it)))
         };
         assert!(send(step, &[]).is_err());

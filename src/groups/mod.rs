@@ -17,6 +17,7 @@
 //!
 //! | part | job | sockets and threads |
 //! |---|---|---|
+//! | `step.rs` | the steps, and their words on the wire | no |
 //! | `steps/` | what a leader does for each step | no |
 //! | `mover/` | brings slots here, and drives the sweep | no |
 //! | `map_sync.rs` | exchanges maps with one other group | no |
@@ -32,6 +33,7 @@ pub mod map_sync;
 mod messages;
 pub mod mover;
 mod records;
+pub mod step;
 pub mod steps;
 pub mod users;
 pub mod workers;

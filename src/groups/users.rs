@@ -6,7 +6,7 @@ use crate::model::bridge::{Answer, Bridge, Ticket};
 use crate::model::settings::Settings;
 use crate::model::shared_config::Items;
 use crate::resp::Reply;
-use crate::server::shared_config::gossip::{Callee, Pulled, NEW, OFF, SAME};
+use crate::server::shared_config::gossip::{Callee, Pulled, UsersCall, NEW, OFF, SAME};
 use crate::threads;
 use std::sync::mpsc::{channel, Receiver};
 use std::sync::Arc;
@@ -48,16 +48,18 @@ impl Caller {
     }
 
     /// Asks each node in turn, and again while one says that it may soon answer.
-    fn ask(&self, call: &[&[u8]]) -> Result<Reply, String> {
+    fn ask(&self, call: UsersCall) -> Result<Reply, String> {
         let Callee { deployment, name, .. } = &self.callee;
-        let words = [&[&b"RAFT.USERS"[..], deployment.as_bytes(), name.as_bytes()], call].concat();
+        let words =
+            [vec![b"RAFT.USERS".into(), deployment.clone().into(), name.clone().into()], call.encode()]
+                .concat();
         let policy =
             RetryPolicy { timeout: self.client.timeout, pause: PAUSE, retries: CallError::is_transient };
         Ok(retry(policy, &SystemClock, || self.ask_each(&words))?)
     }
 
     /// Fails with the reason of the first node. A client may be waiting, so a group that is down is not tried again.
-    fn ask_each(&self, words: &[&[u8]]) -> Result<Reply, CallError> {
+    fn ask_each(&self, words: &[Vec<u8>]) -> Result<Reply, CallError> {
         let mut errors = Vec::new();
         for address in &self.callee.addresses {
             crate::halt::pass();
@@ -79,7 +81,7 @@ impl Caller {
         let (mut all, mut bytes) = (Items::default(), 0);
         while bytes <= MAX_SHARED_BYTES {
             let last = all.stamps.keys().next_back().map_or(&[][..], Vec::as_slice);
-            let page = match self.ask(&[b"PULL", digest.to_string().as_bytes(), last])? {
+            let page = match self.ask(UsersCall::Pull { digest, after: last })? {
                 Reply::Status(word) if word == SAME => return Ok(Pulled::Same(digest)),
                 Reply::Status(word) if word == NEW => return Ok(Pulled::New),
                 Reply::Status(word) if word == OFF => return Ok(Pulled::Off),
@@ -98,7 +100,7 @@ impl Caller {
     pub fn push(&self, records: &Items) -> Result<String, String> {
         let mut bytes = Vec::new();
         records.encode(&mut bytes);
-        match self.ask(&[b"PUSH", &bytes])? {
+        match self.ask(UsersCall::Push { records: &bytes })? {
             Reply::Status(word) => Ok(word),
             _ => Err(MALFORMED.into()),
         }

@@ -144,15 +144,10 @@ impl GroupWorkers {
             }
             let client = |to: &To| open(self, to.clone());
             last = match &action {
-                Action::Step(to, step) => clients
-                    .entry(to.clone())
-                    .or_insert_with_key(client)
-                    .call(&Vec::from_iter(step.iter().map(Vec::as_slice))),
-                Action::Send(to, step) => clients
-                    .entry(to.clone())
-                    .or_insert_with_key(client)
-                    .send(&Vec::from_iter(step.iter().map(Vec::as_slice)))
-                    .map(|()| Reply::Nil),
+                Action::Step(to, step) => clients.entry(to.clone()).or_insert_with_key(client).call(step),
+                Action::Send(to, step) => {
+                    clients.entry(to.clone()).or_insert_with_key(client).send(step).map(|()| Reply::Nil)
+                }
                 Action::Changes(to, index) => {
                     clients.entry(to.clone()).or_insert_with_key(client).changes(*index)
                 }

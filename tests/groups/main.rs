@@ -7,6 +7,7 @@ mod search;
 mod simulation;
 mod stories;
 mod survey;
+mod wire;
 
 /// The number in this variable of the environment, if it is set.
 fn variable(name: &str) -> Option<u64> {

@@ -5,6 +5,7 @@
 
 use crate::model::{fingerprint, wish, Setup, Shared, Way, World, Write, NAMES};
 use redisraft::groups::call::Action;
+use redisraft::groups::step::Step;
 use redisraft::groups::steps::FIRST_CURSOR;
 use redisraft::resp::key_slot;
 use redisraft::server::slots::Slots;
@@ -67,7 +68,10 @@ fn spend(left: &mut u64) -> Option<()> {
 
 /// The facts never change here, and the table of `RAFT.ONCE` is empty.
 fn shows_nothing(action: &Action) -> bool {
-    matches!(action, Action::Step(_, step) if step[0] == b"FACTS" || step[0] == b"SCAN" && step[2] != FIRST_CURSOR)
+    match action {
+        Action::Step(_, Step::Scan { cursor, .. }) => **cursor != *FIRST_CURSOR,
+        other => matches!(other, Action::Step(_, Step::Facts)),
+    }
 }
 
 impl State {

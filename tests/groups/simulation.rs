@@ -2,6 +2,7 @@
 
 use crate::model::{fingerprint, order, wish, Setup, Way, World, Write, PAUSE_US};
 use redisraft::groups::call::{text, Action};
+use redisraft::groups::step::Step;
 use redisraft::random::split_mix;
 use redisraft::resp::key_slot;
 use redisraft::server::slots::{Map, MoveState, Slots, COUNT};
@@ -103,7 +104,7 @@ impl Run {
 
     fn administer(&mut self, group: usize, turn: usize) {
         let step = match self.map(group).own().moves.last().map(|it| it.name.clone()) {
-            Some(name) if self.below(8) == 0 => order(&[b"CANCEL", name.as_bytes()]),
+            Some(name) if self.below(8) == 0 => order(Step::Cancel { name: name.to_string() }),
             _ => {
                 let [a, b] = [(); 2].map(|()| key_slot(&self.pick(|run| &run.keys).unwrap()));
                 let runs =

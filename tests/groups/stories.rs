@@ -1,6 +1,7 @@
 //! Single runs of the model that the search cannot reach, and the simulation seldom or never.
 
 use crate::model::{order, wish, Setup, Way, World, Write};
+use redisraft::groups::step::Step;
 use redisraft::server::slots::Slots;
 use std::rc::Rc;
 
@@ -51,9 +52,9 @@ fn take_sweeps_the_copies_of_a_broken_move_and_cancels_it() {
     assert!(world.order(&setup, 1, wish(&world.groups[0].committed.map, "m", &Slots::all())));
     run_until(&mut world, &setup, "FENCE");
     assert_eq!(world.groups[1].leader.data.counters.len(), 1);
-    assert!(world.order(&setup, 1, order(&[b"SILENT", b"a", b"lost"])));
+    assert!(world.order(&setup, 1, order(Step::Silent { group: "a".into(), reason: "lost".into() })));
     while world.groups[1].leader.data.map.served().is_empty() {
-        assert!(world.order(&setup, 1, order(&[b"TAKE", b"0-16383"])));
+        assert!(world.order(&setup, 1, order(Step::Take { slots: Slots::all() })));
     }
     let taken = &world.groups[1].leader.data;
     assert_eq!((taken.counters.len(), taken.map.own().moves[0].state.name()), (0, "cancelled"));

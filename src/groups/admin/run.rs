@@ -3,9 +3,10 @@
 //! An order checks all that it can before its first change.
 
 use super::{balance, describe, AdminCommand, Found, Survey};
-use crate::groups::call::{first, map_in, text, To, Words};
+use crate::groups::call::{first, map_in, To, Words};
 use crate::groups::facts::Facts;
 use crate::groups::line::GroupClient;
+use crate::groups::step::Step;
 use crate::groups::workers::{random_name, GroupWorkers, SLICE_PERIOD};
 use crate::link::client::{retry, CallError, Cause, Outlook, RetryPolicy, SystemClock};
 use crate::model::bridge::Answer;
@@ -39,7 +40,7 @@ pub fn run(workers: &'static GroupWorkers, order: AdminCommand) -> Result<Answer
         AdminCommand::Leave => admin.leave().map(done),
         AdminCommand::Forget(name) => admin.forget(&name).map(done),
         AdminCommand::Take(slots) => admin.take(&slots).map(done),
-        AdminCommand::Discard(slots) => admin.announce(&[b"DISCARD", &text(slots)]).map(done),
+        AdminCommand::Discard(slots) => admin.announce(&Step::Discard { slots }).map(done),
         AdminCommand::Cancel(names) => admin.cancel(&names),
         AdminCommand::Move { slots, target, waits } => admin.move_slots(slots, target, waits),
         AdminCommand::Balance { weights, is_dry_run, waits } => admin.exchange().and_then(|map| {
@@ -52,7 +53,7 @@ pub fn run(workers: &'static GroupWorkers, order: AdminCommand) -> Result<Answer
 
 impl GroupAdmin {
     /// A step at this node. It is never repeated.
-    fn here(&mut self, step: &[&[u8]]) -> Result<Words, CallError> {
+    fn here(&mut self, step: &Step) -> Result<Words, CallError> {
         self.own.step(step).map_err(|error| {
  if !error.is_transient() || error.cause == Cause::Suspended { return error; }
  let reason = format!(
@@ -62,7 +63,7 @@ impl GroupAdmin {
     }
 
     /// A step that may be repeated, at any group.
-    fn at(&mut self, map: &Map, group: &str, step: &[&[u8]]) -> Result<Words, CallError> {
+    fn at(&mut self, map: &Map, group: &str, step: &Step) -> Result<Words, CallError> {
         if group == map.name {
             return self.here(step);
         }
@@ -77,7 +78,7 @@ impl GroupAdmin {
     fn at_any<'a>(
         &self,
         addresses: impl IntoIterator<Item = &'a String>,
-        step: &[&[u8]],
+        step: &Step,
     ) -> Result<Words, CallError> {
         let mut reasons = Vec::new();
         for address in addresses {
@@ -91,16 +92,16 @@ impl GroupAdmin {
 
     fn hear(&mut self, reply: Words) -> Result<Map, CallError> {
         let [map] = first(reply)?;
-        map_in(self.here(&[b"HEAR", &map, b""])?)
+        map_in(self.here(&Step::Hear { map: map.into(), attempt: String::new() })?)
     }
 
     fn sync(&mut self, map: &Map, group: &str) -> Result<Words, CallError> {
-        self.at(map, group, &[b"SYNC", &map.encode(), b"", b"false"])
+        self.at(map, group, &Step::sync(map.encode()))
     }
 
     /// Exchanges maps with the groups that answer, and returns the result. The others learn later, by `map_sync.rs`.
     fn exchange(&mut self) -> Result<Map, CallError> {
-        let known = map_in(self.here(&[b"TELL", b""])?)?;
+        let known = map_in(self.here(&Step::Tell { group: String::new() })?)?;
         let mut map = known.clone();
         for (name, _) in known.others().filter(|(_, group)| !group.is_silent()) {
             if let Ok(reply) = self.sync(&map, name) {
@@ -111,7 +112,7 @@ impl GroupAdmin {
     }
 
     /// Changes this group's map, with all that the others know, and tells them.
-    fn announce(&mut self, step: &[&[u8]]) -> Result<(), CallError> {
+    fn announce(&mut self, step: &Step) -> Result<(), CallError> {
         self.exchange()?;
         self.here(step)?;
         self.exchange().map(drop)
@@ -120,7 +121,10 @@ impl GroupAdmin {
     /// Each `TAKE` sweeps a slice of what a move has left in these slots, and the last one takes them.
     fn take(&mut self, slots: &Slots) -> Result<(), CallError> {
         self.exchange()?;
-        while !slots.difference(&map_in(self.here(&[b"TAKE", &text(slots)])?)?.served()).is_empty() {
+        while !slots
+            .difference(&map_in(self.here(&Step::Take { slots: slots.clone() })?)?.served())
+            .is_empty()
+        {
             std::thread::sleep(SLICE_PERIOD);
         }
         self.exchange().map(drop)
@@ -141,16 +145,20 @@ impl GroupAdmin {
                 self.hear(reply)?;
             }
         }
-        self.announce(&[b"FORGET", name.as_bytes()])
+        self.announce(&Step::Forget { group: name.into() })
     }
 
     /// Makes the log unreadable for the releases that would ignore a map.
     fn need_groups(&mut self) -> Result<(), CallError> {
-        self.own.call(&[b"NEED"]).map(drop)
+        self.own.call(&Step::Need).map(drop)
     }
 
     fn init(&mut self, name: &str, is_forced: bool) -> Result<(), CallError> {
-        let [map] = first(self.here(&[b"FOUNDER", random_name()?.as_bytes(), name.as_bytes()])?)?;
+        let [map] = first(self.here(&Step::Describe {
+            deployment: random_name()?,
+            name: name.into(),
+            is_joining: false,
+        })?)?;
         let has_sentinel_clients = match (self.workers.settings)().sentinel_clients {
             SentinelClients::Auto => self.workers.bridge.has_sentinel_clients(),
             chosen => chosen != SentinelClients::None,
@@ -160,29 +168,30 @@ impl GroupAdmin {
             return Err(CallError::permanent(reason));
         }
         self.need_groups()?;
-        self.here(&[b"CREATE", &map]).map(drop)
+        self.here(&Step::Create { map: map.into() }).map(drop)
     }
 
     fn join(&mut self, name: &str, seeds: &[String]) -> Result<(), CallError> {
-        let theirs = map_in(self.at_any(seeds, &[b"MAP"])?)?;
-        let own = map_in(self.here(&[b"NEWCOMER", theirs.deployment.as_bytes(), name.as_bytes()])?)?;
+        let theirs = map_in(self.at_any(seeds, &Step::Map)?)?;
+        let deployment = theirs.deployment.clone();
+        let own = map_in(self.here(&Step::Describe { deployment, name: name.into(), is_joining: true })?)?;
         theirs.check_newcomer(name, &own.own().cluster_id)?;
         let nodes = theirs.owner(0).into_iter().flat_map(|group| &group.nodes).map(|node| &node.addr);
         let registrar: Vec<&String> =
             seeds.iter().filter(|_| theirs.served().contains(0)).chain(nodes).collect();
-        for dump in self.at_any(registrar.clone(), &[b"FUNCTIONS"])? {
-            self.here(&[b"LIBRARIES", &dump])?;
+        for dump in self.at_any(registrar.clone(), &Step::Functions)? {
+            self.here(&Step::Libraries { dump: dump.into() })?;
         }
         self.need_groups()?;
-        let [map] = first(self.at_any(registrar, &[b"ADMIT", &own.encode()])?)?;
-        self.here(&[b"CREATE", &map])?;
+        let [map] = first(self.at_any(registrar, &Step::Admit { map: own.encode().into() })?)?;
+        self.here(&Step::Create { map: map.into() })?;
         self.exchange().map(drop)
     }
 
     /// The nodes may be stopped afterwards, so every group must know, and none may have a fence for this one.
     fn leave(&mut self) -> Result<(), CallError> {
         self.exchange()?;
-        let map = map_in(self.here(&[b"LEAVE"])?)?;
+        let map = map_in(self.here(&Step::Leave)?)?;
         let again = |reason: &str| {
             format!("this group has left, but {reason}: send this again before you stop its nodes")
         };
@@ -198,7 +207,7 @@ impl GroupAdmin {
     /// `addresses` name the groups that are no longer where the backup has them.
     fn resume(&mut self, addresses: &[String], is_forced: bool) -> Result<(), CallError> {
         let (own, cluster_id) =
-            (map_in(self.here(&[b"MAP"])?)?, self.workers.bridge.status().cluster_id.clone());
+            (map_in(self.here(&Step::Map)?)?, self.workers.bridge.status().cluster_id.clone());
         if !own.is_suspended(&cluster_id) {
             return self.meet(&own, addresses);
         }
@@ -214,16 +223,14 @@ impl GroupAdmin {
             }
         };
         self.need_groups()?;
-        let maps: Words = survey.maps().map(Map::encode).collect();
-        self.here(&[&b"RESUME"[..]].into_iter().chain(maps.iter().map(Vec::as_slice)).collect::<Vec<_>>())
-            .map(drop)
+        self.here(&Step::Resume { maps: survey.maps().map(|map| map.encode().into()).collect() }).map(drop)
     }
 
     fn survey(&self, own: &Map, addresses: &[String]) -> Result<Survey, CallError> {
         let (mut survey, status) = (Survey::new(own), self.workers.bridge.status());
         while let Some(address) = survey.next_address(addresses) {
             let mut client = GroupClient::new(self.workers, To::Address(address.clone()));
-            let found = match client.step(&[b"MAP"]).and_then(first) {
+            let found = match client.step(&Step::Map).and_then(first) {
                 Ok([map, id]) => Found::Map(Map::decode(&map)?.into(), String::from_utf8_lossy(&id).into()),
                 Err(_)
                     if status.members.iter().any(|it| it.addr == address) || client.is_vacant(&address) =>
@@ -247,8 +254,8 @@ impl GroupAdmin {
             .into());
         }
         for address in addresses {
-            let [map] = first(self.here(&[b"TELL", b""])?)?;
-            let reply = self.at_any([address], &[b"SYNC", &map, b"", b"false"])?;
+            let [map] = first(self.here(&Step::Tell { group: String::new() })?)?;
+            let reply = self.at_any([address], &Step::sync(map))?;
             self.hear(reply)?;
         }
         Ok(())
@@ -261,7 +268,7 @@ impl GroupAdmin {
             found.ok_or_else(|| format!("there is no move '{name}': see RAFT.SLOTS MOVES"))
         };
         for (name, target) in names.iter().zip(names.iter().map(target).collect::<Result<Vec<_>, _>>()?) {
-            let reply = self.at(&map, target, &[b"CANCEL", name.as_bytes()])?;
+            let reply = self.at(&map, target, &Step::Cancel { name: name.clone() })?;
             self.hear(reply)?;
         }
         Ok(Answer::Count(names.len() as _))
@@ -296,7 +303,7 @@ impl GroupAdmin {
     }
 
     fn facts(&mut self, map: &Map, group: &str) -> Result<Facts, CallError> {
-        let [facts] = first(self.at(map, group, &[b"FACTS"])?)?;
+        let [facts] = first(self.at(map, group, &Step::Facts)?)?;
         Facts::decode(&facts)
     }
 
@@ -319,7 +326,8 @@ impl GroupAdmin {
         let mut names = Vec::new();
         for (target, slots) in plan {
             let name = random_name()?;
-            let reply = self.at(map, target, &[b"WANT", &map.encode(), name.as_bytes(), &text(slots)]);
+            let want = Step::Want { map: map.encode().into(), name: name.clone(), slots: slots.clone() };
+            let reply = self.at(map, target, &want);
             self.hear(
                 reply.map_err(|it| {
                     format!("{}; RAFT.SLOTS MOVES shows which moves have begun", it.reason())
@@ -333,7 +341,7 @@ impl GroupAdmin {
     /// Describes these moves: at once, or when all have ended. Fails if one has not succeeded.
     fn follow(&mut self, names: &[String], waits: bool) -> Result<Vec<String>, CallError> {
         loop {
-            let map = map_in(self.here(&[b"MAP"])?)?;
+            let map = map_in(self.here(&Step::Map)?)?;
             let moves = || map.moves().filter(|(_, it)| names.contains(&it.name));
             if waits && moves().any(|(_, it)| it.state.is_open()) {
                 std::thread::sleep(PERIOD);

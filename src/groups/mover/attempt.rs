@@ -2,9 +2,10 @@
 
 use super::backlog::Backlog;
 use super::RETRY_MS;
-use crate::groups::call::{bulks, first, malformed, map_in, parse, text, words, Action, CallResult, To};
+use crate::groups::call::{bulks, first, malformed, map_in, parse, Action, CallResult, To};
 use crate::groups::facts::Facts;
 use crate::groups::records::Record;
+use crate::groups::step::{AttemptStep, Step, Word};
 use crate::groups::steps::{FIRST_CURSOR, SLICE_KEYS};
 use crate::link::client::{CallError, Cause, ErrorCode};
 use crate::resp::Reply;
@@ -202,7 +203,7 @@ impl Attempt {
             }
             Awaited::Ownership => {
                 let [map] = first(bulks(reply)?)?;
-                return Ok(self.ask_source(Awaited::Farewell, &[b"SYNC", &map, b"", b"false"]));
+                return Ok(self.ask_source(Awaited::Farewell, Step::sync(map)));
             }
         }
         Ok(self.plan(now_us))
@@ -241,7 +242,7 @@ impl Attempt {
 
     fn plan(&mut self, now_us: u64) -> Action {
         if self.facts.is_some() {
-            return self.ask_source(Awaited::Facts, &[b"FACTS"]);
+            return self.ask_source(Awaited::Facts, Step::Facts);
         }
         let Some(index) = self.index else { return self.read_log(None) };
         if self.backlog.is_void {
@@ -251,19 +252,15 @@ impl Attempt {
             return self.give_up(Ending::Setback, &self.too_long(now_us - self.fenced_us));
         }
         if !self.backlog.records.is_empty() {
-            let mut step = self.at_target(b"PUT", &[]);
-            step.push(std::mem::take(&mut self.backlog.records));
+            let records = std::mem::take(&mut self.backlog.records).into();
+            let step = self.at_target(AttemptStep::Put { records });
             self.puts += 1;
             return Action::Send(To::Own, step);
         }
         let is_reading = index < self.until && self.backlog.fenced_map.is_none();
         if self.backlog.is_full() || self.backlog.has_keys() && !is_reading && self.scan.is_none() {
-            let step = [b"STATES".to_vec()]
-                .into_iter()
-                .chain(self.backlog.keys().take(SLICE_KEYS).cloned())
-                .collect();
-            self.awaited = Awaited::States;
-            return Action::Step(self.source(), step);
+            let keys = self.backlog.keys().take(SLICE_KEYS).cloned().map(Word::from).collect();
+            return self.ask_source(Awaited::States, Step::States { keys });
         }
         match (&mut self.scan, &self.backlog.fenced_map, self.round_us) {
             _ if is_reading => self.read_log(Some(index)),
@@ -276,15 +273,13 @@ impl Attempt {
                 self.read_log(None)
             }
             (Some(scan), ..) => {
-                let cursor = scan.cursor.clone();
-                self.ask_source(Awaited::Slice, &[b"SCAN", &text(&self.arrival.slots), &cursor])
+                let cursor = scan.cursor.clone().into();
+                self.ask_source(Awaited::Slice, Step::Scan { slots: self.arrival.slots.clone(), cursor })
             }
             (None, Some(map), _) => {
                 self.awaited = Awaited::Ownership;
-                Action::Step(
-                    To::Own,
-                    self.at_target(b"OWN", &[map, &text((now_us - self.fenced_us).div_ceil(1000))]),
-                )
+                let pause_ms = (now_us - self.fenced_us).div_ceil(1000);
+                Action::Step(To::Own, self.at_target(AttemptStep::Own { map: map.clone().into(), pause_ms }))
             }
             (None, None, Some(_)) => self.note(Awaited::EndOfRound, ""),
             (None, None, None) => {
@@ -301,7 +296,7 @@ impl Attempt {
         self.shortest_round_us = self.shortest_round_us.min(took_us);
         if took_us <= self.pause_us && (took_us <= SHORT_ROUND_US || !is_shrinking) {
             self.fenced_us = now_us;
-            return self.ask_source(Awaited::Fence, &[b"FENCE", &self.map.encode()]);
+            return self.ask_source(Awaited::Fence, Step::Fence { map: self.map.encode().into() });
         }
         self.futile_rounds += u32::from(!is_shrinking);
         match self.futile_rounds {
@@ -330,9 +325,9 @@ impl Attempt {
         To::Group(self.arrival.source.clone())
     }
 
-    fn ask_source(&mut self, awaited: Awaited, step: &[&[u8]]) -> Action {
+    fn ask_source(&mut self, awaited: Awaited, step: Step<'static>) -> Action {
         self.awaited = awaited;
-        Action::Step(self.source(), words(step))
+        Action::Step(self.source(), step)
     }
 
     fn read_log(&mut self, index: Option<u64>) -> Action {
@@ -340,9 +335,8 @@ impl Attempt {
         Action::Changes(self.source(), index)
     }
 
-    /// A step of the attempt names the number of `PUT`s before it, so that the target notices a gap (S4).
-    fn at_target(&self, name: &[u8], rest: &[&[u8]]) -> Vec<Vec<u8>> {
-        words(&[&[name, self.arrival.attempt.as_bytes(), &text(self.puts)], rest].concat())
+    fn at_target(&self, step: AttemptStep<'static>) -> Step<'static> {
+        Step::InAttempt { attempt: self.arrival.attempt.clone(), puts: self.puts, step }
     }
 
     /// Tells the progress. The reply shows that all `PUT`s are committed, and that the attempt is still open. It
@@ -350,16 +344,12 @@ impl Attempt {
     fn note(&mut self, awaited: Awaited, message: &str) -> Action {
         self.awaited = awaited;
         let percent = self.scan.as_ref().map_or(100, |scan| scan.percent);
-        Action::Step(To::Own, self.at_target(b"NOTE", &[&text(percent), message.as_bytes()]))
+        Action::Step(To::Own, self.at_target(AttemptStep::Note { percent, message: message.into() }))
     }
 
     fn give_up(&mut self, ending: Ending, reason: &str) -> Action {
         self.awaited = Awaited::Farewell;
-        let name: &[u8] = match ending {
-            Ending::Retry => b"RETRY",
-            Ending::Setback => b"SETBACK",
-            Ending::Failure => b"FAIL",
-        };
-        Action::Step(To::Own, self.at_target(name, &[reason.as_bytes()]))
+
+        Action::Step(To::Own, self.at_target(AttemptStep::GiveUp { ending, reason: reason.into() }))
     }
 }

@@ -6,8 +6,9 @@
 mod attempt;
 pub(super) mod backlog;
 
-use super::call::{bulks, first, text, words, Action, CallResult, Machine, To};
+use super::call::{bulks, first, Action, CallResult, Machine, To};
 use super::facts::Facts;
+use super::step::Step;
 use crate::link::client::CallError;
 use crate::server::slots::Map;
 use attempt::Attempt;
@@ -39,7 +40,7 @@ impl Mover {
 
     fn ask_for_work(&mut self) -> Action {
         self.phase = Phase::AskingForWork;
-        Action::Step(To::Own, words(&[b"NEXT", &text(format_args!("{}-{}", self.name, self.attempts))]))
+        Action::Step(To::Own, Step::Next { attempt: format!("{}-{}", self.name, self.attempts) })
     }
 
     fn rest(&mut self, time_ms: u64) -> Action {

@@ -3,6 +3,7 @@
 use super::{of_deployment, readable, Context, Server, NO_GROUP};
 use crate::groups::call::{elements, text, Words};
 use crate::groups::facts::Facts;
+use crate::groups::step::Step;
 use crate::link::client::CallError;
 use crate::model::capabilities::Capabilities;
 use crate::resp::Reply;
@@ -21,37 +22,36 @@ pub fn check_commands(server_has: impl Fn(&str) -> bool) -> Result<(), String> {
 }
 
 /// Returns `None` for any other step.
-pub fn take(server: &mut impl Server, context: &Context, step: &[&[u8]]) -> Result<Option<Words>, CallError> {
+pub fn take(server: &mut impl Server, context: &Context, step: &Step) -> Result<Option<Words>, CallError> {
     let (cluster_id, stored) = (&context.status.cluster_id, server.map());
     let map = || stored.as_deref().ok_or_else(|| NO_GROUP.to_string());
-    Ok(Some(match *step {
-        [b"HELLO"] => Vec::new(),
-        [b"MAP"] => vec![map()?.encode(), text(cluster_id)],
-        [b"FACTS"] => vec![facts(server, context).encode()],
-        [b"FUNCTIONS"] => match (libraries(server).is_empty(), server.read(&[b"FUNCTION", b"DUMP"])) {
+    Ok(Some(match step {
+        Step::Hello => Vec::new(),
+        Step::Map => vec![map()?.encode(), text(cluster_id)],
+        Step::Facts => vec![facts(server, context).encode()],
+        Step::Functions => match (libraries(server).is_empty(), server.read(&[b"FUNCTION", b"DUMP"])) {
             (false, Ok(Reply::Bulk(dump))) => vec![dump],
             _ => Vec::new(),
         },
-        _ if !context.is_own => return Ok(None),
-        // The reply describes this cluster as the only group of `deployment`.
-        [kind @ (b"FOUNDER" | b"NEWCOMER"), deployment, name] => {
-            check_fitness(server, context, kind == b"NEWCOMER")?;
-            vec![Map::new(check_name(deployment)?, check_name(name)?, cluster_id, context.nodes()).encode()]
+        Step::Describe { deployment, name, is_joining } => {
+            check_fitness(server, context, *is_joining)?;
+            let (deployment, name) = (check_name(deployment.as_bytes())?, check_name(name.as_bytes())?);
+            vec![Map::new(deployment, name, cluster_id, context.nodes()).encode()]
         }
-        [b"LIBRARIES", dump] => {
+        Step::Libraries { dump } => {
             let copied = server.write(&[b"FUNCTION", b"RESTORE", dump, b"REPLACE"]);
             copied.map_err(|error| {
                 format!("this server cannot load the functions of the deployment: {error}")
             })?;
             Vec::new()
         }
-        [b"CREATE", first] => {
+        Step::Create { map: first } => {
             let first = Map::decode(first)?;
             check_fitness(server, context, first.owned().is_empty())?;
             server.store(Map { fences: stored.map_or(0, |former| former.fences), ..first });
             Vec::new()
         }
-        [b"RESUME", ref others @ ..] if map()?.is_suspended(cluster_id) => {
+        Step::Resume { maps: others } if map()?.is_suspended(cluster_id) => {
             let mut map = map()?.clone();
             for other in others {
                 map.merge(&of_deployment(&map, other)?);

@@ -1,20 +1,7 @@
 //! `RAFT.STEP <recipient> <step ..>`: what a leader's main thread does for the moves, map syncs and commands of all groups.
 //!
 //! The recipient is `<deployment>/<group>`, or `*` from a caller that does not know it. The reply is an array of words,
-//! and the caller of [`Steps::take`] holds it until all earlier writes are committed (S2).
-//!
-//! | step of any group | reply |
-//! |---|---|
-//! | `HELLO` | nothing; the recipient leads here |
-//! | `MAP`, `FACTS`, `FUNCTIONS` | these. `MAP` adds the id of the cluster |
-//! | `SYNC map attempt is-overdue` | the merged map. An attempt whose fence is overdue is closed first |
-//! | `ADMIT map` | the first map of the group that this one describes |
-//! | `WANT map move slots`, `CANCEL move` | the map |
-//! | `SCAN slots cursor`, `STATES key ..` | records: see `source.rs` |
-//! | `FENCE map` | the map, which has the fence unless the caller's is outdated |
-//! | `PUBLISH command channel message ..` | nothing |
-//!
-//! All other steps are taken only from this process.
+//! and the caller of [`Steps::take`] holds it until all earlier writes are committed (S2). `step.rs` lists the steps.
 
 mod founding;
 mod slice;
@@ -24,11 +11,13 @@ mod target;
 pub use founding::check_commands;
 pub use source::{FIRST_CURSOR, SLICE_KEYS};
 
-use super::call::{malformed, parse, text, Words, SUSPENDED};
+use super::call::{malformed, text, Words, SUSPENDED};
+use super::step::{slices, Step};
 use crate::link::client::CallError;
 use crate::model::status::Status;
+use crate::model::touched::is_message;
 use crate::resp::Reply;
-use crate::server::slots::{check_name, Ending, Hidden, Lapse, Map, Node};
+use crate::server::slots::{Ending, Hidden, Lapse, Map, Node};
 use std::ffi::CStr;
 use std::rc::Rc;
 
@@ -122,14 +111,20 @@ impl Steps {
         {
             return Err(CallError::transient("this node belongs to another group, or to none"));
         }
-        if let Some(reply) = founding::take(server, context, step)? {
-            return Ok(reply);
+        // A step that is malformed or forbidden is told so only by a group that serves.
+        let step = Step::decode(step)
+            .and_then(|step| Some(step).filter(|it| it.is_public() || context.is_own).ok_or_else(malformed));
+        if let Ok(step) = &step {
+            if let Some(reply) = founding::take(server, context, step)? {
+                return Ok(reply);
+            }
         }
         let stored = stored.ok_or_else(|| NO_GROUP.to_string())?;
         if stored.is_suspended(&context.status.cluster_id) {
             return Err(CallError::transient(format!("group {} {SUSPENDED}", stored.name)));
         }
-        if let [b"SCAN" | b"STATES", ..] = step {
+        let step = &step?;
+        if let Step::Scan { .. } | Step::States { .. } = step {
             if !context.confirms_reads {
                 server.prove_leadership();
             }
@@ -151,20 +146,20 @@ impl Steps {
         server: &mut impl Server,
         context: &Context,
         map: &mut Map,
-        step: &[&[u8]],
+        step: &Step,
     ) -> Result<Words, CallError> {
-        match *step {
-            [b"SYNC", theirs, attempt, is_overdue] => {
+        match step {
+            Step::Sync { map: theirs, attempt, is_overdue } => {
                 hear(map, theirs)?;
-                let attempt: String = parse(attempt)?;
-                if map.is_arriving(&attempt) && parse(is_overdue)? {
+
+                if map.is_arriving(attempt) && *is_overdue {
                     map.give_up(Ending::Setback, &self.target.overdue());
                 }
-                if !attempt.is_empty() && !map.is_arriving(&attempt) {
+                if !attempt.is_empty() && !map.is_arriving(attempt) {
                     server.prove_leadership(); // S6: a former leader may not know of the attempt
                 }
             }
-            [b"FENCE", theirs] => {
+            Step::Fence { map: theirs } => {
                 let theirs = hear(map, theirs)?;
                 if let Some(fence) = map.fence_for(&theirs).filter(|fence| !map.is_fenced_for(&fence.attempt))
                 {
@@ -175,55 +170,66 @@ impl Steps {
                     map.put_up(fence);
                 }
             }
-            [b"ADMIT", _] if !map.served().contains(0) => {
+            Step::Admit { .. } if !map.served().contains(0) => {
                 return Err(CallError::transient("slot 0 is moving"))
             }
-            [b"ADMIT", newcomer] => {
+            Step::Admit { map: newcomer } => {
                 let newcomer = of_deployment(map, newcomer)?;
                 return Ok(vec![map.admit(&newcomer.name, newcomer.own().clone())?.encode()]);
             }
-            [b"WANT", theirs, name, slots] => {
+            Step::Want { map: theirs, name, slots } => {
                 hear(map, theirs)?;
-                map.want(check_name(name)?, &parse(slots)?)?;
+                map.want(name, slots)?;
             }
-            [b"CANCEL", name] => map.cancel(check_name(name)?)?,
-            [b"PUBLISH", ref messages @ ..] => {
-                let is_message = |words: &&[&[u8]; 3]| {
-                    [&b"PUBLISH"[..], b"SPUBLISH"].iter().any(|it| words[0].eq_ignore_ascii_case(it))
-                };
-                messages.as_chunks().0.iter().filter(is_message).for_each(|words| server.publish(words));
+            Step::Cancel { name } => map.cancel(name)?,
+            Step::Publish { messages } => {
+                for message in slices(messages).chunks_exact(3).filter(|message| is_message(message[0])) {
+                    server.publish(message);
+                }
                 return Ok(Vec::new());
             }
-            _ if !context.is_own => return Err(malformed()),
-            [b"TELL", group] => return Ok(self.tell(context, map, group)),
-            [b"HEAR", theirs, attempt] => {
+
+            Step::Tell { group } => return Ok(self.tell(context, map, group)),
+            Step::Hear { map: theirs, attempt } => {
                 let theirs = of_deployment(map, theirs)?;
-                map.merge_answer(&theirs, &parse::<String>(attempt)?);
+                map.merge_answer(&theirs, attempt);
                 set_silence(map, &theirs.name, "");
             }
-            [b"SILENT", group, reason] => {
-                set_silence(map, check_name(group)?, &String::from_utf8_lossy(reason))
-            }
-            [b"LEAVE"] => map.leave()?,
-            [b"FORGET", group] => map.forget(check_name(group)?)?,
-            [b"TAKE", slots] => {
-                let slots = parse(slots)?;
-                map.prepare_taking(&slots)?;
+            Step::Silent { group, reason } => set_silence(map, group, reason),
+            Step::Leave => map.leave()?,
+            Step::Forget { group } => map.forget(group)?,
+            Step::Take { slots } => {
+                map.prepare_taking(slots)?;
                 // The mover cannot be left to sweep: it may wait long for the lost group.
-                match map.unswept.overlaps(&slots) {
+                match map.unswept.overlaps(slots) {
                     true => self.target.sweep(server, map)?,
-                    false => map.take(&slots)?,
+                    false => map.take(slots)?,
                 }
             }
-            [b"DISCARD", slots] => map.discard(&parse(slots)?)?,
-            _ => return self.target.take(server, context, map, step),
+            Step::Discard { slots } => map.discard(slots)?,
+            Step::Next { attempt } => return self.target.next(server, context, map, attempt),
+            Step::InAttempt { attempt, puts, step } => {
+                return self.target.take(server, context, map, (attempt, *puts), step)
+            }
+            // A group that serves resumes nothing, and the others are taken before this.
+            Step::Resume { .. }
+            | Step::Hello
+            | Step::Map
+            | Step::Facts
+            | Step::Functions
+            | Step::Need
+            | Step::Describe { .. }
+            | Step::Libraries { .. }
+            | Step::Create { .. }
+            | Step::Scan { .. }
+            | Step::States { .. } => return Err(malformed()),
         }
         Ok(vec![map.encode()])
     }
 
     /// The arguments of a `SYNC` with this group.
-    fn tell(&mut self, context: &Context, map: &Map, group: &[u8]) -> Words {
-        let Some(fence) = map.fence.as_ref().filter(|fence| fence.target.as_bytes() == group) else {
+    fn tell(&mut self, context: &Context, map: &Map, group: &str) -> Words {
+        let Some(fence) = map.fence.as_ref().filter(|fence| fence.target == group) else {
             return vec![map.encode(), Vec::new(), text(false)];
         };
         self.fence.take_if(|(attempt, _)| *attempt != fence.attempt);

@@ -4,6 +4,7 @@ use super::slice::Slice;
 use super::Server;
 use crate::groups::call::{bulks, elements, first, malformed, parse, text, Words};
 use crate::groups::records::Record;
+use crate::groups::step::Step;
 use crate::link::client::CallError;
 use crate::resp::{key_slot, Reply};
 use crate::server::once;
@@ -24,10 +25,10 @@ pub fn take(
     server: &mut impl Server,
     generation: u64,
     batch: usize,
-    step: &[&[u8]],
+    step: &Step,
 ) -> Result<Words, CallError> {
-    match *step {
-        [b"STATES", ref keys @ ..] => {
+    match step {
+        Step::States { keys } => {
             let mut slice = Slice::new(server);
             let (count, mut lapses) = (slice.add(server, keys)?, Vec::new());
             server.with_hidden(|hidden| {
@@ -37,9 +38,21 @@ pub fn take(
             });
             Ok(vec![slice.records, text(generation), lapses])
         }
-        [b"SCAN", slots, [b'0', b' ', cursor @ ..]] => {
+        Step::Scan { slots, cursor } => take_slice(server, slots, cursor, batch),
+        _ => Err(malformed()),
+    }
+}
+
+fn take_slice(
+    server: &mut impl Server,
+    slots: &Slots,
+    cursor: &[u8],
+    batch: usize,
+) -> Result<Words, CallError> {
+    match cursor {
+        [b'0', b' ', cursor @ ..] => {
             let (mut slice, mut left) = (Slice::new(server), Vec::new());
-            let cursor = scan(server, &parse(slots)?, parse(cursor)?, |server, mut keys| {
+            let cursor = scan(server, slots, parse(cursor)?, |server, mut keys| {
                 left.extend(keys.split_off(slice.add(server, &keys)?));
                 Ok(slice.is_full(batch))
             })?;
@@ -47,7 +60,7 @@ pub fn take(
             let percent = if cursor == 0 { 100 } else { cursor.reverse_bits() / (u64::MAX / 100) };
             Ok([slice.records, next_cursor(0, cursor), text(percent)].into_iter().chain(left).collect())
         }
-        [b"SCAN", _, [part @ (b'1' | b'2'), b' ', cursor @ ..]] => {
+        [part @ (b'1' | b'2'), b' ', cursor @ ..] => {
             let (part, mut records) = (part - b'0', Vec::new());
             let hash = once::KEYS[usize::from(part) - 1];
             let (cursor, fields) = page(server.read(&[b"HSCAN", hash, cursor, b"COUNT", b"128"])?)?;

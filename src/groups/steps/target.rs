@@ -1,12 +1,13 @@
 //! The steps of this group's own mover: it asks for work, puts keys, and ends its attempt.
 
 use super::{founding, hear, source, Context, Server, OVERDUE_PAUSES};
-use crate::groups::call::{malformed, parse, text, words, Words};
+use crate::groups::call::{malformed, text, words, Words};
 use crate::groups::records::{Form, Record};
+use crate::groups::step::AttemptStep;
 use crate::link::client::CallError;
 use crate::resp::{key_slot, Reply};
 use crate::server::once;
-use crate::server::slots::{check_name, Ending, Lapse, Map, Slots};
+use crate::server::slots::{Ending, Lapse, Map, Slots};
 use crate::text::echo;
 
 /// How often the progress of a move is written to the map.
@@ -42,13 +43,9 @@ impl Target {
         server: &mut impl Server,
         context: &Context,
         map: &mut Map,
-        step: &[&[u8]],
+        (attempt, puts): (&str, u64),
+        step: &AttemptStep,
     ) -> Result<Words, CallError> {
-        let (name, attempt, puts, rest) = match *step {
-            [b"NEXT", attempt] => return self.next(server, context, map, check_name(attempt)?),
-            [name, attempt, puts, ref rest @ ..] => (name, check_name(attempt)?, parse::<u64>(puts)?, rest),
-            _ => return Err(malformed()),
-        };
         let (session, closed) = (&mut self.session, || CallError::transient("the attempt is closed"));
         let is_its_turn =
             (&session.attempt[..], session.client, session.puts) == (attempt, context.client, puts);
@@ -56,25 +53,27 @@ impl Target {
             return Err(closed()); // S4
         }
         // An evicted key may be one that has arrived, which the source is about to delete.
-        if matches!(name, b"PUT" | b"OWN") && server.evictions() != session.evicted {
+        if matches!(step, AttemptStep::Put { .. } | AttemptStep::Own { .. })
+            && server.evictions() != session.evicted
+        {
             let reason = "the target has evicted keys during the copy: raise its maxmemory";
             map.give_up(Ending::Failure, reason);
             return Err(CallError::permanent(reason));
         }
-        match (name, rest) {
-            (b"PUT", [records]) => {
+        match step {
+            AttemptStep::Put { records } => {
                 let slots = map.arriving.as_ref().expect("the attempt is open").slots.clone();
                 session
                     .put(server, &slots, records)
                     .inspect_err(|failure| map.give_up(Ending::Failure, failure.reason()))?;
             }
-            (b"NOTE", [percent, message]) => {
+            AttemptStep::Note { percent, message } => {
                 session.largest = Default::default();
                 // A complaint that alternates with rounds must be the one that is shown.
                 let period_us = if message.is_empty() { PROGRESS_PERIOD_US } else { PROGRESS_PERIOD_US / 2 };
                 if context.now_us - session.noted_us >= period_us {
                     session.noted_us = context.now_us;
-                    session.report(map, parse(percent)?, parse(message)?);
+                    session.report(map, *percent, message.clone());
                 }
                 let slots = &map.arriving.as_ref().expect("the attempt is open").slots;
                 return Ok(server.with_hidden(|hidden| {
@@ -83,25 +82,22 @@ impl Target {
                     keys.take(NOTED_LAPSES).cloned().collect()
                 }));
             }
-            (b"OWN", [fenced, pause_ms]) => {
+            AttemptStep::Own { map: fenced, pause_ms } => {
                 hear(map, fenced)?;
                 if !map.is_arriving(attempt) {
                     return Err(closed());
                 }
                 session.report(map, 100, String::new());
-                map.own_arrived(parse(pause_ms)?);
+                map.own_arrived(*pause_ms);
                 return Ok(vec![map.encode()]);
             }
-            (b"RETRY", [reason]) => map.give_up(Ending::Retry, &parse::<String>(reason)?),
-            (b"SETBACK", [reason]) => map.give_up(Ending::Setback, &parse::<String>(reason)?),
-            (b"FAIL", [reason]) => map.give_up(Ending::Failure, &parse::<String>(reason)?),
-            _ => return Err(malformed()),
+            AttemptStep::GiveUp { ending, reason } => map.give_up(*ending, reason),
         }
         Ok(Vec::new())
     }
 
     /// Closes an attempt that has lost its mover. Then sweeps a slice, or begins `attempt`, or finds nothing to do.
-    fn next(
+    pub fn next(
         &mut self,
         server: &mut impl Server,
         context: &Context,

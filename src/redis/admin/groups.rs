@@ -1,6 +1,7 @@
 //! `RAFT.GROUP`, `RAFT.SLOTS` and `RAFT.STEP`: joins `src/groups/` to the server.
 
 use crate::groups::admin::{AdminCommand, Request};
+use crate::groups::step::Step;
 use crate::groups::steps::{check_commands, Context, Peek, Server, Steps, NO_GROUP};
 use crate::groups::workers::GroupWorkers;
 use crate::model::bridge::AdminRequest;
@@ -123,7 +124,9 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         _ if !serving.can_write() || !ctx.can_block() => {
             return ctx.reply_error("TRYAGAIN the leader cannot write now")
         }
-        [_, b"NEED"] if is_own => return tickets::ask(ctx, state, AdminRequest::NeedGroups),
+        [_, verb] if is_own && Step::decode(&[verb]) == Ok(Step::Need) => {
+            return tickets::ask(ctx, state, AdminRequest::NeedGroups)
+        }
         _ => serving.gate.hold_caller(ctx, Shows::Anything, &[]),
     }
     let context = Context {

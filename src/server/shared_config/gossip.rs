@@ -12,7 +12,7 @@ use super::Local;
 use crate::model::bridge::Answer;
 use crate::model::shared_config::{Edit, Items, Scope, State, Word, SWITCH};
 use crate::server::slots::Map;
-use crate::text::echo;
+use crate::text::{echo, number};
 use std::collections::BTreeMap;
 
 pub const SAME: &str = "SAME";
@@ -41,6 +41,34 @@ impl Callee {
     pub fn of(map: &Map, name: &str) -> Callee {
         let addresses = map.groups[name].nodes.iter().map(|node| node.addr.clone()).collect();
         Callee { deployment: map.deployment.clone(), name: name.into(), addresses }
+    }
+}
+
+/// The words of `RAFT.USERS` after the deployment and the group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UsersCall<'w> {
+    /// `digest` is the caller's, and `after` the last name of the previous page, or empty.
+    Pull { digest: u64, after: &'w [u8] },
+    /// Encoded [`Items`].
+    Push { records: &'w [u8] },
+}
+
+impl<'w> UsersCall<'w> {
+    pub fn encode(self) -> Vec<Vec<u8>> {
+        match self {
+            UsersCall::Pull { digest, after } => {
+                vec![b"PULL".into(), digest.to_string().into(), after.into()]
+            }
+            UsersCall::Push { records } => vec![b"PUSH".into(), records.into()],
+        }
+    }
+
+    pub fn decode(words: &[&'w [u8]]) -> Option<UsersCall<'w>> {
+        match *words {
+            [b"PULL", digest, after] => Some(UsersCall::Pull { digest: number(digest)?, after }),
+            [b"PUSH", records] => Some(UsersCall::Push { records }),
+            _ => None,
+        }
     }
 }
 
@@ -138,25 +166,24 @@ pub fn serve(state: &State, map: Option<&Map>, leads: bool, words: &[&[u8]]) -> 
     let map =
         map.ok_or_else(|| format!("TRYAGAIN this node is not of group '{}' of that deployment", echo(name)))?;
     let is_new = !state.has_users_of(&map.deployment);
-    Ok(match call {
-        [b"PULL", _, _] if !leads => return Err("TRYAGAIN this node does not lead".into()),
-        [b"PULL", _, _] | [b"PUSH", _] if !state.is_on() => Served::Status(OFF),
-        [b"PULL", _, _] if is_new => Served::Status(NEW),
-        [b"PULL", digest, b""] if *digest == state.digest.to_string().as_bytes() => Served::Status(SAME),
-        [b"PULL", _, after] => {
+    Ok(match UsersCall::decode(call).ok_or(OWN)? {
+        UsersCall::Pull { .. } if !leads => return Err("TRYAGAIN this node does not lead".into()),
+        _ if !state.is_on() => Served::Status(OFF),
+        UsersCall::Pull { .. } if is_new => Served::Status(NEW),
+        UsersCall::Pull { digest, after: b"" } if digest == state.digest => Served::Status(SAME),
+        UsersCall::Pull { after, .. } => {
             let (mut page, mut names) = (Vec::new(), state.names_after(after));
             while let Some(name) = names.next().filter(|_| page.len() < PAGE_BYTES) {
                 state.copy([name]).encode(&mut page);
             }
             Served::Page(page)
         }
-        [b"PUSH", _] if is_new => {
+        UsersCall::Push { .. } if is_new => {
             return Err("TRYAGAIN it has not fetched the users of the deployment yet".into())
         }
-        [b"PUSH", records] => {
+        UsersCall::Push { records } => {
             Served::Merges(Edit::of_copy(Scope::Amend, &map.deployment, Items::decode(records).ok_or(OWN)?))
         }
-        _ => return Err(OWN.into()),
     })
 }
 

@@ -5,8 +5,8 @@ use super::server::{array, Data, Execution, Key};
 use super::shared::Shared;
 use super::{Answer, Setup, Way, PAUSE_US};
 use redisraft::groups::call::{error_of, malformed, Action, To, Words};
+use redisraft::groups::step::slices;
 use redisraft::groups::steps::{Context, Steps};
-use redisraft::link::client::CallError;
 use redisraft::model::status::{MemberStatus, Status};
 use redisraft::resp::Reply;
 
@@ -80,7 +80,8 @@ impl Leader {
                 confirms_reads: setup.confirms_reads,
                 status: &status(&self.data.map.name, self.node),
             };
-            let words: Vec<&[u8]> = [&b"*"[..]].into_iter().chain(step.iter().map(Vec::as_slice)).collect();
+            let step = step.encode();
+            let words: Vec<&[u8]> = [&b"*"[..]].into_iter().chain(slices(&step)).collect();
             let (mut server, mut steps) = (self.server(setup, way == Way::OutOfMemory), self.steps.clone());
             let outcome = steps.take(&mut server, &context, &words).map_err(|it| error_of(&it.reply()));
             assert_ne!(outcome, Err(malformed()));

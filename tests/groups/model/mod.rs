@@ -13,9 +13,10 @@ pub use shared::{fingerprint, Shared};
 
 use clients::Truth;
 use group::{Entry, Group, Leader, Request, Taken};
-use redisraft::groups::call::{error_of, text, words, Action, CallResult, Machine, To};
+use redisraft::groups::call::{error_of, Action, CallResult, Machine, To};
 use redisraft::groups::map_sync::MapSync;
 use redisraft::groups::mover::Mover;
+use redisraft::groups::step::Step;
 use redisraft::link::client::CallError;
 use redisraft::resp::Reply;
 use redisraft::server::slots::{Map, Node, Slots};
@@ -171,7 +172,7 @@ impl Thread {
 
 fn name_of(action: &Action) -> &[u8] {
     match action {
-        Action::Step(_, step) | Action::Send(_, step) => &step[0],
+        Action::Step(_, step) | Action::Send(_, step) => step.verb(),
         Action::Changes(..) => b"RAFT.CHANGES",
         Action::Rest(_) => b"rest",
     }
@@ -216,11 +217,11 @@ pub fn maps(count: usize) -> Vec<Map> {
 
 /// The step by which an administrator at the group of `map` asks for a move.
 pub fn wish(map: &Map, name: &str, slots: &Slots) -> Shared<Action> {
-    order(&[b"WANT", &map.encode(), name.as_bytes(), &text(slots)])
+    order(Step::Want { map: map.encode().into(), name: name.into(), slots: slots.clone() })
 }
 
-pub fn order(step: &[&[u8]]) -> Shared<Action> {
-    Action::Step(To::Own, words(step)).into()
+pub fn order(step: Step<'static>) -> Shared<Action> {
+    Action::Step(To::Own, step).into()
 }
 
 impl World {

@@ -181,6 +181,7 @@ impl Deployment {
 fn describe(action: &Action) -> String {
     match action {
         Action::Step(to, step) | Action::Send(to, step) => {
+            let step = step.encode();
             let words = step.iter().map(|word| word[..word.len().min(60)].escape_ascii().to_string());
             format!("{to:?} {}", words.collect::<Vec<_>>().join(" "))
         }

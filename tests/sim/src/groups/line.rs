@@ -4,6 +4,7 @@ use super::links::Caller;
 use super::Deployment;
 use crate::redis::{Delivery, Reply, Request, Step};
 use redisraft::groups::call::{error_of, words, CallResult, Words};
+use redisraft::groups::step::{self, slices};
 use redisraft::link::client::CallError;
 use redisraft::link::client::Cause;
 use redisraft::resp;
@@ -64,14 +65,17 @@ impl Line {
             self.link = world.open(self.caller, world.place_of(&address));
             self.tried.push(address);
             if self.link.is_some() {
-                self.send_step(world, &words(&[b"HELLO"]));
+                self.send_step(world, &step::Step::Hello);
             }
         }
         Some(Ok(()))
     }
 
-    pub fn send_step(&mut self, world: &mut Deployment, step: &[Vec<u8>]) {
-        self.send(world, [&words(&[b"RAFT.STEP", self.recipient.as_bytes()]), step].concat());
+    pub fn send_step(&mut self, world: &mut Deployment, step: &step::Step) {
+        self.send(
+            world,
+            words(&[vec![&b"RAFT.STEP"[..], self.recipient.as_bytes()], slices(&step.encode())].concat()),
+        );
     }
 
     pub fn send(&mut self, world: &mut Deployment, words: Words) {

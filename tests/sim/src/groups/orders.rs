@@ -3,24 +3,29 @@
 use super::desk::Job;
 use super::plan::NAMES;
 use super::{Deployment, Event};
-use redisraft::groups::call::{bulks, text, words, Action, CallResult, Machine, To, Words};
+use redisraft::groups::call::{bulks, first, Action, CallResult, Machine, To};
+use redisraft::groups::step::{Step, Word};
 use redisraft::server::slots::{Slots, COUNT};
 use std::collections::VecDeque;
 
-const DEPLOYMENT: &[u8] = b"shop";
+const DEPLOYMENT: &str = "shop";
 const FOUNDING_PERIOD_US: u64 = 20_000;
 /// Moves begin and end at the bounds of so many parts, so the same slots leave and return.
 const PARTS: u16 = 4;
 
-/// Steps, each of which ends with the reply to the one before. A failure ends the order.
-struct Order(VecDeque<(To, Words)>);
+/// A step that takes the map of the reply before it.
+type Sequel = (To, fn(Word<'static>) -> Step<'static>);
+
+/// A step at the own server, and those that follow it. A failure ends the order.
+struct Order(Option<Step<'static>>, VecDeque<Sequel>);
 
 impl Machine for Order {
     fn next(&mut self, last: CallResult, _: u64) -> Action {
-        match (last, self.0.pop_front()) {
-            (Ok(reply), Some((to, step))) => {
-                Action::Step(to, [step, bulks(reply).unwrap_or_default()].concat())
-            }
+        if let Some(step) = self.0.take() {
+            return Action::Step(To::Own, step);
+        }
+        match (last.and_then(bulks).and_then(first), self.1.pop_front()) {
+            (Ok([map]), Some((to, step))) => Action::Step(to, step(map.into())),
             _ => Action::Rest(0),
         }
     }
@@ -38,7 +43,7 @@ impl Deployment {
             (_, Some(map)) => {
                 match map.own().moves.iter().find(|it| it.state.is_open()) {
                     Some(open) if self.random.chance(100) => {
-                        self.order(group, [(To::Own, words(&[b"CANCEL", open.name.as_bytes()]))])
+                        self.order(group, Step::Cancel { name: open.name.clone() }, [])
                     }
                     Some(_) => {}
                     None => {
@@ -60,26 +65,30 @@ impl Deployment {
 
     /// `RAFT.GROUP INIT` or `RAFT.GROUP JOIN`.
     fn found(&mut self, group: usize) {
-        let describe = |kind| (To::Own, words(&[kind, DEPLOYMENT, NAMES[group].as_bytes()]));
-        let create = (To::Own, words(&[b"CREATE"]));
+        let describe = Step::Describe {
+            deployment: DEPLOYMENT.into(),
+            name: NAMES[group].into(),
+            is_joining: group > 0,
+        };
+        let create: Sequel = (To::Own, |map| Step::Create { map });
         if group == 0 {
-            self.order(group, [describe(b"FOUNDER"), create]);
+            self.order(group, describe, [create]);
         } else if let Some(registrar) = self.umpire.server_of(0) {
             let host = self.groups[registrar].leader().unwrap_or(0);
-            let admit = (To::Address(self.address((registrar, host))), words(&[b"ADMIT"]));
-            self.order(group, [describe(b"NEWCOMER"), admit, create]);
+            let admit: Sequel = (To::Address(self.address((registrar, host))), |map| Step::Admit { map });
+            self.order(group, describe, [admit, create]);
         }
     }
 
     /// `RAFT.SLOTS MOVE` at a target that may not have heard of the latest moves.
     pub(super) fn want(&mut self, target: usize, name: &str, slots: &Slots) {
         let map = self.umpire.map(target).expect("it is a group").encode();
-        self.order(target, [(To::Own, vec![text("WANT"), map, text(name), text(slots)])]);
+        self.order(target, Step::Want { map: map.into(), name: name.into(), slots: slots.clone() }, []);
     }
 
-    fn order(&mut self, group: usize, steps: impl Into<VecDeque<(To, Words)>>) {
+    fn order(&mut self, group: usize, step: Step<'static>, sequels: impl Into<VecDeque<Sequel>>) {
         if let Some(host) = self.groups[group].leader() {
-            self.spawn((group, host), Job::Order, Box::new(Order(steps.into())));
+            self.spawn((group, host), Job::Order, Box::new(Order(Some(step), sequels.into())));
         }
     }
 }

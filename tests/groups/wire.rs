@@ -1,0 +1,70 @@
+//! The words of `RAFT.STEP` and `RAFT.USERS`.
+
+use redisraft::groups::call::malformed;
+use redisraft::groups::step::{slices, Step};
+use redisraft::resp::{encode_command, parse_command, Limits};
+use redisraft::server::shared_config::gossip::UsersCall;
+use std::collections::BTreeSet;
+
+const PUBLIC: &str =
+    "HELLO;MAP;FACTS;FUNCTIONS;SYNC map t true;SYNC map  false;ADMIT map;WANT map m 0-9,11;CANCEL m;\
+    SCAN 0-9 cursor;STATES;STATES a b;FENCE map;PUBLISH SPUBLISH channel text";
+const OWN: &str = "NEED;FOUNDER d a;NEWCOMER d a;LIBRARIES dump;CREATE map;RESUME one two;TELL ;HEAR map t;SILENT a why;\
+    LEAVE;FORGET a;TAKE 5;DISCARD 5-6;NEXT t;PUT t 0 records;NOTE t 1 50 slow;OWN t 2 map 7;RETRY t 3 why;SETBACK t 4 why;\
+    FAIL t 5 why";
+
+fn words(line: &str) -> Vec<&[u8]> {
+    line.split(' ').map(str::as_bytes).collect()
+}
+
+#[test]
+fn each_step_is_encoded_as_it_was_decoded() {
+    let mut verbs = BTreeSet::new();
+    for (lines, is_public) in [(PUBLIC, true), (OWN, false)] {
+        for line in lines.split(';') {
+            let step = Step::decode(&words(line)).expect(line);
+            assert_eq!((slices(&step.encode()), step.is_public()), (words(line), is_public), "{line}");
+            verbs.insert(step.verb());
+        }
+    }
+    assert_eq!(verbs.len(), 32);
+}
+
+#[test]
+fn unknown_verbs_and_wrong_arguments_are_malformed() {
+    for line in
+        "hello;HELLO x;SYNC map t maybe;TAKE 16384;PUT t x records;PUT t 0;OTHER t 0 records".split(';')
+    {
+        assert_eq!(Step::decode(&words(line)), Err(malformed()), "{line}");
+    }
+    for line in ["PULL 1", "PULL x name", "PUSH", "push records"] {
+        assert_eq!(UsersCall::decode(&words(line)), None, "{line}");
+    }
+}
+
+#[test]
+fn the_recorded_calls_of_release_0_3_are_encoded_to_the_same_bytes() {
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/released/bbd4133a");
+    let recorded =
+        ["move", "groups", "users"].map(|name| std::fs::read(format!("{directory}/{name}-dialler")).unwrap());
+    let (recorded, mut again, mut verbs) = (recorded.concat(), Vec::new(), BTreeSet::new());
+    let (mut rest, mut ranges) = (&recorded[..], Vec::new());
+    while let Some(length) = parse_command(rest, &Limits::STREAM, &mut ranges).unwrap() {
+        let words: Vec<&[u8]> = ranges.iter().map(|range| &rest[range.clone()]).collect();
+        let (start, call) = match words[0] {
+            b"RAFT.STEP" => {
+                (2, Step::decode(&words[2..]).unwrap().encode().into_iter().map(Vec::from).collect())
+            }
+            b"RAFT.USERS" => (3, UsersCall::decode(&words[3..]).unwrap().encode()),
+            _ => (words.len(), Vec::new()),
+        };
+        verbs.extend(call.first().cloned());
+        encode_command(
+            &mut again,
+            &[&words[..start], &Vec::from_iter(call.iter().map(Vec::as_slice))].concat(),
+        );
+        rest = &rest[length..];
+    }
+    assert!(again == recorded, "{}", again.escape_ascii());
+    assert_eq!(verbs.len(), 14, "each public step, PULL and PUSH");
+}
