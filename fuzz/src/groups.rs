@@ -7,7 +7,8 @@ use crate::Seeds;
 use redisraft::groups::admin::{AdminCommand, Request};
 use redisraft::groups::fuzz::{Backlog, Facts, Record};
 use redisraft::groups::step::{slices, Step};
-use redisraft::groups::steps::{Context, Peek, Server, Steps};
+use redisraft::groups::steps::{Context, GroupServer, Steps};
+use redisraft::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft::model::status::Status;
 use redisraft::resp::{key_slot, parse_reply, Reply};
 use redisraft::server::shared_config::gossip::UsersCall;
@@ -58,28 +59,8 @@ struct Leader {
     writes: usize,
 }
 
-impl Server for Leader {
-    fn map(&self) -> Option<Rc<Map>> {
-        self.map.clone()
-    }
-
-    fn store(&mut self, map: Map) {
-        // Every other node, and this one after a restart, has only the bytes.
-        let stored = Map::decode(&map.encode()).expect("a map that is stored can be read");
-        assert_eq!(stored.encode(), map.encode());
-        self.hidden.follow(Some(&map));
-        self.map = Some(Rc::new(map));
-    }
-
-    fn peek(&mut self, key: &[u8]) -> Option<Peek> {
-        (key == b"k").then_some(Peek { expiry: Some(7), string_bytes: Some(1) })
-    }
-
-    fn evictions(&self) -> u64 {
-        0
-    }
-
-    fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String> {
+impl Commands for Leader {
+    fn call(&self, _: u32, command: &[&[u8]]) -> Result<Reply, String> {
         let bulk = |text: &str| Reply::Bulk(text.into());
         Ok(match command[0] {
             b"SCAN" => Reply::Array(vec![bulk("0"), Reply::Array(vec![bulk("k")])]),
@@ -89,8 +70,17 @@ impl Server for Leader {
             _ => Reply::Nil,
         })
     }
+}
 
-    fn write(&mut self, command: &[&[u8]]) -> Result<(), String> {
+impl LocalRedis for Leader {
+    fn write(&mut self, database: u32, _: Maxmemory, command: &[&[u8]]) -> Result<(), String> {
+        if database != 0 {
+            assert!(
+                command[0].to_ascii_uppercase().ends_with(b"PUBLISH"),
+                "a group runs no other command here"
+            );
+            return Ok(());
+        }
         let keys: Vec<&[u8]> = match command[0] {
             b"MSET" => command[1..].iter().copied().step_by(2).collect(),
             b"UNLINK" => command[1..].to_vec(),
@@ -106,19 +96,47 @@ impl Server for Leader {
         Ok(())
     }
 
+    fn replicate(&mut self, _: u32, _: &CStr, _: &[&[u8]]) {}
+
+    fn peek(&self, _: u32, key: &[u8]) -> Option<Peek> {
+        (key == b"k").then_some(Peek { expiry: Some(7), string_bytes: Some(1) })
+    }
+
+    fn string(&self, _: u32, _: &[u8]) -> Option<Vec<u8>> {
+        unreachable!("a step reads strings by MGET")
+    }
+
+    fn sizes(&self) -> Vec<u64> {
+        unreachable!("a step reads INFO keyspace")
+    }
+
+    fn has_command(&self, _: &str) -> bool {
+        true
+    }
+
+    fn evictions(&self) -> u64 {
+        0
+    }
+}
+
+impl GroupServer for Leader {
+    fn map(&self) -> Option<Rc<Map>> {
+        self.map.clone()
+    }
+
+    fn store(&mut self, map: Map) {
+        // Every other node, and this one after a restart, has only the bytes.
+        let stored = Map::decode(&map.encode()).expect("a map that is stored can be read");
+        assert_eq!(stored.encode(), map.encode());
+        self.hidden.follow(Some(&map));
+        self.map = Some(Rc::new(map));
+    }
+
     fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T {
         work(&mut self.hidden)
     }
 
-    fn replicate(&mut self, _: &CStr, _: &[&[u8]]) {}
-
     fn announce(&mut self, _: char, _: &CStr, _: &[u8]) {}
-
-    fn publish(&mut self, command: &[&[u8]]) {
-        assert!(command[0].to_ascii_uppercase().ends_with(b"PUBLISH"), "a group runs no other command here");
-    }
-
-    fn prove_leadership(&mut self) {}
 
     fn prepare_fence(&mut self, _: &Slots) -> Result<(), String> {
         Ok(())

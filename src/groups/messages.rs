@@ -10,7 +10,7 @@ use super::workers::GroupWorkers;
 use crate::link::client::{retry, CallError, Executed, RetryPolicy, SystemClock};
 use crate::model::bridge::Relay;
 use crate::model::touched::is_message;
-use crate::resp::{parse_command, Limits};
+use crate::resp::effects;
 use crate::server::slots::Map;
 use crate::threads;
 use bytes::Bytes;
@@ -113,16 +113,12 @@ fn send(mut step: impl FnMut(&Step) -> Result<(), CallError>, messages: &[&[u8]]
 }
 
 /// The three words of each message in database 0.
-fn messages_in(mut entry: &[u8]) -> Vec<&[u8]> {
-    let (mut words, mut ranges, mut is_own) = (Vec::new(), Vec::new(), true);
-    while let Ok(Some(length)) = parse_command(entry, &Limits::STREAM, &mut ranges) {
-        let word = |at: usize| &entry[ranges[at].clone()];
-        match ranges.len() {
-            2 if word(0).eq_ignore_ascii_case(b"SELECT") => is_own = word(1) == b"0",
-            3 if is_own && is_message(word(0)) => words.extend([0, 1, 2].map(word)),
-            _ => {}
+fn messages_in(entry: &[u8]) -> Vec<&[u8]> {
+    let (mut walk, mut words) = (effects(entry), Vec::new());
+    while let Some(effect) = walk.step() {
+        if effect.database == 0 && effect.len() == 3 && is_message(effect.name()) {
+            words.extend(effect.arguments());
         }
-        entry = &entry[length..];
     }
     words
 }

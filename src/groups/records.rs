@@ -2,7 +2,7 @@
 
 use super::call::malformed;
 use crate::link::client::CallError;
-use crate::resp::{encode_command, parse_command, Limits};
+use crate::resp::{effects, encode_command};
 use crate::server::slots::Lapse;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,14 +49,10 @@ impl<'r> Record<'r> {
         }
     }
 
-    pub fn decode_all(mut bytes: &'r [u8]) -> Result<Vec<Record<'r>>, CallError> {
-        let (mut records, mut words) = (Vec::new(), Vec::new());
-        while !bytes.is_empty() {
-            let Ok(Some(length)) = parse_command(bytes, &Limits::STREAM, &mut words) else {
-                return Err(malformed());
-            };
-            let word = |at: usize| words.get(at).map(|place| &bytes[place.clone()]);
-            records.push(match [0, 1, 2, 3, 4].map(word) {
+    pub fn decode_all(bytes: &'r [u8]) -> Result<Vec<Record<'r>>, CallError> {
+        let (mut walk, mut records) = (effects(bytes), Vec::new());
+        while let Some(command) = walk.step() {
+            records.push(match [0, 1, 2, 3, 4].map(|at| command.argument(at)) {
                 [Some(b"a"), Some(key), None, ..] => Record::Absent(key),
                 [Some(b"l"), Some(key), Some(event), None, _] => {
                     Record::Lapse(key, Lapse::of_event(event).ok_or_else(malformed)?)
@@ -70,8 +66,7 @@ impl<'r> Record<'r> {
                 },
                 _ => return Err(malformed()),
             });
-            bytes = &bytes[length..];
         }
-        Ok(records)
+        walk.rest().is_empty().then_some(records).ok_or_else(malformed)
     }
 }

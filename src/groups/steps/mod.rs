@@ -8,52 +8,29 @@ mod slice;
 mod source;
 mod target;
 
-pub use founding::check_commands;
 pub use source::{FIRST_CURSOR, SLICE_KEYS};
 
 use super::call::{malformed, text, Words, SUSPENDED};
 use super::step::{slices, Step};
+use crate::keyspace::{LocalRedis, Maxmemory};
 use crate::link::client::CallError;
 use crate::model::status::Status;
 use crate::model::touched::is_message;
-use crate::resp::Reply;
-use crate::server::slots::{Ending, Hidden, Lapse, Map, Node};
+use crate::server::slots::{Ending, Hidden, Lapse, Map, Node, DATABASE};
 use std::ffi::CStr;
 use std::rc::Rc;
 
 /// A source asks the target to close an attempt whose fence has stood for so many times `raft.move-pause`.
 const OVERDUE_PAUSES: u64 = 4;
 
-/// What is known of a key without reading its value.
-pub struct Peek {
-    /// In milliseconds since 1970.
-    pub expiry: Option<u64>,
-    /// The length, if it is a string.
-    pub string_bytes: Option<usize>,
-}
-
-/// The server of a leader whose gate is open for writes.
-pub trait Server {
+/// The server of a leader whose gate is open for writes, with the state of its group.
+pub trait GroupServer: LocalRedis {
     fn map(&self) -> Option<Rc<Map>>;
     fn store(&mut self, map: Map);
-    /// Looks a key up in database 0.
-    fn peek(&mut self, key: &[u8]) -> Option<Peek>;
-    /// A count that grows with each evicted key, and never falls.
-    fn evictions(&self) -> u64;
-    /// Executes a read in database 0.
-    fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String>;
-    /// Executes and replicates a write in database 0, within `maxmemory`.
-    fn write(&mut self, command: &[&[u8]]) -> Result<(), String>;
     /// The hidden keys according to the stored map.
     fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T;
-    /// Logs an effect in database 0 without executing it.
-    fn replicate(&mut self, name: &CStr, arguments: &[&[u8]]);
     /// Sends a keyspace notification. `class` is its letter in `notify-keyspace-events`.
     fn announce(&mut self, class: char, event: &CStr, key: &[u8]);
-    /// Executes and replicates a message of another group, so that it is not passed on again.
-    fn publish(&mut self, command: &[&[u8]]);
-    /// Logs an effect that changes nothing. A leader that was deposed cannot commit it, and so never replies.
-    fn prove_leadership(&mut self);
     /// Tells why a command that has passed the check might still run behind this fence.
     fn prepare_fence(&mut self, slots: &crate::server::slots::Slots) -> Result<(), String>;
 }
@@ -99,7 +76,7 @@ pub const NO_GROUP: &str = "this cluster is not a group: make it one by RAFT.GRO
 impl Steps {
     pub fn take(
         &mut self,
-        server: &mut impl Server,
+        server: &mut impl GroupServer,
         context: &Context,
         words: &[&[u8]],
     ) -> Result<Words, CallError> {
@@ -126,7 +103,7 @@ impl Steps {
         let step = &step?;
         if let Step::Scan { .. } | Step::States { .. } = step {
             if !context.confirms_reads {
-                server.prove_leadership();
+                prove_leadership(server);
             }
             return source::take(server, stored.own().generation, context.batch, step);
         }
@@ -143,7 +120,7 @@ impl Steps {
     /// The map is stored afterwards, also after an error.
     fn change(
         &mut self,
-        server: &mut impl Server,
+        server: &mut impl GroupServer,
         context: &Context,
         map: &mut Map,
         step: &Step,
@@ -156,7 +133,7 @@ impl Steps {
                     map.give_up(Ending::Setback, &self.target.overdue());
                 }
                 if !attempt.is_empty() && !map.is_arriving(attempt) {
-                    server.prove_leadership(); // S6: a former leader may not know of the attempt
+                    prove_leadership(server); // S6: a former leader may not know of the attempt
                 }
             }
             Step::Fence { map: theirs } => {
@@ -184,7 +161,8 @@ impl Steps {
             Step::Cancel { name } => map.cancel(name)?,
             Step::Publish { messages } => {
                 for message in slices(messages).chunks_exact(3).filter(|message| is_message(message[0])) {
-                    server.publish(message);
+                    // In another database than 0, so that it is not passed on again. No caller waits for a message.
+                    _ = server.write(DATABASE as u32, Maxmemory::Ignored, message);
                 }
                 return Ok(Vec::new());
             }
@@ -242,6 +220,11 @@ impl Steps {
     }
 }
 
+/// Logs an effect that changes nothing. A leader that was deposed cannot commit it, and so never replies.
+fn prove_leadership(server: &mut impl LocalRedis) {
+    server.replicate(DATABASE as u32, c"DEL", &[b"nothing"]);
+}
+
 /// Refuses a map that no node could read again, as one with a counter of another group at its limit.
 fn readable(map: Map) -> Result<Map, CallError> {
     Map::decode(&map.encode()).map_err(|error| format!("the step is refused, as afterwards {error}"))?;
@@ -249,12 +232,12 @@ fn readable(map: Map) -> Result<Map, CallError> {
 }
 
 /// Stores a map, and announces the lapses of the slots that it begins to serve (S10).
-fn store(server: &mut impl Server, map: Map) {
+fn store(server: &mut impl GroupServer, map: Map) {
     let due = server.with_hidden(|hidden| hidden.due(&map));
-    let are_gone: Vec<bool> = due.iter().map(|(key, _)| server.peek(key).is_none()).collect();
+    let are_gone: Vec<bool> = due.iter().map(|(key, _)| server.peek(0, key).is_none()).collect();
     // Followers announce only the deletion of a key that exists. This one is still hidden.
     for ((key, _), _) in due.iter().zip(&are_gone).filter(|(_, is_gone)| **is_gone) {
-        server.replicate(c"SET", &[key, b""]);
+        server.replicate(0, c"SET", &[key, b""]);
     }
     server.store(map);
     for ((key, lapse), is_gone) in due.iter().zip(are_gone) {
@@ -267,7 +250,7 @@ fn store(server: &mut impl Server, map: Map) {
         };
         events.iter().for_each(|(class, event)| server.announce(*class, event, key));
         if is_gone {
-            server.replicate(c"DEL", &[key]);
+            server.replicate(0, c"DEL", &[key]);
         }
     }
 }

@@ -3,13 +3,14 @@
 //! For a small key, calling a command costs more than the work. So strings are read by one `MGET` and written by one
 //! `MSET`, and only other values go through `DUMP` and `RESTORE`.
 
-use super::founding::field;
-use super::{Peek, Server};
+use super::GroupServer;
 use crate::groups::call::{elements, malformed, text};
 use crate::groups::records::{Form, Record};
+use crate::keyspace::dump::is_time_series;
+use crate::keyspace::Peek;
 use crate::link::client::CallError;
 use crate::model::capabilities::module_names;
-use crate::replay::modules::MODULE_TYPE;
+
 use crate::resp::Reply;
 use crate::text::echo;
 
@@ -28,8 +29,8 @@ pub struct Slice {
 }
 
 impl Slice {
-    pub fn new(server: &mut impl Server) -> Slice {
-        let modules = server.read(&[b"MODULE", b"LIST"]).ok().as_ref().and_then(module_names);
+    pub fn new(server: &mut impl GroupServer) -> Slice {
+        let modules = server.call(0, &[b"MODULE", b"LIST"]).ok().as_ref().and_then(module_names);
         let are_strings_plain =
             modules.is_some_and(|all| all.iter().all(|it| KNOWN_MODULES.contains(&&it[..])));
         Slice { records: Vec::new(), work: 0, are_strings_plain }
@@ -40,11 +41,15 @@ impl Slice {
     }
 
     /// Adds a record for each of the first keys, in any order. Returns how many have fitted.
-    pub fn add(&mut self, server: &mut impl Server, keys: &[impl AsRef<[u8]>]) -> Result<usize, CallError> {
+    pub fn add(
+        &mut self,
+        server: &mut impl GroupServer,
+        keys: &[impl AsRef<[u8]>],
+    ) -> Result<usize, CallError> {
         let (mut strings, mut string_bytes, mut count) = (Vec::new(), 0, 0);
         while count < keys.len() && self.records.len() + string_bytes < MAX_BYTES {
             let key = keys[count].as_ref();
-            match server.peek(key) {
+            match server.peek(0, key) {
                 None => Record::Absent(key).encode(&mut self.records),
                 Some(Peek { expiry, string_bytes: Some(bytes @ ..=MAX_STRING_BYTES) })
                     if self.are_strings_plain =>
@@ -53,8 +58,8 @@ impl Slice {
                     string_bytes += key.len() + bytes;
                 }
                 Some(Peek { expiry, .. }) => {
-                    let dump = server.read(&[b"DUMP", key])?;
-                    if matches!(&dump, Reply::Bulk(dump) if dump.first() == Some(&MODULE_TYPE)) {
+                    let dump = server.call(0, &[b"DUMP", key])?;
+                    if dump.bytes().is_some_and(is_time_series) {
                         check_series(server, key)?;
                     }
                     self.push(key, expiry, Form::Dump, &dump)?;
@@ -66,7 +71,7 @@ impl Slice {
         if !strings.is_empty() {
             let command: Vec<&[u8]> =
                 [&b"MGET"[..]].into_iter().chain(strings.iter().map(|it| it.0)).collect();
-            let values = elements(server.read(&command)?)?;
+            let values = elements(server.call(0, &command)?)?;
             assert_eq!(values.len(), strings.len(), "MGET answers for each key");
             for ((key, expiry), value) in strings.into_iter().zip(&values) {
                 self.push(key, expiry, Form::String, value)?;
@@ -89,11 +94,8 @@ impl Slice {
 }
 
 /// `RESTORE` drops the compaction rules of a time series, and their writes name no key in the log.
-fn check_series(server: &mut impl Server, key: &[u8]) -> Result<(), String> {
-    if server.read(&[b"TYPE", key])? != Reply::Status("TSDB-TYPE".into()) {
-        return Ok(());
-    }
-    match field(&server.read(&[b"TS.INFO", key])?, "rules") {
+fn check_series(server: &mut impl GroupServer, key: &[u8]) -> Result<(), String> {
+    match server.call(0, &[b"TS.INFO", key])?.field("rules") {
         Some(Reply::Array(rules)) if rules.is_empty() => Ok(()),
         _ => Err(format!(
             "the series '{}' would lose its compaction rules: use TS.DELETERULE before the move",

@@ -1,12 +1,13 @@
 //! The steps by which a source gives out its keys. Each takes about a millisecond, unless one key needs more.
 
 use super::slice::Slice;
-use super::Server;
-use crate::groups::call::{bulks, elements, first, malformed, parse, text, Words};
+use super::GroupServer;
+use crate::groups::call::{malformed, parse, text, Words};
 use crate::groups::records::Record;
 use crate::groups::step::Step;
+use crate::keyspace::Scan;
 use crate::link::client::CallError;
-use crate::resp::{key_slot, Reply};
+use crate::resp::key_slot;
 use crate::server::once;
 use crate::server::slots::Slots;
 
@@ -17,12 +18,13 @@ pub const FIRST_CURSOR: &[u8] = b"0 0";
 pub const SLICE_KEYS: usize = 256;
 /// A slice ends after so many calls of `SCAN`, however few keys belong to the slots.
 const SLICE_CALLS: usize = 16;
+const PAGE_ITEMS: u32 = 128;
 
 /// `SCAN` answers with records, the next cursor (empty at the end), the percent that are done, and the keys that have not
 /// fitted. `STATES` answers with a record for each of its first keys, the `generation` of this group, and the
 /// records of their lapses. A target of release 0.3 ignores that last word.
 pub fn take(
-    server: &mut impl Server,
+    server: &mut impl GroupServer,
     generation: u64,
     batch: usize,
     step: &Step,
@@ -44,7 +46,7 @@ pub fn take(
 }
 
 fn take_slice(
-    server: &mut impl Server,
+    server: &mut impl GroupServer,
     slots: &Slots,
     cursor: &[u8],
     batch: usize,
@@ -63,7 +65,8 @@ fn take_slice(
         [part @ (b'1' | b'2'), b' ', cursor @ ..] => {
             let (part, mut records) = (part - b'0', Vec::new());
             let hash = once::KEYS[usize::from(part) - 1];
-            let (cursor, fields) = page(server.read(&[b"HSCAN", hash, cursor, b"COUNT", b"128"])?)?;
+            let (cursor, fields) =
+                Scan::Fields(hash).page(parse(cursor)?, PAGE_ITEMS, |words| server.call(0, words))?;
             for [field, record] in fields.as_chunks().0.iter().filter(|[field, _]| field != once::USAGE) {
                 Record::Once { field, record }.encode(&mut records);
             }
@@ -80,21 +83,16 @@ fn next_cursor(part: u8, cursor: u64) -> Vec<u8> {
     }
 }
 
-fn page(reply: Reply) -> Result<(u64, Words), CallError> {
-    let [Reply::Bulk(cursor), found] = first(elements(reply)?)? else { return Err(malformed()) };
-    Ok((parse(&cursor)?, bulks(found)?))
-}
-
 /// Gives the keys of these slots to `take`, page by page, until it has enough. Returns the next cursor. The table of
 /// `RAFT.ONCE` has no slot.
-pub fn scan<S: Server>(
+pub fn scan<S: GroupServer>(
     server: &mut S,
     slots: &Slots,
     mut cursor: u64,
     mut take: impl FnMut(&mut S, Words) -> Result<bool, CallError>,
 ) -> Result<u64, CallError> {
     for _ in 0..SLICE_CALLS {
-        let (next, mut keys) = page(server.read(&[b"SCAN", &text(cursor), b"COUNT", b"128"])?)?;
+        let (next, mut keys) = Scan::Keys.page(cursor, PAGE_ITEMS, |words| server.call(0, words))?;
         keys.retain(|key| slots.contains(key_slot(key)) && !once::KEYS.contains(&&key[..]));
         cursor = next;
         if take(server, keys)? || cursor == 0 {

@@ -1,11 +1,12 @@
 //! The steps of this group's own mover: it asks for work, puts keys, and ends its attempt.
 
-use super::{founding, hear, source, Context, Server, OVERDUE_PAUSES};
+use super::{founding, hear, source, Context, GroupServer, OVERDUE_PAUSES};
 use crate::groups::call::{malformed, text, words, Words};
 use crate::groups::records::{Form, Record};
 use crate::groups::step::AttemptStep;
+use crate::keyspace::{EvictionGuard, Maxmemory};
 use crate::link::client::CallError;
-use crate::resp::{key_slot, Reply};
+use crate::resp::key_slot;
 use crate::server::once;
 use crate::server::slots::{Ending, Lapse, Map, Slots};
 use crate::text::echo;
@@ -31,8 +32,7 @@ struct Session {
     /// The keys that the map does not count yet.
     keys: u64,
     noted_us: u64,
-    /// [`Server::evictions`] at its beginning.
-    evicted: u64,
+    evictions: EvictionGuard,
     /// The size and the name of the largest key since the last `NOTE`.
     largest: (usize, String),
 }
@@ -40,7 +40,7 @@ struct Session {
 impl Target {
     pub fn take(
         &mut self,
-        server: &mut impl Server,
+        server: &mut impl GroupServer,
         context: &Context,
         map: &mut Map,
         (attempt, puts): (&str, u64),
@@ -54,7 +54,7 @@ impl Target {
         }
         // An evicted key may be one that has arrived, which the source is about to delete.
         if matches!(step, AttemptStep::Put { .. } | AttemptStep::Own { .. })
-            && server.evictions() != session.evicted
+            && session.evictions.has_evicted(server)
         {
             let reason = "the target has evicted keys during the copy: raise its maxmemory";
             map.give_up(Ending::Failure, reason);
@@ -99,7 +99,7 @@ impl Target {
     /// Closes an attempt that has lost its mover. Then sweeps a slice, or begins `attempt`, or finds nothing to do.
     pub fn next(
         &mut self,
-        server: &mut impl Server,
+        server: &mut impl GroupServer,
         context: &Context,
         map: &mut Map,
         attempt: &str,
@@ -117,7 +117,7 @@ impl Target {
             attempt: attempt.into(),
             client: context.client,
             noted_us: context.now_us,
-            evicted: server.evictions(),
+            evictions: EvictionGuard::begin(server),
             ..Session::default()
         };
         Ok(vec![
@@ -129,7 +129,7 @@ impl Target {
     }
 
     /// Deletes a slice of the keys of the unswept slots.
-    pub fn sweep(&mut self, server: &mut impl Server, map: &mut Map) -> Result<(), CallError> {
+    pub fn sweep(&mut self, server: &mut impl GroupServer, map: &mut Map) -> Result<(), CallError> {
         let (slots, epoch, cursor) = std::mem::take(&mut self.sweep);
         let cursor = if slots == map.unswept && epoch == map.owners.epoch() { cursor } else { 0 };
         let mut keys = Vec::new();
@@ -139,6 +139,8 @@ impl Target {
         })?;
         if !keys.is_empty() {
             server.write(
+                0,
+                Maxmemory::Respected,
                 &[&b"UNLINK"[..]].into_iter().chain(keys.iter().map(Vec::as_slice)).collect::<Vec<_>>(),
             )?;
         }
@@ -160,7 +162,7 @@ impl Target {
 }
 
 impl Session {
-    fn put(&mut self, server: &mut impl Server, slots: &Slots, records: &[u8]) -> Result<(), CallError> {
+    fn put(&mut self, server: &mut impl GroupServer, slots: &Slots, records: &[u8]) -> Result<(), CallError> {
         let refused = |key: &[u8], value: &[u8], error| {
             format!("the target refuses the key '{}' with {} bytes: {error}", echo(key), value.len())
         };
@@ -174,10 +176,11 @@ impl Session {
                 {
                     return Err(malformed())
                 }
-                Record::Absent(key) => server.write(&[b"UNLINK", key])?,
+                Record::Absent(key) => server.write(0, Maxmemory::Respected, &[b"UNLINK", key])?,
                 Record::Key { key, expiry, form, value } => {
-                    let mut write =
-                        |command: &[&[u8]]| server.write(command).map_err(|it| refused(key, value, it));
+                    let mut write = |command: &[&[u8]]| {
+                        server.write(0, Maxmemory::Respected, command).map_err(|it| refused(key, value, it))
+                    };
                     match (form, expiry) {
                         (Form::String, None) => strings.extend([key, value]),
                         (Form::String, Some(expiry)) => write(&[b"SET", key, value, b"PXAT", expiry])?,
@@ -191,12 +194,12 @@ impl Session {
                     }
                 }
                 Record::Lapse(..) => {}
-                Record::Once { field, record } => remember(server, field, record)
+                Record::Once { field, record } => once::merge(server, 0, Maxmemory::Respected, field, record)
                     .map_err(|error| format!("the target refuses a record of RAFT.ONCE: {error}"))?,
             }
         }
         if let [_, key, value, ..] = strings[..] {
-            server.write(&strings).map_err(|error| refused(key, value, error))?;
+            server.write(0, Maxmemory::Respected, &strings).map_err(|error| refused(key, value, error))?;
         }
         // After the writes, as each of them may have found its former copy expired.
         for record in records {
@@ -215,10 +218,10 @@ impl Session {
 }
 
 /// A new state cancels the lapse of its key, unless it has expired on its way. The source's lapses follow the states.
-fn note_lapse(server: &mut impl Server, record: Record) {
+fn note_lapse(server: &mut impl GroupServer, record: Record) {
     let (key, lapse) = match record {
         Record::Key { key, expiry: Some(_), .. } => {
-            (key, server.peek(key).is_none().then_some(Lapse::Expired))
+            (key, server.peek(0, key).is_none().then_some(Lapse::Expired))
         }
         Record::Key { key, .. } | Record::Absent(key) => (key, None),
         Record::Lapse(key, lapse) => (key, Some(lapse)),
@@ -228,15 +231,4 @@ fn note_lapse(server: &mut impl Server, record: Record) {
         Some(lapse) => hidden.note(key, lapse),
         None => hidden.cancel(key),
     });
-}
-
-/// Keeps the record with the higher sequence. It goes into the present hash, as the previous one may be dropped at once.
-fn remember(server: &mut impl Server, field: &[u8], record: &[u8]) -> Result<(), String> {
-    for hash in once::KEYS {
-        match server.read(&[b"HGET", hash, field])? {
-            Reply::Bulk(known) if once::sequence_of(&known) >= once::sequence_of(record) => return Ok(()),
-            _ => {}
-        }
-    }
-    server.write(&[b"HSET", once::KEYS[0], field, record])
 }

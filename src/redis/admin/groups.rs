@@ -1,23 +1,25 @@
 //! `RAFT.GROUP`, `RAFT.SLOTS` and `RAFT.STEP`: joins `src/groups/` to the server.
 
+use crate::config::removed_commands::Feature;
 use crate::groups::admin::{AdminCommand, Request};
 use crate::groups::step::Step;
-use crate::groups::steps::{check_commands, Context, Peek, Server, Steps, NO_GROUP};
+use crate::groups::steps::{Context, GroupServer, Steps, NO_GROUP};
 use crate::groups::workers::GroupWorkers;
 use crate::model::bridge::AdminRequest;
 use crate::model::clock;
 use crate::model::errors::NO_CLUSTER;
 use crate::redis::acl;
+use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::tickets::{self, LONG_MS};
 use crate::redis::admin::{group_users, migrations, replies, Admin};
 use crate::redis::clients::{redirect, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
-use crate::redis::sys::api::{evictions, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::notifications;
-use crate::resp::{parse_long_reply, Part, Reply};
+use crate::resp::Part;
 use crate::server::gate::Shows;
-use crate::server::slots::{Hidden, Map, Slots, DATABASE};
+use crate::server::slots::{Hidden, Map, Slots};
 use std::cell::RefCell;
 use std::ffi::CStr;
 use std::rc::Rc;
@@ -116,7 +118,7 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         return ctx.reply_error(&refusal);
     }
     let (serving, words, settings) = (state.serving, arguments(words), module_settings::current());
-    if let Err(reason) = check_commands(|name| serving.table.borrow().has(name)) {
+    if let Err(reason) = Feature::Group.check(|name| serving.table.borrow().has(name)) {
         return ctx.reply_error(&format!("ERR {reason}"));
     }
     match words[..] {
@@ -140,7 +142,7 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         status: &serving.bridge.status(),
     };
     let was_group = serving.slots.is_group();
-    let take = || state.groups.steps.borrow_mut().take(&mut Local { ctx, serving }, &context, &words);
+    let take = || state.groups.steps.borrow_mut().take(&mut ThisServer { ctx, state }, &context, &words);
     let taken = slots::hiding::in_step(serving, take);
     if !was_group {
         group_users::look(state); // the users of a first group become the deployment's before another can join
@@ -153,69 +155,24 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     }
 }
 
-struct Local<'c> {
-    ctx: &'c Ctx,
-    serving: &'static Serving,
-}
-
-impl Local<'_> {
-    fn call(&self, how: How, command: &[&[u8]]) -> Result<Reply, String> {
-        match self.ctx.call_words(how, command).and_then(|reply| parse_long_reply(reply.encoded()).ok()?) {
-            Some((Reply::Error(error), _)) => Err(error),
-            Some((reply, _)) => Ok(reply),
-            None => Err(format!("the server does not run {}", command[0].escape_ascii())),
-        }
-    }
-}
-
-impl Server for Local<'_> {
+impl GroupServer for ThisServer<'_> {
     fn map(&self) -> Option<Rc<Map>> {
-        self.serving.slots.map()
+        self.state.serving.slots.map()
     }
 
     fn store(&mut self, map: Map) {
-        slots::store(self.serving, self.ctx, map);
-    }
-
-    fn peek(&mut self, key: &[u8]) -> Option<Peek> {
-        self.ctx.peek(key).map(|(expiry, string_bytes)| Peek { expiry, string_bytes })
-    }
-
-    fn evictions(&self) -> u64 {
-        evictions::count(self.ctx)
-    }
-
-    fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String> {
-        self.call(How::PLAIN, command)
-    }
-
-    fn write(&mut self, command: &[&[u8]]) -> Result<(), String> {
-        self.call(How { replicates: true, respects_maxmemory: true, ..How::PLAIN }, command).map(drop)
+        slots::store(self.state.serving, self.ctx, map);
     }
 
     fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T {
-        work(&mut self.serving.slots.hiding.hidden.borrow_mut())
-    }
-
-    fn replicate(&mut self, name: &CStr, arguments: &[&[u8]]) {
-        let arguments: Vec<OwnedStr> = arguments.iter().map(OwnedStr::new).collect();
-        self.ctx.replicate(name, &OwnedStr::borrow_all(&arguments));
+        work(&mut self.state.serving.slots.hiding.hidden.borrow_mut())
     }
 
     fn announce(&mut self, class: char, event: &CStr, key: &[u8]) {
         notifications::announce(self.ctx, class, event, key);
     }
 
-    fn publish(&mut self, command: &[&[u8]]) {
-        self.ctx
-            .in_database(DATABASE, || self.ctx.call_words(How { replicates: true, ..How::PLAIN }, command));
-    }
-
-    fn prove_leadership(&mut self) {
-        self.ctx.in_database(DATABASE, || self.ctx.replicate(c"DEL", &[&OwnedStr::new("nothing")]));
-    }
-
     fn prepare_fence(&mut self, slots: &Slots) -> Result<(), String> {
-        slots::prepare_fence(self.serving, self.ctx, slots)
+        slots::prepare_fence(self.state.serving, self.ctx, slots)
     }
 }

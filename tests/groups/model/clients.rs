@@ -2,7 +2,8 @@
 
 use super::server::{expiry, Data, Execution, Key};
 use redisraft::groups::call::{text, words};
-use redisraft::groups::steps::Server;
+use redisraft::groups::steps::GroupServer;
+use redisraft::keyspace::{LocalRedis, Maxmemory};
 use redisraft::resp::key_slot;
 use redisraft::server::once;
 use redisraft::server::slots::Slots;
@@ -34,18 +35,22 @@ impl Write {
         match self {
             Write::Increment(key) | Write::Delete(key) | Write::Once { key, .. }
                 if !data.map.served().contains(key_slot(key)) => {}
-            Write::Increment(key) => server.write(&[b"SET", key, &next(key)]).unwrap(),
-            Write::Delete(key) => server.write(&[b"UNLINK", key]).unwrap(),
+            Write::Increment(key) => {
+                server.write(0, Maxmemory::Respected, &[b"SET", key, &next(key)]).unwrap()
+            }
+            Write::Delete(key) => server.write(0, Maxmemory::Respected, &[b"UNLINK", key]).unwrap(),
             Write::Expire(key) if data.counters.get(key).and_then(|value| expiry(*value)).is_some() => {
-                server.write(&[b"UNLINK", key]).unwrap();
+                server.write(0, Maxmemory::Respected, &[b"UNLINK", key]).unwrap();
                 server.announce('x', c"expired", key);
             }
             Write::Once { key, field, sequence } if data.sequence(field) < Some(*sequence) => {
-                server.write(&[b"SET", key, &next(key)]).unwrap();
-                server.write(&[b"HSET", once::KEYS[0], field, &text(sequence)]).unwrap();
+                server.write(0, Maxmemory::Respected, &[b"SET", key, &next(key)]).unwrap();
+                server
+                    .write(0, Maxmemory::Respected, &[b"HSET", once::KEYS[0], field, &text(sequence)])
+                    .unwrap();
             }
             Write::Rotate if data.once[1].is_empty() => {
-                server.write(&[b"RENAME", once::KEYS[0], once::KEYS[1]]).unwrap()
+                server.write(0, Maxmemory::Respected, &[b"RENAME", once::KEYS[0], once::KEYS[1]]).unwrap()
             }
             Write::Flush if !data.map.is_moving() => {
                 server.data.counters.clear();

@@ -3,7 +3,8 @@
 use super::shared::{fingerprint, Shared};
 use super::Setup;
 use redisraft::groups::call::{parse, text, words, Words};
-use redisraft::groups::steps::{Peek, Server};
+use redisraft::groups::steps::GroupServer;
+use redisraft::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft::resp::Reply;
 use redisraft::server::once;
 use redisraft::server::slots::{Hidden, Map, Slots, DATABASE, KEY};
@@ -71,32 +72,8 @@ impl Execution<'_> {
     }
 }
 
-impl Server for Execution<'_> {
-    fn map(&self) -> Option<Rc<Map>> {
-        Some(Rc::clone(&self.data.map))
-    }
-
-    fn store(&mut self, map: Map) {
-        let stored = map.encode();
-        assert_eq!(Map::decode(&stored).as_ref(), Ok(&map), "a follower would read another map");
-        self.log_beside_the_map(&[b"SET", KEY, &stored]);
-        self.data.hidden.follow(Some(&map));
-        self.data.map = Rc::new(map).into();
-    }
-
-    /// Two of three counters are strings.
-    fn peek(&mut self, key: &[u8]) -> Option<Peek> {
-        self.data.counters.get(key).map(|value| Peek {
-            expiry: expiry(*value).map(|it| it as u64),
-            string_bytes: (value % 3 > 0).then_some(8 + self.setup.padding),
-        })
-    }
-
-    fn evictions(&self) -> u64 {
-        0
-    }
-
-    fn read(&mut self, command: &[&[u8]]) -> Result<Reply, String> {
+impl Commands for Execution<'_> {
+    fn call(&self, _: u32, command: &[&[u8]]) -> Result<Reply, String> {
         let (Data { counters, once, .. }, Setup { buckets, padding, .. }) = (&*self.data, self.setup);
         Ok(match *command {
             [b"SCAN", cursor, ..] => {
@@ -124,8 +101,11 @@ impl Server for Execution<'_> {
             _ => return Err("ERR unknown command".into()),
         })
     }
+}
 
-    fn write(&mut self, command: &[&[u8]]) -> Result<(), String> {
+impl LocalRedis for Execution<'_> {
+    fn write(&mut self, database: u32, _: Maxmemory, command: &[&[u8]]) -> Result<(), String> {
+        assert_eq!(database, 0, "no client publishes");
         let Data { counters, once, .. } = &mut *self.data;
         match *command {
             [b"UNLINK", ref keys @ ..] => {
@@ -163,26 +143,60 @@ impl Server for Execution<'_> {
         Ok(())
     }
 
-    fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T {
-        work(&mut self.data.hidden)
+    fn replicate(&mut self, database: u32, name: &CStr, arguments: &[&[u8]]) {
+        let effect = [&[name.to_bytes()], arguments].concat();
+        match database {
+            0 => self.effects.push(words(&effect)),
+            _ => self.log_beside_the_map(&effect),
+        }
     }
 
-    fn replicate(&mut self, name: &CStr, arguments: &[&[u8]]) {
-        self.effects.push(words(&[&[name.to_bytes()], arguments].concat()));
+    /// Two of three counters are strings.
+    fn peek(&self, _: u32, key: &[u8]) -> Option<Peek> {
+        self.data.counters.get(key).map(|value| Peek {
+            expiry: expiry(*value).map(|it| it as u64),
+            string_bytes: (value % 3 > 0).then_some(8 + self.setup.padding),
+        })
+    }
+
+    fn string(&self, _: u32, _: &[u8]) -> Option<Vec<u8>> {
+        unreachable!("a step reads strings by MGET")
+    }
+
+    fn sizes(&self) -> Vec<u64> {
+        unreachable!("a step reads INFO keyspace")
+    }
+
+    fn has_command(&self, _: &str) -> bool {
+        true
+    }
+
+    fn evictions(&self) -> u64 {
+        0
+    }
+}
+
+impl GroupServer for Execution<'_> {
+    fn map(&self) -> Option<Rc<Map>> {
+        Some(Rc::clone(&self.data.map))
+    }
+
+    fn store(&mut self, map: Map) {
+        let stored = map.encode();
+        assert_eq!(Map::decode(&stored).as_ref(), Ok(&map), "a follower would read another map");
+        self.log_beside_the_map(&[b"SET", KEY, &stored]);
+        self.data.hidden.follow(Some(&map));
+        self.data.map = Rc::new(map).into();
+    }
+
+    fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T {
+        work(&mut self.data.hidden)
     }
 
     fn announce(&mut self, _: char, event: &CStr, key: &[u8]) {
         if !self.data.hidden.hides(event.to_bytes(), key) {
             self.announced.push(key.into());
         }
-    }
-
-    fn publish(&mut self, command: &[&[u8]]) {
-        self.log_beside_the_map(command);
-    }
-
-    fn prove_leadership(&mut self) {
-        self.log_beside_the_map(&[b"DEL", b"nothing"]);
     }
 
     fn prepare_fence(&mut self, _: &Slots) -> Result<(), String> {

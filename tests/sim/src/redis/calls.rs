@@ -7,7 +7,8 @@ use crate::coverage;
 use crate::groups::visitors::Notice;
 use redisraft::admin::changes;
 use redisraft::groups::call::{parse, text, Words};
-use redisraft::groups::steps::{self, Context, Peek, Steps};
+use redisraft::groups::steps::{Context, GroupServer, Steps};
+use redisraft::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft::model::bridge::changes::{Call, Outcome};
 use redisraft::model::bridge::ToNode;
 use redisraft::random::split_mix;
@@ -146,7 +147,57 @@ impl Local<'_, '_> {
     }
 }
 
-impl steps::Server for Local<'_, '_> {
+impl Commands for Local<'_, '_> {
+    fn call(&self, _: u32, command: &[&[u8]]) -> Result<resp::Reply, String> {
+        use resp::Reply::{Array, Bulk, Nil};
+        let dataset = &self.server.dataset;
+        let page = |(cursor, found): (u64, Words)| Array(vec![Bulk(text(cursor)), array(found)]);
+        Ok(match *command {
+            [b"SCAN", cursor, ..] => page(self.scan(parse(cursor).expect("a cursor"))),
+            [b"HSCAN", ..] => page((0, Vec::new())),
+            [b"DUMP", key] => dataset.dump_key(0, key).map_or(Nil, |(dump, _)| Bulk(dump)),
+            [b"MGET", ref keys @ ..] => {
+                array(keys.iter().flat_map(|key| dataset.bytes(0, key)).map(Vec::from).collect())
+            }
+            [b"COMMAND" | b"INFO" | b"MODULE", ..] => Array(Vec::new()),
+            _ => return Err("ERR unknown command".into()),
+        })
+    }
+}
+
+impl LocalRedis for Local<'_, '_> {
+    fn write(&mut self, database: u32, _: Maxmemory, command: &[&[u8]]) -> Result<(), String> {
+        self.master().write(database, command);
+        Ok(())
+    }
+
+    fn replicate(&mut self, database: u32, name: &CStr, arguments: &[&[u8]]) {
+        self.server.stream.propagate(database, &[&[name.to_bytes()], arguments].concat());
+    }
+
+    fn peek(&self, _: u32, key: &[u8]) -> Option<Peek> {
+        let (dump, expiry) = self.server.dataset.dump_key(0, key)?;
+        Some(Peek { expiry, string_bytes: dump.strip_prefix(&[TEXT_TAG]).map(<[u8]>::len) })
+    }
+
+    fn string(&self, _: u32, _: &[u8]) -> Option<Vec<u8>> {
+        unreachable!("a step reads strings by MGET")
+    }
+
+    fn sizes(&self) -> Vec<u64> {
+        unreachable!("a step reads INFO keyspace")
+    }
+
+    fn has_command(&self, _: &str) -> bool {
+        true
+    }
+
+    fn evictions(&self) -> u64 {
+        self.server.maxmemory.as_ref().map_or(0, |maxmemory| maxmemory.evicted)
+    }
+}
+
+impl GroupServer for Local<'_, '_> {
     fn map(&self) -> Option<Rc<Map>> {
         self.server.group.map.clone()
     }
@@ -162,42 +213,8 @@ impl steps::Server for Local<'_, '_> {
         self.server.wake_at_fences();
     }
 
-    fn peek(&mut self, key: &[u8]) -> Option<Peek> {
-        let (dump, expiry) = self.server.dataset.dump_key(0, key)?;
-        Some(Peek { expiry, string_bytes: dump.strip_prefix(&[TEXT_TAG]).map(<[u8]>::len) })
-    }
-
-    fn evictions(&self) -> u64 {
-        self.server.maxmemory.as_ref().map_or(0, |maxmemory| maxmemory.evicted)
-    }
-
-    fn read(&mut self, command: &[&[u8]]) -> Result<resp::Reply, String> {
-        use resp::Reply::{Array, Bulk, Nil};
-        let dataset = &self.server.dataset;
-        let page = |(cursor, found): (u64, Words)| Array(vec![Bulk(text(cursor)), array(found)]);
-        Ok(match *command {
-            [b"SCAN", cursor, ..] => page(self.scan(parse(cursor).expect("a cursor"))),
-            [b"HSCAN", ..] => page((0, Vec::new())),
-            [b"DUMP", key] => dataset.dump_key(0, key).map_or(Nil, |(dump, _)| Bulk(dump)),
-            [b"MGET", ref keys @ ..] => {
-                array(keys.iter().flat_map(|key| dataset.bytes(0, key)).map(Vec::from).collect())
-            }
-            [b"COMMAND" | b"INFO" | b"MODULE", ..] => Array(Vec::new()),
-            _ => return Err("ERR unknown command".into()),
-        })
-    }
-
-    fn write(&mut self, command: &[&[u8]]) -> Result<(), String> {
-        self.master().write(0, command);
-        Ok(())
-    }
-
     fn with_hidden<T>(&mut self, work: impl FnOnce(&mut Hidden) -> T) -> T {
         work(&mut self.server.group.hidden)
-    }
-
-    fn replicate(&mut self, name: &CStr, arguments: &[&[u8]]) {
-        self.server.stream.propagate(0, &[&[name.to_bytes()], arguments].concat());
     }
 
     fn announce(&mut self, _: char, event: &CStr, key: &[u8]) {
@@ -205,14 +222,6 @@ impl steps::Server for Local<'_, '_> {
             !self.server.group.hidden.hides(event.to_bytes(), key),
             "S10: only a served key is announced"
         );
-    }
-
-    fn publish(&mut self, _: &[&[u8]]) {
-        unreachable!("no client publishes")
-    }
-
-    fn prove_leadership(&mut self) {
-        self.server.stream.propagate(MAP_DB, &[b"DEL", b"nothing"]);
     }
 
     fn prepare_fence(&mut self, _: &Slots) -> Result<(), String> {
