@@ -1,4 +1,4 @@
-//! Requests and their outcomes, as the machines see them.
+//! What the machines ask for, and how they read replies and errors.
 
 use super::step::Step;
 use crate::link::client::{CallError, Cause, ErrorCode};

@@ -23,7 +23,7 @@
 //! | `map_sync.rs` | exchanges maps with one other group | no |
 //! | `admin/` | `RAFT.GROUP` and `RAFT.SLOTS` | `run.rs` |
 //! | `messages.rs`, `users.rs` | pass messages and users on to other groups | yes |
-//! | `line.rs`, `workers.rs` | the connections, and the threads that run all this | yes |
+//! | `line.rs`, `workers.rs` | the client of a leader, and the threads that run all this | yes |
 
 pub mod admin;
 pub mod call;

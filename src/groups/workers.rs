@@ -102,7 +102,7 @@ impl GroupWorkers {
         view.wanted.is_subset(&view.running)
     }
 
-    /// Carries an order out on a thread of its own, which answers the ticket.
+    /// Carries a command out on a thread of its own, which answers the ticket.
     pub fn order(&'static self, order: AdminCommand, ticket: Ticket) {
         let work =
             move || self.bridge.answer(ticket, admin::run(self, order).unwrap_or_else(Answer::Refused));

@@ -1,6 +1,6 @@
-//! Carries an order out, as a client of this node and of the other leaders. Blocks.
+//! Carries an administrator's command out, as a client of this node and of the other leaders. Blocks.
 //!
-//! An order checks all that it can before its first change.
+//! A command checks all that it can before its first change.
 
 use super::{balance, describe, AdminCommand, Found, Survey};
 use crate::groups::call::{first, map_in, To, Words};

@@ -349,7 +349,6 @@ impl Attempt {
 
     fn give_up(&mut self, ending: Ending, reason: &str) -> Action {
         self.awaited = Awaited::Farewell;
-
         Action::Step(To::Own, self.at_target(AttemptStep::GiveUp { ending, reason: reason.into() }))
     }
 }

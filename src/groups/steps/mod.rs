@@ -128,7 +128,6 @@ impl Steps {
         match step {
             Step::Sync { map: theirs, attempt, is_overdue } => {
                 hear(map, theirs)?;
-
                 if map.is_arriving(attempt) && *is_overdue {
                     map.give_up(Ending::Setback, &self.target.overdue());
                 }
@@ -161,12 +160,11 @@ impl Steps {
             Step::Cancel { name } => map.cancel(name)?,
             Step::Publish { messages } => {
                 for message in slices(messages).chunks_exact(3).filter(|message| is_message(message[0])) {
-                    // In another database than 0, so that it is not passed on again. No caller waits for a message.
+                    // In another database than 0, so that it is not passed on again. It is delivered at most once.
                     _ = server.write(DATABASE as u32, Maxmemory::Ignored, message);
                 }
                 return Ok(Vec::new());
             }
-
             Step::Tell { group } => return Ok(self.tell(context, map, group)),
             Step::Hear { map: theirs, attempt } => {
                 let theirs = of_deployment(map, theirs)?;
