@@ -4,4 +4,5 @@
 pub mod changes;
 pub mod import;
 pub mod membership;
+pub mod seeds;
 pub mod takeover;

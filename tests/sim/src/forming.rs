@@ -1,7 +1,8 @@
 //! The feature `forming`: all machines start empty, and form the cluster from `raft.seeds` and `raft.bootstrap`.
 //!
-//! The election of the founder and the text of a standing are the code of `src/forming/`. This file models
-//! `src/redis/admin/seeds.rs`, the calls between the seeds, and the two small files. The founders are the seeds.
+//! The election of the founder and the text of a standing are the code of `src/forming/`, and a seed's stage is that of
+//! `src/admin/seeds.rs`. This file models the pauses, the calls between the seeds, and the two small files. The founders
+//! are the seeds.
 //!
 //! The atlas counts on the votes of all seeds. So faults that damage, move, copy or remove a node begin once the cluster
 //! is formed. The operator then takes `raft.bootstrap` out, and nodes join as in other seeds.
@@ -14,8 +15,10 @@ use crate::network::Host;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::simulation::{self, Simulation};
+use redisraft::admin::seeds::View;
 use redisraft::consensus::Raft;
 use redisraft::forming::{next_step, Answers, Stage, Standing, Step};
+use redisraft::model::status::State;
 use std::collections::{BTreeMap, BTreeSet};
 
 const STREAM: u64 = 110;
@@ -124,12 +127,17 @@ impl Simulation {
         let (machine, forming) = (&self.machines[host], &mut self.forming);
         let step =
             forming.surveys.get(&host).filter(|it| it.life == machine.life).and_then(|it| it.step.as_ref());
-        let stage = match step {
-            _ if machine.node_id().is_some() => Stage::Member(Some("c".into())),
-            Some(Step::Found | Step::Join(_)) => Stage::Busy("is founding or joining a cluster".into()),
-            _ if forming.traces.contains(&host) => Stage::Former("has no log, but had one".into()),
-            _ => Stage::Fresh,
+        let is_asking = matches!(step, Some(Step::Found | Step::Join(_)));
+        let view = View {
+            settings: &machine.settings,
+            state: if machine.node_id().is_some() { State::Up } else { State::Uninitialized },
+            cluster_id: "c",
+            voters: 0,
+            has_request: false,
+            traces: forming.traces.contains(&host).then(|| "has no log, but had one".into()),
+            data: None,
         };
+        let stage = view.stage(is_asking);
         if matches!(stage, Stage::Member(_)) && !machine.in_memory {
             forming.traces.insert(host);
         }
