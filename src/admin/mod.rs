@@ -5,4 +5,5 @@ pub mod changes;
 pub mod import;
 pub mod membership;
 pub mod seeds;
+pub mod shutdown;
 pub mod takeover;

@@ -1,21 +1,11 @@
-//! A leader that shuts down hands leadership over first: `SHUTDOWN` and SIGTERM wait for that, for `transfer-timeout`
-//! at most. A node that has nobody to hand over to shuts down at once. A node that forwards commands then takes no new
-//! ones, and waits as long again for the replies to the others: their clients would send them a second time.
+//! Carries out the steps of a shutdown on the server. `admin/shutdown.rs` decides when.
 //!
-//! ```text
-//!   SHUTDOWN [NOSAVE|SAVE] [FORCE] -.                              successor leads, or cannot:
-//!   SIGTERM, SIGINT ----------------+-> Transfer -> .. -> Answer -> the server's own SIGTERM handler, which
-//!                                                                   shuts down within its next 100 ms
-//! ```
-//!
-//! * `SHUTDOWN NOW` does not wait for anything, here as in the server. `SHUTDOWN ABORT` takes a waiting shutdown back;
-//!   the successor leads all the same. `FORCE` and the save options are passed on.
-//! * `SHUTDOWN` cannot be called from a module: a call that fails leaves a blocked client behind, which ends the
-//!   process with an assertion. So its options go by way of `shutdown-on-sigterm`.
-//! * Between the hand-over and the end, clients are sent to the successor.
-//! * Inside a script that is too slow, where the server takes only `SHUTDOWN NOSAVE`, it runs as it is.
+//! `SHUTDOWN` cannot be called from a module: a call that fails leaves a blocked client behind, which ends the process
+//! with an assertion. So the server's own handler gets a SIGTERM, and the options go by way of `shutdown-on-sigterm`.
 
-use crate::model::bridge::{AdminRequest, Answer, Ticket, ToNode, LEADS_ON};
+use crate::admin::shutdown::{self, Cause, Host};
+use crate::model::bridge::{AdminRequest, Ticket, ToNode};
+use crate::model::clock;
 use crate::model::status::outlook::Obstacle;
 use crate::redis::acl;
 use crate::redis::admin::Admin;
@@ -26,63 +16,30 @@ use crate::redis::sys::output::{self, Pinned};
 use crate::redis::sys::process::signals;
 use crate::views::overview::watch;
 use std::cell::{Cell, RefCell};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// From the hand-over to the shutdown: time to follow, and to send waiting clients away.
-const LINGER: Duration = Duration::from_millis(50);
-/// The same while clients are at work. Their next command is redirected, which libraries follow silently, whereas many
-/// report a closed connection as an error.
-const LINGER_FOR_CLIENTS: Duration = Duration::from_secs(1);
-/// The server looks once per turn of its cron whether to shut down, which is once a second at the slowest. A server that
-/// still runs after this long has failed to.
-const FAILED_AFTER: Duration = Duration::from_secs(3);
-/// Between two looks at the forwarded commands.
-const DRAIN_PAUSE: Duration = Duration::from_millis(5);
 const OPTION: &str = "shutdown-on-sigterm";
 
-struct Asked {
-    ticket: Ticket,
-    signal: i32,
-    /// The options of SHUTDOWN, as the setting takes them; none for a signal.
-    options: Option<String>,
-    /// Connections that sent SHUTDOWN: nobody answers them.
-    clients: Vec<Pinned>,
-}
-
-/// A shutdown that waits for leadership to be handed over.
 #[derive(Default)]
 pub struct Shutdown {
-    asked: RefCell<Option<Asked>>,
-    /// The former value of `shutdown-on-sigterm`, once the signal was passed to the server.
+    machine: RefCell<shutdown::Shutdown>,
+    /// When the machine takes its next step. A timer for another time does nothing.
+    timer_us: Cell<Option<u64>>,
+    /// The connections that have sent `SHUTDOWN`. They get no reply.
+    clients: RefCell<Vec<Pinned>>,
+    /// The former value of [`OPTION`], once that was changed.
     former: RefCell<Option<String>>,
-    given_on: Cell<bool>,
     has_told_margin: Cell<bool>,
 }
 
-fn is(word: &[u8], name: &str) -> bool {
-    word.eq_ignore_ascii_case(name.as_bytes())
-}
-
 impl Shutdown {
-    /// Whether `SHUTDOWN` with these options is this module's to handle. Invalid options are left to the server.
+    /// Whether `SHUTDOWN` with these options is this module's to handle.
     pub fn takes(&self, state: &'static Admin, options: &[&[u8]]) -> bool {
-        if let [word] = options {
-            if is(word, "abort") {
-                return self.asked.borrow().is_some() && !self.given_on.get();
-            }
-        }
-        let has = |name: &str| options.iter().any(|word| is(word, name));
-        let known = options.iter().all(|word| ["save", "nosave", "force"].iter().any(|name| is(word, name)));
-        let valid = known && !(has("save") && has("nosave"));
-        let forwards = state.serving.forwarding.follower.has_work(&forwarding::host(state.serving));
-        valid
-            && (state.serving.gate.leads() || forwards)
-            && !state.serving.is_in_command()
-            && !self.given_on.get()
+        self.machine.borrow().takes(&Stopping { ctx: state.serving.context, state }, options)
     }
 
     pub fn is_asked(&self) -> bool {
-        self.asked.borrow().is_some()
+        self.machine.borrow().is_asked()
     }
 
     /// Logs what this shutdown leaves of the cluster, once. A leader does so before its hand-over disturbs the picture.
@@ -95,140 +52,130 @@ impl Shutdown {
 
     /// A signal came while this node leads or forwards.
     pub fn signalled(&self, ctx: &Ctx, state: &'static Admin, signal: i32) {
-        if self.asked.borrow().is_none() {
-            self.begin(ctx, state, Asked { ticket: 0, signal, options: None, clients: Vec::new() });
-        }
-    }
-
-    fn begin(&self, ctx: &Ctx, state: &'static Admin, asked: Asked) {
-        self.tell_margin(state);
-        state.serving.bridge.findings.set_obstacle(Obstacle::Shutdown, true);
-        let ticket = state.tickets.number();
-        *self.asked.borrow_mut() = Some(Asked { ticket, ..asked });
-        if !state.serving.gate.leads() {
-            return finish_late(ctx, state, ticket);
-        }
-        log::info!("shutting down: handing leadership over first");
-        let timeout = Duration::from_millis(module_settings::current().transfer_timeout_ms);
-        // The raft thread ends the transfer first. This second line of defence is for a raft thread that is stuck.
-        timers::after(ctx, timeout, move |ctx| finish_late(ctx, state, ticket));
-        state
-            .tickets
-            .expect(ticket, move |ctx, _, answer| state.shutdown.answered(ctx, state, ticket, &answer));
-        state
-            .serving
-            .bridge
-            .tell_raft(ToNode::Admin { ticket, request: AdminRequest::Transfer { target: None } });
-    }
-
-    /// The hand-over has ended.
-    fn answered(&self, ctx: &Ctx, state: &'static Admin, ticket: Ticket, answer: &Answer) {
-        if self.asked.borrow().as_ref().is_none_or(|asked| asked.ticket != ticket) {
-            return;
-        }
-        let failure = match answer {
-            Answer::Ok | Answer::Moved { .. } => None,
-            Answer::Refused(reason) => Some(reason.as_str()),
-            _ => Some("no leader is known"),
-        };
-        if let Some(reason) = failure {
-            let reason = reason.strip_suffix(LEADS_ON).unwrap_or(reason);
-            // As the last node of a cluster that is stopped does, or the only one.
-            log::info!("shutting down without a successor: {reason}");
-        }
-        let pause = match failure {
-            Some(_) => Duration::ZERO,
-            None if !module_settings::current().follower_proxy && self.has_active_clients(ctx) => {
-                LINGER_FOR_CLIENTS
-            }
-            None => LINGER,
-        };
-        timers::after(ctx, pause, move |ctx| finish_late(ctx, state, ticket));
-    }
-
-    /// Whether a client that has not asked for the shutdown has sent a command lately. The server counts whole seconds.
-    fn has_active_clients(&self, ctx: &Ctx) -> bool {
-        let asks = |id| {
-            self.asked
-                .borrow()
-                .as_ref()
-                .is_some_and(|asked| asked.clients.iter().any(|client| client.id() == id))
-        };
-        client_list::of_type(ctx, "normal").iter().any(|client| !asks(client.id) && client.idle_s <= 1)
-    }
-
-    /// Passes the shutdown to the server.
-    fn finish(&self, ctx: &Ctx, state: &'static Admin) {
-        let Some(asked) = self.asked.take() else { return };
-        if let Some(options) = &asked.options {
-            *self.former.borrow_mut() = ctx.config_get(OPTION).ok();
-            if let Err(error) = ctx.call(&["CONFIG", "SET", OPTION, options]) {
-                log::error!("shutting down without the options of SHUTDOWN: {error}");
-            }
-        }
-        self.given_on.set(true);
-        signals::give_on(asked.signal);
-        *self.asked.borrow_mut() = Some(asked);
-        timers::after(ctx, FAILED_AFTER, move |ctx| failed(ctx, state));
+        drive(ctx, state, |machine, host| machine.ask(host, Cause::Signal(signal)));
     }
 
     /// Ends the wait of a shutdown, if there is one.
     pub fn hurry(&self, ctx: &Ctx, state: &'static Admin) {
-        if !self.given_on.get() {
-            self.finish(ctx, state);
+        drive(ctx, state, |machine, host| machine.hurry(host));
+    }
+}
+
+/// Runs `event` on the machine, and sets a timer for its next step.
+fn drive<T>(
+    ctx: &Ctx,
+    state: &'static Admin,
+    event: impl FnOnce(&mut shutdown::Shutdown, &mut Stopping) -> T,
+) -> T {
+    let result = event(&mut state.shutdown.machine.borrow_mut(), &mut Stopping { ctx, state });
+    set_timer(ctx, state);
+    result
+}
+
+fn set_timer(ctx: &Ctx, state: &'static Admin) {
+    let (Shutdown { machine, timer_us, .. }, now_us) = (&state.shutdown, clock::now_us());
+    let is_earlier = |pause_us: &u64| timer_us.get().is_none_or(|at_us| now_us + pause_us < at_us);
+    let Some(pause_us) = machine.borrow().pause_us(now_us).filter(is_earlier) else { return };
+    let at_us = Some(now_us + pause_us);
+    timer_us.set(at_us);
+    timers::after(ctx, Duration::from_micros(pause_us), move |ctx| {
+        if timer_us.get() == at_us {
+            timer_us.set(None);
+            drive(ctx, state, |machine, host| machine.step(host));
         }
-    }
-
-    /// Takes a waiting shutdown back. Returns whether there was one.
-    fn abort(&self, state: &'static Admin) -> bool {
-        let Some(asked) = self.asked.take() else { return false };
-        self.has_told_margin.set(false);
-        signals::forget();
-        state.serving.forwarding.follower.resume();
-        asked.clients.iter().for_each(|client| output::cut_off(client.id()));
-        true
-    }
+    });
 }
 
-fn finish_late(ctx: &Ctx, state: &'static Admin, ticket: Ticket) {
-    let timeout = Duration::from_millis(module_settings::current().transfer_timeout_ms);
-    finish_when_drained(ctx, state, ticket, Instant::now(), timeout);
+/// The server that is shut down.
+struct Stopping<'a> {
+    ctx: &'a Ctx,
+    state: &'static Admin,
 }
 
-fn finish_when_drained(ctx: &Ctx, state: &'static Admin, ticket: Ticket, began: Instant, timeout: Duration) {
-    if state.shutdown.asked.borrow().as_ref().is_none_or(|asked| asked.ticket != ticket) {
-        return;
+impl Host for Stopping<'_> {
+    fn now_us(&self) -> u64 {
+        clock::now_us()
     }
-    let waited = began.elapsed();
-    match state.serving.forwarding.follower.drain(&mut forwarding::host(state.serving), waited >= timeout / 2)
-        || waited >= timeout
-    {
-        true => state.shutdown.hurry(ctx, state),
-        false => timers::after(ctx, DRAIN_PAUSE, move |ctx| {
-            finish_when_drained(ctx, state, ticket, began, timeout)
-        }),
-    }
-}
 
-/// The server did not end: it could not save, or somebody aborted it.
-fn failed(ctx: &Ctx, state: &'static Admin) {
-    let shutdown = &state.shutdown;
-    shutdown.given_on.set(false);
-    let former = shutdown.former.take();
-    if let Some(former) = former {
-        if let Err(error) = ctx.call(&["CONFIG", "SET", OPTION, &former]) {
+    fn transfer_timeout_us(&self) -> u64 {
+        module_settings::current().transfer_timeout_ms * 1000
+    }
+
+    fn leads(&self) -> bool {
+        self.state.serving.gate.leads()
+    }
+
+    fn forwards(&self) -> bool {
+        self.state.serving.forwarding.follower.has_work(&forwarding::host(self.state.serving))
+    }
+
+    fn is_in_command(&self) -> bool {
+        self.state.serving.is_in_command()
+    }
+
+    fn has_active_clients(&self) -> bool {
+        let has_asked = |id| self.state.shutdown.clients.borrow().iter().any(|client| client.id() == id);
+        // The server counts whole seconds.
+        let is_active = |client: &client_list::Client| !has_asked(client.id) && client.idle_s <= 1;
+        !module_settings::current().follower_proxy
+            && client_list::of_type(self.ctx, "normal").iter().any(is_active)
+    }
+
+    fn announce(&mut self) {
+        self.state.shutdown.tell_margin(self.state);
+        self.state.serving.bridge.findings.set_obstacle(Obstacle::Shutdown, true);
+    }
+
+    fn hand_over(&mut self) -> Ticket {
+        let (state, ticket) = (self.state, self.state.tickets.number());
+        state.tickets.expect(ticket, move |ctx, _, answer| {
+            drive(ctx, state, |machine, host| machine.answered(host, ticket, &answer))
+        });
+        state
+            .serving
+            .bridge
+            .tell_raft(ToNode::Admin { ticket, request: AdminRequest::Transfer { target: None } });
+        ticket
+    }
+
+    fn drain(&mut self, is_late: bool) -> bool {
+        self.state.serving.forwarding.follower.drain(&mut forwarding::host(self.state.serving), is_late)
+    }
+
+    fn pass_on(&mut self, cause: &Cause) {
+        let options = match cause {
+            Cause::Signal(signal) => return signals::give_on(*signal),
+            Cause::Command(options) if options.is_empty() => "default".into(),
+            Cause::Command(options) => options.join(" "),
+        };
+        self.state.shutdown.former.replace(self.ctx.config_get(OPTION).ok());
+        if let Err(error) = self.ctx.call(&["CONFIG", "SET", OPTION, &options]) {
+            log::error!("shutting down without the options of SHUTDOWN: {error}");
+        }
+        signals::give_on(libc::SIGTERM);
+    }
+
+    fn restore_settings(&mut self) {
+        let Some(former) = self.state.shutdown.former.take() else { return };
+        if let Err(error) = self.ctx.call(&["CONFIG", "SET", OPTION, &former]) {
             log::error!("cannot set {OPTION} back to '{former}': {error}");
         }
     }
-    if shutdown.abort(state) {
-        log::error!("the server did not shut down");
+
+    fn resume(&mut self) {
+        self.state.shutdown.has_told_margin.set(false);
+        signals::forget();
+        self.state.serving.forwarding.follower.resume();
+        for client in self.state.shutdown.clients.take() {
+            output::cut_off(client.id());
+        }
     }
 }
 
 /// `RAFT.SHUTDOWN SHUTDOWN [option ..]`: a `SHUTDOWN` that must wait, put there by the filter. As natively, there is no
 /// answer but the end of the connection.
 pub fn shutdown_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
-    if words.len() < 2 || !is(words[1].bytes(), "shutdown") {
+    if !words.get(1).is_some_and(|word| word.is("shutdown")) {
         return ctx.reply_error("ERR RAFT.SHUTDOWN is the module's own: send SHUTDOWN");
     }
     if let Some(refusal) = acl::refusal(ctx, &words[1..]) {
@@ -239,21 +186,12 @@ pub fn shutdown_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Don
     }
     let options: Vec<String> = words[2..].iter().map(|word| word.lossy().to_ascii_lowercase()).collect();
     if options == ["abort"] {
-        return match state.shutdown.abort(state) {
+        return match drive(ctx, state, |machine, host| machine.abort(host)) {
             true => ctx.reply_status("OK"),
             false => ctx.reply_error("ERR No shutdown in progress."),
         };
     }
-    let client = Pinned::new(ctx.client_id());
-    let waiting = state.shutdown.asked.borrow().is_some();
-    if waiting {
-        if let Some(asked) = state.shutdown.asked.borrow_mut().as_mut() {
-            asked.clients.push(client);
-        }
-        return Done;
-    }
-    let options = if options.is_empty() { "default".to_string() } else { options.join(" ") };
-    let asked = Asked { ticket: 0, signal: libc::SIGTERM, options: Some(options), clients: vec![client] };
-    state.shutdown.begin(ctx, state, asked);
+    state.shutdown.clients.borrow_mut().push(Pinned::new(ctx.client_id()));
+    drive(ctx, state, |machine, host| machine.ask(host, Cause::Command(options)));
     Done
 }

@@ -1,10 +1,11 @@
 //! A rolling restart. Nodes are shut down one at a time, each after the previous one is back. A leader hands over
-//! first (`src/redis/shutdown.rs`).
+//! first (`src/admin/shutdown.rs`).
 
 use crate::coverage;
 use crate::disk::Crash;
 use crate::network::Host;
 use crate::simulation::{Event, Simulation};
+use redisraft::admin::shutdown::LINGER_US;
 use redisraft::consensus::Role;
 use redisraft::log::segment::FORMAT_VERSION;
 use redisraft::model::bridge::{AdminRequest, Ticket, ToNode};
@@ -16,8 +17,6 @@ const _: () = assert!(FORMAT_VERSION == 1);
 const LOOK_US: u64 = 20_000;
 /// A leader that has not handed over by then shuts down all the same (`transfer-timeout`).
 const HAND_OVER_US: u64 = 2_000_000;
-/// From the hand-over to the shutdown.
-const LINGER_US: u64 = 50_000;
 /// A node that is not back by then is left alone.
 const PATIENCE_US: u64 = 5_000_000;
 
