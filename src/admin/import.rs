@@ -8,6 +8,8 @@ use crate::resp::info_field;
 
 /// The length of a master's ping. Every write is longer.
 const PING_BYTES: u64 = 14;
+/// `INIT` is refused if a source that is not paused takes a write within this time.
+const QUIET_MS: u64 = 5_000;
 
 /// The id of a replication stream, and an offset in it.
 pub type Position = (String, u64);
@@ -93,6 +95,63 @@ impl Source {
     }
 }
 
+/// The questions to the source. All calls are synchronous, and any error refuses the `INIT`.
+pub trait Host {
+    /// Reads a monotonic clock.
+    fn now_ms(&self) -> u64;
+    fn info(&mut self) -> Result<Source, String>;
+    /// Whether a Sentinel watches the source or this server.
+    fn is_watched(&mut self) -> bool;
+    /// Whether the source postpones writes.
+    fn is_paused(&mut self) -> Result<bool, String>;
+}
+
+/// How far it is known that a copy has every write of its source, and that neither the source nor a successor takes more.
+pub enum Completeness {
+    /// The source is not paused. It must take no write between its reply `first` and `until_ms`.
+    Watching {
+        first: Source,
+        until_ms: u64,
+    },
+    Complete,
+}
+
+impl Completeness {
+    /// Checks the copy at the position `own`.
+    pub fn begin(host: &mut impl Host, own: &Position) -> Result<Completeness, String> {
+        let source = host.info()?;
+        source.end_of(&own.0)?;
+        if host.is_watched() {
+            return Err(format!(
+                "a Sentinel watches {}, and sends the writers to another replica when it is paused or stopped: \
+                 run RAFT.CLUSTER INIT TAKEOVER as docs/data.md says",
+                source.address
+            ));
+        }
+        // The offset is read after the probe, so that no write fits in between it and the pause.
+        let (is_paused, first) = (host.is_paused()?, host.info()?);
+        first.check_copied(own)?;
+        Ok(match is_paused {
+            true => Completeness::Complete,
+            false => Completeness::Watching { first, until_ms: host.now_ms() + QUIET_MS },
+        })
+    }
+
+    /// Looks at a source that is being watched once more.
+    pub fn step(self, host: &mut impl Host, own: &Position) -> Result<Completeness, String> {
+        let Completeness::Watching { first, until_ms } = &self else { return Ok(self) };
+        host.info()?.check_quiet(first, &own.0)?;
+        if host.now_ms() < *until_ms {
+            return Ok(self);
+        }
+        log::warn!(
+            "{} is idle, but not paused: any later write there will not be in this cluster",
+            first.address
+        );
+        Ok(Completeness::Complete)
+    }
+}
+
 const STOP: &str =
     "run RAFT.CLUSTER INIT TAKEOVER, or stop its writers (CLIENT PAUSE 600000 WRITE) and ask again";
 
@@ -116,6 +175,70 @@ mod tests {
 
     fn master(offset: u64, more: &str) -> Source {
         source(&format!("role:master master_replid:r master_repl_offset:{offset} {more}"))
+    }
+
+    /// A master at offset 100, like its copy, until it takes writes.
+    #[derive(Default)]
+    struct Master {
+        now_ms: u64,
+        writes: u64,
+        is_watched: bool,
+        is_paused: bool,
+        /// These writes get in just before the probe.
+        last_writes: u64,
+    }
+
+    impl Host for Master {
+        fn now_ms(&self) -> u64 {
+            self.now_ms
+        }
+        fn info(&mut self) -> Result<Source, String> {
+            Ok(master(100 + 27 * self.writes, &format!("rdb_changes_since_last_save:{}", self.writes)))
+        }
+        fn is_watched(&mut self) -> bool {
+            self.is_watched
+        }
+        fn is_paused(&mut self) -> Result<bool, String> {
+            self.writes += self.last_writes;
+            Ok(self.is_paused)
+        }
+    }
+
+    /// Looks once a second, and returns when the copy counts as complete. The master takes a write at `write_ms`.
+    fn complete_at_ms(mut master: Master, write_ms: Option<u64>) -> Result<u64, String> {
+        let own = ("r".to_string(), 100);
+        let mut completeness = Completeness::begin(&mut master, &own)?;
+        while !matches!(completeness, Completeness::Complete) {
+            master.now_ms += 1000;
+            master.writes += u64::from(write_ms == Some(master.now_ms));
+            completeness = completeness.step(&mut master, &own)?;
+        }
+        Ok(master.now_ms)
+    }
+
+    #[test]
+    fn a_paused_source_is_complete_at_once_unless_a_last_write_is_missing() {
+        let paused = || Master { is_paused: true, ..Master::default() };
+        assert_eq!(complete_at_ms(paused(), None), Ok(0));
+        assert!(complete_at_ms(Master { last_writes: 1, ..paused() }, None)
+            .unwrap_err()
+            .contains("27 bytes"));
+    }
+
+    #[test]
+    fn a_source_that_is_not_paused_must_be_quiet_to_the_end() {
+        assert_eq!(complete_at_ms(Master::default(), None), Ok(QUIET_MS));
+        for write_ms in [1000, QUIET_MS] {
+            assert!(complete_at_ms(Master::default(), Some(write_ms))
+                .unwrap_err()
+                .contains("still takes writes"));
+        }
+    }
+
+    #[test]
+    fn a_source_with_a_sentinel_is_refused_even_if_it_is_paused() {
+        let master = Master { is_watched: true, is_paused: true, ..Master::default() };
+        assert!(complete_at_ms(master, None).unwrap_err().contains("a Sentinel watches old:6379"));
     }
 
     #[test]

@@ -3,10 +3,11 @@
 //!
 //! The source is asked on the main thread. That delays no writer, because a server outside any cluster takes no writes.
 
-use crate::admin::import::{Position, Source};
+use crate::admin::import::{Completeness, Host, Position, Source};
 use crate::link::client::Client;
 use crate::model::address::HostPort;
 use crate::model::capabilities::Capabilities;
+use crate::model::clock;
 use crate::model::errors::LOADING;
 use crate::node::runtime::takeover::HELLO_CHANNEL;
 use crate::redis::acl;
@@ -18,11 +19,10 @@ use crate::redis::sys::api::{info, Ctx, Done, Str};
 use crate::resp::Reply;
 use crate::text::shortened;
 use std::cell::{Cell, RefCell};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// `INIT` is refused if a source that is not paused takes a write within this time.
-const QUIET: Duration = Duration::from_secs(5);
+/// Between two looks at a source that is not paused.
 const QUIET_POLL: Duration = Duration::from_millis(100);
 /// A write that is a syntax error. A server that is paused postpones it before it looks at the options.
 const PROBE: [&str; 5] = ["SET", "raft-probe", "", "NX", "XX"];
@@ -146,30 +146,39 @@ impl Import {
             Some((address, position)) => (Remote::new(ctx, address)?, position),
             None => return Ok(()),
         };
-        source.info()?.end_of(&own.0)?;
-        // A user with only a replica's rights cannot count the source's Sentinels. They also connect to each replica.
-        if has_sentinels(ctx) || source.has_sentinels().unwrap_or(false) {
-            return Err(format!(
-                "a Sentinel watches {}, and sends the writers to another replica when it is paused or stopped: \
-                 run RAFT.CLUSTER INIT TAKEOVER as docs/data.md says",
-                source.address
-            ));
-        }
-        let is_paused =
-            source.client.is_postponed(&source.address, &PROBE).map_err(|error| error.to_string())?;
-        let (first, since) = (source.info()?, Instant::now());
-        first.check_copied(&own)?;
-        while !is_paused && since.elapsed() < QUIET {
+        let mut host = Questioned { ctx, source };
+        let mut completeness = Completeness::begin(&mut host, &own)?;
+        // The main thread sleeps, so that neither the stream nor a client changes this server before the dataset is frozen.
+        while !matches!(completeness, Completeness::Complete) {
             std::thread::sleep(QUIET_POLL);
-            source.info()?.check_quiet(&first, &own.0)?;
-        }
-        if !is_paused {
-            log::warn!(
-                "{} is idle, but not paused: any later write there will not be in this cluster",
-                source.address
-            );
+            completeness = completeness.step(&mut host, &own)?;
         }
         Ok(())
+    }
+}
+
+/// The source of a copy that is about to become a cluster.
+struct Questioned<'a> {
+    ctx: &'a Ctx,
+    source: Remote,
+}
+
+impl Host for Questioned<'_> {
+    fn now_ms(&self) -> u64 {
+        clock::now_us() / 1000
+    }
+
+    fn info(&mut self) -> Result<Source, String> {
+        self.source.info()
+    }
+
+    fn is_watched(&mut self) -> bool {
+        // A user with only a replica's rights cannot count the source's Sentinels. They also connect to each replica.
+        has_sentinels(self.ctx) || self.source.has_sentinels().unwrap_or(false)
+    }
+
+    fn is_paused(&mut self) -> Result<bool, String> {
+        self.source.client.is_postponed(&self.source.address, &PROBE).map_err(|error| error.to_string())
     }
 }
 
