@@ -4,7 +4,7 @@ use crate::model::bridge::{AdminRequest, ToNode};
 use crate::redis::acl;
 use crate::redis::admin::{self, debug, denied, groups, membership, restore, restoring, rights, shutdown};
 use crate::redis::clients::wait::Attempt;
-use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test, slots};
+use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test, send_away, slots};
 use crate::redis::config::server_settings;
 use crate::redis::main_thread::get;
 use crate::redis::sys::api::{script, users, Ctx, Done, Str};
@@ -54,10 +54,10 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
         // The server checks the database only for a command that has keys.
         declare_unknown_keys(ctx, c"RAFT.CHANGES")?;
     }
-    administrative(ctx, c"RAFT.INFO", |ctx, _| {
+    polled_administrative(ctx, c"RAFT.INFO", |ctx, _| {
         ctx.reply_bulk(to_text(&fields::all(&get().views)).as_bytes())
     })?;
-    administrative(ctx, c"RAFT.STATUS", |ctx, words| health::status_command(ctx, get().admin, words))?;
+    polled_administrative(ctx, c"RAFT.STATUS", |ctx, words| health::status_command(ctx, get().admin, words))?;
     create(ctx, c"RAFT.HELP", ANYTIME, |ctx, _| ctx.reply_tree(&help::reply()))?;
     let flags = c"fast allow-stale allow-loading allow-busy deny-script";
     create(ctx, c"RAFT.HEALTH", flags, |ctx, words| health::health_command(ctx, get().admin, words))?;
@@ -70,8 +70,18 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
     create(ctx, once::NAME, c"write deny-oom deny-script getkeys-api", run)
 }
 
-/// Registers a command that only administrators may run.
+/// Registers a command that only administrators may run. Its client stays connected when the leader steps down.
 fn administrative(
+    ctx: &Ctx,
+    name: &'static CStr,
+    run: impl Fn(&Ctx, &[&Str]) -> Done + Stateless,
+) -> Result<(), String> {
+    send_away::keep_callers_of(name);
+    polled_administrative(ctx, name, run)
+}
+
+/// As [`administrative`], for a command that programs send all the time. They are sent away like any other client.
+fn polled_administrative(
     ctx: &Ctx,
     name: &CStr,
     run: impl Fn(&Ctx, &[&Str]) -> Done + Stateless,
@@ -154,7 +164,7 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
     })?;
     let flags = c"no-auth may-replicate no-monitor no-slowlog allow-stale deny-script";
     create(ctx, c"RAFT.RESTORING", flags, |ctx, words| restoring::step_command(ctx, get().admin, words))?;
-    administrative(ctx, c"RAFT.USERS", |ctx, words| {
+    polled_administrative(ctx, c"RAFT.USERS", |ctx, words| {
         admin::group_users::users_command(ctx, get().admin, words)
     })?;
     let flags = c"admin may-replicate no-monitor no-slowlog allow-stale deny-script";

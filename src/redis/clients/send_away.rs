@@ -9,28 +9,28 @@ use crate::server::clients::Clients;
 use crate::server::library::Library;
 use crate::server::sentinel_policy::Policy;
 use std::collections::HashSet;
+use std::ffi::CStr;
+use std::sync::Mutex;
 
 /// The server's own words, which clients compare.
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
-/// A connection whose last command is one of these belongs to an administrator or to the module, or asks for the next master.
-const KEPT_COMMANDS: &[&str] = &[
-    "sentinel",
-    "raft.acl",
-    "raft.transfer_leader",
-    "raft.rotate_secret",
-    "raft.node",
-    "raft.group",
-    "raft.slots",
-    "raft.cluster",
-    "raft.shutdown",
-    "raft.debug",
-    "raft.backup",
-    "raft.capture",
-    "raft.changes",
-    "raft.forward",
-    "raft.restore",
-    "raft.restoring",
-];
+/// A connection whose last command is one of these belongs to the module, waits in a command that the module has wrapped,
+/// or asks for the next master.
+const KEPT_COMMANDS: [&str; 6] =
+    ["sentinel", "raft.acl", "raft.shutdown", "raft.capture", "raft.forward", "raft.restoring"];
+/// The administrators' commands. They are registered before there is a [`Serving`].
+static REGISTERED: Mutex<Vec<&CStr>> = Mutex::new(Vec::new());
+
+/// A connection whose last command is `name` stays open when this node steps down.
+pub fn keep_callers_of(name: &'static CStr) {
+    REGISTERED.lock().expect("no holder of this lock can panic").push(name);
+}
+
+fn is_kept(command: &str) -> bool {
+    let registered = REGISTERED.lock().expect("no holder of this lock can panic");
+    KEPT_COMMANDS.contains(&command)
+        || registered.iter().any(|name| name.to_bytes().eq_ignore_ascii_case(command.as_bytes()))
+}
 
 fn policy(state: &'static Serving) -> Policy {
     Policy::of(&module_settings::current(), state.bridge.has_sentinel_clients())
@@ -93,8 +93,7 @@ pub fn step_down(ctx: &Ctx, state: &'static Serving) {
         return;
     }
     for client_list::Client { id: client, command, .. } in client_list::of_type(ctx, "normal") {
-        let is_kept = KEPT_COMMANDS.contains(&command.as_str());
-        if is_kept || policy_for(state, client) == Policy::Redirect {
+        if is_kept(&command) || policy_for(state, client) == Policy::Redirect {
             continue;
         }
         // A client that loses the reply of a committed write would send the write again.
