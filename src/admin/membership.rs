@@ -10,9 +10,6 @@ use crate::server::routing;
 use crate::text::echo;
 use crate::views::overview::names::{parse_id, Name};
 
-/// With a former id the cluster would serve by a map that may be outdated, or pass for the original.
-pub const ID_OF_GROUP: &str =
-    "this dataset is that of a group, whose cluster must get a new id: leave the id out";
 const TLS_ONLY: &str =
     "ERR TLS only: this node has raft.tls-enabled yes, and gives the cluster's secret only on its \
                         tls-port, to a node that has raft.tls-enabled yes as well";

@@ -2,6 +2,7 @@
 //! `redis/admin/` carries them out.
 
 pub mod changes;
+pub mod founding;
 pub mod import;
 pub mod membership;
 pub mod seeds;

@@ -1,9 +1,10 @@
 //! The administrative commands `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`.
 
 use super::tickets::{GRACE_MS, LONG_MS, SUBSCRIBED};
-use crate::admin::membership::{for_leader, Addition, Init, Invitation, Join, Refusal, ID_OF_GROUP};
+use crate::admin::founding::{check_init, check_join, Beginning, Host};
+use crate::admin::membership::{for_leader, Addition, Init, Invitation, Join, Refusal};
 use crate::model::bridge::{AdminRequest, Answer, ToNode, ToRuntime};
-use crate::model::status::{Role, State};
+use crate::model::status::Role;
 use crate::redis::admin::{existing_data, founding, replies, rights, tickets, Admin};
 use crate::redis::clients::wait;
 use crate::redis::config::module_settings;
@@ -18,9 +19,9 @@ use crate::views::overview::Overview;
 type Outcome = Result<Done, Refusal>;
 
 /// Calls `run` with the subcommand and its arguments.
-fn with_subcommand(ctx: &Ctx, words: &[&Str], run: impl FnOnce(&Str, &[String]) -> Outcome) -> Done {
+fn with_subcommand(ctx: &Ctx, words: &[&Str], run: impl FnOnce(&str, &[String]) -> Outcome) -> Done {
     let arguments: Vec<String> = words.iter().skip(2).map(|word| word.lossy()).collect();
-    match words.get(1).map_or(Err(Refusal::Arity), |subcommand| run(subcommand, &arguments)) {
+    match words.get(1).map_or(Err(Refusal::Arity), |subcommand| run(&subcommand.lossy(), &arguments)) {
         Ok(done) => done,
         Err(Refusal::Arity) => ctx.wrong_arity(),
         Err(Refusal::Error(error)) => ctx.reply_error(&error),
@@ -28,104 +29,93 @@ fn with_subcommand(ctx: &Ctx, words: &[&Str], run: impl FnOnce(&Str, &[String]) 
 }
 
 pub fn cluster_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
-    with_subcommand(ctx, words, |word, arguments| match () {
-        _ if word.is("init") && arguments.len() > 2 => Err(Refusal::Arity),
-        _ if word.is("init") => init_cluster(ctx, state, Init::parse(arguments)?),
-        _ if word.is("join") => join_cluster(ctx, state, Join::parse(arguments)?),
-        _ => {
-            Err(format!("unknown subcommand '{}': RAFT.CLUSTER takes INIT or JOIN", echo(&*word.lossy()))
-                .into())
-        }
+    with_subcommand(ctx, words, |word, arguments| match word.to_ascii_lowercase().as_str() {
+        "init" if arguments.len() > 2 => Err(Refusal::Arity),
+        "init" => init_cluster(ctx, state, Init::parse(arguments)?),
+        "join" => join_cluster(ctx, state, Join::parse(arguments)?),
+        _ => Err(format!("unknown subcommand '{}': RAFT.CLUSTER takes INIT or JOIN", echo(word)).into()),
     })
 }
 
-fn init_cluster(ctx: &Ctx, state: &'static Admin, Init { id, force, takeover }: Init) -> Outcome {
-    if let Some(obstacle) = module_settings::current().node_role().obstacle_to_founding() {
-        return Err(
-            format!("this node {obstacle}: run RAFT.CLUSTER INIT on another node, and JOIN here").into()
-        );
-    }
-    // A member, a load and a client that cannot wait each have their own error.
-    let may_wait = ctx.can_block() && !wait::is_loading(ctx, &state.serving.roles);
-    let is_outside = matches!(state.serving.bridge.status().state, State::Uninitialized | State::Removed);
-    let has_map =
-        || ctx.string_of(slots::DATABASE, slots::KEY).is_some_and(|it| slots::Map::is_stored_in(&it));
-    if id.is_some() && may_wait && is_outside && has_map() {
-        return Err(ID_OF_GROUP.into());
-    }
-    if takeover && may_wait && is_outside {
-        check_unattached(ctx, state)?;
-        return Ok(state.import.takeover.begin(ctx, state, id)?);
-    }
-    let data = if may_wait && is_outside { prepare_init(ctx, state, force)? } else { None };
-    let timeout_ms = module_settings::current().election_timeout_ms * 4 + GRACE_MS;
-    let timeout_ms = if data.is_some() { LONG_MS } else { timeout_ms };
+fn init_cluster(ctx: &Ctx, state: &'static Admin, init: Init) -> Outcome {
+    let (settings, status) = (module_settings::current(), state.serving.bridge.status());
+    let data = match check_init(&Candidate { ctx, state }, &init, settings.node_role(), &status)? {
+        Beginning::Takeover => return Ok(state.import.takeover.begin(ctx, state, init.id)?),
+        Beginning::WithData => Some(state.founding.freeze(ctx, state)?),
+        Beginning::Empty => state.import.end(ctx).map(|()| None)?,
+        Beginning::Unprepared => None,
+    };
+    let timeout_ms = if data.is_some() { LONG_MS } else { settings.election_timeout_ms * 4 + GRACE_MS };
     Ok(tickets::issue(ctx, state, replies::plain, timeout_ms, |ticket| {
         if data.is_some() {
             state.founding.await_init(state, ticket);
         }
-        ToRuntime::Init { ticket, cluster_id: id, data }
+        ToRuntime::Init { ticket, cluster_id: init.id, data }
     }))
 }
 
-fn check_unattached(ctx: &Ctx, state: &'static Admin) -> Result<(), String> {
-    if api::is_subscribed(ctx.client_id()) {
-        return Err(SUBSCRIBED.into());
-    }
-    match founding::is_unattached(state) {
-        true => Ok(()),
-        false => Err("this node is creating a cluster, or joining one".into()),
-    }
-}
-
-/// Checks that the new cluster would lack no data. Returns the position of the frozen dataset, unless it is empty.
-fn prepare_init(ctx: &Ctx, state: &'static Admin, force: bool) -> Result<Option<(String, u64)>, String> {
-    check_unattached(ctx, state)?;
-    let with_data = existing_data::has_none(ctx).is_err();
-    match () {
-        _ if force => {}
-        _ if state.import.has_run() => state
-            .import
-            .check_complete(ctx)
-            .map_err(|reason| format!("{reason}. To begin with what is here: add FORCE"))?,
-        _ => existing_data::is_all_loaded(ctx, with_data)?,
-    }
-    match with_data {
-        true => state.founding.freeze(ctx, state).map(Some),
-        false => state.import.end(ctx).map(|()| None),
-    }
-}
-
 fn join_cluster(ctx: &Ctx, state: &'static Admin, Join { addresses, force }: Join) -> Outcome {
-    if state.import.is_on() {
-        return Err("this server is a replica of another one: run REPLICAOF NO ONE first".into());
-    }
-    if let Some(reason) = existing_data::has_none(ctx).err().filter(|_| !force) {
-        // FORCE is advised only where it would lead to a join.
-        let status = state.serving.bridge.status();
-        if matches!(status.state, State::Loading | State::Up) {
-            return Err(format!("this node is a member of cluster {} already", status.cluster_id).into());
-        }
-        check_unattached(ctx, state)?;
-        return Err(format!("{reason}, which joining replaces; add FORCE to discard it").into());
-    }
+    check_join(&Candidate { ctx, state }, force, &state.serving.bridge.status())?;
     let timeout_ms = module_settings::current().join_timeout_ms + GRACE_MS;
     let capabilities = (!force).then(|| info::capabilities(ctx));
     let request = |ticket| ToRuntime::Join { ticket, addresses, capabilities };
     Ok(tickets::issue(ctx, state, replies::plain, timeout_ms, request))
 }
 
+/// The server that is asked to found or join a cluster.
+struct Candidate<'a> {
+    ctx: &'a Ctx,
+    state: &'static Admin,
+}
+
+impl Host for Candidate<'_> {
+    fn may_wait(&self) -> bool {
+        self.ctx.can_block() && !wait::is_loading(self.ctx, &self.state.serving.roles)
+    }
+
+    fn check_unattached(&self) -> Result<(), String> {
+        if api::is_subscribed(self.ctx.client_id()) {
+            return Err(SUBSCRIBED.into());
+        }
+        match founding::is_unattached(self.state) {
+            true => Ok(()),
+            false => Err("this node is creating a cluster, or joining one".into()),
+        }
+    }
+
+    fn data(&self) -> Option<String> {
+        existing_data::has_none(self.ctx).err()
+    }
+
+    fn has_map(&self) -> bool {
+        self.ctx.string_of(slots::DATABASE, slots::KEY).is_some_and(|it| slots::Map::is_stored_in(&it))
+    }
+
+    fn is_importing(&self) -> bool {
+        self.state.import.is_on()
+    }
+
+    fn has_imported(&self) -> bool {
+        self.state.import.has_run()
+    }
+
+    fn check_import(&self) -> Result<(), String> {
+        self.state.import.check_complete(self.ctx)
+    }
+
+    fn check_files(&self, holds_data: bool) -> Result<(), String> {
+        existing_data::is_all_loaded(self.ctx, holds_data)
+    }
+}
+
 /// Joiners send `INVITE`, and seeds ask each other for their `STANDING`.
 pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
-    with_subcommand(ctx, words, |word, arguments| match () {
-        _ if word.is("add") => add_node(ctx, state, None, arguments),
-        _ if word.is("invite") => add_node(ctx, state, Some(invitation(ctx, state)), arguments),
-        _ if word.is("standing") => Ok(ctx.reply_bulk(state.seeds.standing(ctx, state).encode().as_bytes())),
-        _ if word.is("remove") => remove_node(ctx, state, arguments),
-        _ => {
-            Err(format!("unknown subcommand '{}': RAFT.NODE takes ADD or REMOVE", echo(&*word.lossy()))
-                .into())
-        }
+    with_subcommand(ctx, words, |word, arguments| match word.to_ascii_lowercase().as_str() {
+        "add" => add_node(ctx, state, None, arguments),
+        "invite" => add_node(ctx, state, Some(invitation(ctx, state)), arguments),
+        "standing" => Ok(ctx.reply_bulk(state.seeds.standing(ctx, state).encode().as_bytes())),
+        "remove" => remove_node(ctx, state, arguments),
+        _ => Err(format!("unknown subcommand '{}': RAFT.NODE takes ADD or REMOVE", echo(word)).into()),
     })
 }
 
