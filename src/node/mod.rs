@@ -16,12 +16,12 @@
 //! | `membership/` | `ClusterMembership` | members, their addresses, and changes of both |
 //! | `copies/` | `Copies` | which process is a node, when several have its id |
 //! | `peers/` | `Peers` | each peer's facts and liveness |
-//! | `server/` | `LocalServer` | the local server: capture while it leads, the feed while it follows |
+//! | `replication/` | `LocalServer` | the local server: capture while it leads, the feed while it follows |
 //! | `leadership/` | `Leadership` | the hand-over, and the reasons for one |
 //! | `snapshots/` | `Snapshots` | making and transferring snapshots, and purging the log |
 //! | `repair/` | `Repair` | damaged entries, and datasets that differ |
 //! | `rotation/` | `Rotation` | the change of the cluster's secret |
-//! | `sharing/` | `Sharing` | the users and settings of the cluster, and nodes that differ in them |
+//! | `shared_config/` | `Sharing` | the users and settings of the cluster, and nodes that differ in them |
 //! | `timeline/` | | the time and offset of entries, and what external replicas, backups and readers of changes are given |
 //! | `frames/` | | the messages between nodes |
 //! | `runtime/` | | the raft thread and the real [`World`] |
@@ -29,7 +29,7 @@
 //! `bridge.rs`, `frames/` and the plain types that they carry lie below all of these, and name none of them.
 //!
 //! These invariants are asserted where they are cited. `snapshots/mod.rs`, `timeline/replicas.rs`,
-//! `copies/mod.rs`, `membership/replacement.rs`, `sharing/mod.rs`, `rotation/mod.rs` and `server/witness.rs`
+//! `copies/mod.rs`, `membership/replacement.rs`, `shared_config/mod.rs`, `rotation/mod.rs` and `replication/witness.rs`
 //! have more.
 //! * N1 The local server is fed only committed entries.
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
