@@ -135,12 +135,8 @@ impl Sharing {
     /// the server.
     pub fn takes(&self, state: &Admin, command: &[&Str]) -> bool {
         let words = bytes(command);
-        let is_shared = shared_config::is_shared(&words, true)
-            && match self.owner(state) {
-                Owner::Server => false,
-                Owner::ClusterOnceShared => shared_config::is_shared(&words, false),
-                Owner::Cluster | Owner::Nobody(_) => true,
-            };
+        // Most commands need no look at the node's status.
+        let is_shared = shared_config::is_shared(&words, true) && self.owner(state).takes(&words);
         is_shared || api::is_since_7_2() && shared_config::breaks_listing(&words)
     }
 

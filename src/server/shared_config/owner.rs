@@ -1,5 +1,6 @@
 //! Decides who carries out a change of users or shared settings at this node, so that `OK` means that it will last.
 
+use super::is_shared;
 use crate::model::status::State;
 
 const WAS_REMOVED: &str =
@@ -45,11 +46,29 @@ impl Owner {
             State::Joining => Owner::Nobody(IS_JOINING),
         }
     }
+
+    /// Whether the module takes this command from the server, to have the cluster carry it out or to refuse it.
+    pub fn takes(self, words: &[&[u8]]) -> bool {
+        self != Owner::Server && is_shared(words, self != Owner::ClusterOnceShared)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_wish_to_share_can_be_taken_back_until_sharing_has_begun() {
+        let owners = [Owner::Server, Owner::ClusterOnceShared, Owner::Cluster, Owner::Nobody(IS_JOINING)];
+        for (line, expected) in [
+            ("ACL SETUSER ann on", [false, true, true, true]),
+            ("CONFIG SET raft.share-config no", [false, false, true, true]),
+            ("CONFIG GET maxmemory", [false; 4]),
+        ] {
+            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            assert_eq!(owners.map(|owner| owner.takes(&words)), expected, "{line}");
+        }
+    }
 
     #[test]
     fn only_a_lone_server_changes_its_own_users_when_sharing_is_wished() {
