@@ -394,13 +394,16 @@ fn write_to_a_spare_database_ends_the_swap_and_stays() {
     }
 }
 
+fn node_with_backups_and_short_segments(backups: &std::path::Path) -> Cluster {
+    let module_arguments = vec!["log-segment-size=64kb".into(), format!("backup-dir={}", backups.display())];
+    Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() })
+}
+
 #[test]
 fn the_backups_serve_where_the_log_is_purged() {
     let _serial = serial(seconds(300));
     let home = tempfile::tempdir().unwrap();
-    let module_arguments =
-        vec!["log-segment-size=64kb".into(), format!("backup-dir={}", home.path().display())];
-    let cluster = Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() });
+    let cluster = node_with_backups_and_short_segments(home.path());
     let mut client = cluster.connect(0);
     run_all(&mut client, "SET a 0");
     back_up(cluster.server_at(0));
@@ -446,9 +449,7 @@ fn the_backups_serve_where_the_log_is_purged() {
 fn flush_before_a_gap_is_not_offered_as_the_last() {
     let _serial = serial(seconds(300));
     let home = tempfile::tempdir().unwrap();
-    let module_arguments =
-        vec!["log-segment-size=64kb".into(), format!("backup-dir={}", home.path().display())];
-    let cluster = Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() });
+    let cluster = node_with_backups_and_short_segments(home.path());
     let mut client = cluster.connect(0);
     // A reader that stays connected would keep the log.
     let last_entry = || ask(&cluster, 0, "RAFT.CHANGES").array()[0].integer() - 1;
