@@ -1,7 +1,7 @@
 //! Reads `raft.ignored-commands`. Each name in it weakens the guarantee, so a word that is no name must not pass.
 
 use crate::model::settings::COMMENT;
-use crate::model::tree::Tree;
+use crate::resp::Reply;
 use crate::text::shortened;
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
@@ -20,19 +20,15 @@ pub fn listed(text: &str) -> String {
 }
 
 /// Whether `commands`, the reply of `COMMAND`, has this command or `container|subcommand`.
-fn is_among(commands: &Tree, name: &str) -> bool {
-    let Tree::Array(commands) = commands else { return false };
-    commands.iter().any(|command| match command {
-        Tree::Array(parts) => {
-            matches!(parts.first(), Some(Tree::Text(own)) if own.eq_ignore_ascii_case(name))
-                || parts.get(9).is_some_and(|subcommands| is_among(subcommands, name))
-        }
-        _ => false,
+fn is_among(commands: &Reply, name: &str) -> bool {
+    commands.elements().iter().map(Reply::elements).any(|parts| {
+        parts.first().and_then(Reply::bytes).is_some_and(|own| own.eq_ignore_ascii_case(name.as_bytes()))
+            || parts.get(9).is_some_and(|subcommands| is_among(subcommands, name))
     })
 }
 
 /// Refuses a remark or an unknown name. A name with a dot passes, as its module may be loaded later.
-pub fn check(text: &str, commands: &Tree) -> Result<(), String> {
+pub fn check(text: &str, commands: &Reply) -> Result<(), String> {
     let is_of_a_module = |word: &str| word.trim_end_matches('.').contains('.');
     let is_wrong = |word: &&str| !may_be_a_name(word) || !is_among(commands, word) && !is_of_a_module(word);
     let Some(word) = words(text).find(is_wrong) else { return Ok(()) };
@@ -44,7 +40,7 @@ pub fn check(text: &str, commands: &Tree) -> Result<(), String> {
 }
 
 /// The line for the server's log that lists what is ignored.
-pub fn describe(text: &str, commands: &Tree) -> String {
+pub fn describe(text: &str, commands: &Reply) -> String {
     let listed = listed(text).to_ascii_uppercase();
     let (known, unknown): (Vec<_>, Vec<_>) = words(&listed).partition(|name| is_among(commands, name));
     let mut line = match known.is_empty() {
@@ -64,14 +60,15 @@ pub fn describe(text: &str, commands: &Tree) -> String {
 mod tests {
     use super::*;
 
-    fn commands() -> Tree {
+    fn commands() -> Reply {
         let command = |name: &str, subcommands| {
-            Tree::Array(
-                [vec![Tree::Text(name.into())], vec![Tree::Nil; 8], vec![Tree::Array(subcommands)]].concat(),
+            Reply::Array(
+                [vec![Reply::Bulk(name.into())], vec![Reply::Nil; 8], vec![Reply::Array(subcommands)]]
+                    .concat(),
             )
         };
         let object = command("object", vec![command("object|freq", vec![])]);
-        Tree::Array(vec![command("dbsize", vec![]), command("set", vec![]), object])
+        Reply::Array(vec![command("dbsize", vec![]), command("set", vec![]), object])
     }
 
     #[test]

@@ -1,7 +1,6 @@
-//! A reply as plain data: one that the server gives the module, or one that the module gives a client.
+//! A reply that the module gives a client. One that it reads from a server is a [`Reply`](crate::resp::Reply).
 
-/// A reply, independent of the module API and of the protocol version. A reply that is read from the server has only
-/// arrays, texts, integers and `Nil`.
+/// A reply, independent of the module API and of the protocol version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tree {
     Array(Vec<Tree>),
@@ -18,15 +17,6 @@ pub enum Tree {
     Status(String),
     /// A single line, without the leading minus sign.
     Error(String),
-}
-
-impl Tree {
-    /// The value of `name` in a map of the server, which is an array of alternating names and values.
-    pub fn field(&self, name: &str) -> Option<&Tree> {
-        let Tree::Array(parts) = self else { return None };
-        let is_it = |pair: &&[Tree]| matches!(&pair[0], Tree::Text(text) if text == name);
-        parts.chunks_exact(2).find(is_it).map(|pair| &pair[1])
-    }
 }
 
 pub fn bulk(text: impl ToString) -> Tree {

@@ -5,9 +5,9 @@
 //! nothing by themselves, because the inner command is checked against the same user before it runs.
 
 use crate::config::saved_files::GRANTED;
-use crate::model::tree::Tree;
 use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{self, Ctx, OwnedStr, Str};
+use crate::resp::Reply;
 
 /// Gives every user the rights of [`GRANTED`].
 pub fn grant(ctx: &Ctx) {
@@ -88,19 +88,15 @@ pub fn refusal_of_administrative(ctx: &Ctx, command: &[&Str]) -> Option<String> 
         [0, 1].map(|at| command.get(at).map_or(String::new(), |word| word.lossy().to_ascii_lowercase()));
     let rules = ctx.user_name().and_then(|user| ctx.call(&["ACL", "GETUSER", &user.lossy()]).ok());
     let named = [format!("+{name}"), format!("+{name}|{subcommand}")];
-    match rules.is_some_and(|rules| is_named(&rules.tree(), &named)) {
+    match rules.is_some_and(|rules| is_named(&rules.to_reply(), &named)) {
         true => None,
         false => Some(refusal.replace("'replicaof'", &format!("'{name}'"))),
     }
 }
 
 /// Whether the reply of `ACL GETUSER` contains one of `rules`. Only rules begin with `+` there.
-fn is_named(reply: &Tree, rules: &[String; 2]) -> bool {
-    match reply {
-        Tree::Array(parts) => parts.iter().any(|part| is_named(part, rules)),
-        Tree::Text(text) => {
-            text.split(' ').any(|word| rules.iter().any(|rule| word.eq_ignore_ascii_case(rule)))
-        }
-        _ => false,
-    }
+fn is_named(reply: &Reply, rules: &[String; 2]) -> bool {
+    let is_rule = |word: &str| rules.iter().any(|rule| word.eq_ignore_ascii_case(rule));
+    reply.elements().iter().any(|part| is_named(part, rules))
+        || reply.text().is_some_and(|text| text.split(' ').any(is_rule))
 }

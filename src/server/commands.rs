@@ -9,10 +9,10 @@ use super::gate::Shows;
 use super::proofs;
 use super::scripts;
 use super::slots::rules::Rule;
-pub use crate::model::tree::Tree;
 use crate::replay::field_expiry::lets_fields_expire;
 use crate::replay::modules::{Care, Fed};
 use crate::replay::results;
+use crate::resp::Reply;
 use rustc_hash::FxHashMap;
 
 /// How the module handles a command.
@@ -202,8 +202,8 @@ const STREAM_OPTIONS: [(&str, usize); 4] = [("block", 2), ("count", 2), ("group"
 impl CommandTable {
     /// Reads the reply of `COMMAND`. `ignored` holds the names of data commands that are to run locally, separated by
     /// commas or blanks (`name` or `container|subcommand`); it has no effect on anything but reads and writes.
-    pub fn parse(reply: &Tree, ignored: &str) -> Result<Self, TableError> {
-        let Tree::Array(commands) = reply else { return Err(TableError::NotATable) };
+    pub fn parse(reply: &Reply, ignored: &str) -> Result<Self, TableError> {
+        let Reply::Array(commands) = reply else { return Err(TableError::NotATable) };
         let ignored: Vec<String> = ignored
             .split(|character: char| character == ',' || character.is_whitespace())
             .filter(|name| !name.is_empty())
@@ -221,10 +221,10 @@ impl CommandTable {
     }
 
     /// Adds the options listed in the reply of `COMMAND DOCS XREAD XREADGROUP`.
-    pub fn learn_options(&mut self, docs: &Tree) {
+    pub fn learn_options(&mut self, docs: &Reply) {
         for name in ["xread", "xreadgroup"] {
             let arguments = docs.field(name).and_then(|command| command.field("arguments"));
-            let Some(Tree::Array(arguments)) = arguments else { continue };
+            let Some(Reply::Array(arguments)) = arguments else { continue };
             for (option, words) in arguments.iter().flat_map(options) {
                 if !self.stream_options.iter().any(|(known, _)| **known == *option) {
                     self.stream_options.push((option, words));
@@ -362,10 +362,10 @@ impl CommandTable {
 /// The commands that `rename-command` has moved: `names` whose place in the reply of `COMMAND INFO <names ..>` is nil.
 /// `COMMAND` lists a renamed command under its old name, so its new name would pass as unknown and its effects would
 /// not be waited for: a server that has any cannot be served. (A command that was removed is not listed at all.)
-pub fn renamed(names: &[String], info: &Tree) -> Result<Vec<String>, TableError> {
+pub fn renamed(names: &[String], info: &Reply) -> Result<Vec<String>, TableError> {
     match info {
-        Tree::Array(infos) if infos.len() == names.len() => {
-            let moved = names.iter().zip(infos).filter(|(_, info)| **info == Tree::Nil);
+        Reply::Array(infos) if infos.len() == names.len() => {
+            let moved = names.iter().zip(infos).filter(|(_, info)| **info == Reply::Nil);
             Ok(moved.map(|(name, _)| name.clone()).collect())
         }
         _ => Err(TableError::NotATable),
@@ -374,26 +374,24 @@ pub fn renamed(names: &[String], info: &Tree) -> Result<Vec<String>, TableError>
 
 /// The token and word count of an argument in the reply of `COMMAND DOCS`, or of each of its alternatives. `STREAMS` is
 /// left out, because it ends the options.
-fn options(argument: &Tree) -> Vec<(Box<[u8]>, usize)> {
-    let alternatives = match (argument.field("type"), argument.field("arguments")) {
-        (Some(Tree::Text(kind)), Some(Tree::Array(alternatives))) if kind == "oneof" => alternatives,
+fn options(argument: &Reply) -> Vec<(Box<[u8]>, usize)> {
+    let alternatives = match (argument.field("type").and_then(Reply::bytes), argument.field("arguments")) {
+        (Some(b"oneof"), Some(Reply::Array(alternatives))) => alternatives,
         _ => std::slice::from_ref(argument),
     };
-    let name = |argument: &Tree| match argument.field("token") {
-        Some(Tree::Text(token)) if token != "STREAMS" => Some(token.to_ascii_lowercase().into_bytes()),
+    let name = |argument: &Reply| match argument.field("token").and_then(Reply::bytes) {
+        Some(token) if token != b"STREAMS" => Some(token.to_ascii_lowercase()),
         _ => None,
     };
     alternatives.iter().filter_map(|one| Some((name(one)?.into(), words_of(one)))).collect()
 }
 
 /// How many words an argument takes, if it is given once.
-fn words_of(argument: &Tree) -> usize {
+fn words_of(argument: &Reply) -> usize {
     let token = usize::from(argument.field("token").is_some());
-    match (argument.field("type"), argument.field("arguments")) {
-        (Some(Tree::Text(kind)), _) if kind == "pure-token" => 1,
-        (Some(Tree::Text(kind)), Some(Tree::Array(parts))) if kind == "block" => {
-            token + parts.iter().map(words_of).sum::<usize>()
-        }
+    match (argument.field("type").and_then(Reply::bytes), argument.field("arguments")) {
+        (Some(b"pure-token"), _) => 1,
+        (Some(b"block"), Some(Reply::Array(parts))) => token + parts.iter().map(words_of).sum::<usize>(),
         _ => token + 1,
     }
 }
@@ -410,24 +408,24 @@ fn lookup<'a>(names: &'a Names, name: &[u8]) -> Option<&'a Entry> {
 
 /// One element of the reply of `COMMAND`: name, arity, flags, 3 x keys, ACL categories, tips, key specifications,
 /// subcommands (in the same form, their names as `container|subcommand`).
-fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
-    let Tree::Array(parts) = command else { return None };
-    let [Tree::Text(name), Tree::Integer(arity), Tree::Array(flags), ..] = parts.as_slice() else {
+fn parse_entry(command: &Reply, ignored: &[String]) -> Option<(String, Entry)> {
+    let Reply::Array(parts) = command else { return None };
+    let [name, Reply::Integer(arity), Reply::Array(flags), ..] = parts.as_slice() else {
         return None;
     };
-    let name = name.to_ascii_lowercase();
+    let name = name.text()?.to_ascii_lowercase();
     if *arity == 0 {
         return None;
     }
     let mut subcommands = Names::default();
-    if let Some(Tree::Array(listed)) = parts.get(9) {
+    if let Some(Reply::Array(listed)) = parts.get(9) {
         for subcommand in listed {
             let (full_name, entry) = parse_entry(subcommand, ignored)?;
             let (_, last_word) = full_name.rsplit_once('|')?;
             subcommands.insert(last_word.as_bytes().into(), entry);
         }
     }
-    let has_flag = |flag: &str| flags.iter().any(|found| matches!(found, Tree::Text(text) if text == flag));
+    let has_flag = |flag: &str| flags.iter().any(|found| found.bytes() == Some(flag.as_bytes()));
     let mut class = exception(&name).unwrap_or_else(|| class_by_flags(has_flag));
     let is_data = matches!(class, Class::Read | Class::Write | Class::Blocking { .. });
     let mut shows = match class {
@@ -466,14 +464,17 @@ fn parse_entry(command: &Tree, ignored: &[String]) -> Option<(String, Entry)> {
 }
 
 /// Whether the key specifications describe only words that route a command, such as the channel of `SPUBLISH`.
-fn are_no_keys(specifications: &Tree) -> bool {
-    let is_no_key = |one: &Tree| matches!(one.field("flags"), Some(Tree::Array(flags)) if flags.contains(&Tree::Text("not_key".into())));
-    matches!(specifications, Tree::Array(all) if !all.is_empty() && all.iter().all(is_no_key))
+fn are_no_keys(specifications: &Reply) -> bool {
+    let is_no_key = |one: &Reply| {
+        one.field("flags")
+            .is_some_and(|flags| flags.elements().iter().any(|flag| flag.bytes() == Some(b"not_key")))
+    };
+    matches!(specifications, Reply::Array(all) if !all.is_empty() && all.iter().all(is_no_key))
 }
 
 /// First key, last key, step.
-fn key_positions(parts: &[Tree]) -> Option<(usize, i64, usize)> {
-    let [Tree::Integer(first), Tree::Integer(last), Tree::Integer(step)] = parts else { return None };
+fn key_positions(parts: &[Reply]) -> Option<(usize, i64, usize)> {
+    let [Reply::Integer(first), Reply::Integer(last), Reply::Integer(step)] = parts else { return None };
     Some((usize::try_from(*first).ok()?, *last, usize::try_from(*step).ok()?))
         .filter(|(first, _, step)| *first > 0 && *step > 0)
 }
@@ -531,29 +532,29 @@ fn exception(name: &str) -> Option<Class> {
 
 /// Builds a reply of `COMMAND` from the lines of `tests/fixtures/command-*.txt`.
 #[doc(hidden)]
-pub fn tree_of(fixture: &str) -> Tree {
-    let mut commands: Vec<Vec<Tree>> = Vec::new();
+pub fn reply_of(fixture: &str) -> Reply {
+    let mut commands: Vec<Vec<Reply>> = Vec::new();
     for line in fixture.lines().filter(|line| !line.starts_with('#')) {
         let words: Vec<&str> = line.split(' ').collect();
         let [name, arity, flags] = words[..] else { panic!("{line}") };
         let flags = flags.split(',').filter(|flag| *flag != "-");
         let mut entry = vec![
-            Tree::Text(name.to_owned()),
-            Tree::Integer(arity.parse().expect("a number")),
-            Tree::Array(flags.map(|flag| Tree::Text(flag.to_owned())).collect()),
+            Reply::Bulk(name.into()),
+            Reply::Integer(arity.parse().expect("a number")),
+            Reply::Array(flags.map(|flag| Reply::Status(flag.to_owned())).collect()),
         ];
-        entry.extend([Tree::Integer(0), Tree::Integer(0), Tree::Integer(0)]);
-        entry.extend((0..4).map(|_| Tree::Array(Vec::new())));
+        entry.extend([Reply::Integer(0), Reply::Integer(0), Reply::Integer(0)]);
+        entry.extend((0..4).map(|_| Reply::Array(Vec::new())));
         if name.contains('|') {
-            let Some(Tree::Array(subcommands)) = commands.last_mut().and_then(|last| last.last_mut()) else {
+            let Some(Reply::Array(subcommands)) = commands.last_mut().and_then(|last| last.last_mut()) else {
                 panic!("{line}")
             };
-            subcommands.push(Tree::Array(entry));
+            subcommands.push(Reply::Array(entry));
         } else {
             commands.push(entry);
         }
     }
-    Tree::Array(commands.into_iter().map(Tree::Array).collect())
+    Reply::Array(commands.into_iter().map(Reply::Array).collect())
 }
 
 #[cfg(test)]
@@ -565,7 +566,7 @@ mod tests {
     const FIXTURE: &str = include_str!("../../tests/fixtures/command-7.0.15.txt");
 
     fn table() -> CommandTable {
-        CommandTable::parse(&tree_of(FIXTURE), "").unwrap()
+        CommandTable::parse(&reply_of(FIXTURE), "").unwrap()
     }
 
     fn classify(table: &CommandTable, line: &str) -> Class {
@@ -654,17 +655,17 @@ mod tests {
 
     #[test]
     fn a_listed_may_replicate_flag_is_a_write() {
-        let module = Tree::Array(vec![
-            Tree::Text("graph.query".to_owned()),
-            Tree::Integer(-2),
-            Tree::Array(vec![Tree::Text("module".to_owned()), Tree::Text("may_replicate".to_owned())]),
-            Tree::Integer(1),
-            Tree::Integer(-1),
-            Tree::Integer(1),
+        let module = Reply::Array(vec![
+            Reply::Bulk("graph.query".into()),
+            Reply::Integer(-2),
+            Reply::Array(vec![Reply::Status("module".to_owned()), Reply::Status("may_replicate".to_owned())]),
+            Reply::Integer(1),
+            Reply::Integer(-1),
+            Reply::Integer(1),
         ]);
-        let Tree::Array(mut commands) = tree_of(FIXTURE) else { unreachable!() };
+        let Reply::Array(mut commands) = reply_of(FIXTURE) else { unreachable!() };
         commands.push(module);
-        let table = CommandTable::parse(&Tree::Array(commands), "").unwrap();
+        let table = CommandTable::parse(&Reply::Array(commands), "").unwrap();
         assert_eq!(classify(&table, "graph.query q"), Class::Write);
         let keys = |count| {
             table.look_up(b"graph.query", || None, count).keys(count).map(Iterator::collect::<Vec<_>>)
@@ -677,7 +678,7 @@ mod tests {
     #[test]
     fn ignored_commands_are_local_but_refused_ones_stay_refused() {
         let table =
-            CommandTable::parse(&tree_of(FIXTURE), "GET, object|freq blpop,replicaof xgroup").unwrap();
+            CommandTable::parse(&reply_of(FIXTURE), "GET, object|freq blpop,replicaof xgroup").unwrap();
         for line in ["get k", "object freq k", "blpop k 0", "xgroup destroy k g"] {
             assert_eq!(classify(&table, line), Class::Local, "{line}");
         }
@@ -689,8 +690,8 @@ mod tests {
     #[test]
     fn a_command_with_a_long_name_is_known() {
         let name = "module.".repeat(MAX_NAME_BYTES);
-        let flags = Tree::Array(vec![Tree::Text("write".into())]);
-        let command = Tree::Array(vec![Tree::Text(name.clone()), Tree::Integer(1), flags]);
+        let flags = Reply::Array(vec![Reply::Status("write".into())]);
+        let command = Reply::Array(vec![Reply::Bulk(name.clone().into()), Reply::Integer(1), flags]);
         let (mut table, (_, entry)) = (table(), parse_entry(&command, &[]).expect("an entry"));
         table.entries.insert(name.as_bytes().into(), entry);
         assert_eq!(table.classify(name.to_uppercase().as_bytes(), None, 1), Class::Write);
@@ -720,23 +721,23 @@ mod tests {
     /// The options of Redis 8.4, and an invented one.
     #[test]
     fn options_are_learned_from_the_server() {
-        let text = |text: &str| Tree::Text(text.to_owned());
-        let option = |kind: &str, token: &str, parts: Vec<Tree>| {
+        let text = |text: &str| Reply::Bulk(text.into());
+        let option = |kind: &str, token: &str, parts: Vec<Reply>| {
             let fields = ["type", kind, "token", token, "arguments"].map(text);
-            Tree::Array(fields.into_iter().chain([Tree::Array(parts)]).collect())
+            Reply::Array(fields.into_iter().chain([Reply::Array(parts)]).collect())
         };
-        let word = || Tree::Array(vec![text("type"), text("string")]);
+        let word = || Reply::Array(vec![text("type"), text("string")]);
         let either = vec![option("integer", "LIMIT", vec![]), option("pure-token", "FRESH", vec![])];
-        let alternatives = vec![text("type"), text("oneof"), text("arguments"), Tree::Array(either)];
+        let alternatives = vec![text("type"), text("oneof"), text("arguments"), Reply::Array(either)];
         let arguments = vec![
             option("block", "GROUP", vec![word(), word()]),
             option("integer", "CLAIM", vec![]),
-            Tree::Array(alternatives),
+            Reply::Array(alternatives),
             option("block", "STREAMS", vec![word(), word()]),
         ];
-        let command = Tree::Array(vec![text("arguments"), Tree::Array(arguments)]);
+        let command = Reply::Array(vec![text("arguments"), Reply::Array(arguments)]);
         let mut table = table();
-        table.learn_options(&Tree::Array(vec![text("xreadgroup"), command]));
+        table.learn_options(&Reply::Array(vec![text("xreadgroup"), command]));
         for (line, timeout, by_time) in [
             ("xreadgroup group g c claim 5 block 0 streams k >", Some(7), true),
             ("xreadgroup group g c Limit block fresh block 5 streams k >", Some(8), true),
@@ -751,17 +752,17 @@ mod tests {
 
     #[test]
     fn what_is_not_a_table_is_refused() {
-        let Err(error) = CommandTable::parse(&Tree::Nil, "") else { panic!() };
+        let Err(error) = CommandTable::parse(&Reply::Nil, "") else { panic!() };
         assert_eq!(error, TableError::NotATable);
-        let Err(error) = CommandTable::parse(&Tree::Array(vec![Tree::Integer(1)]), "") else { panic!() };
+        let Err(error) = CommandTable::parse(&Reply::Array(vec![Reply::Integer(1)]), "") else { panic!() };
         assert_eq!(error, TableError::InvalidEntry { position: 0 });
     }
 
     #[test]
     fn renamed_commands_are_found() {
         let names = ["get".to_owned(), "set".to_owned()];
-        let info = Tree::Array(vec![Tree::Array(Vec::new()), Tree::Nil]);
+        let info = Reply::Array(vec![Reply::Array(Vec::new()), Reply::Nil]);
         assert_eq!(renamed(&names, &info).unwrap(), ["set"]);
-        assert!(renamed(&names, &Tree::Array(Vec::new())).is_err());
+        assert!(renamed(&names, &Reply::Array(Vec::new())).is_err());
     }
 }

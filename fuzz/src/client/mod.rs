@@ -11,7 +11,7 @@ use redisraft::model::status::{MemberStatus, State, Status};
 use redisraft::model::tree::Tree;
 use redisraft::replay::vector_sets;
 use redisraft::resp::encode_command;
-use redisraft::server::commands::{tree_of, Class, CommandTable};
+use redisraft::server::commands::{reply_of, Class, CommandTable};
 use redisraft::server::scripts;
 use redisraft::views::cluster;
 use redisraft::views::sentinel::events::Event;
@@ -43,7 +43,7 @@ static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
 });
 
 static TABLE: LazyLock<CommandTable> =
-    LazyLock::new(|| CommandTable::parse(&tree_of(FIXTURE), "").expect("the server's own"));
+    LazyLock::new(|| CommandTable::parse(&reply_of(FIXTURE), "").expect("the server's own"));
 
 /// The words of a command, with a line break between two.
 pub fn check(data: &[u8]) {

@@ -190,7 +190,7 @@ pub fn takes(ctx: &Ctx, state: &'static Admin, command: &[&Str]) -> bool {
 
 /// Whether a Sentinel watches this server.
 pub fn has_sentinels(ctx: &Ctx) -> bool {
-    ctx.call(&COUNT_SENTINELS).ok().and_then(|reply| reply.reply()).is_some_and(has_subscribers)
+    ctx.call(&COUNT_SENTINELS).is_ok_and(|reply| has_subscribers(reply.to_reply()))
 }
 
 fn has_subscribers(reply: Reply) -> bool {

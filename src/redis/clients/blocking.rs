@@ -7,7 +7,6 @@
 
 use crate::model::bridge::Bridge;
 use crate::model::errors::moved;
-use crate::model::tree::Tree;
 use crate::redis::clients::{calls, data, redirect, tracking, Serving};
 use crate::redis::sys::api::blocked::{self, WaitsForKeys};
 use crate::redis::sys::api::{self, timers, Ctx, Done, How, OwnedStr, Str};
@@ -301,14 +300,7 @@ fn resolve_ids(ctx: &Ctx, command: &[&Str]) -> Vec<OwnedStr> {
 /// The last id of a stream, or `0-0` if there is none. The try itself refuses a key of another type.
 fn last_id(ctx: &Ctx, key: &Str) -> String {
     let info = ctx.call_as(How::PLAIN, c"XINFO", &[&OwnedStr::new("STREAM"), key]);
-    let Some(Tree::Array(fields)) = info.filter(|reply| !reply.is_error()).map(|reply| reply.tree()) else {
-        return "0-0".to_string();
-    };
-    let name = Tree::Text("last-generated-id".into());
-    match fields.iter().position(|field| *field == name).and_then(|at| fields.get(at + 1)) {
-        Some(Tree::Text(id)) => id.clone(),
-        _ => "0-0".to_string(),
-    }
+    info.and_then(|info| info.to_reply().field("last-generated-id")?.text()).unwrap_or_else(|| "0-0".into())
 }
 
 /// Makes the clients send their commands again that wait for keys which are served no longer. Such a key may be ready

@@ -1,11 +1,11 @@
 //! Runs a write of another module with the [`Care`] that it needs. See `replay/modules.rs`.
 
 use crate::model::touched::name_of;
-use crate::model::tree::Tree;
 use crate::redis::clients::results::{ask, integer, replicate};
 use crate::redis::clients::{foreign, Serving};
 use crate::redis::sys::api::{self, CallReply, Ctx, How, OwnedStr, Str};
 use crate::replay::modules::{place_of_time, Care, Logs, Sequel, CORRECTION, NEEDS, SMALL_BYTES};
+use crate::resp::Reply;
 use redis_module::raw::KeyType;
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -96,8 +96,8 @@ fn is_missing(ctx: &Ctx, key: &Str) -> bool {
 
 fn has_rules(ctx: &Ctx, name: &CStr, key: &[u8]) -> bool {
     let is_series = name.to_bytes().get(..3).is_some_and(|start| start.eq_ignore_ascii_case(b"ts."));
-    let info = is_series.then(|| ask(ctx, &[b"TS.INFO", key])).flatten().map(|reply| reply.tree());
-    matches!(info.as_ref().and_then(|info| info.field("rules")), Some(Tree::Array(rules)) if !rules.is_empty())
+    let info = is_series.then(|| ask(ctx, &[b"TS.INFO", key])).flatten().map(|reply| reply.to_reply());
+    matches!(info.as_ref().and_then(|info| info.field("rules")), Some(Reply::Array(rules)) if !rules.is_empty())
 }
 
 fn dump<'c>(ctx: &'c Ctx, key: &[u8]) -> Option<CallReply<'c>> {

@@ -10,7 +10,7 @@ use crate::redis::acl;
 use crate::redis::clients::{calls, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{CallReply, Ctx, Done, How, OwnedStr, Str};
-use crate::server::commands::Tree;
+use crate::resp::Reply;
 use crate::server::dispatch::recording::{self, Called, Missing, Recorded, Room, NO_FUNCTION};
 use crate::server::gate::Shows;
 use crate::server::once::{inner, is_named, Request, Usage, DAMAGED, INNER, KEYS, USAGE};
@@ -96,7 +96,7 @@ fn is_missing(ctx: &Ctx, name: &[u8], missing: Missing) -> bool {
     match missing {
         Missing::Script(hash) => {
             let exists = ctx.call(&[b"SCRIPT".as_slice(), b"EXISTS", &hash.to_ascii_lowercase()]);
-            !exists.is_ok_and(|exists| exists.tree() == Tree::Array(vec![Tree::Integer(1)]))
+            !exists.is_ok_and(|exists| exists.to_reply() == Reply::Array(vec![Reply::Integer(1)]))
         }
         // The server looks for the function before it refuses the number of keys.
         Missing::Function(function) => {

@@ -4,8 +4,7 @@
 
 use crate::redis::sys::api::{CallReply, Ctx, How, OwnedStr, Str};
 use crate::replay::results::{field_effects, removed, Field, Plan};
-use crate::resp::{parse_part, Part};
-use crate::server::commands::Tree;
+use crate::resp::{parse_part, Part, Reply};
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};
 
@@ -81,8 +80,8 @@ fn strings(ctx: &Ctx, words: &[&[u8]]) -> Vec<Vec<u8>> {
 
 /// 0 if the key has another type.
 pub(super) fn integer(ctx: &Ctx, words: &[&[u8]]) -> i64 {
-    match ask(ctx, words).map(|reply| reply.tree()) {
-        Some(Tree::Integer(number)) => number,
+    match ask(ctx, words).map(|reply| reply.to_reply()) {
+        Some(Reply::Integer(number)) => number,
         _ => 0,
     }
 }
@@ -187,15 +186,8 @@ fn groups(ctx: &Ctx, key: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 /// The ids in the reply of `XRANGE` or `XPENDING`.
 fn ids(ctx: &Ctx, words: &[&[u8]]) -> Vec<String> {
-    let Some(Tree::Array(entries)) = ask(ctx, words).map(|reply| reply.tree()) else { return Vec::new() };
-    let id = |entry| match entry {
-        Tree::Array(parts) => match parts.into_iter().next() {
-            Some(Tree::Text(id)) => Some(id),
-            _ => None,
-        },
-        _ => None,
-    };
-    entries.into_iter().filter_map(id).collect()
+    let Some(entries) = ask(ctx, words).map(|reply| reply.to_reply()) else { return Vec::new() };
+    entries.elements().iter().filter_map(|entry| entry.elements().first()?.text()).collect()
 }
 
 /// Follows a `COPY` that has succeeded on Valkey. The leader leaves the expired fields of a hash out, but a follower would copy them,

@@ -8,13 +8,13 @@ use crate::server::commands::{renamed, CommandTable};
 
 pub fn read(ctx: &Ctx, settings: &Settings) -> Result<CommandTable, String> {
     let ignored = ignored_commands::listed(&settings.ignored_commands);
-    let mut commands = ctx.call(&["COMMAND"])?.tree();
+    let mut commands = ctx.call(&["COMMAND"])?.to_reply();
     command_flags::complete(&mut commands)?;
     let mut table = CommandTable::parse(&commands, &ignored).map_err(|error| error.to_string())?;
-    table.learn_options(&ctx.call(&["COMMAND", "DOCS", "XREAD", "XREADGROUP"])?.tree());
+    table.learn_options(&ctx.call(&["COMMAND", "DOCS", "XREAD", "XREADGROUP"])?.to_reply());
     let names = table.names();
     let words: Vec<&str> = ["COMMAND", "INFO"].into_iter().chain(names.iter().map(String::as_str)).collect();
-    let moved = renamed(&names, &ctx.call(&words)?.tree()).map_err(|error| error.to_string())?;
+    let moved = renamed(&names, &ctx.call(&words)?.to_reply()).map_err(|error| error.to_string())?;
     match moved.is_empty() {
         true => Ok(table),
         false => Err(format!(

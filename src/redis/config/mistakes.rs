@@ -24,12 +24,14 @@ pub fn at_load(
 }
 
 pub fn check_ignored(ctx: &Ctx, text: &str) -> Result<(), String> {
-    ignored_commands::check(text, &ctx.call(&["COMMAND"])?.tree())
+    ignored_commands::check(text, &ctx.call(&["COMMAND"])?.to_reply())
 }
 
 pub fn list_ignored(ctx: &Ctx, settings: &Settings) {
     match ctx.call(&["COMMAND"]) {
-        Ok(reply) => log::info!("{}", ignored_commands::describe(&settings.ignored_commands, &reply.tree())),
+        Ok(reply) => {
+            log::info!("{}", ignored_commands::describe(&settings.ignored_commands, &reply.to_reply()))
+        }
         Err(error) => log::error!("cannot read the server's commands: {error}"),
     }
 }

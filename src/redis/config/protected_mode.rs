@@ -1,8 +1,8 @@
 //! The server's `protected-mode`, which refuses other machines.
 
 use crate::model::address::HostPort;
-use crate::model::tree::Tree;
 use crate::redis::sys::api::Ctx;
+use crate::resp::Reply;
 use std::net::IpAddr;
 
 /// Warns if `protected-mode` will refuse other machines because the default user has no password. Call this only when
@@ -19,9 +19,8 @@ pub fn warn_if_protected(ctx: &Ctx, address: &str) {
 
 /// Whether the server refuses other machines: `protected-mode` is on, and the default user has no password.
 pub fn is_protected(ctx: &Ctx) -> bool {
-    let user = ctx.call(&["ACL", "GETUSER", "default"]).map(|user| user.tree());
-    let needs_none =
-        |field: &Tree| matches!(field, Tree::Array(flags) if flags.contains(&Tree::Text("nopass".into())));
+    let user = ctx.call(&["ACL", "GETUSER", "default"]).map(|user| user.to_reply());
+    let needs_none = |field: &Reply| field.elements().iter().any(|flag| flag.bytes() == Some(b"nopass"));
     ctx.config_get("protected-mode").is_ok_and(|mode| mode == "yes")
-        && matches!(user, Ok(Tree::Array(fields)) if fields.iter().any(needs_none))
+        && user.is_ok_and(|user| user.elements().iter().any(needs_none))
 }

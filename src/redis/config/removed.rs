@@ -2,7 +2,7 @@
 
 use crate::config::removed_commands::{refusal, warnings, SETTINGS_FOR_UNLINK};
 use crate::redis::sys::api::Ctx;
-use crate::server::commands::Tree;
+use crate::resp::Reply;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static LACKS_UNLINK: AtomicBool = AtomicBool::new(false);
@@ -15,8 +15,8 @@ pub fn check(ctx: &Ctx, may_have_logged_errors: bool) -> Result<(), String> {
             .into());
     }
     let has = |name: &str| {
-        let info = ctx.call(&["COMMAND", "INFO", name]).map(|info| info.tree());
-        matches!(info, Ok(Tree::Array(entries)) if entries != [Tree::Nil])
+        let info = ctx.call(&["COMMAND", "INFO", name]).map(|info| info.to_reply());
+        matches!(info, Ok(Reply::Array(entries)) if entries != [Reply::Nil])
     };
     refusal(has, may_have_logged_errors).map_or(Ok(()), Err)?;
     warnings(has).iter().for_each(|line| log::warn!("{line}"));

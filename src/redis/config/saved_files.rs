@@ -2,9 +2,9 @@
 
 use crate::config::rewritten_config::Files;
 use crate::config::saved_files::{clean, own_rules, replace, OwnLine, GRANTED};
-use crate::model::tree::Tree;
 use crate::redis::config::{config_file, module_settings, server_settings};
 use crate::redis::sys::api::{Ctx, Done, How, Str};
+use crate::resp::Reply;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -66,24 +66,13 @@ fn correct(path: &Path) {
 }
 
 fn own_line(ctx: &Ctx) -> Option<OwnLine> {
-    let Tree::Array(modules) = ctx.call(&["MODULE", "LIST"]).ok()?.tree() else { return None };
-    modules.into_iter().find_map(|module| {
-        let Tree::Array(fields) = module else { return None };
-        let field = |name: &str| fields.chunks(2).find(|pair| pair[0] == Tree::Text(name.into()))?.get(1);
-        let words = |tree: &Tree| match tree {
-            Tree::Array(words) => words
-                .iter()
-                .filter_map(|word| if let Tree::Text(word) = word { Some(word.as_str()) } else { None })
-                .collect::<Vec<_>>()
-                .join(" "),
-            Tree::Text(word) => word.clone(),
-            _ => String::new(),
-        };
-        let is_own = field("name").is_some_and(|name| words(name) == "raft");
-        is_own
-            .then(|| Some(OwnLine { path: words(field("path")?), arguments: words(field("args")?) }))
-            .flatten()
-    })
+    let modules = ctx.call(&["MODULE", "LIST"]).ok()?.to_reply();
+    let own = modules
+        .elements()
+        .iter()
+        .find(|module| module.field("name").and_then(Reply::bytes) == Some(b"raft"))?;
+    let arguments: Vec<String> = own.field("args")?.elements().iter().filter_map(Reply::text).collect();
+    Some(OwnLine { path: own.field("path")?.text().unwrap_or_default(), arguments: arguments.join(" ") })
 }
 
 /// Logs the lines to remove before a server without the module reads the file, as it would refuse or misapply them.

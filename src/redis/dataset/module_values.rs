@@ -1,11 +1,11 @@
 //! Reads the values of other modules that the server's digest leaves out, in the digest's child.
 
 use crate::model::digest::{Digest, ModuleValues, DIGEST_BYTES};
-use crate::model::tree::Tree;
 use crate::redis::clients::results::ask;
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::digest::{Mixer, Opaque};
 use crate::replay::modules::Reading;
+use crate::resp::Reply;
 use std::collections::BTreeSet;
 
 /// The most samples of a series that are read at once.
@@ -56,37 +56,35 @@ fn read_value(ctx: &Ctx, reading: Reading, key: &[u8], mut add: impl FnMut(&[u8]
 }
 
 fn read_series(ctx: &Ctx, key: &[u8], mut add: impl FnMut(&[u8])) -> Option<()> {
-    let info = ask(ctx, &[b"TS.INFO", key])?.tree();
-    PROPERTIES.iter().for_each(|name| add_tree(info.field(name).unwrap_or(&Tree::Nil), &mut add));
+    let info = ask(ctx, &[b"TS.INFO", key])?.to_reply();
+    PROPERTIES.iter().for_each(|name| add_reply(info.field(name).unwrap_or(&Reply::Nil), &mut add));
     let mut from = Some(0_i64);
     while let Some(first) = from {
         let page = ask(ctx, &[b"TS.RANGE", key, first.to_string().as_bytes(), b"+", b"COUNT", SAMPLES])?;
         add(page.encoded());
-        let Tree::Array(samples) = page.tree() else { return None };
-        let Some(Tree::Array(last)) = samples.last() else { break };
-        let Some(Tree::Integer(time)) = last.first() else { return None };
+        let Reply::Array(samples) = page.to_reply() else { return None };
+        let Some(Reply::Array(last)) = samples.last() else { break };
+        let Some(Reply::Integer(time)) = last.first() else { return None };
         from = time.checked_add(1);
     }
     Some(())
 }
 
-fn add_tree(tree: &Tree, add: &mut impl FnMut(&[u8])) {
-    match tree {
-        Tree::Array(parts) => parts.iter().for_each(|part| add_tree(part, add)),
-        Tree::Text(text) => add(text.as_bytes()),
-        Tree::Integer(number) => add(&number.to_be_bytes()),
-        _ => add(b""),
+fn add_reply(reply: &Reply, add: &mut impl FnMut(&[u8])) {
+    match reply {
+        Reply::Array(parts) => parts.iter().for_each(|part| add_reply(part, add)),
+        Reply::Integer(number) => add(&number.to_be_bytes()),
+        _ => add(reply.text().unwrap_or_default().as_bytes()),
     }
 }
 
 /// The names and versions of the other modules.
 fn modules(ctx: &Ctx) -> BTreeSet<(String, i64)> {
-    let Some(Tree::Array(list)) = ask(ctx, &[b"MODULE", b"LIST"]).map(|reply| reply.tree()) else {
+    let Some(Reply::Array(list)) = ask(ctx, &[b"MODULE", b"LIST"]).map(|reply| reply.to_reply()) else {
         return BTreeSet::new();
     };
-    let described = |module: &Tree| match (module.field("name")?, module.field("ver")?) {
-        (Tree::Text(name), Tree::Integer(version)) if name != "raft" => Some((name.clone(), *version)),
-        _ => None,
+    let described = |module: &Reply| {
+        Some((module.field("name")?.text().filter(|name| name != "raft")?, module.field("ver")?.number()?))
     };
     list.iter().filter_map(described).collect()
 }

@@ -92,7 +92,7 @@ pub fn open_ids<'a>(words: &'a [&[u8]]) -> impl Iterator<Item = (usize, usize)> 
 mod tests {
     use super::Fact::*;
     use super::*;
-    use crate::server::commands::tree_of;
+    use crate::server::commands::reply_of;
 
     fn words(line: &str) -> Vec<&[u8]> {
         line.split(' ').map(str::as_bytes).collect()
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn the_timeout_is_found_in_each_form_and_never_rounded_to_no_limit() {
         let fixture = include_str!("../../../tests/fixtures/command-7.0.15.txt");
-        let table = CommandTable::parse(&tree_of(fixture), "").unwrap();
+        let table = CommandTable::parse(&reply_of(fixture), "").unwrap();
         for (line, expected) in [
             ("blpop a b 2", Some(2000)),
             ("blpop a 0", Some(0)),

@@ -122,7 +122,7 @@ fn missing<'w>(command: &[&'w [u8]], error: &[u8]) -> Option<Missing<'w>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::commands::tree_of;
+    use crate::server::commands::reply_of;
 
     fn words(line: &str) -> Vec<&[u8]> {
         line.split(' ').map(str::as_bytes).collect()
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn only_a_data_command_that_never_waits_is_taken() {
         let fixture = include_str!("../../../tests/fixtures/command-7.0.15.txt");
-        let table = CommandTable::parse(&tree_of(fixture), "").unwrap();
+        let table = CommandTable::parse(&reply_of(fixture), "").unwrap();
         for line in ["incr n", "get k", "eval script 0", "xread streams s 0"] {
             assert_eq!(check(&table, &["hget"], &words(line)), Ok(()), "{line}");
         }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::server::clients::Transaction;
-use crate::server::commands::{tree_of, CommandTable};
+use crate::server::commands::{reply_of, CommandTable};
 use std::cell::RefCell;
 
 const FIXTURE: &str = include_str!("../../../tests/fixtures/command-7.0.15.txt");
@@ -13,7 +13,7 @@ const ADMITS: [Admits; 4] = [Admits::Nothing, Admits::NothingNow, Admits::Reads,
 /// Every command of a real server and of a module, with its line of the fixture.
 fn commands() -> Vec<(String, Known)> {
     let fixture = format!("{FIXTURE}{OF_MODULES}");
-    let table = CommandTable::parse(&tree_of(&fixture), "").unwrap();
+    let table = CommandTable::parse(&reply_of(&fixture), "").unwrap();
     let known = |line: &str| {
         let words: Vec<&str> = line.split([' ', '|']).collect();
         let count = words[words.len() - 2].parse::<i64>().unwrap().unsigned_abs() as usize;

@@ -1,11 +1,11 @@
 //! Mirrors the scripts and the patterns of this node's server. The filter sees their commands before the server has accepted them, so
 //! the server is asked at the end of the turn.
 
-use crate::model::tree::Tree;
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, users, Ctx, How};
 use crate::redis::sys::callbacks::filter::Filtered;
+use crate::resp::Reply;
 use crate::server::forwarding::{hash_of, Hash, Patterns, Use};
 use std::cell::RefCell;
 
@@ -86,5 +86,5 @@ pub fn end_turn(ctx: &Ctx, state: &Serving) {
 
 fn has_script(ctx: &Ctx, hash: &Hash) -> bool {
     let reply = ctx.call_words(How::PLAIN, &[&b"SCRIPT"[..], b"EXISTS", hash]);
-    reply.is_some_and(|reply| reply.tree() == Tree::Array(vec![Tree::Integer(1)]))
+    reply.is_some_and(|reply| reply.to_reply() == Reply::Array(vec![Reply::Integer(1)]))
 }

@@ -19,7 +19,7 @@ use crate::redis::sys::internals::placeholder::{self, Placeholder};
 use crate::redis::sys::internals::{self, sender, symbols};
 use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
-use crate::server::commands::{Known, Tree};
+use crate::server::commands::Known;
 use crate::server::dispatch::{wrapped, Admits};
 use crate::server::forwarding::{Call, Effect, Fact, Handles, Host, Route};
 use std::sync::Arc;
@@ -206,26 +206,13 @@ impl Host<Real> for Server<'_> {
 
     fn subscribers(&self, channel: &[u8], is_sharded: bool) -> i64 {
         let question: &[u8] = if is_sharded { b"SHARDNUMSUB" } else { b"NUMSUB" };
-        let by_name = match self
-            .ctx
-            .call_words(How::PLAIN, &[&b"PUBSUB"[..], question, channel])
-            .map(|reply| reply.tree())
-        {
-            Some(Tree::Array(pair)) => match pair[..] {
-                [_, Tree::Integer(count)] => count,
-                _ => 0,
-            },
-            _ => 0,
-        };
+        let pair = self.ctx.call_words(How::PLAIN, &[&b"PUBSUB"[..], question, channel]);
+        let by_name: i64 = pair.and_then(|pair| pair.to_reply().elements().get(1)?.number()).unwrap_or(0);
         by_name + if is_sharded { 0 } else { self.state.mirror.patterns.borrow().count(channel) }
     }
 
     fn publish_here(&mut self, words: &[&[u8]]) -> Option<i64> {
-        let Tree::Integer(receivers) = OwnedStr::with(words, |command| publish(self.ctx, command))?.tree()
-        else {
-            return None;
-        };
-        Some(receivers)
+        OwnedStr::with(words, |command| publish(self.ctx, command))?.to_reply().number()
     }
 
     fn forwarded_session(&self) -> ForwardedSession {

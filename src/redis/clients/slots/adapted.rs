@@ -20,7 +20,7 @@ pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
     let name = command[0].c_str().expect("the table has this name");
     for _ in 0..MAX_DRAWS {
         let reply = match ctx.call_as(how, name, &command[1..]) {
-            Some(reply) if !reply.is_error() => reply.bulks(),
+            Some(reply) if !reply.is_error() => reply.to_reply(),
             failure => {
                 return ctx
                     .reply_result(failure.ok_or_else(|| format!("ERR {}", std::io::Error::last_os_error())))

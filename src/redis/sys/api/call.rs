@@ -1,8 +1,7 @@
 //! Calls commands of the server, and reads their replies.
 
 use super::{lock, Ctx, Done, OwnedStr, Str};
-use crate::model::tree::Tree;
-use crate::resp::{parse_reply, Reply};
+use crate::resp::Reply;
 use redis_module::raw::{self, RedisModuleCallReply, RedisModuleCtx};
 use std::ffi::{c_char, c_void, CStr, CString};
 use std::marker::PhantomData;
@@ -107,13 +106,11 @@ impl Ctx {
 
     /// The value of one server setting.
     pub fn config_get(&self, name: &str) -> Result<String, String> {
-        match self.call(&["CONFIG", "GET", name])?.tree() {
-            Tree::Array(pair) => match pair.get(1) {
-                Some(Tree::Text(value)) => Ok(value.clone()),
-                _ => Err(format!("the server has no setting {name}")),
-            },
-            _ => Err(format!("CONFIG GET {name} gave no array")),
-        }
+        let pair = self.call(&["CONFIG", "GET", name])?.to_reply();
+        pair.elements()
+            .get(1)
+            .and_then(Reply::text)
+            .ok_or_else(|| format!("the server has no setting {name}"))
     }
 }
 
@@ -160,11 +157,6 @@ impl CallReply<'_> {
     /// Whether the reply is 0, or `false` in RESP3.
     pub fn is_no(&self) -> bool {
         matches!(self.encoded(), b":0\r\n" | b"#f\r\n")
-    }
-
-    /// Parses the reply's RESP encoding. Returns `None` if it exceeds the parser's limits.
-    pub fn reply(&self) -> Option<Reply> {
-        parse_reply(self.encoded()).ok().flatten().map(|(reply, _)| reply)
     }
 
     fn buffer(
@@ -233,29 +225,6 @@ impl CallReply<'_> {
             raw::REDISMODULE_REPLY_STRING => Reply::Bulk(self.bytes().to_vec()),
             raw::REDISMODULE_REPLY_ERROR => Reply::Error(self.text()),
             _ => Reply::Nil,
-        }
-    }
-
-    /// Arrays and strings, without the parser's limits. Anything else is `Nil`.
-    pub fn bulks(&self) -> Reply {
-        match self.kind() {
-            raw::REDISMODULE_REPLY_ARRAY => Reply::Array(self.elements(|it| it.bulks())),
-            raw::REDISMODULE_REPLY_STRING => Reply::Bulk(self.bytes().to_vec()),
-            _ => Reply::Nil,
-        }
-    }
-
-    pub fn tree(&self) -> Tree {
-        match self.kind() {
-            raw::REDISMODULE_REPLY_ARRAY | raw::REDISMODULE_REPLY_SET => {
-                Tree::Array(self.elements(|it| it.tree()))
-            }
-            // SAFETY: the reply is of this type.
-            raw::REDISMODULE_REPLY_INTEGER => {
-                Tree::Integer(unsafe { api!(RedisModule_CallReplyInteger)(self.0) })
-            }
-            raw::REDISMODULE_REPLY_STRING | raw::REDISMODULE_REPLY_ERROR => Tree::Text(self.text()),
-            _ => Tree::Nil,
         }
     }
 

@@ -4,8 +4,8 @@
 //! The flag is learned from three commands of this module: the first has it, and the others have the same flags without it.
 
 use super::function;
-use crate::model::tree::Tree;
 use crate::redis::sys::api::lock;
+use crate::resp::Reply;
 use crate::server::proofs;
 use std::ffi::{c_char, CStr, CString};
 
@@ -14,7 +14,7 @@ type Beginning = [u64; 24];
 type Lookup = unsafe extern "C" fn(*const c_char) -> *const Beginning;
 
 /// Adds the flag `may_replicate` to the entries of a reply of `COMMAND`.
-pub fn complete(commands: &mut Tree) -> Result<(), String> {
+pub fn complete(commands: &mut Reply) -> Result<(), String> {
     lock::assert_held();
     // SAFETY: the function has this signature in Redis since 7.0 and in Valkey, and returns null or a command.
     let lookup = unsafe { function::<Lookup>(c"lookupCommandByCString")? };
@@ -34,16 +34,17 @@ pub fn complete(commands: &mut Tree) -> Result<(), String> {
     Ok(())
 }
 
-fn add_flag(commands: &mut Tree, has_it: &dyn Fn(&str) -> bool) {
-    let Tree::Array(commands) = commands else { return };
+fn add_flag(commands: &mut Reply, has_it: &dyn Fn(&str) -> bool) {
+    let Reply::Array(commands) = commands else { return };
     for command in commands {
-        let Tree::Array(parts) = command else { continue };
-        let [Tree::Text(name), _, Tree::Array(flags), rest @ ..] = &mut parts[..] else { continue };
-        if flags.contains(&Tree::Text("module".into()))
+        let Reply::Array(parts) = command else { continue };
+        let [name, _, Reply::Array(flags), rest @ ..] = &mut parts[..] else { continue };
+        let Some(name) = &name.text() else { continue };
+        if flags.iter().any(|flag| flag.bytes() == Some(b"module"))
             && !proofs::is_own(&name.to_ascii_lowercase())
             && has_it(name)
         {
-            flags.push(Tree::Text("may_replicate".into()));
+            flags.push(Reply::Status("may_replicate".into()));
         }
         if let Some(subcommands) = rest.last_mut() {
             add_flag(subcommands, has_it);
