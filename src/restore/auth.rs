@@ -1,13 +1,8 @@
 //! Decides who may take which step of `RAFT.RESTORING`.
 //!
-//! | step | does |
-//! |---|---|
-//! | `HELLO`, `PROOF proof` | prove the cluster's secret, as a node that forwards commands does |
-//! | `REACH` | at any node: the oldest entry from which it has all later ones |
-//! | `JOB claim ..` | names the job of this connection's further steps, which `stage/` has |
-//!
-//! The secret alone opens nothing. The node of a job sends its *voucher*, a hash of the [`Claim`], to its peers among its
-//! facts. Only that node knows the token in the claim.
+//! A client first proves the cluster's secret, which alone opens nothing. Then it names its job by a [`Claim`]. The node of
+//! a job sends the *job token*, a hash of that claim, to its peers among its facts. Only that node knows the random number
+//! in the claim.
 //!
 //! * U5 A step is taken only while a member vouches for its job, and one that writes only if that job is confirmed.
 //! * U6 The job's user has the right to it by the leader's own users, which have every answered change (N13). The node of
@@ -15,6 +10,7 @@
 
 use super::gaps::unbroken_after;
 use super::records::shown;
+use super::step::{Step, MALFORMED};
 use crate::limits::Secret;
 use crate::link::{challenge, proven_secret, ForwardedSession, PeerIdentity};
 use crate::model::shared_config::CheckedRights;
@@ -41,7 +37,7 @@ pub fn rights_probe() -> [&'static [u8]; 5] {
     [b"RAFT.RESTORE", b"STATUS", KEYS_FOLLOW.to_bytes(), b"", b"\x01any key\x02"]
 }
 
-#[derive(Clone)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub id: String,
     pub checked_rights: CheckedRights,
@@ -56,7 +52,7 @@ impl Claim {
         [id.clone().into(), user.clone(), rights.into(), is_confirmed.into(), token.into()]
     }
 
-    fn parse(words: &[&[u8]]) -> Option<Claim> {
+    pub(super) fn parse(words: &[&[u8]]) -> Option<Claim> {
         let [id, name, rights, is_confirmed, token] = words else { return None };
         let checked_rights = CheckedRights { user: name.to_vec(), rights: number(rights)? };
         Some(Claim {
@@ -95,12 +91,12 @@ pub struct Situation<'s> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Verdict<'w> {
     Reply(Vec<u8>),
     /// The client has proven the secret. The reply is empty.
     Proven,
     /// The step is one for the stage.
-    Pass,
+    Pass(Step<'w>),
 }
 
 /// A client that has said hello.
@@ -114,16 +110,21 @@ enum Visitor {
 pub struct RestoreAuth(HashMap<u64, Visitor>);
 
 impl RestoreAuth {
-    /// An error is the reply.
-    pub fn judge(&mut self, client: u64, words: &[&[u8]], node: &Situation) -> Result<Verdict, String> {
-        match (words, self.0.get_mut(&client)) {
-            ([b"HELLO"], None) => {
+    /// `words` follow the name of the command. An error is the reply.
+    pub fn judge<'w>(
+        &mut self,
+        client: u64,
+        words: &[&'w [u8]],
+        node: &Situation,
+    ) -> Result<Verdict<'w>, String> {
+        match (Step::decode(words), self.0.get_mut(&client)) {
+            (Some(Step::Hello), None) => {
                 let nonce = challenge()
                     .map_err(|error| format!("ERR the system gives no random numbers: {error}"))?;
                 self.0.insert(client, Visitor::Awaited(nonce.clone()));
                 Ok(Verdict::Reply(nonce.into_bytes()))
             }
-            ([b"PROOF", proof], Some(Visitor::Awaited(nonce))) => {
+            (Some(Step::Proof(proof)), Some(Visitor::Awaited(nonce))) => {
                 let secret =
                     proven_secret(node.identity, nonce.as_bytes(), &forwarded_session(), proof).ok_or(OWN)?;
                 self.0.insert(client, Visitor::Proven(secret, None));
@@ -132,14 +133,17 @@ impl RestoreAuth {
             (_, Some(Visitor::Proven(secret, _))) if node.identity.accepted().all(|it| it != *secret) => {
                 Err("TRYAGAIN the cluster's secret has been rotated".into())
             }
-            ([b"REACH"], Some(Visitor::Proven(..))) => {
+            (Some(Step::Reach), Some(Visitor::Proven(..))) => {
                 Ok(Verdict::Reply(reach(node.status).map_or(Vec::new(), |index| index.to_string().into())))
             }
-            ([b"JOB", words @ ..], Some(Visitor::Proven(_, claim @ None))) => {
-                *claim = Some(Claim::parse(words).ok_or(OWN)?);
+            (Some(Step::Job(job)), Some(Visitor::Proven(_, claim @ None))) => {
+                *claim = Some(job);
                 Ok(Verdict::Reply(Vec::new()))
             }
-            (_, Some(Visitor::Proven(_, Some(claim)))) => check(claim, words, node).map(|()| Verdict::Pass),
+            (step, Some(Visitor::Proven(_, Some(claim)))) => {
+                check(claim, step.as_ref(), node)?;
+                step.map(Verdict::Pass).ok_or_else(|| format!("ERR {MALFORMED}"))
+            }
             _ => Err(OWN.into()),
         }
     }
@@ -149,30 +153,34 @@ impl RestoreAuth {
     }
 }
 
-fn check(claim: &Claim, words: &[&[u8]], node: &Situation) -> Result<(), String> {
+fn check(claim: &Claim, step: Option<&Step>, node: &Situation) -> Result<(), String> {
+    if !node.can_write {
+        return Err("TRYAGAIN this node does not lead, or cannot write now".into());
+    }
     let (job_token, CheckedRights { user: name, .. }) = (claim.job_token(), &claim.checked_rights);
-    let is_of_job = match words {
-        [b"FACTS" | b"SLOTS" | b"FUNCTIONS" | b"COMPARE" | b"LIST", ..] => true,
-        [b"BEGIN" | b"END", id, ..] => claim.is_confirmed && *id == claim.id.as_bytes(),
+    if node.status.members.iter().all(|member| member.job_token != job_token) {
+        return Err("TRYAGAIN no member has announced this restore".into());
+    }
+    let is_of_job = match step {
+        Some(
+            Step::Facts | Step::Slots { .. } | Step::Functions | Step::Compare { .. } | Step::List { .. },
+        ) => true,
+        Some(Step::Begin { id, .. } | Step::End { id }) => claim.is_confirmed && *id == claim.id,
         _ => claim.is_confirmed,
     };
+    if !is_of_job {
+        return Err("ERR this step needs a restore that is confirmed".into());
+    }
     // A restore whose user has lost the right must still be abandoned.
-    let has_right = || {
-        matches!(words, [b"END", ..]) || (node.checked_rights)(name).as_ref() == Some(&claim.checked_rights)
-    };
-    Err(match () {
-        _ if !node.can_write => "TRYAGAIN this node does not lead, or cannot write now".into(),
-        _ if node.status.members.iter().all(|member| member.job_token != job_token) => {
-            "TRYAGAIN no member has announced this restore".into()
-        }
-        _ if !is_of_job => "ERR this step needs a restore that is confirmed".into(),
-        _ if !has_right() => format!(
+    let is_end = matches!(step, Some(Step::End { .. }));
+    if !is_end && (node.checked_rights)(name).as_ref() != Some(&claim.checked_rights) {
+        return Err(format!(
             "ERR by the leader's users, {} has no right to RAFT.RESTORE on all keys and databases, or other rights than at \
              the plan: grant it there, or let the node that was asked lead, and plan again",
             shown(name)
-        ),
-        _ => return Ok(()),
-    })
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -195,12 +203,12 @@ mod tests {
     }
 
     /// Proves the secret, names `claimed`, and sends `line`. A member vouches for `vouched`. `rights` are the leader's.
-    fn step(
+    fn step<'w>(
         claimed: Option<Claim>,
         vouched: &Claim,
         rights: Option<u64>,
-        line: &str,
-    ) -> Result<Verdict, String> {
+        line: &'w str,
+    ) -> Result<Verdict<'w>, String> {
         let members = vec![MemberStatus { job_token: vouched.job_token(), ..MemberStatus::default() }];
         let (status, mut auth) = (Status { members, ..Status::default() }, RestoreAuth::default());
         let checked_rights = |name: &[u8]| Some(CheckedRights { user: name.into(), rights: rights? });
@@ -226,12 +234,17 @@ mod tests {
             (Some(Claim { token: 98, ..claim(true) }), &confirmed, "FACTS", false),
             (Some(claim(false)), &planned, "COMPARE x", true),
             (Some(claim(false)), &planned, "BEGIN 7 all", false),
-            (Some(claim(false)), &planned, "COMMIT 0 x", false),
+            (Some(claim(false)), &planned, "COMMIT 0 x y", false),
             (Some(claim(true)), &planned, "BEGIN 7 all", false),
             (Some(claim(true)), &confirmed, "BEGIN 7 all", true),
             (Some(claim(true)), &confirmed, "END 8", false),
+            (Some(claim(true)), &confirmed, "UNKNOWN", false),
         ] {
-            assert_eq!(step(claimed, vouched, Some(3), line).ok(), passes.then_some(Verdict::Pass), "{line}");
+            assert_eq!(
+                matches!(step(claimed, vouched, Some(3), line), Ok(Verdict::Pass(_))),
+                passes,
+                "{line}"
+            );
         }
     }
 
@@ -249,10 +262,10 @@ mod tests {
     fn a_user_that_the_leader_has_deleted_can_only_abandon() {
         for rights in [None, Some(4)] {
             let step = |line| step(Some(claim(true)), &claim(true), rights, line);
-            for line in ["LIST 0 0 all", "BEGIN 7 all", "COMMIT 0 x"] {
+            for line in ["LIST 0 0 all", "BEGIN 7 all", "COMMIT 0 x y"] {
                 assert!(step(line).is_err_and(|error| error.contains("has no right")), "{line}");
             }
-            assert_eq!(step("END 7"), Ok(Verdict::Pass));
+            assert_eq!(step("END 7"), Ok(Verdict::Pass(Step::End { id: "7" })));
         }
     }
 }

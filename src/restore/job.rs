@@ -10,8 +10,9 @@ use super::plan::{Difference, Facts, Plan, Way, DELETE_BYTES, RESTORE_BYTES};
 use super::platform::{Platform, System};
 use super::records::{shown, Record};
 use super::retries::Retries;
-use super::stage::{scope, MISSING, SAME};
+use super::stage::{MISSING, SAME};
 use super::state::RestoreState;
+use super::step::{Scope, Step};
 use super::undo::{Filling, Outcome, Recorder};
 use crate::keyspace::dump::{fingerprint, hash, is_time_series};
 use crate::keyspace::Cursor;
@@ -249,14 +250,14 @@ impl Job {
     }
 
     /// Runs a step that may be repeated, with whichever node leads.
-    fn insist(&self, leader: &mut Leader, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+    fn insist(&self, leader: &mut Leader, step: &Step) -> Result<Vec<u8>, String> {
         let policy = RetryPolicy { timeout: TIMEOUT, pause: PERIOD, retries: CallError::is_transient };
         let attempt = || {
             self.check()?;
             if !leader.is_connected() {
                 self.announce();
             }
-            leader.step(words)
+            leader.step(step)
         };
         Ok(retry(policy, &*self.node.platform, attempt)?)
     }
@@ -291,14 +292,14 @@ impl Job {
             (own, wished) => own.or(wished),
         };
         let mut leader = self.leader();
-        let mut ask = |words: &[&[u8]]| self.insist(&mut leader, words);
-        let databases = Facts::decode(&ask(&[b"FACTS"])?).ok_or(UNREADABLE)?.databases;
+        let mut ask = |step: &Step| self.insist(&mut leader, step);
+        let databases = Facts::decode(&ask(&Step::Facts)?).ok_or(UNREADABLE)?.databases;
         self.report("A second server is loading the past.");
         let mut records = SpoolFile::create(scratch.0.join("records"), false)?;
         let mut server = PastServer::new(node.platform.load_past(&scratch.0, &local.recipe, check)?);
         drop(scratch);
         let map = server.map()?.map_or(Vec::new(), |map| map.encode());
-        ask(&[b"SLOTS", &map])?;
+        ask(&Step::Slots { map: &map })?;
 
         self.report("The past is being compared with the present.");
         let mut comparison = Comparison::default();
@@ -310,13 +311,13 @@ impl Job {
         })?;
         let mut functions = if pattern.is_none() { server.functions()? } else { Vec::new() };
         drop(server);
-        let facts = Facts::decode(&ask(&[b"FACTS"])?).ok_or(UNREADABLE)?;
+        let facts = Facts::decode(&ask(&Step::Facts)?).ok_or(UNREADABLE)?;
         for database in facts.sizes.keys() {
             comparison.add_present(*database, pattern.as_deref(), &mut ask)?;
         }
         let mut difference = comparison.difference;
         difference.databases.extend(retries.iter().map(|retries| retries.database));
-        let present = ask(&[b"FUNCTIONS"])?;
+        let present = ask(&Step::Functions)?;
         if present.is_empty() {
             functions.clear();
         }
@@ -353,7 +354,7 @@ impl Job {
         let mut has_committed = false;
         let sent = self.send(prepared, &filling, &|| recorded.get().is_some(), &mut has_committed);
         // U3: whichever receipt comes first is the outcome.
-        let is_decided = sent.is_ok() || self.insist(&mut self.leader(), &[b"END", id.as_bytes()]).is_ok();
+        let is_decided = sent.is_ok() || self.insist(&mut self.leader(), &Step::End { id }).is_ok();
         let (platform, since) = (&self.node.platform, self.node.platform.now());
         loop {
             if let Some(outcome) = recorded.get() {
@@ -375,20 +376,11 @@ impl Job {
     ) -> Result<String, String> {
         let Prepared { plan, pattern, records, length, functions, retries, map, .. } = prepared;
         let mut leader = self.leader();
-        self.insist(&mut leader, &[b"SLOTS", map])?;
+        self.insist(&mut leader, &Step::Slots { map })?;
         // All further steps must take this connection, so the first error ends them.
-        let mut words = vec![
-            b"BEGIN".to_vec(),
-            self.claim.id.clone().into(),
-            scope(pattern.as_deref(), plan.way == Way::Swap),
-        ];
-        words.extend(
-            plan.spares
-                .iter()
-                .flat_map(|(database, spare)| [database, spare])
-                .map(|it| it.to_string().into()),
-        );
-        leader.step(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        let spares = plan.spares.iter().map(|(database, spare)| [*database, *spare]).collect();
+        let scope = Scope::new(pattern.as_deref(), plan.way == Way::Swap);
+        leader.step(&Step::Begin { id: &self.claim.id, scope, spares })?;
         if let Some(log) = (plan.way == Way::Swap).then(|| OwnLog::open(&self.node).ok()).flatten() {
             filling
                 .get_or_init(|| Filling { spares: plan.spares.values().copied().collect(), after: log.last });
@@ -400,19 +392,17 @@ impl Job {
             records
                 .read_exact_at(&mut piece, offset)
                 .map_err(|error| format!("cannot read the plan's file: {error}"))?;
-            leader.step(&[b"ADD", &piece])?;
+            leader.step(&Step::Add(&piece))?;
         }
-        for Retries { database, words } in retries {
-            let database = database.to_string();
-            let start: [&[u8]; 2] = [b"REMEMBER", database.as_bytes()];
-            leader.step(&start.into_iter().chain(words.iter().map(Vec::as_slice)).collect::<Vec<_>>())?;
+        for retries in retries {
+            leader.step(&retries.step())?;
         }
         if has_no_undo() {
             return Err("the present cannot be saved for an undo".into()); // U4
         }
         self.report("The leader is executing the transaction.");
         *has_committed = true;
-        let summary = leader.step(&[b"COMMIT", length.to_string().as_bytes(), functions, map])?;
+        let summary = leader.step(&Step::Commit { length: *length, functions, map })?;
         Ok(String::from_utf8_lossy(&summary).into())
     }
 }
@@ -446,7 +436,7 @@ fn conclude(
     }
 }
 
-type Ask<'a> = &'a mut dyn FnMut(&[&[u8]]) -> Result<Vec<u8>, String>;
+type Ask<'a> = &'a mut dyn FnMut(&Step) -> Result<Vec<u8>, String>;
 
 /// Asks the leader how the past differs, a few keys at a time.
 #[derive(Default)]
@@ -467,7 +457,7 @@ impl Comparison {
         batch.iter().for_each(|(record, _)| {
             Record { value: &fingerprint(record.value), ..*record }.encode(&mut bytes)
         });
-        let verdicts = if batch.is_empty() { Vec::new() } else { ask(&[b"COMPARE", &bytes])? };
+        let verdicts = if batch.is_empty() { Vec::new() } else { ask(&Step::Compare { records: &bytes })? };
         for ((Record { database, key, value, .. }, memory), verdict) in batch.into_iter().zip(verdicts) {
             self.difference.has_module_values |= value[0] == MODULE_TYPE;
             if verdict != SAME && is_time_series(value) {
@@ -485,8 +475,7 @@ impl Comparison {
 
     fn add_present(&mut self, database: u32, pattern: Option<&[u8]>, ask: Ask) -> Result<(), String> {
         let mut list = |cursor: u64| {
-            let (database, cursor) = (database.to_string(), cursor.to_string());
-            let reply = ask(&[b"LIST", database.as_bytes(), cursor.as_bytes(), &scope(pattern, false)])?;
+            let reply = ask(&Step::List { database, cursor, scope: Scope::new(pattern, false) })?;
             let (next, names) = reply.split_first_chunk().ok_or(UNREADABLE)?;
             Ok::<_, String>((u64::from_le_bytes(*next), names.to_vec()))
         };

@@ -4,6 +4,7 @@
 
 use super::auth::{forwarded_session, Claim};
 use super::job::Restorer;
+use super::step::{Step, NAME};
 use crate::link::client::{CallError, ErrorCode, LeaderClient, Login, Route, Timeouts, Transport};
 use crate::link::proof;
 use crate::model::status::MemberStatus;
@@ -11,7 +12,6 @@ use crate::resp::Reply;
 use crate::text::number;
 use std::time::Duration;
 
-const NAME: &[u8] = b"RAFT.RESTORING";
 /// How long a step may take. The leader may be paused, or busy with a large transaction.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 const TIMEOUTS: Timeouts = Timeouts { login: STEP_TIMEOUT, call: STEP_TIMEOUT, poll: Duration::from_secs(1) };
@@ -28,20 +28,21 @@ impl<'n> Leader<'n> {
     /// The oldest entry that a member can return to, if it answers soon.
     pub fn reach_of(node: &'n Restorer, member: &'n MemberStatus) -> Option<u64> {
         let mut client = Leader(LeaderClient::new(RestoreRoute { node, to: To::Member(member) }, TIMEOUTS));
-        number(&client.step(&[b"REACH"]).ok()?)
+        number(&client.step(&Step::Reach).ok()?)
     }
 
     pub fn is_connected(&self) -> bool {
         self.0.is_connected()
     }
 
-    pub fn step(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, CallError> {
-        step(&mut |command| self.0.call(command), words)
+    pub fn step(&mut self, step: &Step) -> Result<Vec<u8>, CallError> {
+        send(&mut |command| self.0.call(command), step)
     }
 }
 
-fn step(call: Login, words: &[&[u8]]) -> Result<Vec<u8>, CallError> {
-    match call(&[&[NAME], words].concat())? {
+fn send(call: Login, step: &Step) -> Result<Vec<u8>, CallError> {
+    let words = step.encode();
+    match call(&[NAME].into_iter().chain(words.iter().map(|word| &word[..])).collect::<Vec<_>>())? {
         Reply::Bulk(reply) => Ok(reply),
         other => Err(format!("the leader has answered {other:?}").into()),
     }
@@ -77,10 +78,10 @@ impl Route for RestoreRoute<'_> {
 
     fn log_in(&self, (id, _): &Self::Node, call: Login) -> Result<(), CallError> {
         let identity = self.node.bridge.identity().ok_or_else(|| CallError::permanent(NO_MEMBER))?;
-        let nonce = step(call, &[b"HELLO"])?;
-        step(call, &[b"PROOF", proof(&identity, *id, &nonce, &forwarded_session()).as_bytes()])?;
+        let nonce = send(call, &Step::Hello)?;
+        send(call, &Step::Proof(proof(&identity, *id, &nonce, &forwarded_session()).as_bytes()))?;
         if let To::Leader(claim) = self.to {
-            step(call, &[&[&b"JOB"[..]][..], &claim.words().each_ref().map(Vec::as_slice)].concat())?;
+            send(call, &Step::Job(claim.clone()))?;
         }
         Ok(())
     }

@@ -18,8 +18,9 @@
 //! * U3 The log gets one receipt that says "done", or one that says "abandoned" and then none that says "done".
 //! * U4 The transaction is sent only while this node records what undoes it.
 //!
-//! `auth.rs` says who may take the leader's steps, and `ownership.rs` what they may do in a group. `gaps.rs` finds what a
-//! node lacks of the past. `platform.rs` has the clocks, threads and connections, which the simulator replaces.
+//! `step.rs` has the requests to the leader, `auth.rs` says who may send them, and `ownership.rs` what they may do in a
+//! group. `gaps.rs` finds what a node lacks of the past. `platform.rs` has the clocks, threads and connections, which the
+//! simulator replaces.
 
 pub mod auth;
 mod command;
@@ -40,6 +41,7 @@ mod records;
 mod retries;
 pub mod stage;
 mod state;
+pub mod step;
 mod undo;
 
 pub use command::RestoreCommand;

@@ -4,6 +4,7 @@
 //! stay as well. A record says only that a command was executed, which is true whether or not the restore is committed. So
 //! records are added before the transaction, a few at a time, and clients do not wait for them.
 
+use super::step::Step;
 use crate::keyspace::{LocalRedis, Maxmemory};
 use crate::server::once;
 
@@ -13,10 +14,17 @@ pub struct Retries {
     pub words: Vec<Vec<u8>>,
 }
 
-/// Adds the records of `words` that are newer than those of the present.
-pub fn remember(server: &mut impl LocalRedis, database: u32, words: &[&[u8]]) -> Result<(), String> {
+impl Retries {
+    pub fn step(&self) -> Step<'_> {
+        let records = self.words.as_chunks().0.iter().map(|[field, record]| [&field[..], record]).collect();
+        Step::Remember { database: self.database, records }
+    }
+}
+
+/// Adds the records that are newer than those of the present.
+pub fn remember(server: &mut impl LocalRedis, database: u32, records: &[[&[u8]; 2]]) -> Result<(), String> {
     let refused = |error| format!("the table of RAFT.ONCE in database {database} takes no records: {error}");
     let merge =
         |[field, record]: &[&[u8]; 2]| once::merge(server, database, Maxmemory::Ignored, field, record);
-    words.as_chunks().0.iter().try_for_each(merge).map_err(refused)
+    records.iter().try_for_each(merge).map_err(refused)
 }

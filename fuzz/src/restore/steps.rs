@@ -10,6 +10,7 @@ use redisraft::model::status::{MemberStatus, Status};
 use redisraft::resp::Reply;
 use redisraft::restore::auth::{forwarded_session, Claim, RestoreAuth, Situation, Verdict};
 use redisraft::restore::stage::{is_kept, seal, Caller, Dataset, Stage, Value, Written, SEAL_KEY};
+use redisraft::restore::step::Step;
 use redisraft::text::glob::Glob;
 use std::collections::BTreeMap;
 use std::ffi::CStr;
@@ -163,6 +164,11 @@ pub fn check(bytes: &[u8]) {
         let (is_node, known) = (sender == b'n', right_proof.clone());
         let words: Vec<&[u8]> =
             words.into_iter().map(|word| if is_node && word == b"@" { &known } else { word }).collect();
+        if let Some(step) = Step::decode(&words) {
+            let encoded = step.encode();
+            let again: Vec<&[u8]> = encoded.iter().map(|word| &word[..]).collect();
+            assert_eq!(Step::decode(&again), Some(step), "what is encoded comes back");
+        }
         match (auth.judge(is_node.into(), &words, &node), &words[..]) {
             (Ok(Verdict::Reply(nonce)), [b"HELLO"]) if is_node => {
                 right_proof = proof(&identity, 1, &nonce, &forwarded_session()).into()
@@ -170,11 +176,11 @@ pub fn check(bytes: &[u8]) {
             (Ok(Verdict::Reply(_)), [b"HELLO"]) => {}
             (Ok(_), _) if !is_node => panic!("a client without the secret is served: {words:?}"),
             (Ok(Verdict::Reply(_)), [b"JOB", _, _, _, confirmed, _]) => is_confirmed = *confirmed == b"true",
-            (Ok(Verdict::Pass), _) => {
+            (Ok(Verdict::Pass(step)), _) => {
                 let (all, of_clients) = (leader.0.clone(), leader.of_clients());
-                let reply = stage.step(&mut leader, Caller { client: 1, epoch: 1, now_us: 0 }, &words);
+                let reply = stage.step(&mut leader, Caller { client: 1, epoch: 1, now_us: 0 }, &step);
                 assert!(is_confirmed || leader.0 == all, "U1: a plan changes nothing");
-                let is_committed = reply.is_ok() && words[0] == b"COMMIT";
+                let is_committed = reply.is_ok() && matches!(step, Step::Commit { .. });
                 assert!(
                     is_committed || leader.of_clients() == of_clients,
                     "U2: only the transaction changes data"

@@ -11,6 +11,7 @@ use crate::redis::sys::internals::notifications::{self, Notification};
 use crate::redis::sys::internals::symbols::is_connected;
 use crate::restore::auth::{RestoreAuth, Situation, Verdict, OWN};
 use crate::restore::stage::{seal, Caller, Dataset, Stage, Watch, Written, SEAL_KEY};
+use crate::restore::step::{Scope, Step};
 use crate::server::gate::Shows;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
@@ -50,15 +51,15 @@ fn step(ctx: &Ctx, state: &'static Admin, words: &[&[u8]]) -> Result<Vec<u8>, St
             let user = user.get_or_init(|| ModuleUser::new(c"raft-restorer", &[c"on"]).ok());
             user.as_ref().is_some_and(|user| user.admit(ctx)).then(Vec::new).ok_or(OWN.into())
         }
-        Verdict::Pass => {
+        Verdict::Pass(step) => {
             serving.gate.hold_caller(ctx, Shows::Anything, &[]);
-            if matches!(words, [b"BEGIN", _, b"swap", ..]) {
+            if matches!(step, Step::Begin { scope: Scope::Swap, .. }) {
                 watch(state);
             }
             let caller = Caller { client, epoch: serving.gate.epoch(), now_us: clock::now_us() };
             stage
                 .borrow_mut()
-                .step(&mut ThisServer { ctx, state }, caller, words)
+                .step(&mut ThisServer { ctx, state }, caller, &step)
                 .map_err(|reason| format!("ERR {reason}"))
         }
     }

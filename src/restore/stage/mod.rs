@@ -1,14 +1,5 @@
 //! The leader's side: the steps of `RAFT.RESTORING`, each of which is one command of its server.
 //!
-//! | step | does |
-//! |---|---|
-//! | `FACTS`, `SLOTS map`, `COMPARE records`, `LIST database cursor scope`, `FUNCTIONS` | only read, for the plan |
-//! | `BEGIN id scope [database spare ..]` | binds a restore to this connection and this leadership |
-//! | `ADD bytes` | keeps records in memory, or writes them to the spare databases |
-//! | `REMEMBER database field record ..` | adds to the table of `RAFT.ONCE` (`retries.rs`) |
-//! | `COMMIT length functions map` | the one transaction (U2), which ends with the receipt |
-//! | `END id` | makes sure that the restore is not committed later, and says so in the log (U3) |
-//!
 //! A spare database holds the key [`SEAL_KEY`] while it is filled. So any later leader can tell it from the data of
 //! clients, and empties it. `watch.rs` hides its keys, and finds those that clients write there.
 
@@ -23,10 +14,10 @@ use super::plan::{Facts, DELETE_BYTES, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RE
 use super::receipt::Receipt;
 use super::records::{Record, SHOWN_BYTES};
 use super::retries::remember;
+use super::step::{Scope, Step, MALFORMED};
 use crate::keyspace::dump::{fingerprint, hash, is_same};
 use crate::keyspace::{Cursor, EvictionGuard};
 use crate::server::once;
-use crate::text::number;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 pub const SEAL_KEY: &[u8] = b"__raft_restore__";
@@ -37,7 +28,6 @@ const KEYS_PER_DELETE: usize = 256;
 pub const SAME: u8 = b'=';
 pub const OTHER: u8 = b'!';
 pub const MISSING: u8 = b'-';
-const MALFORMED: &str = "this step is malformed";
 
 /// Who sends a step, in which leadership, and when.
 #[derive(Clone, Copy)]
@@ -74,12 +64,6 @@ pub fn seal(database: u32) -> Vec<u8> {
     format!("database {database} is filled by RAFT.RESTORE, and emptied if that fails").into_bytes()
 }
 
-/// A pattern or the whole dataset, as one word.
-pub fn scope(pattern: Option<&[u8]>, is_swap: bool) -> Vec<u8> {
-    pattern
-        .map_or(if is_swap { b"swap".to_vec() } else { b"all".to_vec() }, |pattern| [b"=", pattern].concat())
-}
-
 /// A restore only adds to these keys. A retry of `RAFT.ONCE` must not be executed again.
 pub fn is_kept(key: &[u8]) -> bool {
     once::KEYS.contains(&key)
@@ -107,59 +91,46 @@ fn put_functions(data: &mut impl Dataset, functions: &[u8]) -> Result<(), String
 
 impl Stage {
     /// Runs one step, and returns its reply. The gate must be open for writes.
-    pub fn step(
-        &mut self,
-        data: &mut impl Dataset,
-        caller: Caller,
-        words: &[&[u8]],
-    ) -> Result<Vec<u8>, String> {
-        let parsed = |word: &[u8]| number::<u64>(word).ok_or(MALFORMED);
+    pub fn step(&mut self, data: &mut impl Dataset, caller: Caller, step: &Step) -> Result<Vec<u8>, String> {
         self.sweep_if_written(data, caller.epoch);
-        match words {
-            [b"FACTS"] => {
+        match *step {
+            Step::Facts => {
                 self.sweep_if_due(data, caller.epoch, caller.now_us, |_| true);
                 data.facts().map(|facts| facts.encode())
             }
-            [b"FUNCTIONS"] => Ok(Some(data.functions())
+            Step::Functions => Ok(Some(data.functions())
                 .filter(|it| !it.is_empty())
                 .map_or(Vec::new(), |it| fingerprint(&it).to_vec())),
-            [b"SLOTS", past] => check_slots(data, past).map(|()| Vec::new()),
-            [b"COMPARE", records] => compare(data, records),
-            [b"LIST", database, cursor, scope] => {
-                list(data, parsed(database)? as u32, parsed(cursor)?, scope)
-            }
-            [b"BEGIN", id, scope, spares @ ..] => {
+            Step::Slots { map } => check_slots(data, map).map(|()| Vec::new()),
+            Step::Compare { records } => compare(data, records),
+            Step::List { database, cursor, scope } => list(data, database, cursor, scope),
+            Step::Begin { id, scope, ref spares } => {
                 self.begin(data, caller, id, scope, spares).map(|()| Vec::new())
             }
-            [b"ADD", bytes] => {
+            Step::Add(bytes) => {
                 self.go_on(data, caller, |begun, data| begun.add(data, bytes).map(|()| Vec::new()))
             }
-            [b"REMEMBER", database, records @ ..] => {
-                let database = parsed(database)? as u32;
-                self.go_on(data, caller, |_, data| {
-                    check_databases(data, [database])?;
-                    remember(data, database, records).map(|()| Vec::new())
-                })
-            }
-            [b"COMMIT", length, functions, past] => {
-                let length = parsed(length)?;
+            Step::Remember { database, ref records } => self.go_on(data, caller, |_, data| {
+                check_databases(data, [database])?;
+                remember(data, database, records).map(|()| Vec::new())
+            }),
+            Step::Commit { length, functions, map } => {
                 let reply = self.go_on(data, caller, |begun, data| {
-                    check_slots(data, past)?;
+                    check_slots(data, map)?;
                     begun.commit(data, length, functions)
                 })?;
                 self.begun = None;
                 Ok(reply)
             }
-            [b"END", id] => {
-                let id = String::from_utf8_lossy(id);
+            Step::End { id } => {
                 self.begun.take_if(|begun| begun.id == id || begun.caller.epoch != caller.epoch);
                 if self.begun.is_none() {
                     self.sweep(data, caller.epoch, &Written::new());
                 }
-                data.log_receipt(&Receipt::abandoned(&id));
+                data.log_receipt(&Receipt::abandoned(id));
                 Ok(Vec::new())
             }
-            _ => Err(MALFORMED.into()),
+            Step::Hello | Step::Proof(_) | Step::Reach | Step::Job(_) => Err(MALFORMED.into()),
         }
     }
 
@@ -219,9 +190,9 @@ impl Stage {
         &mut self,
         data: &mut impl Dataset,
         caller: Caller,
-        id: &[u8],
-        scope: &[u8],
-        pairs: &[&[u8]],
+        id: &str,
+        scope: Scope,
+        pairs: &[[u32; 2]],
     ) -> Result<(), String> {
         self.sweep_if_due(data, caller.epoch, caller.now_us, |_| true);
         if let Some(other) = &self.begun {
@@ -229,11 +200,10 @@ impl Stage {
         }
         let facts = data.facts()?;
         let mut spares = BTreeMap::new();
-        for pair in pairs.chunks(2) {
-            let known =
-                |at: usize| number::<u32>(pair.get(at)?).filter(|database| *database < facts.databases);
-            let (database, spare) =
-                known(0).zip(known(1)).ok_or("the leader lacks a database: plan again")?;
+        for &[database, spare] in pairs {
+            if database.max(spare) >= facts.databases {
+                return Err("the leader lacks a database: plan again".into());
+            }
             if facts.sizes.contains_key(&spare) || !facts.can_swap {
                 return Err(format!("database {spare} can no longer serve for a swap: plan again"));
             }
@@ -241,8 +211,8 @@ impl Stage {
         }
         // Database 0 is never taken for sealed, and only a swap removes the seals.
         let distinct: BTreeSet<u32> = spares.keys().chain(spares.values()).copied().collect();
-        let is_usable = |spare: &u32| *spare != 0 && scope == b"swap";
-        if distinct.len() != pairs.len() || !spares.values().all(is_usable) {
+        let is_usable = |spare: &u32| *spare != 0 && scope == Scope::Swap;
+        if distinct.len() != 2 * pairs.len() || !spares.values().all(is_usable) {
             return Err(MALFORMED.into());
         }
         self.disturbed = None;
@@ -251,10 +221,10 @@ impl Stage {
         }
         self.begun = Some(Begun {
             caller,
-            id: String::from_utf8_lossy(id).into(),
-            pattern: scope.strip_prefix(b"=").map(<[u8]>::to_vec),
+            id: id.into(),
+            pattern: scope.pattern().map(<[u8]>::to_vec),
             spares,
-            is_swap: scope == b"swap",
+            is_swap: scope == Scope::Swap,
             evictions: EvictionGuard::begin(data),
             held: Vec::new(),
             received_bytes: 0,
@@ -311,8 +281,8 @@ fn compare(data: &mut impl Dataset, records: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 /// Records with the start of each name, its length in place of the expiry, and its hash. The next cursor comes first.
-fn list(data: &mut impl Dataset, database: u32, cursor: u64, scope: &[u8]) -> Result<Vec<u8>, String> {
-    let (cursor, keys) = data.scan(database, cursor, scope.strip_prefix(b"=").unwrap_or(b"*"))?;
+fn list(data: &mut impl Dataset, database: u32, cursor: u64, scope: Scope) -> Result<Vec<u8>, String> {
+    let (cursor, keys) = data.scan(database, cursor, scope.pattern().unwrap_or(b"*"))?;
     let mut reply = cursor.to_le_bytes().to_vec();
     let has_map = database == MAP_DATABASE && data.map()?.is_some();
     for key in keys.iter().filter(|key| !is_kept(key) && !has_map) {

@@ -151,17 +151,18 @@ impl Scene {
         }
         scene.run(CALLER, &format!("BEGIN 7 {scope}")).unwrap();
         // After a failure the other pieces are refused.
-        bytes.chunks(7).for_each(|piece| drop(scene.stage.step(&mut scene.data, CALLER, &[b"ADD", piece])));
+        bytes.chunks(7).for_each(|piece| drop(scene.stage.step(&mut scene.data, CALLER, &Step::Add(piece))));
         Scene { length: bytes.len(), ..scene }
     }
 
     fn run(&mut self, caller: Caller, line: &str) -> Result<Vec<u8>, String> {
-        self.stage.step(&mut self.data, caller, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        self.stage.step(&mut self.data, caller, &Step::decode(&words).unwrap())
     }
 
     fn commit(&mut self, caller: Caller, functions: &[u8]) -> Result<String, String> {
-        let words = [b"COMMIT", self.length.to_string().as_bytes(), functions, b""].map(<[u8]>::to_vec);
-        let reply = self.stage.step(&mut self.data, caller, &words.each_ref().map(Vec::as_slice));
+        let step = Step::Commit { length: self.length as u64, functions, map: b"" };
+        let reply = self.stage.step(&mut self.data, caller, &step);
         reply.map(|reply| String::from_utf8(reply).unwrap())
     }
 

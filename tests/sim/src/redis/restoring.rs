@@ -51,11 +51,11 @@ impl Server {
         match auth.judge(client, words, &node)? {
             Verdict::Reply(reply) => Ok(reply),
             Verdict::Proven => Ok(Vec::new()),
-            Verdict::Pass => {
+            Verdict::Pass(step) => {
                 self.hold(client, Shows::Anything, &[]);
                 self.expire(turn.wall_ms);
                 let caller = Caller { client, epoch: self.gate.epoch(), now_us: turn.now_us * SPEED };
-                self.in_transaction(turn, |local| stage.step(local, caller, words))
+                self.in_transaction(turn, |local| stage.step(local, caller, &step))
                     .map_err(|reason| format!("ERR {reason}"))
             }
         }
