@@ -2,8 +2,9 @@
 //!
 //! A copy holds every answered write only if its source is the master, stays the master, and answers no further write.
 
+use crate::model::capabilities::{Capabilities, Lack, Transfer};
 use crate::model::timestamp::Timestamp;
-use crate::model::version::{Kind, Server};
+use crate::model::version::Server;
 use crate::resp::info_field;
 
 /// The length of a master's ping. Every write is longer.
@@ -36,11 +37,12 @@ impl Source {
         if self.field("cluster_enabled") == Some("1") {
             return Err(format!("{address} is part of a Redis Cluster, whose nodes each hold a part of the keys: copy them by DUMP and RESTORE"));
         }
-        match Server::from_info(&self.info).zip(own).filter(|(source, own)| is_newer(*source, *own)) {
-            Some((source, own)) => Err(format!(
+        let source = Capabilities::of_release(Server::from_info(&self.info));
+        match Capabilities::of_release(own).lack(&source, Transfer::Import) {
+            Some(Lack::Release { own, source }) => Err(format!(
                 "{address} runs {source}, whose data {own} may not understand: use that version here, or a newer one"
             )),
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
@@ -155,16 +157,6 @@ impl Completeness {
 const STOP: &str =
     "run RAFT.CLUSTER INIT TAKEOVER, or stop its writers (CLIENT PAUSE 600000 WRITE) and ask again";
 
-/// Valkey was forked from Redis 7.2, and has kept its dump format up to Valkey 8.
-fn is_newer(source: Server, own: Server) -> bool {
-    let release = |server: Server| [server.version[0], server.version[1]];
-    match (source.kind, own.kind) {
-        (Kind::Redis, Kind::Valkey) => release(source) > [7, 2],
-        (Kind::Valkey, Kind::Redis) => release(source) >= [9, 0] || release(own) < [7, 2],
-        _ => release(source) > release(own),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -239,26 +231,6 @@ mod tests {
     fn a_source_with_a_sentinel_is_refused_even_if_it_is_paused() {
         let master = Master { is_watched: true, is_paused: true, ..Master::default() };
         assert!(complete_at_ms(master, None).unwrap_err().contains("a Sentinel watches old:6379"));
-    }
-
-    #[test]
-    fn a_source_may_be_older_but_not_newer() {
-        for (source, own, is_newer) in [
-            ("redis 6.2.14", "redis 7.0.6", false),
-            ("redis 7.0.15", "redis 7.0.6", false),
-            ("redis 7.2.0", "redis 7.0.15", true),
-            ("redis 7.2.6", "valkey 9.1.0", false),
-            ("redis 7.4.0", "valkey 9.1.0", true),
-            ("valkey 8.0.1", "redis 7.0.15", true),
-            ("valkey 8.1.1", "redis 8.0.2", false),
-            ("valkey 9.0.0", "redis 8.8.0", true),
-        ] {
-            assert_eq!(
-                super::is_newer(source.parse().unwrap(), own.parse().unwrap()),
-                is_newer,
-                "{source} to {own}"
-            );
-        }
     }
 
     #[test]

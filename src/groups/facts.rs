@@ -2,7 +2,7 @@
 
 use super::call::parse;
 use crate::link::client::CallError;
-use crate::model::version::{can_follow, Server};
+use crate::model::capabilities::{Capabilities, Lack, Transfer};
 
 /// Sent as lines of a name and a value. Unknown names are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -43,25 +43,24 @@ impl Facts {
 
     /// Checks that the group with these facts can take keys from `source`.
     pub fn check_source(&self, source: &Facts) -> Result<(), String> {
-        let servers = |facts: &Facts| {
-            facts.all(Facts::SERVER).filter_map(|it| it.parse().ok()).collect::<Vec<Server>>()
-        };
-        for theirs in servers(source) {
-            if let Some(own) = servers(self).into_iter().find(|own| !can_follow(*own, theirs)) {
-                return Err(format!(
-                    "the target runs {own}, which may not load the values of {theirs}: give it that server, or a newer version of it"
-                ));
-            }
+        match self.capabilities().lack(&source.capabilities(), Transfer::Commands) {
+            None => Ok(()),
+            Some(Lack::Modules(names)) => Err(format!(
+                "the target lacks the module '{}' of the source: load it on all its nodes",
+                names[0]
+            )),
+            Some(lack) => Err(lack.to_string()),
         }
-        for (kind, advice) in [
-            (Facts::MODULE, "load it on all its nodes"),
-            (Facts::LIBRARY, "use FUNCTION LOAD there"),
-            (Facts::FUNCTION, "use FUNCTION LOAD REPLACE there"),
-        ] {
-            if let Some(name) = source.all(kind).find(|name| self.all(kind).all(|own| own != *name)) {
-                return Err(format!("the target lacks the {kind} '{name}' of the source: {advice}"));
-            }
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let names = |kind| self.all(kind).map(String::from).collect();
+        Capabilities {
+            releases: self.all(Facts::SERVER).filter_map(|release| release.parse().ok()).collect(),
+            modules: Some(names(Facts::MODULE)),
+            libraries: names(Facts::LIBRARY),
+            functions: names(Facts::FUNCTION),
+            ..Capabilities::default()
         }
-        Ok(())
     }
 }

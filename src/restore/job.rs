@@ -19,9 +19,10 @@ use crate::keyspace::Cursor;
 use crate::link::client::{retry, CallError, RetryPolicy};
 use crate::log::disk::{Disk, OpenDirectory};
 use crate::model::bridge::{Answer, Bridge, Ticket, ToNode};
+use crate::model::capabilities::{Capabilities, Lack, Transfer};
 use crate::model::setup::Setup;
 use crate::model::shared_config::CheckedRights;
-use crate::model::version::{can_follow, Server};
+use crate::model::version::Server;
 use crate::replay::modules::MODULE_TYPE;
 use std::collections::HashSet;
 use std::fs::File;
@@ -264,14 +265,17 @@ impl Job {
 
     /// The values are dumps of this node's server, and a follower stops at one that it cannot read.
     fn check_members(&self) -> Result<(), String> {
-        let status = self.node.bridge.status();
-        let mut servers =
-            status.members.iter().filter_map(|member| Some((member.id, member.server?, self.node.release?)));
-        servers.find(|(_, other, own)| !can_follow(*other, *own)).map_or(Ok(()), |(id, other, own)| {
-            Err(format!(
-                "node {id} runs {other}, which may not read the values of this node's {own}: ask that node"
-            ))
-        })
+        let own = Capabilities::of_release(self.node.release);
+        for member in &self.node.bridge.status().members {
+            let lack = Capabilities::of_release(member.server).lack(&own, Transfer::Commands);
+            if let Some(Lack::Release { own: other, source }) = lack {
+                return Err(format!(
+                    "node {} runs {other}, which may not read the values of this node's {source}: ask that node",
+                    member.id
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn prepare(&self, wish: Wish, local: &Local) -> Result<Prepared, String> {
