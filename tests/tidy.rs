@@ -153,6 +153,17 @@ fn the_way_of_a_command_has_few_loose_files() {
 }
 
 #[test]
+fn no_further_file_extends_the_node() {
+    let extends = |text: &str| text.lines().any(|line| line == "impl Node {");
+    let found: Vec<_> = files("src/node", &[".rs"]).into_iter().filter(|(_, text)| extends(text)).collect();
+    let paths: Vec<_> = found.iter().map(|(path, _)| path).collect();
+    assert!(
+        (1..=24).contains(&paths.len()),
+        "write a component, as src/node/rotation/machine.rs is: {paths:?}"
+    );
+}
+
+#[test]
 fn every_source_file_says_first_what_it_is() {
     for (path, text) in sources() {
         assert!(text.starts_with("//! "), "{path} does not open with a `//!` comment");
