@@ -4,7 +4,7 @@ use crate::errors::one_short_line;
 use crate::input::{conversation, conversation_seed, encoded, words, Input};
 use crate::memory::within;
 use crate::Seeds;
-use redisraft::groups::admin::{AdminCommand, Request};
+use redisraft::groups::admin::{AdminCommand, GroupRequest};
 use redisraft::groups::fuzz::{Backlog, Facts, Record};
 use redisraft::groups::step::{slices, Step};
 use redisraft::groups::steps::{Context, GroupServer, Steps};
@@ -195,13 +195,13 @@ fn decoders(words: &[&[u8]]) {
 
 /// The words follow `RAFT.GROUP`, `RAFT.SLOTS` and `CLUSTER`.
 fn order(words: &[&[u8]]) {
-    for request in [Request::of_group(words), Request::of_slots(words)] {
+    for request in [GroupRequest::of_group(words), GroupRequest::of_slots(words)] {
         match request {
-            Ok(Request::AdminCommand(AdminCommand::Move { slots, target, .. })) => {
+            Ok(GroupRequest::AdminCommand(AdminCommand::Move { slots, target, .. })) => {
                 assert!(check_name(target.as_bytes()).is_ok());
                 named_slots(&slots);
             }
-            Ok(Request::AdminCommand(AdminCommand::Take(slots))) => {
+            Ok(GroupRequest::AdminCommand(AdminCommand::Take(slots))) => {
                 assert!(words[words.len() - 1].eq_ignore_ascii_case(b"force"), "only FORCE loses keys");
                 named_slots(&slots);
             }
@@ -214,7 +214,7 @@ fn order(words: &[&[u8]]) {
     match translate(&map, words) {
         Ok(Translation::Run(order, _)) => {
             let order: Vec<&[u8]> = order.iter().map(String::as_bytes).collect();
-            assert!(Request::of_slots(&order).is_ok(), "a stock command becomes a valid order");
+            assert!(GroupRequest::of_slots(&order).is_ok(), "a stock command becomes a valid order");
         }
         Ok(Translation::Reply(_)) => {}
         Err(error) => one_short_line(&error),

@@ -1,6 +1,6 @@
 //! The words and the replies of `RAFT.CHANGES`. `node/timeline/changes.rs` has its rules.
 
-use crate::model::bridge::changes::{Outcome, Question, Wanted};
+use crate::model::bridge::changes::{ChangesOutcome, Question, Wanted};
 use crate::model::errors::{NO_CLUSTER, NO_LEADER};
 use crate::resp::{self, CommandWalk, Limits};
 use crate::text::echo;
@@ -44,22 +44,22 @@ fn number(what: &str, word: &[u8], least: u64) -> Result<u64, String> {
 }
 
 /// Passes the reply to `send` in pieces, which are the same in RESP2 and RESP3. The error is the reply otherwise.
-pub fn reply(outcome: &Outcome, mut send: impl FnMut(&[u8])) -> Result<(), String> {
+pub fn reply(outcome: &ChangesOutcome, mut send: impl FnMut(&[u8])) -> Result<(), String> {
     let error = match outcome {
-        Outcome::Entries { next, entries } => {
+        ChangesOutcome::Entries { next, entries } => {
             send_entries(*next, entries, send);
             return Ok(());
         }
-        Outcome::History(name) => {
+        ChangesOutcome::History(name) => {
             send(format!("${}\r\n{name}\r\n", name.len()).as_bytes());
             return Ok(());
         }
-        Outcome::OtherHistory(own) => format!("HISTORY this cluster has the history {own}, so it is another or a restored one: {START_OVER}"),
-        Outcome::Beyond { wanted, next } => format!("HISTORY the next index is {next}, so {wanted} is of another cluster or from before a restore: {START_OVER}"),
-        Outcome::Purged { wanted, first } => format!("PURGED {first} is the first index of this node's log, which lacks {wanted}: ask another node, or {START_OVER}"),
-        Outcome::NoLeader => NO_LEADER.into(),
-        Outcome::Lags => LAGS.into(),
-        Outcome::NoNode => NO_CLUSTER.into(),
+        ChangesOutcome::OtherHistory(own) => format!("HISTORY this cluster has the history {own}, so it is another or a restored one: {START_OVER}"),
+        ChangesOutcome::Beyond { wanted, next } => format!("HISTORY the next index is {next}, so {wanted} is of another cluster or from before a restore: {START_OVER}"),
+        ChangesOutcome::Purged { wanted, first } => format!("PURGED {first} is the first index of this node's log, which lacks {wanted}: ask another node, or {START_OVER}"),
+        ChangesOutcome::NoLeader => NO_LEADER.into(),
+        ChangesOutcome::Lags => LAGS.into(),
+        ChangesOutcome::NoNode => NO_CLUSTER.into(),
     };
     Err(error)
 }

@@ -8,7 +8,7 @@
 //!                      '--look, with nothing left to do--> Idle
 //! ```
 
-use crate::forming::{self, Stage, Standing, Step};
+use crate::forming::{self, SeedStage, Standing, Step};
 use crate::model::bridge::Answer;
 use crate::model::settings::Settings;
 use crate::model::status::State;
@@ -44,19 +44,21 @@ pub struct View<'a> {
 
 impl View<'_> {
     /// `is_asking`: the node's own `INIT` or `JOIN` is under way.
-    pub fn stage(&self, is_asking: bool) -> Stage {
+    pub fn stage(&self, is_asking: bool) -> SeedStage {
         match self.state {
-            State::Loading | State::Up => Stage::Member(Some(self.cluster_id.into())),
-            State::Removed => Stage::Busy("was removed from its cluster".into()),
+            State::Loading | State::Up => SeedStage::Member(Some(self.cluster_id.into())),
+            State::Removed => SeedStage::Busy("was removed from its cluster".into()),
             State::Uninitialized if !is_asking && !self.has_request => {
                 match (self.traces.clone(), self.data.as_ref().map(|data| self.describe(data))) {
-                    (None, None) => Stage::Fresh,
-                    (Some(former), None) => Stage::Former(former),
-                    (None, Some(data)) => Stage::Busy(data),
-                    (Some(former), Some(data)) => Stage::Busy(format!("{former}. It also {data}")),
+                    (None, None) => SeedStage::Fresh,
+                    (Some(former), None) => SeedStage::Former(former),
+                    (None, Some(data)) => SeedStage::Busy(data),
+                    (Some(former), Some(data)) => SeedStage::Busy(format!("{former}. It also {data}")),
                 }
             }
-            State::Uninitialized | State::Joining => Stage::Busy("is founding or joining a cluster".into()),
+            State::Uninitialized | State::Joining => {
+                SeedStage::Busy("is founding or joining a cluster".into())
+            }
         }
     }
 
@@ -183,21 +185,21 @@ impl Seeds {
             view.state == State::Uninitialized && view.traces.is_none() && view.data.is_some();
         let (own, bootstrap) = (self.standing(view), view.settings.bootstrap);
         match &own.stage {
-            Stage::Fresh | Stage::Former(_) => {
+            SeedStage::Fresh | SeedStage::Former(_) => {
                 self.activity = Activity::Surveying { terms: own.terms.clone() };
                 return Some(Effect::Survey(own));
             }
-            Stage::Member(_) if self.owes_traces => {
+            SeedStage::Member(_) if self.owes_traces => {
                 self.activity = Activity::LeavingTraces;
                 return Some(Effect::LeaveTraces);
             }
-            Stage::Member(_) if self.has_founded && view.voters < bootstrap => {
+            SeedStage::Member(_) if self.has_founded && view.voters < bootstrap => {
                 self.wait(format!("{} of the {bootstrap} nodes of raft.bootstrap vote", view.voters), now_us)
             }
-            Stage::Member(_) => {
+            SeedStage::Member(_) => {
                 (self.activity, self.obstacle, self.has_founded) = (Activity::Idle, None, false)
             }
-            Stage::Busy(reason) => self.wait(format!("this node {reason}"), now_us),
+            SeedStage::Busy(reason) => self.wait(format!("this node {reason}"), now_us),
         }
         None
     }
@@ -208,7 +210,8 @@ impl Seeds {
             panic!("only a survey comes to a step");
         };
         let own = self.standing(view);
-        let may_go_on = matches!((&own.stage, &step), (Stage::Fresh, _) | (Stage::Former(_), Step::Join(_)));
+        let may_go_on =
+            matches!((&own.stage, &step), (SeedStage::Fresh, _) | (SeedStage::Former(_), Step::Join(_)));
         self.awaits_init = matches!(step, Step::Wait(_)) && (self.awaits_init || step.awaits_init());
         match step {
             Step::Wait(reason) => self.wait(reason, now_us),
@@ -315,14 +318,14 @@ mod tests {
         let stage = |traces: Option<&str>, data| {
             View { traces: traces.map(String::from), data, ..fresh(&settings) }.stage(false)
         };
-        assert_eq!(stage(None, None), Stage::Fresh);
-        assert_eq!(stage(Some("had a log"), None), Stage::Former("had a log".into()));
-        assert_eq!(stage(None, Some(Data::Loading)), Stage::Busy("is loading data".into()));
+        assert_eq!(stage(None, None), SeedStage::Fresh);
+        assert_eq!(stage(Some("had a log"), None), SeedStage::Former("had a log".into()));
+        assert_eq!(stage(None, Some(Data::Loading)), SeedStage::Busy("is loading data".into()));
         assert_eq!(
             stage(Some("had a log"), Some(Data::NotLoaded("see the dump".into()))),
-            Stage::Busy("had a log. It also needs RAFT.CLUSTER INIT or JOIN: see the dump".into())
+            SeedStage::Busy("had a log. It also needs RAFT.CLUSTER INIT or JOIN: see the dump".into())
         );
-        let busy = Stage::Busy("is founding or joining a cluster".into());
+        let busy = SeedStage::Busy("is founding or joining a cluster".into());
         assert_eq!(fresh(&settings).stage(true), busy);
         assert_eq!(View { has_request: true, ..fresh(&settings) }.stage(false), busy);
     }
@@ -381,7 +384,7 @@ mod tests {
         let (settings, mut seeds) = (settings(2), Seeds::default());
         survey(&mut seeds, &fresh(&settings), join(), &fresh(&settings));
         assert!(seeds.is_asking() && !seeds.needs_timer());
-        assert!(matches!(seeds.standing(&fresh(&settings)).stage, Stage::Busy(_)));
+        assert!(matches!(seeds.standing(&fresh(&settings)).stage, SeedStage::Busy(_)));
         seeds.answered(Answer::Refused("no port".into()), 7);
         assert_eq!(seeds.obstacle(), Some("no port"));
         assert!(!seeds.is_due(6 + RETRY_PAUSE_US) && seeds.is_due(7 + RETRY_PAUSE_US));

@@ -52,7 +52,7 @@ pub trait Host {
 
 /// What the takeover waits for. It is given up at `until_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum TakeoverStage {
     /// For the new log.
     Opening,
     /// For the dump to be durable.
@@ -69,56 +69,56 @@ pub enum Stage {
     Committed,
 }
 
-impl Stage {
+impl TakeoverStage {
     /// Takes the next step if it is due, and returns the stage after it.
-    pub fn step(self, host: &mut impl Host, report: &Report) -> Result<Stage, String> {
+    pub fn step(self, host: &mut impl Host, report: &Report) -> Result<TakeoverStage, String> {
         if let Some(failure) = &report.failure {
             return Err(failure.clone());
         }
         let now_ms = host.now_ms();
         match self {
-            Stage::Opening => match &report.dump_name {
-                Some(file) => host.dump(file).map(|()| Stage::Dumping),
+            TakeoverStage::Opening => match &report.dump_name {
+                Some(file) => host.dump(file).map(|()| TakeoverStage::Dumping),
                 None => Ok(self),
             },
-            Stage::Dumping if !report.is_dump_durable => Ok(self),
-            Stage::Dumping if host.is_watched()? => {
-                Ok(Stage::Listening { hellos: report.hellos, until_ms: now_ms + HELLO_MS })
+            TakeoverStage::Dumping if !report.is_dump_durable => Ok(self),
+            TakeoverStage::Dumping if host.is_watched()? => {
+                Ok(TakeoverStage::Listening { hellos: report.hellos, until_ms: now_ms + HELLO_MS })
             }
-            Stage::Listening { hellos, until_ms } if report.hellos == hellos => match now_ms < until_ms {
+            TakeoverStage::Listening { hellos, until_ms } if report.hellos == hellos => match now_ms < until_ms {
                 true => Ok(self),
                 false => Err("a Sentinel watches, and its hello does not arrive through the source: it may have chosen \
                               another master. End any CLIENT PAUSE there, and see SENTINEL GET-MASTER-ADDR-BY-NAME"
                     .into()),
             },
-            Stage::Dumping | Stage::Listening { .. } => catch_up(host, now_ms + CATCH_UP_MS),
-            Stage::CatchingUp { offset, since_ms, .. }
+            TakeoverStage::Dumping | TakeoverStage::Listening { .. } => catch_up(host, now_ms + CATCH_UP_MS),
+            TakeoverStage::CatchingUp { offset, since_ms, .. }
                 if report.durable >= offset && now_ms <= since_ms + CLOSE_MS =>
             {
                 fence(host, report)
             }
-            Stage::CatchingUp { until_ms, .. } if now_ms >= until_ms => {
+            TakeoverStage::CatchingUp { until_ms, .. } if now_ms >= until_ms => {
                 Err("this node does not keep up with the source's writes: see whether its disk is full, or ask again when there are fewer".into())
             }
-            Stage::CatchingUp { offset, until_ms, .. } if report.durable >= offset => catch_up(host, until_ms),
-            Stage::Fenced { offset, until_ms } if host.own_offset()? >= offset => {
-                host.hold().map(|()| Stage::Held { until_ms })
+            TakeoverStage::CatchingUp { offset, until_ms, .. } if report.durable >= offset => catch_up(host, until_ms),
+            TakeoverStage::Fenced { offset, until_ms } if host.own_offset()? >= offset => {
+                host.hold().map(|()| TakeoverStage::Held { until_ms })
             }
-            Stage::Held { .. } if host.own_offset()? == report.durable => host.commit().map(|()| Stage::Committed),
-            Stage::Fenced { until_ms, .. } | Stage::Held { until_ms } if now_ms >= until_ms => {
+            TakeoverStage::Held { .. } if host.own_offset()? == report.durable => host.commit().map(|()| TakeoverStage::Committed),
+            TakeoverStage::Fenced { until_ms, .. } | TakeoverStage::Held { until_ms } if now_ms >= until_ms => {
                 Err(format!("the source's last writes were not on this node's disk within {FENCE_MS} ms"))
             }
-            Stage::CatchingUp { .. } | Stage::Fenced { .. } | Stage::Held { .. } | Stage::Committed => Ok(self),
+            TakeoverStage::CatchingUp { .. } | TakeoverStage::Fenced { .. } | TakeoverStage::Held { .. } | TakeoverStage::Committed => Ok(self),
         }
     }
 }
 
-fn catch_up(host: &mut impl Host, until_ms: u64) -> Result<Stage, String> {
+fn catch_up(host: &mut impl Host, until_ms: u64) -> Result<TakeoverStage, String> {
     let offset = host.source_offset()?;
-    Ok(Stage::CatchingUp { offset, since_ms: host.now_ms(), until_ms })
+    Ok(TakeoverStage::CatchingUp { offset, since_ms: host.now_ms(), until_ms })
 }
 
-fn fence(host: &mut impl Host, report: &Report) -> Result<Stage, String> {
+fn fence(host: &mut impl Host, report: &Report) -> Result<TakeoverStage, String> {
     assert!(report.is_dump_durable, "T1");
     if let Some((name, port)) = report.masters.iter().find(|(name, port)| !host.is_source(name, *port)) {
         return Err(format!(
@@ -127,7 +127,7 @@ fn fence(host: &mut impl Host, report: &Report) -> Result<Stage, String> {
     }
     let until_ms = host.now_ms() + FENCE_MS;
     host.fence()?;
-    Ok(Stage::Fenced { offset: host.source_offset()?, until_ms })
+    Ok(TakeoverStage::Fenced { offset: host.source_offset()?, until_ms })
 }
 
 #[cfg(test)]
@@ -143,7 +143,7 @@ mod tests {
         is_watched: bool,
         done: Vec<&'static str>,
         report: Report,
-        stage: Option<Stage>,
+        stage: Option<TakeoverStage>,
     }
 
     impl Host for Play {
@@ -194,7 +194,7 @@ mod tests {
         fn run(&mut self) -> Result<&'static str, String> {
             for _ in 0..10 {
                 let report = self.report.clone();
-                self.stage = Some(self.stage.unwrap_or(Stage::Opening).step(self, &report)?);
+                self.stage = Some(self.stage.unwrap_or(TakeoverStage::Opening).step(self, &report)?);
             }
             Ok(self.done.last().copied().unwrap_or_default())
         }

@@ -7,7 +7,7 @@ use super::worker::{BackupWorker, Source};
 use super::writer::Dump;
 use crate::log::disk::{Disk, SystemDisk};
 use crate::log::Entry;
-use crate::model::bridge::backups::{Report, Request, View};
+use crate::model::bridge::backups::{BackupRequest, Report, View};
 use crate::model::bridge::{Bridge, ToRuntime};
 use crate::threads;
 use std::ops::RangeInclusive;
@@ -43,7 +43,7 @@ impl LocalNode {
         Ok(())
     }
 
-    fn ask<T>(&self, request: impl FnOnce(Sender<T>) -> Request) -> Option<T> {
+    fn ask<T>(&self, request: impl FnOnce(Sender<T>) -> BackupRequest) -> Option<T> {
         crate::halt::pass();
         let (sender, receiver) = channel();
         self.bridge.tell_raft(ToRuntime::Backup(request(sender)));
@@ -53,15 +53,15 @@ impl LocalNode {
 
 impl Source for LocalNode {
     fn look(&self, report: Option<Report>) -> Option<View> {
-        self.ask(|reply| Request::Look(report, reply))
+        self.ask(|reply| BackupRequest::Look(report, reply))
     }
 
     fn entries(&self, wanted: RangeInclusive<u64>) -> Vec<Entry> {
-        self.ask(|reply| Request::Entries(wanted, reply)).unwrap_or_default()
+        self.ask(|reply| BackupRequest::Entries(wanted, reply)).unwrap_or_default()
     }
 
     fn dump(&self, wanted: u64) -> Result<Option<Dump>, BackupError> {
-        let base = self.ask(|reply| Request::Snapshot(wanted, reply));
+        let base = self.ask(|reply| BackupRequest::Snapshot(wanted, reply));
         base.map(|base| Dump::open(&base, &*self.disk, &self.log_directory)).transpose()
     }
 

@@ -1,6 +1,6 @@
 //! Decides the next step of a fresh node from the answers of its seeds. `mod.rs` has the rules.
 
-use super::{Stage, Standing};
+use super::{SeedStage, Standing};
 use crate::model::settings::check_cluster_name;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,21 +39,21 @@ pub fn next_step(own: &Standing, bootstrap: usize, answers: &Answers) -> Step {
             continue;
         }
         match &standing.stage {
-            Stage::Member(cluster_id) => {
+            SeedStage::Member(cluster_id) => {
                 members.push(seed.clone());
                 clusters.extend(cluster_id);
             }
-            Stage::Busy(reason) | Stage::Former(reason) => obstacles.push(format!("{seed} {reason}")),
-            Stage::Fresh if standing.terms != own.terms && bootstrap > 0 => {
+            SeedStage::Busy(reason) | SeedStage::Former(reason) => obstacles.push(format!("{seed} {reason}")),
+            SeedStage::Fresh if standing.terms != own.terms && bootstrap > 0 => {
                 obstacles.push(format!("{seed} has other raft.seeds or raft.bootstrap ({})", standing.terms))
             }
-            Stage::Fresh => fresh.push((seed, standing)),
+            SeedStage::Fresh => fresh.push((seed, standing)),
         }
     }
     let step = match &own.stage {
         _ if clusters.len() > 1 => Err(format!("{} belong to different clusters", members.join(", "))),
         _ if !members.is_empty() => Ok(Step::Join(members)),
-        Stage::Former(reason) => Err(format!("this node {reason}")),
+        SeedStage::Former(reason) => Err(format!("this node {reason}")),
         _ if !obstacles.is_empty() => Err(obstacles.join("; ")),
         _ if bootstrap == 0 => Err(NO_BOOTSTRAP.into()),
         _ => elect(own, bootstrap, &fresh),
@@ -115,7 +115,7 @@ mod tests {
     /// Lets `node` take a step. It sees seed `i` as it was `ages[i]` changes ago, or not at all. Returns whether it founds.
     fn act(histories: &mut [Vec<Standing>], node: usize, ages: &[Option<usize>]) -> bool {
         let mut own = histories[node].last().unwrap().clone();
-        if own.stage != Stage::Fresh {
+        if own.stage != SeedStage::Fresh {
             return false;
         }
         let answer = |seed: usize| match ages[seed] {
@@ -127,7 +127,7 @@ mod tests {
         match &step {
             Step::Wait(_) => return false,
             Step::Pledge(seed) => own.pledge = Some(seed.clone()),
-            Step::Found | Step::Join(_) => own.stage = Stage::Member(None),
+            Step::Found | Step::Join(_) => own.stage = SeedStage::Member(None),
         }
         histories[node].push(own);
         step == Step::Found
@@ -156,7 +156,7 @@ mod tests {
             let healed = (0..6 * SEEDS).map(|turn| (turn % SEEDS, [Some(0); SEEDS]));
             let founders = steps.into_iter().chain(healed).filter(|(node, ages)| act(&mut histories, *node, ages)).count();
             prop_assert_eq!(founders, 1);
-            prop_assert!(histories.iter().all(|history| history.last().unwrap().stage != Stage::Fresh));
+            prop_assert!(histories.iter().all(|history| history.last().unwrap().stage != SeedStage::Fresh));
         }
     }
 
@@ -178,13 +178,13 @@ mod tests {
         assert_eq!(step(2, [&supporter, &fresh(2)]), "Found");
         assert!(step(3, [&supporter, &supporter]).contains("2 of the 3 seeds"));
         assert!(step(0, [&supporter, &fresh(2)]).contains("raft.bootstrap is 0"));
-        assert!(step(2, [&supporter, &at(Stage::Busy("holds data".into()))]).contains("2 holds data"));
+        assert!(step(2, [&supporter, &at(SeedStage::Busy("holds data".into()))]).contains("2 holds data"));
         assert!(
             step(2, [&supporter, &Standing { terms: "x".into(), ..fresh(2) }]).contains("other raft.seeds")
         );
-        let [a, b] = ["a", "b"].map(|id| at(Stage::Member(Some(id.into()))));
+        let [a, b] = ["a", "b"].map(|id| at(SeedStage::Member(Some(id.into()))));
         assert!(step(2, [&a, &b]).contains("different clusters"));
-        let former = at(Stage::Former("had a log".into()));
+        let former = at(SeedStage::Former("had a log".into()));
         assert!(step(2, [&supporter, &former]).contains("2 had a log"));
     }
 
@@ -195,17 +195,18 @@ mod tests {
 
     #[test]
     fn a_former_member_joins_and_never_founds() {
-        let own = Standing { stage: Stage::Former("had a log".into()), ..fresh(0) };
+        let own = Standing { stage: SeedStage::Former("had a log".into()), ..fresh(0) };
         let supporter = |process| Standing { pledge: Some("0".into()), ..fresh(process) };
         assert_eq!(step_among(&own, [supporter(1), supporter(2)]), Step::Wait("this node had a log".into()));
-        let member = Standing { stage: Stage::Member(None), ..fresh(2) };
+        let member = Standing { stage: SeedStage::Member(None), ..fresh(2) };
         assert_eq!(step_among(&own, [supporter(1), member]), Step::Join(vec!["2".into()]));
     }
 
     #[test]
     fn a_seed_of_another_name_is_not_joined_and_nothing_is_founded_beside_it() {
         let named = |name: Option<&str>, standing| Standing { name: name.map(String::from), ..standing };
-        let member = |id: &str, process| Standing { stage: Stage::Member(Some(id.into())), ..fresh(process) };
+        let member =
+            |id: &str, process| Standing { stage: SeedStage::Member(Some(id.into())), ..fresh(process) };
         let (own, join) = (named(Some("shop"), fresh(0)), Step::Join(vec!["2".into()]));
         let supporter = named(Some("shop"), Standing { pledge: Some("0".into()), ..fresh(1) });
         for (name, said) in

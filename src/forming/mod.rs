@@ -23,7 +23,7 @@ mod traces;
 
 pub use election::{next_step, Answers, Step};
 pub use pledge::PledgeFile;
-pub use standing::{Stage, Standing};
+pub use standing::{SeedStage, Standing};
 pub use traces::Traces;
 
 use crate::link::client::{Client, ErrorCode};
@@ -53,14 +53,14 @@ pub fn survey(own: &Standing, settings: &Settings, client: &Client) -> Step {
 }
 
 fn ask(seed: &str, client: &Client) -> Result<Standing, String> {
-    let unknown = |reason: String| Standing { stage: Stage::Busy(reason), ..Standing::default() };
+    let unknown = |reason: String| Standing { stage: SeedStage::Busy(reason), ..Standing::default() };
     Ok(match client.call(seed, &["RAFT.NODE", "STANDING"])?.1 {
         Reply::Bulk(text) => {
             Standing::decode(&text).unwrap_or_else(|| unknown("gives an unreadable answer".into()))
         }
         // A node of release 0.1 cannot take part in an election, but may be a member.
         Reply::Error(error) if ErrorCode::of(&error) == ErrorCode::UnknownSubcommand => {
-            Standing { stage: Stage::Member(None), ..Standing::default() }
+            Standing { stage: SeedStage::Member(None), ..Standing::default() }
         }
         Reply::Error(error) if ErrorCode::of(&error).lacks_rights() => {
             unknown(format!("refuses: {error} (set raft.cluster-user and raft.cluster-password)"))

@@ -4,7 +4,7 @@ use crate::resp::info_field;
 
 /// How a node relates to clusters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Stage {
+pub enum SeedStage {
     /// The node has neither a log nor data.
     #[default]
     Fresh,
@@ -27,7 +27,7 @@ pub struct Standing {
     pub name: Option<String>,
     /// The seed that this one supports as the founder.
     pub pledge: Option<String>,
-    pub stage: Stage,
+    pub stage: SeedStage,
     /// The node is a witness, or declines a vote. It supports a founder, but cannot be one.
     pub cannot_found: bool,
 }
@@ -35,10 +35,10 @@ pub struct Standing {
 impl Standing {
     pub fn encode(&self) -> String {
         let (stage, detail) = match &self.stage {
-            Stage::Fresh => ("fresh", ""),
-            Stage::Member(cluster_id) => ("member", cluster_id.as_deref().unwrap_or_default()),
-            Stage::Busy(reason) => ("busy", reason.as_str()),
-            Stage::Former(reason) => ("former", reason.as_str()),
+            SeedStage::Fresh => ("fresh", ""),
+            SeedStage::Member(cluster_id) => ("member", cluster_id.as_deref().unwrap_or_default()),
+            SeedStage::Busy(reason) => ("busy", reason.as_str()),
+            SeedStage::Former(reason) => ("former", reason.as_str()),
         };
         let (Standing { process, terms, .. }, pledge) = (self, self.pledge.as_deref().unwrap_or_default());
         let name = self.name.as_ref().map_or(String::new(), |name| format!("name:{name}\n"));
@@ -51,10 +51,10 @@ impl Standing {
         let field = |name: &str| info_field(text, name).map(str::to_string);
         let optional = |name: &str| field(name).map(|value| Some(value).filter(|value| !value.is_empty()));
         let stage = match field("stage")?.as_str() {
-            "fresh" => Stage::Fresh,
-            "member" => Stage::Member(optional("detail")?),
-            "former" => Stage::Former(field("detail")?),
-            _ => Stage::Busy(field("detail")?),
+            "fresh" => SeedStage::Fresh,
+            "member" => SeedStage::Member(optional("detail")?),
+            "former" => SeedStage::Former(field("detail")?),
+            _ => SeedStage::Busy(field("detail")?),
         };
         Some(Standing {
             process: field("process")?,
@@ -78,7 +78,7 @@ mod tests {
             detail in "[ -~]{1,20}", pledge in proptest::option::of("[a-z]{1,5}:1"), kind in 0..4usize, cut in 0..30usize,
             name in proptest::option::of("[!-~]{0,5}"),
         ) {
-            let stage = [Stage::Fresh, Stage::Member(Some(detail.clone())), Stage::Busy(detail.clone()), Stage::Former(detail)][kind].clone();
+            let stage = [SeedStage::Fresh, SeedStage::Member(Some(detail.clone())), SeedStage::Busy(detail.clone()), SeedStage::Former(detail)][kind].clone();
             let standing = Standing { process: "p".into(), terms: "a:1,b:1/2".into(), name, pledge, stage, cannot_found: cut % 2 == 0 };
             let text = standing.encode() + "later:field\n";
             prop_assert_eq!(Standing::decode(text.as_bytes()), Some(standing));

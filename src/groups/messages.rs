@@ -4,7 +4,7 @@
 //! thread of its own, so one that is slow delays neither the others nor a client.
 
 use super::call::To;
-use super::line::GroupClient;
+use super::client::GroupClient;
 use super::step::{Step, Word};
 use super::workers::GroupWorkers;
 use crate::link::client::{retry, CallError, Executed, RetryPolicy, SystemClock};

@@ -23,12 +23,12 @@
 //! | `map_sync.rs` | exchanges maps with one other group | no |
 //! | `admin/` | `RAFT.GROUP` and `RAFT.SLOTS` | `run.rs` |
 //! | `messages.rs`, `users.rs` | pass messages and users on to other groups | yes |
-//! | `line.rs`, `workers.rs` | the client of a leader, and the threads that run all this | yes |
+//! | `client.rs`, `workers.rs` | the client of a leader, and the threads that run all this | yes |
 
 pub mod admin;
 pub mod call;
+pub mod client;
 mod facts;
-pub mod line;
 pub mod map_sync;
 mod messages;
 pub mod mover;

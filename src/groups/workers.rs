@@ -2,7 +2,7 @@
 
 use super::admin::{self, AdminCommand};
 use super::call::{Action, Machine, To};
-use super::line::GroupClient;
+use super::client::GroupClient;
 use super::map_sync::MapSync;
 use super::mover::Mover;
 use crate::model::bridge::{Answer, Bridge, Ticket};

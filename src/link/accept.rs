@@ -1,6 +1,6 @@
 //! Accepted connections on the peer port: probes, and peers that send frames.
 
-use super::dialogue::{Dialogue, Fate, Stage, DUPLICATE_ID};
+use super::dialogue::{Dialogue, Fate, HandshakeStage, DUPLICATE_ID};
 use super::handshake::{Caller, Incarnation, PeerIdentity};
 use super::limits::{ACCEPT_BUDGET, MAX_CALLERS_PER_ID, MAX_STRANGERS_PER_TURN, SIGN_OF_LIFE_BYTES};
 use super::listener::Listener;
@@ -232,7 +232,7 @@ impl Acceptor {
         for token in late {
             let link = self.links.remove(&token).expect("listed above");
             self.unauthenticated -= 1;
-            if !matches!(link.dialogue.stage, Stage::Refused { .. }) {
+            if !matches!(link.dialogue.stage, HandshakeStage::Refused { .. }) {
                 reactor.rejections.count(Rejection::Timeout);
             }
             link.socket.close(reactor);
@@ -302,7 +302,7 @@ impl Acceptor {
         if told.is_err() || link.socket.stream().shutdown(Shutdown::Write).is_err() {
             return link.socket.close(reactor);
         }
-        link.dialogue.stage = Stage::Refused { deadline: now + self.connect_timeout, discarded: 0 };
+        link.dialogue.stage = HandshakeStage::Refused { deadline: now + self.connect_timeout, discarded: 0 };
         self.keep(link);
     }
 

@@ -26,7 +26,7 @@ pub(super) const DUPLICATE_ID: &str = "duplicate id: ";
 const TOO_LONG: &str = "protocol error: too long before authentication";
 
 pub(super) struct Dialogue {
-    pub stage: Stage,
+    pub stage: HandshakeStage,
     /// Ties the proofs to the TLS session, if there is one.
     pub binding: Option<Binding>,
     /// Whether a connection without TLS may only `PING`.
@@ -40,7 +40,7 @@ pub(super) struct Dialogue {
     frames: FrameParser,
 }
 
-pub(super) enum Stage {
+pub(super) enum HandshakeStage {
     AwaitHello {
         deadline: Instant,
     },
@@ -70,7 +70,7 @@ impl Dialogue {
     /// The hello must have come by `deadline`, and the proof too.
     pub fn new(deadline: Instant, own_incarnation: Incarnation) -> Dialogue {
         let (greetings, frames) = (CommandParser::default(), FrameParser::default());
-        let stage = Stage::AwaitHello { deadline };
+        let stage = HandshakeStage::AwaitHello { deadline };
         let version = FIRST_VERSION;
         Dialogue {
             stage,
@@ -86,17 +86,17 @@ impl Dialogue {
 
     pub fn deadline(&self) -> Option<Instant> {
         match self.stage {
-            Stage::AwaitHello { deadline }
-            | Stage::AwaitProof { deadline, .. }
-            | Stage::Refused { deadline, .. } => Some(deadline),
-            Stage::Up { .. } => None,
+            HandshakeStage::AwaitHello { deadline }
+            | HandshakeStage::AwaitProof { deadline, .. }
+            | HandshakeStage::Refused { deadline, .. } => Some(deadline),
+            HandshakeStage::Up { .. } => None,
         }
     }
 
     /// The peer, once it is authenticated.
     pub fn up(&self) -> Option<Caller> {
         match self.stage {
-            Stage::Up { caller } => Some(caller),
+            HandshakeStage::Up { caller } => Some(caller),
             _ => None,
         }
     }
@@ -111,12 +111,12 @@ impl Dialogue {
     ) -> Fate {
         loop {
             let fate = match &mut self.stage {
-                Stage::Refused { discarded, .. } => {
+                HandshakeStage::Refused { discarded, .. } => {
                     *discarded += input.len();
                     input.clear();
                     return if *discarded > MAX_DRAIN_BYTES { Fate::Close } else { Fate::Keep };
                 }
-                Stage::Up { caller } => match self.frames.next(input) {
+                HandshakeStage::Up { caller } => match self.frames.next(input) {
                     Ok(Some(frame)) => {
                         events.push(Event::Peer { from: *caller, frame });
                         Fate::Keep
@@ -179,15 +179,15 @@ impl Dialogue {
             return Fate::Keep;
         }
         let outcome = match (&self.stage, identity) {
-            (Stage::AwaitHello { .. }, _)
+            (HandshakeStage::AwaitHello { .. }, _)
                 if name == handshake::HELLO && self.tls_only && self.binding.is_none() =>
             {
                 Err((Rejection::NotEncrypted, "TLS only: this node has raft.tls-enabled yes"))
             }
-            (Stage::AwaitHello { deadline }, identity) if name == handshake::HELLO => {
+            (HandshakeStage::AwaitHello { deadline }, identity) if name == handshake::HELLO => {
                 hello(args, identity, (self.version, self.own_incarnation, self.binding), *deadline)
             }
-            (Stage::AwaitProof { transcript, .. }, Some(identity)) if name == handshake::AUTH => {
+            (HandshakeStage::AwaitProof { transcript, .. }, Some(identity)) if name == handshake::AUTH => {
                 proof(args, identity, transcript)
             }
             _ => Err((Rejection::Protocol, "unknown command: this is the peer port, which answers PING")),
@@ -203,7 +203,7 @@ impl Dialogue {
     }
 }
 
-type Greeted = Result<(Stage, Vec<u8>), (Rejection, &'static str)>;
+type Greeted = Result<(HandshakeStage, Vec<u8>), (Rejection, &'static str)>;
 
 /// `HELLO-RAFT <version> <cluster> <own id> <target id> <nonce>`.
 fn hello(
@@ -254,7 +254,7 @@ fn hello(
     let words: Vec<&[u8]> = [&nonce].into_iter().chain(&credentials).map(String::as_bytes).collect();
     let mut answer = Vec::new();
     encode_command(&mut answer, &words);
-    Ok((Stage::AwaitProof { transcript, deadline }, answer))
+    Ok((HandshakeStage::AwaitProof { transcript, deadline }, answer))
 }
 
 /// `AUTH-RAFT <proof> [<incarnation>]`.
@@ -267,5 +267,8 @@ fn proof(args: &[&[u8]], identity: &PeerIdentity, transcript: &Transcript) -> Gr
     if !transcript.verify(identity, Side::Dial, proof) {
         return Err((Rejection::Authentication, "authentication failed: not the cluster's secret"));
     }
-    Ok((Stage::Up { caller: Caller { id: transcript.dialler_id, incarnation } }, b"+OK\r\n".to_vec()))
+    Ok((
+        HandshakeStage::Up { caller: Caller { id: transcript.dialler_id, incarnation } },
+        b"+OK\r\n".to_vec(),
+    ))
 }

@@ -1,6 +1,6 @@
 //! Entry points for the targets of `fuzz/`: the protocol of each link, without its socket.
 
-use super::dialogue::{Dialogue, Fate, Stage};
+use super::dialogue::{Dialogue, Fate, HandshakeStage};
 use super::handshake::{fresh_nonce, hello, Caller, Incarnation, FIRST_VERSION};
 use super::peer::{answer, HandshakeAnswer, HandshakeStep};
 use super::send_queue::SendQueue;
@@ -47,7 +47,7 @@ impl Accepted {
     /// A connection that is already authenticated as node `id`.
     pub fn proven(identity: PeerIdentity, id: u64) -> Accepted {
         let mut accepted = Accepted::new(Some(identity));
-        accepted.dialogue.stage = Stage::Up { caller: Caller { id, incarnation: INCARNATION } };
+        accepted.dialogue.stage = HandshakeStage::Up { caller: Caller { id, incarnation: INCARNATION } };
         accepted
     }
 

@@ -58,7 +58,8 @@ pub use dial::PeerStats;
 pub use error::{LinkError, Rejection, Rejections};
 pub use event::Event;
 pub use forwarding::{
-    challenge, proof, proven_secret, Forward, Forwarded, ForwardedSession, Outcome, DECLINED, ONLY_FOR_NODES,
+    challenge, proof, proven_secret, BatchOutcome, Forward, Forwarded, ForwardedSession, DECLINED,
+    ONLY_FOR_NODES,
 };
 pub use frame::{Frame, FrameParser, OutFrame};
 pub use handshake::{is_cluster_id, Caller, Incarnation, PeerIdentity};

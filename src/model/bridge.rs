@@ -168,7 +168,7 @@ pub enum ToRuntime {
         data: Option<(String, u64)>,
     },
     /// A step of `RAFT.CLUSTER INIT TAKEOVER`.
-    Takeover(takeover::Request),
+    Takeover(takeover::TakeoverRequest),
     /// `RAFT.CLUSTER JOIN`.
     Join {
         ticket: Ticket,
@@ -185,14 +185,14 @@ pub enum ToRuntime {
     /// A request of the thread of an external replica.
     Replica {
         replica: u64,
-        request: replicas::Request,
+        request: replicas::ReplicaRequest,
         reply: Sender<replicas::Reply>,
     },
     ReplicaGone {
         replica: u64,
     },
     /// A request of the backup thread.
-    Backup(backups::Request),
+    Backup(backups::BackupRequest),
     /// The settings have changed.
     Configure(Arc<Settings>),
     /// End the raft thread.
@@ -274,7 +274,7 @@ pub enum ToMain {
         ticket: Ticket,
         answer: Answer,
     },
-    Changes(changes::Call, changes::Outcome),
+    Changes(changes::Call, changes::ChangesOutcome),
     /// The outcome of a forwarded command.
     Forwarded(Forwarded),
 }

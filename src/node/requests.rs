@@ -58,7 +58,7 @@ pub fn without_node(bridge: &Bridge, request: &ToNode) {
         ToNode::Admin { ticket, .. } => {
             bridge.answer(*ticket, Answer::Refused("this node is not a member of a cluster".into()))
         }
-        ToNode::Changes(call, _) => bridge.tell_main(ToMain::Changes(*call, changes::Outcome::NoNode)),
+        ToNode::Changes(call, _) => bridge.tell_main(ToMain::Changes(*call, changes::ChangesOutcome::NoNode)),
         _ => {}
     }
 }

@@ -5,7 +5,7 @@ use super::Port;
 use crate::link::client::{retry, CallError, Client, ErrorCode, Outlook, RetryPolicy, SystemClock};
 use crate::link::BlockingStream;
 use crate::log::disk::Mode;
-use crate::model::bridge::replicas::{Base, Chunk, Cursor, Reply, Request};
+use crate::model::bridge::replicas::{Base, Chunk, Cursor, ReplicaRequest, Reply};
 use crate::model::bridge::ToRuntime;
 use crate::model::shared_config;
 use crate::resp;
@@ -112,7 +112,7 @@ impl<'p> Session<'p> {
             return self.send(format!("-{error}\r\n").as_bytes()).and(Err(io::Error::other(error)));
         }
         // A replica takes empty lines as signs of life while it waits for the answer.
-        match self.ask(Request::Start(wish.position.clone()), b"\n") {
+        match self.ask(ReplicaRequest::Start(wish.position.clone()), b"\n") {
             Ok(Reply::Continue(cursor)) => {
                 log::info!("replica {} continues at entry {}", self.remote, cursor.index);
                 self.port.counters.partial_syncs.fetch_add(1, Relaxed);
@@ -153,7 +153,8 @@ impl<'p> Session<'p> {
 
     fn follow(&mut self, Cursor { mut index, mut skip }: Cursor) -> io::Result<()> {
         loop {
-            let Reply::Chunk(Chunk::Entries(mut payloads)) = self.ask(Request::Chunk(index), b"")? else {
+            let Reply::Chunk(Chunk::Entries(mut payloads)) = self.ask(ReplicaRequest::Chunk(index), b"")?
+            else {
                 let reason =
                     format!("it needs entry {index}, which was purged; raft.log-keep-size keeps more");
                 return Err(io::Error::new(ErrorKind::TimedOut, reason));
@@ -172,7 +173,7 @@ impl<'p> Session<'p> {
     }
 
     /// Waits for the raft thread's reply, and sends `sign_of_life` meanwhile.
-    fn ask(&mut self, request: Request, sign_of_life: &[u8]) -> io::Result<Reply> {
+    fn ask(&mut self, request: ReplicaRequest, sign_of_life: &[u8]) -> io::Result<Reply> {
         let (reply, receiver) = channel();
         self.port.bridge.tell_raft(ToRuntime::Replica { replica: self.replica, request, reply });
         loop {
@@ -230,7 +231,8 @@ impl Connection for Session<'_> {
 
     fn info(&mut self) -> Result<String, String> {
         let mut text = "# Replication\r\nrole:master\r\n".to_string();
-        let reply = self.ask(Request::Position, b"").map_err(|error| format!("{TRY_AGAIN} {error}"))?;
+        let reply =
+            self.ask(ReplicaRequest::Position, b"").map_err(|error| format!("{TRY_AGAIN} {error}"))?;
         if let Reply::Position(Some((replid, offset))) = reply {
             text += &format!("master_replid:{replid}\r\nmaster_repl_offset:{offset}\r\n");
         }

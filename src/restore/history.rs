@@ -14,7 +14,7 @@ use super::undo;
 use crate::backup::{self, BackupError, Catalog, Entries, Folder};
 use crate::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use crate::log::Kind;
-use crate::model::bridge::replicas::{Chunk, Reply, Request};
+use crate::model::bridge::replicas::{Chunk, ReplicaRequest, Reply};
 use crate::model::bridge::ToRuntime;
 use crate::model::origin;
 use crate::model::status::backups::none_here;
@@ -50,7 +50,8 @@ impl OwnLog {
         static READERS: AtomicU64 = AtomicU64::new(u64::MAX);
         let mut log =
             OwnLog { node: node.clone(), reader: READERS.fetch_sub(1, Ordering::Relaxed), first: 0, last: 0 };
-        let Reply::Held { first, last } = log.ask(Request::Hold, &deadline(node, "the leader's entries"))?
+        let Reply::Held { first, last } =
+            log.ask(ReplicaRequest::Hold, &deadline(node, "the leader's entries"))?
         else {
             unreachable!("the reply to Hold")
         };
@@ -58,7 +59,7 @@ impl OwnLog {
         Ok(log)
     }
 
-    fn ask(&self, request: Request, check: Check) -> Result<Reply, String> {
+    fn ask(&self, request: ReplicaRequest, check: Check) -> Result<Reply, String> {
         let (reply, receiver) = channel();
         self.node.bridge.tell_raft(ToRuntime::Replica { replica: self.reader, request, reply });
         loop {
@@ -76,7 +77,7 @@ impl OwnLog {
 
     /// Waits for one or more entries from `index` on.
     pub fn entries(&self, index: u64, check: Check) -> Result<Vec<Bytes>, String> {
-        match self.ask(Request::Chunk(index), check)? {
+        match self.ask(ReplicaRequest::Chunk(index), check)? {
             Reply::Chunk(Chunk::Entries(payloads)) => Ok(payloads),
             _ => Err(format!("entry {index} was purged while it was needed; raft.log-keep-size keeps more")),
         }

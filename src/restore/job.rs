@@ -13,7 +13,7 @@ use super::retries::Retries;
 use super::stage::{MISSING, SAME};
 use super::state::RestoreState;
 use super::step::{Scope, Step};
-use super::undo::{Filling, Outcome, Recorder};
+use super::undo::{Filling, Recorder, UndoOutcome};
 use crate::keyspace::dump::{fingerprint, hash, is_time_series};
 use crate::keyspace::Cursor;
 use crate::link::client::{retry, CallError, RetryPolicy};
@@ -418,7 +418,7 @@ fn conclude(
     id: &str,
     sent: Result<String, String>,
     has_committed: bool,
-    outcome: Result<Outcome, String>,
+    outcome: Result<UndoOutcome, String>,
 ) -> Result<String, String> {
     let done = |summary: &str, kept: Result<(), String>| {
         let undo = kept.map_or_else(
@@ -428,10 +428,10 @@ fn conclude(
         Ok(format!("restored: {summary}\n{undo}\nRAFT.RESTORE UNDO {id}"))
     };
     match (sent, outcome) {
-        (sent, Ok(Outcome::Done(kept))) => done(&sent.unwrap_or("the leader's reply was lost, but the log has it".into()), kept),
-        (Ok(summary), Ok(Outcome::Abandoned)) => done(&summary, Err("a client has imitated its receipt".into())),
+        (sent, Ok(UndoOutcome::Done(kept))) => done(&sent.unwrap_or("the leader's reply was lost, but the log has it".into()), kept),
+        (Ok(summary), Ok(UndoOutcome::Abandoned)) => done(&summary, Err("a client has imitated its receipt".into())),
         (Ok(summary), Err(reason)) => done(&summary, Err(reason)),
-        (Err(reason), Ok(Outcome::Abandoned)) => Err(format!("nothing was restored: {reason}")),
+        (Err(reason), Ok(UndoOutcome::Abandoned)) => Err(format!("nothing was restored: {reason}")),
         (Err(reason), Err(other)) if !has_committed => Err(format!("nothing was restored: {reason}; {other}")),
         (Err(reason), Err(other)) => Err(format!(
             "it is not known whether all or nothing was restored: {reason}; {other}. RAFT.RESTORE UNDO {id} makes a plan only \
@@ -506,8 +506,8 @@ mod tests {
         let said = |has_committed, outcome| {
             conclude("7", lost(), has_committed, outcome).unwrap_or_else(|reason| reason)
         };
-        assert!(said(true, Ok(Outcome::Done(Ok(())))).starts_with("restored"));
-        assert!(said(true, Ok(Outcome::Abandoned)).starts_with("nothing"));
+        assert!(said(true, Ok(UndoOutcome::Done(Ok(())))).starts_with("restored"));
+        assert!(said(true, Ok(UndoOutcome::Abandoned)).starts_with("nothing"));
         assert!(said(false, Err("silence".into())).starts_with("nothing"));
         assert!(said(true, Err("silence".into())).starts_with("it is not known"));
     }

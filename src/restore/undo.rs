@@ -47,7 +47,7 @@ fn sift(payload: &[u8], id: &str, spares: &[u32]) -> (Vec<u8>, Option<Receipt>) 
 
 /// How a restore has ended, by this node's committed log.
 #[derive(Clone)]
-pub enum Outcome {
+pub enum UndoOutcome {
     /// With the reason if its undo could not be kept.
     Done(Result<(), String>),
     Abandoned,
@@ -74,7 +74,12 @@ impl Recorder {
     }
 
     /// Follows the log up to the receipt. The `filling` is left out once it is known.
-    pub fn finish(mut self, id: &str, filling: &OnceLock<Filling>, check: Check) -> Result<Outcome, String> {
+    pub fn finish(
+        mut self,
+        id: &str,
+        filling: &OnceLock<Filling>,
+        check: Check,
+    ) -> Result<UndoOutcome, String> {
         loop {
             for payload in self.log.entries(self.next, check)? {
                 let spares = filling.get().filter(|it| it.after < self.next).map_or(&[][..], |it| &it.spares);
@@ -82,9 +87,9 @@ impl Recorder {
                 let written = self.spool.write_commands(&kept);
                 match receipt {
                     Some(receipt) if receipt.is_done => {
-                        return Ok(Outcome::Done(written.and_then(|()| self.keep(&receipt))))
+                        return Ok(UndoOutcome::Done(written.and_then(|()| self.keep(&receipt))))
                     }
-                    Some(_) => return Ok(Outcome::Abandoned),
+                    Some(_) => return Ok(UndoOutcome::Abandoned),
                     None => written?,
                 }
                 self.next += 1;

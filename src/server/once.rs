@@ -45,7 +45,7 @@ pub fn inner<W>(words: &[W], bytes: impl Fn(&W) -> &[u8]) -> Option<&[W]> {
 }
 
 /// One call of `RAFT.ONCE`.
-pub struct Request {
+pub struct OnceRequest {
     pub field: Vec<u8>,
     sequence: u64,
     /// Tells a retry from another command with the same sequence.
@@ -79,7 +79,7 @@ pub fn merge(
     server.write(database, maxmemory, &[b"HSET", KEYS[0], field, record])
 }
 
-impl Request {
+impl OnceRequest {
     /// An error is the reply.
     pub fn new(
         user: &[u8],
@@ -87,7 +87,7 @@ impl Request {
         client: &[u8],
         sequence: &[u8],
         command: &[&[u8]],
-    ) -> Result<Request, String> {
+    ) -> Result<OnceRequest, String> {
         if !(1..=MAX_CLIENT_BYTES).contains(&client.len()) {
             return Err(format!(
                 "ERR the client name has {} bytes: RAFT.ONCE takes 1 to {MAX_CLIENT_BYTES}",
@@ -105,7 +105,7 @@ impl Request {
         }
         let fingerprint = u64::from_le_bytes(hash.finalize()[..8].try_into().expect("eight bytes"));
         let field = [user, format!(" {} ", sequence % WINDOW).as_bytes(), client].concat();
-        Ok(Request { field, sequence, fingerprint })
+        Ok(OnceRequest { field, sequence, fingerprint })
     }
 
     /// Compares the request with the record in its field. Returns the first reply for a retry, and `None` for a new command.
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_stays() {
-        let request = Request::new(b"alice", false, b"web 1", b"1025", &[b"INCR", b"n"]).unwrap();
+        let request = OnceRequest::new(b"alice", false, b"web 1", b"1025", &[b"INCR", b"n"]).unwrap();
         assert_eq!(request.field, b"alice 1 web 1");
         assert_eq!(request.record(b":7\r\n"), b"1025 6163904463065269045 :7\r\n");
         assert_eq!(Usage::parse(Some(b"5 100"), 9).unwrap().with(b"f", b"new", Some(b"o")), "5 102");

@@ -43,7 +43,7 @@ pub enum Step {
 
 /// The second element of the reply to a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum TestOutcome {
     Done,
     /// The server cannot yield now.
     Later,
@@ -73,7 +73,7 @@ impl Step {
         (0..length).map(|at| (at % 251) as u8).collect()
     }
 
-    fn reply(self, outcome: Outcome) -> Vec<u8> {
+    fn reply(self, outcome: TestOutcome) -> Vec<u8> {
         let (text, outcome) = (self.text(), outcome as u8);
         [format!("*2\r\n${}\r\n", text.len()).as_bytes(), &text, format!("\r\n:{outcome}\r\n").as_bytes()]
             .concat()
@@ -179,20 +179,20 @@ impl<S: Sockets + Send + Sync> Tester<S> {
         let mut unseen = 0;
         while unseen < MAX_UNSEEN {
             match self.hold_and_release(probe, step)? {
-                Outcome::Done => return Ok(()),
-                outcome => unseen += u32::from(outcome == Outcome::Unseen),
+                TestOutcome::Done => return Ok(()),
+                outcome => unseen += u32::from(outcome == TestOutcome::Unseen),
             }
             sleep(Duration::from_millis(20));
         }
         Err(Problem::Broken("the module cannot tell when the server yields"))
     }
 
-    fn hold_and_release(&self, probe: &mut Probe, step: Step) -> Result<Outcome, Problem> {
+    fn hold_and_release(&self, probe: &mut Probe, step: Step) -> Result<TestOutcome, Problem> {
         self.hold(probe, step)?;
         self.release();
-        let length = step.reply(Outcome::Done).len();
+        let length = step.reply(TestOutcome::Done).len();
         let reply = self.receive(probe, |bytes| bytes.len() >= length)?;
-        let mut outcomes = [Outcome::Done, Outcome::Later, Outcome::Unseen].into_iter();
+        let mut outcomes = [TestOutcome::Done, TestOutcome::Later, TestOutcome::Unseen].into_iter();
         outcomes
             .find(|one| step.reply(*one) == reply)
             .ok_or(Problem::Broken("the reply has changed on its way"))

@@ -1,13 +1,13 @@
 //! The words of `RAFT.GROUP` and `RAFT.SLOTS`.
 
 use proptest::prelude::*;
-use redisraft::groups::admin::{AdminCommand, List, Request};
+use redisraft::groups::admin::{AdminCommand, GroupRequest, List};
 use redisraft::server::slots::Slots;
 
-fn parse(line: &str) -> Result<Request, String> {
+fn parse(line: &str) -> Result<GroupRequest, String> {
     match &line.split(' ').map(str::as_bytes).collect::<Vec<_>>()[..] {
-        [b"GROUP", words @ ..] => Request::of_group(words),
-        words => Request::of_slots(&words[1..]),
+        [b"GROUP", words @ ..] => GroupRequest::of_group(words),
+        words => GroupRequest::of_slots(&words[1..]),
     }
 }
 
@@ -44,10 +44,10 @@ fn orders_are_read_as_people_type_them() {
         ("SLOTS TAKE 0-9 20 FORCE", AdminCommand::Take(slots())),
         ("SLOTS DISCARD 20 0-9", AdminCommand::Discard(slots())),
     ] {
-        assert_eq!(parse(line), Ok(Request::AdminCommand(order)), "{line}");
+        assert_eq!(parse(line), Ok(GroupRequest::AdminCommand(order)), "{line}");
     }
-    assert_eq!(parse("GROUP list"), Ok(Request::List(List::Groups)));
-    assert_eq!(parse("SLOTS moves"), Ok(Request::List(List::Moves)));
+    assert_eq!(parse("GROUP list"), Ok(GroupRequest::List(List::Groups)));
+    assert_eq!(parse("SLOTS moves"), Ok(GroupRequest::List(List::Moves)));
 }
 
 #[test]

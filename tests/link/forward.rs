@@ -2,15 +2,15 @@
 
 use crate::support::*;
 use redisraft::link::limits::{MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
-use redisraft::link::{Event, Forward, ForwardedSession, LinkConfig, Links, Outcome};
+use redisraft::link::{BatchOutcome, Event, Forward, ForwardedSession, LinkConfig, Links};
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 const NONCE: &str = "0123456789abcdef0123456789abcdef";
 const GREETING: &str = "*2\r\n$12\r\nRAFT.FORWARD\r\n$8\r\nPIPELINE\r\n";
 
-fn reply(text: &'static str) -> Outcome {
-    Outcome::Replies(vec![text.into()])
+fn reply(text: &'static str) -> BatchOutcome {
+    BatchOutcome::Replies(vec![text.into()])
 }
 
 fn request(client: u64, number: u64, address: &str) -> Forward {
@@ -35,7 +35,7 @@ fn listen() -> (TcpListener, String) {
 }
 
 /// Turns the node until it tells of this command.
-fn outcome(node: &mut Node, number: u64) -> Outcome {
+fn outcome(node: &mut Node, number: u64) -> BatchOutcome {
     let find = |node: &Node| {
         node.seen.iter().find_map(|event| match event {
             Event::Forwarded(forwarded) if forwarded.number == number => Some(forwarded.outcome.clone()),
@@ -107,7 +107,7 @@ fn a_batch_is_sent_at_once_and_ends_at_its_first_redirection() {
     server.send(b"+OK\r\n");
     assert_eq!(outcome(&mut node, 1), reply("+OK\r\n"));
     server.send(format!("-MOVED 0 h:1 7-1 {NONCE}\r\n").as_bytes());
-    assert_eq!(outcome(&mut node, 1), Outcome::Elsewhere { stream_ids: vec!["7-1".into()] });
+    assert_eq!(outcome(&mut node, 1), BatchOutcome::Elsewhere { stream_ids: vec!["7-1".into()] });
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn only_what_may_have_been_executed_is_of_unknown_outcome() {
     let (mut node, (listener, address)) = (Node::new(1), listen());
     node.links.forward(request(1, 1, &address));
     drop(accept_from(&listener, &mut node));
-    assert!(matches!(outcome(&mut node, 1), Outcome::NotSent(_)), "before anything was said");
+    assert!(matches!(outcome(&mut node, 1), BatchOutcome::NotSent(_)), "before anything was said");
     // An address that has failed rests for a moment.
     std::thread::sleep(std::time::Duration::from_millis(150));
     node.turn();
@@ -140,20 +140,20 @@ fn only_what_may_have_been_executed_is_of_unknown_outcome() {
     let mut server = admit(&listener, &mut node);
     server.until(&mut node, |input| input.ends_with(b"v\r\n"));
     drop(server);
-    assert!(matches!(outcome(&mut node, 2), Outcome::Unknown(_)), "it had the whole command");
+    assert!(matches!(outcome(&mut node, 2), BatchOutcome::Unknown(_)), "it had the whole command");
 
     let long = command(&["SET", "k", &"v".repeat(64 << 20)]).into();
     node.links.forward(Forward { commands: vec![long], ..request(3, 3, &address) });
     let mut server = admit(&listener, &mut node);
     server.until(&mut node, |input| input.len() > 1000);
     drop(server);
-    assert!(matches!(outcome(&mut node, 3), Outcome::NotSent(_)), "it had the beginning of a command");
+    assert!(matches!(outcome(&mut node, 3), BatchOutcome::NotSent(_)), "it had the beginning of a command");
 
     node.links.forward(request(4, 4, &address));
     let mut server = accept_from(&listener, &mut node);
     server.send(b"-ERR max number of clients reached\r\n");
     drop(server);
-    assert_eq!(outcome(&mut node, 4), Outcome::Refused("ERR max number of clients reached".into()));
+    assert_eq!(outcome(&mut node, 4), BatchOutcome::Refused("ERR max number of clients reached".into()));
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_command_is_not_sent_to_a_restarted_node_at_the_address_of_the_leader() {
         server.until(&mut node, |input| input.ends_with(b"\r\n") && input.len() > 64);
         server.send(format!("-ERR RAFT.FORWARD is for the nodes of this cluster{cause}\r\n").as_bytes());
         let found = outcome(&mut node, 1);
-        assert!(matches!(found, Outcome::NotSent(_)), "{found:?}");
+        assert!(matches!(found, BatchOutcome::NotSent(_)), "{found:?}");
     }
 }
 
@@ -183,7 +183,7 @@ fn a_connection_that_was_closed_meanwhile_is_made_anew_unless_the_server_kept_so
         // It has been closed, and nothing was read since.
         node.links.forward(Forward { continues, ..request(1, 2, &address) });
         if continues {
-            assert!(matches!(outcome(&mut node, 2), Outcome::NotSent(_)));
+            assert!(matches!(outcome(&mut node, 2), BatchOutcome::NotSent(_)));
         } else {
             let mut server = admit(&listener, &mut node);
             answer(&mut node, &mut server, ":1\r\n");
@@ -211,7 +211,7 @@ fn another_leader_ends_what_the_former_one_does_not_answer() {
         servers[0].receive();
         servers[0].closed
     });
-    assert!(matches!(outcome(&mut node, 2), Outcome::Unknown(_)));
+    assert!(matches!(outcome(&mut node, 2), BatchOutcome::Unknown(_)));
 }
 
 fn two_addresses(_: &str) -> std::io::Result<Vec<SocketAddr>> {
@@ -315,7 +315,7 @@ fn time_in_the_queue_does_not_count_and_a_failed_handshake_ends_the_queue() {
     assert_eq!(node.count(|event| matches!(event, Event::Forwarded(_))), 0);
     turn_at(&mut node, TIMEOUT * 2);
     let is_unsent =
-        |event: &Event| matches!(event, Event::Forwarded(f) if matches!(f.outcome, Outcome::NotSent(_)));
+        |event: &Event| matches!(event, Event::Forwarded(f) if matches!(f.outcome, BatchOutcome::NotSent(_)));
     assert_eq!(node.count(is_unsent), 2 * MAX_FORWARDS_OPENING);
 }
 

@@ -128,13 +128,13 @@ fn results(words: &[&[u8]]) {
 
 /// Clients can write anything into the table of `RAFT.ONCE`. The words: client, sequence, a stored value, the command.
 fn once(words: &[&[u8]]) {
-    use redisraft::server::once::{Request, Usage};
+    use redisraft::server::once::{OnceRequest, Usage};
     assert!(redisraft::server::forwarding::stream_ids(words).len() <= words.len() / 2);
     let [client, sequence, stored, command @ ..] = words else { return };
     if let Ok(usage) = Usage::parse(Some(stored), 1000) {
         assert!(Usage::parse(Some(usage.with(client, stored, Some(sequence)).as_bytes()), 1000).is_ok());
     }
-    let Ok(request) = Request::new(b"user", false, client, sequence, command) else { return };
+    let Ok(request) = OnceRequest::new(b"user", false, client, sequence, command) else { return };
     assert!(!matches!(request.first_reply(stored), Ok(Some(_))), "a reply ends with a line feed");
     assert_eq!(request.first_reply(&request.record(b":1\r\n")), Ok(Some(&b":1\r\n"[..])));
 }

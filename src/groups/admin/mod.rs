@@ -15,7 +15,7 @@ use crate::text::echo;
 use std::collections::BTreeMap;
 
 #[derive(Debug, PartialEq)]
-pub enum Request {
+pub enum GroupRequest {
     /// Any node with a dataset answers from its own map.
     List(List),
     /// The leader carries it out.
@@ -120,13 +120,13 @@ fn split<'w>(words: &'w [&'w [u8]]) -> (Vec<u8>, Arguments<'w>) {
         .map_or((Vec::new(), Arguments(&[])), |(first, rest)| (first.to_ascii_uppercase(), Arguments(rest)))
 }
 
-impl Request {
+impl GroupRequest {
     /// `words` follow `RAFT.GROUP`.
-    pub fn of_group(words: &[&[u8]]) -> Result<Request, String> {
+    pub fn of_group(words: &[&[u8]]) -> Result<GroupRequest, String> {
         let (subcommand, mut rest) = split(words);
         let is_forced = matches!(&subcommand[..], b"INIT" | b"RESUME") && rest.option("FORCE");
-        Ok(Request::AdminCommand(match (&subcommand[..], rest.0) {
-            (b"LIST", []) => return Ok(Request::List(List::Groups)),
+        Ok(GroupRequest::AdminCommand(match (&subcommand[..], rest.0) {
+            (b"LIST", []) => return Ok(GroupRequest::List(List::Groups)),
             (b"INIT", [name]) => AdminCommand::Init { name: name_of(name)?, is_forced },
             (b"JOIN", [name, seeds @ ..]) if !seeds.is_empty() => {
                 AdminCommand::Join { name: name_of(name)?, seeds: Arguments(seeds).addresses()? }
@@ -139,14 +139,14 @@ impl Request {
     }
 
     /// `words` follow `RAFT.SLOTS`.
-    pub fn of_slots(words: &[&[u8]]) -> Result<Request, String> {
+    pub fn of_slots(words: &[&[u8]]) -> Result<GroupRequest, String> {
         let (subcommand, mut rest) = split(words);
         let is_to = |word: &[u8]| word.eq_ignore_ascii_case(b"TO");
         let ends_with_name = matches!(rest.0, [.., to, _] if is_to(to));
         let waits = matches!(&subcommand[..], b"MOVE" | b"BALANCE") && !ends_with_name && rest.option("WAIT");
         let is_forced = matches!(&subcommand[..], b"TAKE" | b"DISCARD") && rest.option("FORCE");
-        Ok(Request::AdminCommand(match (&subcommand[..], rest.0) {
-            (b"MOVES", []) => return Ok(Request::List(List::Moves)),
+        Ok(GroupRequest::AdminCommand(match (&subcommand[..], rest.0) {
+            (b"MOVES", []) => return Ok(GroupRequest::List(List::Moves)),
             (b"MOVE", [slots @ .., to, target]) if is_to(to) => {
                 AdminCommand::Move { slots: Arguments(slots).slots()?, target: name_of(target)?, waits }
             }

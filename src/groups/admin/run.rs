@@ -4,8 +4,8 @@
 
 use super::{balance, describe, AdminCommand, Found, Survey};
 use crate::groups::call::{first, map_in, To, Words};
+use crate::groups::client::GroupClient;
 use crate::groups::facts::Facts;
-use crate::groups::line::GroupClient;
 use crate::groups::step::Step;
 use crate::groups::workers::{random_name, GroupWorkers, SLICE_PERIOD};
 use crate::link::client::{retry, CallError, Cause, Outlook, RetryPolicy, SystemClock};

@@ -58,12 +58,12 @@ pub struct Forward {
 pub struct Forwarded {
     pub client: u64,
     pub number: u64,
-    pub outcome: Outcome,
+    pub outcome: BatchOutcome,
 }
 
 /// Every outcome but `Replies` is about all unanswered commands of the batch, and ends the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum BatchOutcome {
     /// The server's replies to the next commands, as they came.
     Replies(Vec<Bytes>),
     /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.
@@ -175,7 +175,7 @@ impl Forwarder {
         }
         self.close(client, reactor);
         if request.continues || self.rests(&request.address, now) {
-            let outcome = Outcome::NotSent("there is no connection".into());
+            let outcome = BatchOutcome::NotSent("there is no connection".into());
             return reactor.events.push(event(client, number, outcome));
         }
         self.last_connection += 1;
@@ -437,7 +437,7 @@ impl Forwarder {
     }
 }
 
-fn event(client: u64, number: u64, outcome: Outcome) -> Event {
+fn event(client: u64, number: u64, outcome: BatchOutcome) -> Event {
     Event::Forwarded(Forwarded { client, number, outcome })
 }
 

@@ -16,7 +16,7 @@ use super::{event, DECLINED, ONLY_FOR_NODES};
 use crate::limits::Secret;
 use crate::link::reactor::{Reactor, Readiness};
 use crate::link::socket::{Filled, Socket};
-use crate::link::{Forward, Outcome, PeerIdentity};
+use crate::link::{BatchOutcome, Forward, PeerIdentity};
 use crate::resp::{encode_command, parse_reply, Reply, ReplyEnd, RespError};
 use bytes::{Buf, Bytes, BytesMut};
 use mio::Token;
@@ -62,7 +62,7 @@ pub(super) enum Step {
 /// Why a connection is given up.
 pub(super) enum Failure {
     /// The server has said that it does not execute the commands.
-    Answered(Outcome),
+    Answered(BatchOutcome),
     Broken(String),
 }
 
@@ -172,15 +172,15 @@ impl Session {
     }
 
     /// The outcome of the batch under way, if there is one, when the connection ends.
-    pub fn conclude(&mut self, failure: Failure) -> Option<(u64, Outcome)> {
+    pub fn conclude(&mut self, failure: Failure) -> Option<(u64, BatchOutcome)> {
         let request = self.request.take()?;
         // A server does not execute the beginning of a command.
         let is_sent =
             self.step == Step::Reply && (self.sent - self.answered > 1 || self.socket().output.is_empty());
         let outcome = match failure {
             Failure::Answered(outcome) => outcome,
-            Failure::Broken(reason) if is_sent => Outcome::Unknown(reason),
-            Failure::Broken(reason) => Outcome::NotSent(reason),
+            Failure::Broken(reason) if is_sent => BatchOutcome::Unknown(reason),
+            Failure::Broken(reason) => BatchOutcome::NotSent(reason),
         };
         Some((request.number, outcome))
     }
@@ -211,7 +211,11 @@ impl Session {
                         return result;
                     }
                     let request = self.request.as_ref().expect("its replies are awaited");
-                    reactor.events.push(event(request.client, request.number, Outcome::Replies(replies)));
+                    reactor.events.push(event(
+                        request.client,
+                        request.number,
+                        BatchOutcome::Replies(replies),
+                    ));
                     result?;
                     self.send_commands();
                 }
@@ -247,7 +251,7 @@ impl Session {
             // The buffer goes with the last reply, so that an idle connection keeps no large one.
             let reply = if length == input.len() { std::mem::take(input) } else { input.split_to(length) };
             if let Some(stream_ids) = redirection(&reply, &self.nonce) {
-                return Err(Failure::Answered(Outcome::Elsewhere { stream_ids }));
+                return Err(Failure::Answered(BatchOutcome::Elsewhere { stream_ids }));
             }
             self.answered += 1;
             replies.push(reply.freeze());
@@ -283,9 +287,9 @@ impl Session {
             (_, Reply::Error(text)) => {
                 let is_declined = text == DECLINED || wanted.is_publisher() && !self.is_pipelined;
                 return Err(Failure::Answered(if is_declined {
-                    Outcome::Declined
+                    BatchOutcome::Declined
                 } else {
-                    Outcome::Refused(text)
+                    BatchOutcome::Refused(text)
                 }));
             }
             (Step::Nonce, Reply::Bulk(nonce)) => self.nonce = nonce,

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 
 /// Without a node, or without `raft.backup-dir`, the sender is dropped.
 #[derive(Debug)]
-pub enum Request {
+pub enum BackupRequest {
     /// Takes the report, which is also a sign of life.
     Look(Option<Report>, Sender<View>),
     /// The first of these entries, as far as they are committed and can be read now.

@@ -31,7 +31,7 @@ pub struct Question {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ChangesOutcome {
     /// The index and payload of each entry with effects, from the wanted one up to the one before `next`.
     Entries {
         next: Index,

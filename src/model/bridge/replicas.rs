@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 /// A request from a replica's thread to the raft thread.
 #[derive(Debug)]
-pub enum Request {
+pub enum ReplicaRequest {
     /// Begin a stream, if possible after this offset of this replication id.
     Start(Option<(String, u64)>),
     /// The stream from this entry on.

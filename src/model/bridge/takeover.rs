@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The main thread's requests, in their order. `Commit` or `Abort` ends the takeover, and has its ticket answered.
 #[derive(Debug)]
-pub enum Request {
+pub enum TakeoverRequest {
     Begin {
         ticket: Ticket,
         cluster_id: Option<String>,

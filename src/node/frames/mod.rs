@@ -31,7 +31,7 @@ pub use presence::{Presence, PresenceFrame};
 pub use raft::entry_meta;
 pub use read::{ReadFrame, ReadRequest};
 pub use rotation::{PublicKey, RotationFrame, Sealed, SecretNames};
-pub use sharing::{Made, Outcome, SharingFrame};
+pub use sharing::{EditOutcome, Made, SharingFrame};
 pub use snapshot::SnapshotFrame;
 use thiserror::Error;
 

@@ -20,7 +20,7 @@ pub struct Made {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum EditOutcome {
     Made(Made),
     /// The request's checked rights do not hold in this version, and nothing was done.
     Outdated {
@@ -39,7 +39,7 @@ pub enum SharingFrame {
     },
     Outcome {
         request: RequestId,
-        result: Outcome,
+        result: EditOutcome,
     },
     Check {
         term: Term,
@@ -73,9 +73,9 @@ pub(super) fn encode(frame: &SharingFrame) -> Encoded {
         }
         SharingFrame::Outcome { request, result } => {
             let made = match result {
-                Outcome::Made(made) => [made.version, made.deleted_users],
-                Outcome::Outdated { version } => [*version, OUTDATED],
-                Outcome::Refused(reason) => {
+                EditOutcome::Made(made) => [made.version, made.deleted_users],
+                EditOutcome::Outdated { version } => [*version, OUTDATED],
+                EditOutcome::Refused(reason) => {
                     rest.extend(reason.as_bytes());
                     [0, 0]
                 }
@@ -138,9 +138,9 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Sharing
         }
         (Kind::Outcome, [nonce, number, version, deleted_users]) => {
             let result = match deleted_users {
-                _ if !rest.is_empty() => Outcome::Refused(text()?),
-                OUTDATED => Outcome::Outdated { version },
-                _ => Outcome::Made(Made { version, deleted_users }),
+                _ if !rest.is_empty() => EditOutcome::Refused(text()?),
+                OUTDATED => EditOutcome::Outdated { version },
+                _ => EditOutcome::Made(Made { version, deleted_users }),
             };
             SharingFrame::Outcome { request: RequestId { nonce, number }, result }
         }
@@ -171,9 +171,12 @@ mod tests {
             SharingFrame::Ask { term: 2, request, edit: edit(Scope::Amend) },
             SharingFrame::Ask { term: 2, request, edit: Edit { checked_rights, ..edit(Scope::AllUsers) } },
             SharingFrame::Ask { term: 2, request, edit: edit(Scope::Begin { after: 0 }) },
-            SharingFrame::Outcome { request, result: Outcome::Made(Made { version: 4, deleted_users: 1 }) },
-            SharingFrame::Outcome { request, result: Outcome::Outdated { version: 4 } },
-            SharingFrame::Outcome { request, result: Outcome::Refused("no".into()) },
+            SharingFrame::Outcome {
+                request,
+                result: EditOutcome::Made(Made { version: 4, deleted_users: 1 }),
+            },
+            SharingFrame::Outcome { request, result: EditOutcome::Outdated { version: 4 } },
+            SharingFrame::Outcome { request, result: EditOutcome::Refused("no".into()) },
             SharingFrame::Check { term: 2, number: 5, items: edit(Scope::Amend).items },
             SharingFrame::Checked { term: 2, number: 5, refusal: None },
             SharingFrame::Checked { term: 2, number: 5, refusal: Some("no".into()) },

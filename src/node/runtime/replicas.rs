@@ -1,7 +1,7 @@
 //! Answers the threads of external replicas. Each has one request at a time, which waits here until it can be met.
 
 use crate::consensus::Index;
-use crate::model::bridge::replicas::{Chunk, Reply, Request};
+use crate::model::bridge::replicas::{Chunk, ReplicaRequest, Reply};
 use crate::node::timeline::replicas::Resume;
 use crate::node::{Fatal, Node, World};
 use std::collections::BTreeMap;
@@ -11,12 +11,12 @@ use std::sync::mpsc::Sender;
 const TIMEOUT_US: u64 = 5_000_000;
 
 struct Waiting {
-    request: Request,
+    request: ReplicaRequest,
     reply: Sender<Reply>,
     since_us: Option<u64>,
     /// The entry that was current when the replica came.
     wanted: Option<Index>,
-    /// For [`Request::Hold`]: the request for its read index.
+    /// For [`ReplicaRequest::Hold`]: the request for its read index.
     read: Option<u64>,
 }
 
@@ -28,8 +28,14 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    pub fn ask(&mut self, node: Option<&mut Node>, replica: u64, request: Request, reply: Sender<Reply>) {
-        let read = node.filter(|_| matches!(request, Request::Hold)).map(Node::want_read_index);
+    pub fn ask(
+        &mut self,
+        node: Option<&mut Node>,
+        replica: u64,
+        request: ReplicaRequest,
+        reply: Sender<Reply>,
+    ) {
+        let read = node.filter(|_| matches!(request, ReplicaRequest::Hold)).map(Node::want_read_index);
         self.waiting.insert(replica, Waiting { request, reply, since_us: None, wanted: None, read });
     }
 
@@ -46,13 +52,13 @@ impl Replicas {
         };
         for (replica, mut waiting) in std::mem::take(&mut self.waiting) {
             let reply = match waiting.request {
-                Request::Start(_) | Request::Hold => start(&mut waiting, node, world)?,
-                Request::Position => {
+                ReplicaRequest::Start(_) | ReplicaRequest::Hold => start(&mut waiting, node, world)?,
+                ReplicaRequest::Position => {
                     Some(Reply::Position(node.stream_position(world, node.raft().commit())?))
                 }
                 // The stream began under a node that has been removed since.
-                Request::Chunk(_) if !self.sent.contains_key(&replica) => continue,
-                Request::Chunk(from) => {
+                ReplicaRequest::Chunk(_) if !self.sent.contains_key(&replica) => continue,
+                ReplicaRequest::Chunk(from) => {
                     self.sent.insert(replica, from - 1);
                     Some(node.chunk_for_replica(world, from)?)
                         .filter(|chunk| *chunk != Chunk::Entries(Vec::new()))
@@ -82,7 +88,7 @@ fn start(waiting: &mut Waiting, node: &mut Node, world: &mut impl World) -> Resu
     let Some(current) = node.current_index() else {
         return Ok(is_late.then_some(Reply::Refused("this node hears no leader, so its data may be old")));
     };
-    if matches!(waiting.request, Request::Start(None)) {
+    if matches!(waiting.request, ReplicaRequest::Start(None)) {
         waiting.since_us = Some(now_us); // a dump may take long, and outlast an election
     }
     // A follower that lags does not know what it lacks.
@@ -98,14 +104,14 @@ fn start(waiting: &mut Waiting, node: &mut Node, world: &mut impl World) -> Resu
     if node.raft().commit() < wanted {
         return Ok(node.is_stalled().then_some(Reply::Refused("this node's disk or main thread is stalled")));
     }
-    if matches!(waiting.request, Request::Hold) {
+    if matches!(waiting.request, ReplicaRequest::Hold) {
         return Ok(Some(Reply::Held { first: node.raft().base().index + 1, last: node.raft().commit() }));
     }
-    if let Request::Start(Some((replid, offset))) = &waiting.request {
+    if let ReplicaRequest::Start(Some((replid, offset))) = &waiting.request {
         match node.resume_replica(world, replid, *offset)? {
             Resume::At(cursor) => return Ok(Some(Reply::Continue(cursor))),
             Resume::Later if !is_late => return Ok(None),
-            Resume::Later | Resume::Never => waiting.request = Request::Start(None),
+            Resume::Later | Resume::Never => waiting.request = ReplicaRequest::Start(None),
         }
     }
     let refusal = node

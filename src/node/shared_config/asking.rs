@@ -9,7 +9,7 @@ use super::Ledger;
 use crate::consensus::Term;
 use crate::model::bridge::{Answer, Ticket};
 use crate::model::shared_config::{Change, Edit, RequestId, SWITCH};
-use crate::node::frames::{Made, Outcome, SharingFrame};
+use crate::node::frames::{EditOutcome, Made, SharingFrame};
 use std::collections::VecDeque;
 
 /// The pause after an attempt to begin that a server has refused.
@@ -29,7 +29,7 @@ struct Request {
     /// Since when it has had no leader to wait for.
     idle_since_us: u64,
     sent: Option<Sent>,
-    result: Option<Outcome>,
+    result: Option<EditOutcome>,
 }
 
 struct Sent {
@@ -77,7 +77,7 @@ impl Asking {
         self.queue.insert(at, Request::new(None, edit, now_us));
     }
 
-    pub(super) fn on_outcome(&mut self, id: RequestId, result: Outcome) {
+    pub(super) fn on_outcome(&mut self, id: RequestId, result: EditOutcome) {
         if let Some(request) =
             self.queue.front_mut().filter(|request| request.id == id && request.sent.is_some())
         {
@@ -142,23 +142,25 @@ impl Asking {
         let (now_us, term) = (view.now_us, view.raft.term());
         let is_over = |sent: &mut Sent| view.raft.term_at(view.committed) > Some(sent.term);
         if let Some(sent) = request.sent.take_if(is_over).filter(|_| request.result.is_none()) {
-            request.result =
-                sent.seen.map(Outcome::Made).or(sent.is_blind.then(|| Outcome::Refused(UNKNOWN.into())));
+            request.result = sent
+                .seen
+                .map(EditOutcome::Made)
+                .or(sent.is_blind.then(|| EditOutcome::Refused(UNKNOWN.into())));
         }
         let is_late = now_us >= request.idle_since_us + 2 * view.settings.server_timeout_us();
         match &request.result {
-            Some(Outcome::Refused(reason)) => return Some(Answer::Refused(reason.clone())),
-            Some(Outcome::Outdated { version }) if ledger.applied() >= *version => {
+            Some(EditOutcome::Refused(reason)) => return Some(Answer::Refused(reason.clone())),
+            Some(EditOutcome::Outdated { version }) if ledger.applied() >= *version => {
                 return Some(Answer::Outdated)
             }
-            Some(Outcome::Outdated { .. }) => return is_late.then(|| Answer::Refused(LAGS.into())),
+            Some(EditOutcome::Outdated { .. }) => return is_late.then(|| Answer::Refused(LAGS.into())),
             // The server passes the change on to other groups, so it must have it.
-            Some(Outcome::Made(made))
+            Some(EditOutcome::Made(made))
                 if ledger.applied() < made.version && ledger.committed().deployment.is_some() =>
             {
                 return is_late.then(|| Answer::Refused(NOT_PASSED_ON.into()))
             }
-            Some(Outcome::Made(made)) => {
+            Some(EditOutcome::Made(made)) => {
                 return (ledger.applied() >= made.version || is_late)
                     .then_some(Answer::Count(made.deleted_users))
             }

@@ -8,7 +8,7 @@ use super::view::{Effect, View, RESEND_US};
 use super::Ledger;
 use crate::consensus::{NodeId, Term};
 use crate::model::shared_config::{Change, Decision, Edit, Items, RequestId, State};
-use crate::node::frames::{Made, Outcome, SharingFrame};
+use crate::node::frames::{EditOutcome, Made, SharingFrame};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(super) struct Deciding {
     queue: VecDeque<(NodeId, RequestId, Edit)>,
     current: Option<Current>,
     /// The last request of each process, by node and nonce, with its outcome once it has one.
-    last: BTreeMap<(NodeId, u64), (u64, Option<Outcome>)>,
+    last: BTreeMap<(NodeId, u64), (u64, Option<EditOutcome>)>,
     checks: u64,
     slow: SlowMembers,
 }
@@ -125,7 +125,7 @@ impl Deciding {
                 if let Some(refusal) =
                     verdicts.get(&view.id)?.clone().or_else(|| refusal_of_peer(view, verdicts))
                 {
-                    return Some(self.end(from, request, Outcome::Refused(refusal)));
+                    return Some(self.end(from, request, EditOutcome::Refused(refusal)));
                 }
                 let has_checked = |id| verdicts.contains_key(&id);
                 if self.slow.is_worth_waiting(heard, now_us >= *until_us, has_checked, is_up_to_date) {
@@ -133,7 +133,7 @@ impl Deciding {
                 }
                 let is_first = !ledger.committed().is_on();
                 match is_first.then(|| differences.unable_to_share(view)).flatten() {
-                    Some(obstacle) => Outcome::Refused(obstacle),
+                    Some(obstacle) => EditOutcome::Refused(obstacle),
                     None => return Some(Step::Propose(change.encode())),
                 }
             }
@@ -150,7 +150,10 @@ impl Deciding {
                 if self.slow.is_worth_waiting(heard, now_us >= *until_us, has_it, is_up_to_date) {
                     return None;
                 }
-                Outcome::Made(Made { version: change.version, deleted_users: change.items.deleted_users() })
+                EditOutcome::Made(Made {
+                    version: change.version,
+                    deleted_users: change.items.deleted_users(),
+                })
             }
         };
         Some(self.end(from, request, result))
@@ -164,12 +167,13 @@ impl Deciding {
         from: NodeId,
         request: RequestId,
         edit: Edit,
-    ) -> Result<(), Outcome> {
+    ) -> Result<(), EditOutcome> {
         if edit.is_outdated(state) {
-            return Err(Outcome::Outdated { version: state.version }); // N14
+            return Err(EditOutcome::Outdated { version: state.version }); // N14
         }
-        let Some(Decision { change, trial }) = edit.decide(state, request).map_err(Outcome::Refused)? else {
-            return Err(Outcome::Made(Made { version: state.version, deleted_users: 0 }));
+        let Some(Decision { change, trial }) = edit.decide(state, request).map_err(EditOutcome::Refused)?
+        else {
+            return Err(EditOutcome::Made(Made { version: state.version, deleted_users: 0 }));
         };
         self.checks += 1;
         let stage = Stage::Checking { trial, verdicts: BTreeMap::new(), again_at_us: 0 };
@@ -178,7 +182,7 @@ impl Deciding {
         Ok(())
     }
 
-    fn end(&mut self, from: NodeId, request: RequestId, result: Outcome) -> Step {
+    fn end(&mut self, from: NodeId, request: RequestId, result: EditOutcome) -> Step {
         self.current = None;
         if let Some(last) = self.last.get_mut(&(from, request.nonce)).filter(|it| it.0 == request.number) {
             last.1 = Some(result.clone());

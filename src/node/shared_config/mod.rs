@@ -6,7 +6,7 @@
 //!                             <-------------------------------------- Checked
 //!                             membership entry with the change -----> committed: its server makes it (ledger.rs)
 //!                             <-------------------------------------- Profile, with the version
-//!    <----------------------- Outcome
+//!    <----------------------- EditOutcome
 //!    its own server has the version: the client is answered
 //! ```
 //!

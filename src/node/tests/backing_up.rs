@@ -1,7 +1,7 @@
 //! The node's side of backups. Each test plays the backup thread.
 
 use super::*;
-use crate::model::bridge::backups::{Report, Request, View};
+use crate::model::bridge::backups::{BackupRequest, Report, View};
 use crate::model::bridge::Answer;
 use crate::model::status::backups::BackupFacts;
 use crate::node::frames::{Facts, MembershipFrame};
@@ -18,7 +18,7 @@ fn leader_with_backups() -> Driven {
 impl Driven {
     fn look(&mut self, report: Option<Report>) -> View {
         let (reply, replies) = channel();
-        self.node.on_backup_request(&mut self.world, Request::Look(report, reply)).unwrap();
+        self.node.on_backup_request(&mut self.world, BackupRequest::Look(report, reply)).unwrap();
         self.turn();
         replies.try_recv().unwrap()
     }
@@ -52,7 +52,7 @@ fn only_committed_entries_are_given_for_backups() {
     leader.execute(&["SET k undecided", "RAFT.MARK 1 2"]);
     leader.persist();
     let (reply, replies) = channel();
-    leader.node.on_backup_request(&mut leader.world, Request::Entries(3..=9, reply)).unwrap();
+    leader.node.on_backup_request(&mut leader.world, BackupRequest::Entries(3..=9, reply)).unwrap();
     assert_eq!(replies.try_recv().unwrap(), [effects(3, 2, "SET k committed")]);
     assert_eq!((leader.look(None).commit, leader.world.last_index()), (3, 4));
 }

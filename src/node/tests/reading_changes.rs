@@ -1,7 +1,7 @@
 //! Tests of what the readers of `RAFT.CHANGES` are given, and when.
 
 use super::*;
-use crate::model::bridge::changes::{Call, Outcome, Question, Wanted};
+use crate::model::bridge::changes::{Call, ChangesOutcome, Question, Wanted};
 use crate::node::frames::ReadFrame;
 
 impl Driven {
@@ -20,7 +20,7 @@ impl Driven {
         self.deliver(2, Frame::Read(ReadFrame::Index { request: asked.pop().unwrap(), index }));
     }
 
-    pub(super) fn outcomes(&mut self) -> Vec<Outcome> {
+    pub(super) fn outcomes(&mut self) -> Vec<ChangesOutcome> {
         let outcome = |message| match message {
             ToMain::Changes(_, outcome) => Some(outcome),
             _ => None,
@@ -29,8 +29,8 @@ impl Driven {
     }
 }
 
-fn only(index: u64, command: &str) -> [Outcome; 1] {
-    [Outcome::Entries { next: index + 1, entries: vec![(index, stream(&[command]).into())] }]
+fn only(index: u64, command: &str) -> [ChangesOutcome; 1] {
+    [ChangesOutcome::Entries { next: index + 1, entries: vec![(index, stream(&[command]).into())] }]
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn a_leader_confirms_that_it_leads_and_gives_only_committed_entries() {
     leader.ask_changes(7, 1, 0);
     assert_eq!(leader.outcomes(), []);
     leader.acknowledge_only(2, 2);
-    assert_eq!(leader.outcomes(), [Outcome::Entries { next: 3, entries: vec![] }]);
+    assert_eq!(leader.outcomes(), [ChangesOutcome::Entries { next: 3, entries: vec![] }]);
     leader.ask_changes(7, 3, u64::MAX);
     leader.pass(1);
     assert_eq!(leader.outcomes(), only(3, "SET k v"));
@@ -62,7 +62,7 @@ fn a_follower_answers_when_it_has_an_index_that_was_asked_for_after_the_call() {
 
 #[test]
 fn a_damaged_entry_or_a_lost_leader_is_not_taken_for_the_end_of_the_log() {
-    for (from, block_us, outcome) in [(2, 0, Outcome::Lags), (4, u64::MAX, Outcome::NoLeader)] {
+    for (from, block_us, outcome) in [(2, 0, ChangesOutcome::Lags), (4, u64::MAX, ChangesOutcome::NoLeader)] {
         let mut follower = Driven::fed_follower();
         follower.world.harm(2);
         follower.ask_changes(7, from, block_us);

@@ -8,7 +8,7 @@ use crate::model::bridge::{AdminRequest, Answer, ToMain, ToNode};
 use crate::model::settings::Settings;
 use crate::model::shared_config::profile::Profile;
 use crate::model::shared_config::{Change, Edit, FromServer, RequestId, Scope, ToServer, SWITCH};
-use crate::node::frames::{Frame, Made, Outcome, SharingFrame};
+use crate::node::frames::{EditOutcome, Frame, Made, SharingFrame};
 use std::sync::Arc;
 
 fn edit(scope: Scope, user: &str) -> Edit {
@@ -126,7 +126,7 @@ fn a_change_is_made_once_and_answered_when_the_leaders_server_has_it() {
     ask(&mut leader);
     let outcome = SharingFrame::Outcome {
         request: REQUEST,
-        result: Outcome::Made(Made { version: 1, deleted_users: 0 }),
+        result: EditOutcome::Made(Made { version: 1, deleted_users: 0 }),
     };
     assert_eq!(leader.sharing_sent(2), [outcome.clone(), outcome]);
     assert_eq!(leader.node.raft.last().index, 3);
@@ -136,7 +136,7 @@ fn a_change_is_made_once_and_answered_when_the_leaders_server_has_it() {
 fn a_change_that_one_member_refuses_is_not_logged() {
     let (mut leader, _) = leader_that_is_asked();
     leader.check(Some("Unknown command"));
-    let result = Outcome::Refused("node 3 refuses this: Unknown command".into());
+    let result = EditOutcome::Refused("node 3 refuses this: Unknown command".into());
     assert_eq!(leader.sharing_sent(2), [SharingFrame::Outcome { request: REQUEST, result }]);
     assert_eq!(leader.node.raft.last().index, 2);
 }
@@ -153,7 +153,7 @@ fn a_request_of_a_user_that_was_deleted_is_not_logged() {
         (2..=3).for_each(|id| leader.has_value(id, version, "0"));
         assert!(matches!(
             leader.sharing_sent(2)[..],
-            [SharingFrame::Outcome { result: Outcome::Made(_), .. }]
+            [SharingFrame::Outcome { result: EditOutcome::Made(_), .. }]
         ));
     };
     commit(&mut leader, 1);
@@ -167,7 +167,7 @@ fn a_request_of_a_user_that_was_deleted_is_not_logged() {
     ask(&mut leader, 2, Edit::of_users(Scope::Amend, [(b"a".to_vec(), None)]));
     commit(&mut leader, 2);
     let request = ask(&mut leader, 3, edit(Scope::Amend, "a"));
-    let result = Outcome::Outdated { version: 2 };
+    let result = EditOutcome::Outdated { version: 2 };
     assert_eq!(leader.sharing_sent(2), [SharingFrame::Outcome { request, result }]);
     assert_eq!((leader.told(), leader.node.raft.last().index), (vec![], 4));
 }
@@ -175,7 +175,7 @@ fn a_request_of_a_user_that_was_deleted_is_not_logged() {
 #[test]
 fn an_outdated_request_returns_to_the_server_when_that_has_the_new_rights() {
     let mut follower = Driven::sharing_follower();
-    let (request, result) = (follower.ask_for_change(), Outcome::Outdated { version: 2 });
+    let (request, result) = (follower.ask_for_change(), EditOutcome::Outdated { version: 2 });
     follower.deliver(2, Frame::Sharing(SharingFrame::Outcome { request, result }));
     assert_eq!(follower.told(), []);
     follower.append(2, 1, (2, 1), &[entry(3, 1, 2, REQUEST)], 3);

@@ -9,7 +9,7 @@
 use super::log_view::LogView;
 use crate::consensus::Index;
 use crate::log::{Kind, LogError};
-use crate::model::bridge::changes::{Call, Outcome, Question, Wanted};
+use crate::model::bridge::changes::{Call, ChangesOutcome, Question, Wanted};
 use crate::model::origin;
 use crate::model::timestamp::Timestamp;
 use crate::node::{Fatal, World};
@@ -55,11 +55,11 @@ struct Waiting {
 }
 
 enum Progress {
-    Done(Outcome),
+    Done(ChangesOutcome),
     /// The call goes on at this time at the latest.
     Until(u64),
     /// The call ends with this outcome if the obstacle lasts.
-    Hindered(Outcome),
+    Hindered(ChangesOutcome),
 }
 
 #[derive(Default)]
@@ -111,7 +111,7 @@ impl Readers {
     }
 
     /// Advances the calls, and returns those that have ended.
-    pub(super) fn turn<W: World>(&mut self, view: &View<W>) -> Result<Vec<(Call, Outcome)>, Fatal> {
+    pub(super) fn turn<W: World>(&mut self, view: &View<W>) -> Result<Vec<(Call, ChangesOutcome)>, Fatal> {
         self.due_us = None;
         let (mut ended, mut read_bytes) = (Vec::new(), 0);
         for _ in 0..self.waiting.len() {
@@ -143,19 +143,21 @@ impl Readers {
 impl Waiting {
     fn advance<W: World>(&mut self, view: &View<W>, read_bytes: &mut usize) -> Result<Progress, Fatal> {
         self.read_index = self.read_index.or((view.index_for)(self.request));
-        let Some(read_index) = self.read_index else { return Ok(Progress::Hindered(Outcome::NoLeader)) };
+        let Some(read_index) = self.read_index else {
+            return Ok(Progress::Hindered(ChangesOutcome::NoLeader));
+        };
         if view.committed < read_index || !view.has_users {
-            return Ok(Progress::Hindered(Outcome::Lags)); // E2
+            return Ok(Progress::Hindered(ChangesOutcome::Lags)); // E2
         }
         if self.question.history.take().is_some_and(|name| !name.eq_ignore_ascii_case(&view.history())) {
-            return Ok(Progress::Done(Outcome::OtherHistory(view.history())));
+            return Ok(Progress::Done(ChangesOutcome::OtherHistory(view.history())));
         }
         let (first, next) = (view.log.first_index(), view.committed + 1);
         Ok(Progress::Done(match self.question.wanted {
-            Wanted::History => Outcome::History(view.history()),
-            Wanted::End => Outcome::Entries { next, entries: Vec::new() },
-            Wanted::From(wanted) if wanted < first => Outcome::Purged { wanted, first },
-            Wanted::From(wanted) if wanted > next => Outcome::Beyond { wanted, next },
+            Wanted::History => ChangesOutcome::History(view.history()),
+            Wanted::End => ChangesOutcome::Entries { next, entries: Vec::new() },
+            Wanted::From(wanted) if wanted < first => ChangesOutcome::Purged { wanted, first },
+            Wanted::From(wanted) if wanted > next => ChangesOutcome::Beyond { wanted, next },
             Wanted::From(wanted) => return self.read(view, wanted, read_bytes),
         }))
     }
@@ -171,11 +173,11 @@ impl Waiting {
         let otherwise = loop {
             if next > view.committed {
                 break if view.now_us >= self.blocks_until_us {
-                    Progress::Done(Outcome::Entries { next, entries: Vec::new() })
+                    Progress::Done(ChangesOutcome::Entries { next, entries: Vec::new() })
                 } else if view.hears_leader {
                     Progress::Until(self.blocks_until_us)
                 } else {
-                    Progress::Hindered(Outcome::NoLeader)
+                    Progress::Hindered(ChangesOutcome::NoLeader)
                 };
             }
             if *read_bytes >= most_bytes || entries.len() as u64 >= self.question.count {
@@ -184,7 +186,7 @@ impl Waiting {
             let entry = match view.log.read_soon(next) {
                 Ok(Some(entry)) => entry,
                 Ok(None) => break Progress::Until(u64::MAX), // a turn follows when it has been read
-                Err(LogError::Damaged(_)) => break Progress::Hindered(Outcome::Lags),
+                Err(LogError::Damaged(_)) => break Progress::Hindered(ChangesOutcome::Lags),
                 Err(error) => return Err(error.into()),
             };
             *read_bytes += entry.payload.len() + ENTRY_BYTES;
@@ -194,6 +196,10 @@ impl Waiting {
             next += 1;
         };
         self.question.wanted = Wanted::From(next);
-        Ok(if entries.is_empty() { otherwise } else { Progress::Done(Outcome::Entries { next, entries }) })
+        Ok(if entries.is_empty() {
+            otherwise
+        } else {
+            Progress::Done(ChangesOutcome::Entries { next, entries })
+        })
     }
 }

@@ -17,7 +17,7 @@ pub mod replicas;
 
 use super::{Fatal, Node, World};
 use crate::consensus::{Index, NodeId};
-use crate::model::bridge::backups::Request;
+use crate::model::bridge::backups::BackupRequest;
 use crate::model::bridge::changes::{Call, Question};
 use crate::model::bridge::replicas::{Base, Chunk};
 use crate::model::bridge::{Ticket, ToMain};
@@ -109,13 +109,17 @@ impl Node {
     }
 
     /// A reply that finds no receiver is dropped: the thread has ended.
-    pub fn on_backup_request<W: World>(&mut self, world: &mut W, request: Request) -> Result<(), Fatal> {
+    pub fn on_backup_request<W: World>(
+        &mut self,
+        world: &mut W,
+        request: BackupRequest,
+    ) -> Result<(), Fatal> {
         self.pump_backups(world);
         if !self.backups.are_on() {
             return Ok(());
         }
         match request {
-            Request::Look(report, reply) => {
+            BackupRequest::Look(report, reply) => {
                 let place = self.backups.place(&self.cluster_id, &self.secret, self.id);
                 let effects = self.backups.on_look(report, &place, &self.settings, world.now_us());
                 self.carry_out_for_backups(world, effects);
@@ -132,10 +136,10 @@ impl Node {
                 };
                 drop(reply.send(self.backups.view_for_thread(view)));
             }
-            Request::Entries(wanted, reply) => {
+            BackupRequest::Entries(wanted, reply) => {
                 drop(reply.send(backups::entries(&LogView::new(&self.raft, world), wanted)?))
             }
-            Request::Snapshot(wanted, reply) => {
+            BackupRequest::Snapshot(wanted, reply) => {
                 if let Some(base) = self.base_for_replica(world, wanted)? {
                     drop(reply.send(base));
                 }

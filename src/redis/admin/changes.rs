@@ -3,7 +3,7 @@
 //! Readers have no tickets, because a change of role waits for those, and `BLOCK` may last for ever.
 
 use crate::admin::changes;
-use crate::model::bridge::changes::{Call, Outcome};
+use crate::model::bridge::changes::{Call, ChangesOutcome};
 use crate::model::bridge::{Bridge, ToNode};
 use crate::model::errors::LOADING;
 use crate::redis::acl;
@@ -20,13 +20,13 @@ use std::collections::BTreeMap;
 pub struct Readers {
     /// The last call of each connection that has made one.
     calls: RefCell<BTreeMap<u64, (Call, Blocked)>>,
-    answered: RefCell<Vec<(Blocked, Outcome)>>,
+    answered: RefCell<Vec<(Blocked, ChangesOutcome)>>,
     /// Whether this cluster was a group at the last call.
     is_group: Cell<bool>,
 }
 
 impl Readers {
-    pub fn receive(&self, call: Call, outcome: Outcome) {
+    pub fn receive(&self, call: Call, outcome: ChangesOutcome) {
         if let Some((_, blocked)) = self.calls.borrow().get(&call.client).filter(|(last, _)| *last == call) {
             self.answered.borrow_mut().push((*blocked, outcome));
         }
@@ -79,7 +79,7 @@ pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 }
 
 /// The user may have lost its right while it waited (E2).
-fn send(ctx: &Ctx, words: &[&Str], outcome: &Outcome, is_group: bool) -> Done {
+fn send(ctx: &Ctx, words: &[&Str], outcome: &ChangesOutcome, is_group: bool) -> Done {
     acl::refusal_in_any_database(ctx, words, is_group)
         .or_else(|| acl::refusal_of_administrative(ctx, words))
         .or_else(|| changes::reply(outcome, |piece| placeholder::append_reply(ctx.client_id(), piece)).err())

@@ -1,7 +1,7 @@
 //! `RAFT.GROUP`, `RAFT.SLOTS` and `RAFT.STEP`: joins `src/groups/` to the server.
 
 use crate::config::removed_commands::Feature;
-use crate::groups::admin::{AdminCommand, Request};
+use crate::groups::admin::{AdminCommand, GroupRequest};
 use crate::groups::step::Step;
 use crate::groups::steps::{Context, GroupServer, Steps, NO_GROUP};
 use crate::groups::workers::GroupWorkers;
@@ -58,7 +58,7 @@ fn arguments<'w>(words: &[&'w Str]) -> Vec<&'w [u8]> {
 }
 
 pub fn group_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
-    answer(ctx, state, Request::of_group(&arguments(words)), replies::plain)
+    answer(ctx, state, GroupRequest::of_group(&arguments(words)), replies::plain)
 }
 
 pub fn slots_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
@@ -75,24 +75,24 @@ pub fn slots_command_as(
     words: &[&[u8]],
     reply: impl tickets::Reply,
 ) -> Done {
-    answer(ctx, state, Request::of_slots(words), reply)
+    answer(ctx, state, GroupRequest::of_slots(words), reply)
 }
 
 fn answer(
     ctx: &Ctx,
     state: &'static Admin,
-    request: Result<Request, String>,
+    request: Result<GroupRequest, String>,
     reply: impl tickets::Reply,
 ) -> Done {
     let serving = state.serving;
     match (request, serving.slots.map()) {
         (Err(reason), _) => ctx.reply_error(&format!("ERR {reason}")),
-        (Ok(Request::List(list)), Some(map)) => {
+        (Ok(GroupRequest::List(list)), Some(map)) => {
             replies::lines(ctx, &list.text(&map, &serving.bridge.status()))
         }
         _ if !serving.gate.leads() => send_on(ctx, serving),
-        (Ok(Request::List(_)), None) => ctx.reply_error(&format!("ERR {NO_GROUP}")),
-        (Ok(Request::AdminCommand(order)), _) => {
+        (Ok(GroupRequest::List(_)), None) => ctx.reply_error(&format!("ERR {NO_GROUP}")),
+        (Ok(GroupRequest::AdminCommand(order)), _) => {
             let is_balance = matches!(order, AdminCommand::Balance { .. });
             let begin = |ticket| state.groups.workers.order(order, ticket);
             match is_balance {

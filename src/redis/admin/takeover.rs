@@ -4,9 +4,9 @@
 //! take it for a failure.
 
 use super::tickets::LONG_MS;
-use crate::admin::takeover::{Host, Stage};
+use crate::admin::takeover::{Host, TakeoverStage};
 use crate::model::address::HostPort;
-use crate::model::bridge::takeover::{Request, SharedReport};
+use crate::model::bridge::takeover::{SharedReport, TakeoverRequest};
 use crate::model::bridge::{Answer, Ticket, ToRuntime};
 use crate::model::clock;
 use crate::redis::admin::import::{self, Remote};
@@ -34,7 +34,7 @@ struct Running {
     client: u64,
     source: Remote,
     report: SharedReport,
-    stage: Stage,
+    stage: TakeoverStage,
     /// The source's own values of [`FENCE_SETTINGS`].
     unfenced: [String; 2],
     may_be_fenced: bool,
@@ -65,8 +65,8 @@ impl Takeover {
         set_fence(&source, unfenced.each_ref().map(String::as_str))?;
         let (client, report) = (ctx.client_id(), SharedReport::default());
         Ok(tickets::issue(ctx, state, replies::plain, LONG_MS, |ticket| {
-            let request = Request::Begin { ticket, cluster_id, report: report.clone() };
-            let (stage, may_be_fenced, is_held) = (Stage::Opening, false, false);
+            let request = TakeoverRequest::Begin { ticket, cluster_id, report: report.clone() };
+            let (stage, may_be_fenced, is_held) = (TakeoverStage::Opening, false, false);
             self.0.replace(Some(Running {
                 ticket,
                 client,
@@ -107,7 +107,7 @@ fn poll(ctx: &Ctx, state: &'static Admin) {
         false => Err("its client has left, so nobody would send the writers here".into()),
     };
     match next {
-        Ok(Stage::Committed) => {}
+        Ok(TakeoverStage::Committed) => {}
         Ok(stage) => {
             running.stage = stage;
             timers::after(ctx, POLL, move |ctx| poll(ctx, state));
@@ -115,7 +115,7 @@ fn poll(ctx: &Ctx, state: &'static Admin) {
         Err(reason) => {
             let reason = running.undo(ctx, reason);
             log::warn!("RAFT.CLUSTER INIT TAKEOVER is given up: {reason}");
-            state.serving.bridge.tell_raft(ToRuntime::Takeover(Request::Abort { reason }));
+            state.serving.bridge.tell_raft(ToRuntime::Takeover(TakeoverRequest::Abort { reason }));
         }
     }
 }
@@ -166,7 +166,11 @@ impl Host for Servers<'_> {
         let (replid, offset) = info::replication_position(ctx)?;
         // The backlog holds the stream until the capture link has asked for it.
         server_settings::size_backlog(ctx, true);
-        state.serving.bridge.tell_raft(ToRuntime::Takeover(Request::Forks { replid, offset, database }));
+        state.serving.bridge.tell_raft(ToRuntime::Takeover(TakeoverRequest::Forks {
+            replid,
+            offset,
+            database,
+        }));
         state.saver.begin(ctx, 0, file, None);
         Ok(())
     }
@@ -212,7 +216,7 @@ impl Host for Servers<'_> {
         state.import.check_executed(ctx)?;
         state.import.cut(ctx, self.running.client)?;
         let (replid, offset) = info::replication_position(ctx)?;
-        state.serving.bridge.tell_raft(ToRuntime::Takeover(Request::Commit { replid, offset }));
+        state.serving.bridge.tell_raft(ToRuntime::Takeover(TakeoverRequest::Commit { replid, offset }));
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use crate::redis::sys::api::{CallReply, Ctx, Done, How, OwnedStr, Str};
 use crate::resp::Reply;
 use crate::server::dispatch::recording::{self, Called, Missing, Recorded, Room, NO_FUNCTION};
 use crate::server::gate::Shows;
-use crate::server::once::{inner, is_named, Request, Usage, DAMAGED, INNER, KEYS, USAGE};
+use crate::server::once::{inner, is_named, OnceRequest, Usage, DAMAGED, INNER, KEYS, USAGE};
 use std::ffi::CStr;
 use std::time::SystemTime;
 
@@ -66,7 +66,7 @@ fn look_up(
     state: &'static Serving,
     words: &[&Str],
     texts: &[&[u8]],
-) -> Result<(Request, Option<Recorded>), String> {
+) -> Result<(OnceRequest, Option<Recorded>), String> {
     let command = &words[INNER..];
     recording::check(&state.table.borrow(), &ONCE_NEEDS, texts)?;
     recording::check_keys(ctx.keys(command).iter().map(|key| key.bytes()))?;
@@ -74,7 +74,7 @@ fn look_up(
     acl::refusal_of_known(ctx, command).map_or(Ok(()), Err)?;
     let user = ctx.user_name();
     let user = user.as_ref().map_or(&[][..], |name| name.bytes());
-    let request = Request::new(user, ctx.speaks_resp3(), words[1].bytes(), words[2].bytes(), texts)?;
+    let request = OnceRequest::new(user, ctx.speaks_resp3(), words[1].bytes(), words[2].bytes(), texts)?;
     let recorded = recording::look_up(&request, |key| get(ctx, key, &request.field))?;
     Ok((request, recorded))
 }

@@ -8,7 +8,7 @@ use crate::redis::sys::api::{client_list, Ctx, Done};
 use crate::redis::sys::internals::{io_jobs, symbols};
 use crate::redis::sys::output::{self, yielding};
 use crate::resp::Part;
-use crate::server::self_test::{Outcome, Step};
+use crate::server::self_test::{Step, TestOutcome};
 
 /// One of each type, beginning with that of the capture link.
 pub fn entrances(ctx: &Ctx, binds: &Binds) -> Result<Vec<Entrance>, String> {
@@ -27,21 +27,21 @@ pub fn answer(ctx: &Ctx, gate: &gate::Gate, step: Step) -> Done {
     if step == Step::Kill {
         output::cut_off(ctx.client_id());
     }
-    let outcome = if step == Step::Yield { enter_event_loop(ctx) } else { Outcome::Done };
+    let outcome = if step == Step::Yield { enter_event_loop(ctx) } else { TestOutcome::Done };
     ctx.reply_part(Part::Integer(outcome as i64))
 }
 
 /// A replica would neither load a dataset safely in there, nor execute what its master sends.
-fn enter_event_loop(ctx: &Ctx) -> Outcome {
+fn enter_event_loop(ctx: &Ctx) -> TestOutcome {
     if ctx.awaits_master() || ctx.is_loading() {
-        return Outcome::Later;
+        return TestOutcome::Later;
     }
     let master = client_list::of_type(ctx, "master").pop().map_or(0, |master| master.id);
     if io_jobs::has_unseen_input(master) {
-        return Outcome::Later;
+        return TestOutcome::Later;
     }
     match symbols::shield(master, || yielding::is_seen(ctx)) {
-        true => Outcome::Done,
-        false => Outcome::Unseen,
+        true => TestOutcome::Done,
+        false => TestOutcome::Unseen,
     }
 }

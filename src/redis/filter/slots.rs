@@ -6,11 +6,11 @@ use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::output;
 use crate::server::clients::Client;
 use crate::server::commands::Known;
-use crate::server::slots::check::{is_checked_on_arrival, Outcome, Pass, Stop};
+use crate::server::slots::check::{is_checked_on_arrival, CheckOutcome, Pass, Stop};
 use crate::server::slots::span::Span;
 
 #[inline]
-pub fn arrives(state: &Serving, command: &Filtered, known: &Known, id: u64, record: &Client) -> Outcome {
+pub fn arrives(state: &Serving, command: &Filtered, known: &Known, id: u64, record: &Client) -> CheckOutcome {
     // The cluster may be a group by the time of `EXEC`.
     if record.transaction.is_some() && known.rule.is_some() && !state.slots.is_group() {
         state.clients.change(id, |client| client.queue(|it| it.is_unfit |= api::is_in_transaction(id)));
@@ -21,7 +21,7 @@ pub fn arrives(state: &Serving, command: &Filtered, known: &Known, id: u64, reco
     }
 }
 
-fn check(state: &Serving, command: &Filtered, known: &Known, id: u64, record: &Client) -> Outcome {
+fn check(state: &Serving, command: &Filtered, known: &Known, id: u64, record: &Client) -> CheckOutcome {
     let checker = &state.slots.checker;
     let is_queuing = record.transaction.is_some_and(|it| it.is_aborted || api::is_in_transaction(id));
     // The source of an import selects databases like a client.

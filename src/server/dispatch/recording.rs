@@ -3,7 +3,7 @@
 
 use crate::model::settings::Settings;
 use crate::server::commands::{Class, CommandTable};
-use crate::server::once::{Request, Usage, KEYS};
+use crate::server::once::{OnceRequest, Usage, KEYS};
 
 /// The server's error for an `FCALL` of a function that it lacks.
 pub const NO_FUNCTION: &str = "ERR Function not found";
@@ -40,7 +40,7 @@ pub type Recorded = Result<Vec<u8>, String>;
 
 /// Looks for the request in the table. `get` reads its field in a hash. Returns `None` if the command is new.
 pub fn look_up(
-    request: &Request,
+    request: &OnceRequest,
     get: impl Fn(&[u8]) -> Result<Option<Vec<u8>>, String>,
 ) -> Result<Option<Recorded>, String> {
     let record = match get(KEYS[0])? {
@@ -94,7 +94,7 @@ pub enum Missing<'w> {
 /// Returns `None` if the server lacks the script or function: the client loads it, and sends the same sequence again. A
 /// script can imitate these errors after it has written, so `is_missing` asks the server.
 pub fn record<'w>(
-    request: &Request,
+    request: &OnceRequest,
     command: &[&'w [u8]],
     called: Called,
     is_missing: impl FnOnce(Missing<'w>) -> bool,
@@ -128,8 +128,8 @@ mod tests {
         line.split(' ').map(str::as_bytes).collect()
     }
 
-    fn request(sequence: u64) -> Request {
-        Request::new(b"alice", false, b"web", sequence.to_string().as_bytes(), &words("incr n")).unwrap()
+    fn request(sequence: u64) -> OnceRequest {
+        OnceRequest::new(b"alice", false, b"web", sequence.to_string().as_bytes(), &words("incr n")).unwrap()
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::{turn, Admits, Turn};
 use crate::server::clients::Transaction;
 use crate::server::commands::{Known, Step};
-use crate::server::slots::check::{Checker, Outcome, Pass, Stop};
+use crate::server::slots::check::{CheckOutcome, Checker, Pass, Stop};
 use crate::server::slots::span::Span;
 
 /// What happens to a wrapped data command behind an open gate.
@@ -24,7 +24,7 @@ pub enum Checked {
 /// can be blocked. That fence waits for the writes of other modules, so no new one may begin.
 pub fn checked(
     command: &Known,
-    outcome: Outcome,
+    outcome: CheckOutcome,
     admits: Admits,
     has_waited: bool,
     closing: impl FnOnce() -> Option<u16>,
@@ -71,7 +71,7 @@ pub fn aborted(
     admits: Admits,
     has_waited: bool,
     checker: &Checker,
-    check: impl FnOnce() -> (Outcome, Span),
+    check: impl FnOnce() -> (CheckOutcome, Span),
 ) -> Option<Discarded> {
     if !admits.is_open() || transaction.span == Span::Empty && !transaction.is_unfit {
         return None;

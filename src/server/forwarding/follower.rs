@@ -16,7 +16,7 @@ use super::pool::{Kind, Pool};
 use super::switch::Switch;
 use super::transaction::Verb;
 use super::{is_on, is_wrapped, Route};
-use crate::link::{Forward, Forwarded, ForwardedSession, Outcome};
+use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::ToLinks;
 use crate::model::errors::NO_LEADER;
 use crate::model::status::Status;
@@ -444,7 +444,7 @@ impl<H: Handles> Follower<H> {
                 return self.conclude_errands(host, client, report.outcome);
             }
             let is_behind = client.waiting_reports > 0;
-            let invalidates = matches!(&report.outcome, Outcome::Replies(replies) if host.is(Fact::HasTrackers)
+            let invalidates = matches!(&report.outcome, BatchOutcome::Replies(replies) if host.is(Fact::HasTrackers)
                 && (is_behind || client.pipeline.commands().take(replies.len()).any(|command| command.notes.writes)));
             let barrier = (invalidates && keeps_up(&host.status())).then(|| host.ask_for_barrier()).flatten();
             if barrier.is_none() && !is_behind {
@@ -473,27 +473,27 @@ impl<H: Handles> Follower<H> {
         &self,
         host: &mut impl Host<H>,
         client: &mut Client<H>,
-        outcome: Outcome,
+        outcome: BatchOutcome,
     ) -> Result<(), Disconnect> {
-        client.is_spent |= !matches!(outcome, Outcome::Replies(_));
+        client.is_spent |= !matches!(outcome, BatchOutcome::Replies(_));
         let can_wait = |client: &Client<H>| {
             let connection = client.connection.expect("it has carried the batch");
             self.pool.borrow_mut().note_full(connection, client.batch.1, host.now())
         };
         match outcome {
-            Outcome::Refused(reason) if reason.starts_with(FULL) && can_wait(client) => {
+            BatchOutcome::Refused(reason) if reason.starts_with(FULL) && can_wait(client) => {
                 client.restart_wait(host);
                 client.pipeline.take_back();
                 Ok(())
             }
-            Outcome::Replies(replies) => {
+            BatchOutcome::Replies(replies) => {
                 client.restart_wait(host);
                 if client.pipeline.commands().take(replies.len()).any(|command| command.verb == Verb::Block) {
                     self.unblocked_at.set(Some(host.now()));
                 }
                 replies.iter().try_for_each(|reply| client.pass_on(host, &self.library, reply))
             }
-            Outcome::Elsewhere { stream_ids } => {
+            BatchOutcome::Elsewhere { stream_ids } => {
                 client.attempts.discount_attempt(host.now());
                 if client.pipeline.first().is_some_and(|first| first.verb == Verb::Block) {
                     client.attempts.stay_blocked();
@@ -507,20 +507,20 @@ impl<H: Handles> Follower<H> {
                     }
                 }
             }
-            Outcome::Declined => {
+            BatchOutcome::Declined => {
                 let kind = Kind::of(&client.pipeline.first().expect("it was sent").forwarded_session);
                 self.declined[kind as usize].set(Some((client.batch.1, host.now())));
                 client.retry(host.now())
             }
-            Outcome::Refused(reason) => {
+            BatchOutcome::Refused(reason) => {
                 let refusal = Refusal::Error(reason);
                 (0..client.pipeline.take_back()).try_for_each(|_| client.refuse(host, &refusal))
             }
-            Outcome::NotSent(reason) => {
+            BatchOutcome::NotSent(reason) => {
                 log::debug!("a command of client {} did not reach the leader: {reason}", client.id);
                 client.retry(host.now())
             }
-            Outcome::Unknown(reason) => {
+            BatchOutcome::Unknown(reason) => {
                 log::info!(
                     "closing client {}: the leader had its command, and did not answer: {reason}",
                     client.id
@@ -535,12 +535,12 @@ impl<H: Handles> Follower<H> {
         &self,
         host: &mut impl Host<H>,
         client: &mut Client<H>,
-        outcome: Outcome,
+        outcome: BatchOutcome,
     ) -> Result<(), Disconnect> {
         let Errands { connection, mut scripts } = client.errands.take().expect("they are under way");
         let (mut is_clean, mut refusal) = (false, None);
         match outcome {
-            Outcome::Replies(replies) => {
+            BatchOutcome::Replies(replies) => {
                 refusal = replies
                     .iter()
                     .find(|reply| reply.starts_with(b"-BUSY"))
@@ -557,19 +557,19 @@ impl<H: Handles> Follower<H> {
                     return Ok(());
                 }
             }
-            Outcome::Declined => scripts.iter().for_each(|script| script.settle(client.term)),
-            Outcome::Refused(reason)
+            BatchOutcome::Declined => scripts.iter().for_each(|script| script.settle(client.term)),
+            BatchOutcome::Refused(reason)
                 if reason.starts_with(FULL)
                     && self.pool.borrow_mut().note_full(connection, client.batch.1, host.now()) =>
             {
                 client.restart_wait(host)
             }
             // The script is probably there, and a client that has a connection should not fail for the lack of another one.
-            Outcome::Refused(_) if scripts.iter().all(|script| script.body().is_none()) => {
+            BatchOutcome::Refused(_) if scripts.iter().all(|script| script.body().is_none()) => {
                 scripts.iter().for_each(|script| script.settle(client.term))
             }
-            Outcome::Refused(reason) => refusal = Some(reason),
-            Outcome::Elsewhere { .. } | Outcome::NotSent(_) | Outcome::Unknown(_) => {
+            BatchOutcome::Refused(reason) => refusal = Some(reason),
+            BatchOutcome::Elsewhere { .. } | BatchOutcome::NotSent(_) | BatchOutcome::Unknown(_) => {
                 client.attempts.pause(host.now())
             }
         }

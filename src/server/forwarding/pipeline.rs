@@ -4,7 +4,7 @@
 //! it has redirected. So the unanswered commands can be sent to the next leader without repeating or reordering any.
 
 use super::notes::Notes;
-use super::transaction::{Stage, Transaction, Verb};
+use super::transaction::{Transaction, TransactionStage, Verb};
 use crate::link::ForwardedSession;
 use crate::resp::{encode_command, write_array_header, write_bulk, CommandParser, Limits};
 use bytes::{Bytes, BytesMut};
@@ -101,7 +101,7 @@ pub struct Pipeline<S> {
     /// The client's transaction behind its last command, if all unanswered ones succeed.
     pub transaction: Transaction,
     /// The transaction behind the last reply.
-    answered: Stage,
+    answered: TransactionStage,
     /// No leader took `MULTI`. This node refuses the rest of the transaction, as a replica of Redis Cluster does.
     aborted: Option<Refusal>,
 }
@@ -109,7 +109,7 @@ pub struct Pipeline<S> {
 impl<S> Default for Pipeline<S> {
     fn default() -> Self {
         let (commands, transaction) = Default::default();
-        Pipeline { commands, bytes: 0, sent: 0, transaction, answered: Stage::None, aborted: None }
+        Pipeline { commands, bytes: 0, sent: 0, transaction, answered: TransactionStage::None, aborted: None }
     }
 }
 
@@ -142,7 +142,7 @@ impl<S> Pipeline<S> {
 
     /// Whether the first command needs the connection that carried the commands before it.
     pub fn continues(&self) -> bool {
-        self.answered != Stage::None
+        self.answered != TransactionStage::None
     }
 
     /// The refusal that the first command gets because its `MULTI` was refused.
@@ -165,9 +165,10 @@ impl<S> Pipeline<S> {
 
     /// Whether the next batch neither waits for a key nor leaves a transaction open.
     pub fn is_brief(&self) -> bool {
-        let after =
-            |stage: Stage, next: &Command<S>| (next.verb != Verb::Block).then(|| stage.after(next.verb));
-        self.next_batch().try_fold(self.answered, after) == Some(Stage::None)
+        let after = |stage: TransactionStage, next: &Command<S>| {
+            (next.verb != Verb::Block).then(|| stage.after(next.verb))
+        };
+        self.next_batch().try_fold(self.answered, after) == Some(TransactionStage::None)
     }
 
     /// Begins the next batch.
@@ -209,7 +210,7 @@ impl<S> Pipeline<S> {
         // EXEC ends a transaction whatever it answers.
         if reply == OK || verb == Verb::Exec {
             self.answered = expected;
-        } else if expected != self.answered || verb == Verb::Watch && expected == Stage::Watching {
+        } else if expected != self.answered || verb == Verb::Watch && expected == TransactionStage::Watching {
             // The commands behind this one were accepted for another state of the transaction.
             let is_lasting = LASTING.iter().any(|code| reply.starts_with(code));
             if self.commands.len() > 1 || !is_lasting {

@@ -2,7 +2,7 @@
 
 use super::pipeline::encode;
 use super::*;
-use crate::link::{Forward, Forwarded, ForwardedSession, Outcome};
+use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::ToLinks;
 use crate::model::status::{MemberStatus, State, Status};
 use crate::server::dispatch::Admits;
@@ -201,7 +201,7 @@ impl Server {
     }
 
     /// Reports on the last batch, and lets a pause pass.
-    fn report(&mut self, outcome: Outcome) {
+    fn report(&mut self, outcome: BatchOutcome) {
         let Forward { client, number, .. } = *self.batches.last().unwrap();
         self.forwarding.clone().follower.answered(self, Forwarded { client, number, outcome });
         self.pass(WAIT / 10);
@@ -216,17 +216,17 @@ impl Server {
     }
 }
 
-fn replies(replies: &[&'static str]) -> Outcome {
-    Outcome::Replies(replies.iter().map(|reply| reply.as_bytes().into()).collect())
+fn replies(replies: &[&'static str]) -> BatchOutcome {
+    BatchOutcome::Replies(replies.iter().map(|reply| reply.as_bytes().into()).collect())
 }
 
-fn redirected() -> Outcome {
-    Outcome::Elsewhere { stream_ids: Vec::new() }
+fn redirected() -> BatchOutcome {
+    BatchOutcome::Elsewhere { stream_ids: Vec::new() }
 }
 
 #[test]
 fn only_a_command_that_was_not_executed_is_sent_again() {
-    for outcome in [redirected(), Outcome::NotSent("no connection".into())] {
+    for outcome in [redirected(), BatchOutcome::NotSent("no connection".into())] {
         let mut server = Server::after(&["INCR a", "INCR b"]);
         server.report(replies(&[":1\r\n"]));
         server.report(outcome);
@@ -239,7 +239,7 @@ fn only_a_command_that_was_not_executed_is_sent_again() {
 #[test]
 fn an_unknown_outcome_disconnects_the_client_without_an_error() {
     let mut server = Server::after(&["INCR a"]);
-    server.report(Outcome::Unknown("reset".into()));
+    server.report(BatchOutcome::Unknown("reset".into()));
     server.pass(2 * WAIT);
     assert_eq!((server.sent(), server.output().as_str(), server.is_cut_off), (vec![1], "", true));
 }
@@ -345,9 +345,9 @@ fn a_shutdown_withholds_new_commands_until_it_is_aborted() {
 #[test]
 fn a_leader_that_declines_gets_only_messages_and_then_nothing() {
     let mut server = Server::after(&["INCR a", "PUBLISH news 1"]);
-    server.report(Outcome::Declined);
+    server.report(BatchOutcome::Declined);
     assert!(server.batches[1].forwarded_session.is_publisher());
-    server.report(Outcome::Declined);
+    server.report(BatchOutcome::Declined);
     assert_eq!(server.output(), "-MOVED 5 host:2\r\n:3\r\n");
 }
 
@@ -413,7 +413,7 @@ fn a_script_is_given_to_each_new_leader_before_a_command_names_it() {
         server.run(&format!("EVALSHA {HASH} 0"));
         server.pass(Duration::ZERO);
         if server.batches.last().unwrap().forwarded_session.is_publisher() {
-            server.report(Outcome::Unknown("reset".into()));
+            server.report(BatchOutcome::Unknown("reset".into()));
             server.report(replies(&["+OK\r\n"]));
         }
         server.report(replies(&[":1\r\n"]));
@@ -426,7 +426,7 @@ fn a_script_is_given_to_each_new_leader_before_a_command_names_it() {
 
 #[test]
 fn a_leader_that_runs_no_errands_gets_the_command_all_the_same() {
-    for outcome in [Outcome::Declined, replies(&["-ERR wrong number of arguments\r\n"])] {
+    for outcome in [BatchOutcome::Declined, replies(&["-ERR wrong number of arguments\r\n"])] {
         let mut server = Server::after(&[&format!("EVALSHA {HASH} 0")]);
         assert_eq!(server.batches[0].commands, [encode(&[b"RAFT.FORWARD", b"FETCH", HASH.as_bytes()])]);
         server.report(outcome);

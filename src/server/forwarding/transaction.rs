@@ -38,20 +38,21 @@ impl Verb {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum TransactionStage {
     #[default]
     None,
     Watching,
     Queuing,
 }
 
-impl Stage {
+impl TransactionStage {
     /// The stage behind a command that succeeds.
-    pub fn after(self, verb: Verb) -> Stage {
+    pub fn after(self, verb: Verb) -> TransactionStage {
         match (self, verb) {
-            (_, Verb::Multi) => Stage::Queuing,
-            (Stage::None, Verb::Watch) => Stage::Watching,
-            (Stage::Queuing, Verb::Exec | Verb::Discard) | (Stage::Watching, Verb::Unwatch) => Stage::None,
+            (_, Verb::Multi) => TransactionStage::Queuing,
+            (TransactionStage::None, Verb::Watch) => TransactionStage::Watching,
+            (TransactionStage::Queuing, Verb::Exec | Verb::Discard)
+            | (TransactionStage::Watching, Verb::Unwatch) => TransactionStage::None,
             _ => self,
         }
     }
@@ -59,7 +60,7 @@ impl Stage {
 
 #[derive(Default)]
 pub struct Transaction {
-    stage: Stage,
+    stage: TransactionStage,
     /// The session of the last `MULTI`.
     begun_as: Option<Rc<ForwardedSession>>,
     /// This node has refused a command since that `MULTI`.
@@ -77,11 +78,11 @@ pub enum Place {
 
 impl Transaction {
     pub fn is_open(&self) -> bool {
-        self.stage != Stage::None
+        self.stage != TransactionStage::None
     }
 
     pub fn is_queuing(&self) -> bool {
-        self.stage == Stage::Queuing
+        self.stage == TransactionStage::Queuing
     }
 
     /// Whether a command that this node's server would execute itself belongs to the transaction.
@@ -89,9 +90,9 @@ impl Transaction {
         let is_never_queued =
             || [&b"quit"[..], b"reset", b"auth", b"hello"].iter().any(|word| name.eq_ignore_ascii_case(word));
         match self.stage {
-            Stage::None => false,
-            Stage::Watching => Verb::of(name, class) != Verb::Other,
-            Stage::Queuing => !is_never_queued(),
+            TransactionStage::None => false,
+            TransactionStage::Watching => Verb::of(name, class) != Verb::Other,
+            TransactionStage::Queuing => !is_never_queued(),
         }
     }
 
@@ -131,7 +132,7 @@ impl Transaction {
     }
 
     /// All commands are answered, and their replies have led to `stage`.
-    pub(super) fn settle(&mut self, stage: Stage) {
+    pub(super) fn settle(&mut self, stage: TransactionStage) {
         self.stage = stage;
     }
 }

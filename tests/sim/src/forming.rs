@@ -17,7 +17,7 @@ use crate::random::Random;
 use crate::simulation::{self, Simulation};
 use redisraft::admin::seeds::View;
 use redisraft::consensus::Raft;
-use redisraft::forming::{next_step, Answers, Stage, Standing, Step};
+use redisraft::forming::{next_step, Answers, SeedStage, Standing, Step};
 use redisraft::model::status::State;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,7 +138,7 @@ impl Simulation {
             data: None,
         };
         let stage = view.stage(is_asking);
-        if matches!(stage, Stage::Member(_)) && !machine.in_memory {
+        if matches!(stage, SeedStage::Member(_)) && !machine.in_memory {
             forming.traces.insert(host);
         }
         let pledge =

@@ -8,7 +8,7 @@ use crate::network::Host;
 use crate::random::Random;
 use crate::redis::{Delivery, Reply, Request};
 use crate::simulation::{Event, Simulation};
-use redisraft::link::{Forward, Forwarded, Outcome};
+use redisraft::link::{BatchOutcome, Forward, Forwarded};
 use redisraft::model::bridge::{ToLinks, ToMain};
 use std::collections::BTreeMap;
 
@@ -110,7 +110,7 @@ impl Simulation {
     }
 
     /// The connection that carries a batch, or the outcome if there is none.
-    fn connection_for(&mut self, from: End, batch: &Forward) -> Result<u64, Outcome> {
+    fn connection_for(&mut self, from: End, batch: &Forward) -> Result<u64, BatchOutcome> {
         if let Some(id) = self.forwarders.of_client(from, batch.client) {
             if self.forwarders.connections[&id].address == batch.address {
                 return Ok(id);
@@ -124,11 +124,11 @@ impl Simulation {
         let found = (0..self.machines.len()).find(is_there);
         let Some(host) = found.filter(|host| !batch.continues && !self.network.is_cut(from.0, *host)) else {
             coverage::mark("forwarded command not sent");
-            return Err(Outcome::NotSent("there is no connection".into()));
+            return Err(BatchOutcome::NotSent("there is no connection".into()));
         };
         if !self.healed && self.forwarders.random.chance(self.plan.breaking_per_mille) {
             coverage::mark("forwarding refused by the leader");
-            let refusals = [Outcome::Declined, Outcome::Refused("BUSY".into())];
+            let refusals = [BatchOutcome::Declined, BatchOutcome::Refused("BUSY".into())];
             return Err(self.forwarders.random.pick(&refusals).clone());
         }
         if host == from.0 {
@@ -166,9 +166,9 @@ impl Simulation {
             Reply::SentBack => {
                 coverage::mark("forwarded command sent back");
                 self.close_forwarder(id);
-                Outcome::Elsewhere { stream_ids: Vec::new() }
+                BatchOutcome::Elsewhere { stream_ids: Vec::new() }
             }
-            reply => Outcome::Replies(vec![reply.encode().into()]),
+            reply => BatchOutcome::Replies(vec![reply.encode().into()]),
         };
         self.report(from, client, batch, outcome);
     }
@@ -182,7 +182,7 @@ impl Simulation {
         self.close_forwarder(id);
         if unanswered > 0 {
             coverage::mark("forwarded command of unknown outcome");
-            self.report(from, client, batch, Outcome::Unknown("simulated".into()));
+            self.report(from, client, batch, BatchOutcome::Unknown("simulated".into()));
         }
     }
 
@@ -203,7 +203,7 @@ impl Simulation {
         self.queue.at(at_us, Event::ClientGone { host, life, connection: id });
     }
 
-    fn report(&mut self, (host, life): End, client: u64, number: u64, outcome: Outcome) {
+    fn report(&mut self, (host, life): End, client: u64, number: u64, outcome: BatchOutcome) {
         if let Some(process) = self.machines[host].process_of(life) {
             process.world.bridge.tell_main(ToMain::Forwarded(Forwarded { client, number, outcome }));
             self.plan_turns(host);

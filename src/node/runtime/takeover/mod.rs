@@ -12,7 +12,7 @@ use super::Runtime;
 use crate::log::disk::{Disk, Mode};
 use crate::log::{HardState, Log, LogError, Options, WriteRequest};
 use crate::model::bridge::findings::Hazard;
-use crate::model::bridge::takeover::{Report, Request, SharedReport};
+use crate::model::bridge::takeover::{Report, SharedReport, TakeoverRequest};
 use crate::model::bridge::{Answer, Ticket};
 use crate::model::setup::Setup;
 use crate::node::limits::MAX_UNWRITTEN_BYTES;
@@ -128,9 +128,9 @@ impl Takeover {
 }
 
 impl Runtime {
-    pub(super) fn on_takeover(&mut self, request: Request) -> Result<(), Fatal> {
+    pub(super) fn on_takeover(&mut self, request: TakeoverRequest) -> Result<(), Fatal> {
         match (request, &mut self.takeover) {
-            (Request::Begin { ticket, cluster_id, report: shared }, None) => {
+            (TakeoverRequest::Begin { ticket, cluster_id, report: shared }, None) => {
                 let mut report = Report::default();
                 let files = self.open_files(cluster_id, &mut report);
                 let files = files.map_err(|reason| report.failure = Some(reason)).ok();
@@ -144,13 +144,15 @@ impl Runtime {
                     aborted: None,
                 });
             }
-            (Request::Forks { replid, offset, database }, Some(takeover)) => {
+            (TakeoverRequest::Forks { replid, offset, database }, Some(takeover)) => {
                 (takeover.tail, takeover.is_dumping) = (Some(Tail::new(offset, database)), true);
                 takeover.report.durable = offset;
                 self.world.capture_start(&replid, offset + 1);
             }
-            (Request::Commit { replid, offset }, Some(_)) => self.commit_takeover((replid, offset))?,
-            (Request::Abort { reason }, Some(takeover)) => {
+            (TakeoverRequest::Commit { replid, offset }, Some(_)) => {
+                self.commit_takeover((replid, offset))?
+            }
+            (TakeoverRequest::Abort { reason }, Some(takeover)) => {
                 takeover.aborted = Some(reason);
                 self.world.capture_stop();
             }

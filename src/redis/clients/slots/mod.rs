@@ -14,7 +14,7 @@ pub use command::{span_of, with_filtered};
 use crate::model::settings::Settings;
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{Ctx, OwnedStr, Str};
-use crate::server::slots::check::{Checker, Outcome};
+use crate::server::slots::check::{CheckOutcome, Checker};
 use crate::server::slots::span::Span;
 use crate::server::slots::{Map, Slots};
 use std::cell::{Cell, RefCell};
@@ -30,7 +30,7 @@ pub struct Group {
     /// The slots of a fence that waits for writes of other modules. No more of them begin meanwhile.
     closing: RefCell<Option<Rc<Slots>>>,
     /// See `inside.rs`.
-    replaced: Cell<Option<(OwnedStr, Outcome)>>,
+    replaced: Cell<Option<(OwnedStr, CheckOutcome)>>,
 }
 
 impl Group {

@@ -73,7 +73,7 @@ pub enum Pass {
     Adapted,
 }
 
-pub type Outcome = Result<Pass, Stop>;
+pub type CheckOutcome = Result<Pass, Stop>;
 
 #[derive(Default)]
 pub struct Checker {
@@ -187,7 +187,7 @@ impl Checker {
 
     /// Checks and counts a client's command that arrives, and notes it in the transaction that it joins.
     #[inline]
-    pub fn arrives(&self, command: &impl Command, transaction: Option<&mut Transaction>) -> Outcome {
+    pub fn arrives(&self, command: &impl Command, transaction: Option<&mut Transaction>) -> CheckOutcome {
         let Some(transaction) = transaction else { return self.check(command, None, true) };
         let outcome = self.check(command, Some(transaction.span), true);
         match outcome {
@@ -199,12 +199,12 @@ impl Checker {
     }
 
     /// Checks a wrapped command when it runs. `aborted` is the slot of its transaction, if the module answers that.
-    pub fn runs(&self, command: &impl Command, aborted: Option<Span>) -> Outcome {
+    pub fn runs(&self, command: &impl Command, aborted: Option<Span>) -> CheckOutcome {
         self.check(command, aborted, false)
     }
 
     #[inline]
-    fn check(&self, command: &impl Command, queued: Option<Span>, counts: bool) -> Outcome {
+    fn check(&self, command: &impl Command, queued: Option<Span>, counts: bool) -> CheckOutcome {
         let (known, span) = (command.known(), command.span());
         let is_crossing = match (queued, span) {
             (Some(Span::One(earlier)), Span::One(slot)) => earlier != slot,
@@ -217,7 +217,7 @@ impl Checker {
     }
 
     /// Checks a wrapped command inside `EXEC`. This stops only what the filter could not see when it was queued.
-    pub fn in_exec(&self, command: &impl Command) -> Outcome {
+    pub fn in_exec(&self, command: &impl Command) -> CheckOutcome {
         self.judge(breach_of(command).filter(|_| self.is_group()), false)?;
         self.each_key(command)
     }
@@ -229,7 +229,7 @@ impl Checker {
 
     /// Checks and counts a command of a script or another module. `is_declared`: it belongs to the script that
     /// [`Checker::begins`] was last told of.
-    pub fn inside(&self, command: &impl Command, is_declared: bool) -> Outcome {
+    pub fn inside(&self, command: &impl Command, is_declared: bool) -> CheckOutcome {
         if command.known().is_script && !is_declared {
             self.begins(command);
         }
@@ -241,7 +241,7 @@ impl Checker {
         self.each_key(command)
     }
 
-    fn each_key(&self, command: &impl Command) -> Outcome {
+    fn each_key(&self, command: &impl Command) -> CheckOutcome {
         let mut result = Ok(());
         command.for_each_key(|key| result = result.and(self.admit(Span::of_key(key))));
         result.and_then(|()| self.over_all_keys(command.known(), false))
@@ -249,7 +249,7 @@ impl Checker {
 
     /// A queued flush or listing is always wrapped, because a move may begin before its `EXEC`.
     #[inline]
-    fn over_all_keys(&self, known: &Known, is_queued: bool) -> Outcome {
+    fn over_all_keys(&self, known: &Known, is_queued: bool) -> CheckOutcome {
         let Some(rule @ (Rule::FlushAll | Rule::FlushDb | Rule::ListsKeys)) = known.rule else {
             return Ok(Pass::AsItIs);
         };

@@ -6,7 +6,7 @@ use crate::store::DIRECTORY;
 use crate::threads::{self, Wait, SPEED};
 use redisraft::backup::{BackupError, BackupWorker, Directory, Dump, Mount, Second, Source};
 use redisraft::log::Entry;
-use redisraft::model::bridge::backups::{Report, Request, View};
+use redisraft::model::bridge::backups::{BackupRequest, Report, View};
 use redisraft::model::bridge::{Bridge, ToRuntime};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ impl LocalNode {
         }
     }
 
-    fn ask<T>(&self, mut wait: Wait, request: impl FnOnce(Sender<T>) -> Request) -> Option<T> {
+    fn ask<T>(&self, mut wait: Wait, request: impl FnOnce(Sender<T>) -> BackupRequest) -> Option<T> {
         let (sender, receiver) = channel();
         if !threads::is_dead() {
             self.bridge.tell_raft(ToRuntime::Backup(request(sender)));
@@ -50,15 +50,17 @@ impl LocalNode {
 
 impl Source for LocalNode {
     fn look(&self, report: Option<Report>) -> Option<View> {
-        self.ask(report.clone().map_or(Wait::Node, Wait::Reported), |reply| Request::Look(report, reply))
+        self.ask(report.clone().map_or(Wait::Node, Wait::Reported), |reply| {
+            BackupRequest::Look(report, reply)
+        })
     }
 
     fn entries(&self, wanted: RangeInclusive<u64>) -> Vec<Entry> {
-        self.ask(Wait::Node, |reply| Request::Entries(wanted, reply)).unwrap_or_default()
+        self.ask(Wait::Node, |reply| BackupRequest::Entries(wanted, reply)).unwrap_or_default()
     }
 
     fn dump(&self, wanted: u64) -> Result<Option<Dump>, BackupError> {
-        let base = self.ask(Wait::Node, |reply| Request::Snapshot(wanted, reply));
+        let base = self.ask(Wait::Node, |reply| BackupRequest::Snapshot(wanted, reply));
         base.map(|base| Dump::open(&base, &self.log_disk, Path::new(DIRECTORY))).transpose()
     }
 

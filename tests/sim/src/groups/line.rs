@@ -1,4 +1,4 @@
-//! Models `src/groups/line.rs`: a thread's connection to a leader. In place of timeouts, any call may lose its link.
+//! Models `src/groups/client.rs`: a thread's connection to a leader. In place of timeouts, any call may lose its link.
 
 use super::links::Caller;
 use super::Deployment;

@@ -9,7 +9,7 @@ use redisraft::admin::changes;
 use redisraft::groups::call::{parse, text, Words};
 use redisraft::groups::steps::{Context, GroupServer, Steps};
 use redisraft::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
-use redisraft::model::bridge::changes::{Call, Outcome};
+use redisraft::model::bridge::changes::{Call, ChangesOutcome};
 use redisraft::model::bridge::ToNode;
 use redisraft::random::split_mix;
 use redisraft::resp::{self, parse_long_reply};
@@ -94,10 +94,10 @@ impl Server {
         }
     }
 
-    pub(super) fn answer_reader(&mut self, call: Call, outcome: &Outcome) {
+    pub(super) fn answer_reader(&mut self, call: Call, outcome: &ChangesOutcome) {
         let Some(connection) = self.connections.get_mut(&call.client) else { return };
         let Some(number) = connection.reads_changes.take_if(|number| *number == call.number) else { return };
-        if matches!(outcome, Outcome::Purged { .. }) {
+        if matches!(outcome, ChangesOutcome::Purged { .. }) {
             coverage::mark("log purged under a move");
         }
         let mut bytes = Vec::new();
