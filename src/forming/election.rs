@@ -89,15 +89,14 @@ fn elect(own: &Standing, bootstrap: usize, fresh: &[(&String, &Standing)]) -> Re
             "no seed that is up can found the cluster: each is a witness, or has raft.voter no".into()
         );
     };
-    match () {
-        _ if supporters >= bootstrap && !own.cannot_found => Ok(Step::Found),
-        _ if present < bootstrap => {
-            Err(format!("{present} of the {bootstrap} seeds that raft.bootstrap asks for are up"))
-        }
-        _ if is_own(its_standing) => {
-            Err(format!("{supporters} of {bootstrap} seeds have chosen this node as the founder"))
-        }
-        _ => Ok(Step::Pledge(lowest.clone())),
+    if supporters >= bootstrap && !own.cannot_found {
+        Ok(Step::Found)
+    } else if present < bootstrap {
+        Err(format!("{present} of the {bootstrap} seeds that raft.bootstrap asks for are up"))
+    } else if is_own(its_standing) {
+        Err(format!("{supporters} of {bootstrap} seeds have chosen this node as the founder"))
+    } else {
+        Ok(Step::Pledge(lowest.clone()))
     }
 }
 

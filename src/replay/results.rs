@@ -149,21 +149,24 @@ impl Planner {
             Some((keyword + 2..).step_by(step).take(count).take_while(|at| word(*at).is_some()).collect())
         };
         let sets_expiry = || ["hexpire", "hpexpire", "hexpireat", "hpexpireat"].into_iter().any(&named);
-        let fields = match () {
-            () if named("hincrbyfloat") && self.forgets_field_expiry => {
-                return word(2).map(|_| Plan::ChangesFields { fields: vec![2], writes_values: true });
-            }
-            () if named("hsetex") && self.persists_expired_fields => {
-                find(word, 2, "fnx")?;
-                let fields = listed(find(word, 2, "fields")?, 2).filter(|fields| !fields.is_empty())?;
-                return Some(Plan::ChangesFields { fields, writes_values: true });
-            }
-            () if named("hpersist") && self.persists_expired_fields => listed(2, 1)?,
-            () if !self.names_hidden_fields => return None,
-            () if named("hdel") => (2..).take_while(|at| word(*at).is_some()).collect(),
-            () if named("hpersist") || named("hgetdel") => listed(2, 1)?,
-            () if sets_expiry() => listed(find(word, 3, "fields")?, 1)?,
-            () => return None,
+        let fields = if named("hincrbyfloat") && self.forgets_field_expiry {
+            return word(2).map(|_| Plan::ChangesFields { fields: vec![2], writes_values: true });
+        } else if named("hsetex") && self.persists_expired_fields {
+            find(word, 2, "fnx")?;
+            let fields = listed(find(word, 2, "fields")?, 2).filter(|fields| !fields.is_empty())?;
+            return Some(Plan::ChangesFields { fields, writes_values: true });
+        } else if named("hpersist") && self.persists_expired_fields {
+            listed(2, 1)?
+        } else if !self.names_hidden_fields {
+            return None;
+        } else if named("hdel") {
+            (2..).take_while(|at| word(*at).is_some()).collect()
+        } else if named("hpersist") || named("hgetdel") {
+            listed(2, 1)?
+        } else if sets_expiry() {
+            listed(find(word, 3, "fields")?, 1)?
+        } else {
+            return None;
         };
         // A command that skips its only field is not replicated at all.
         (fields.len() > 1).then_some(Plan::ChangesFields { fields, writes_values: false })

@@ -41,14 +41,13 @@ fn end_of_vector<'a, W: Copy>(command: &[W], bytes: impl Fn(W) -> &'a [u8] + Cop
         command.get(position).is_some_and(|w| bytes(*w).eq_ignore_ascii_case(word))
     };
     let start = if is(2, b"reduce") { 4 } else { 2 };
-    let end = match () {
-        () if is(start, b"fp32") => start + 2,
-        () if is(start, b"values") => {
-            let count: usize =
-                std::str::from_utf8(bytes(*command.get(start + 1)?)).ok()?.trim().parse().ok()?;
-            (start + 2).checked_add(count)?
-        }
-        () => return None,
+    let end = if is(start, b"fp32") {
+        start + 2
+    } else if is(start, b"values") {
+        let count: usize = std::str::from_utf8(bytes(*command.get(start + 1)?)).ok()?.trim().parse().ok()?;
+        (start + 2).checked_add(count)?
+    } else {
+        return None;
     };
     (end <= command.len()).then_some(end)
 }

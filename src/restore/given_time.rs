@@ -136,15 +136,14 @@ fn check_duration(text: &str) -> Result<(), &'static str> {
         parts.is_some_and(|(whole, rest)| whole.len() <= 3 && !whole.starts_with('0') && rest.len() == 3)
     };
     let is_iso = text.starts_with("-P") || text.starts_with("-p");
-    match () {
-        _ if is_iso => Ok(()),
-        _ if text.split(|it| !matches!(it, '0'..='9' | '.' | ',')).any(may_be_grouped) => {
-            Err("a comma or point before three digits may be a decimal point or group them: write the digits alone")
-        }
-        _ if text.split(|it: char| !it.is_alphabetic()).any(|unit| unit == "M") => {
-            Err("M may be minutes or months: write the word")
-        }
-        _ => Ok(()),
+    if is_iso {
+        Ok(())
+    } else if text.split(|it| !matches!(it, '0'..='9' | '.' | ',')).any(may_be_grouped) {
+        Err("a comma or point before three digits may be a decimal point or group them: write the digits alone")
+    } else if text.split(|it: char| !it.is_alphabetic()).any(|unit| unit == "M") {
+        Err("M may be minutes or months: write the word")
+    } else {
+        Ok(())
     }
 }
 

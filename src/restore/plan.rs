@@ -172,22 +172,18 @@ impl Difference {
         let spare = (1..facts.databases).rev().filter(is_spare);
         let spares: BTreeMap<u32, u32> = self.databases.iter().copied().zip(spare).collect();
         let memory = facts.used_memory + self.of_past(|keys| keys.memory);
-        Err(match () {
-            _ if !is_whole => "a swap restores all keys, not those of a pattern".into(),
-            _ if !facts.can_swap || self.has_module_values => {
-                "a swap needs SWAPDB and FLUSHDB, the same number of databases on all nodes, and a dataset without search \
+        Err(if !is_whole {
+            "a swap restores all keys, not those of a pattern".into()
+        } else if !facts.can_swap || self.has_module_values {
+            "a swap needs SWAPDB and FLUSHDB, the same number of databases on all nodes, and a dataset without search \
                  indexes and values of modules"
                     .into()
-            }
-            _ if spares.len() < self.databases.len() => {
-                format!(
-                    "a swap needs {} unused databases, and there are {}",
-                    self.databases.len(),
-                    spares.len()
-                )
-            }
-            _ if memory > facts.memory_limit => format!("for a swap {}", no_room(memory, facts)),
-            _ => return Ok(Plan { way: Way::Swap, spares, pause_ms: 0 }),
+        } else if spares.len() < self.databases.len() {
+            format!("a swap needs {} unused databases, and there are {}", self.databases.len(), spares.len())
+        } else if memory > facts.memory_limit {
+            format!("for a swap {}", no_room(memory, facts))
+        } else {
+            return Ok(Plan { way: Way::Swap, spares, pause_ms: 0 });
         })
     }
 

@@ -64,12 +64,12 @@ pub fn needs_the_log<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
     let mut names = (1..).map_while(&word);
     // Libraries also subscribe to events that only a real Sentinel sends.
     let is_event = |name: &[u8]| matches!(name.first(), Some(b'+' | b'-'));
-    match () {
-        _ if is("subscribe") => !names.any(is_event),
-        _ if is("psubscribe") => {
-            !names.any(|name| is_event(name) || Glob::new(name).matches(b"+switch-master"))
-        }
-        _ => is("ssubscribe"),
+    if is("subscribe") {
+        !names.any(is_event)
+    } else if is("psubscribe") {
+        !names.any(|name| is_event(name) || Glob::new(name).matches(b"+switch-master"))
+    } else {
+        is("ssubscribe")
     }
 }
 

@@ -26,10 +26,12 @@ impl List {
 fn group(map: &Map, status: &Status, name: &str, group: &Group) -> String {
     let (slots, is_own) = (map.owners.slots_of(name), name == map.name);
     let leader = if is_own { status.leader().map(|it| &it.addr) } else { group.leader().map(|it| &it.addr) };
-    let remark = match () {
-        _ if is_own => ", this group".into(),
-        _ if group.is_silent() => format!(", SILENT: {}", group.silence),
-        _ => String::new(),
+    let remark = if is_own {
+        ", this group".into()
+    } else if group.is_silent() {
+        format!(", SILENT: {}", group.silence)
+    } else {
+        String::new()
     };
     format!(
         "{name}: {} slots ({slots}), leader {}{remark}",

@@ -354,10 +354,12 @@ impl Session {
 /// Whether the server queues what follows `command`, if the command changes that.
 fn is_queuing_after(command: &[u8]) -> Option<bool> {
     let is = |whole: &[u8]| command.eq_ignore_ascii_case(whole);
-    match () {
-        _ if is(b"*1\r\n$5\r\nmulti\r\n") => Some(true),
-        _ if is(b"*1\r\n$4\r\nexec\r\n") || is(b"*1\r\n$7\r\ndiscard\r\n") => Some(false),
-        _ => None,
+    if is(b"*1\r\n$5\r\nmulti\r\n") {
+        Some(true)
+    } else if is(b"*1\r\n$4\r\nexec\r\n") || is(b"*1\r\n$7\r\ndiscard\r\n") {
+        Some(false)
+    } else {
+        None
     }
 }
 

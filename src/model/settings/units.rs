@@ -36,18 +36,20 @@ impl Unit {
         let (number, unit) =
             text.split_at(text.find(|c| !matches!(c, '0'..='9' | '.' | ',')).unwrap_or(text.len()));
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        match () {
-            _ if text.contains(',') => {
-                Err(Some("a comma may stand for a decimal point or group digits".into()))
-            }
-            _ if !is_digits(whole) || fraction.contains('.') => Err(None),
-            _ if fraction.len() == 3 && whole.len() <= 3 && !whole.starts_with('0') => {
-                Err(Some("a point before three digits may also group them".into()))
-            }
-            _ if unit.is_empty() && is_digits(number) => self.parse(number),
-            _ if unit.is_empty() => Err(Some("a fraction needs a unit".into())),
-            _ if self == Unit::Bytes => bytes(whole, fraction, unit.trim_start()),
-            _ => self.time(text),
+        if text.contains(',') {
+            Err(Some("a comma may stand for a decimal point or group digits".into()))
+        } else if !is_digits(whole) || fraction.contains('.') {
+            Err(None)
+        } else if fraction.len() == 3 && whole.len() <= 3 && !whole.starts_with('0') {
+            Err(Some("a point before three digits may also group them".into()))
+        } else if unit.is_empty() && is_digits(number) {
+            self.parse(number)
+        } else if unit.is_empty() {
+            Err(Some("a fraction needs a unit".into()))
+        } else if self == Unit::Bytes {
+            bytes(whole, fraction, unit.trim_start())
+        } else {
+            self.time(text)
         }
     }
 

@@ -127,11 +127,14 @@ impl Certificate {
     pub fn validity(&self, now: u64) -> Validity {
         let notice = NOTICE_SECS.min(self.end.saturating_sub(self.start) / NOTICE_DIVISOR);
         let is_needed = self.part != Part::OtherAuthority;
-        match () {
-            _ if is_needed && now > self.end => Validity::Expired,
-            _ if is_needed && now < self.start => Validity::NotYet,
-            _ if now.saturating_add(notice) >= self.end => Validity::Expiring,
-            _ => Validity::Valid,
+        if is_needed && now > self.end {
+            Validity::Expired
+        } else if is_needed && now < self.start {
+            Validity::NotYet
+        } else if now.saturating_add(notice) >= self.end {
+            Validity::Expiring
+        } else {
+            Validity::Valid
         }
     }
 

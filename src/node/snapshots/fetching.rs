@@ -78,11 +78,13 @@ impl Node {
         let (index, bytes) = newest.as_ref().map_or((0, 0), |about| (about.id.index, about.id.bytes));
         let entries = self.committed.saturating_sub(index);
         let is_long = *bytes_since > bytes.max(self.settings.log_max_file_bytes) || entries > MOST_ENTRIES;
-        match () {
-            _ if entries > 0 && (*asked || !waiting.is_empty()) => Some(self.committed),
+        if entries > 0 && (*asked || !waiting.is_empty()) {
+            Some(self.committed)
+        } else if entries > 0 && is_long {
             // The leader has probably made one that is this recent, and need not fork for the witness.
-            _ if entries > 0 && is_long => Some(self.committed - entries / 4),
-            _ => is_damaged.then_some(index + 1),
+            Some(self.committed - entries / 4)
+        } else {
+            is_damaged.then_some(index + 1)
         }
     }
 

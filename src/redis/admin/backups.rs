@@ -10,10 +10,13 @@ use crate::views::backups;
 pub fn backup_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let is = |name: &[u8]| words.len() == 2 && words[1].bytes().eq_ignore_ascii_case(name);
     let (status, is_on) = (state.serving.bridge.status(), !module_settings::current().backup_dir.is_empty());
-    match () {
-        _ if is(b"list") => ctx.reply_tree(&backups::list(&status, is_on)),
-        _ if is(b"now") && is_on => tickets::ask(ctx, state, AdminRequest::BackUp),
-        _ if is(b"now") => ctx.reply_error(&format!("ERR {}", none_here(&status))),
-        _ => ctx.reply_error("ERR RAFT.BACKUP takes NOW or LIST"),
+    if is(b"list") {
+        ctx.reply_tree(&backups::list(&status, is_on))
+    } else if is(b"now") && is_on {
+        tickets::ask(ctx, state, AdminRequest::BackUp)
+    } else if is(b"now") {
+        ctx.reply_error(&format!("ERR {}", none_here(&status)))
+    } else {
+        ctx.reply_error("ERR RAFT.BACKUP takes NOW or LIST")
     }
 }

@@ -75,11 +75,11 @@ fn refusal(ctx: &Ctx, state: &'static Admin, command: &[&Str]) -> Option<String>
         Ok("local") => api::is_local(ctx.client_id()),
         _ => false,
     };
-    match () {
-        _ if !is_enabled => Some(NOT_ENABLED.into()),
-        _ if !ctx.can_block() => Some("ERR not allowed inside a transaction or a script".into()),
-        _ => {
-            acl::refusal(ctx, command).or_else(|| (!state.serving.gate.is_open()).then(|| ONLY_LEADER.into()))
-        }
+    if !is_enabled {
+        Some(NOT_ENABLED.into())
+    } else if !ctx.can_block() {
+        Some("ERR not allowed inside a transaction or a script".into())
+    } else {
+        acl::refusal(ctx, command).or_else(|| (!state.serving.gate.is_open()).then(|| ONLY_LEADER.into()))
     }
 }

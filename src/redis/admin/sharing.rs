@@ -293,11 +293,17 @@ impl Request {
         ) {
             return self.send(state, ticket);
         }
-        timers::after(ctx, Duration::from_millis(20), move |ctx| match () {
-            _ if !state.tickets.is_awaited(ticket) => {}
-            _ if !self.is_allowed(ctx, state) => state.tickets.answer(ticket, Answer::Outdated),
-            _ if clock::now_us() < until_us => self.begin(ctx, state, ticket, until_us),
-            _ => state.tickets.answer(ticket, Answer::Refused(spreading::TOO_EARLY.into())),
+        timers::after(ctx, Duration::from_millis(20), move |ctx| {
+            if !state.tickets.is_awaited(ticket) {
+                return;
+            }
+            if !self.is_allowed(ctx, state) {
+                state.tickets.answer(ticket, Answer::Outdated)
+            } else if clock::now_us() < until_us {
+                self.begin(ctx, state, ticket, until_us)
+            } else {
+                state.tickets.answer(ticket, Answer::Refused(spreading::TOO_EARLY.into()))
+            }
         });
     }
 

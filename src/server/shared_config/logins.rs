@@ -41,17 +41,18 @@ impl<'w> Attempt<'w> {
     pub fn all_of(word: impl Fn(usize) -> Option<&'w [u8]>) -> Vec<Attempt<'w>> {
         let is = |at, wanted: &str| word(at).is_some_and(|it| it.eq_ignore_ascii_case(wanted.as_bytes()));
         let pair = |at| Some(Attempt::Password { user: word(at)?, password: word(at + 1)? });
-        match () {
-            _ if is(0, "auth") => pair(1)
+        if is(0, "auth") {
+            pair(1)
                 .or(word(1).map(|password| Attempt::Password { user: DEFAULT, password }))
                 .into_iter()
-                .collect(),
-            _ if is(0, "hello") => {
-                let options = (2..).take_while(|at| word(*at).is_some());
-                options.filter(|at| is(*at, "auth")).filter_map(|at| pair(at + 1)).collect()
-            }
-            _ if is(0, "reset") => vec![Attempt::Anonymous],
-            _ => Vec::new(),
+                .collect()
+        } else if is(0, "hello") {
+            let options = (2..).take_while(|at| word(*at).is_some());
+            options.filter(|at| is(*at, "auth")).filter_map(|at| pair(at + 1)).collect()
+        } else if is(0, "reset") {
+            vec![Attempt::Anonymous]
+        } else {
+            Vec::new()
         }
     }
 }

@@ -191,16 +191,16 @@ impl Map {
         let partners = self.fence.iter().map(|it| &it.target).chain(arriving.map(|it| &it.source));
         let mut named = self.owners.ranges().iter().map(|it| &it.owner).chain([&self.name]).chain(partners);
         let kept = arriving.map_or(owned.clone(), |it| it.slots.union(&owned));
-        Some(match () {
-            _ if named.any(|name| !self.groups.contains_key(name)) => {
-                "it names a group that it does not list"
-            }
-            _ if !self.fenced().difference(&owned).is_empty() => "it fences slots of another group",
-            _ if arriving.is_some_and(|it| it.slots.overlaps(&owned)) => "slots arrive that it owns",
-            _ if self.unswept.union(&self.stranded).overlaps(&kept) => {
-                "it would sweep slots that it needs (S7)"
-            }
-            _ => return None,
+        Some(if named.any(|name| !self.groups.contains_key(name)) {
+            "it names a group that it does not list"
+        } else if !self.fenced().difference(&owned).is_empty() {
+            "it fences slots of another group"
+        } else if arriving.is_some_and(|it| it.slots.overlaps(&owned)) {
+            "slots arrive that it owns"
+        } else if self.unswept.union(&self.stranded).overlaps(&kept) {
+            "it would sweep slots that it needs (S7)"
+        } else {
+            return None;
         })
     }
 
