@@ -64,6 +64,7 @@ pub(super) struct ClusterMembership {
 }
 
 /// What an announcement or a removal asks the node to do.
+#[allow(clippy::large_enum_variant)] // nearly all are frames
 enum Effect {
     Send(NodeId, MembershipFrame),
     /// The addresses to dial have changed.

@@ -54,7 +54,7 @@ pub fn call<'c>(
     }
     if let Some(key) = command.get(1).filter(|_| care.merges_buffer && !reply.is_error()) {
         let read = [b"TDIGEST.CDF", key.bytes(), b"0"];
-        if let Some(_) = ask(ctx, &read) {
+        if ask(ctx, &read).is_some() {
             replicate(ctx, &read);
         }
     }
