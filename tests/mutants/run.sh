@@ -43,14 +43,18 @@ promises_with_a_mutant() {
     sed -n 's/^Promise: //p' "$here"/*.patch | tr ' ' '\n' | sort -u
 }
 
-# Whether the last word of a patch's `Test:` can match the name of a test or of its module.
+# Whether the last word of a patch's `Test:` can match the name of a test or of its module, and its modules exist.
 names_a_test() {
-    local test filter start='' places=("$root/src" "$root/crates" "$root/tests/sim/src")
+    local test filter path module start='' places=("$root/src" "$root/crates" "$root/tests/sim/src")
     test="$(header "$1" Test)"
     [[ "$test" =~ --(lib|test\ [^ ]+)\ ([^ ]+)$ ]] || return 0
     filter="${BASH_REMATCH[2]%::}"
     [[ "$test" == *--lib* ]] || places=("$root/tests" "$root/raftlog-tool/tests")
     [[ "$filter" == *::* ]] || start='\w*'
+    read -ra path <<<"${filter//::/ }"
+    for module in "${path[@]::${#path[@]}-1}"; do
+        grep -rqE --include='*.rs' "mod $module\b" "${places[@]}" || return
+    done
     grep -rqE --include='*.rs' "(fn|mod) $start${filter##*::}" "${places[@]}"
 }
 
