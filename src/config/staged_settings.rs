@@ -52,7 +52,7 @@ pub struct Store {
     pub on_change: Option<Hook>,
     /// The values of `redis.conf` and the command line have been read.
     pub is_loaded: bool,
-    /// The values of ignored RedisRaft settings, by their position, which continues after [`SETTINGS`].
+    /// The values of ignored RedisRaft settings, by their position, which continues after `SETTINGS`.
     pub foreign: HashMap<usize, String>,
 }
 

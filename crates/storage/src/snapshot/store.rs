@@ -421,7 +421,7 @@ impl Store {
         self.removal.is_done()
     }
 
-    /// Frees some of the space of removed files. The caller pauses for [`STEP_PAUSE`] between two calls. Dropping the
+    /// Frees some of the space of removed files. The caller pauses for `STEP_PAUSE` between two calls. Dropping the
     /// store frees the rest at once.
     pub fn tidy(&mut self) {
         if let Some(_work) = self.disk.begin_work() {
