@@ -1,7 +1,7 @@
 //! Every node acts as a Redis Sentinel that monitors one master: the leader.
 //!
 //! A Sentinel client asks for the master only when it connects, and does not understand `-MOVED`. Its data connection looks like
-//! that of a plain client, and like most connections of a cluster client. So a `server/sentinel_policy.rs` says how a node that does not lead treats
+//! that of a plain client, and like most connections of a cluster client. So `server/sentinel_policy.rs` says how a node that does not lead treats
 //! connections of unknown kind.
 
 pub mod events;
