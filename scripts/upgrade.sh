@@ -47,7 +47,7 @@ trap 'rm "$log"' EXIT
 for commit in "${commits[@]}"; do
     echo "== from $commit"
     options=(upgrade:: copies::during_an_upgrade)
-    case "$commit" in 7d78648 | 57a3e76) options+=(--include-ignored) ;; esac # these have no groups
+    case "$commit" in 7d78648 | 57a3e76) options+=(--include-ignored --skip since_0_3) ;; esac # they lack its features
     [ "$commit" != 7d78648 ] || options+=(--skip goes_back) # no way back is promised to it
     [ "$commit" != 57a3e76 ] || options+=(sites::duties_work_beside_nodes_of_release_0_2)
     FORMER_MODULE="$PWD/target/released/$commit/libredisraft.so" cargo test --workspace --test server -- "${options[@]}" 2>&1 |
