@@ -37,7 +37,8 @@ use std::io;
 /// * 2: nodes tell each other about themselves (`crate::node::peers::facts`).
 /// * 3: the handshake names incarnations, and nodes report their presence (`crate::node::membership::identity`).
 ///   They also compare the values of other modules, and rotate the secret.
-pub const PROTOCOL_VERSION: u32 = 3;
+/// * 4: the kinds of frames that `crate::node::frames::kinds` lists for it.
+pub const PROTOCOL_VERSION: u32 = 4;
 /// The first version whose handshake names incarnations.
 pub const INCARNATIONS_VERSION: u32 = 3;
 /// The version that every node speaks, and the form of the hello.
