@@ -322,6 +322,9 @@ const GIB: u64 = 1 << 30;
 const MAX_SEEDS: usize = 64;
 const HOUR_MS: u64 = 3_600_000;
 const ELECTION_TIMEOUT_MS: u64 = 400;
+/// The default of `raft.log-max-file-size`. Only its value tells it from a limit: shared settings, a refused `CONFIG SET`
+/// and tools that write back what `CONFIG GET` has shown all set defaults too.
+pub const DEFAULT_LOG_BYTES: u64 = 128_000_000;
 const APPEND_COUNT: u64 = 8;
 const MAX_APPEND_COUNT: u64 = 1024;
 const SNAPSHOT_COUNT: u64 = 32;
@@ -424,8 +427,8 @@ settings! {
     log_fsync: bool, "log-fsync", switch(true);
     /// `false` = the log lives in memory and the node comes back as a new member.
     persist: bool, "persist", switch(true), immutable;
-    /// Snapshot and purge beyond this size.
-    log_max_file_bytes: u64, "log-max-file-size", bytes(128_000_000, 4 * KIB, i64::MAX as u64);
+    /// Snapshot and purge beyond this size. With the default, the log also grows to the size of the snapshot.
+    log_max_file_bytes: u64, "log-max-file-size", bytes(DEFAULT_LOG_BYTES, 4 * KIB, i64::MAX as u64);
     /// Bytes of entries that are kept although a snapshot covers them.
     log_keep_bytes: u64, "log-keep-size", bytes(0, 0, i64::MAX as u64);
     /// Directory of the backups, relative to the server's `dir`; empty = this node takes none.

@@ -190,6 +190,10 @@ pub struct SnapshotStatus {
     pub in_progress: bool,
     /// For how long a witness has waited for the leader's snapshot; 0 while it needs none.
     pub wanted_secs: u64,
+    /// The bytes of writes since the newest snapshot, without the overhead of their entries.
+    pub written_bytes: u64,
+    /// The next snapshot is due at about so many of them. It falls to `raft.log-max-file-size` when room is short.
+    pub due_bytes: u64,
 }
 
 /// The last comparison of the datasets of all nodes.

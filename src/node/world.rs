@@ -8,6 +8,7 @@ use crate::consensus::{NodeId, Position};
 use crate::link::{Caller, Incarnation, FIRST_VERSION, PROTOCOL_VERSION};
 use crate::log::{Entry, Hole, LogError, WriteRequest};
 use crate::model::bridge::Bridge;
+use crate::model::settings::DEFAULT_LOG_BYTES;
 use crate::model::version::Server;
 use crate::snapshot::Job;
 use bytes::Bytes;
@@ -79,6 +80,12 @@ pub trait World {
     fn fill(&mut self, entry: Entry) -> Result<bool, LogError>;
     /// Drops entries up to at most `through`, including all holes among them. Returns the new base of the log.
     fn purge(&mut self, through: u64) -> u64;
+    /// Lets so many more bytes of purged segments wait to be recycled.
+    fn set_spare_bytes(&mut self, _bytes: u64) {}
+    /// The value of `raft.log-max-file-size` with which the log grows with the snapshot.
+    fn default_log_bytes(&self) -> u64 {
+        DEFAULT_LOG_BYTES
+    }
     /// Durably replaces the log with an empty one that starts after `base`. No write may be in progress.
     fn replace_log(&mut self, base: Position) -> Result<(), LogError>;
     fn log_report(&self) -> report::LogReport;

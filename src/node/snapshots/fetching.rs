@@ -1,7 +1,8 @@
 //! The snapshots of a witness. It cannot make one, so it asks for the leader's, and purges its log when that is durable
 //! here (V2). It can then give a node that was away for long all that the leader could.
 //!
-//! It asks when its log is longer than both `raft.log-max-file-size` and its last snapshot, which about doubles its traffic.
+//! It asks when another node would make one, and not before its log is longer than its last snapshot. That about doubles
+//! its traffic.
 //! Nothing ever loads the file, so the store verifies it at the start and each day.
 
 use super::Snapshots;
@@ -10,7 +11,7 @@ use crate::model::bridge::Answer;
 use crate::node::frames::{ComparisonFrame, Frame};
 use crate::node::{Node, World};
 
-/// A witness asks beyond this many entries, however large the snapshot is: their index is most of its memory.
+/// A witness whose log may not grow asks beyond this many entries, however large the snapshot is.
 pub(super) const MOST_ENTRIES: u64 = 1_500_000;
 /// How often the request is repeated. Each offer that answers it also resumes a transfer that has stalled.
 const ASK_US: u64 = 500_000;
@@ -74,10 +75,13 @@ impl Node {
 
     /// The entry that another snapshot must cover, if one is needed.
     fn wanted_entry(&self) -> Option<Index> {
-        let Snapshots { newest, bytes_since, is_damaged, asked, waiting, .. } = &self.snapshots;
+        let Snapshots { newest, bytes_since, is_damaged, asked, waiting, growth, .. } = &self.snapshots;
         let (index, bytes) = newest.as_ref().map_or((0, 0), |about| (about.id.index, about.id.bytes));
         let entries = self.committed.saturating_sub(index);
-        let is_long = *bytes_since > bytes.max(self.settings.log_max_file_bytes) || entries > MOST_ENTRIES;
+        let is_beyond_limit = *bytes_since > bytes.max(self.settings.log_max_file_bytes);
+        let is_long = growth
+            .has_outgrown()
+            .map_or(is_beyond_limit || entries > MOST_ENTRIES, |it| it && is_beyond_limit);
         if entries > 0 && (*asked || !waiting.is_empty()) {
             Some(self.committed)
         } else if entries > 0 && is_long {

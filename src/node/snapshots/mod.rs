@@ -22,6 +22,7 @@
 mod compaction;
 mod exchange;
 mod fetching;
+mod growth;
 mod window;
 
 use super::{Fatal, Node, World};
@@ -32,6 +33,7 @@ use crate::snapshot::{About, Done, Draft, Id, Job, SnapshotError};
 use bytes::Bytes;
 use exchange::SnapshotTransfers;
 use fetching::Fetching;
+use growth::Growth;
 use std::path::{Path, PathBuf};
 
 /// No snapshot starts while an entry of this size is being fed or committed, or for `LONG_REST_US` afterwards,
@@ -74,6 +76,7 @@ pub(super) struct Snapshots {
     pub newest: Option<About>,
     pub transfers: SnapshotTransfers,
     fetching: Fetching,
+    growth: Growth,
     making: Option<Making>,
     /// The number of forks requested in this process, for dumps and digests.
     attempts: u64,
@@ -110,6 +113,7 @@ impl Snapshots {
             newest,
             transfers: SnapshotTransfers::default(),
             fetching: Fetching::default(),
+            growth: Growth::new(),
             making: None,
             attempts: 0,
             retry_at_us: 0,
@@ -137,6 +141,10 @@ impl Snapshots {
 
     pub fn newest_index(&self) -> Index {
         self.newest.as_ref().map_or(0, |about| about.id.index)
+    }
+
+    fn newest_bytes(&self) -> u64 {
+        self.newest.as_ref().map_or(0, |about| about.id.bytes)
     }
 
     /// The newest snapshot has been verified. Schedules a purge, which the previous process may not have got to.
@@ -168,6 +176,7 @@ impl Snapshots {
     /// An entry was appended to the log.
     pub fn grew(&mut self, payload_bytes: usize) {
         self.bytes_since += payload_bytes as u64 + ENTRY_OVERHEAD_BYTES;
+        self.growth.appended(payload_bytes as u64);
     }
 
     /// Marks the dump in progress as unusable.
@@ -216,6 +225,8 @@ impl Snapshots {
             received: self.received,
             in_progress: self.making.is_some(),
             wanted_secs: self.fetching.wanted_secs(now_us),
+            written_bytes: self.growth.written_bytes(),
+            due_bytes: self.growth.due_bytes(),
         }
     }
 
@@ -284,6 +295,7 @@ impl Node {
 
     /// Retries a postponed purge, starts a snapshot that is due, and hands a finished dump to the store.
     pub(super) fn pump_snapshots<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+        self.review_growth(world);
         if self.snapshots.purge_again_us.is_some_and(|at| world.now_us() >= at) {
             self.compact_log(world)?;
         }
@@ -542,6 +554,8 @@ impl Node {
         let index = about.id.index;
         self.membership.history.snapshot_kept(&about);
         self.membership.needs.saw(index, &about.members);
+        let grown_bytes = about.id.bytes.saturating_sub(self.snapshots.newest_bytes());
+        self.snapshots.growth.adopted(grown_bytes, self.raft.bytes_after(index));
         self.snapshots.newest = Some(about);
         self.snapshots.is_damaged = false;
         let entries = self.raft.last().index.saturating_sub(index);

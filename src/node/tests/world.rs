@@ -60,6 +60,7 @@ pub struct PaperWorld {
     /// The base of the log, which `entries` follow.
     pub begins_behind: u64,
     pub purged: u64,
+    pub default_log_bytes: u64,
     pub replaced: Vec<Position>,
     pub jobs: Vec<Job>,
     /// Bytes of the local server's stream that were not consumed.
@@ -102,6 +103,7 @@ impl PaperWorld {
             rdb_wanted: 0,
             begins_behind: 0,
             purged: 0,
+            default_log_bytes: crate::model::settings::DEFAULT_LOG_BYTES,
             replaced: Vec::new(),
             jobs: Vec::new(),
             captured: Vec::new(),
@@ -350,6 +352,10 @@ impl World for PaperWorld {
     }
 
     fn capture_acknowledge(&mut self, _: u64) {}
+
+    fn default_log_bytes(&self) -> u64 {
+        self.default_log_bytes
+    }
 
     fn max_unwritten_bytes(&self) -> u64 {
         self.max_unwritten_bytes
