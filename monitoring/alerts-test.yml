@@ -115,6 +115,18 @@ tests:
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="RaftDiskAlmostFull"}', value: 1}
+  - name: a short lack of room for the next snapshot, and then a lasting one of disk at one node and of memory at another
+    interval: 1m
+    input_series:
+      - {series: 'redis_cluster_raft_disk_shortage{job="redis-raft", instance="a"}', values: 0 1x3 0x40 1x50}
+      - {series: 'redis_cluster_raft_memory_shortage{job="redis-raft", instance="a"}', values: 0x90}
+      - {series: 'redis_cluster_raft_disk_shortage{job="redis-raft", instance="b"}', values: 0x90}
+      - {series: 'redis_cluster_raft_memory_shortage{job="redis-raft", instance="b"}', values: 0 1x3 0x40 1x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="RaftNoRoomForSnapshot"}', value: 2}
   - name: a long load, and an endless one
     interval: 1m
     input_series:

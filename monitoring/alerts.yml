@@ -59,6 +59,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Less than a tenth of the disk is free, or less than a snapshot needs. Make room.
+      - alert: RaftNoRoomForSnapshot
+        expr: redis_cluster_raft_disk_shortage == 1 or redis_cluster_raft_memory_shortage == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Disk or memory will not suffice for the next snapshot. RAFT.STATUS has the figures, and what to do.
       # A server that evicts keys is meant to be full.
       - alert: RaftMemoryAlmostFull
         expr: >-

@@ -6,6 +6,7 @@ use crate::Seeds;
 use redisraft::admin::import::Source;
 use redisraft::forming::Standing;
 use redisraft::link::fuzz::{inode_of, is_listener};
+use redisraft::machine::memory::Memory;
 use redisraft::model::capabilities::Capabilities;
 use redisraft::model::digest;
 use redisraft::model::status::{State, Status};
@@ -100,6 +101,7 @@ fn kernel_tables(text: &str) {
         assert!(inode != 0 && [":1F90", ":1F91", &inode.to_string()].iter().all(|word| text.contains(word)));
     }
     assert!(!is_listener(text, 0x1f90) || text.contains("0A") && text.to_ascii_uppercase().contains("1F90"));
+    assert!(Memory::read(&|_| Some(text.into())).is_none() || text.contains("MemAvailable:"));
     if let Some(process) = holder::find_in(text, 0xfd01, 12) {
         assert!(["WRITE", "fd:01:12", &process.to_string()].iter().all(|word| text.contains(word)));
     }
@@ -141,6 +143,7 @@ pub fn seeds() -> Seeds {
         ("sockets", "\x04sl\n0: 00000000:1F90 00000000:1F91 01 0:0 0:0 0 0 0 4711 1"),
         ("listener", "\x040: 0100007F:1F90 00000000:0000 0A 0:0"),
         ("locks", "\x041: FLOCK  ADVISORY  WRITE 4711 fd:01:12 0 EOF"),
+        ("memory", "\x04MemAvailable: 9 kB\nRssAnon: 4 kB\nVmPTE: 1 kB\n0::/group"),
         ("capabilities", &format!("\x05{}{}", replies(1), replies(2))),
     ];
     seeds.map(|(name, text)| (name, text.into())).into()

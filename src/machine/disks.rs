@@ -1,15 +1,20 @@
-//! Watches the directories of the log and of the server: whether their paths still name them, and the space for the log.
-//! A thread asks, because a stalled disk may block the calls.
+//! Watches the directories of the log and of the server: whether their paths still name them, the space for the log, and
+//! the room for the next snapshot. A thread asks, because a stalled disk may block the calls.
 
+use super::memory::Memory;
+use super::room::{Facts, Forecast, Room, Usage};
+use crate::consensus::Index;
 use crate::log::disk::{Displaced, OpenDirectory};
 use crate::model::bridge::findings::Hazard;
 use crate::model::bridge::Bridge;
 use crate::model::log_disk::LogDisk;
+use crate::model::settings::Settings;
+use crate::model::status::{State, Status};
 use crate::threads;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -28,8 +33,26 @@ pub fn space() -> Option<(u64, u64)> {
     (total > 0).then(|| (FREE_BYTES.load(Ordering::SeqCst), total))
 }
 
-pub fn watch(log: Arc<LogDisk>, bridge: Arc<Bridge>) -> Result<(), String> {
-    let mut working_directory = None;
+/// The server's memory, with the entry of the snapshot that was the newest at that moment.
+static USAGE: Mutex<Option<(Option<Index>, Usage)>> = Mutex::new(None);
+static FORECAST: Mutex<Option<Forecast>> = Mutex::new(None);
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder of this lock can panic")
+}
+
+/// `None` while the server does not hold all of the snapshot.
+pub fn note_usage(usage: Option<(Option<Index>, Usage)>) {
+    *lock(&USAGE) = usage;
+}
+
+/// What the next snapshot needs, as far as that is known.
+pub fn forecast() -> Forecast {
+    lock(&FORECAST).unwrap_or_default()
+}
+
+pub fn watch(log: Arc<LogDisk>, bridge: Arc<Bridge>, settings: fn() -> Arc<Settings>) -> Result<(), String> {
+    let (mut working_directory, mut room) = (None, Room::default());
     let watch = move || loop {
         let displaced =
             log.check().err().map(|displaced| format!("the log's directory {displaced}. {WITHOUT_LOG}"));
@@ -43,10 +66,46 @@ pub fn watch(log: Arc<LogDisk>, bridge: Arc<Bridge>) -> Result<(), String> {
             format!("the server's dir {displaced}. The server goes on in the former one, which a restart would not find")
         });
         bridge.findings.set_hazard(Hazard::ServerDirectory, displaced);
+        let status = bridge.status();
+        if !matches!(status.state, State::Up | State::Loading) {
+            (room, *lock(&FORECAST)) = (Room::default(), None);
+        } else if let Some(facts) = facts(&status, &settings(), &log) {
+            let forecast = room.look(&facts);
+            *lock(&FORECAST) = Some(forecast);
+        }
+        bridge.findings.set_shortages(room.shortages());
         std::thread::sleep(PERIOD);
     };
     threads::spawn("raft-disk-space", watch)?;
     Ok(())
+}
+
+/// Returns `None` while a snapshot is made, fetched or loaded.
+fn facts(status: &Status, settings: &Settings, log: &LogDisk) -> Option<Facts> {
+    let snapshot = &status.snapshot;
+    let (seen_at, usage) = (*lock(&USAGE))?;
+    let is_busy = status.state != State::Up || snapshot.in_progress || snapshot.wanted_secs > 0;
+    if is_busy || seen_at != snapshot.last_index {
+        return None;
+    }
+    let dir = Path::new(".");
+    let is_dir_apart = !settings.persist || dir.metadata().ok().map(|about| about.dev()) != log.device();
+    let dir_space = is_dir_apart.then(|| OpenDirectory::at(dir).and_then(|dir| dir.space()).ok()).flatten();
+    // The log grows further only while there is room for that.
+    let fetched_bytes = snapshot.size_bytes.filter(|_| settings.witness).unwrap_or(0);
+    Some(Facts {
+        snapshot: snapshot.last_index.zip(snapshot.size_bytes),
+        log_growth_bytes: settings
+            .log_max_file_bytes
+            .max(fetched_bytes)
+            .saturating_sub(snapshot.written_bytes),
+        is_witness: settings.witness,
+        is_log_in_memory: !settings.persist,
+        usage,
+        log_free_bytes: space().map(|(free, _)| free),
+        dir_free_bytes: dir_space.map(|space| space.free_bytes),
+        memory: Memory::read(&|path| std::fs::read_to_string(path).ok()),
+    })
 }
 
 /// The server's `dir` is its working directory, which it keeps whatever happens to the path. `known` is that directory

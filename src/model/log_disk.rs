@@ -9,6 +9,7 @@ use crate::log::disk::{
 use crate::log::memory::MemoryDisk;
 use crate::log::Log;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -100,6 +101,11 @@ impl LogDisk {
         let held = self.held().clone();
         let nearest = || self.path.ancestors().find_map(|path| OpenDirectory::at(path).ok().map(Arc::new));
         held.or_else(nearest)?.space().ok()
+    }
+
+    /// The number of the file system that the log's path names. Blocks while the disk does.
+    pub fn device(&self) -> Option<u64> {
+        self.path.metadata().ok().map(|about| about.dev())
     }
 }
 

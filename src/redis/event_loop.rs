@@ -32,6 +32,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             listeners::look(ctx, state.serving);
             health::watch_margin(&state.views);
             state.views.obstacles.look(ctx, state.admin);
+            state.views.usage.look(ctx, &state.serving.bridge);
             group_users::look(state.admin);
             state.admin.sharing.look(ctx, state.admin);
             restoring::look(ctx, state.admin);

@@ -245,6 +245,7 @@ fn start(
             replicas: Arc::default(),
             margin: Default::default(),
             obstacles: Default::default(),
+            usage: Default::default(),
             sentinel: Default::default(),
         },
         digester: Digester::new(bridge.clone(), serving.quirks.digests_by_clock),
@@ -265,7 +266,7 @@ fn start(
     module_settings::set_on_change(event_loop::on_settings);
     server_settings::take_at_load(ctx, expects_errors);
     admin.seeds.start(ctx, admin, &module_settings::current());
-    disks::watch(setup.disk.clone(), bridge.clone())?;
+    disks::watch(setup.disk.clone(), bridge.clone(), module_settings::current)?;
     tls::note_for_clients(ctx);
     let replication_port = replicas::Port {
         bridge: bridge.clone(),

@@ -62,6 +62,7 @@ mod replicas;
 mod restore;
 mod restore_speed;
 mod rights;
+mod room;
 mod rotation;
 mod seeds;
 mod sentinel;

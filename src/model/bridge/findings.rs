@@ -1,6 +1,6 @@
 //! What other threads find out about the node's machine and server. The raft thread makes its [`Outlook`] of that.
 
-use crate::model::status::outlook::{Certificate, Obstacle, Outlook};
+use crate::model::status::outlook::{Certificate, Obstacle, Outlook, Shortages};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -23,6 +23,7 @@ pub struct Findings {
     /// Each with the line that explains it.
     pub hazards: BTreeMap<Hazard, String>,
     pub certificates: Vec<Certificate>,
+    pub shortages: Shortages,
 }
 
 impl Findings {
@@ -31,6 +32,7 @@ impl Findings {
             obstacle: self.obstacles.first().copied(),
             hazard: self.hazards.values().next().cloned().unwrap_or_default(),
             certificates: self.certificates.clone(),
+            shortages: self.shortages.clone(),
         }
     }
 }
@@ -72,6 +74,22 @@ impl SharedFindings {
             (Some(line), _) if has_changed => log::error!("{line}"),
             (None, Some(former)) => log::info!("this no longer holds: {former}"),
             _ => {}
+        }
+    }
+
+    /// A shortage is logged when it begins and when it ends, however its figures change in between.
+    pub fn set_shortages(&self, shortages: Shortages) {
+        let mut former = Shortages::default();
+        self.update(|it| {
+            former = std::mem::replace(&mut it.shortages, shortages.clone());
+            former != shortages
+        });
+        for ((_, line), (_, former)) in shortages.named().into_iter().zip(former.named()) {
+            match (line.is_empty(), former.is_empty()) {
+                (false, true) => log::warn!("{line}"),
+                (true, false) => log::info!("this no longer holds: {former}"),
+                _ => {}
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! What open connections hide: whether a node could take new clients, and whether it could come back after a restart.
+//! What open connections hide: whether a node could take new clients, come back after a restart, and make a snapshot.
 //!
 //! No guarantee depends on it, and it never makes a node unready: a probe must not take a working node out.
 
@@ -161,6 +161,20 @@ pub fn date(time: u64) -> String {
     format!("{:.0}", time.unwrap_or(jiff::Timestamp::MAX))
 }
 
+/// What the next snapshot will lack: one line for each, or nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Shortages {
+    pub disk: String,
+    pub memory: String,
+}
+
+impl Shortages {
+    /// Each line with its name for programs and peers.
+    pub fn named(&self) -> [(&'static str, &str); 2] {
+        [("disk_shortage", &self.disk), ("memory_shortage", &self.memory)]
+    }
+}
+
 /// It travels among a node's facts, which earlier releases ignore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outlook {
@@ -170,6 +184,7 @@ pub struct Outlook {
     pub hazard: String,
     /// Those in use, at most one for each audience and part.
     pub certificates: Vec<Certificate>,
+    pub shortages: Shortages,
 }
 
 impl Outlook {

@@ -62,16 +62,18 @@ impl Facts {
         if node_role.declines_vote {
             text += &format!("\nvoter=no\nexecuted={}", self.applied);
         }
-        let Outlook { obstacle, hazard, certificates } = &self.outlook;
+        let Outlook { obstacle, hazard, certificates, shortages } = &self.outlook;
         if node_role.priority != 0 {
             // A leader of release 0.3 knows no obstacles, and must not prefer a node that has one.
             let key = if obstacle.is_some() { "idle_priority" } else { "priority" };
             text += &format!("\n{key}={}", node_role.priority);
         }
         text.extend(obstacle.map(|obstacle| format!("\nobstacle={}", obstacle.word())));
-        if !hazard.is_empty() {
-            text +=
-                &format!("\nhazard={}", truncated(hazard, MAX_TROUBLE_BYTES).replace(char::is_control, " "));
+        for (key, line) in [("hazard", hazard.as_str())].into_iter().chain(shortages.named()) {
+            if !line.is_empty() {
+                text +=
+                    &format!("\n{key}={}", truncated(line, MAX_TROUBLE_BYTES).replace(char::is_control, " "));
+            }
         }
         text.extend(
             certificates.iter().map(|it| format!("\ncertificate={} {} {}", it.name(), it.start, it.end)),
@@ -103,6 +105,10 @@ impl Facts {
                 "priority" | "idle_priority" => facts.node_role.priority = value.parse().ok()?,
                 "obstacle" => facts.outlook.obstacle = Some(Obstacle::of_word(value)),
                 "hazard" => facts.outlook.hazard = truncated(value, MAX_TROUBLE_BYTES).to_string(),
+                "disk_shortage" => facts.outlook.shortages.disk = truncated(value, MAX_TROUBLE_BYTES).into(),
+                "memory_shortage" => {
+                    facts.outlook.shortages.memory = truncated(value, MAX_TROUBLE_BYTES).into()
+                }
                 "certificate" => add_certificate(&mut facts.outlook.certificates, value)?,
                 "trouble" => facts.trouble = truncated(value, MAX_TROUBLE_BYTES).to_string(),
                 "abstains" => facts.abstains = value == "yes",
@@ -133,6 +139,7 @@ fn add_certificate(certificates: &mut Vec<Certificate>, value: &str) -> Option<(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::status::outlook::Shortages;
 
     #[test]
     fn facts_come_back_as_they_were() {
@@ -153,6 +160,7 @@ mod tests {
                 obstacle: Some(Obstacle::Clients),
                 hazard: "no key".into(),
                 certificates: Vec::from_iter(Certificate::named("clients_other_authority", 1, 2)),
+                shortages: Shortages { disk: "no disk".into(), memory: "no memory".into() },
             },
         };
         assert!(!facts.to_text().contains("\npriority="), "release 0.3 would prefer it");

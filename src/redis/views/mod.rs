@@ -5,6 +5,7 @@ pub mod health;
 pub mod obstacles;
 pub mod sentinel;
 pub mod topology;
+pub mod usage;
 
 use crate::redis::admin::Admin;
 use crate::views::overview::watch::Watch;
@@ -16,5 +17,6 @@ pub struct Views {
     pub replicas: Arc<crate::replicas::Counters>,
     pub margin: RefCell<Watch>,
     pub obstacles: obstacles::Obstacles,
+    pub usage: usage::MemoryUsage,
     pub sentinel: sentinel::Sentinel,
 }

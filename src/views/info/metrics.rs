@@ -6,9 +6,11 @@ use crate::model::status::{Role, State, Status};
 use crate::model::topology::is_healthy;
 
 /// Fields that hold a text while something is wrong. Their twins are 1 then.
-const TROUBLES: [&str; 7] = [
+const TROUBLES: [&str; 9] = [
     "obstacle",
     "hazard",
+    "disk_shortage",
+    "memory_shortage",
     "backup_failure",
     "trouble",
     "duplicate_id",

@@ -4,7 +4,7 @@ pub mod metrics;
 
 use crate::model::address::HostPort;
 use crate::model::bridge::SelfTest;
-use crate::model::status::outlook::{Outlook, Validity};
+use crate::model::status::outlook::{Outlook, Shortages, Validity};
 use crate::model::status::{GateStats, Latency, MemberStatus, Status};
 use crate::replicas;
 use crate::server::slots::{check::Checker, rules::Breach};
@@ -147,6 +147,17 @@ pub fn of_outlook(own: &Outlook, status: &Status, now: u64) -> Vec<Field> {
             fields.add(format!("node{position}_certificate_end_time"), end);
         }
     }
+    fields.0
+}
+
+/// The room for the next snapshot: the bytes that it needs on the log's disk and in memory, and the free memory.
+pub fn of_room(shortages: &Shortages, [disk, memory, free_memory]: [Option<u64>; 3]) -> Vec<Field> {
+    let mut fields = Fields::default();
+    fields.add_known("disk_needed_bytes", disk);
+    fields.add_known("memory_needed_bytes", memory);
+    fields.add_known("memory_free_bytes", free_memory);
+    fields.add("disk_shortage", &shortages.disk);
+    fields.add("memory_shortage", &shortages.memory);
     fields.0
 }
 

@@ -50,6 +50,8 @@ fn member(overview: &Overview, seen: &Seen) -> Tree {
             flag(outlook.validity(overview.status.wall_clock_secs()) == Validity::Expiring),
         ),
         ("certificates", Tree::Map(outlook.certificates.iter().map(end).collect())),
+        ("disk_shortage", text(Some(&outlook.shortages.disk).filter(|line| !line.is_empty()))),
+        ("memory_shortage", text(Some(&outlook.shortages.memory).filter(|line| !line.is_empty()))),
     ])
 }
 

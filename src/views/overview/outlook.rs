@@ -27,7 +27,14 @@ impl Overview<'_> {
                 && self.invalid_certificate(seen).is_none();
             let obstacle =
                 outlook.obstacle.filter(|_| could_lead).map(|it| format!("{addr} {}", it.phrase()));
-            [self.about_certificate(seen, |it| it == Validity::Expiring), hazard(seen), obstacle]
+            let [disk, memory] = outlook.shortages.named().map(|(_, line)| at(seen, line));
+            [
+                self.about_certificate(seen, |it| it == Validity::Expiring),
+                hazard(seen),
+                obstacle,
+                disk,
+                memory,
+            ]
         };
         self.members.iter().flat_map(of).flatten().collect()
     }
@@ -39,6 +46,10 @@ impl Overview<'_> {
 }
 
 fn hazard(seen: &Seen) -> Option<String> {
-    let hazard = &seen.member.told.outlook.hazard;
-    (!hazard.is_empty()).then(|| format!("at {}, {hazard}", seen.member.addr))
+    at(seen, &seen.member.told.outlook.hazard)
+}
+
+/// A member's line, unless it is empty.
+fn at(seen: &Seen, line: &str) -> Option<String> {
+    (!line.is_empty()).then(|| format!("at {}, {line}", seen.member.addr))
 }

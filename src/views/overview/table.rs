@@ -8,6 +8,7 @@ use super::{count, Overview, Seen};
 use crate::model::status::backups::BackupFacts;
 use crate::model::status::outlook::{date, Validity};
 use crate::model::tree::Tree;
+use crate::text::size;
 
 /// At a terminal `redis-cli` puts four more columns before each line, as in `12) `.
 pub(super) const MAX_COLUMNS: usize = 96;
@@ -141,10 +142,4 @@ pub(super) fn duration(ms: u64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s")];
     let (length, unit) = units.into_iter().find(|(length, _)| ms >= 2 * length).unwrap_or((1, "ms"));
     format!("{} {unit}", ms / length)
-}
-
-pub(super) fn size(bytes: u64) -> String {
-    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB")];
-    let (shift, unit) = units.into_iter().find(|(shift, _)| bytes >> shift >= 10).unwrap_or((10, "KiB"));
-    format!("{} {unit}", bytes >> shift)
 }

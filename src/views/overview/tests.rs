@@ -1,11 +1,12 @@
 //! Verdicts and replies for clusters in each kind of trouble.
 
-use super::table::{duration, size, MAX_COLUMNS};
+use super::table::{duration, MAX_COLUMNS};
 use super::watch::{at_shutdown, Watch};
 use super::*;
 use crate::model::status::health::Told;
 use crate::model::status::{Connection, Role, State};
 use crate::model::tree::Tree;
+use crate::text::size;
 use log::Level;
 
 /// A sound cluster, seen from node 1. Node 2 leads.
@@ -256,4 +257,17 @@ fn a_member_that_declines_a_vote_is_healthy_without_one() {
     status.members[3].voting = false;
     assert_eq!(verdict(&status), (1, Ok(())));
     assert!(text(&status).contains(" non-voter "));
+}
+
+#[test]
+fn shortages_of_a_member_are_shown_and_cost_no_health() {
+    let mut status = sound(3);
+    let shortages = &mut status.members[2].told.outlook.shortages;
+    (shortages.disk, shortages.memory) = ("no disk".into(), "no memory".into());
+    assert!(
+        text(&status).ends_with("\n* at host-3:6379, no disk\n* at host-3:6379, no memory"),
+        "{}",
+        text(&status)
+    );
+    assert_eq!(verdict(&status), (1, Ok(())));
 }
