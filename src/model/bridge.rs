@@ -380,6 +380,16 @@ impl<T> Mailbox<T> {
     }
 }
 
+/// What became of the replies that the raft thread has released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replies {
+    Sent,
+    /// It must go on sending after a turn, which is due at once.
+    Unsent,
+    /// The main thread is to send them. The raft thread looks again in its next turn.
+    LeftToServer,
+}
+
 type Wake = Box<dyn Fn() + Send + Sync>;
 
 /// The state that the two threads share.

@@ -300,7 +300,7 @@ fn start(
 
 /// The main function of the raft thread. A fatal error stops the server, which recovers from disk at its next start.
 fn run(runtime: Runtime) {
-    if let Err(fatal) = runtime.run(|| output::outlet().send_for_a_while()) {
+    if let Err(fatal) = runtime.run(|| output::outlet().send_for_a_while(clock::now_us)) {
         log::error!("stopping the server: {fatal}");
         // Exit without cleanup, as in a crash, because the state can no longer be trusted.
         process::exit_at_once();

@@ -19,7 +19,12 @@ pub struct Need {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Held {
     Nothing,
-    One { sequence: u64 },
+    /// One batch, which has not written.
+    Read {
+        sequence: u64,
+    },
+    /// One batch, which has written.
+    Write,
     Several,
 }
 
@@ -40,13 +45,14 @@ impl Batches {
         self.0.drain(..ready).next_back().map(|(sequence, _)| sequence)
     }
 
-    /// What is held here and in `others` together.
-    pub fn held_with(&self, others: &Batches) -> Held {
-        let mut sequences = self.0.iter().chain(&others.0).map(|(sequence, _)| *sequence);
+    /// What these marks and the `barriers` hold together.
+    pub fn held_with(&self, barriers: &Batches) -> Held {
+        let mut sequences = self.0.iter().chain(&barriers.0).map(|(sequence, _)| *sequence);
         match sequences.next() {
             None => Held::Nothing,
-            Some(sequence) if sequences.all(|other| other == sequence) => Held::One { sequence },
-            Some(_) => Held::Several,
+            Some(sequence) if sequences.any(|other| other != sequence) => Held::Several,
+            Some(sequence) if self.is_empty() => Held::Read { sequence },
+            Some(_) => Held::Write,
         }
     }
 
@@ -78,5 +84,16 @@ mod tests {
         let mut batches = Batches::default();
         batches.add(1, Need { commit: 1, read: 0 });
         batches.add(1, Need { commit: 1, read: 0 });
+    }
+
+    #[test]
+    fn a_batch_with_a_mark_is_held_as_a_write_even_if_it_has_a_barrier() {
+        let (mut marks, mut barriers) = (Batches::default(), Batches::default());
+        barriers.add(4, Need { commit: 0, read: 1 });
+        assert_eq!(marks.held_with(&barriers), Held::Read { sequence: 4 });
+        marks.add(4, Need { commit: 9, read: 0 });
+        assert_eq!(marks.held_with(&barriers), Held::Write);
+        marks.add(5, Need { commit: 10, read: 0 });
+        assert_eq!(marks.held_with(&barriers), Held::Several);
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A lone client on a fast network waits mostly for threads to be woken, and for idle cores to wake up. Polling spares
 //! some of that. It would only burn CPU while nobody waits, while the answers take long, or under a load that keeps the
-//! threads awake anyway. So the thread polls only for a batch that follows many lone and quick ones.
+//! threads awake anyway. A write waits for disks, and gains nothing either. So the thread polls only for a read that
+//! follows many lone and quick ones.
 
 use crate::node::replication::Held;
 
@@ -24,7 +25,7 @@ impl BusyPoll {
     /// Takes note of what is `held` at the end of a turn. Returns until when to poll, which may be in the past.
     pub fn until_us(&mut self, held: Held, now_us: u64) -> u64 {
         match (held, self.lone) {
-            (Held::Nothing, None) => {}
+            (Held::Nothing | Held::Write, None) => {}
             (Held::Nothing, Some((_, since_us))) => {
                 self.lone = None;
                 self.credit = match now_us - since_us <= POLL_US {
@@ -32,9 +33,9 @@ impl BusyPoll {
                     false => self.credit.saturating_sub(SLOW_COSTS),
                 };
             }
-            (Held::One { sequence }, None) => self.lone = Some((sequence, now_us)),
-            (Held::One { sequence }, Some((lone, _))) if sequence == lone => {}
-            (Held::One { .. } | Held::Several, _) => *self = BusyPoll::default(),
+            (Held::Read { sequence }, None) => self.lone = Some((sequence, now_us)),
+            (Held::Read { sequence }, Some((lone, _))) if sequence == lone => {}
+            (Held::Read { .. } | Held::Write | Held::Several, _) => *self = BusyPoll::default(),
         }
         self.lone.filter(|_| self.credit >= TRUSTED).map_or(0, |(_, since_us)| since_us + POLL_US)
     }
@@ -54,7 +55,7 @@ mod tests {
         /// One lone batch that takes `took_us`. Returns how long the thread would have polled at most.
         fn answer(&mut self, took_us: u64) -> u64 {
             self.now_us += 50;
-            let (held, began_us) = (Held::One { sequence: self.now_us }, self.now_us);
+            let (held, began_us) = (Held::Read { sequence: self.now_us }, self.now_us);
             let until_us = self.poll.until_us(held, began_us);
             self.now_us += took_us;
             assert_eq!(self.poll.until_us(held, self.now_us), until_us, "further turns do not prolong it");
@@ -79,11 +80,19 @@ mod tests {
 
     #[test]
     fn a_second_client_ends_the_polling_at_once() {
-        for second in [Held::Several, Held::One { sequence: 2 }] {
+        for second in [Held::Several, Held::Write, Held::Read { sequence: 2 }] {
             let mut leader = Leader::polling();
-            assert!(leader.poll.until_us(Held::One { sequence: 1 }, leader.now_us) > leader.now_us);
+            assert!(leader.poll.until_us(Held::Read { sequence: 1 }, leader.now_us) > leader.now_us);
             assert_eq!(leader.poll.until_us(second, leader.now_us), 0);
             assert_eq!(leader.answer(300), 0);
         }
+    }
+
+    #[test]
+    fn a_lone_write_is_not_polled_for_and_the_read_after_it_is() {
+        let mut leader = Leader::polling();
+        assert_eq!(leader.poll.until_us(Held::Write, leader.now_us), 0);
+        assert_eq!(leader.poll.until_us(Held::Nothing, leader.now_us), 0);
+        assert_eq!(leader.answer(300), POLL_US);
     }
 }

@@ -27,7 +27,7 @@ use crate::halt::AtWork;
 use crate::link::{Event, Links};
 use crate::log::Kind;
 use crate::log::Log;
-use crate::model::bridge::{Answer, Bridge, ToLinks, ToMain, ToNode, ToRaft, ToRuntime};
+use crate::model::bridge::{Answer, Bridge, Replies, ToLinks, ToMain, ToNode, ToRaft, ToRuntime};
 use crate::model::setup::Setup;
 use crate::model::shared_config::Change;
 use crate::model::status::{LogStatus, State, Status};
@@ -147,13 +147,13 @@ impl Runtime {
     }
 
     /// Runs until `Shutdown`, or until the node cannot trust its state. `send_replies` sends the replies that the node
-    /// has released, and returns `true` if it has left some for the next turn.
-    pub fn run(mut self, send_replies: impl Fn() -> bool) -> Result<(), Fatal> {
+    /// has released.
+    pub fn run(mut self, send_replies: impl Fn() -> Replies) -> Result<(), Fatal> {
         if let Some(Found(on_disk)) = self.found.take() {
             self.start_node(on_disk)?;
         }
         let (mut events, mut messages, mut look_again) = (Vec::new(), Vec::new(), false);
-        let mut has_replies = false;
+        let mut replies = Replies::Sent;
         while !self.stop {
             if let Err(error) = self.wait(look_again, &mut events) {
                 log::error!("waiting for events failed: {error}");
@@ -174,10 +174,12 @@ impl Runtime {
             self.retire_if_removed();
             self.world.flush();
             // After the flush, so that the next commit is under way meanwhile.
-            has_replies = (self.world.bridge.take_has_released() || has_replies) && send_replies();
+            if self.world.bridge.take_has_released() || replies != Replies::Sent {
+                replies = send_replies();
+            }
             self.replicas.pump(self.node.as_mut(), &mut self.world)?;
             let reads_wait = self.node.as_ref().is_some_and(Node::reads_wait_for_peers);
-            look_again = self.world.bridge.set_reads_wait(reads_wait) || has_replies;
+            look_again = self.world.bridge.set_reads_wait(reads_wait) || replies == Replies::Unsent;
         }
         Ok(())
     }

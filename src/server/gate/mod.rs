@@ -301,6 +301,11 @@ impl Gate {
         std::mem::take(&mut self.needs_turn)
     }
 
+    /// Makes sure that the server ends another turn.
+    fn ask_for_turn(&mut self) {
+        self.needs_turn |= self.phase != Phase::Executing;
+    }
+
     /// Something runs after the batch of this turn was closed, so it belongs to the next turn.
     fn reopen(&mut self) {
         self.needs_turn |= std::mem::replace(&mut self.phase, Phase::Executing) != Phase::Executing;
@@ -358,6 +363,11 @@ impl Gate {
             self.progress.update(&self.bridge, self.epoch, now_us);
             self.collect_due();
         }
+    }
+
+    /// At most so many connections have a parcel to send.
+    fn due_connections(&self) -> usize {
+        self.waiting.due.len()
     }
 
     fn collect_due(&mut self) {
@@ -616,7 +626,7 @@ impl Gate {
         let Some(connection) = self.connections.get_mut(&socket) else { return };
         if connection.was_refused && !std::mem::replace(&mut connection.is_listed, true) {
             self.changed.push(socket);
-            self.needs_turn |= self.phase != Phase::Executing;
+            self.ask_for_turn();
         }
     }
 
@@ -671,7 +681,7 @@ impl Gate {
         if is_broken {
             connection.cut(&mut self.kept);
             self.broken.extend(Some(connection.client).filter(|client| *client != 0));
-            self.needs_turn |= self.phase != Phase::Executing;
+            self.ask_for_turn();
         }
     }
 
@@ -713,6 +723,6 @@ impl Gate {
         (connection.client, connection.is_listed) = (0, false);
         self.connections.insert(heir, connection);
         self.waiting.due.push_back(heir);
-        self.needs_turn |= self.phase != Phase::Executing;
+        self.ask_for_turn();
     }
 }

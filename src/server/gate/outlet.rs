@@ -2,15 +2,26 @@
 //!
 //! The thread that learns of a release sends the bytes. That is mostly the raft thread, so a held reply costs the main
 //! thread neither a system call nor a wake-up. No thread has the lock while it sends.
+//!
+//! Without a core for each thread that gains nothing: the clients that the raft thread wakes preempt it, and the main
+//! thread wakes for every few commands. There the raft thread leaves a crowd of replies to the main thread, and sends
+//! them only if that is busy for long.
 
 use super::orphans::Orphans;
 use super::{Gate, Sent, Socket};
+use crate::model::bridge::Replies;
 use crate::model::clock;
 use std::os::fd::OwnedFd;
 use std::sync::{Condvar, Mutex, MutexGuard};
 
 /// The raft thread sends for so long, and then looks after its peers again.
 const SHIFT_US: u64 = 500;
+/// With so many cores the raft thread has one of its own, beside the main thread and the rest.
+const ENOUGH_CORES: usize = 3;
+/// More connections than this are a crowd.
+const FEW: usize = 8;
+/// The raft thread waits so long for the main thread to send a crowd, and until its own next turn.
+const PATIENCE_US: u64 = 5_000;
 
 /// What the outlet needs of the system. Each socket that it names is open.
 pub trait Sockets {
@@ -30,12 +41,15 @@ struct State {
     is_awaited: bool,
     /// The raft thread will send until nothing is due.
     has_sender: bool,
+    /// Since when due bytes are left to the main thread, which has yet to end an [`Outlet::send_all`].
+    left_us: Option<u64>,
 }
 
 pub struct Outlet<S> {
     state: Mutex<State>,
     parcel_ended: Condvar,
     sockets: S,
+    shares_cores: bool,
 }
 
 type Locked<'s> = MutexGuard<'s, State>;
@@ -43,10 +57,16 @@ type Locked<'s> = MutexGuard<'s, State>;
 const NO_PANIC: &str = "a panic ends the process";
 
 impl<S: Sockets> Outlet<S> {
-    pub fn new(gate: Gate, sockets: S) -> Outlet<S> {
+    /// The process may use so many `cores`.
+    pub fn new(gate: Gate, sockets: S, cores: usize) -> Outlet<S> {
         let state =
-            Mutex::new(State { gate, orphans: Orphans::default(), is_awaited: false, has_sender: false });
-        Outlet { state, parcel_ended: Condvar::new(), sockets }
+            State { gate, orphans: Orphans::default(), is_awaited: false, has_sender: false, left_us: None };
+        Outlet {
+            state: Mutex::new(state),
+            parcel_ended: Condvar::new(),
+            sockets,
+            shares_cores: cores < ENOUGH_CORES,
+        }
     }
 
     fn lock(&self) -> Locked<'_> {
@@ -80,23 +100,38 @@ impl<S: Sockets> Outlet<S> {
         self.sockets.wake();
     }
 
-    /// Sends what the raft thread has released, on that thread. Returns `true` if it must be called again.
-    pub fn send_for_a_while(&self) -> bool {
-        let now_us = clock::now_us();
+    /// Sends what the raft thread has released, on that thread.
+    pub fn send_for_a_while(&self, now_us: impl Fn() -> u64) -> Replies {
+        let began_us = now_us();
         let mut state = self.lock();
-        state.gate.update(now_us);
-        state.has_sender = true;
-        let (mut state, is_late) = self.send_while(state, || clock::now_us() < now_us + SHIFT_US);
+        state.gate.update(began_us);
+        let is_crowd = self.shares_cores && !state.has_sender && state.gate.due_connections() > FEW;
+        if is_crowd && state.left_us.is_none_or(|left_us| began_us < left_us + PATIENCE_US) {
+            if state.left_us.is_none() {
+                state.left_us = Some(began_us);
+                state.gate.ask_for_turn();
+            }
+            self.unlock(state);
+            return Replies::LeftToServer;
+        }
+        (state.has_sender, state.left_us) = (true, None);
+        let (mut state, is_late) = self.send_while(state, || now_us() < began_us + SHIFT_US);
         state.has_sender = is_late;
         self.close_orphans(state);
-        is_late
+        if is_late {
+            Replies::Unsent
+        } else {
+            Replies::Sent
+        }
     }
 
     /// Sends all that is due, unless the raft thread does.
     pub fn send_all(&self) {
         let state = self.lock();
         if !state.has_sender {
-            self.close_orphans(self.send_while(state, || true).0);
+            let (mut state, _) = self.send_while(state, || true);
+            state.left_us = None;
+            self.close_orphans(state);
         }
     }
 

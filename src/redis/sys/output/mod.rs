@@ -29,7 +29,9 @@ static OUTLET: OnceLock<Outlet<System>> = OnceLock::new();
 
 /// Returns a descriptor for the event loop, which calls [`note_room`] when it is readable. `wake` makes that loop turn.
 pub fn start(gate: Gate, wake: Box<dyn Fn() + Send + Sync>) -> Result<Socket, String> {
-    OUTLET.get_or_init(|| Outlet::new(gate, System(wake)));
+    // This heeds the affinity and the quota of the cgroup.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    OUTLET.get_or_init(|| Outlet::new(gate, System(wake), cores));
     sockets::start()
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the gate, with the test in the place of the server and of the raft thread.
 
+mod outlet;
 mod subscribers;
 
 use super::*;
@@ -418,7 +419,7 @@ fn a_socket_is_not_closed_while_another_thread_sends_to_it() {
     bench.gate.sent(parcel);
     bench.gate.has_room(1);
     let ((began, has_begun), (end, may_end)) = (channel(), channel());
-    let outlet = Outlet::new(bench.gate, Slow(Mutex::new((began, may_end))));
+    let outlet = Outlet::new(bench.gate, Slow(Mutex::new((began, may_end))), 1);
     std::thread::scope(|scope| {
         scope.spawn(|| outlet.send_all());
         has_begun.recv().unwrap();
