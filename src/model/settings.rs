@@ -440,7 +440,7 @@ settings! {
     /// Size of one file of the log.
     log_segment_bytes: u64, "log-segment-size", bytes(64 * MIB, 64 * KIB, GIB), immutable;
     /// Bytes of the log read and checked in the background each second; 0 = none.
-    log_scrub_bytes_per_s: u64, "log-scrub-rate", bytes(4 * MIB, 0, GIB);
+    log_scrub_bytes_per_s: u64, "log-scrub-rate", bytes(80_000, 0, GIB);
     /// How often the datasets of all nodes are compared, in seconds; 0 = only on request.
     digest_interval_secs: u64, "digest-interval", seconds(3600, 0, 31_536_000);
     /// Recent entries kept at hand for followers.

@@ -12,7 +12,7 @@ fn defaults_are_those_of_the_documentation_and_valid_together() {
     assert_eq!(settings.validate(), Ok(()));
     assert_eq!((settings.election_timeout_ms, settings.request_timeout_ms), (400, 100));
     assert_eq!((settings.log_segment_bytes, settings.append_req_max_bytes), (64 << 20, 2 << 20));
-    assert_eq!(settings.log_scrub_bytes_per_s, 4 << 20);
+    assert_eq!(settings.log_scrub_bytes_per_s, 80_000);
     assert_eq!((settings.loglevel, settings.trace), (LogLevel::Notice, Trace::Off));
     assert!(settings.persist && settings.log_fsync && settings.quorum_reads);
 }

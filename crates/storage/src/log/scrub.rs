@@ -89,6 +89,8 @@ pub struct Scrub {
     next: u32,
     /// When the next step is due, by the disk's clock.
     due: Duration,
+    /// The rate by which `due` was set.
+    rate: u64,
 }
 
 impl Scrub {
@@ -101,7 +103,7 @@ impl Scrub {
     ) -> Scrub {
         let due = disk.now();
         let directory = directory.to_path_buf();
-        Scrub { disk, directory, shared, holes, notify, control, pass: None, next: 0, due }
+        Scrub { disk, directory, shared, holes, notify, control, pass: None, next: 0, due, rate: 0 }
     }
 
     /// Starts a thread that reads on until `ScrubControl::stop`.
@@ -139,7 +141,7 @@ impl Scrub {
             self.pass = None;
             return false;
         }
-        if now < self.due {
+        if rate == std::mem::replace(&mut self.rate, rate) && now < self.due {
             return false;
         }
         match self.read_on() {
@@ -178,7 +180,7 @@ impl Scrub {
         let started = pass.chain.scanner.offset();
         while pass.chain.scanner.offset() < end {
             if pass.chain.scanner.offset() >= started + STEP_BYTES {
-                let bytes = pass.chain.scanner.offset() - started;
+                let bytes = pass.chain.scanner.offset() - started + pass.window.take_reread_bytes();
                 self.pass = Some(pass);
                 return Ok(Some(bytes));
             }
@@ -199,7 +201,7 @@ impl Scrub {
                 break;
             }
         }
-        Ok(Some(pass.chain.scanner.offset() - started))
+        Ok(Some(pass.chain.scanner.offset() - started + pass.window.take_reread_bytes()))
     }
 
     /// Opens the next segment. Returns `None` after the last one, and then starts over with the first.

@@ -34,6 +34,8 @@ pub struct Window {
     shift: usize,
     /// Blocks that the disk could not read. They are shown as zeros.
     unreadable: BTreeSet<u64>,
+    /// Bytes that were read again, because a wanted range began in the buffer and ended behind it.
+    reread_bytes: u64,
 }
 
 impl Window {
@@ -58,6 +60,7 @@ impl Window {
             buffer: Vec::new(),
             shift: 0,
             unreadable: BTreeSet::new(),
+            reread_bytes: 0,
         })
     }
 
@@ -100,6 +103,11 @@ impl Window {
         self.length = 0;
     }
 
+    /// The bytes that sequential reading has read twice since the last call.
+    pub(in crate::log) fn take_reread_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.reread_bytes)
+    }
+
     /// Whether the disk could not read one of these bytes when they were last looked at.
     pub fn is_unreadable(&self, offset: u64, length: u64) -> bool {
         self.unreadable.range(offset - offset % BLOCK..offset.saturating_add(length)).next().is_some()
@@ -122,6 +130,7 @@ impl Window {
         let start = offset - offset % BLOCK;
         let end = end.max(start + WINDOW_BYTES).next_multiple_of(BLOCK).min(self.file_bytes);
         let length = (end - start) as usize;
+        self.reread_bytes += (self.start + self.length as u64).saturating_sub(start.max(self.start));
         let wanted = length + BLOCK_BYTES;
         if self.buffer.len() < wanted || self.buffer.len() > wanted + SPARE_BYTES {
             self.buffer = vec![0; wanted];
