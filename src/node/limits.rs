@@ -14,3 +14,5 @@ pub const HEAL_WINDOW_ENTRIES: usize = 16;
 pub const HEAL_WINDOW_BYTES: u64 = 2 << 20;
 /// Bytes of the log that stay cached although all nodes have them: for external replicas, and for a change of leader.
 pub const DELIVERED_CACHE_BYTES: u64 = 8 << 20;
+/// The newest entries of the log, whose places and lengths are in memory one by one. Older ones have a sparse index.
+pub const EXACT_ENTRIES: usize = 1 << 16;

@@ -64,7 +64,7 @@ pub mod timeline;
 mod world;
 
 use crate::consensus::{
-    Body, EntryKind, Input, Message, NodeId, Output, Position, Raft, Refusal, Restored, WriteId,
+    Body, EntryKind, Input, Message, NodeId, Output, Packing, Position, Raft, Refusal, Restored, WriteId,
 };
 use crate::link::Caller;
 use crate::log::{Entry, HardState, Secrets};
@@ -178,8 +178,10 @@ impl Node {
             Copies::new(start.id, &membership.own_addresses, membership.history.latest(), world.now_us());
         membership.needs = needs;
         membership.announce_later(world.now_us(), &start.settings);
-        let raft = Raft::with_entries(core, restored, start.entries.iter(), world.now_us());
         let is_witness = start.settings.witness;
+        // Only the offsets of external replicas need the exact lengths of old entries, and a witness has no replicas.
+        let packing = Packing { recent_entries: world.exact_entries(), averages: is_witness };
+        let raft = Raft::with_packing(core, restored, start.entries.iter(), packing, world.now_us());
         let mut node = Node {
             id: start.id,
             cluster_id: start.cluster_id,

@@ -1,7 +1,7 @@
 //! The boundary between a node and its surroundings. The runtime, the unit tests and the simulator each implement it.
 
 use super::frames::{kinds, Encoded, Frame};
-use super::limits::MAX_UNWRITTEN_BYTES;
+use super::limits::{EXACT_ENTRIES, MAX_UNWRITTEN_BYTES};
 use super::report;
 use super::rotation::Keyring;
 use crate::consensus::{NodeId, Position};
@@ -85,6 +85,10 @@ pub trait World {
     /// The value of `raft.log-max-file-size` with which the log grows with the snapshot.
     fn default_log_bytes(&self) -> u64 {
         DEFAULT_LOG_BYTES
+    }
+    /// How many of the newest entries the core remembers one by one.
+    fn exact_entries(&self) -> usize {
+        EXACT_ENTRIES
     }
     /// Durably replaces the log with an empty one that starts after `base`. No write may be in progress.
     fn replace_log(&mut self, base: Position) -> Result<(), LogError>;

@@ -21,4 +21,5 @@ mod released_api;
 mod replace;
 mod rotation;
 mod snapshot_store;
+mod sparse;
 mod store;

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 use redisraft::log::disk::{Disk, Mode, SystemDisk};
 use redisraft::node::runtime::beside;
-use redisraft::snapshot::{survey, About, Depth, Done, Draft, Id, Job, Opened, SnapshotError, Store};
+use redisraft::snapshot::{
+    survey, About, Depth, Done, Draft, Id, Job, Opened, SnapshotError, Store, WaitingReads,
+};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -627,4 +629,32 @@ fn a_dump_that_rots_while_it_is_the_newest_is_found_by_a_check() {
     bytes[1000] ^= 1;
     std::fs::write(&path, bytes).expect("write");
     assert!(matches!(check(&mut store), Err(SnapshotError::Damaged { .. })));
+}
+
+#[test]
+fn parts_are_read_for_a_peer_while_a_new_dump_is_checked() {
+    /// A peer that asks for each part when it has the previous one, and never ends.
+    struct Peer {
+        id: Id,
+        parts: u64,
+    }
+
+    impl WaitingReads for Peer {
+        fn next_read(&mut self) -> Option<Job> {
+            Some(Job::Read { reader: 2, id: self.id, offset: self.parts, bytes: 1 })
+        }
+
+        fn answer(&mut self, done: Done) {
+            assert!(matches!(done, Done::Read { result: Ok(_), .. }), "{done:?}");
+            self.parts += 1;
+        }
+    }
+
+    let directory = fast_directory();
+    let (mut store, _) = open(directory.path());
+    keep_from(&mut store, directory.path(), 5).expect("kept");
+    let (source, mut peer) = (source(&SystemDisk, directory.path(), 9), Peer { id: about(5).id, parts: 0 });
+    let done = store.run_beside(Job::Keep { source, draft: draft(9) }, &mut peer);
+    assert!(matches!(done, Some(Done::Kept { result: Ok(kept) }) if kept == about(9)));
+    assert_eq!(peer.parts, 64, "32 after each of two pieces");
 }

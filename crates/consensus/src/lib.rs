@@ -84,6 +84,7 @@ mod raft;
 pub mod random;
 mod reads;
 mod replication;
+mod sizes;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -94,3 +95,4 @@ pub use io::*;
 pub use message::*;
 pub use progress::PeerProgress;
 pub use raft::Raft;
+pub use sizes::Packing;

@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::message::{EntryKind, EntryMeta, Index, Membership, Position, Term};
+use super::sizes::{Packing, Sizes};
 
 /// Entries `first ..` up to the next run are of `term`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,8 +14,8 @@ struct Run {
     term: Term,
 }
 
-/// Room for so many entries is kept when the log gets shorter.
-const SPARE_ENTRIES: usize = 1 << 16;
+/// A search for a sum of lengths skips at least so many entries at once.
+const SHORTEST_STRIDE: Index = 4096;
 
 #[derive(Debug)]
 pub(super) struct LogView {
@@ -23,9 +24,7 @@ pub(super) struct LogView {
     /// Invariant: firsts and terms rise strictly; the first run starts at `base.index + 1`.
     runs: VecDeque<Run>,
     /// Payload length of each entry, in bytes; entry `base.index + 1` first.
-    sizes: VecDeque<u32>,
-    /// The sum of `sizes`.
-    bytes: u64,
+    sizes: Sizes,
     /// Indices of the no-ops, rising.
     no_ops: VecDeque<Index>,
     /// Memberships by the index of their entry, rising. Invariant: never empty, the first stands at `base.index`.
@@ -37,11 +36,20 @@ impl LogView {
         LogView {
             base,
             runs: VecDeque::new(),
-            sizes: VecDeque::new(),
-            bytes: 0,
+            sizes: Sizes::default(),
             no_ops: VecDeque::new(),
             memberships: VecDeque::from([(base.index, Arc::new(membership))]),
         }
+    }
+
+    /// Sets the packing of a log that is still empty.
+    pub fn packed(self, packing: Packing) -> LogView {
+        assert!(self.sizes.is_empty());
+        LogView { sizes: Sizes::new(packing), ..self }
+    }
+
+    pub fn packing(&self) -> Packing {
+        self.sizes.packing()
     }
 
     pub fn base(&self) -> Position {
@@ -112,8 +120,7 @@ impl LogView {
         if self.runs.back().is_none_or(|run| run.term < entry.term) {
             self.runs.push_back(Run { first: index, term: entry.term });
         }
-        self.sizes.push_back(entry.bytes);
-        self.bytes += u64::from(entry.bytes);
+        self.sizes.push(entry.bytes);
         match &entry.kind {
             EntryKind::Normal => false,
             EntryKind::NoOp => {
@@ -130,7 +137,6 @@ impl LogView {
     /// Drops `from` and all after it; true when the membership in force changed.
     pub fn truncate(&mut self, from: Index) -> bool {
         assert!(from > self.base.index, "entry {from} is not in the log, which starts after {:?}", self.base);
-        self.bytes -= self.bytes_after(from - 1);
         self.sizes.truncate((from - self.base.index - 1) as usize);
         while self.runs.back().is_some_and(|run| run.first >= from) {
             self.runs.pop_back();
@@ -153,11 +159,7 @@ impl LogView {
     /// Forgets all entries up to `through`, which becomes the base; the membership in force there stays known.
     pub fn compact(&mut self, through: Index) {
         let base = self.position_at(through).expect("what is compacted is in the log");
-        self.bytes = self.bytes_after(through);
-        self.sizes.drain(..(through - self.base.index) as usize);
-        if self.sizes.capacity() / 4 > self.sizes.len().max(SPARE_ENTRIES) {
-            self.sizes.shrink_to(2 * self.sizes.len());
-        }
+        self.sizes.drop_front((through - self.base.index) as usize);
         while self.no_ops.front().is_some_and(|index| *index <= through) {
             self.no_ops.pop_front();
         }
@@ -179,6 +181,15 @@ impl LogView {
     pub fn leaving(&self, through: Index, bytes: u64) -> Index {
         let mut left = 0;
         let mut index = through.min(self.last_index());
+        let mut stride = index.saturating_sub(self.base.index);
+        while stride >= SHORTEST_STRIDE {
+            let skipped = self.bytes_after(index.saturating_sub(stride)) - self.bytes_after(index);
+            if index - self.base.index >= stride && left + skipped < bytes {
+                (left, index) = (left + skipped, index - stride);
+            } else {
+                stride /= 2;
+            }
+        }
         while index > self.base.index && left < bytes {
             left += self.bytes_at(index).max(1);
             index -= 1;
@@ -188,21 +199,12 @@ impl LogView {
 
     /// Payload bytes of entry `index`, which must be in the log.
     pub fn bytes_at(&self, index: Index) -> u64 {
-        u64::from(self.sizes[(index - self.base.index - 1) as usize])
+        u64::from(self.sizes.get((index - self.base.index - 1) as usize))
     }
 
     /// Payload bytes of the entries after `index`.
     pub fn bytes_after(&self, index: Index) -> u64 {
-        let skip = (index.saturating_sub(self.base.index) as usize).min(self.sizes.len());
-        let sum = |range: core::ops::Range<usize>| {
-            self.sizes.range(range).map(|size| u64::from(*size)).sum::<u64>()
-        };
-        // Sum from the nearer end. Repeated questions concern a peer that is nearly up to date, or one that holds back
-        // the purge.
-        match skip > self.sizes.len() / 2 {
-            true => sum(skip..self.sizes.len()),
-            false => self.bytes - sum(0..skip),
-        }
+        self.sizes.sum_from(index.min(self.last_index()).saturating_sub(self.base.index) as usize)
     }
 
     /// The membership in force: the newest in the log, committed or not (dissertation 4.1).
@@ -226,14 +228,11 @@ impl LogView {
         debug_assert!(first > self.base.index);
         let skip = (first - self.base.index - 1) as usize;
         let mut bytes = 0;
-        let count = self
-            .sizes
-            .iter()
-            .skip(skip)
+        let count = (skip..self.sizes.len())
             .take(max_entries)
-            .take_while(|size| {
+            .take_while(|at| {
                 let started = bytes > 0;
-                bytes += u64::from(**size).max(1);
+                bytes += u64::from(self.sizes.get(*at)).max(1);
                 !started || bytes <= max_bytes
             })
             .count();
@@ -254,7 +253,7 @@ impl LogView {
             } else {
                 EntryKind::Normal
             };
-            let bytes = self.sizes[(index - self.base.index - 1) as usize];
+            let bytes = self.sizes.get((index - self.base.index - 1) as usize);
             entries.push(EntryMeta { term: self.runs[run].term, kind, bytes });
         }
         entries
@@ -400,6 +399,17 @@ mod tests {
             log.entries(2, 2, 99).iter().map(|e| (e.term, e.bytes)).collect::<Vec<_>>(),
             [(1, 10), (2, 10)]
         );
+    }
+
+    #[test]
+    fn a_sum_of_lengths_is_found_in_a_long_log() {
+        let packing = Packing { recent_entries: 5000, averages: false };
+        let mut log = LogView::new(position(10, 1), Membership::default()).packed(packing);
+        for _ in 0..30_000 {
+            log.append(&entry(1, 10));
+        }
+        let found = [0, 1, 100_000, 100_001, 249_900, 1 << 40].map(|bytes| log.leaving(25_010, bytes));
+        assert_eq!(found, [25_010, 25_009, 15_010, 15_009, 20, 10]);
     }
 
     #[test]

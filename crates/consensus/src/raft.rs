@@ -14,6 +14,7 @@ use super::log_view::LogView;
 use super::message::{Body, EntryMeta, Index, Membership, Message, NodeId, Position, Term, WriteId};
 use super::progress::PeerProgress;
 use super::random::Random;
+use super::sizes::Packing;
 use super::trust::Trust;
 use super::validate::is_well_formed;
 
@@ -288,9 +289,20 @@ impl Raft {
         further: impl IntoIterator<Item = EntryMeta>,
         now_us: u64,
     ) -> Raft {
+        Raft::with_packing(settings, restored, further, Packing::default(), now_us)
+    }
+
+    /// Like [`Raft::with_entries`], and remembers the lengths of entries as `packing` says.
+    pub fn with_packing(
+        settings: Settings,
+        restored: Restored,
+        further: impl IntoIterator<Item = EntryMeta>,
+        packing: Packing,
+        now_us: u64,
+    ) -> Raft {
         let Restored { term, vote, promise_us, base, membership, entries, committed, holes, distrusted } =
             restored;
-        let mut log = LogView::new(base, membership);
+        let mut log = LogView::new(base, membership).packed(packing);
         for entry in entries.into_iter().chain(further) {
             log.append(&entry);
         }

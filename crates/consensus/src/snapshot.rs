@@ -47,7 +47,7 @@ impl Raft {
             }
             let core = &mut self.core;
             let changed = **core.log.membership() != membership;
-            core.log = LogView::new(position, membership);
+            core.log = LogView::new(position, membership).packed(core.log.packing());
             core.disk.restart(position.index);
             core.holes.clear();
             if changed {

@@ -7,9 +7,10 @@ use crate::log::disk::Disk;
 use crate::log::Log;
 use crate::model::setup::Setup;
 use crate::node::Fatal;
-use crate::snapshot::{About, Done, Job, SnapshotError, Store, STEP_PAUSE};
+use crate::snapshot::{About, Done, Job, SnapshotError, Store, WaitingReads, STEP_PAUSE};
 use crate::threads;
 use mio::Waker;
+use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
 use std::sync::Arc;
@@ -30,9 +31,14 @@ impl Worker {
         let (answer, done) = channel();
         let run = move || {
             let mut tidied = Instant::now();
-            while let Some(job) = next_job(&work, &mut store, &mut tidied) {
-                let Some(done) = store.run(job) else { continue };
-                if answer.send(done).is_err() || waker.wake().is_err() {
+            let mut queues = Queues { work, overtaken: VecDeque::new(), answer, waker, is_closed: false };
+            while let Some(job) =
+                queues.overtaken.pop_front().or_else(|| next_job(&queues.work, &mut store, &mut tidied))
+            {
+                if let Some(done) = store.run_beside(job, &mut queues) {
+                    queues.answer(done);
+                }
+                if queues.is_closed {
                     return;
                 }
             }
@@ -58,6 +64,33 @@ impl Worker {
 
     pub fn next(&self) -> Option<Done> {
         self.done.try_recv().ok()
+    }
+}
+
+/// The queues as the store's thread sees them.
+struct Queues {
+    work: Receiver<Job>,
+    /// The jobs that reads have overtaken, in their order.
+    overtaken: VecDeque<Job>,
+    answer: Sender<Done>,
+    waker: Arc<Waker>,
+    /// Nobody takes answers any more.
+    is_closed: bool,
+}
+
+impl WaitingReads for Queues {
+    fn next_read(&mut self) -> Option<Job> {
+        for job in self.work.try_iter() {
+            match job {
+                Job::Read { .. } => return Some(job),
+                _ => self.overtaken.push_back(job),
+            }
+        }
+        None
+    }
+
+    fn answer(&mut self, done: Done) {
+        self.is_closed |= self.answer.send(done).is_err() || self.waker.wake().is_err();
     }
 }
 

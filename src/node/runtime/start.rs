@@ -19,7 +19,7 @@ use crate::model::setup::Setup;
 use crate::model::shared_config;
 use crate::model::status::State;
 use crate::node::frames::entry_meta;
-use crate::node::limits::MEMORY_SEGMENT_MAX_BYTES;
+use crate::node::limits::{EXACT_ENTRIES, MEMORY_SEGMENT_MAX_BYTES};
 use crate::node::membership::random_id;
 use crate::node::snapshots::dump_name;
 use crate::node::{Fatal, Node, Start, StoredEntries, World};
@@ -50,7 +50,9 @@ pub(super) struct Founding {
 
 pub(super) fn open(setup: &Setup, links: &Links) -> Result<Log, LogError> {
     let (disk, directory) = (setup.disk.clone(), &setup.log_directory);
-    let (log, recovery) = Log::open_on(disk, directory, options(setup), notify(links))?;
+    // The core of a node with a dataset must be told every length. Its index is made sparse after that.
+    let exact_entries = if setup.settings.witness { EXACT_ENTRIES } else { usize::MAX };
+    let (log, recovery) = Log::open_sparse_on(disk, directory, options(setup), notify(links), exact_entries)?;
     log::info!("{}: {recovery}", setup.log_directory.display());
     Ok(log)
 }

@@ -13,7 +13,7 @@ use crate::model::setup::Setup;
 use crate::model::status::Latency;
 use crate::model::version::Server;
 use crate::node::frames::Encoded;
-use crate::node::limits::ENTRY_TARGET_BYTES;
+use crate::node::limits::{ENTRY_TARGET_BYTES, EXACT_ENTRIES};
 use crate::node::report::{LogReport, PeerReport};
 use crate::node::rotation::Keyring;
 use crate::node::{Damage, World};
@@ -105,6 +105,7 @@ impl RealWorld {
         let settings = &self.settings;
         if let Some(log) = &mut self.log {
             log.set_fsync(settings.log_fsync);
+            log.set_exact_entries(EXACT_ENTRIES);
             log.set_cache_bytes(settings.cache_bytes());
             // A log in memory needs no scrubbing.
             let rate = if settings.persist { settings.log_scrub_bytes_per_s } else { 0 };
@@ -219,6 +220,10 @@ impl World for RealWorld {
         let log = self.log.as_mut().expect("a node has a log");
         log.purge(through);
         log.base().0
+    }
+
+    fn set_spare_bytes(&mut self, bytes: u64) {
+        self.log.as_mut().expect("a node has a log").set_spare_bytes(bytes);
     }
 
     fn replace_log(&mut self, base: Position) -> Result<(), LogError> {

@@ -55,6 +55,10 @@ impl<W: World> Stream<'_, W> {
         if offset > end {
             return Ok(Resume::Later);
         }
+        // This skips most of a long way. It may stop early, because it counts a byte for an empty entry.
+        let near = self.log.raft.leaving(index, end - offset);
+        end -= self.log.raft.bytes_after(near) - self.log.raft.bytes_after(index);
+        index = near;
         while end > offset && index >= self.log.first_index() {
             end -= self.log.raft.bytes_at(index);
             index -= 1;

@@ -11,6 +11,7 @@ use super::format::index_file;
 use super::format::meta;
 use super::format::record::{Entry, HEADER_BYTES};
 use super::format::segment::index_path;
+use super::locations::Location;
 use super::lock;
 use super::reading::identify::{examine, Examined, Piece, Rewrite};
 use super::reading::window::Window;
@@ -41,9 +42,7 @@ impl Log {
     fn take_found(&self) {
         for lost in lock(&self.holes.found).drain(..) {
             let Hole { index, offset, .. } = lost.hole;
-            let here =
-                self.table.location(index).map(|location| (location.segment, u64::from(location.offset)));
-            if here == Some((lost.sequence, offset)) {
+            if self.table.is_at(index, lost.sequence, offset) {
                 self.holes.register(lost, self.disk.now());
             }
         }
@@ -91,14 +90,13 @@ impl Log {
     pub(super) fn read_damaged(
         &self,
         index: u64,
-        view: &SegmentView,
+        (view, location): (&SegmentView, Location),
         (expected, found): (String, String),
     ) -> Result<Entry, LogError> {
         if let Some(open) = lock(&self.holes.open).get(&index) {
             let hole = || LogError::Damaged(Box::new(open.lost.hole.clone()));
             return open.filled.clone().ok_or_else(hole);
         }
-        let location = self.table.location(index).expect("the caller has seen it");
         let (term, kind, offset) = (location.term, location.kind, u64::from(location.offset));
         let entry = |payload: Vec<u8>| Entry::new(index, term, kind, Bytes::from(payload));
         match self.examine(view, offset, &expected, &found)? {
@@ -119,7 +117,7 @@ impl Log {
         }
     }
 
-    fn examine(
+    pub(super) fn examine(
         &self,
         view: &SegmentView,
         offset: u64,

@@ -10,7 +10,7 @@ pub const LOG_BATCH_BYTES: usize = 16 << 20;
 pub const LOG_WRITE_BUFFER_BYTES: usize = 1 << 20;
 /// Segments that are kept ready ahead of the one being written.
 pub const LOG_SEGMENTS_AHEAD: u32 = 2;
-/// Purged segments that are kept for recycling.
+/// Purged segments that are kept for recycling in any case.
 pub const LOG_FREE_SEGMENTS: usize = 2;
 /// Recent entries of the log kept in memory after they are on the disk, in bytes; a node has `raft.log-max-cache-size`.
 pub const LOG_CACHE_BYTES: u64 = 16 << 20;

@@ -33,7 +33,7 @@ impl ReadFiles {
     }
 
     /// Returns the open file of segment `sequence` at `path`.
-    fn get(&self, sequence: u32, path: &Path) -> Result<FileHandle, LogError> {
+    pub fn get(&self, sequence: u32, path: &Path) -> Result<FileHandle, LogError> {
         let mut open = self.open.lock().expect("no thread of the log panics");
         if let Some(position) = open.iter().position(|(other, _)| *other == sequence) {
             open.swap(0, position);

@@ -171,12 +171,13 @@ fn remove_all(disk: &dyn Disk, files: &[PathBuf]) -> Result<(), LogError> {
 }
 
 /// Opens the log in `directory`. Nothing is changed on the disk unless all of it was found good.
-/// `mode`: how segments are opened for writing. `cache_bytes`: see [`super::Options`].
+/// `mode`: how segments are opened for writing. `cache_bytes`: see [`super::Options`]. `exact_entries`: see
+/// [`super::Log::set_exact_entries`].
 pub fn open(
     disk: &Arc<dyn Disk>,
     directory: &Path,
     segment_bytes: u64,
-    cache_bytes: u64,
+    (cache_bytes, exact_entries): (u64, usize),
     mode: Mode,
 ) -> Result<OpenedLog, LogError> {
     let started = Instant::now();
@@ -188,6 +189,7 @@ pub fn open(
     let reader = Reader::open_on(disk.clone(), directory)?.of_a_locked_log();
     let mut meta = reader.meta().clone();
     let mut table = Table::new(meta.base_index, meta.base_term, cache_bytes);
+    table.set_exact_entries(exact_entries);
     let mut end = reader.scan_past_damage(&mut |read| {
         load(&mut table, read);
         ControlFlow::Continue(())

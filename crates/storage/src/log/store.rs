@@ -14,7 +14,7 @@ use super::format::rotation::{self, Secrets};
 use super::format::segment::{Owner, BLOCK_BYTES};
 use super::inline_writer::InlineWriter;
 use super::limits::{LOG_SEGMENT_MAX_BYTES, LOG_SEGMENT_MIN_BYTES, LONG_PAYLOAD_BYTES};
-use super::locations::Location;
+use super::locate::Walked;
 use super::long_reads::LongReads;
 use super::read_files::ReadFiles;
 use super::recovery::{self, OpenedLog, Recovery};
@@ -25,6 +25,7 @@ use super::writing::active::SegmentView;
 use super::writing::full_disk::FullDisk;
 use super::writing::helper::{Helper, HelperSettings};
 use super::writing::open_holes::Holes;
+use super::writing::pool::Spare;
 use super::writing::queue::{Purge, Shared, Work};
 use super::writing::sync_thread::Syncer;
 use super::writing::writer::LogWriter;
@@ -43,8 +44,10 @@ pub struct Log {
     pub(super) table: Table,
     pub(super) holes: Arc<Holes>,
     /// In order of sequence, without gaps.
-    segments: Vec<Arc<SegmentView>>,
-    files: Arc<ReadFiles>,
+    pub(super) segments: Vec<Arc<SegmentView>>,
+    pub(super) files: Arc<ReadFiles>,
+    pub(super) walked: Walked,
+    spare: Arc<Spare>,
     /// `None` for a log without threads.
     long_reads: Option<LongReads>,
     last_request: u64,
@@ -145,7 +148,19 @@ impl Log {
         options: Options,
         notify: Notify,
     ) -> Result<(Log, Recovery), LogError> {
-        let (mut log, syncer, recovery) = Log::assemble(disk, directory, options, notify.into(), true)?;
+        Log::open_sparse_on(disk, directory, options, notify, usize::MAX)
+    }
+
+    /// Like [`Log::open_on`] followed by [`Log::set_exact_entries`], without holding the place of every entry meanwhile.
+    pub fn open_sparse_on(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        options: Options,
+        notify: Notify,
+        exact_entries: usize,
+    ) -> Result<(Log, Recovery), LogError> {
+        let (mut log, syncer, recovery) =
+            Log::assemble(disk, directory, options, notify.into(), exact_entries, true)?;
         let sync_thread = std::thread::Builder::new()
             .name("raft-log-sync".into())
             .spawn(move || syncer.run())
@@ -164,7 +179,7 @@ impl Log {
         options: Options,
     ) -> Result<(Log, InlineWriter, Recovery), LogError> {
         let notify: SharedNotify = Arc::new(|| ());
-        let (mut log, syncer, recovery) = Log::assemble(disk, directory, options, notify, false)?;
+        let (mut log, syncer, recovery) = Log::assemble(disk, directory, options, notify, usize::MAX, false)?;
         let scrub = log.scrubber.take().expect("made with the log");
         let writer = InlineWriter::new(syncer, scrub, log.lock.clone());
         Ok((log, writer, recovery))
@@ -175,12 +190,13 @@ impl Log {
         directory: &Path,
         options: Options,
         notify: SharedNotify,
+        exact_entries: usize,
         threads: bool,
     ) -> Result<(Log, Syncer, Recovery), LogError> {
         let segment_bytes = checked_segment_bytes(directory, &options)?;
         let mode = options.write_mode();
         let OpenedLog { lock, meta, table, views, start, prepared, recovery, holes } =
-            recovery::open(&disk, directory, segment_bytes, options.cache_bytes, mode)?;
+            recovery::open(&disk, directory, segment_bytes, (options.cache_bytes, exact_entries), mode)?;
         let files = Arc::new(ReadFiles::new(disk.clone()));
         let long_reads = threads.then(|| LongReads::new(files.clone(), notify.clone()));
         let holes = Arc::new(holes);
@@ -192,8 +208,14 @@ impl Log {
             failing.fail(error);
             failing_notify();
         });
-        let settings =
-            HelperSettings { disk: disk.clone(), directory: directory.to_path_buf(), segment_bytes, mode };
+        let spare = Arc::new(Spare::default());
+        let settings = HelperSettings {
+            disk: disk.clone(),
+            directory: directory.to_path_buf(),
+            segment_bytes,
+            mode,
+            spare: spare.clone(),
+        };
         let helper = Helper::start(settings, prepared, stats.clone(), on_failure, threads)?;
         let both = (shared.clone(), holes.clone());
         let scrubber = Scrub::new(disk.clone(), directory, both, notify.clone(), scrub.clone());
@@ -214,6 +236,8 @@ impl Log {
             holes: holes.clone(),
             segments: views,
             files,
+            walked: Walked::default(),
+            spare,
             long_reads,
             last_request: 0,
             id_base: 0,
@@ -282,10 +306,10 @@ impl Log {
         self.table.last_index()
     }
 
-    /// Returns an entry's term, kind and length, without reading from the disk.
+    /// Returns an entry's term, kind and length, without reading from the disk. See [`Log::set_exact_entries`] for the
+    /// length of an old one.
     pub fn info(&self, index: u64) -> Option<RecordInfo> {
-        let location = self.table.location(index)?;
-        Some(RecordInfo { index, term: location.term, kind: location.kind, payload_bytes: location.length })
+        self.table.info(index)
     }
 
     /// Hands a request to the sync thread; never waits for the disk. Its entries can be read at once.
@@ -415,7 +439,7 @@ impl Log {
         }
         match self.files.read(view, index, &location)? {
             Ok(entry) => Ok(entry),
-            Err(texts) => self.read_damaged(index, view, texts),
+            Err(texts) => self.read_damaged(index, (view, location), texts),
         }
     }
 
@@ -437,21 +461,8 @@ impl Log {
         match long_reads.take(view, (index, &location), now)? {
             None => Ok(None),
             Some(Ok(entry)) => Ok(Some(entry)),
-            Some(Err(texts)) => self.read_damaged(index, view, texts).map(Some),
+            Some(Err(texts)) => self.read_damaged(index, (view, location), texts).map(Some),
         }
-    }
-
-    /// Finds the segment and location of a written entry.
-    fn locate(&self, index: u64) -> Result<(&Arc<SegmentView>, Location), LogError> {
-        let Some(location) = self.table.location(index) else {
-            let (first, last) = (self.first_index(), self.last_index());
-            return Err(LogError::OutOfRange { directory: self.directory.clone(), index, first, last });
-        };
-        assert!(location.offset > 0, "an entry that is not written is cached");
-        let first_segment = self.segments.first().expect("written entries have segments").sequence;
-        let view = &self.segments[(location.segment - first_segment) as usize];
-        assert!(view.sequence == location.segment, "segments are in order");
-        Ok((view, location))
     }
 
     /// Numbers for INFO.
@@ -472,6 +483,17 @@ impl Log {
     /// The time that all syncs of [`Stats::fsync_count`] took together.
     pub fn sync_total_us(&self) -> u64 {
         self.shared.sync_total_us()
+    }
+
+    /// Keeps place and length only of the newest `count` entries. Older ones then take almost no memory, and
+    /// [`Log::info`] gives them the average length of their neighbours. At first all are kept.
+    pub fn set_exact_entries(&mut self, count: usize) {
+        self.table.set_exact_entries(count);
+    }
+
+    /// Lets so many more bytes of purged segments wait to be recycled. A surplus is removed in the background.
+    pub fn set_spare_bytes(&mut self, bytes: u64) {
+        self.spare.set(bytes);
     }
 
     /// Changes [`Options::cache_bytes`].

@@ -1,11 +1,13 @@
-//! The in-memory table of the log: a location for every entry, and a cache of the recent entries.
+//! The in-memory table of the log: a location for every recent entry, spans for the older ones, and a cache.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::entry::Entry;
 use super::locations::{Location, Locations};
+use super::spans::{Span, Spans};
 use super::writing::queue::Placement;
+use super::RecordInfo;
 use crate::limits::MAX_ENTRY_BYTES;
 
 /// The cached entries of one request.
@@ -37,13 +39,25 @@ impl CachedRequest {
     }
 }
 
-/// All entries' locations and the tail's payloads.
+/// What the table knows of an entry's place.
+pub enum Indexed {
+    Exact(Location),
+    /// It is one of several in this span.
+    Within(Span),
+}
+
+/// All entries' places and the tail's payloads.
 ///
-/// Invariants: locations are `first_index..=last_index`; the cache holds a suffix of them in runs that are not empty and
-/// of increasing requests: every entry that is not written, and of the others not more than `cache_limit_bytes`.
+/// Invariants: spans are `first_index..first_exact`, all written, and locations are `first_exact..=last_index`. The cache
+/// holds a suffix of the entries in runs that are not empty and of increasing requests: every entry that is not written,
+/// and of the others not more than `cache_limit_bytes`.
 pub struct Table {
     first_index: u64,
     base_term: u64,
+    spans: Spans,
+    first_exact: u64,
+    /// Written entries move to the spans while there are more locations than this.
+    exact_entries: usize,
     locations: Locations,
     cache: VecDeque<CachedRequest>,
     cached_bytes: u64,
@@ -56,6 +70,9 @@ impl Table {
         Table {
             first_index: base_index + 1,
             base_term,
+            spans: Spans::default(),
+            first_exact: base_index + 1,
+            exact_entries: usize::MAX,
             locations: Locations::default(),
             cache: VecDeque::new(),
             cached_bytes: 0,
@@ -69,11 +86,55 @@ impl Table {
     }
 
     pub fn last_index(&self) -> u64 {
-        self.first_index + self.locations.len() as u64 - 1
+        self.first_exact + self.locations.len() as u64 - 1
     }
 
-    pub fn location(&self, index: u64) -> Option<Location> {
-        self.locations.get(usize::try_from(index.checked_sub(self.first_index)?).ok()?)
+    fn location(&self, index: u64) -> Option<Location> {
+        self.locations.get(usize::try_from(index.checked_sub(self.first_exact)?).ok()?)
+    }
+
+    pub fn find(&self, index: u64) -> Option<Indexed> {
+        if !(self.first_index..self.first_exact).contains(&index) {
+            return self.location(index).map(Indexed::Exact);
+        }
+        let span = *self.spans.of(index);
+        Some(match span.count {
+            1 => Indexed::Exact(span.location(span.offset, span.average_length())),
+            _ => Indexed::Within(span),
+        })
+    }
+
+    /// See [`super::Log::info`].
+    pub fn info(&self, index: u64) -> Option<RecordInfo> {
+        let (term, kind, payload_bytes) = match self.find(index)? {
+            Indexed::Exact(location) => (location.term, location.kind, location.length),
+            Indexed::Within(span) => (span.term, span.kind, span.average_length()),
+        };
+        Some(RecordInfo { index, term, kind, payload_bytes })
+    }
+
+    /// Whether a record of entry `index` at this place is in the log, and is not one that was truncated.
+    pub fn is_at(&self, index: u64, segment: u32, offset: u64) -> bool {
+        self.find(index).is_some_and(|indexed| match indexed {
+            Indexed::Exact(location) => (location.segment, u64::from(location.offset)) == (segment, offset),
+            Indexed::Within(span) => {
+                span.segment == segment && (u64::from(span.offset)..u64::from(span.end)).contains(&offset)
+            }
+        })
+    }
+
+    pub fn set_exact_entries(&mut self, count: usize) {
+        self.exact_entries = count;
+        self.move_to_spans();
+    }
+
+    fn move_to_spans(&mut self) {
+        while self.locations.len() > self.exact_entries {
+            let Some(oldest) = self.locations.get(0).filter(|oldest| oldest.offset > 0) else { return };
+            self.spans.push(self.first_exact, oldest);
+            self.locations.drop_front(1);
+            self.first_exact += 1;
+        }
     }
 
     /// Term of an entry, or of the one before the first.
@@ -81,12 +142,12 @@ impl Table {
         if index + 1 == self.first_index {
             return Some(self.base_term);
         }
-        self.location(index).map(|location| location.term)
+        self.info(index).map(|info| info.term)
     }
 
     /// The id of the request that brought an entry, or 0 if the entry is known to be written.
     pub fn brought_by(&self, index: u64) -> u64 {
-        if self.location(index).is_some_and(|location| location.offset > 0) {
+        if index < self.first_exact || self.location(index).is_some_and(|location| location.offset > 0) {
             return 0;
         }
         let behind = self.runs_where(|run| run.first_index() <= index);
@@ -95,8 +156,10 @@ impl Table {
 
     /// Corrects the length of an entry that was known only up to padding.
     pub fn set_length(&mut self, index: u64, length: u32) {
-        let position = index.checked_sub(self.first_index).expect("an entry of the log") as usize;
-        self.locations.get_mut(position).expect("an entry of the log").length = length;
+        let Some(position) = index.checked_sub(self.first_exact) else {
+            return self.spans.set_length(index, length);
+        };
+        self.locations.get_mut(position as usize).expect("an entry of the log").length = length;
     }
 
     /// Bytes and number of cached entries.
@@ -108,6 +171,7 @@ impl Table {
     pub fn push_recovered(&mut self, location: Location) {
         assert!(location.offset > 0, "a recovered entry has a place");
         self.locations.push(location);
+        self.move_to_spans();
     }
 
     /// Appends the entries of `request`. Panics unless each is the next one and no term falls. Returns the bytes of
@@ -144,7 +208,11 @@ impl Table {
             from >= self.first_index && from <= last + 1,
             "truncation from {from}, the log ends at {last}"
         );
-        self.locations.truncate((from - self.first_index) as usize);
+        if from < self.first_exact {
+            self.spans.truncate(from);
+            self.first_exact = from;
+        }
+        self.locations.truncate((from - self.first_exact) as usize);
         while let Some(run) = self.cache.back_mut() {
             let kept = (from.saturating_sub(run.first_index()) as usize).min(run.len());
             self.cached_entries -= (run.len() - kept) as u64;
@@ -160,8 +228,10 @@ impl Table {
     pub fn purge(&mut self, base_index: u64) {
         let base_term = self.term_at(base_index).expect("the log holds its new base");
         self.base_term = base_term;
-        self.locations.drop_front((base_index + 1 - self.first_index) as usize);
         self.first_index = base_index + 1;
+        self.spans.purge(self.first_index);
+        self.locations.drop_front(self.first_index.saturating_sub(self.first_exact) as usize);
+        self.first_exact = self.first_exact.max(self.first_index);
         while let Some(run) = self.cache.front_mut() {
             let dropped = ((base_index + 1).saturating_sub(run.first_index()) as usize).min(run.len());
             self.cached_entries -= dropped as u64;
@@ -195,7 +265,7 @@ impl Table {
             for at in first..first + placement.count as usize {
                 let entry = &run.entries[at];
                 if (run.skipped..run.end).contains(&at) {
-                    let position = (entry.index - self.first_index) as usize;
+                    let position = (entry.index - self.first_exact) as usize;
                     let location =
                         self.locations.get_mut(position).expect("the cache holds a suffix of the locations");
                     location.offset = offset as u32;
@@ -205,6 +275,7 @@ impl Table {
             }
             assert!(offset == u64::from(placement.end), "records stand one right behind the other");
         }
+        self.move_to_spans();
         self.shrink_cache();
     }
 

@@ -14,7 +14,7 @@ pub struct Draft {
     pub used_ids: Vec<u64>,
 }
 
-/// One piece of work; all of them may wait for the disk. Jobs are done in order.
+/// One piece of work; all of them may wait for the disk. Jobs are done in order, except for [`WaitingReads`].
 #[derive(Debug)]
 pub enum Job {
     /// Take the file over as the newest snapshot; older ones are removed afterwards.
@@ -60,4 +60,20 @@ pub enum Done {
         through: u64,
         result: Result<bool, SnapshotError>,
     },
+}
+
+/// The jobs that wait while the store takes a dump over, which may take minutes.
+pub trait WaitingReads {
+    /// Takes the next [`Job::Read`], if one waits.
+    fn next_read(&mut self) -> Option<Job>;
+    fn answer(&mut self, done: Done);
+}
+
+/// No job ever waits.
+impl WaitingReads for () {
+    fn next_read(&mut self) -> Option<Job> {
+        None
+    }
+
+    fn answer(&mut self, _: Done) {}
 }

@@ -25,15 +25,14 @@ mod label;
 mod parts;
 mod readers;
 mod receive;
-mod removal;
 mod store;
 mod survey;
 
+pub use crate::log::disk::removal::{Removal, STEP_PAUSE};
 pub use about::{About, Id, ABOUT_MAX_BYTES};
 pub use dump::DumpHead;
 pub use error::SnapshotError;
-pub use job::{Done, Draft, Job};
+pub use job::{Done, Draft, Job, WaitingReads};
 pub use label::{config_field, copy_labelled, copy_with_config, split_config, Label};
-pub use removal::{Removal, STEP_PAUSE};
 pub use store::{Opened, Store};
 pub use survey::{survey, Depth};

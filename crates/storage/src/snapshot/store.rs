@@ -3,12 +3,12 @@
 use super::about::{about_name, parse_name, rdb_name, About, Id, Name, DAMAGED};
 use super::dump::DumpCheck;
 use super::error::SnapshotError;
-use super::job::{Done, Draft, Job};
+use super::job::{Done, Draft, Job, WaitingReads};
 use super::parts::Parts;
 use super::readers::Readers;
 use super::receive::{Receiving, SYNC_BYTES};
-use super::removal::Removal;
 use super::survey::{names, positions, read_pair, Depth};
+use crate::log::disk::removal::Removal;
 use crate::log::disk::{Disk, FileHandle, Mode};
 use bytes::Bytes;
 use std::io;
@@ -17,6 +17,8 @@ use std::sync::Arc;
 
 /// Read and checked at once.
 const PIECE_BYTES: usize = 1 << 20;
+/// The most parts that are read for peers after each piece of a new dump, so that this makes progress too.
+const READS_PER_PIECE: usize = 32;
 /// This file exists while a start has assumed a snapshot to be intact and its checksum is not yet verified.
 const UNREAD: &str = "snapshot-unread";
 
@@ -169,9 +171,26 @@ impl Store {
 
     /// Runs one job. Returns `None` for a job without a result.
     pub fn run(&mut self, job: Job) -> Option<Done> {
+        self.run_beside(job, &mut ())
+    }
+
+    /// Like [`Store::run`], and serves `waiting` between the pieces of a dump that it takes over.
+    pub fn run_beside(&mut self, job: Job, waiting: &mut dyn WaitingReads) -> Option<Done> {
         let _work = self.disk.begin_work()?;
+        self.perform(job, waiting)
+    }
+
+    fn serve(&mut self, waiting: &mut dyn WaitingReads) {
+        for _ in 0..READS_PER_PIECE {
+            let Some(job) = waiting.next_read() else { return };
+            assert!(matches!(job, Job::Read { .. }), "only reads may overtake a job");
+            waiting.answer(self.perform(job, &mut ()).expect("a read has a result"));
+        }
+    }
+
+    fn perform(&mut self, job: Job, waiting: &mut dyn WaitingReads) -> Option<Done> {
         match job {
-            Job::Keep { source, draft } => Some(Done::Kept { result: self.keep(&source, draft) }),
+            Job::Keep { source, draft } => Some(Done::Kept { result: self.keep(&source, draft, waiting) }),
             Job::Discard { file } => {
                 self.forget(&file);
                 None
@@ -202,12 +221,19 @@ impl Store {
     }
 
     /// Makes the file the newest snapshot. After an error the previous one remains.
-    fn keep(&mut self, source: &Path, draft: Draft) -> Result<About, SnapshotError> {
+    fn keep(
+        &mut self,
+        source: &Path,
+        draft: Draft,
+        waiting: &mut dyn WaitingReads,
+    ) -> Result<About, SnapshotError> {
         let Draft { index, term, members, used_ids } = draft;
         let temporary = self.temporary(index, term);
-        let kept =
-            self.make_way(index, term).and_then(|()| self.take_over(source, &temporary)).and_then(|()| {
-                let (bytes, crc) = self.settle(&temporary)?;
+        let kept = self
+            .make_way(index, term)
+            .and_then(|()| self.take_over(source, &temporary, waiting))
+            .and_then(|()| {
+                let (bytes, crc) = self.settle(&temporary, waiting)?;
                 let id = Id { index, term, bytes, crc };
                 let about = About { id, cluster_id: self.cluster_id.clone(), members, used_ids };
                 self.publish(&temporary, about)
@@ -251,7 +277,12 @@ impl Store {
     }
 
     /// Moves the server's file into the log's directory, which may be on another disk.
-    fn take_over(&mut self, source: &Path, to: &Path) -> Result<(), SnapshotError> {
+    fn take_over(
+        &mut self,
+        source: &Path,
+        to: &Path,
+        waiting: &mut dyn WaitingReads,
+    ) -> Result<(), SnapshotError> {
         self.forget(to);
         match self.disk.rename(source, to) {
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => (),
@@ -263,6 +294,7 @@ impl Store {
         each_piece(&from, source, |piece| {
             into.write_at(piece, offset).map_err(SnapshotError::io("write", to))?;
             offset += piece.len() as u64;
+            self.serve(waiting);
             match offset % SYNC_BYTES {
                 0 => into.sync_data().map_err(SnapshotError::io("fdatasync", to)),
                 _ => Ok(()),
@@ -273,7 +305,7 @@ impl Store {
 
     /// Syncs the file and returns its length and checksum. Checks that it is a whole dump, because the log is about to
     /// be purged up to it.
-    fn settle(&self, path: &Path) -> Result<(u64, u32), SnapshotError> {
+    fn settle(&mut self, path: &Path, waiting: &mut dyn WaitingReads) -> Result<(u64, u32), SnapshotError> {
         let file = self.disk.open(path, Mode::Write).map_err(SnapshotError::io("open", path))?;
         file.sync_all().map_err(SnapshotError::io("fsync", path))?;
         let (mut dump, mut crc, mut bytes) = (DumpCheck::new(), crc32fast::Hasher::new(), 0);
@@ -281,6 +313,7 @@ impl Store {
             dump.update(piece);
             crc.update(piece);
             bytes += piece.len() as u64;
+            self.serve(waiting);
             Ok(())
         })?;
         dump.finish(path)?;

@@ -6,6 +6,7 @@ pub(super) mod map;
 pub mod memory;
 mod open_directory;
 mod place;
+pub(crate) mod removal;
 
 use std::fs::File;
 use std::io;

@@ -8,15 +8,16 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{channel, Receiver, Sender, TryRecvError};
+use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender, TryRecvError};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::active::SegmentView;
 use super::pace::Orders;
-use super::pool::Pool;
+use super::pool::{Pool, Spare};
 use super::prepare::{planned_bytes, Maker, Prepared};
+use crate::log::disk::removal::STEP_PAUSE;
 use crate::log::disk::{Disk, FileHandle, Mode};
 use crate::log::error::LogError;
 use crate::log::format::segment::SEGMENT_HEADER_BYTES;
@@ -25,6 +26,8 @@ use crate::log::stats::SyncStats;
 
 /// The pause before segments are prepared again after a failure, as the disk may be full.
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
+/// How often an idle helper looks whether the pool has become too large.
+const POOL_PERIOD: Duration = Duration::from_secs(1);
 
 enum HelperJob {
     /// Make these segments, one after the other, up to the first that fails: names have no gaps.
@@ -55,6 +58,7 @@ pub struct HelperSettings {
     pub segment_bytes: u64,
     /// How segments are opened for writing.
     pub mode: Mode,
+    pub spare: Arc<Spare>,
 }
 
 /// Does the jobs.
@@ -88,8 +92,7 @@ impl Workshop {
             }
             HelperJob::PutAway { sequences, views } => {
                 drop(views);
-                let HelperSettings { disk, segment_bytes, .. } = &self.settings;
-                if let Err(error) = self.pool.put_away(disk.as_ref(), sequences, *segment_bytes) {
+                if let Err(error) = self.pool.put_away(self.settings.disk.as_ref(), sequences) {
                     self.note_failure(&error);
                 }
             }
@@ -101,9 +104,32 @@ impl Workshop {
         }
     }
 
+    /// Does a step of the pool's work. Returns `false` if it has none.
+    fn tidy(&mut self) -> bool {
+        if !self.pool.has_work() {
+            return false;
+        }
+        let Some(_work) = self.settings.disk.begin_work() else { return false };
+        if let Err(error) = self.pool.step(self.settings.disk.as_ref()) {
+            self.note_failure(&error);
+        }
+        true
+    }
+
+    /// Waits for the next job, and tidies meanwhile. Returns `None` when the log is being closed.
+    fn next_job(&mut self, queue: &Receiver<HelperJob>) -> Option<HelperJob> {
+        while self.pool.has_work() || self.pool.may_get_work() {
+            match queue.recv_timeout(if self.pool.has_work() { STEP_PAUSE } else { POOL_PERIOD }) {
+                Err(RecvTimeoutError::Timeout) => self.tidy(),
+                job => return job.ok(),
+            };
+        }
+        queue.recv().ok()
+    }
+
     /// Prepares a segment, from the pool if that has a file.
     fn prepare(&mut self, sequence: u32) -> Result<Prepared, LogError> {
-        let HelperSettings { disk, directory, segment_bytes, mode } = &self.settings;
+        let HelperSettings { disk, directory, segment_bytes, mode, .. } = &self.settings;
         let capacity = planned_bytes(sequence, *segment_bytes);
         let maker = Maker { disk: disk.as_ref(), directory, mode: *mode };
         let made = self.pool.take(maker.disk, capacity).and_then(|free| match free {
@@ -168,13 +194,13 @@ impl Helper {
     ) -> Result<Helper, LogError> {
         let orders = Arc::new(if threads { Orders::paced() } else { Orders::default() });
         let directory = settings.directory.clone();
-        let pool = Pool::new(&directory);
+        let pool = Pool::new(&directory, settings.segment_bytes, settings.spare.clone());
         let mut workshop = Workshop { settings, pool, orders: orders.clone(), stats, on_failure };
         let hands = if threads {
             let (jobs, queue) = channel();
             let (answers, made) = channel();
             let work = move || {
-                for job in queue {
+                while let Some(job) = workshop.next_job(&queue) {
                     // The other end is gone only when the log is being closed.
                     workshop.perform(job, &mut |answer| drop(answers.send(answer)));
                 }
@@ -290,10 +316,10 @@ impl Helper {
         self.send(HelperJob::GiveUpFree);
     }
 
-    /// Does one job if the helper has no thread. Returns `false` if there is none.
+    /// Does one job or one step of tidying if the helper has no thread. Returns `false` if there is none.
     pub fn run_once(&mut self) -> bool {
         let Hands::Caller { jobs, made, workshop } = &mut self.hands else { return false };
-        let Some(job) = jobs.pop_front() else { return false };
+        let Some(job) = jobs.pop_front() else { return workshop.tidy() };
         workshop.perform(job, &mut |answer| made.push_back(answer));
         true
     }

@@ -9,7 +9,7 @@ pub mod full_disk;
 pub mod helper;
 pub mod open_holes;
 pub mod pace;
-mod pool;
+pub mod pool;
 pub mod prepare;
 pub mod queue;
 pub mod sync_thread;

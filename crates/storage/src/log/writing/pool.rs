@@ -1,28 +1,68 @@
 //! The pool of purged segments that wait to be recycled, as `<n>.free`. Their space is already allocated, so preparing
 //! one costs a block of zeros instead of a whole file of them.
+//!
+//! A purge may drop tens of gigabytes. Freeing them at once would hold up the log's syncs, so that is done in steps.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::Arc;
 
+use crate::log::disk::removal::Removal;
 use crate::log::disk::{Disk, Mode};
 use crate::log::error::LogError;
 use crate::log::format::segment::{free_path, index_path, parse_file_name, segment_path, FileName};
 use crate::log::limits::LOG_FREE_SEGMENTS;
 
+/// So many bytes of purged segments are put away without a pause.
+const AT_ONCE_BYTES: u64 = 256 << 20;
+
+/// The bytes that the pool may hold beyond `LOG_FREE_SEGMENTS`, as the raft thread sets them.
+#[derive(Default)]
+pub struct Spare(
+    /// One more than the bytes, or 0 until they are set.
+    AtomicU64,
+);
+
+impl Spare {
+    pub fn set(&self, bytes: u64) {
+        self.0.store(bytes.saturating_add(1), Relaxed);
+    }
+
+    fn get(&self) -> Option<u64> {
+        self.0.load(Relaxed).checked_sub(1)
+    }
+}
+
 /// The free files of a log's directory.
 pub struct Pool {
     directory: PathBuf,
+    /// The full length of a segment. Only such files are kept.
+    capacity: u64,
+    spare: Arc<Spare>,
     /// `None` until the directory is listed. Invariant: each file is durable under this name and no other.
     free: Option<Vec<PathBuf>>,
     /// Files whose new name is not yet durable.
     renamed: Vec<PathBuf>,
-    /// The first segment for which `put_away` failed.
-    unfinished: Option<u32>,
+    /// The purged segments that are not put away yet.
+    unfinished: Range<u32>,
+    /// Nothing is tried again before the next purge.
+    has_failed: bool,
+    removal: Removal,
 }
 
 impl Pool {
-    pub fn new(directory: &Path) -> Pool {
-        Pool { directory: directory.to_path_buf(), free: None, renamed: Vec::new(), unfinished: None }
+    pub fn new(directory: &Path, capacity: u64, spare: Arc<Spare>) -> Pool {
+        Pool {
+            directory: directory.to_path_buf(),
+            capacity,
+            spare,
+            free: None,
+            renamed: Vec::new(),
+            unfinished: 0..0,
+            has_failed: false,
+            removal: Removal::default(),
+        }
     }
 
     /// The free files. The first call looks for those that an earlier process left.
@@ -35,7 +75,8 @@ impl Pool {
             let mut free: Vec<_> =
                 names.iter().filter(|name| is_free(name)).map(|name| directory.join(name)).collect();
             free.sort();
-            for surplus in free.drain(LOG_FREE_SEGMENTS.min(free.len())..) {
+            let kept = self.most_files().max(free.len().saturating_sub(self.files_at_once()));
+            for surplus in free.drain(kept.min(free.len())..) {
                 remove(disk, &surplus)?;
             }
             // The files may have been renamed just before a crash.
@@ -58,8 +99,12 @@ impl Pool {
         Ok(None)
     }
 
-    /// Removes all free files: something else needs their space.
+    /// Removes all free files and purged segments at once: something else needs their space.
     pub fn clear(&mut self, disk: &dyn Disk) -> Result<(), LogError> {
+        self.removal = Removal::default();
+        while !self.has_failed && !self.unfinished.is_empty() {
+            self.put_away(disk, self.unfinished.clone())?;
+        }
         let free = self.free(disk)?;
         while let Some(path) = free.pop() {
             remove(disk, &path)?;
@@ -74,45 +119,97 @@ impl Pool {
         }
     }
 
-    /// Moves purged segments of `capacity` bytes into the pool until it is full, and removes the others. After a
-    /// failure, the next call or the next start tries again.
-    pub fn put_away(
-        &mut self,
-        disk: &dyn Disk,
-        sequences: Range<u32>,
-        capacity: u64,
-    ) -> Result<(), LogError> {
-        let first = self.unfinished.map_or(sequences.start, |first| first.min(sequences.start));
-        self.unfinished = Some(first);
-        for sequence in first..sequences.end {
-            self.put_one_away(disk, sequence, capacity)?;
+    /// Moves purged segments into the pool until it is full, and removes the others. It leaves all but the first few to
+    /// [`Pool::step`]. After a failure, the next call or the next start tries again.
+    pub fn put_away(&mut self, disk: &dyn Disk, sequences: Range<u32>) -> Result<(), LogError> {
+        let first = if self.unfinished.is_empty() { sequences.start } else { self.unfinished.start };
+        self.unfinished = first..sequences.end;
+        self.has_failed = true;
+        for _ in 0..self.unfinished.len().min(self.files_at_once()) {
+            self.put_next_away(disk, false)?;
         }
+        self.take_renamed(disk)?;
+        self.has_failed = false;
+        Ok(())
+    }
+
+    /// Whether [`Pool::step`] has something to do.
+    pub fn has_work(&self) -> bool {
+        let has_surplus = self
+            .free
+            .as_ref()
+            .map_or(self.spare.get().is_some_and(|bytes| bytes == 0), |free| free.len() > self.most_files());
+        !self.removal.is_done() || (!self.has_failed && (!self.unfinished.is_empty() || has_surplus))
+    }
+
+    /// Whether a change of the spare bytes could give it something to do.
+    pub fn may_get_work(&self) -> bool {
+        self.free.as_ref().is_none_or(|free| free.len() > LOG_FREE_SEGMENTS)
+    }
+
+    /// Frees a few megabytes, puts one purged segment away, or unlinks one surplus file. Syncs of the log wait for each
+    /// step, so the caller pauses between two.
+    pub fn step(&mut self, disk: &dyn Disk) -> Result<(), LogError> {
+        if !self.removal.is_done() {
+            self.removal.step();
+            return Ok(());
+        }
+        self.has_failed = true;
+        let most_files = self.most_files();
+        if !self.unfinished.is_empty() {
+            self.put_next_away(disk, true)?;
+            self.take_renamed(disk)?;
+        } else if self.free(disk)?.len() > most_files {
+            let surplus = self.free(disk)?.pop().expect("there are some");
+            self.remove(disk, &surplus, true)?;
+        }
+        self.has_failed = false;
+        Ok(())
+    }
+
+    fn files_at_once(&self) -> usize {
+        (AT_ONCE_BYTES / self.capacity).max(1) as usize
+    }
+
+    fn most_files(&self) -> usize {
+        LOG_FREE_SEGMENTS + (self.spare.get().unwrap_or(0) / self.capacity) as usize
+    }
+
+    /// Makes the new names durable. Only then may their files be recycled.
+    fn take_renamed(&mut self, disk: &dyn Disk) -> Result<(), LogError> {
         let directory = &self.directory;
         disk.sync_directory(directory).map_err(|source| LogError::io("fsync", directory, None, source))?;
         let renamed = std::mem::take(&mut self.renamed);
         self.free(disk)?.extend(renamed);
-        self.unfinished = None;
         Ok(())
     }
 
-    fn put_one_away(&mut self, disk: &dyn Disk, sequence: u32, capacity: u64) -> Result<(), LogError> {
+    fn put_next_away(&mut self, disk: &dyn Disk, in_steps: bool) -> Result<(), LogError> {
+        let sequence = self.unfinished.start;
         let segment = segment_path(&self.directory, sequence);
         let index = index_path(&self.directory, sequence);
         // The index file goes first: without its segment it would list missing records.
         if disk.exists(&index) {
-            remove(disk, &index)?;
+            self.remove(disk, &index, in_steps)?;
         }
-        if !disk.exists(&segment) {
-            return Ok(());
+        if disk.exists(&segment) {
+            let waiting = self.free(disk)?.len() + self.renamed.len();
+            if waiting < self.most_files() && length(disk, &segment)? == self.capacity {
+                let free = free_path(&self.directory, sequence);
+                disk.rename(&segment, &free)
+                    .map_err(|source| LogError::io("rename", &segment, None, source))?;
+                self.renamed.push(free);
+            } else {
+                self.remove(disk, &segment, in_steps)?;
+            }
         }
-        let waiting = self.free(disk)?.len() + self.renamed.len();
-        if waiting < LOG_FREE_SEGMENTS && length(disk, &segment)? == capacity {
-            let free = free_path(&self.directory, sequence);
-            disk.rename(&segment, &free).map_err(|source| LogError::io("rename", &segment, None, source))?;
-            self.renamed.push(free);
-            return Ok(());
-        }
-        remove(disk, &segment)
+        self.unfinished.start += 1;
+        Ok(())
+    }
+
+    fn remove(&mut self, disk: &dyn Disk, path: &Path, in_steps: bool) -> Result<(), LogError> {
+        let removed = if in_steps { self.removal.unlink(disk, path) } else { disk.remove(path) };
+        removed.map_err(|source| LogError::io("remove", path, None, source))
     }
 }
 
@@ -123,4 +220,64 @@ fn length(disk: &dyn Disk, path: &Path) -> Result<u64, LogError> {
 
 fn remove(disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
     disk.remove(path).map_err(|source| LogError::io("remove", path, None, source))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::disk::SystemDisk;
+
+    const CAPACITY: u64 = 64 << 20;
+
+    /// The numbers of segments and of free files.
+    fn count(directory: &Path) -> (usize, usize) {
+        let names = SystemDisk.list(directory).expect("list");
+        let ending = |end| names.iter().filter(|name| name.ends_with(end)).count();
+        (ending(".log"), ending(".free"))
+    }
+
+    /// A pool that was given twenty purged segments. They are sparse files.
+    fn purged(directory: &Path, spare: &Arc<Spare>) -> Pool {
+        for sequence in 1..=20 {
+            let file = std::fs::File::create(segment_path(directory, sequence)).expect("create");
+            file.set_len(CAPACITY).expect("a length");
+        }
+        let mut pool = Pool::new(directory, CAPACITY, spare.clone());
+        pool.put_away(&SystemDisk, 1..21).expect("put away");
+        pool
+    }
+
+    fn finish(pool: &mut Pool) {
+        while pool.has_work() {
+            pool.step(&SystemDisk).expect("a step");
+        }
+    }
+
+    #[test]
+    fn a_long_purge_goes_in_steps_and_the_pool_follows_the_spare_bytes() {
+        let (directory, spare) = (tempfile::tempdir().expect("tempdir"), Arc::new(Spare::default()));
+        spare.set(8 * CAPACITY);
+        let mut pool = purged(directory.path(), &spare);
+        assert_eq!(count(directory.path()), (16, 4));
+        pool.step(&SystemDisk).expect("a step");
+        assert_eq!(count(directory.path()), (15, 5));
+        finish(&mut pool);
+        assert_eq!(count(directory.path()), (0, 10));
+
+        // The next process keeps them until their room is needed.
+        let mut pool = Pool::new(directory.path(), CAPACITY, spare.clone());
+        finish(&mut pool);
+        assert_eq!(count(directory.path()), (0, 10));
+        spare.set(0);
+        finish(&mut pool);
+        assert_eq!(count(directory.path()), (0, 2));
+    }
+
+    #[test]
+    fn a_full_disk_gets_all_purged_segments_back_at_once() {
+        let directory = tempfile::tempdir().expect("tempdir");
+        let mut pool = purged(directory.path(), &Arc::default());
+        pool.clear(&SystemDisk).expect("clear");
+        assert_eq!((count(directory.path()), pool.has_work()), ((0, 0), false));
+    }
 }

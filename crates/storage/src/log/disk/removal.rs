@@ -3,7 +3,7 @@
 //! A file system frees a whole file at once when its last name and descriptor are gone. Syncs wait meanwhile, about a
 //! quarter of a second per GiB. So a removed file is shortened from its end, a little at a time.
 
-use crate::log::disk::{Disk, FileHandle, Mode};
+use super::{Disk, FileHandle, Mode};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
