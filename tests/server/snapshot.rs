@@ -1,6 +1,8 @@
 //! Snapshots on real servers: made, restarted from, sent to followers; members, data types and the user's own dumps
 //! survive them.
 
+pub mod growth;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

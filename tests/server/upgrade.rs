@@ -169,6 +169,20 @@ fn the_data_of_the_former_version_grows_to_two_groups() {
     assert_eq!([deployment.order(0, "GET bar"), deployment.order(1, "GET foo")], ["2", "10"]);
 }
 
+/// Its disk may be too small for a long log.
+#[test]
+fn a_node_of_the_former_version_is_sent_a_snapshot_after_an_absence_as_before() {
+    let _serial = serial(seconds(400));
+    let mut options = Options { library: Some(former_module()), ..crate::snapshot::growth::options() };
+    options.module_arguments.extend(CALM.map(str::to_string));
+    let mut cluster = Cluster::start_with(&options);
+    for node in [0, 1] {
+        upgrade(&mut cluster, node, false);
+        cluster.wait_converged();
+    }
+    assert_eq!(crate::snapshot::growth::snapshots_sent_after_an_absence(&mut cluster), 1);
+}
+
 #[test]
 fn a_node_goes_back_to_the_former_version_with_what_it_has_stored_meanwhile() {
     let _serial = serial(seconds(400));

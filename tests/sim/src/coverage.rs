@@ -235,6 +235,14 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
         Feature::Messages,
         &["message of a script heard", "plain message passed a held batch", "subscriber cut off"],
     ),
+    (
+        Feature::Growth,
+        &[
+            "entry read through the sparse index",
+            "log grew beyond its limit",
+            "log kept short for want of room",
+        ],
+    ),
     (Feature::Digests, &["datasets compared"]),
     (
         Feature::Backups,

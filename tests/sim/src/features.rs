@@ -51,6 +51,7 @@ features! {
     Forming, "forming", 200, "empty nodes that form the cluster from their seeds";
     Backups, "backups", 250, "nodes that keep backups, in directories of their own or in a shared one";
     Restores, "restores", 400, "administrators who return the cluster to a past moment";
+    Growth, "growth", 200, "logs that grow with their snapshots, and have a sparse index";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.

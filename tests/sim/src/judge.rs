@@ -269,7 +269,8 @@ impl Judge {
     }
 
     /// Log matching: where two logs have an entry of one term, they are the same up to there: terms, kinds and lengths are
-    /// compared, and the bytes once they are committed. Only the length of a damaged entry may differ, by its padding.
+    /// compared, and the bytes once they are committed. Only the length of a damaged entry may differ, by its padding,
+    /// and that in a sparse index.
     pub fn match_logs(&self, stores: &[(u64, &Store)]) {
         for (at, (one_id, one)) in stores.iter().enumerate() {
             for (other_id, other) in &stores[at + 1..] {
@@ -285,7 +286,9 @@ impl Judge {
                 let first = one.first_index().max(other.first_index());
                 let agreed = (first..=shared).rev().find(|i| term(one, *i) == term(other, *i));
                 for index in (first..=agreed.unwrap_or(0)).rev().take(200) {
+                    let kind = |store: &Store| store.info(index).map(|info| (info.term, info.kind));
                     let same = one.info(index) == other.info(index)
+                        || (one.is_sparse || other.is_sparse) && kind(one) == kind(other)
                         || padded(one, index) == padded(other, index) && is_damaged(index);
                     assert!(
                         same,

@@ -35,6 +35,7 @@ pub mod features;
 pub mod forming;
 pub mod forwarder;
 pub mod groups;
+mod growth;
 pub mod history;
 pub mod joining;
 pub mod judge;

@@ -92,7 +92,11 @@ fn settings(plan: &Plan, id: NodeId) -> Settings {
         request_timeout_ms: plan.request_timeout_ms,
         append_req_max_count: plan.max_inflight,
         append_req_max_bytes: plan.max_message_bytes,
-        log_max_file_bytes: plan.log_max_file_bytes,
+        log_max_file_bytes: if plan.has(Feature::Growth) {
+            crate::growth::LOG_BYTES
+        } else {
+            plan.log_max_file_bytes
+        },
         read_lease: plan.has(Feature::Leases),
         share_config: plan.has(Feature::Users),
         read_lease_ms: plan.read_lease_ms,
@@ -272,6 +276,7 @@ impl Machine {
         server.inability = plan.unable.filter(|_| plan.is_unable(self.host)).map(|(_, what)| what);
         world.incarnation = crate::copies::incarnation(self.host, self.life);
         world.max_unwritten_bytes = plan.max_unwritten_bytes;
+        world.has_growth = plan.has(Feature::Growth);
         world.logs_timestamps = plan.has(Feature::Timestamps);
         world.server = self.server(plan);
         let may_crash = plan.weights.crash_inside > 0 && !self.in_memory;

@@ -113,6 +113,9 @@ impl Process {
         let scrub_bytes_per_s = if self.settings.persist { self.settings.log_scrub_bytes_per_s } else { 0 };
         self.world.scrub_bytes_per_s = scrub_bytes_per_s;
         self.world.store.as_mut().expect("a node has a log").set_scrub_rate(scrub_bytes_per_s);
+        if self.settings.witness {
+            self.make_sparse();
+        }
         let log = self.world.store().log();
         let snapshot = self.world.snapshots.as_ref().and_then(Worker::durable).cloned();
         if snapshot.is_some() {
@@ -121,6 +124,7 @@ impl Process {
         runtime::check(Path::new(DIRECTORY), log, snapshot.as_ref(), &log.holes())?;
         let (entries, members) = runtime::read_back(log, snapshot.as_ref())?;
         let (index, term) = log.base();
+        self.make_sparse();
         let identity = self.world.store().identity().clone();
         let (cluster_id, node_id, secret) = (identity.cluster_id.clone(), identity.node_id, identity.secret);
         self.world.bridge.set_identity(Some(PeerIdentity {
@@ -155,9 +159,16 @@ impl Process {
         Ok(())
     }
 
+    fn make_sparse(&mut self) {
+        self.world.store.iter_mut().filter(|_| self.world.has_growth).for_each(crate::growth::make_sparse);
+    }
+
     /// One turn of the raft thread.
     pub fn raft_turn(&mut self, now_us: u64) -> Ended {
         self.world.now_us = now_us;
+        if self.world.has_growth {
+            crate::growth::watch_room(&self.world);
+        }
         match self.try_raft_turn() {
             _ if self.world.is_dead() => Ended::Dead,
             Err(fatal) => Ended::Fatal(fatal),

@@ -30,6 +30,8 @@ pub struct Store {
     options: Options,
     /// The log is read to find what rots.
     scrubs: bool,
+    /// The log knows only the average length of an older entry.
+    pub is_sparse: bool,
     log: Log,
     writer: InlineWriter,
     /// The last write that was asked for.
@@ -79,6 +81,7 @@ impl Store {
             disk: disk.clone(),
             options,
             scrubs: false,
+            is_sparse: false,
             on_disk: Durable::new(&log),
             log,
             writer,
@@ -174,7 +177,14 @@ impl Store {
     }
 
     pub fn read(&self, index: u64) -> Result<Entry, LogError> {
-        self.log.read(index)
+        let read = self.log.read(index);
+        let is_averaged = |entry: &Entry| {
+            self.info(index).is_some_and(|info| info.payload_bytes as usize != entry.payload.len())
+        };
+        if self.is_sparse && read.as_ref().is_ok_and(is_averaged) {
+            coverage::mark("entry read through the sparse index");
+        }
+        read
     }
 
     /// For the judge, who must not meet the failure that waits for the node.

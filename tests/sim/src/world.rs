@@ -1,6 +1,7 @@
 //! The simulator's `World`. It records a node's actions, which are carried out after the turn.
 
 use crate::coverage;
+use crate::growth;
 use crate::links::{CaptureLink, FeedItem, Links};
 use crate::random::Random;
 use crate::snapshots::Worker;
@@ -92,6 +93,7 @@ pub struct SimWorld {
     /// Bytes that the kernel takes of the feed before the rest counts as unsent.
     pub feed_kernel_bytes: usize,
     pub max_unwritten_bytes: u64,
+    pub has_growth: bool,
     /// The process dies when so many calls of this world were made: none of the later ones has an effect.
     pub calls_left: Cell<Option<u64>>,
 }
@@ -128,6 +130,7 @@ impl SimWorld {
             went_on: false,
             feed_kernel_bytes,
             max_unwritten_bytes: u64::MAX,
+            has_growth: false,
             calls_left: Cell::new(None),
         }
     }
@@ -294,6 +297,25 @@ impl World for SimWorld {
         base
     }
 
+    fn set_spare_bytes(&mut self, bytes: u64) {
+        if let Some(store) = self.store.as_mut().filter(|_| self.has_growth) {
+            store.log_mut().set_spare_bytes(bytes);
+        }
+    }
+
+    /// No plan without the feature has this limit.
+    fn default_log_bytes(&self) -> u64 {
+        growth::LOG_BYTES
+    }
+
+    fn exact_entries(&self) -> usize {
+        if self.has_growth {
+            growth::EXACT_ENTRIES
+        } else {
+            1 << 16
+        }
+    }
+
     fn replace_log(&mut self, base: Position) -> Result<(), LogError> {
         if !self.lives() {
             return Err(died());
@@ -305,6 +327,9 @@ impl World for SimWorld {
         log::replace(&disk, Path::new(DIRECTORY), position, options.segment_bytes)?;
         let (mut store, _) = Store::open(&disk, options)?;
         store.set_scrub_rate(self.scrub_bytes_per_s);
+        if self.has_growth {
+            growth::make_sparse(&mut store);
+        }
         if self.random.chance(self.crash_replacing_per_mille) {
             // Nothing has settled: some first part of these calls will have happened.
             coverage::mark("crashed while the log was replaced");
