@@ -73,7 +73,7 @@ fn rewritten(bytes: &[u8]) {
     keeps_the_others(&file, 0);
 
     let (mut feed, mut fed) = (Feed::new(b"token".into(), "id".into(), 0, 1), Vec::new());
-    feed.begin_chunk(vec![payload.into()], 1);
+    feed.begin_chunk(vec![payload.into()], 1, true);
     while !feed.is_between_chunks() {
         fed.extend(feed.go_on().concat());
     }

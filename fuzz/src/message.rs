@@ -1,4 +1,4 @@
-//! What peers send each other: the frame on the wire, and in it one of seven families of messages.
+//! What peers send each other: the frame on the wire, and in it a message of any family.
 
 use crate::input::Input;
 use crate::memory::within;
@@ -9,9 +9,10 @@ use redisraft::link::fuzz::{received, sent};
 use redisraft::link::{self, OutFrame};
 use redisraft::log::{Entry, Kind, Secrets};
 use redisraft::model::address::Addresses;
+use redisraft::model::rollback::{Key, KeyState};
 use redisraft::node::frames::{
     entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, Frame, MembershipFrame, Presence, PresenceFrame,
-    ReadFrame, ReadRequest, RotationFrame, Sealed, SnapshotFrame, WireError,
+    ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SnapshotFrame, WireError,
 };
 use redisraft::resp::{parse_command, Limits};
 use redisraft::snapshot::{About, Id};
@@ -35,6 +36,7 @@ pub fn check(data: &[u8]) {
                 assert!(text.len() < 400, "{text}");
                 let repaired = match error {
                     WireError::EntryChecksum { expected, found, .. }
+                    | WireError::PayloadChecksum { expected, found, .. }
                     | WireError::PartChecksum { expected, found, .. } => repair(&mut header, expected, found),
                     _ => false,
                 };
@@ -128,7 +130,10 @@ pub fn seeds() -> Seeds {
         to: Secrets::Prepared { old: 1, new: 2 },
         sealed,
     };
+    let state =
+        KeyState { key: Key { database: 1, name: b"k".into() }, dump: Some(b"v".into()), expiry_ms: 5 };
     let frames = [
+        ("states", Frame::Rollback(RollbackFrame::States { at: position, states: vec![state] })),
         ("presence", Frame::Presence(PresenceFrame::Presence(presence))),
         ("order", Frame::Rotation(order)),
         ("append", append),

@@ -10,6 +10,7 @@ pub mod takeover;
 use super::address::Addresses;
 use super::capabilities::Capabilities;
 use super::digest::Digest;
+use super::rollback::{Key, KeyState, Unread};
 use super::settings::Settings;
 use super::shared_config::{Edit, FromServer, ToServer};
 use super::status::Status;
@@ -124,6 +125,11 @@ pub enum ToNode {
     /// A command in the fed entries up to `through` has failed.
     NotExecuted {
         through: Index,
+    },
+    /// The reply to `ReadStates`.
+    StatesRead {
+        attempt: u64,
+        states: Result<Vec<KeyState>, Unread>,
     },
     /// The reply to `Empty`: the dataset has been dropped.
     Emptied {
@@ -262,6 +268,16 @@ pub enum ToMain {
     Digest {
         epoch: Epoch,
         attempt: u64,
+    },
+    /// Like `Snapshot`, but the server reads the states of these keys instead of forking. The reply is `StatesRead`.
+    ReadStates {
+        epoch: Epoch,
+        attempt: u64,
+        keys: Vec<Key>,
+    },
+    /// A rollback has ended, and the feed has left out effects on these keys.
+    RolledBack {
+        keys: Vec<Key>,
     },
     Sharing(ToServer),
     /// This node was removed: drop the data and become a server without a cluster.
@@ -435,6 +451,8 @@ pub struct Bridge {
     identity: Mutex<Option<PeerIdentity>>,
     /// A simulated server has no sockets to test, so this begins as passed.
     self_test: Mutex<SelfTest>,
+    /// See [`Bridge::rollback_obstacle`].
+    rollback_obstacle: Mutex<Option<String>>,
 }
 
 impl Bridge {
@@ -468,6 +486,7 @@ impl Bridge {
             status: Mutex::new(Arc::new(Status::default())),
             identity: Mutex::new(None),
             self_test: Mutex::new(SelfTest::Passed(String::new())),
+            rollback_obstacle: Mutex::new(Some("the server has not been examined".into())),
         }
     }
 
@@ -598,6 +617,15 @@ impl Bridge {
     pub fn set_self_test(&self, verdict: SelfTest) {
         *self.self_test.lock().expect("no holder of this lock can panic") = verdict;
         self.wake_raft();
+    }
+
+    /// Why the server can neither have single keys rolled back nor read them for another node, if that is so.
+    pub fn rollback_obstacle(&self) -> Option<String> {
+        self.rollback_obstacle.lock().expect("no holder of this lock can panic").clone()
+    }
+
+    pub fn set_rollback_obstacle(&self, obstacle: Option<String>) {
+        *self.rollback_obstacle.lock().expect("no holder of this lock can panic") = obstacle;
     }
 
     /// May be called on any thread.

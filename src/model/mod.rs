@@ -12,6 +12,7 @@ pub mod log_disk;
 pub mod members;
 pub mod node_role;
 pub mod origin;
+pub mod rollback;
 pub mod settings;
 pub mod setup;
 pub mod shared_config;

@@ -7,6 +7,7 @@ pub mod health;
 pub mod outlook;
 
 use super::node_role::NodeRole;
+use super::rollback::RollbackStatus;
 use super::version::Server;
 pub use crate::consensus::NodeId;
 use crate::consensus::{self, Index, Term};
@@ -280,6 +281,7 @@ pub struct Status {
     pub snapshot: SnapshotStatus,
     pub backup: backups::BackupStatus,
     pub comparison: ComparisonStatus,
+    pub rollback: RollbackStatus,
     /// The users and the listed settings belong to the cluster.
     pub shares_config: bool,
     /// A committed membership has the line `NEEDS groups`.

@@ -35,7 +35,8 @@
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
 //! * N3 A mark is released only after all earlier marks, after its effects are committed, and after a majority has
 //!   confirmed leadership since the batch was executed. A read barrier needs only that confirmation.
-//! * N4 A dataset that may hold effects which the log lacks is rolled back before it is fed again.
+//! * N4 A dataset that may hold effects which the log lacks is rolled back before it is used again; see
+//!   `replication/rollback/mod.rs`.
 //! * N5 Leadership is handed over only when the successor's log holds everything executed here; see
 //!   `leadership/handover.rs`.
 //! * N6 A follower read runs on a dataset that equals the log at one committed position. That position is at or after
@@ -258,6 +259,7 @@ impl Node {
             Ok(Frame::Comparison(frame)) => self.on_comparison_frame(world, from, frame)?,
             Ok(Frame::Rotation(frame)) => self.on_rotation_frame(world, from, frame),
             Ok(Frame::Presence(frame)) => self.on_presence_frame(world, from, frame),
+            Ok(Frame::Rollback(frame)) => self.server.on_rollback_frame(from, frame),
             Err(error) => {
                 log::warn!("dropped a message of node {from}: {error}");
                 self.reports.bad_frames += 1;
@@ -358,6 +360,8 @@ impl Node {
         self.pump_capture(world)?;
         self.confirm_reads(world)?;
         self.pump_outage(world);
+        // After the capture, which has read the mark of the states.
+        self.pump_states(world);
         // Before the facts and the purge, which depend on the state of the backups.
         self.pump_backups(world);
 
@@ -381,6 +385,7 @@ impl Node {
         self.server.pump_idle(world);
         self.pump_load(world);
         self.pump_feed(world)?;
+        self.pump_rollback(world);
         self.pump_follower_reads(world)?;
         // After the read indexes, which readers (E2) and logins (N16) wait for.
         self.pump_readers(world)?;

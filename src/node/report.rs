@@ -240,6 +240,7 @@ impl Node {
             snapshot: self.snapshots.status(world.now_us()),
             backup: self.backups.status(world.wall_clock_ms()),
             comparison: self.repair.datasets.status(),
+            rollback: self.server.rollback.status(),
             shares_config: self.sharing.ledger.committed().is_on(),
             needs_groups: self.membership.needs.groups_at(self.committed),
             leader_changes: self.reports.leader_changes,

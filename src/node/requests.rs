@@ -17,6 +17,7 @@ impl Node {
             ToNode::PromotionFailed { reason, .. } => return Err(Fatal::Promotion(reason)),
             ToNode::NotExecuted { through } => self.on_not_executed(world, through),
             ToNode::Emptied { load } => self.on_emptied(world, load),
+            ToNode::StatesRead { attempt, states } => self.server.answering.on_read(attempt, states),
             ToNode::Changes(call, question) => self.on_reader(world, call, question),
             ToNode::ReaderGone { client } => self.readers.forget(client),
             ToNode::Vouch(job_token) => self.on_vouch(world, job_token),

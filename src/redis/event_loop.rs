@@ -4,11 +4,13 @@ use crate::halt;
 use crate::model::bridge::{ToLinks, ToMain, ToRuntime};
 use crate::model::settings::Settings;
 use crate::redis::acl;
+use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{group_users, logins, restoring};
 use crate::redis::clients::{forwarding, guests, listeners, send_away, slots};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
 };
+use crate::redis::dataset::rollback;
 use crate::redis::host::Host;
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::{logger, timers, Ctx};
@@ -52,6 +54,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
                 .expect("the server lists its commands as it did before");
             state.serving.bridge.touched.add_foreign(table.foreign_names());
             state.serving.table.replace(table);
+            rollback::examine(ctx, state.serving);
         }
         Event::ConfigChanged(names) => {
             state.admin.sharing.settings_changed(names);
@@ -111,6 +114,8 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Sharing(message) => state.admin.sharing.handle(ctx, state.admin, message),
         ToMain::Snapshot { epoch, attempt, file } => state.admin.saver.ask(epoch, attempt, file),
         ToMain::Digest { epoch, attempt } => state.digester.ask(epoch, attempt),
+        ToMain::ReadStates { epoch, attempt, keys } => state.state_reader.ask(epoch, attempt, keys),
+        ToMain::RolledBack { keys } => rollback::signal_modified(ctx, &keys),
         ToMain::Seal { attempt } => roles.seal(&mut host, attempt),
         ToMain::Unseal => roles.unseal(&mut host),
         ToMain::Outage { epoch, refuses_writes } => state.serving.gate.set_outage(epoch, refuses_writes),
@@ -165,6 +170,8 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     state.admin.groups.look(serving);
     let epoch = serving.gate.epoch();
     let forked = state.admin.saver.fork_if_due(ctx, epoch).or_else(|| state.digester.fork_if_due(ctx, epoch));
+    let server = ThisServer { ctx, state: state.admin };
+    let forked = forked.or_else(|| state.state_reader.read_if_due(&server, epoch, &serving.bridge));
     serving.gate.before_sleep(ctx, &serving.bridge, forked);
     serving.follower_reads.tell(&serving.bridge);
     // The server reads its users after it has loaded its modules, and before it serves any client.

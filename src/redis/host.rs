@@ -5,6 +5,7 @@ use crate::model::clock;
 use crate::redis::admin::restoring;
 use crate::redis::clients::{blocking, forwarding, send_away, slots, transactions};
 use crate::redis::config::{module_settings, server_settings};
+use crate::redis::dataset::rollback;
 use crate::redis::main_thread::MainThread;
 use crate::redis::sys::api::{self, blocked, client_list, info, timers, Ctx};
 use crate::redis::sys::process::signals;
@@ -99,6 +100,7 @@ impl roles::Host for Host<'_> {
             server_settings::take_over(self.ctx);
         }
         server_settings::size_backlog(self.ctx, false);
+        rollback::examine(self.ctx, self.state.serving);
         self.ctx.call(&["REPLICAOF", "127.0.0.1", &port.to_string()])?;
         self.state.serving.follower_reads.follows();
         Ok(())

@@ -249,6 +249,7 @@ fn start(
             sentinel: Default::default(),
         },
         digester: Digester::new(bridge.clone(), serving.quirks.digests_by_clock),
+        state_reader: Default::default(),
         feed_errors: FeedErrors::new(expects_errors),
         filter: Filter::new(setup.feed_token.clone()),
         capture_secret: setup.capture_secret.clone().into_bytes(),

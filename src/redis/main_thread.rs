@@ -9,6 +9,7 @@ use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::Locked;
 use crate::redis::views::Views;
 use crate::replay::feed_errors::FeedErrors;
+use crate::server::states::StateReader;
 use nix::sys::eventfd::EventFd;
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, OnceLock};
@@ -19,6 +20,7 @@ pub struct MainThread {
     pub admin: &'static Admin,
     pub views: Views,
     pub digester: Digester,
+    pub state_reader: StateReader,
     pub feed_errors: FeedErrors,
     pub filter: Filter,
     /// Authenticates the capture link.

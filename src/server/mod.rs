@@ -21,4 +21,5 @@ pub mod self_test;
 pub mod sentinel_policy;
 pub mod shared_config;
 pub mod slots;
+pub mod states;
 pub mod tracking;

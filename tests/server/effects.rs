@@ -15,7 +15,7 @@ use cluster::{
     Options, Server, Setup, Value,
 };
 
-const DESCRIBE: &str = include_str!("../effects/describe.lua");
+pub const DESCRIBE: &str = include_str!("../effects/describe.lua");
 
 /// A library with one function that runs any command, and one that a command may call.
 const LIBRARY: &str = "#!lua name=effects\n\
@@ -112,18 +112,18 @@ impl fmt::Display for Difference {
     }
 }
 
-fn commands_of(lines: &str) -> Vec<Vec<Vec<u8>>> {
+pub fn commands_of(lines: &str) -> Vec<Vec<Vec<u8>>> {
     lines.split_terminator(';').map(|line| line.split(' ').map(Into::into).collect()).collect()
 }
 
-fn send_all(connection: &mut Connection, lines: &str) {
+pub fn send_all(connection: &mut Connection, lines: &str) {
     let commands = commands_of(lines);
     commands.iter().for_each(|command| connection.send(command).expect("sent"));
     // Some servers do not know some of them.
     commands.iter().for_each(|_| drop(connection.receive().expect("a reply")));
 }
 
-fn prepare(connection: &mut Connection) {
+pub fn prepare(connection: &mut Connection) {
     send_all(connection, PREPARE);
     let loaded = connection.call(&["FUNCTION", "LOAD", "REPLACE", LIBRARY]).expect("a reply");
     assert_eq!(loaded.text(), "effects");
@@ -219,7 +219,7 @@ impl Pair {
 }
 
 /// The commands of the server that write, those that may, and on demand those that read.
-fn data_commands(connection: &mut Connection, reads_too: bool) -> Vec<Command> {
+pub fn data_commands(connection: &mut Connection, reads_too: bool) -> Vec<Command> {
     let mut names = Vec::new();
     let table = connection.run("COMMAND");
     let mut open: Vec<&Value> = table.array().iter().collect();
@@ -256,7 +256,7 @@ fn data_commands(connection: &mut Connection, reads_too: bool) -> Vec<Command> {
 }
 
 /// What templates need of the server.
-fn samples(connection: &mut Connection) -> Samples {
+pub fn samples(connection: &mut Connection) -> Samples {
     let mut bytes = |command: &[&str]| match connection.call(command).expect("a reply") {
         Value::Bulk(bytes) => bytes,
         other => panic!("{command:?}: {other}"),

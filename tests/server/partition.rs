@@ -1,5 +1,7 @@
 //! Links between the nodes that are cut, stalled, slow or one-way.
 
+mod rollback;
+
 use std::io::ErrorKind;
 use std::time::Instant;
 

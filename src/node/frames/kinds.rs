@@ -98,6 +98,11 @@ kinds! {
         Presence = 112 since 3,
         Duplicate = 113 since 3,
     }
+    Rollback {
+        Ask = 128 since 4,
+        States = 129 since 4,
+        Refused = 130 since 4,
+    }
     Sharing {
         Ask = 160 since 3,
         Outcome = 161 since 3,

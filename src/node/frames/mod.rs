@@ -13,6 +13,7 @@ mod membership;
 mod presence;
 mod raft;
 mod read;
+mod rollback;
 mod rotation;
 mod sharing;
 mod snapshot;
@@ -30,6 +31,7 @@ pub use membership::MembershipFrame;
 pub use presence::{Presence, PresenceFrame};
 pub use raft::entry_meta;
 pub use read::{ReadFrame, ReadRequest};
+pub use rollback::RollbackFrame;
 pub use rotation::{PublicKey, RotationFrame, Sealed, SecretNames};
 pub use sharing::{EditOutcome, Made, SharingFrame};
 pub use snapshot::SnapshotFrame;
@@ -56,6 +58,8 @@ pub enum Frame {
     Rotation(RotationFrame),
     /// Where a process is, and what it holds.
     Presence(PresenceFrame),
+    /// The states of the keys that a deposed leader rolls back.
+    Rollback(RollbackFrame),
 }
 
 impl Frame {
@@ -70,6 +74,7 @@ impl Frame {
             Frame::Comparison(frame) => comparison::encode(frame),
             Frame::Rotation(frame) => rotation::encode(frame),
             Frame::Presence(frame) => presence::encode(frame),
+            Frame::Rollback(frame) => rollback::encode(frame),
         }
     }
 
@@ -88,6 +93,7 @@ impl Frame {
             Family::Read => read::decode(kind, header, payload.bytes).map(Frame::Read),
             Family::Comparison => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
             Family::Presence => presence::decode(kind, header, payload.bytes).map(Frame::Presence),
+            Family::Rollback => rollback::decode(kind, header, payload.bytes).map(Frame::Rollback),
             Family::Sharing => sharing::decode(kind, header, payload.bytes).map(Frame::Sharing),
             Family::Rotation => rotation::decode(kind, header, payload.bytes).map(Frame::Rotation),
         }
@@ -139,6 +145,8 @@ pub enum WireError {
         "part of a snapshot at byte {offset} fails its checksum (expected {expected:08x}, found {found:08x})"
     )]
     PartChecksum { offset: u64, expected: u32, found: u32 },
+    #[error("peer frame of kind {kind} fails its checksum (expected {expected:08x}, found {found:08x})")]
+    PayloadChecksum { kind: u8, expected: u32, found: u32 },
     #[error("peer frame: entry {index}: {error}")]
     Membership { index: u64, error: MembersError },
     #[error("peer frame: does not hold exactly the entry that it names (index {index}, term {term})")]

@@ -57,7 +57,7 @@ pub enum Piece {
     /// Never empty.
     Effects(Effects),
     Mark(Mark),
-    /// The server has forked for `attempt`. The child's dataset holds all preceding pieces.
+    /// The server has forked for `attempt`, or has read keys for it. That dataset holds all preceding pieces.
     Snapshot {
         attempt: u64,
     },

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The feed carries the commands of the log as rewritten by [`Translator`]. Each chunk ends with `RAFT.APPLIED n`,
-//! with which the server's main thread reports how far the dataset has got.
+//! with which the server's main thread reports how far the dataset has got. During a rollback that would not be true, and a
+//! chunk ends with a request for an acknowledgement instead.
 //!
 //! The stream has exact offsets. After a lost connection the server asks for the next byte. It is served from the
 //! retained chunks, or by a full resync if they are gone.
@@ -41,6 +42,8 @@ struct Chunk {
 struct Begun {
     source: Source,
     last: Index,
+    /// The dataset will be that of entry `last`.
+    is_exact: bool,
 }
 
 /// State of the stream. Offsets count as Redis does: `sent` is the offset of the last byte sent.
@@ -70,8 +73,10 @@ impl Feed {
         Feed { silent_through: known, ..Feed::new(token, replid, 0, next) }
     }
 
-    /// The log has lost its entries from `from` on. Their replacements are not replays.
+    /// The log has lost its entries from `from` on. Their replacements are fed, and are not replays.
     pub fn truncated(&mut self, from: Index) {
+        assert!(self.begun.as_ref().is_none_or(|begun| begun.last < from), "N1: entry {from} is being fed");
+        self.next = self.next.min(from);
         self.silent_through = self.silent_through.min(from - 1);
     }
 
@@ -117,12 +122,13 @@ impl Feed {
         Some(rest.collect())
     }
 
-    /// Begins the next chunk: `payloads` are those of the entries `next..=last` that have effects.
-    pub fn begin_chunk(&mut self, payloads: Vec<Bytes>, last: Index) {
-        assert!(last >= self.next, "feed goes forward: {last} after {}", self.next);
+    /// Begins the next chunk: `payloads` are those of the entries `next..=last` that have effects. A chunk that restores
+    /// keys has no entry. Without `is_exact`, keys are still doubtful after it.
+    pub fn begin_chunk(&mut self, payloads: Vec<Bytes>, last: Index, is_exact: bool) {
+        assert!(last + 1 >= self.next, "feed goes forward: {last} after {}", self.next);
         assert!(self.is_between_chunks(), "the previous chunk has not ended");
         let messages = if last <= self.silent_through { Messages::LeaveOut } else { Messages::Deliver };
-        self.begun = Some(Begun { source: Source::new(payloads, messages), last });
+        self.begun = Some(Begun { source: Source::new(payloads, messages), last, is_exact });
     }
 
     pub fn is_between_chunks(&self) -> bool {
@@ -131,16 +137,21 @@ impl Feed {
 
     /// The next megabyte or so of the current chunk. The limit keeps a long chunk from blocking the thread.
     pub fn go_on(&mut self) -> Vec<Bytes> {
-        let Some(Begun { mut source, last }) = self.begun.take() else { return Vec::new() };
+        let Some(Begun { mut source, last, is_exact }) = self.begun.take() else { return Vec::new() };
         let mut out = Output::with_capacity(COPIED_BYTES);
         self.commands.translate(&mut source, &mut out);
         if source.is_over() {
             let mut applied = Vec::with_capacity(64);
-            resp::encode_command(&mut applied, &[b"RAFT.APPLIED", last.to_string().as_bytes()]);
+            match is_exact {
+                true => resp::encode_command(&mut applied, &[b"RAFT.APPLIED", last.to_string().as_bytes()]),
+                false => {
+                    resp::encode_command(&mut applied, &[self.commands.token(), b"REPLCONF", b"GETACK", b"*"])
+                }
+            }
             out.copy(&applied);
             self.next = last + 1;
         } else {
-            self.begun = Some(Begun { source, last });
+            self.begun = Some(Begun { source, last, is_exact });
         }
         let parts = out.into_parts();
         parts.into_iter().map(|bytes| self.push(bytes, last)).collect()
@@ -211,7 +222,7 @@ mod tests {
     impl Feed {
         /// A chunk from its first byte to its last.
         fn chunk(&mut self, payloads: &[Bytes], last: Index) -> Bytes {
-            self.begin_chunk(payloads.to_vec(), last);
+            self.begin_chunk(payloads.to_vec(), last, true);
             let mut bytes = Vec::new();
             while !self.is_between_chunks() {
                 bytes.extend(self.go_on().concat());

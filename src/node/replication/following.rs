@@ -1,11 +1,16 @@
-//! Following: the local server is fed committed entries, and nothing else (N1).
+//! Following: the local server is fed committed entries, and nothing else but the keys of a rollback (N1).
 
 use super::feed::{Feed, CHUNK_BYTES, WINDOW_BYTES};
 use super::role::{DatasetPosition, Following, Idle, ServerRole};
-use crate::consensus::Role;
+use super::rollback::{self, Leader, Rollback};
+use super::LocalServer;
+use crate::consensus::{Index, Role};
 use crate::log::{Kind, LogError};
+use crate::model::bridge::ToMain;
+use crate::node::frames::{kinds, Frame, RollbackFrame};
 use crate::node::{Fatal, Node, World};
 use bytes::Bytes;
+use std::ops::RangeInclusive;
 
 /// The most bytes that wait for the socket. Further entries stay in the log.
 const UNSENT_BYTES: usize = 1 << 20;
@@ -45,14 +50,23 @@ impl Node {
                 let fresh = world.fresh_replid();
                 log::debug!("local server continues after entry {}", holds.index);
                 world.feed_continue(&fresh);
-                world.bridge().reset_applied(holds.index);
+                report_position(&self.server.rollback, world, holds.index);
                 let feed = Feed::new(self.server.feed_token.clone(), fresh, holds.offset, holds.index + 1);
                 following.feed = Some(feed);
                 self.snapshots.feed_replaced();
                 self.repair.datasets.feed_replaced();
                 self.server.follower_reads.feed_replaced();
             }
-            (None, _) => self.load_when_due(world),
+            (None, holds) => {
+                let has_gone_on =
+                    holds.is_some_and(|it| it.replid == replid && offset > it.offset as i64 + 1);
+                if has_gone_on || self.server.rollback.is_partial() {
+                    self.server
+                        .rollback
+                        .give_up("the server's stream does not end where this node has left it");
+                }
+                self.load_when_due(world)
+            }
         }
     }
 
@@ -84,8 +98,10 @@ impl Node {
     /// Feeds the committed entries that have not been sent yet, as far as the window allows.
     pub(crate) fn pump_feed<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let commit = self.raft.commit();
-        // A new leader's gate, or a follower read, is waiting for the feed.
-        let at_once = self.raft.role() == Role::Leader || self.server.follower_reads.are_due();
+        // A new leader's gate, a follower read, or a rollback is waiting for the feed.
+        let at_once = self.raft.role() == Role::Leader
+            || self.server.follower_reads.are_due()
+            || self.server.rollback.is_partial();
         let digest_at = self.repair.datasets.feed_stop().map(|at| at.index);
         let end = digest_at.map_or(commit, |at| at.min(commit));
         let end = if self.sharing.ledger.is_applied() { end } else { 0 }; // N13
@@ -117,7 +133,15 @@ impl Node {
         }
         let mut written = 0;
         while world.feed_unsent() < UNSENT_BYTES {
+            let (rollback, position) = (&mut self.server.rollback, feed.next() - 1);
+            let committed_term = || self.raft.term_at(position).filter(|_| position <= commit);
+            if let Some(commands) =
+                feed.is_between_chunks().then(|| rollback.restore(position, committed_term)).flatten()
+            {
+                feed.begin_chunk(vec![commands], position, rollback.is_exact());
+            }
             if feed.is_between_chunks() {
+                let end = end.min(rollback.feed_limit());
                 if feed.next() > end || is_full(feed, world) {
                     break;
                 }
@@ -129,7 +153,8 @@ impl Node {
                     break; // the next entry must first be repaired or read
                 }
                 assert!(last <= commit, "N1: entry {last} is not committed (commit {commit})");
-                feed.begin_chunk(payloads, last);
+                let Some(payloads) = rollback.sift(payloads) else { break };
+                feed.begin_chunk(payloads, last, rollback.is_exact());
             }
             for bytes in feed.go_on() {
                 written += bytes.len();
@@ -142,7 +167,8 @@ impl Node {
                 break;
             }
         }
-        if feed.is_between_chunks() && digest_at.is_some_and(|at| feed.next() == at + 1) {
+        let is_exact = self.server.rollback.is_exact();
+        if is_exact && feed.is_between_chunks() && digest_at.is_some_and(|at| feed.next() == at + 1) {
             let bytes = feed.digest(self.repair.datasets.tell());
             world.feed_write(bytes);
             *chunk_due = feed.next() <= commit; // later entries go into the next chunk
@@ -157,25 +183,60 @@ impl Node {
         Ok(())
     }
 
-    /// The log lost entries that the local server may have executed: roll back (N4).
+    /// Asks the leader for the doubtful keys, and acts on the end of a rollback.
+    pub(crate) fn pump_rollback<W: World>(&mut self, world: &mut W) {
+        if self.server.rollback.is_partial() {
+            let view = self.rollback_view(world);
+            if let Some(obstacle) = world.bridge().rollback_obstacle() {
+                self.server.rollback.give_up(&obstacle);
+            }
+            if let Some((leader, keys)) = self.server.rollback.turn(&view) {
+                world.send(leader, Frame::Rollback(RollbackFrame::Ask { server: world.server(), keys }));
+            }
+            self.reports.touch();
+        }
+        self.server.reload_if_needed(world);
+        let keys = self.server.rollback.take_restored();
+        if !keys.is_empty() {
+            world.bridge().tell_main(ToMain::RolledBack { keys });
+        }
+    }
+
+    fn rollback_view<W: World>(&self, world: &W) -> rollback::View {
+        let leader = match self.raft.leader() {
+            None => Leader::Unknown,
+            Some(id) if id == self.id => Leader::ThisNode,
+            Some(id) if world.peer_version(id) < kinds::Rollback::Ask.since() => Leader::OfEarlierRelease,
+            Some(id) => Leader::Other(id),
+        };
+        let (term, commit) = (self.raft.term(), self.raft.commit());
+        let is_current = self.raft.term_at(commit) == Some(term) && commit >= self.reports.lag.leader_commit;
+        let caught_up = self.server.fed_index().filter(|fed| is_current && *fed == commit);
+        rollback::View { now_us: world.now_us(), leader, term, commit, caught_up }
+    }
+
+    /// The log is about to lose entries that the local server may have executed: roll them back (N4).
     pub(crate) fn executed_truncated<W: World>(&mut self, world: &mut W, from: u64) {
-        match &mut self.server.role {
-            ServerRole::Following(following) => {
-                if following.holds.as_ref().is_some_and(|holds| holds.index >= from) {
-                    following.holds = None;
+        let LocalServer { role, rollback, .. } = &mut self.server;
+        match role {
+            ServerRole::Following(Following { holds, feed, .. }) => {
+                if let Some(holds) = holds.as_mut().filter(|holds| holds.index >= from) {
+                    doubt_entries(rollback, world, from..=holds.index);
+                    holds.index = from - 1;
                 }
-                if following.feed.as_ref().is_some_and(|feed| feed.next() > from) {
-                    log::info!("entry {from} was executed here and is not in the log any more: rolling back");
-                    following.feed = None;
-                    following.loading = None;
-                    following.connected = false;
-                    world.feed_close();
-                } else if let Some(feed) = &mut following.feed {
+                if let Some(feed) = feed {
+                    if feed.next() > from {
+                        // No `RAFT.APPLIED` is under way: only committed entries are fed, and none follows an uncommitted one.
+                        doubt_entries(rollback, world, from..=feed.next() - 1);
+                        report_position(rollback, world, from - 1);
+                    }
                     feed.truncated(from);
                 }
+                self.server.reload_if_needed(world);
             }
             ServerRole::Leading(leading) | ServerRole::Draining(leading) if leading.executed >= from => {
-                leading.dirty = true;
+                doubt_entries(rollback, world, from..=leading.executed);
+                leading.executed = from - 1;
             }
             ServerRole::Leading(_)
             | ServerRole::Draining(_)
@@ -189,6 +250,9 @@ impl Node {
         match &mut self.server.role {
             ServerRole::Following(following) => {
                 following.holds = None;
+                if self.server.rollback.is_partial() {
+                    self.server.rollback.reload();
+                }
                 let waits = std::mem::take(&mut following.attempts).load_at_us.is_some();
                 if following.feed.take().is_some() || waits {
                     following.loading = None;
@@ -199,7 +263,7 @@ impl Node {
                     self.set_trouble(String::new()); // the new snapshot may load where the old one failed
                 }
             }
-            ServerRole::Leading(leading) | ServerRole::Draining(leading) => leading.dirty = true,
+            ServerRole::Leading(_) | ServerRole::Draining(_) => self.server.rollback.reload(),
             ServerRole::Promoting { .. } | ServerRole::Idle(_) => {}
         }
     }
@@ -217,6 +281,44 @@ impl Node {
     /// First entry of the log.
     pub(crate) fn first_index(&self) -> u64 {
         self.raft.base().index + 1
+    }
+}
+
+impl LocalServer {
+    /// Ends the feed of a dataset that must be reloaded. The server then connects again, and gets a full resync.
+    fn reload_if_needed<W: World>(&mut self, world: &mut W) {
+        let ServerRole::Following(following) = &mut self.role else { return };
+        if self.rollback.needs_reload() {
+            following.holds = None;
+            if following.feed.take().is_some() {
+                following.connected = false;
+                world.feed_close();
+            }
+        }
+    }
+}
+
+/// Publishes the entry that a kept dataset holds. While keys are doubtful it holds none (L5). A reload resets it anyway.
+fn report_position<W: World>(rollback: &Rollback, world: &W, index: Index) {
+    if !rollback.needs_reload() {
+        world.bridge().reset_applied(if rollback.is_exact() { index } else { 0 });
+    }
+}
+
+/// Rolls back the entries that the server has executed, while the log still has them (L1).
+fn doubt_entries<W: World>(rollback: &mut Rollback, world: &W, indexes: RangeInclusive<Index>) {
+    if let Some(obstacle) = world.bridge().rollback_obstacle() {
+        rollback.give_up(&obstacle);
+    }
+    for index in indexes {
+        if rollback.needs_reload() {
+            return;
+        }
+        match world.read_soon(index) {
+            Ok(Some(entry)) if entry.kind == Kind::Normal => rollback.executed(&entry.payload),
+            Ok(Some(_)) => {}
+            Ok(None) | Err(_) => rollback.give_up(&format!("entry {index} is too long, or cannot be read")),
+        }
     }
 }
 

@@ -3,11 +3,13 @@
 use super::batches::{Batches, Held, Need};
 use super::capture::{Capture, CaptureError, Effects, Mark, Piece};
 use super::role::{DatasetPosition, Following, Leading, ServerRole};
+use super::rollback::answering::{self, Effect};
 use super::LocalServer;
 use crate::consensus::{Input, Position, Role};
 use crate::limits::MAX_ENTRY_BYTES;
 use crate::log::{Entry, Kind};
 use crate::model::bridge::{Epoch, SelfTest, ToMain, FINAL_SEQUENCE};
+use crate::node::frames::Frame;
 use crate::node::{Fatal, Node, World};
 
 /// How often Redis is told how far its stream was read.
@@ -15,6 +17,8 @@ const ACKNOWLEDGE_PERIOD_US: u64 = 1_000_000;
 /// The first and the longest pause before the capture link is reopened.
 const REOPEN_PAUSE_US: u64 = 10_000;
 const MAX_REOPEN_PAUSE_US: u64 = 640_000;
+
+const STREAM_LOST: &str = "the server's stream was not read to its end";
 
 impl LocalServer {
     pub fn on_read_barrier(&mut self, epoch: Epoch, sequence: u64) {
@@ -68,6 +72,7 @@ impl Node {
             return;
         }
         assert_eq!(world.bridge().applied(), last, "N2: the dataset is ahead of the log");
+        assert!(self.server.rollback.is_exact(), "L5: a dataset with doubtful keys is promoted");
         if self.makes_way(world) {
             return;
         }
@@ -95,7 +100,6 @@ impl Node {
             barriers: Batches::default(),
             needs_round: false,
             executed: world.bridge().applied(),
-            dirty: false,
             reopen_at_us: None,
             down_since_us: Some(world.now_us()),
             reopen_pause_us: REOPEN_PAUSE_US,
@@ -131,13 +135,13 @@ impl Node {
             }
             ServerRole::Leading(leading) => {
                 world.bridge().tell_main(ToMain::Demote { epoch: leading.epoch });
-                leading.dirty = true;
+                self.server.rollback.give_up(STREAM_LOST);
                 self.snapshots.answer_before_role_change(world);
                 self.give_up_backups(world);
                 self.follow_again(world);
             }
-            ServerRole::Draining(leading) => {
-                leading.dirty = true;
+            ServerRole::Draining(_) => {
+                self.server.rollback.give_up(STREAM_LOST);
                 self.follow_again(world);
             }
             ServerRole::Following(_) | ServerRole::Promoting { .. } | ServerRole::Idle(_) => {}
@@ -264,7 +268,10 @@ impl Node {
                         .proposed(Position { index, term: self.raft.term() }, effects.payload.clone());
                 }
                 Piece::Effects(_) => index += 1,
-                Piece::Snapshot { attempt } => self.fork_marked(world, *attempt, index),
+                Piece::Snapshot { attempt } => {
+                    self.server.answering.on_marked(*attempt, Position { index, term: self.raft.term() });
+                    self.fork_marked(world, *attempt, index)
+                }
                 Piece::Mark(_) => {}
             }
         }
@@ -291,15 +298,39 @@ impl Node {
         Ok(())
     }
 
-    /// Reads the rest of the stream after leadership is lost, up to the last mark or the seal. Any effects in it make
-    /// the dataset dirty, as they can no longer be proposed.
+    /// Reads the rest of the stream after leadership is lost, up to the last mark or the seal. Any effects in it are
+    /// rolled back, as they can no longer be proposed.
     fn drain<W: World>(&mut self, world: &mut W, pieces: Vec<Piece>) {
         let ServerRole::Draining(leading) = &mut self.server.role else { return };
         let last = Mark { epoch: leading.epoch, sequence: FINAL_SEQUENCE };
-        leading.dirty |= pieces.iter().any(|piece| effects(piece).is_some());
+        for effects in pieces.iter().filter_map(effects) {
+            match world.bridge().rollback_obstacle() {
+                Some(obstacle) => self.server.rollback.give_up(&obstacle),
+                None => self.server.rollback.executed(effects),
+            }
+        }
         let sealed_end = leading.sealed.is_some_and(|offset| leading.capture.offset() >= offset);
         if !leading.demote_due && (sealed_end || pieces.contains(&Piece::Mark(last))) {
             self.follow_again(world);
+        }
+    }
+
+    /// Answers the nodes that ask for the states of keys.
+    pub(crate) fn pump_states<W: World>(&mut self, world: &mut W) {
+        if self.server.answering.is_idle() {
+            return;
+        }
+        let view = answering::View {
+            leads: self.raft.role() == Role::Leader,
+            epoch: self.server.epoch(),
+            server: world.server(),
+            differs: self.repair.datasets.differs(),
+        };
+        while let Some(effect) = self.server.answering.next(&view, || self.snapshots.next_attempt()) {
+            match effect {
+                Effect::Tell(message) => world.bridge().tell_main(message),
+                Effect::Send(to, frame) => world.send(to, Frame::Rollback(frame)),
+            }
         }
     }
 
@@ -354,6 +385,7 @@ impl Node {
     /// Rolls back, because executed effects cannot be logged.
     fn give_up<W: World>(&mut self, world: &mut W, reason: &str) {
         log::error!("closing held clients and rolling back: {reason}");
+        self.server.rollback.give_up(reason);
         self.roll_back(world);
     }
 
@@ -361,9 +393,7 @@ impl Node {
     /// dataset equals the log again.
     fn roll_back<W: World>(&mut self, world: &mut W) {
         self.leadership_lost(world);
-        if let ServerRole::Draining(leading) = &mut self.server.role {
-            leading.dirty = true;
-        }
+        self.server.rollback.reload();
     }
 
     /// The batches whose clients wait for this node as their leader.
@@ -422,16 +452,15 @@ impl Node {
         if leading.demote_due {
             world.bridge().tell_main(ToMain::Demote { epoch: leading.epoch });
         }
-        let clean = !leading.dirty && leading.capture.is_empty();
-        let holds = clean.then(|| DatasetPosition {
+        if !leading.capture.is_empty() {
+            self.server.rollback.give_up(STREAM_LOST);
+        }
+        let holds = (!self.server.rollback.needs_reload()).then(|| DatasetPosition {
             replid: leading.replid.clone(),
             index: leading.executed,
             offset: leading.capture.offset(),
         });
         log::debug!("leadership {} ended after entry {}", leading.epoch, leading.executed);
-        if !clean {
-            log::info!("rolling back commands that this node has executed and the other nodes do not have");
-        }
         self.server.role = ServerRole::Following(Following { holds, ..Following::default() });
         let port = world.feed_port();
         world.bridge().tell_main(ToMain::Follow { port });

@@ -177,6 +177,7 @@ impl Node {
         self.repair.datasets.feed_replaced();
         self.server.follower_reads.feed_replaced();
         self.server.loads += 1;
+        self.server.rollback.dataset_dropped();
         world.bridge().reset_applied(0);
         world.bridge().tell_main(ToMain::Empty { load: self.server.loads, is_long });
         let ServerRole::Following(following) = &mut self.server.role else {

@@ -12,16 +12,19 @@ pub mod moves;
 mod outage;
 mod questions;
 mod role;
+mod rollback;
 mod translator;
 mod witness;
 
+use super::frames::RollbackFrame;
 use super::{Fatal, Node, World};
-use crate::consensus::Index;
+use crate::consensus::{Index, NodeId};
 use crate::model::bridge::ToMain;
 pub(crate) use batches::Held;
 use follower_reads::FollowerReads;
 use outage::Outage;
 use role::{Idle, ServerRole};
+use rollback::{answering::Answering, Rollback};
 use witness::LastDataset;
 
 /// The state of the server that this node runs in.
@@ -40,6 +43,8 @@ pub(super) struct LocalServer {
     /// The id of the last read that the core has confirmed.
     confirmed_read: u64,
     pub follower_reads: FollowerReads,
+    pub rollback: Rollback,
+    pub answering: Answering,
     pub messages: messages::Messages,
     pub outage: Outage,
     last_dataset: LastDataset,
@@ -57,6 +62,8 @@ impl LocalServer {
             last_read: 0,
             confirmed_read: 0,
             follower_reads: FollowerReads::new(nonce),
+            rollback: Rollback::default(),
+            answering: Answering::default(),
             messages: Default::default(),
             outage: Outage::default(),
             last_dataset: LastDataset::new(is_witness),
@@ -70,7 +77,15 @@ impl LocalServer {
     }
 
     pub fn deadline_us(&self) -> u64 {
-        self.role.deadline_us().min(self.follower_reads.deadline_us())
+        self.role.deadline_us().min(self.follower_reads.deadline_us()).min(self.rollback.deadline_us())
+    }
+
+    pub fn on_rollback_frame(&mut self, from: NodeId, frame: RollbackFrame) {
+        match frame {
+            RollbackFrame::Ask { server, keys } => self.answering.on_ask(from, server, keys),
+            RollbackFrame::States { at, states } => self.rollback.on_states(at, states),
+            RollbackFrame::Refused { reason } => self.rollback.on_refused(from, &reason),
+        }
     }
 }
 

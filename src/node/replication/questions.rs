@@ -44,19 +44,19 @@ impl LocalServer {
         }
     }
 
-    /// Whether the server is connected to the feed and executes it.
+    /// Whether the server is connected to the feed and executes all of it.
     pub fn is_fed(&self) -> bool {
         matches!(
             self.role,
             ServerRole::Following(Following { feed: Some(_), connected: true, loading: None, .. })
-        )
+        ) && self.rollback.is_exact()
     }
 
     /// The feed, if the server can fork at a command that is put into it now. The dataset then ends before `next`.
     pub fn feed_for_fork(&mut self) -> Option<&mut Feed> {
         match &mut self.role {
             ServerRole::Following(Following { feed: Some(feed), connected: true, loading: None, .. }) => {
-                feed.is_between_chunks().then_some(feed)
+                (feed.is_between_chunks() && self.rollback.is_exact()).then_some(feed)
             }
             _ => None,
         }
@@ -82,7 +82,9 @@ impl LocalServer {
     /// Whether the local server has been given entry `index`, so that a dump made by it from now on holds it.
     pub fn dataset_holds(&self, index: Index) -> bool {
         match &self.role {
-            ServerRole::Following(Following { feed: Some(feed), loading: None, .. }) => feed.next() > index,
+            ServerRole::Following(Following { feed: Some(feed), loading: None, .. }) => {
+                feed.next() > index && self.rollback.is_exact()
+            }
             ServerRole::Following(_) | ServerRole::Idle(_) => false,
             ServerRole::Promoting { .. } | ServerRole::Leading(_) | ServerRole::Draining(_) => true,
         }

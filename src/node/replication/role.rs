@@ -23,7 +23,7 @@ use crate::model::timestamp::Timestamp;
 pub struct DatasetPosition {
     /// Replication id of the server at that point.
     pub replid: String,
-    /// Last entry of the log whose effects the dataset holds, with all before it.
+    /// Last entry of the log whose effects the dataset holds, with all before it. Doubtful keys are an exception.
     pub index: Index,
     /// Replication offset of the server at that point.
     pub offset: u64,
@@ -44,7 +44,7 @@ pub struct Following {
     pub loading: Option<Loading>,
     pub connected: bool,
     pub attempts: Attempts,
-    /// Set after a leadership whose effects are all in the log, so that the server can continue without a full
+    /// Set after a leadership unless the dataset must be reloaded, so that the server can continue without a full
     /// resync.
     pub holds: Option<DatasetPosition>,
     /// When the link must be given a PING.
@@ -67,8 +67,6 @@ pub struct Leading {
     pub needs_round: bool,
     /// Last entry that holds effects of this leadership, or the last one fed before it.
     pub executed: Index,
-    /// The dataset holds effects that no entry of the log holds.
-    pub dirty: bool,
     /// The link is down and must be opened again at this time.
     pub reopen_at_us: Option<u64>,
     /// Since when the capture link is down, or `None` while it is up.

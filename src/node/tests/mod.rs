@@ -26,6 +26,7 @@ mod reading;
 mod reading_changes;
 mod released;
 mod replacing;
+mod rolling_back;
 mod sharing;
 mod snapshots;
 mod standing_still;

@@ -3,4 +3,5 @@
 pub mod digest;
 mod feed_errors;
 mod module_values;
+pub mod rollback;
 pub mod snapshot;

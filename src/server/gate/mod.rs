@@ -105,7 +105,7 @@ pub struct Mark {
     pub epoch: Epoch,
     /// The batch that ends here, or 0 if none does.
     pub sequence: u64,
-    /// The snapshot or digest attempt for which the server has just forked.
+    /// The snapshot or digest attempt for which the server has just forked, or that for which it has read keys.
     pub forked: Option<u64>,
 }
 

@@ -56,7 +56,7 @@ const OPERATIONS: [&str; 12] = [
 ];
 
 /// What must have come of a long run, each with the kind of fault or the feature that brings it about.
-const EFFECTS: [(&str, &str); 38] = [
+const EFFECTS: [(&str, &str); 41] = [
     ("connections torn at a byte", "tear"),
     ("connections cut", "partition"),
     ("messages held back", "partition"),
@@ -79,6 +79,9 @@ const EFFECTS: [(&str, &str); 38] = [
     ("rotations of the secret", "rotation"),
     (PAUSES, "client pause"),
     (effects::OVERDUE, "pause"),
+    (effects::PARTIAL_ROLLBACKS, "partition"),
+    (effects::FULL_ROLLBACKS, "partition"),
+    (effects::ROLLBACKS_COMPARED, "partition"),
     (effects::REPLACED, "wiped disk"),
     (effects::FLIPPED_IN_LOG, "damaged log"),
     (effects::FLIPPED_IN_SNAPSHOT, "damaged snapshot"),

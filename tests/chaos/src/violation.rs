@@ -12,6 +12,8 @@ pub enum Violation {
     Crash { node: usize, line: String },
     #[error("two leaders in term {term}: nodes {first} and {second}")]
     TwoLeaders { term: u64, first: u64, second: u64 },
+    #[error("the comparison after a rollback: {0}")]
+    Rollback(String),
     #[error("client {client}: {command} was answered with {reply}")]
     Reply { client: usize, command: String, reply: String },
     #[error("client {client}: its MULTI was refused and the commands behind it were run: {replies}")]

@@ -52,6 +52,7 @@ features! {
     Backups, "backups", 250, "nodes that keep backups, in directories of their own or in a shared one";
     Restores, "restores", 400, "administrators who return the cluster to a past moment";
     Growth, "growth", 200, "logs that grow with their snapshots, and have a sparse index";
+    Rollbacks, "rollbacks", 700, "deposed leaders that roll single keys back, and writes that link keys";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.

@@ -203,6 +203,14 @@ impl Ctx {
         });
     }
 
+    /// Tells the clients that watch or track `key` in `database` that it has changed.
+    pub fn signal_modified(&self, database: i32, key: &Str) {
+        // SAFETY: the server only reads the key's name.
+        self.in_database(database, || unsafe {
+            api!(RedisModule_SignalModifiedKey)(self.pointer(), key.pointer())
+        });
+    }
+
     /// The type of `key` in `database`, or `None` for one that the module API does not name. The lookup deletes the key if
     /// it has expired.
     pub fn kind_of(&self, database: i32, key: &Str) -> Option<KeyType> {

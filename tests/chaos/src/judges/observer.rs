@@ -1,10 +1,11 @@
-//! Looks at all nodes all the time: who leads, and that no term has two leaders.
+//! Looks at all nodes all the time: who leads, and that no term has two leaders. After each rollback it has the datasets
+//! compared, before a restart or a later write can mend a wrong one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::effects::{Counts, EVICTED, FORWARDED};
+use crate::effects::{Counts, EVICTED, FORWARDED, FULL_ROLLBACKS, PARTIAL_ROLLBACKS, ROLLBACKS_COMPARED};
 use crate::roster::Roster;
 use crate::threads::{lock, Worker};
 use crate::violation::Violation;
@@ -13,6 +14,7 @@ use cluster::parse_info;
 const PERIOD: Duration = Duration::from_millis(120);
 /// A node that takes longer is passed over.
 const PATIENCE: Duration = Duration::from_millis(200);
+const COMPARISON_PATIENCE: Duration = Duration::from_secs(2);
 
 /// What has been seen so far.
 #[derive(Default)]
@@ -36,6 +38,26 @@ impl View {
         (self.leaders.len() as u64).saturating_sub(1)
     }
 
+    fn rollbacks(&self) -> u64 {
+        [PARTIAL_ROLLBACKS, FULL_ROLLBACKS].iter().filter_map(|kind| self.sums.get(kind)).sum()
+    }
+
+    /// The leader and the number of rollbacks so far, unless the datasets were compared after all of them.
+    fn due_comparison(&self) -> Option<(usize, u64)> {
+        let compared = self.sums.get(ROLLBACKS_COMPARED).copied().unwrap_or(0);
+        self.leader.zip(Some(self.rollbacks()).filter(|rollbacks| *rollbacks > compared))
+    }
+
+    /// Takes the reply of a `RAFT.DEBUG DIGEST` that was sent after so many rollbacks. It counts only if no node is missing.
+    fn note_comparison(&mut self, rollbacks: u64, reply: &str) {
+        let words: Vec<&str> = reply.split(' ').collect();
+        if matches!(words[..], [equal, "of", all, "nodes", "agree", ..] if equal == all) {
+            self.sums.insert(ROLLBACKS_COMPARED, rollbacks);
+        } else if reply.contains(" at entry ") && reply.contains("differ") {
+            self.violation.get_or_insert(Violation::Rollback(reply.into()));
+        }
+    }
+
     fn note(&mut self, node: usize, text: &str) {
         let info = parse_info(text);
         let number = |name: &str| info.get(name).and_then(|value| value.parse::<u64>().ok());
@@ -44,7 +66,12 @@ impl View {
             return;
         }
         self.ids.insert(node, id);
-        for (field, effect) in [("raft_proxy_reqs", FORWARDED), ("evicted_keys", EVICTED)] {
+        for (field, effect) in [
+            ("raft_proxy_reqs", FORWARDED),
+            ("evicted_keys", EVICTED),
+            ("raft_partial_rollbacks", PARTIAL_ROLLBACKS),
+            ("raft_full_rollbacks", FULL_ROLLBACKS),
+        ] {
             let count = number(field).unwrap_or(0);
             let before = self.counters.insert((node, effect), count).unwrap_or(0);
             // A process that was started again counts anew.
@@ -63,17 +90,28 @@ impl View {
     }
 }
 
-/// A thread that looks, until it is dropped.
+/// The threads that look and compare, until it is dropped.
 pub struct Observer {
     view: Arc<Mutex<View>>,
-    _worker: Worker<()>,
+    _workers: [Worker<()>; 2],
 }
 
 impl Observer {
     pub fn start(roster: Roster) -> Observer {
         let view = Arc::<Mutex<View>>::default();
         let seen = Arc::clone(&view);
-        let _worker = Worker::start(move |goes_on| {
+        let (judged, asked) = (Arc::clone(&view), roster.clone());
+        let comparing = Worker::start(move |goes_on| {
+            while goes_on() {
+                let due = lock(&judged).due_comparison();
+                if let Some((leader, rollbacks)) = due {
+                    let reply = asked.ask(asked.ports()[leader], "RAFT.DEBUG DIGEST", COMPARISON_PATIENCE);
+                    reply.iter().for_each(|reply| lock(&judged).note_comparison(rollbacks, &reply.text()));
+                }
+                std::thread::sleep(3 * PERIOD);
+            }
+        });
+        let looking = Worker::start(move |goes_on| {
             while goes_on() {
                 for (node, port) in roster.ports().into_iter().enumerate() {
                     if let Some(reply) = roster.ask(port, "INFO raft stats", PATIENCE) {
@@ -83,7 +121,7 @@ impl Observer {
                 std::thread::sleep(PERIOD);
             }
         });
-        Observer { view, _worker }
+        Observer { view, _workers: [looking, comparing] }
     }
 
     pub fn view(&self) -> MutexGuard<'_, View> {
@@ -114,6 +152,21 @@ mod tests {
         assert!(view.violation.is_none() && view.leader == Some(1) && view.leader_changes() == 1);
         view.note(2, &said(9, 2, "leader"));
         assert!(matches!(view.violation, Some(Violation::TwoLeaders { term: 2, first: 8, second: 9 })));
+    }
+
+    #[test]
+    fn a_rollback_is_compared_until_all_nodes_have_taken_part() {
+        let mut view = View::default();
+        view.note(
+            1,
+            "raft_node_id:7\r\nraft_current_term:1\r\nraft_role:leader\r\nraft_partial_rollbacks:2\r\n",
+        );
+        view.note_comparison(2, "2 of 3 nodes agree at entry 9");
+        assert_eq!(view.due_comparison(), Some((1, 2)));
+        view.note_comparison(2, "3 of 3 nodes agree at entry 9");
+        assert!(view.due_comparison().is_none() && view.violation.is_none());
+        view.note_comparison(2, "ERR the dataset of node 3 differs at entry 9: it will be replaced");
+        assert!(matches!(view.violation, Some(Violation::Rollback(_))));
     }
 
     #[test]

@@ -263,11 +263,15 @@ impl Dataset {
             }
             return 1;
         }
+        if let [name @ (b"COPY" | b"RENAME" | b"MOVE" | b"LMOVE"), source, target, ..] = *words {
+            self.transfer(name, (db, source.to_vec()), target);
+            return 1;
+        }
         let key = (db, words[1].to_vec());
         let present = self.items.get(&key).map(|item| &item.value);
         let text = |text: Vec<u8>| Item { value: Value::Text(text), expires_at_ms: None };
         match (words[0], present) {
-            (b"SET", _) => {
+            (b"SET" | b"OTHER.SET", _) => {
                 let expires_at_ms = words.get(4).map(|word| number(word));
                 self.replace(key, Some(Item { expires_at_ms, ..text(words[2].to_vec()) }));
                 1
@@ -302,6 +306,25 @@ impl Dataset {
             }
             (name, present) => panic!("{} on {present:?}", String::from_utf8_lossy(name)),
         }
+    }
+
+    /// Runs a command with two keys, which a master has replicated because it has succeeded.
+    fn transfer(&mut self, name: &[u8], source: Key, target: &[u8]) {
+        let mut item = self.items.get(&source).cloned().expect("the source of a command exists");
+        let target = match name {
+            b"MOVE" => (number(target) as u32, source.1.clone()),
+            _ => (source.0, target.to_vec()),
+        };
+        if let (b"LMOVE", Value::List(list)) = (name, &mut item.value) {
+            let (element, is_left) = (list.remove(0), !list.is_empty());
+            self.replace(source, is_left.then_some(item));
+            self.apply(target.0, &[b"RPUSH", &target.1, &element]);
+            return;
+        }
+        if name != b"COPY" {
+            self.replace(source, None);
+        }
+        self.replace(target, Some(item));
     }
 
     /// The number under a key of text.

@@ -19,6 +19,7 @@ mod reads;
 mod replica;
 mod restoring;
 mod roles;
+mod rollback;
 mod server;
 mod slots;
 mod stream;

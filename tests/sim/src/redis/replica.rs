@@ -220,7 +220,7 @@ impl Replica {
         );
         let words = &words[1..];
         match words[0] {
-            b"MULTI" | b"PING" => {}
+            b"MULTI" | b"PING" | b"REPLCONF" => {}
             b"EXEC" => {
                 let Transaction { commands, bytes, .. } = self.open.take().expect("EXEC after MULTI");
                 on.stream.proxy(&bytes);

@@ -46,6 +46,8 @@ impl Server {
             ToMain::Outage { epoch, refuses_writes } => self.gate.set_outage(epoch, refuses_writes),
             ToMain::Snapshot { epoch, attempt, file } => self.saver.ask(epoch, attempt, file),
             ToMain::Digest { epoch, attempt } => self.saver.ask_digest(epoch, attempt),
+            ToMain::ReadStates { epoch, attempt, keys } => self.rollbacks.ask(epoch, attempt, keys),
+            ToMain::RolledBack { keys } => self.rollbacks.ended(&keys),
             ToMain::Forwarded(report) => {
                 self.forwarding(turn, |all, host| all.follower.answered(host, report))
             }

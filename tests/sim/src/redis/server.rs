@@ -13,6 +13,7 @@ use super::reads::Reads;
 use super::replica::{Applied, Applying, Link, Replica};
 use super::restoring::Restoring;
 use super::roles::Host;
+use super::rollback::Rollbacks;
 use super::slots::Group;
 use super::stream::Stream;
 use super::subscriber::{Subscriber, SUBSCRIBER};
@@ -152,6 +153,7 @@ pub struct Server {
     pub(super) group: Group,
     pub calls: Calls,
     pub(super) restoring: Option<Restoring>,
+    pub(super) rollbacks: Rollbacks,
     pub(super) habits: Habits,
     /// Draws what [`Habits`] brings.
     pub(super) random: Random,
@@ -220,6 +222,7 @@ impl Server {
             (calls.pause_us, calls.buckets, calls.confirms_reads) =
                 (own.pause_us, own.buckets, !plan.has(Feature::Leases));
         }
+        let rollbacks = Rollbacks::new(plan, Random::new(random.clone().draw(), 128), &bridge);
         Server {
             dataset,
             stream: Stream::new(replid, offset, plan.backlog_bytes),
@@ -235,6 +238,7 @@ impl Server {
             group,
             calls,
             restoring: plan.has(Feature::Restores).then(Restoring::default),
+            rollbacks,
             habits: plan.habits,
             random: Random::new(random.clone().draw(), 60),
             maxmemory: plan
@@ -390,6 +394,7 @@ impl Server {
         self.run_paused(turn);
         self.pause_by_chance(turn);
         self.may_be_slow = self.pause.is_none();
+        self.link_keys(turn);
         self.serve_clients(turn);
         self.may_be_slow = false;
     }
@@ -411,6 +416,7 @@ impl Server {
         let epoch = self.gate.epoch();
         let forked = self.saver.fork_if_due(epoch, &self.dataset, turn.bridge);
         let forked = forked.or_else(|| self.saver.digest_if_due(epoch, &self.dataset, turn.bridge));
+        let forked = forked.or_else(|| self.read_states(epoch, turn));
         self.close_batch(forked, turn);
         // Servers with threads of their own may execute commands before they write to their clients.
         if turn.random.chance(20) {

@@ -1,0 +1,52 @@
+//! The keys that a deposed leader asks its leader for, and their states. `node/replication/rollback/` has the rules.
+
+use std::fmt;
+
+/// The most keys that a leader reads at once, and the most memory that their values take. Its clients wait meanwhile.
+pub const MAX_ASKED_KEYS: usize = 1000;
+pub const MAX_STATE_BYTES: u64 = 8 << 20;
+
+/// How much of a key's name the log shows.
+const SHOWN_BYTES: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Key {
+    pub database: u32,
+    pub name: Vec<u8>,
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = self.name[..self.name.len().min(SHOWN_BYTES)].escape_ascii();
+        write!(formatter, "key '{shown}' of database {}", self.database)
+    }
+}
+
+/// All that a dataset holds under a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyState {
+    pub key: Key,
+    /// The reply of `DUMP`, or `None` if the key does not exist.
+    pub dump: Option<Vec<u8>>,
+    /// In milliseconds since 1970, or 0 if the key does not expire.
+    pub expiry_ms: u64,
+}
+
+/// Why a leader's server has read no state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unread {
+    /// Another attempt may succeed.
+    NotNow,
+    /// The reason, which continues a sentence after "because".
+    Refused(String),
+}
+
+/// The rollbacks of this process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RollbackStatus {
+    /// Those that have restored single keys, and those that have reloaded the dataset.
+    pub partial: u64,
+    pub full: u64,
+    /// The keys that are yet to be restored.
+    pub pending_keys: u64,
+}
