@@ -108,7 +108,7 @@ impl Raft {
         match &self.state {
             State::Leader(_) => true,
             State::Follower(follower) => follower.leader.is_some_and(|leader| {
-                let silent_us = self.core.now_us - follower.heard_us;
+                let silent_us = self.core.now_us.saturating_sub(follower.silent_since_us(&self.core));
                 leader != asker
                     && silent_us < self.core.settings.election_timeout_us
                     && !self.core.unreachable.contains(&leader)

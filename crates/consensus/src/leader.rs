@@ -81,6 +81,11 @@ impl Leader {
         self.quorum_deadline_us = core.now_us + core.settings.election_timeout_us;
     }
 
+    /// An excuse has ended early, which the deadline of the quorum may have counted on.
+    pub fn check_quorum_by(&mut self, deadline_us: u64) {
+        self.quorum_deadline_us = self.quorum_deadline_us.min(deadline_us);
+    }
+
     pub fn own_term_committed(&self, core: &Core) -> bool {
         core.commit >= self.no_op
     }
@@ -136,9 +141,14 @@ impl Leader {
 
     /// The largest value that a majority of voters has reached; `own` is ours, and counts only if we vote.
     fn agreed(&mut self, core: &Core, own: u64, of_peer: impl Fn(&Progress) -> u64) -> u64 {
+        self.agreed_by_id(core, own, |_, peer| of_peer(peer))
+    }
+
+    fn agreed_by_id(&mut self, core: &Core, own: u64, of_peer: impl Fn(NodeId, &Progress) -> u64) -> u64 {
         self.votes.clear();
         for voter in &core.membership().voters {
-            let value = if *voter == core.id() { own } else { self.peers.get(voter).map_or(0, &of_peer) };
+            let of_peer = |peer: &Progress| of_peer(*voter, peer);
+            let value = if *voter == core.id() { own } else { self.peers.get(voter).map_or(0, of_peer) };
             self.votes.push(value);
         }
         agreed(&mut self.votes)
@@ -207,7 +217,8 @@ impl Raft {
         if core.now_us < leader.quorum_deadline_us {
             return;
         }
-        let heard_us = leader.agreed(core, core.now_us, |peer| peer.heard_us);
+        let heard_us = leader
+            .agreed_by_id(core, core.now_us, |id, peer| core.excuses.silent_since_us(id, peer.heard_us));
         leader.quorum_deadline_us = heard_us.saturating_add(core.settings.election_timeout_us);
         if core.now_us >= leader.quorum_deadline_us {
             self.become_follower(self.core.term, None, outputs);

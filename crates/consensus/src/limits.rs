@@ -4,3 +4,5 @@
 pub const MAX_ENTRIES_PER_MESSAGE: usize = 1024;
 /// Longest payload of one log entry.
 pub const MAX_ENTRY_BYTES: usize = (1 << 30) - (1 << 16);
+/// The longest silence that a node is excused for at once.
+pub const MAX_EXCUSE_US: u64 = 60_000_000;

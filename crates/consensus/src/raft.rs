@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::disk::Durability;
 use super::election::{Candidate, PreCandidate};
+use super::excuse::Excuses;
 use super::follower::Follower;
 use super::invariants::Checkpoint;
 use super::io::{Append, Input, Output, Restored, Role, Settings, Source, Write};
@@ -52,6 +53,7 @@ pub(super) struct Core {
     pub random: Random,
     /// Peers whose process is said to be gone, and that were not heard since.
     pub unreachable: BTreeSet<NodeId>,
+    pub excuses: Excuses,
     /// This learner or witness has refused a pre-vote only because its own log is newer, and has known no leader since.
     pub blocks_election: bool,
     /// See [`Raft::into_witness`].
@@ -232,8 +234,12 @@ impl Core {
     /// time, so a small jitter is enough to let one go first. The deadline is never before the end of a promise.
     pub fn draw_silence_deadline_us(&mut self) -> u64 {
         let timeout_us = self.settings.election_timeout_us.max(1);
-        let jitter_us = self.random.below(timeout_us / SILENCE_JITTER_PART);
+        let jitter_us = self.draw_silence_jitter_us();
         (self.now_us + timeout_us).max(self.promise.until_us) + jitter_us
+    }
+
+    pub fn draw_silence_jitter_us(&mut self) -> u64 {
+        self.random.below(self.settings.election_timeout_us.max(1) / SILENCE_JITTER_PART)
     }
 
     /// The election deadline after a vote was requested or given. It is never hurried, because every vote waits for a
@@ -328,6 +334,7 @@ impl Raft {
             trust: distrusted.map_or(Trust::Full, |nonce| Trust::Lost { nonce }),
             random,
             unreachable: BTreeSet::new(),
+            excuses: Excuses::default(),
             blocks_election: false,
             is_witness: false,
             abstains: false,
@@ -394,9 +401,9 @@ impl Raft {
             State::Leader(leader) => leader.deadline_us(),
             _ if !self.core.may_stand() => u64::MAX,
             State::Follower(follower) if self.core.is_witness && !self.core.blocks_election => {
-                follower.election_deadline_us + WITNESS_TIMEOUTS * self.core.settings.election_timeout_us
+                follower.deadline_us(&self.core) + WITNESS_TIMEOUTS * self.core.settings.election_timeout_us
             }
-            State::Follower(follower) => follower.election_deadline_us,
+            State::Follower(follower) => follower.deadline_us(&self.core),
             State::PreCandidate(candidate) => candidate.deadline_us,
             State::Candidate(candidate) => candidate.deadline_us,
         }
@@ -509,6 +516,10 @@ impl Raft {
             return;
         }
         self.core.unreachable.insert(peer);
+        // A leader goes on excusing a follower, whose link breaks if it reads nothing for long.
+        if self.leader() == Some(peer) {
+            self.core.excuses.forget(peer);
+        }
         match &mut self.state {
             State::Follower(follower) if follower.leader == Some(peer) && self.core.may_stand() => {
                 self.core.hurry = Some(0);
@@ -583,10 +594,13 @@ impl Raft {
         }
     }
 
-    /// The time since the leader was last heard, in microseconds. `None` if no leader is known or this node leads.
+    /// The time since the leader was last heard or excused, in microseconds. `None` if no leader is known or this node
+    /// leads.
     pub fn leader_silence_us(&self, now_us: u64) -> Option<u64> {
         match &self.state {
-            State::Follower(follower) => follower.leader.map(|_| now_us.saturating_sub(follower.heard_us)),
+            State::Follower(follower) => {
+                follower.leader.map(|_| now_us.saturating_sub(follower.silent_since_us(&self.core)))
+            }
             State::Leader(_) | State::PreCandidate(_) | State::Candidate(_) => None,
         }
     }

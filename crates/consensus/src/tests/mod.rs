@@ -1,6 +1,7 @@
 //! One node at a time: the tests play the disk, the peers and the clock.
 
 mod electing;
+mod excusing;
 mod following;
 mod leading;
 mod leasing;
