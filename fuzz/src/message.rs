@@ -11,8 +11,8 @@ use redisraft::log::{Entry, Kind, Secrets};
 use redisraft::model::address::Addresses;
 use redisraft::model::rollback::{Key, KeyState};
 use redisraft::node::frames::{
-    entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, Frame, MembershipFrame, Presence, PresenceFrame,
-    ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SnapshotFrame, WireError,
+    entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, ForkFrame, Frame, MembershipFrame, Presence,
+    PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SnapshotFrame, WireError,
 };
 use redisraft::resp::{parse_command, Limits};
 use redisraft::snapshot::{About, Id};
@@ -136,6 +136,7 @@ pub fn seeds() -> Seeds {
         ("states", Frame::Rollback(RollbackFrame::States { at: position, states: vec![state] })),
         ("presence", Frame::Presence(PresenceFrame::Presence(presence))),
         ("order", Frame::Rotation(order)),
+        ("pause", Frame::Fork(ForkFrame::Pause { number: 7, length_us: 2_000_000 })),
         ("append", append),
         ("vote", vote),
         ("fetch", Frame::Entry(EntryFrame::Fetch(position))),

@@ -53,7 +53,8 @@ impl Schedule {
     }
 }
 
-/// The wait of a node whose backup is due, which keeps the nodes from forking at once. Times are monotonic.
+/// The wait of a node whose backup is due, so that nodes which share a directory take only one. Its fork has a
+/// turn of its own, like that of any snapshot. Times are monotonic.
 pub(super) struct Turn {
     since: Duration,
     at: Duration,

@@ -1,5 +1,5 @@
 //! The channel between the server's main thread and the raft thread. Each direction has a queue and a wake-up, and
-//! the few numbers that change with every batch are atomics. Neither thread ever waits for the other.
+//! the few numbers that change with every batch are atomics. Neither thread waits for the other, except before a fork.
 
 pub mod backups;
 pub mod changes;
@@ -103,6 +103,15 @@ pub enum ToNode {
     Digested {
         attempt: u64,
         digest: Result<Digest, String>,
+    },
+    /// A thread has entered `fork()`, for whatever purpose, and waits until `go` is dropped.
+    Forking {
+        page_table_bytes: u64,
+        go: Sender<()>,
+    },
+    /// That `fork()` has returned.
+    Forked {
+        took_us: u64,
     },
     /// The server has forked a child that writes the dump of attempt `attempt`.
     SnapshotForked {

@@ -286,6 +286,9 @@ pub struct Status {
     pub shares_config: bool,
     /// A committed membership has the line `NEEDS groups`.
     pub needs_groups: bool,
+    /// The nodes whose last fork took a third of the election timeout, each with that time. Empty unless a voter of an
+    /// earlier release would not excuse it.
+    pub slow_forks_ms: Vec<(NodeId, u64)>,
     pub leader_changes: u64,
     pub handover: HandoverStatus,
     /// Refused connections by reason; the reasons are words joined by `_`.

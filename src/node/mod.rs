@@ -19,6 +19,7 @@
 //! | `replication/` | `LocalServer` | the local server: capture while it leads, the feed while it follows |
 //! | `leadership/` | `Leadership` | the hand-over, and the reasons for one |
 //! | `snapshots/` | `Snapshots` | making and transferring snapshots, and purging the log |
+//! | `forks/` | `Forks` | whose turn it is to fork, and the announcement of each fork |
 //! | `repair/` | `Repair` | damaged entries, and datasets that differ |
 //! | `rotation/` | `Rotation` | the change of the cluster's secret |
 //! | `shared_config/` | `Sharing` | the users and settings of the cluster, and nodes that differ in them |
@@ -44,6 +45,7 @@
 
 mod copies;
 mod fatal;
+mod forks;
 pub mod frames;
 mod leadership;
 mod limits;
@@ -73,6 +75,7 @@ use crate::model::address::Addresses;
 use crate::node::limits::MAX_MESSAGE_BYTES;
 use crate::snapshot::About;
 use copies::Copies;
+use forks::Forks;
 use frames::{Frame, MembershipFrame, Payload};
 use leadership::Leadership;
 use members::Members;
@@ -139,6 +142,7 @@ pub struct Node {
     server: LocalServer,
     leadership: Leadership,
     snapshots: Snapshots,
+    forks: Forks,
     repair: Repair,
     sharing: Sharing,
     backups: timeline::backups::Backups,
@@ -198,6 +202,7 @@ impl Node {
             server: LocalServer::new(start.feed_token, start.seed, is_witness),
             leadership: Leadership::default(),
             snapshots,
+            forks: Forks::new(start.seed),
             repair: Repair::default(),
             sharing: Sharing::new(ledger, start.seed),
             backups: Default::default(),
@@ -259,6 +264,7 @@ impl Node {
             Ok(Frame::Comparison(frame)) => self.on_comparison_frame(world, from, frame)?,
             Ok(Frame::Rotation(frame)) => self.on_rotation_frame(world, from, frame),
             Ok(Frame::Presence(frame)) => self.on_presence_frame(world, from, frame),
+            Ok(Frame::Fork(frame)) => self.on_fork_frame(world, from, frame),
             Ok(Frame::Rollback(frame)) => self.server.on_rollback_frame(from, frame),
             Err(error) => {
                 log::warn!("dropped a message of node {from}: {error}");
@@ -308,6 +314,7 @@ impl Node {
         }
         world.send(peer, Frame::Membership(self.membership.announcement()));
         self.send_facts(world, peer);
+        self.send_latest_fork(world, peer);
         self.sharing.differences.tell_again();
         self.take_early_notices(world, peer)?;
         self.repair.entries.peer_up();
@@ -396,6 +403,8 @@ impl Node {
         self.pump_incoming(world)?;
         self.pump_snapshots(world)?;
         self.pump_comparisons(world)?;
+        // After both have said whether they want to fork.
+        self.pump_forks(world);
         // A purge above may have made a peer need a snapshot.
         self.pump_offers(world);
 
@@ -419,6 +428,7 @@ impl Node {
             self.server.deadline_us(),
             self.leadership.deadline_us(),
             self.snapshots.deadline_us(),
+            self.forks.deadline_us(),
             self.repair.deadline_us(),
             self.readers.deadline_us(),
             self.reports.deadline_us(),

@@ -243,6 +243,7 @@ impl Node {
             rollback: self.server.rollback.status(),
             shares_config: self.sharing.ledger.committed().is_on(),
             needs_groups: self.membership.needs.groups_at(self.committed),
+            slow_forks_ms: self.slow_forks_ms(world),
             leader_changes: self.reports.leader_changes,
             handover: self.handover_status(),
             rejected_links: self.rejections(world),

@@ -24,6 +24,8 @@ impl Node {
             ToNode::Reload { epoch } => self.server.on_reload(epoch),
             ToNode::ValuesRead { attempt, values, unseen } => self.on_values(world, attempt, values, unseen),
             ToNode::Digested { attempt, digest } => self.on_digest(world, attempt, digest),
+            ToNode::Forking { page_table_bytes, go } => self.on_forking(world, page_table_bytes, go),
+            ToNode::Forked { took_us } => self.on_forked(world, took_us),
             ToNode::SnapshotForked { attempt } => self.snapshots.on_snapshot_forked(attempt),
             // The dump belongs to a removed node that ran in this process before.
             ToNode::SnapshotSaved { file, .. } if !self.is_own_dump(&file) => {

@@ -39,6 +39,10 @@ pub trait World {
     fn peer_version(&self, _peer: NodeId) -> u32 {
         PROTOCOL_VERSION
     }
+    /// Whether `peer` takes turns with its forks, and excuses those of this node.
+    fn knows_forks(&self, peer: NodeId) -> bool {
+        self.peer_version(peer) >= kinds::Fork::Ask.since()
+    }
     /// Queues a frame; it may be lost.
     fn send_encoded(&mut self, to: NodeId, frame: Encoded);
     /// Encodes and queues a frame, unless its kind is newer than the protocol version spoken with `to`.

@@ -35,7 +35,7 @@ use crate::redis::sys::api::{info, logger, Ctx, Str};
 use crate::redis::sys::callbacks::{self, events};
 use crate::redis::sys::internals::{marks, symbols};
 use crate::redis::sys::output;
-use crate::redis::sys::process::{self, child, crash, signals};
+use crate::redis::sys::process::{self, child, crash, forks, signals};
 use crate::redis::views::{fields, Views};
 use crate::redis::{commands, event_loop};
 use crate::replay::feed_errors::FeedErrors;
@@ -263,6 +263,7 @@ fn start(
     subscribe(ctx, waker.as_fd().as_raw_fd(), room_fd)?;
     signals::install(waker.as_fd());
     child::install();
+    forks::install(bridge.clone());
     crash::install();
     module_settings::set_on_change(event_loop::on_settings);
     server_settings::take_at_load(ctx, expects_errors);

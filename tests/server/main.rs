@@ -27,6 +27,7 @@ mod dumps;
 mod effects;
 mod failover;
 mod faults;
+mod forks;
 mod forwarding;
 mod gate;
 mod groups;

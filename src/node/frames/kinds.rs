@@ -98,6 +98,14 @@ kinds! {
         Presence = 112 since 3,
         Duplicate = 113 since 3,
     }
+    Fork {
+        Ask = 120 since 4,
+        Agree = 121 since 4,
+        Busy = 122 since 4,
+        Pause = 123 since 4,
+        Noted = 124 since 4,
+        Resumed = 125 since 4,
+    }
     Rollback {
         Ask = 128 since 4,
         States = 129 since 4,

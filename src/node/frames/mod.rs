@@ -7,6 +7,7 @@ mod comparison;
 mod entry;
 mod facts;
 mod fields;
+mod fork;
 mod health;
 pub mod kinds;
 mod membership;
@@ -26,6 +27,7 @@ use bytes::Bytes;
 pub use comparison::ComparisonFrame;
 pub use entry::EntryFrame;
 pub use facts::Facts;
+pub use fork::ForkFrame;
 use kinds::Family;
 pub use membership::MembershipFrame;
 pub use presence::{Presence, PresenceFrame};
@@ -58,6 +60,8 @@ pub enum Frame {
     Rotation(RotationFrame),
     /// Where a process is, and what it holds.
     Presence(PresenceFrame),
+    /// The turns and announcements of forks.
+    Fork(ForkFrame),
     /// The states of the keys that a deposed leader rolls back.
     Rollback(RollbackFrame),
 }
@@ -74,6 +78,7 @@ impl Frame {
             Frame::Comparison(frame) => comparison::encode(frame),
             Frame::Rotation(frame) => rotation::encode(frame),
             Frame::Presence(frame) => presence::encode(frame),
+            Frame::Fork(frame) => fork::encode(frame),
             Frame::Rollback(frame) => rollback::encode(frame),
         }
     }
@@ -93,6 +98,7 @@ impl Frame {
             Family::Read => read::decode(kind, header, payload.bytes).map(Frame::Read),
             Family::Comparison => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
             Family::Presence => presence::decode(kind, header, payload.bytes).map(Frame::Presence),
+            Family::Fork => fork::decode(kind, header, payload.bytes).map(Frame::Fork),
             Family::Rollback => rollback::decode(kind, header, payload.bytes).map(Frame::Rollback),
             Family::Sharing => sharing::decode(kind, header, payload.bytes).map(Frame::Sharing),
             Family::Rotation => rotation::decode(kind, header, payload.bytes).map(Frame::Rotation),

@@ -293,6 +293,10 @@ impl Attempt {
             return Err("the stream of the local server was lost");
         }
         let (matched, last) = (view.matched.ok_or("it is not reachable any more")?, view.raft.last().index);
+        // A candidate or a voter that stands still would make the election fail.
+        if [view.id, self.target].into_iter().any(|id| view.raft.is_excused(now_us, id)) {
+            return Ok(None);
+        }
         if let Phase::CatchingUp { goal, since_us } = self.phase {
             if matched < goal {
                 return Ok(None);

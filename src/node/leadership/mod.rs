@@ -116,6 +116,12 @@ impl Node {
         peer.reachable && now_us.saturating_sub(peer.heard_us) <= self.settings.election_timeout_ms * 500
     }
 
+    /// Whether a hand-over can count on peer `id`: it is reachable, or silent only because one of the two forks.
+    fn may_answer(&self, id: NodeId, peer: &PeerProgress, now_us: u64) -> bool {
+        let heard_us = self.raft.silent_since_us(id, peer.heard_us);
+        self.is_reachable(&PeerProgress { heard_us, ..*peer }, now_us)
+    }
+
     /// The voters that could serve in this leader's place, each with the last entry that it holds.
     pub(super) fn fit_successors<W: World>(&self, world: &W, now_us: u64) -> Vec<(NodeId, Index)> {
         let view = self.leadership_view(world, now_us);
@@ -137,7 +143,7 @@ impl Node {
                 progress,
                 role: self.node_role_of(id),
                 server: self.server_of(world, id),
-                is_reachable: self.is_reachable(&progress, now_us),
+                is_reachable: self.may_answer(id, &progress, now_us),
                 is_current: self.is_current(&progress, now_us),
                 fitness,
                 phrase,
@@ -217,6 +223,9 @@ impl Node {
         let is_log_displaced = self.is_log_displaced();
         let watchdog = &mut self.leadership.watchdog;
         watchdog.set_log_displaced(is_log_displaced);
+        if self.raft.is_excused(now_us, self.id) {
+            watchdog.stood_still(now_us);
+        }
         watchdog.disk_progressed(world.disk_progress(), now_us);
         if watchdog.look(now_us, world.bridge().answered(), &self.settings) {
             watchdog.stalls().log();
@@ -321,7 +330,7 @@ impl Node {
         let Some(target) = self.leadership.handover.target() else { return Ok(()) };
         let now_us = world.now_us();
         let progress =
-            self.raft.progress().find(|(id, peer)| *id == target && self.is_reachable(peer, now_us));
+            self.raft.progress().find(|(id, peer)| *id == target && self.may_answer(target, peer, now_us));
         let view = handover::View {
             id: self.id,
             now_us,

@@ -9,7 +9,8 @@
 //! outstanding. The main thread answers a ping once in each turn of its event loop, so a long script or `KEYS` stalls
 //! it.
 //!
-//! Time in which the raft thread itself did not run (SIGSTOP, a paused machine) is not counted.
+//! Time in which the raft thread itself did not run (SIGSTOP, a paused machine) is not counted, nor is that of an
+//! announced fork.
 
 use super::backoff::Backoff;
 use crate::consensus::WriteId;
@@ -124,13 +125,18 @@ impl Watchdog {
         self.durable < self.submitted
     }
 
+    /// The whole process may have stood still since the last look, so that time does not count.
+    pub(super) fn stood_still(&mut self, now_us: u64) {
+        let own_us = now_us.saturating_sub(std::mem::replace(&mut self.looked_us, now_us));
+        self.disk_moved_us = (self.disk_moved_us + own_us).min(now_us);
+        self.asked_us = (self.asked_us + own_us).min(now_us);
+    }
+
     /// Updates `stalls`, and returns whether it changed. `answered` is the last ping that the main thread has
     /// answered.
     pub fn look(&mut self, now_us: u64, answered: u64, settings: &Settings) -> bool {
-        let own_us = now_us.saturating_sub(self.looked_us);
-        if own_us > OWN_STALL_US {
-            self.disk_moved_us = (self.disk_moved_us + own_us).min(now_us);
-            self.asked_us = (self.asked_us + own_us).min(now_us);
+        if now_us.saturating_sub(self.looked_us) > OWN_STALL_US {
+            self.stood_still(now_us);
         }
         self.looked_us = now_us;
         self.answered = answered;

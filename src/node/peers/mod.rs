@@ -1,7 +1,7 @@
 //! What nodes tell each other about themselves, outside of consensus, and which of them answer.
 //!
 //! `records.rs` stores what the peers have told. The other files decide what this node tells, and when. This file
-//! gathers their input from the other components, and sends the frames.
+//! gathers their input from the other components, and sends the frames. It does the same for `forks/`.
 
 mod facts;
 pub(super) mod failure_detector;
@@ -11,7 +11,8 @@ mod presences;
 mod records;
 mod warnings;
 
-use super::frames::{kinds, EntryFrame, Facts, Frame, MembershipFrame, Presence, PresenceFrame};
+use super::forks;
+use super::frames::{kinds, EntryFrame, Facts, ForkFrame, Frame, MembershipFrame, Presence, PresenceFrame};
 use super::limits::MEMORY_SEGMENT_MAX_BYTES;
 use super::{Node, World};
 use crate::consensus::{Index, NodeId, Role};
@@ -27,6 +28,7 @@ use health::PeerLags;
 use outlook::OwnOutlook;
 use presences::{PresenceTimer, SILENCE_US};
 pub(super) use records::Records;
+use std::sync::mpsc::Sender;
 use warnings::{Contact, Warnings};
 
 /// The reports and the liveness of each peer, and this node's own reports.
@@ -366,6 +368,12 @@ impl Node {
             return;
         }
         let others = self.membership.history.latest().0.keys().copied().filter(|id| *id != self.id);
+        let is_paused = self.raft.is_excused(now_us, self.id);
+        for id in others.clone() {
+            if self.raft.is_excused(now_us, id) || is_paused && !self.peers.failures.has_failed(id) {
+                self.peers.failures.heard(id, now_us);
+            }
+        }
         let (silent, has_changed) =
             self.peers.failures.look(others, now_us, self.settings.election_timeout_ms * 1000);
         for id in silent {
@@ -383,6 +391,104 @@ impl Node {
             let troubles =
                 members.0.keys().filter_map(|id| Some((*id, self.trouble_of(world, *id)?))).collect();
             self.peers.warnings.look(members, &troubles, now_us);
+        }
+    }
+}
+
+/// The turns and announcements of forks.
+impl Node {
+    /// Whether the module may fork now. If not, the caller repeats its wish in each turn, or each [`forks::POLL_US`].
+    pub(crate) fn may_fork<W: World>(&mut self, world: &mut W) -> bool {
+        if self.has_child() {
+            return false;
+        }
+        // So the leader comes after every follower that has made no snapshot since the leader began to wait.
+        let ticket = match self.raft.role() {
+            Role::Leader => self.raft.commit(),
+            _ => self.snapshots.newest_index(),
+        };
+        self.forks.want(ticket, world.now_us());
+        self.pump_forks(world);
+        self.forks.has_turn()
+    }
+
+    pub(crate) fn pump_forks<W: World>(&mut self, world: &mut W) {
+        let due_us = self.forks.due_us(self.has_child());
+        if due_us != u64::MAX && world.now_us() >= due_us {
+            let view = self.forks_view(world);
+            self.forks.turn(&view);
+            self.carry_out_for_forks(world);
+        }
+    }
+
+    pub(crate) fn on_forking<W: World>(&mut self, world: &mut W, page_table_bytes: u64, go: Sender<()>) {
+        let view = self.forks_view(world);
+        self.forks.on_forking(&view, page_table_bytes, go);
+        self.carry_out_for_forks(world);
+    }
+
+    pub(crate) fn on_forked<W: World>(&mut self, world: &mut W, took_us: u64) {
+        log::debug!("a fork has taken {} ms", took_us / 1000);
+        let view = self.forks_view(world);
+        self.forks.on_forked(&view, took_us);
+        self.carry_out_for_forks(world);
+    }
+
+    pub(crate) fn on_fork_frame<W: World>(&mut self, world: &mut W, from: NodeId, frame: ForkFrame) {
+        self.forks.receive(from, frame);
+        self.carry_out_for_forks(world);
+    }
+
+    pub(crate) fn send_latest_fork<W: World>(&self, world: &mut W, peer: NodeId) {
+        if let Some(frame) = self.forks.latest_announcement() {
+            world.send(peer, Frame::Fork(frame));
+        }
+    }
+
+    /// See [`Status::slow_forks_ms`](crate::model::status::Status::slow_forks_ms).
+    pub(crate) fn slow_forks_ms<W: World>(&self, world: &W) -> Vec<(NodeId, u64)> {
+        let is_earlier =
+            |id: &NodeId| *id != self.id && world.incarnation_at(*id).is_some() && !world.knows_forks(*id);
+        let durations_ms = self.forks.durations_us(self.id).map(|(id, took_us)| (id, took_us / 1000));
+        let slow = durations_ms.filter(|(_, took_ms)| *took_ms >= self.settings.election_timeout_ms / 3);
+        slow.filter(|_| self.raft.membership().voters.iter().any(is_earlier)).collect()
+    }
+
+    fn has_child(&self) -> bool {
+        self.snapshots.has_child() || self.repair.datasets.is_computing()
+    }
+
+    fn forks_view<W: World>(&self, world: &mut W) -> forks::View {
+        let now_us = world.now_us();
+        let peer = |id: &NodeId| {
+            (*id != self.id && world.knows_forks(*id)).then(|| forks::Peer {
+                id: *id,
+                is_up: world.peer_report(*id).connected && !self.has_failed(*id),
+                is_paused: self.raft.is_excused(now_us, *id),
+            })
+        };
+        forks::View {
+            id: self.id,
+            now_us,
+            election_timeout_us: self.settings.election_timeout_ms * 1000,
+            peers: self.members().0.keys().filter_map(peer).collect(),
+            has_child: self.has_child(),
+            is_urgent: self.is_snapshot_urgent(world),
+            is_handing_over: self.leadership.is_handing_over(),
+        }
+    }
+
+    fn carry_out_for_forks<W: World>(&mut self, world: &mut W) {
+        let now_us = world.now_us();
+        for effect in self.forks.take_effects() {
+            match effect {
+                forks::Effect::Send(to, frame) => world.send(to, Frame::Fork(frame)),
+                forks::Effect::Excuse(id, length_us) => self.raft.excuse(now_us, id, length_us),
+                forks::Effect::EndExcuse(id) => {
+                    self.raft.end_excuse(now_us, id);
+                    self.reports.touch();
+                }
+            }
         }
     }
 }

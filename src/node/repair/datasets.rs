@@ -250,6 +250,10 @@ impl Node {
             self.repair.datasets.next_us = Some(now_us + RENEW_US);
             return Ok(());
         }
+        if !self.may_fork(world) {
+            self.repair.datasets.next_us = Some(now_us + crate::node::forks::POLL_US);
+            return Ok(());
+        }
         self.repair.datasets.next_us = (period_us > 0).then_some(now_us + period_us);
         self.repair.datasets.interval = Some(Interval { began_us: now_us, length_us: period_us });
         let attempt = self.snapshots.next_attempt();

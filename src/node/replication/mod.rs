@@ -97,8 +97,10 @@ impl Node {
             *outage = Outage::default();
             return;
         };
+        let now_us = world.now_us();
         let view = outage::View {
-            now_us: world.now_us(),
+            now_us,
+            is_excused: self.raft.membership().voters.iter().any(|id| self.raft.is_excused(now_us, *id)),
             committed: self.committed,
             executed: leading.executed,
             uncommitted_bytes: self.raft.bytes_after(self.committed),

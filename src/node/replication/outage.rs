@@ -33,6 +33,8 @@ pub(super) struct View {
     pub uncommitted_bytes: u64,
     /// `raft.disk-stall-limit`. With 0 there is no outage.
     pub limit_ms: u64,
+    /// A voter has announced a fork, so the wait says nothing about the disks.
+    pub is_excused: bool,
 }
 
 impl Outage {
@@ -47,7 +49,7 @@ impl Outage {
         let (committed, since_us) = &mut self.committed;
         if *committed != view.committed || view.committed >= executed {
             (*committed, *since_us) = (view.committed, now_us);
-        } else if own_us > OWN_STALL_US {
+        } else if own_us > OWN_STALL_US || view.is_excused {
             *since_us = (*since_us + own_us).min(now_us);
         }
         let waited_us = now_us - *since_us;

@@ -16,8 +16,8 @@
 //! * N8 Only entries that a durable snapshot covers are purged.
 //!
 //! Only one snapshot is made at a time, and none while one is received or loaded. `compaction.rs` says when one is due
-//! and what is purged. The dump's own checksum is verified while the store computes its one, because a damaged dump
-//! must neither be sent to peers nor cause the log to be purged.
+//! and what is purged, and `forks/` when it is this node's turn. The dump's own checksum is verified while the store
+//! computes its one, because a damaged dump must neither be sent to peers nor cause the log to be purged.
 
 mod compaction;
 mod exchange;
@@ -161,6 +161,11 @@ impl Snapshots {
     /// The server writes a dump, or is about to.
     pub fn is_making(&self) -> bool {
         self.making.is_some()
+    }
+
+    /// The server has been told to fork for a dump, and has not finished it.
+    pub fn has_child(&self) -> bool {
+        self.making.as_ref().is_some_and(|making| making.file.is_none())
     }
 
     /// Whether the last three attempts have failed, and the next one has not begun.
@@ -361,6 +366,16 @@ impl Node {
             || !waiting.is_empty()
     }
 
+    /// Whether a snapshot must not wait for its turn. The disk may be full, the growing log would soon leave no room for
+    /// the dump, or this node has no snapshot to start from or to send.
+    pub(super) fn is_snapshot_urgent<W: World>(&self, world: &W) -> bool {
+        let bytes = self.snapshots.newest.as_ref().map_or(0, |about| about.id.bytes);
+        self.has_full_disk(world)
+            || self.leadership.watchdog.stalls().disk
+            || world.bridge().disk_free_bytes().is_some_and(|free| free < bytes + bytes / 4)
+            || self.snapshots.is_damaged
+    }
+
     /// Appends the membership again on an idle cluster, because only a snapshot of a later entry can replace a
     /// damaged one.
     fn make_room_for_another<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
@@ -387,9 +402,8 @@ impl Node {
     }
 
     fn begin_snapshot<W: World>(&mut self, world: &mut W, now_us: u64) {
-        let file = dump_name(&self.cluster_id, self.id);
-        if self.repair.datasets.is_computing() || self.repair.datasets.differs() {
-            return; // one fork at a time, and no snapshot of a wrong dataset
+        if self.repair.datasets.differs() {
+            return; // no snapshot of a wrong dataset
         }
         let attempt = self.snapshots.attempts + 1;
         let newest = self.snapshots.newest_index();
@@ -398,6 +412,10 @@ impl Node {
             if self.raft.last().index <= newest {
                 return self.nothing_to_do(world, newest);
             }
+            if !self.may_fork(world) {
+                return;
+            }
+            let file = dump_name(&self.cluster_id, self.id);
             world.bridge().tell_main(ToMain::Snapshot { epoch, attempt, file });
             None
         } else if let Some(feed) = self.server.feed_for_fork().filter(|_| !leads) {
@@ -405,8 +423,12 @@ impl Node {
             if index <= newest {
                 return self.nothing_to_do(world, index);
             }
+            if !self.may_fork(world) {
+                return;
+            }
             let term = self.raft.term_at(index).expect("what is fed is in the log or is its base");
-            let bytes = feed.snapshot(attempt, &file);
+            let feed = self.server.feed_for_fork().expect("it was there a moment ago");
+            let bytes = feed.snapshot(attempt, &dump_name(&self.cluster_id, self.id));
             world.feed_write(bytes);
             Some(Position { index, term })
         } else {

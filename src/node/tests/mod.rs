@@ -8,6 +8,7 @@ mod comparing;
 mod copies;
 mod fitness;
 mod following;
+mod forking;
 mod growing;
 mod handing_over;
 mod healing;

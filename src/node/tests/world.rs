@@ -73,6 +73,8 @@ pub struct PaperWorld {
     pub server: Option<Server>,
     /// Peers of a former release.
     pub former: BTreeSet<NodeId>,
+    /// The test answers the frames about forks. Otherwise the peers are like those of release 0.3 in that.
+    pub plays_forks: bool,
 }
 
 impl PaperWorld {
@@ -112,6 +114,7 @@ impl PaperWorld {
             capture_stops: 0,
             server: None,
             former: BTreeSet::new(),
+            plays_forks: false,
         }
     }
 
@@ -203,6 +206,10 @@ impl World for PaperWorld {
         } else {
             PROTOCOL_VERSION
         }
+    }
+
+    fn knows_forks(&self, peer: NodeId) -> bool {
+        self.plays_forks && !self.former.contains(&peer)
     }
 
     fn send_encoded(&mut self, to: NodeId, frame: Encoded) {

@@ -34,9 +34,19 @@ impl Overview<'_> {
                 obstacle,
                 disk,
                 memory,
+                self.slow_fork(seen),
             ]
         };
         self.members.iter().flat_map(of).flatten().collect()
+    }
+
+    fn slow_fork(&self, seen: &Seen) -> Option<String> {
+        let (_, took_ms) = self.status.slow_forks_ms.iter().find(|(id, _)| *id == seen.member.id)?;
+        Some(format!(
+            "the last fork of {} took {took_ms} ms, and voters of an earlier release do not wait for a fork: upgrade them, \
+             or set raft.election-timeout to three times that",
+            seen.member.addr
+        ))
     }
 
     /// Why one of the members `stopped` may not come back.

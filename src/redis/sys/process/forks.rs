@@ -1,0 +1,59 @@
+//! Tells the node of every fork of this process, whoever makes it: the module, `BGSAVE`, or another module.
+//!
+//! The C library runs the handlers that were registered last first, so the allocator has not taken its locks yet, and
+//! the raft thread can work while the forking thread waits.
+
+use crate::model::bridge::{Bridge, ToNode};
+use crate::model::clock;
+use nix::errno::Errno;
+use std::cell::Cell;
+use std::sync::mpsc::channel;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The longest wait for the raft thread, which may be stopped or busy. The node itself waits for half as long.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The server's process id, and its bridge.
+static SERVER: OnceLock<(u32, Arc<Bridge>)> = OnceLock::new();
+
+thread_local! {
+    static BEGAN_US: Cell<u64> = const { Cell::new(0) };
+}
+
+pub fn install(bridge: Arc<Bridge>) {
+    SERVER.get_or_init(|| (std::process::id(), bridge));
+    // SAFETY: names functions of this module, which is never unloaded.
+    if unsafe { libc::pthread_atfork(Some(before), Some(after), None) } != 0 {
+        log::warn!("forks of this server will not be announced: one that outlasts raft.election-timeout causes an election");
+    }
+}
+
+/// A child that forks has no raft thread.
+fn bridge() -> Option<&'static Bridge> {
+    SERVER.get().filter(|(process, _)| *process == std::process::id()).map(|(_, bridge)| &**bridge)
+}
+
+extern "C" fn before() {
+    let Some(bridge) = bridge() else { return };
+    let (go, gone) = channel();
+    bridge.tell_raft(ToNode::Forking { page_table_bytes: page_table_bytes().unwrap_or(0), go });
+    // The fork goes on either way.
+    let _ = gone.recv_timeout(TIMEOUT);
+    BEGAN_US.set(clock::now_us());
+}
+
+/// Also runs after a fork that has failed, whose caller is about to read `errno`.
+extern "C" fn after() {
+    let errno = Errno::last_raw();
+    if let Some(bridge) = bridge() {
+        bridge.tell_raft(ToNode::Forked { took_us: clock::now_us() - BEGAN_US.get() });
+    }
+    Errno::set_raw(errno);
+}
+
+fn page_table_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kilobytes = status.lines().find_map(|line| line.strip_prefix("VmPTE:")?.strip_suffix("kB"))?;
+    Some(kilobytes.trim().parse::<u64>().ok()? * 1024)
+}
