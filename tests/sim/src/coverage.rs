@@ -296,6 +296,10 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
             "undo compared",
         ],
     ),
+    (
+        Feature::Forks,
+        &["long fork of a calm follower", "long fork of a calm leader", "node waits for its turn to fork"],
+    ),
 ];
 
 /// What is too rare to be expected of a few hundred seeds.

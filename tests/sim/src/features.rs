@@ -53,6 +53,7 @@ features! {
     Restores, "restores", 400, "administrators who return the cluster to a past moment";
     Growth, "growth", 200, "logs that grow with their snapshots, and have a sparse index";
     Rollbacks, "rollbacks", 700, "deposed leaders that roll single keys back, and writes that link keys";
+    Forks, "forks", 600, "nodes that take turns with their forks, and announce those that freeze them";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.

@@ -32,6 +32,7 @@ pub mod durable;
 pub mod eviction;
 pub mod faults;
 pub mod features;
+pub mod forks;
 pub mod forming;
 pub mod forwarder;
 pub mod groups;

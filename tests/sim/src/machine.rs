@@ -278,6 +278,7 @@ impl Machine {
         world.max_unwritten_bytes = plan.max_unwritten_bytes;
         world.has_growth = plan.has(Feature::Growth);
         world.logs_timestamps = plan.has(Feature::Timestamps);
+        world.knows_forks = plan.has(Feature::Forks);
         world.server = self.server(plan);
         let may_crash = plan.weights.crash_inside > 0 && !self.in_memory;
         world.crash_replacing_per_mille = if may_crash { 400 } else { 0 };

@@ -24,6 +24,11 @@ impl Network {
         Network { plan, random, steady: false, cut: BTreeSet::new(), last_us: BTreeMap::new() }
     }
 
+    /// Delays have no long tails from now on.
+    pub fn steady(&mut self) {
+        self.steady = true;
+    }
+
     pub fn is_cut(&self, from: Host, to: Host) -> bool {
         self.cut.contains(&(from, to))
     }
@@ -56,7 +61,7 @@ impl Network {
     /// No fault from now on.
     pub fn heal(&mut self) -> BTreeSet<(Host, Host)> {
         self.plan = NetworkPlan { delay_us: self.plan.delay_us, ..NetworkPlan::default() };
-        self.steady = true;
+        self.steady();
         self.reconnect()
     }
 

@@ -3,6 +3,7 @@
 
 use crate::backups::BackupPlan;
 use crate::features::{Feature, Features};
+use crate::forks::ForkPlan;
 use crate::groups::plan::GroupPlan;
 use crate::network::Host;
 use crate::node_roles::NodeRolePlan;
@@ -209,6 +210,7 @@ pub struct Plan {
     pub old_servers: BTreeMap<Host, u64>,
     pub node_roles: NodeRolePlan,
     pub backups: BackupPlan,
+    pub forks: ForkPlan,
     /// The cluster is one of a deployment.
     pub group: Option<GroupPlan>,
 }
@@ -244,6 +246,7 @@ const LEASE_SWITCHES: u64 = 70;
 const HABITS: u64 = 62;
 const DUTIES: u64 = 90;
 const BACKUPS: u64 = 300;
+const FORKS: u64 = 400;
 
 /// A fifth of the election timeout, about a heartbeat, and the whole election timeout.
 pub const LEASES_MS: [u64; 4] = [20, 60, 0, 1000];
@@ -263,7 +266,11 @@ impl Plan {
 
     pub fn draw(seed: u64, features: Features) -> Plan {
         let random = &mut Random::new(seed, 1);
-        let calm = random.chance(100);
+        let forks = match features.has(Feature::Forks) {
+            true => ForkPlan::draw(features, &mut Random::new(seed, FORKS)),
+            false => ForkPlan::default(),
+        };
+        let calm = random.chance(100) || forks.is_calm;
         let request_timeout_ms = *random.pick(&[20, 50, 100]);
         let mut plan = Plan {
             features,
@@ -311,6 +318,7 @@ impl Plan {
             lease_switch_per_mille: 0,
             node_roles: NodeRolePlan::default(),
             backups: BackupPlan::default(),
+            forks,
             in_memory: BTreeSet::new(),
             loses_disks_from_us: None,
             former_lives: BTreeMap::new(),
@@ -379,6 +387,9 @@ impl Plan {
         }
         if plan.has(Feature::Backups) {
             plan.backups = BackupPlan::draw(calm, &mut Random::new(seed, BACKUPS));
+        }
+        if forks.is_calm {
+            plan.leave_only_forks();
         }
         plan
     }

@@ -6,6 +6,7 @@ use crate::copies::Copies;
 use crate::coverage;
 use crate::disk::{was_injected, Crash};
 use crate::features::{Feature, Seed};
+use crate::forks::{self, Forks};
 use crate::forming::{self, Forming};
 use crate::forwarder::Forwarders;
 use crate::groups::visitors::{Notice, Visitors};
@@ -178,6 +179,7 @@ pub enum Event {
     /// A fault of a backup directory, or a look at one.
     Backups,
     Restore(Happening),
+    Fork(forks::Happening),
 }
 
 fn clients(plan: &Plan) -> Vec<Client> {
@@ -190,6 +192,7 @@ pub struct Simulation {
     pub queue: Queue<Event>,
     pub machines: Vec<Machine>,
     pub copies: Copies,
+    pub forks: Forks,
     pub forming: Forming,
     pub backups: Backups,
     /// After `machines`, whose threads use its directory until they are dropped.
@@ -242,6 +245,7 @@ impl Simulation {
             queue,
             machines,
             copies: Copies::default(),
+            forks: Forks::new(seed),
             forming: Forming::new(seed, &plan),
             backups: Backups::new(seed, &plan),
             restores: Restores::new(seed, &plan),
@@ -290,6 +294,12 @@ impl Simulation {
         if simulation.plan.has(Feature::Restores) {
             simulation.judge.entries = Some(Vec::new());
             simulation.queue.at(500_000, Event::Restore(Happening::Order));
+        }
+        if simulation.plan.has(Feature::Forks) {
+            simulation.queue.at(1_500_000, Event::Fork(forks::Happening::UserForks));
+        }
+        if simulation.plan.forks.is_calm {
+            simulation.network.steady();
         }
         if let Some(at_us) = simulation.plan.loses_disks_from_us {
             simulation.queue.at(at_us, Event::DiskLost);
@@ -384,6 +394,7 @@ impl Simulation {
             Event::ThreadTurn { host, life, wait } => self.thread_turn(host, life, wait),
             Event::Backups => self.visit_backups(),
             Event::Restore(happening) => self.on_restore(happening),
+            Event::Fork(happening) => self.on_fork(happening),
         }
     }
 
@@ -468,6 +479,7 @@ impl Simulation {
                 self.retire_if_removed(host);
                 self.start_backups(host);
                 self.wake_threads(host);
+                self.run_forks(host);
                 if look_again {
                     self.machines[host].process.as_ref().expect("goes on").world.wake_raft.set();
                 }
@@ -547,6 +559,7 @@ impl Simulation {
     fn observe(&mut self, host: Host) {
         self.check_unable(host);
         self.check_leases(host);
+        self.check_calm_leadership(host);
         self.note_witness(host);
         self.note_formed();
         let machine = &mut self.machines[host];
@@ -703,6 +716,8 @@ impl Simulation {
                 .check_held(local_us, backlog * (2 * self.plan.network.delay_us + self.plan.sync_us));
         }
         let node = process.node.as_ref().map_or(0, |node| node.id());
+        let forks = std::mem::take(&mut process.server.saver.forks);
+        (0..forks).for_each(|_| self.enter_fork(host));
         self.hear_messages(host);
         self.check_witness(host, !outcome.applied.is_empty());
         for applied in outcome.applied {

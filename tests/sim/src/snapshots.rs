@@ -181,6 +181,7 @@ impl Simulation {
 
     /// A server has forked: its child takes its time, but not beyond the end of all faults.
     pub fn forked(&mut self, host: Host, child: Child) {
+        self.check_single_dump(host);
         let life = self.machines[host].life;
         let left_us = self.plan.fault_us.saturating_sub(self.now_us());
         let dump_us = match self.healed {

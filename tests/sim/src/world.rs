@@ -51,6 +51,7 @@ pub struct SimWorld {
     /// What this process's clock shows during the turn.
     pub now_us: u64,
     pub logs_timestamps: bool,
+    pub knows_forks: bool,
     /// The wall clock, in seeds whose machines must roughly agree on it.
     pub wall_clock_ms: Option<u64>,
     pub random: Random,
@@ -104,6 +105,7 @@ impl SimWorld {
         SimWorld {
             now_us: 0,
             logs_timestamps: false,
+            knows_forks: false,
             wall_clock_ms: None,
             random,
             bridge: Arc::new(Bridge::new(wake_raft.closure(), wake_main.closure())),
@@ -194,6 +196,10 @@ impl World for SimWorld {
         self.versions.get(&peer).copied().unwrap_or(FIRST_VERSION)
     }
 
+    fn knows_forks(&self, peer: NodeId) -> bool {
+        self.knows_forks && self.peer_version(peer) >= kinds::Fork::Ask.since()
+    }
+
     fn send_encoded(&mut self, to: NodeId, frame: Encoded) {
         if self.lives() {
             let version = self.peer_version(to);
@@ -206,6 +212,8 @@ impl World for SimWorld {
                 coverage::mark("append refused");
             } else if frame.kind == kinds::Snapshot::Want as u8 {
                 self.note_want(&frame.header);
+            } else if frame.kind == kinds::Fork::Busy as u8 {
+                coverage::mark("node waits for its turn to fork");
             }
             if let Some(store) = &self.store {
                 crate::durable::check(store, to, &frame);

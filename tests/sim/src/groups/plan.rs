@@ -96,6 +96,7 @@ impl DeploymentPlan {
             loses_disks_from_us: any.loses_disks_from_us.map(|_| random.below(self.fault_us)),
             ..any
         };
+        plan.forks.longest_us = plan.forks.longest_us.min(200_000);
         if plan.has(Feature::NodeRoles) {
             plan.node_roles = NodeRolePlan::draw(&plan, random);
         }

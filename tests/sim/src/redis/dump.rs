@@ -38,6 +38,8 @@ pub struct Saver {
     forked: Option<Child>,
     /// The next fork fails.
     pub refuse: bool,
+    /// The forks of this turn.
+    pub forks: u64,
 }
 
 impl Saver {
@@ -65,6 +67,7 @@ impl Saver {
             return false;
         }
         let path = Path::new(DATA_DIRECTORY).join(file);
+        self.forks += 1;
         self.running = Some((attempt, path.clone()));
         self.forked = Some(Child { attempt, path, bytes: dataset.dump() });
         bridge.tell_raft(ToNode::SnapshotForked { attempt });
@@ -89,6 +92,7 @@ impl Saver {
     /// True: the digest was computed.
     pub fn digest(&mut self, attempt: u64, dataset: &Dataset, bridge: &Bridge) -> bool {
         let is_free = self.running.is_none() && !std::mem::take(&mut self.refuse);
+        self.forks += u64::from(is_free);
         let mut digest = [0; DIGEST_BYTES];
         digest[..8].copy_from_slice(&dataset.digest().to_le_bytes());
         let digest = if is_free { Ok(digest) } else { Err("the server cannot fork now".to_string()) };
@@ -99,6 +103,10 @@ impl Saver {
     /// The child that was forked in this turn.
     pub fn take_child(&mut self) -> Option<Child> {
         self.forked.take()
+    }
+
+    pub fn has_child(&self) -> bool {
+        self.running.is_some() && self.ended.is_none()
     }
 
     /// Whether this child lives. A node that has joined anew counts its attempts from one again, and has another file.
@@ -114,7 +122,7 @@ impl Saver {
 
     /// A server that is about to load another dataset kills its child.
     pub fn kill(&mut self) {
-        if self.running.is_some() && self.ended.is_none() {
+        if self.has_child() {
             coverage::mark("child killed by a load");
             self.forked = None;
             self.ended = Some(false);
