@@ -18,7 +18,7 @@ for server in installed $(scripts/servers.sh --list); do
     [ "$server" = redis-8.8 ] || steps+=("matrix-$server") # the suite runs on that one
 done
 steps+=(mutants-unit mutants-server mutants-seeds seeds properties chaos-redis-8.8 chaos-valkey-9.1 fuzz)
-steps+=(clients client-suites redis-suite monitoring packages arm64 kubernetes benchmark)
+steps+=(clients client-suites redis-suite monitoring packages arm64 kubernetes benchmark large)
 
 fresh_number() {
     od -An -N4 -tu4 /dev/urandom | tr -d ' '
@@ -85,6 +85,7 @@ run_step() {
     arm64) scripts/package.sh arm64 && scripts/arm64.sh ;;
     kubernetes) scripts/kubernetes.sh ;;
     benchmark) scripts/benchmark.sh redis-8.8 && echo "the figures are in the log" ;;
+    large) scripts/large.sh 8000 1800 ;;
     esac
 }
 

@@ -24,7 +24,11 @@ fn times_us() -> io::Result<Vec<f64>> {
 }
 
 pub fn measure() {
+    println!("{}", text());
+}
+
+pub fn text() -> String {
     let times_us = times_us().expect("a temporary file can be written");
     let [p50, p99] = [0.5, 0.99].map(|share| quantile(times_us.iter().copied(), share));
-    println!("`fdatasync` of 4 KiB: p50 {p50:.0} us, p99 {p99:.0} us");
+    format!("`fdatasync` of 4 KiB: p50 {p50:.0} us, p99 {p99:.0} us")
 }

@@ -1,4 +1,4 @@
-//! The benchmark behind `docs/performance.md`. `scripts/bench-distance.sh` runs it and describes its parts.
+//! The benchmark behind `docs/performance.md`. `scripts/bench-distance.sh` and `scripts/large.sh` run it.
 //!
 //! Each part prints Markdown. `REDISRAFT_SO` and `REDIS_SERVER` are what is measured, and `BESIDE="NAME=FILE .."` names
 //! other module files to measure in the same run. `TMPDIR` chooses the disk, `PICTURES` a directory to draw into.
@@ -7,6 +7,7 @@ mod distance;
 mod failover;
 mod floor;
 mod honesty;
+mod large;
 mod load;
 mod loopback;
 mod picture;
@@ -20,7 +21,7 @@ mod systems;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const PARTS: [(&str, fn()); 8] = [
+const PARTS: [(&str, fn()); 9] = [
     ("floor", floor::measure),
     ("loopback", loopback::measure),
     ("failover", failover::measure),
@@ -28,6 +29,7 @@ const PARTS: [(&str, fn()); 8] = [
     ("bulk", distance::bulk),
     ("snapshot", snapshot::measure),
     ("honesty", honesty::check),
+    ("large", large::run),
     ("smoke", distance::smoke),
 ];
 

@@ -54,6 +54,11 @@ pub struct Load {
 impl Load {
     /// Starts `count` workers against the servers at `ports`.
     pub fn start(ports: &[u16], count: usize) -> Self {
+        Self::start_paced(ports, count, Duration::ZERO)
+    }
+
+    /// Like [`start`](Self::start), with a pause after each command.
+    pub fn start_paced(ports: &[u16], count: usize, pause: Duration) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let answered = Arc::new(AtomicU64::new(0));
         let workers = (0..count)
@@ -62,7 +67,7 @@ impl Load {
                 let mut client = Client::new(ports.to_vec());
                 // Leaders stand still under it, and a command of unknown outcome is accounted for.
                 client.reply_timeout = Duration::from_secs(3);
-                std::thread::spawn(move || work(worker, client, &stop, &answered))
+                std::thread::spawn(move || work(worker, client, pause, &stop, &answered))
             })
             .collect();
         Self { stop, answered, workers }
@@ -117,7 +122,13 @@ impl Drop for Load {
     }
 }
 
-fn work(worker: usize, mut client: Client, stop: &AtomicBool, answered: &AtomicU64) -> Account {
+fn work(
+    worker: usize,
+    mut client: Client,
+    pause: Duration,
+    stop: &AtomicBool,
+    answered: &AtomicU64,
+) -> Account {
     let mut account = Account { worker, ..Account::default() };
     let mut number = 0_i64;
     while !stop.load(Ordering::Relaxed) {
@@ -129,6 +140,7 @@ fn work(worker: usize, mut client: Client, stop: &AtomicBool, answered: &AtomicU
             _ => push(&mut client, &mut account, number),
         };
         answered.fetch_add(u64::from(known), Ordering::Relaxed);
+        std::thread::sleep(pause);
     }
     account
 }
