@@ -116,7 +116,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The datasets of the nodes differ. RAFT.DEBUG DIGEST on the leader names them.
+          summary: The datasets of the nodes differ. The leader's log names the node and the key.
       - alert: RaftNodesDiffer
         expr: >-
           max by (job) (redis_cluster_raft_differing_nodes) > 0

@@ -56,6 +56,8 @@ pub mod restore;
 #[doc(hidden)]
 pub mod server;
 #[doc(hidden)]
+pub mod slices;
+#[doc(hidden)]
 pub mod text;
 #[doc(hidden)]
 pub mod threads;

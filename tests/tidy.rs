@@ -17,8 +17,9 @@ const MAX_COLUMNS: usize = 120;
 const ARROWS: &[(&str, &[&str])] = &[
     ("text", &[]),
     ("link", &["text"]),
-    ("model", &["text", "link"]),
-    ("node", &["text", "link", "model"]),
+    ("slices", &[]),
+    ("model", &["text", "link", "slices"]),
+    ("node", &["text", "link", "slices", "model"]),
     ("backup", &["text", "model"]),
     ("recover", &["text", "model"]),
     ("machine", &["text", "model"]),

@@ -12,9 +12,11 @@ use redisraft::model::address::Addresses;
 use redisraft::model::rollback::{Key, KeyState};
 use redisraft::node::frames::{
     entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, ForkFrame, Frame, MembershipFrame, Presence,
-    PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SnapshotFrame, WireError,
+    PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SliceFrame, SliceId,
+    SnapshotFrame, WireError,
 };
 use redisraft::resp::{parse_command, Limits};
+use redisraft::slices::{decode_items, encode_items, Item, Part};
 use redisraft::snapshot::{About, Id};
 
 /// Checksums that are made right at most, as the fuzzer cannot.
@@ -55,6 +57,10 @@ fn comes_back(kind: u8, decoded: &Frame, payload_bytes: usize) {
         let metas = if let Body::Append { entries, .. } = &message.body { &entries[..] } else { &[] };
         assert_eq!(metas.len(), entries.len());
         assert!(metas.iter().zip(entries).all(|(meta, entry)| meta.bytes as usize == entry.payload.len()));
+    }
+    if let Frame::Slices(SliceFrame::Read { items, .. }) = decoded {
+        let read = within((16 << 10) + 64 * items.len(), || decode_items(items));
+        assert!(read.is_none_or(|read| encode_items(&read) == items), "a slice has one form");
     }
     let again = decoded.encode();
     let payload = Bytes::from(again.payloads.concat());
@@ -130,10 +136,17 @@ pub fn seeds() -> Seeds {
         to: Secrets::Prepared { old: 1, new: 2 },
         sealed,
     };
+    let item = Item { database: 1, key: b"key".to_vec(), part: Part::Members(vec![b"member".to_vec()]) };
+    let slice = SliceFrame::Read {
+        id: SliceId { at: position, number: 2 },
+        items: encode_items([&item]),
+        is_last: true,
+    };
     let state =
         KeyState { key: Key { database: 1, name: b"k".into() }, dump: Some(b"v".into()), expiry_ms: 5 };
     let frames = [
         ("states", Frame::Rollback(RollbackFrame::States { at: position, states: vec![state] })),
+        ("slice", Frame::Slices(slice)),
         ("presence", Frame::Presence(PresenceFrame::Presence(presence))),
         ("order", Frame::Rotation(order)),
         ("pause", Frame::Fork(ForkFrame::Pause { number: 7, length_us: 2_000_000 })),

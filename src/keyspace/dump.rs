@@ -1,4 +1,4 @@
-//! Reads the replies of `DUMP`: whether two hold the same value, and whether one is a time series.
+//! Reads the replies of `DUMP`: whether two hold the same value, whether one is a time series, and what a module has saved.
 
 use crate::replay::modules::MODULE_TYPE;
 use crc_fast::{checksum, CrcAlgorithm};
@@ -72,6 +72,47 @@ pub fn is_time_series(dump: &[u8]) -> bool {
     id.is_some_and(|id| name(id).eq(*b"TSDB-TYPE"))
 }
 
+/// Shows each number and string that a module has saved in a dump. A string is shown uncompressed, because the same one
+/// may be compressed in several ways. Returns `None` for any other dump.
+pub fn module_words(dump: &[u8], mut show: impl FnMut(&[u8])) -> Option<()> {
+    let mut rest = length(dump.strip_prefix(&[MODULE_TYPE])?)?.1;
+    loop {
+        let (opcode, word) = rest.split_first()?;
+        rest = match opcode {
+            0 => return Some(()),
+            1 | 2 => length(word)?.1,
+            3 => word.get(size_of::<f32>()..)?,
+            4 => word.get(size_of::<f64>()..)?,
+            5 => after_string(word)?,
+            _ => return None,
+        };
+        let word = &word[..word.len() - rest.len()];
+        match (*opcode == 5).then(|| length(word)).flatten() {
+            Some((Ok(_), plain)) => show(plain),
+            Some((Err(3), lengths)) => show(&decompress(length(length(lengths)?.1)?.1)?),
+            _ => show(word),
+        }
+    }
+}
+
+/// LZF has runs of up to 32 literal bytes, and copies of earlier output with a length and a distance.
+fn decompress(compressed: &[u8]) -> Option<Vec<u8>> {
+    let (mut input, mut out) = (compressed.iter().map(|byte| usize::from(*byte)), Vec::new());
+    while let Some(control) = input.next() {
+        let count = match control >> 5 {
+            0 => {
+                out.extend(input.by_ref().take(control + 1).map(|byte| byte as u8));
+                continue;
+            }
+            7 => 9 + input.next()?,
+            short => 2 + short,
+        };
+        let start = out.len().checked_sub(1 + ((control & 31) << 8 | input.next()?))?;
+        (start..start + count).for_each(|at| out.push(out[at]));
+    }
+    Some(out)
+}
+
 /// Whether two dumps are surely of the same value. The same value in another encoding counts as another one.
 pub fn is_same(dump: &[u8], other: &[u8]) -> bool {
     dump == other || dump.len() == other.len() && parts(dump) == parts(other)
@@ -117,7 +158,28 @@ mod tests {
         assert!(!is_time_series(b"\x07\x81\x4d"));
     }
 
+    #[test]
+    fn the_words_of_a_module_do_not_depend_on_compression() {
+        let words = |string: &[u8]| {
+            let dump =
+                dump(&[b"\x07\x81moduleid\x02\x40\x80\x05", string, b"\x03abcd\x05\xc0\x07\x00"].concat());
+            let mut words = Vec::new();
+            module_words(&dump, |word| words.push(word.to_vec())).map(|()| words)
+        };
+        let expected = [&b"\x40\x80"[..], b"abababababababab", b"abcd", b"\xc0\x07"].map(Vec::from).to_vec();
+        assert_eq!(words(b"\x10abababababababab"), Some(expected.clone()));
+        assert_eq!(words(b"\xc3\x06\x10\x01ab\xe0\x05\x01"), Some(expected.clone()));
+        assert_eq!(words(b"\xc3\x09\x10\x03abab\x40\x03\xc0\x07"), Some(expected));
+        assert_eq!(words(b"\xc3\x02\x10\x40\x03"), None, "a copy of nothing");
+    }
+
     proptest! {
+        #[test]
+        fn any_bytes_may_be_the_dump_of_a_module(bytes: Vec<u8>) {
+            let dump = [b"\x07\x01\x05\xc3", &[bytes.len() as u8 & 63, 0][..], &bytes].concat();
+            module_words(&dump, |word| assert!(word.len() <= 132 * dump.len()));
+        }
+
         #[test]
         fn any_bytes_can_be_compared(kind in prop::sample::select(vec![SET, HASH, LIBRARY]), bytes: Vec<u8>) {
             let dump = dump(&[&[kind], &bytes[..]].concat());

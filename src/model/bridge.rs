@@ -17,6 +17,7 @@ use super::status::Status;
 use super::touched::{Touched, Words};
 use crate::consensus::{Index, NodeId};
 use crate::link::{Encryption, Forward, Forwarded, PeerIdentity};
+use crate::slices::{self, Order, Slice};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -103,6 +104,11 @@ pub enum ToNode {
     Digested {
         attempt: u64,
         digest: Result<Digest, String>,
+    },
+    /// The server has read a slice of its dataset, or has not.
+    Sliced {
+        attempt: u64,
+        slice: Result<Box<Slice>, slices::Unread>,
     },
     /// A thread has entered `fork()`, for whatever purpose, and waits until `go` is dropped.
     Forking {
@@ -277,6 +283,12 @@ pub enum ToMain {
     Digest {
         epoch: Epoch,
         attempt: u64,
+    },
+    /// Like `Digest`, but the server reads a slice itself. The reply is `Sliced`.
+    Slice {
+        epoch: Epoch,
+        attempt: u64,
+        order: Box<Order>,
     },
     /// Like `Snapshot`, but the server reads the states of these keys instead of forking. The reply is `StatesRead`.
     ReadStates {

@@ -198,7 +198,7 @@ pub struct SnapshotStatus {
 }
 
 /// The last comparison of the datasets of all nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ComparisonStatus {
     /// The entry at which the datasets were compared, or `None` if this node has not compared them.
     pub index: Option<Index>,
@@ -207,6 +207,22 @@ pub struct ComparisonStatus {
     pub different: u64,
     /// This node's dataset is known to be wrong, and has not been replaced yet.
     pub differs: bool,
+    pub slices: SliceStatus,
+}
+
+/// The comparison in slices, since the start of this process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SliceStatus {
+    /// The rounds that this node has finished as the leader, and the keys or parts that the last one has left out.
+    pub rounds: u64,
+    pub skipped: u64,
+    /// The progress of this node's unfinished round.
+    pub round_keys: u64,
+    pub round_percent: Option<u64>,
+    /// The longest time for which the server has read a slice.
+    pub longest_us: u64,
+    /// The last difference that this node has found, or was told of; empty if there was none.
+    pub difference: String,
 }
 
 /// Counters of hand-overs, and of the stalls that cause them.

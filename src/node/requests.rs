@@ -26,6 +26,7 @@ impl Node {
             ToNode::Digested { attempt, digest } => self.on_digest(world, attempt, digest),
             ToNode::Forking { page_table_bytes, go } => self.on_forking(world, page_table_bytes, go),
             ToNode::Forked { took_us } => self.on_forked(world, took_us),
+            ToNode::Sliced { attempt, slice } => self.on_sliced(world, attempt, slice.map(|slice| *slice)),
             ToNode::SnapshotForked { attempt } => self.snapshots.on_snapshot_forked(attempt),
             // The dump belongs to a removed node that ran in this process before.
             ToNode::SnapshotSaved { file, .. } if !self.is_own_dump(&file) => {

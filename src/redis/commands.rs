@@ -17,6 +17,7 @@ use crate::redis::views::{fields, health, sentinel, topology};
 use crate::restore::auth::KEYS_FOLLOW;
 use crate::server::guests;
 use crate::server::self_test::Step;
+use crate::slices::Order;
 use crate::views::help;
 use crate::views::info::to_text;
 use std::ffi::CStr;
@@ -152,8 +153,14 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
             obstacle,
         );
     })?;
-    of_the_feed(ctx, c"RAFT.DIGEST", |ctx, attempt, _| {
-        get().digester.begin(ctx, attempt, None);
+    of_the_feed(ctx, c"RAFT.DIGEST", |ctx, attempt, rest| {
+        let Some(slice) = rest.first() else {
+            get().digester.begin(ctx, attempt, None);
+            return;
+        };
+        let order = (!get().feed_errors.are_met()).then(|| Order::Given(slice.bytes().to_vec().into()));
+        get().digester.slicer.read(ctx, attempt, order);
+        ctx.redact(2);
     })?;
     create(ctx, c"RAFT.MARK", ANYTIME, |ctx, _| {
         ctx.reply_error("ERR RAFT.MARK is part of the replication stream")

@@ -116,6 +116,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Digest { epoch, attempt } => state.digester.ask(epoch, attempt),
         ToMain::ReadStates { epoch, attempt, keys } => state.state_reader.ask(epoch, attempt, keys),
         ToMain::RolledBack { keys } => rollback::signal_modified(ctx, &keys),
+        ToMain::Slice { epoch, attempt, order } => state.digester.slicer.ask(epoch, attempt, *order),
         ToMain::Seal { attempt } => roles.seal(&mut host, attempt),
         ToMain::Unseal => roles.unseal(&mut host),
         ToMain::Outage { epoch, refuses_writes } => state.serving.gate.set_outage(epoch, refuses_writes),
@@ -172,6 +173,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     let forked = state.admin.saver.fork_if_due(ctx, epoch).or_else(|| state.digester.fork_if_due(ctx, epoch));
     let server = ThisServer { ctx, state: state.admin };
     let forked = forked.or_else(|| state.state_reader.read_if_due(&server, epoch, &serving.bridge));
+    let forked = forked.or_else(|| state.digester.slicer.read_if_due(ctx, epoch));
     serving.gate.before_sleep(ctx, &serving.bridge, forked);
     serving.follower_reads.tell(&serving.bridge);
     // The server reads its users after it has loaded its modules, and before it serves any client.

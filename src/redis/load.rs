@@ -248,7 +248,7 @@ fn start(
             usage: Default::default(),
             sentinel: Default::default(),
         },
-        digester: Digester::new(bridge.clone(), serving.quirks.digests_by_clock),
+        digester: Digester::new(bridge.clone(), serving.quirks.digests_by_clock, setup.server_release),
         state_reader: Default::default(),
         feed_errors: FeedErrors::new(expects_errors),
         filter: Filter::new(setup.feed_token.clone()),

@@ -1,5 +1,7 @@
 //! Nodes compare their datasets, and a node that differs loads the majority's dataset.
 
+pub mod slices;
+
 use cluster::{millis, parse_info, seconds, serial, wait_for, Cluster, Options, Value, PATIENCE};
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,5 +1,6 @@
 //! Other modules keep the guarantees. `tests/other-module/` stands in for those that Redis and Valkey ship.
 
+use crate::digest::slices::{counters, wait_for_agreement};
 use cluster::{
     require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM, PATIENCE,
 };
@@ -185,6 +186,45 @@ fn the_comparison_sees_values_of_known_types_and_names_the_others() {
             lists(&cluster, follower, &[key]) == lists(&cluster, leader, &[key])
                 && cluster.field(follower, "raft_dataset_differs") == "no"
         });
+    }
+}
+
+#[test]
+fn slices_have_the_values_of_known_types_and_read_them_unnoticed() {
+    let _serial = serial(seconds(240));
+    let options = Options { size: 2, ..options(&[&CALM[..], &["digest-interval=1"]].concat()) };
+    let mut cluster = Cluster::start_with(&options);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut connection = cluster.connect(leader);
+    assert!(connection
+        .run("CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0")
+        .is_ok());
+    for line in [
+        "TS.INCRBY series 1",
+        "TOPK.ADD ranking 1",
+        "BF.MADD filter 1",
+        "JSON.SET document 1",
+        "OTHER.DRAW k",
+    ] {
+        assert!(!connection.run(line).is_error(""));
+    }
+    cluster.wait_converged();
+    let before = (connection.run("OBJECT FREQ document"), counters(&cluster, leader));
+    wait_for_agreement(&cluster, leader);
+    let after = counters(&cluster, leader);
+    assert_eq!((connection.run("OBJECT FREQ document"), after), before);
+    assert!(cluster
+        .server_at(leader)
+        .log_text()
+        .contains("not compared: values of type other-any (1, such as key \"k\""));
+    assert_eq!(cluster.number(leader, "raft_digest_skipped"), 1);
+    for key in ["series", "ranking", "filter", "document"] {
+        cluster.local(follower, &format!("OTHER.STRAY {key}"));
+        let text = format!("key \"{key}\" of database 0 is changed");
+        wait_for("the key's name", PATIENCE, || {
+            cluster.field(leader, "raft_digest_last_difference").ends_with(&text)
+        });
+        assert_eq!(connection.run(&format!("DEL {key}")).integer(), 1);
     }
 }
 

@@ -94,6 +94,12 @@ kinds! {
         Renew = 99 since 2,
         Values = 100 since 3,
     }
+    Slices {
+        Read = 101 since 4,
+        Readout = 102 since 4,
+        Unread = 103 since 4,
+        Differs = 104 since 4,
+    }
     Presence {
         Presence = 112 since 3,
         Duplicate = 113 since 3,

@@ -17,6 +17,7 @@ mod read;
 mod rollback;
 mod rotation;
 mod sharing;
+mod slices;
 mod snapshot;
 
 use crate::consensus::Message;
@@ -36,6 +37,7 @@ pub use read::{ReadFrame, ReadRequest};
 pub use rollback::RollbackFrame;
 pub use rotation::{PublicKey, RotationFrame, Sealed, SecretNames};
 pub use sharing::{EditOutcome, Made, SharingFrame};
+pub use slices::{SliceFrame, SliceId};
 pub use snapshot::SnapshotFrame;
 use thiserror::Error;
 
@@ -56,6 +58,8 @@ pub enum Frame {
     Sharing(SharingFrame),
     /// The comparison of datasets.
     Comparison(ComparisonFrame),
+    /// The same, in slices.
+    Slices(SliceFrame),
     /// The change of the cluster's secret.
     Rotation(RotationFrame),
     /// Where a process is, and what it holds.
@@ -76,6 +80,7 @@ impl Frame {
             Frame::Read(frame) => read::encode(frame),
             Frame::Sharing(frame) => sharing::encode(frame),
             Frame::Comparison(frame) => comparison::encode(frame),
+            Frame::Slices(frame) => slices::encode(frame),
             Frame::Rotation(frame) => rotation::encode(frame),
             Frame::Presence(frame) => presence::encode(frame),
             Frame::Fork(frame) => fork::encode(frame),
@@ -97,6 +102,7 @@ impl Frame {
             Family::Snapshot => snapshot::decode(kind, header, payload.bytes).map(Frame::Snapshot),
             Family::Read => read::decode(kind, header, payload.bytes).map(Frame::Read),
             Family::Comparison => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
+            Family::Slices => slices::decode(kind, header, payload.bytes).map(Frame::Slices),
             Family::Presence => presence::decode(kind, header, payload.bytes).map(Frame::Presence),
             Family::Fork => fork::decode(kind, header, payload.bytes).map(Frame::Fork),
             Family::Rollback => rollback::decode(kind, header, payload.bytes).map(Frame::Rollback),

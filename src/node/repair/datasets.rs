@@ -1,5 +1,8 @@
 //! Compares the datasets of all nodes at one log entry, and replaces a dataset that differs from the majority's.
 //!
+//! The periodic comparison is that of `slices/`. This one forks: for `RAFT.DEBUG DIGEST`, and each interval while a node
+//! cannot read slices.
+//!
 //! ```text
 //!   leader                                            follower
 //!    Digest 7 -> its server forks, MARK .. 7
@@ -20,15 +23,18 @@
 //!
 //! Witnesses have no dataset, and do not count. Two nodes beside one thus find a difference, but cannot tell who is right.
 
+use super::slices::{self, Effect, Slices};
 use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::model::bridge::{Answer, Ticket, ToMain};
 use crate::model::digest::Digest;
 use crate::model::digest::ModuleValues;
 use crate::model::status::ComparisonStatus;
 use crate::model::version::Server;
-use crate::node::frames::{kinds, ComparisonFrame, Frame};
+use crate::node::frames::{kinds, ComparisonFrame, Frame, SliceFrame};
 use crate::node::{Fatal, Node, World};
+use crate::slices::{Slice, Unread};
 use crate::text::hex;
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Once the leader has its own digest, it waits this long for the others, plus a multiple of the time that its own
@@ -113,9 +119,14 @@ pub(crate) struct Comparisons {
     interval: Option<Interval>,
     waiting: Vec<Ticket>,
     last: ComparisonStatus,
+    slices: Slices,
 }
 
 impl Comparisons {
+    pub fn new(seed: u64) -> Comparisons {
+        Comparisons { slices: Slices::new(seed), ..Comparisons::default() }
+    }
+
     /// Whether the server is computing a digest or about to, and so cannot fork for a snapshot.
     pub fn is_computing(&self) -> bool {
         self.own.as_ref().is_some_and(|own| own.told)
@@ -131,36 +142,42 @@ impl Comparisons {
         self.difference.as_ref().is_some_and(|difference| difference.index <= index)
     }
 
-    /// The entry after which the feed pauses for a digest.
+    /// The entry after which the feed pauses for a digest or a slice. They never wait together.
     pub fn feed_stop(&self) -> Option<Position> {
-        self.own.as_ref().filter(|own| !own.told).and_then(|own| own.at)
+        let digest = self.own.as_ref().filter(|own| !own.told).and_then(|own| own.at);
+        digest.or(self.slices.follower.feed_stop())
     }
 
-    /// Records that `RAFT.DIGEST` is being put into the feed, and returns its attempt number.
-    pub fn tell(&mut self) -> u64 {
+    /// Records that `RAFT.DIGEST` is being put into the feed, and returns its attempt number and its slice.
+    pub fn tell(&mut self) -> (u64, Option<Bytes>) {
+        if let Some((attempt, items)) = self.slices.follower.tell() {
+            return (attempt, Some(items));
+        }
         let own = self.own.as_mut().expect("the feed stops for a digest only");
         own.told = true;
-        own.attempt
+        (own.attempt, None)
     }
 
     /// Drops the pending digest, because the server may not have run the command in the old feed.
     pub fn feed_replaced(&mut self) {
         self.own = None;
+        self.slices.follower.feed_replaced();
     }
 
     /// The log lost `from` and all after it.
     pub fn truncated(&mut self, from: Index) {
         self.own.take_if(|own| own.at.is_some_and(|at| at.index >= from));
+        self.slices.follower.drop_from(from);
     }
 
     pub fn deadline_us(&self) -> u64 {
         let until_us = self.current.as_ref().and_then(|comparison| comparison.until_us);
         let ask_again_us = self.difference.as_ref().map(|difference| difference.ask_again_us);
-        [until_us, ask_again_us, self.next_us].into_iter().flatten().min().unwrap_or(u64::MAX)
+        [until_us, ask_again_us, self.next_us].into_iter().flatten().fold(self.slices.deadline_us(), u64::min)
     }
 
     pub fn status(&self) -> ComparisonStatus {
-        ComparisonStatus { differs: self.differs(), ..self.last }
+        ComparisonStatus { differs: self.differs(), slices: self.slices.status(), ..self.last }
     }
 
     /// Moves the next comparison if `raft.digest-interval` has changed. One that an administrator waits for stays due.
@@ -217,6 +234,7 @@ impl Node {
     pub(crate) fn pump_comparisons<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let now_us = world.now_us();
         self.ask_for_dataset(world, now_us);
+        self.pump_slices(world, now_us)?;
         if self.raft.role() != Role::Leader {
             return Ok(());
         }
@@ -237,6 +255,11 @@ impl Node {
         }
         let next_us = *self.repair.datasets.next_us.get_or_insert(now_us + period_us);
         if now_us < next_us {
+            return Ok(());
+        }
+        if !is_asked && self.all_read_slices(world) {
+            self.repair.datasets.next_us = Some(now_us + period_us);
+            self.repair.datasets.interval = Some(Interval { began_us: now_us, length_us: period_us });
             return Ok(());
         }
         let Some(epoch) = self.server.epoch() else {
@@ -265,9 +288,114 @@ impl Node {
         Ok(())
     }
 
+    /// A member that has never answered, such as one that is joining, has an unknown release and does not count.
+    fn all_read_slices<W: World>(&self, world: &W) -> bool {
+        let is_older = |id: &NodeId| {
+            world.peer_version(*id) < kinds::Slices::Read.since() && world.incarnation_at(*id).is_some()
+        };
+        !self.repair.datasets.slices.is_unable()
+            && !self.members().0.keys().filter(|id| **id != self.id).any(is_older)
+    }
+
+    fn pump_slices<W: World>(&mut self, world: &mut W, now_us: u64) -> Result<(), Fatal> {
+        let (interval_us, leads) =
+            (self.settings.digest_interval_secs * 1_000_000, self.raft.role() == Role::Leader);
+        let epoch = self.server.epoch().filter(|_| !self.repair.datasets.differs());
+        if !self.repair.datasets.slices.look(now_us, interval_us, leads, epoch) {
+            return Ok(());
+        }
+        let view = slices::View {
+            id: self.id,
+            now_us,
+            epoch: epoch.filter(|_| self.all_read_slices(world)),
+            members: self.members_with_data(world),
+            last: self.raft.last().index,
+        };
+        let snapshots = &mut self.snapshots;
+        for effect in self.repair.datasets.slices.turn(&view, || snapshots.next_attempt()) {
+            match effect {
+                Effect::Tell(message) => world.bridge().tell_main(message),
+                Effect::Send(to, frame) => world.send(to, Frame::Slices(frame)),
+                Effect::Compared { index, equal, different } => self.compared(index, equal, different),
+                Effect::Differs { index } => self.dataset_differs(world, index)?,
+            }
+        }
+        self.reports.touch();
+        Ok(())
+    }
+
+    fn members_with_data<W: World>(&self, world: &W) -> Vec<slices::Member> {
+        let members = self.members().0.iter().filter(|(id, _)| !self.node_role_of(**id).is_witness);
+        let members = members.map(|(id, member)| slices::Member {
+            id: *id,
+            voting: member.voting,
+            server: match *id == self.id {
+                true => world.server(),
+                false => self.peers.facts_of(*id).and_then(|facts| facts.server),
+            },
+            has_failed: self.has_failed(*id),
+        });
+        members.collect()
+    }
+
+    fn compared(&mut self, index: Index, equal: u64, different: u64) {
+        self.repair.datasets.last =
+            ComparisonStatus { index: Some(index), equal, different, ..Default::default() };
+        self.reports.touch();
+    }
+
+    /// The server has read a slice, or has not.
+    pub(crate) fn on_sliced<W: World>(&mut self, world: &mut W, attempt: u64, slice: Result<Slice, Unread>) {
+        let slices = &mut self.repair.datasets.slices;
+        slices.note_time(slice.as_ref().map_or(0, |slice| slice.took_us));
+        self.reports.touch();
+        if slices.follower.awaits(attempt) {
+            let readout = slice.map(|slice| slice.readout);
+            let (leader, reply) = slices.follower.reply(readout, |index| self.raft.term_at(index));
+            return world.send(leader, Frame::Slices(reply));
+        }
+        slices.on_slice(attempt, slice, world.now_us());
+    }
+
+    pub(crate) fn on_slice_frame<W: World>(
+        &mut self,
+        world: &mut W,
+        from: NodeId,
+        frame: SliceFrame,
+    ) -> Result<(), Fatal> {
+        let datasets = &mut self.repair.datasets;
+        match frame {
+            SliceFrame::Read { id, items, is_last } => {
+                if is_last {
+                    datasets.slices.round_ended_elsewhere(world.now_us());
+                }
+                datasets.slices.follower.drop_from(0);
+                // N40. A chunk that has begun may end after the entry.
+                let can_stop = self.server.feed_for_fork().is_some_and(|feed| feed.next() - 1 <= id.at.index);
+                let awaits_digest = datasets.own.as_ref().is_some_and(|own| !own.told);
+                match can_stop && !awaits_digest && !datasets.differs() {
+                    true => datasets.slices.follower.ask(self.snapshots.next_attempt(), from, id, items),
+                    false => world
+                        .send(from, Frame::Slices(SliceFrame::Reply { id, readout: Err(Unread::NotNow) })),
+                }
+            }
+            SliceFrame::Reply { id, readout } => datasets.slices.on_reply(from, id, readout, world.now_us()),
+            SliceFrame::Differs { id, text }
+                if datasets.slices.follower.has_answered(id) && !datasets.differs() =>
+            {
+                log::error!("on this node {text}");
+                datasets.slices.note_difference(format!("node {}: {text}", self.id));
+                return self.dataset_differs(world, id.at.index);
+            }
+            SliceFrame::Differs { .. } => {}
+        }
+        Ok(())
+    }
+
     /// The mark of `attempt` shows that the leader forked at entry `at`. The digest of a small dataset may have
     /// arrived already.
     pub(crate) fn digest_marked<W: World>(&mut self, world: &mut W, attempt: u64, at: Position) {
+        self.repair.datasets.slices.marked(attempt, at);
         let current = self.repair.datasets.current.as_mut();
         let Some(comparison) = current.filter(|comparison| comparison.attempt == attempt) else { return };
         comparison.at = Some(at);
@@ -370,6 +498,7 @@ impl Node {
             return world.send(from, Frame::Comparison(ComparisonFrame::Digest { at, digest: None }));
         }
         let attempt = self.snapshots.next_attempt();
+        self.repair.datasets.slices.follower.drop_from(0);
         self.repair.datasets.own = Some(Own { attempt, at: Some(at), asked_by: from, told: false });
     }
 
@@ -383,26 +512,11 @@ impl Node {
             self.repair.datasets.answer_comparison(world, Answer::Refused(text.into()));
             return Ok(());
         };
-        let known: Vec<Known> = self
-            .members()
-            .0
-            .iter()
-            .filter(|(id, _)| !self.node_role_of(**id).is_witness)
-            .map(|(id, member)| Known {
-                id: *id,
-                voting: member.voting,
-                server: match *id == self.id {
-                    true => world.server(),
-                    false => self.peers.facts_of(*id).and_then(|facts| facts.server),
-                },
-                digest: digests.get(id).copied().flatten(),
-            })
-            .collect();
+        let with_digest = |member: &slices::Member| member.with(digests.get(&member.id).copied().flatten());
+        let known: Vec<Known> = self.members_with_data(world).iter().map(with_digest).collect();
         let verdict = judge(&known);
         let (equal, different) = (verdict.equal as u64, verdict.different.len() as u64);
-        self.repair.datasets.last =
-            ComparisonStatus { index: Some(at.index), equal, different, differs: false };
-        self.reports.touch();
+        self.compared(at.index, equal, different);
         let answer = match (verdict.is_decided, &verdict.different[..]) {
             (true, []) => {
                 let mut text = format!("{equal} of {} nodes agree at entry {}", known.len(), at.index);
@@ -492,24 +606,24 @@ impl Node {
 }
 
 /// One member's part in a comparison.
-struct Known {
-    id: NodeId,
-    voting: bool,
-    server: Option<Server>,
-    digest: Option<Digest>,
+pub(super) struct Known {
+    pub id: NodeId,
+    pub voting: bool,
+    pub server: Option<Server>,
+    pub digest: Option<Digest>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Verdict {
+pub(super) struct Verdict {
     /// More than half of the voters have one digest.
-    is_decided: bool,
+    pub is_decided: bool,
     /// The number of nodes with the most common digest.
     equal: usize,
     /// The nodes with a different digest although their server is of the same release.
-    different: Vec<NodeId>,
+    pub different: Vec<NodeId>,
 }
 
-fn judge(known: &[Known]) -> Verdict {
+pub(super) fn judge(known: &[Known]) -> Verdict {
     let voters = known.iter().filter(|node| node.voting).count();
     // Patch releases do not change the digest.
     let release =

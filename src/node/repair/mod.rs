@@ -7,18 +7,22 @@
 
 mod datasets;
 mod entries;
+mod slices;
 
 use datasets::Comparisons;
 use entries::EntryRepair;
 
 /// The repairs in progress.
-#[derive(Default)]
 pub(super) struct Repair {
     pub entries: EntryRepair,
     pub datasets: Comparisons,
 }
 
 impl Repair {
+    pub fn new(seed: u64) -> Repair {
+        Repair { entries: EntryRepair::default(), datasets: Comparisons::new(seed) }
+    }
+
     pub fn deadline_us(&self) -> u64 {
         self.entries.deadline_us().min(self.datasets.deadline_us())
     }

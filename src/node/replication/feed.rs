@@ -174,11 +174,12 @@ impl Feed {
         self.push(out.into(), last)
     }
 
-    /// The command that makes the server compute the digest of the entries before `next`.
-    pub fn digest(&mut self, attempt: u64) -> Bytes {
+    /// The command that makes the server compute the digest of the entries before `next`, or of a slice of them.
+    pub fn digest(&mut self, attempt: u64, slice: Option<&[u8]>) -> Bytes {
         assert!(self.is_between_chunks(), "a digest must not be computed inside a chunk");
         let (attempt, mut out, last) = (attempt.to_string(), Vec::with_capacity(48), self.next);
-        resp::encode_command(&mut out, &[b"RAFT.DIGEST", attempt.as_bytes()]);
+        let words: Vec<&[u8]> = [b"RAFT.DIGEST", attempt.as_bytes()].into_iter().chain(slice).collect();
+        resp::encode_command(&mut out, &words);
         self.push(out.into(), last)
     }
 

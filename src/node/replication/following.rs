@@ -169,8 +169,8 @@ impl Node {
         }
         let is_exact = self.server.rollback.is_exact();
         if is_exact && feed.is_between_chunks() && digest_at.is_some_and(|at| feed.next() == at + 1) {
-            let bytes = feed.digest(self.repair.datasets.tell());
-            world.feed_write(bytes);
+            let (attempt, slice) = self.repair.datasets.tell();
+            world.feed_write(feed.digest(attempt, slice.as_deref()));
             *chunk_due = feed.next() <= commit; // later entries go into the next chunk
         }
         if now_us >= *ping_at_us {

@@ -5,7 +5,8 @@ use super::*;
 use crate::consensus::Role;
 use crate::model::bridge::Answer;
 use crate::model::digest::Digest;
-use crate::node::frames::{ComparisonFrame, Frame, SnapshotFrame};
+use crate::node::frames::{ComparisonFrame, Frame, SliceFrame, SliceId, SnapshotFrame};
+use crate::slices::{Readout, Slice, Unread};
 use crate::snapshot::{Done, Job};
 
 const RIGHT: Digest = [1; 20];
@@ -23,6 +24,25 @@ impl Driven {
 
     fn compare(&mut self, from: NodeId, frame: ComparisonFrame) {
         self.deliver(from, Frame::Comparison(frame));
+    }
+
+    fn slice_frames(&mut self, peer: NodeId) -> Vec<SliceFrame> {
+        self.take_sent(|to, frame| match frame {
+            Frame::Slices(frame) if to == peer => Some(frame),
+            _ => None,
+        })
+    }
+
+    /// Node 2 asks for a slice at this entry.
+    fn ask_for_slice(&mut self, index: u64, term: u64) -> SliceId {
+        let id = SliceId { at: Position { index, term }, number: 50 };
+        self.deliver(2, Frame::Slices(SliceFrame::Read { id, items: "items".into(), is_last: false }));
+        id
+    }
+
+    fn sliced(&mut self, attempt: u64) {
+        self.node.on_sliced(&mut self.world, attempt, Ok(Slice::default()));
+        self.turn();
     }
 
     fn digested(&mut self, attempt: u64, digest: Digest) {
@@ -208,17 +228,84 @@ fn a_dataset_that_was_loaded_since_is_not_called_wrong() {
 }
 
 #[test]
-fn another_interval_moves_the_next_comparison() {
+fn another_interval_moves_the_next_fork_beside_an_earlier_release() {
     let mut driven = Driven::leader_of_three();
+    driven.world.former.insert(3);
     let mut compares_within = |interval_secs, heartbeats| {
         let settings =
             Settings { digest_interval_secs: interval_secs, ..Settings::clone(&driven.node.settings) };
         driven.node.on_settings(&mut driven.world, Arc::new(settings)).expect("no failure");
         driven.pass(heartbeats);
-        driven.told().iter().any(|told| matches!(told, ToMain::Digest { .. }))
+        let told = driven.told();
+        assert!(!told.iter().any(|told| matches!(told, ToMain::Slice { .. })));
+        told.iter().any(|told| matches!(told, ToMain::Digest { .. }))
     };
     // The hour has begun at the election.
     assert!(!compares_within(10, 10));
     assert!(!compares_within(20, 20), "a longer interval moves it, too");
     assert!(compares_within(12, 2), "the time that has passed counts");
+}
+
+#[test]
+fn the_periodic_comparison_forks_only_if_a_server_cannot_read_slices() {
+    let mut driven = Driven::leader_of_three();
+    let settings = Settings { digest_interval_secs: 2, ..Settings::clone(&driven.node.settings) };
+    driven.node.on_settings(&mut driven.world, Arc::new(settings)).expect("no failure");
+    driven.told();
+    driven.pass(10);
+    let told = driven.told();
+    assert!(matches!(told[..], [ToMain::Slice { epoch: 1, attempt: 1, .. }]), "{told:?}");
+    driven.sliced(1);
+    driven.execute(&["SET a 1", "RAFT.MARK 1 1 1"]);
+    let id = SliceId { at: AT, number: 1 };
+    assert_eq!(driven.slice_frames(3), [SliceFrame::Read { id, items: Bytes::new(), is_last: false }]);
+    driven.deliver(3, Frame::Slices(SliceFrame::Reply { id, readout: Err(Unread::Unable) }));
+    driven.pass(5);
+    let told = driven.told();
+    assert!(matches!(told[..], [ToMain::Digest { .. }]), "{told:?}");
+}
+
+#[test]
+fn a_slice_is_read_exactly_at_its_entry_or_not_at_all() {
+    let mut driven = Driven::fed_follower();
+    let id = driven.ask_for_slice(2, 2);
+    assert_eq!(driven.slice_frames(2), [SliceFrame::Reply { id, readout: Err(Unread::NotNow) }]);
+    let id = driven.ask_for_slice(4, 2);
+    driven.append(2, 2, (3, 2), &[effects(4, 2, "SET c 1"), effects(5, 2, "SET d 1")], 5);
+    driven.persist();
+    driven.world.now_us += 10_000;
+    driven.turn();
+    let (fed, slice) =
+        (driven.fed_text(), "$1\r\n4\r\n*3\r\n$11\r\nRAFT.DIGEST\r\n$1\r\n1\r\n$5\r\nitems\r\n");
+    assert!(fed.contains(slice) && fed.contains("RAFT.APPLIED\r\n$1\r\n5\r\n"), "{fed:?}");
+    driven.sliced(1);
+    assert_eq!(driven.slice_frames(2), [SliceFrame::Reply { id, readout: Ok(Readout::default()) }]);
+
+    let id = driven.ask_for_slice(5, 1);
+    driven.sliced(2);
+    assert_eq!(
+        driven.slice_frames(2),
+        [SliceFrame::Reply { id, readout: Err(Unread::NotNow) }],
+        "another term"
+    );
+}
+
+#[test]
+fn a_verdict_on_a_slice_counts_only_for_the_dataset_that_was_read() {
+    for is_loaded_since in [false, true] {
+        let mut driven = Driven::fed_follower();
+        let id = driven.ask_for_slice(3, 2);
+        driven.sliced(1);
+        if is_loaded_since {
+            driven.psync("another", 5);
+        }
+        driven.deliver(2, Frame::Slices(SliceFrame::Differs { id, text: "a key is changed".into() }));
+        assert_eq!(driven.world.bridge.status().comparison.differs, !is_loaded_since);
+        if !is_loaded_since {
+            driven.slice_frames(2);
+            driven.ask_for_slice(3, 2);
+            let refusal = SliceFrame::Reply { id, readout: Err(Unread::NotNow) };
+            assert_eq!(driven.slice_frames(2), [refusal], "a wrong dataset is no part of a majority");
+        }
+    }
 }

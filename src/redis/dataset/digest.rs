@@ -6,7 +6,9 @@
 
 use crate::model::bridge::{Bridge, Epoch, ToNode};
 use crate::model::digest::{self, ModuleValues, DIGEST_BYTES};
+use crate::model::version::Server;
 use crate::redis::dataset::module_values;
+use crate::redis::dataset::slices::Slicer;
 use crate::redis::sys::api::fork::{self, Child};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::{self, symbols};
@@ -18,6 +20,8 @@ use std::sync::Arc;
 const REPORT_BYTES: usize = 4096;
 
 pub struct Digester {
+    /// The periodic comparison, which needs no fork.
+    pub slicer: Slicer,
     bridge: Arc<Bridge>,
     /// The server's digest depends on its clock: see `Quirks::digests_by_clock`.
     goes_by_clock: bool,
@@ -28,8 +32,9 @@ pub struct Digester {
 }
 
 impl Digester {
-    pub fn new(bridge: Arc<Bridge>, goes_by_clock: bool) -> Digester {
-        Digester { bridge, goes_by_clock, due: Cell::default(), running: RefCell::default() }
+    pub fn new(bridge: Arc<Bridge>, goes_by_clock: bool, server: Option<Server>) -> Digester {
+        let slicer = Slicer::new(bridge.clone(), server);
+        Digester { slicer, bridge, goes_by_clock, due: Cell::default(), running: RefCell::default() }
     }
 
     pub fn ask(&self, epoch: Epoch, attempt: u64) {
@@ -54,6 +59,7 @@ impl Digester {
     pub fn forget(&self) {
         self.due.set(None);
         self.running.take();
+        self.slicer.forget();
     }
 
     fn fork(&'static self, ctx: &Ctx, attempt: u64) -> Result<(), String> {

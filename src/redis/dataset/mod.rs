@@ -4,4 +4,5 @@ pub mod digest;
 mod feed_errors;
 mod module_values;
 pub mod rollback;
+pub mod slices;
 pub mod snapshot;

@@ -1,15 +1,25 @@
-//! Reads the values of other modules that the server's digest leaves out, in the digest's child.
+//! Reads the values of other modules that the server's digest leaves out: all in the digest's child, or one for a slice.
 
+use crate::keyspace::dump;
 use crate::model::digest::{Digest, ModuleValues, DIGEST_BYTES};
 use crate::redis::clients::results::ask;
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::digest::{Mixer, Opaque};
+use crate::redis::sys::internals::values::Key;
 use crate::replay::modules::Reading;
 use crate::resp::Reply;
+use crate::slices::{Hasher, PART_BYTES};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-/// The most samples of a series that are read at once.
+/// The most samples of a series that are read at once, by the child and for a slice.
 const SAMPLES: &[u8] = b"10000";
+const SLICE_SAMPLES: &[u8] = b"256";
+/// A leader's commands delete a key that has expired, so one that expires so soon is not read for a slice.
+const EXPIRY_MARGIN_MS: i64 = 1000;
+/// Even to measure a value may take long. So many values of more than so many bytes are remembered, and not asked again.
+const LONG_VALUES: usize = 4096;
+const LONG_BYTES: u64 = 4 * PART_BYTES;
 /// The fields of `TS.INFO` that are compared. A series forgets a rule whose other key is gone only when it is read.
 const PROPERTIES: [&str; 3] = ["retentionTime", "duplicatePolicy", "labels"];
 
@@ -45,6 +55,56 @@ pub fn read(ctx: &Ctx, mixer: Mixer, groups: &[Opaque]) -> (ModuleValues, BTreeS
     (ModuleValues { readers, digest }, unseen)
 }
 
+/// The values that are too long for a slice, by a hash of their name and address.
+#[derive(Default)]
+pub struct LongValues(RefCell<BTreeSet<u64>>);
+
+/// Carries [`Value::opaque`](crate::slices::Value::opaque) out. The key's database is selected.
+pub fn read_part(
+    ctx: &Ctx,
+    key: &Key,
+    from: u64,
+    hasher: &mut Hasher,
+    long: &LongValues,
+) -> Result<Option<u64>, String> {
+    if !ctx.is_from_feed() && key.time_to_live_ms().is_some_and(|left_ms| left_ms < EXPIRY_MARGIN_MS) {
+        return Err("values of other modules that were about to expire".into());
+    }
+    let (name, mut identity) = (key.name(), Hasher::default());
+    identity.add(name);
+    identity.number(key.address() as u64);
+    let identity = identity.digest();
+    let read = || {
+        let kind = ask(ctx, &[b"TYPE", name]).map_or("unknown".into(), |reply| reply.text());
+        let (reading, unread) = (Reading::of(&kind), || format!("values of type {kind}"));
+        hasher.add(kind.as_bytes());
+        if reading == Some(Reading::Series) {
+            let next = read_page(ctx, name, from as i64, SLICE_SAMPLES, |bytes| hasher.add(bytes));
+            return next.map(|next| next.map(|time| time as u64)).ok_or_else(unread);
+        }
+        let mut long = long.0.borrow_mut();
+        let memory_bytes = if long.contains(&identity) { LONG_BYTES } else { key.memory_bytes() };
+        let result = match (memory_bytes <= PART_BYTES).then(|| (key.digest(), reading)) {
+            None => Err(format!("{} of more than {} kB", unread(), PART_BYTES >> 10)),
+            Some((Some(digest), _)) => {
+                hasher.add(&digest);
+                Ok(())
+            }
+            Some((None, Some(Reading::Dump))) => ask(ctx, &[b"DUMP", name])
+                .and_then(|reply| dump::module_words(reply.bytes(), |word| hasher.add(word)))
+                .ok_or_else(unread),
+            Some((None, reading)) => reading
+                .and_then(|reading| read_value(ctx, reading, name, |bytes| hasher.add(bytes)))
+                .ok_or_else(unread),
+        };
+        if memory_bytes.max(hasher.bytes()) > LONG_BYTES && long.len() < LONG_VALUES {
+            long.insert(identity);
+        }
+        result.map(|()| None)
+    };
+    key.unnoticed(read).ok_or("values of other modules")?
+}
+
 fn read_value(ctx: &Ctx, reading: Reading, key: &[u8], mut add: impl FnMut(&[u8])) -> Option<()> {
     let reply = match reading {
         Reading::Dump => ask(ctx, &[b"DUMP", key]),
@@ -56,18 +116,31 @@ fn read_value(ctx: &Ctx, reading: Reading, key: &[u8], mut add: impl FnMut(&[u8]
 }
 
 fn read_series(ctx: &Ctx, key: &[u8], mut add: impl FnMut(&[u8])) -> Option<()> {
-    let info = ask(ctx, &[b"TS.INFO", key])?.to_reply();
-    PROPERTIES.iter().for_each(|name| add_reply(info.field(name).unwrap_or(&Reply::Nil), &mut add));
-    let mut from = Some(0_i64);
+    let mut from = Some(0);
     while let Some(first) = from {
-        let page = ask(ctx, &[b"TS.RANGE", key, first.to_string().as_bytes(), b"+", b"COUNT", SAMPLES])?;
-        add(page.encoded());
-        let Reply::Array(samples) = page.to_reply() else { return None };
-        let Some(Reply::Array(last)) = samples.last() else { break };
-        let Some(Reply::Integer(time)) = last.first() else { return None };
-        from = time.checked_add(1);
+        from = read_page(ctx, key, first, SAMPLES, &mut add)?;
     }
     Some(())
+}
+
+/// Reads `count` samples of a series from time `first`, and at time 0 its properties. Returns the time of the next page.
+fn read_page(
+    ctx: &Ctx,
+    key: &[u8],
+    first: i64,
+    count: &[u8],
+    mut add: impl FnMut(&[u8]),
+) -> Option<Option<i64>> {
+    if first == 0 {
+        let info = ask(ctx, &[b"TS.INFO", key])?.to_reply();
+        PROPERTIES.iter().for_each(|name| add_reply(info.field(name).unwrap_or(&Reply::Nil), &mut add));
+    }
+    let page = ask(ctx, &[b"TS.RANGE", key, first.to_string().as_bytes(), b"+", b"COUNT", count])?;
+    add(page.encoded());
+    let Reply::Array(samples) = page.to_reply() else { return None };
+    let Some(Reply::Array(last)) = samples.last() else { return Some(None) };
+    let Some(Reply::Integer(time)) = last.first() else { return None };
+    Some(time.checked_add(1))
 }
 
 fn add_reply(reply: &Reply, add: &mut impl FnMut(&[u8])) {
@@ -79,7 +152,7 @@ fn add_reply(reply: &Reply, add: &mut impl FnMut(&[u8])) {
 }
 
 /// The names and versions of the other modules.
-fn modules(ctx: &Ctx) -> BTreeSet<(String, i64)> {
+pub fn modules(ctx: &Ctx) -> BTreeSet<(String, i64)> {
     let Some(Reply::Array(list)) = ask(ctx, &[b"MODULE", b"LIST"]).map(|reply| reply.to_reply()) else {
         return BTreeSet::new();
     };

@@ -18,7 +18,7 @@ const TROUBLES: [&str; 9] = [
     "log_prepare_last_error",
 ];
 /// Names, which may consist of digits by chance.
-const NAMES: [&str; 5] = ["git_sha1", "dbid", "group", "snapshot_filename", "addr"];
+const NAMES: [&str; 6] = ["git_sha1", "dbid", "group", "snapshot_filename", "addr", "digest_last_difference"];
 const STATES: [State; 5] = [State::Uninitialized, State::Joining, State::Loading, State::Up, State::Removed];
 const ROLES: [Role; 5] = [Role::None, Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader];
 

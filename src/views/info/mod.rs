@@ -99,6 +99,13 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add_known("digest_last_idx", status.comparison.index);
     fields.add("digest_equal_nodes", status.comparison.equal);
     fields.add("digest_different_nodes", status.comparison.different);
+    let slices = &status.comparison.slices;
+    fields.add("digest_last_difference", &slices.difference);
+    fields.add("digest_rounds", slices.rounds);
+    fields.add("digest_skipped", slices.skipped);
+    fields.add("digest_round_keys", slices.round_keys);
+    fields.add_known("digest_round_percent", slices.round_percent);
+    fields.add("digest_slice_max_microseconds", slices.longest_us);
     add_differences(&mut fields, status);
     for (reason, count) in &status.rejected_links {
         fields.add(format!("rejected_links_{reason}"), count);
@@ -320,7 +327,8 @@ mod tests {
         stalled disk_stalls main_stalls held_clients held_bytes \
         released_batches failed_clients immediate_batches follower_reads lease_ms_left corrupt_entries repaired_entries first_hole trusted \
         log_prepare_failures log_prepare_last_error \
-        dataset_differs digest_last_idx digest_equal_nodes digest_different_nodes \
+        dataset_differs digest_last_idx digest_equal_nodes digest_different_nodes digest_last_difference digest_rounds \
+        digest_skipped digest_round_keys digest_round_percent digest_slice_max_microseconds \
         config_shared differing_nodes";
 
     fn status() -> Status {

@@ -2,6 +2,7 @@
 
 use super::{former_module, upgrade};
 use crate::backups::{back_up, load_export};
+use crate::digest::slices::{counters, wait_for_agreement};
 use crate::restore::{next_second, restore};
 use crate::sharing::{log_in, users};
 use crate::sites::{start_with_witness, WITNESS};
@@ -157,4 +158,21 @@ fn slots_users_and_messages_move_between_groups_of_both_versions() {
     }
     load.wait_for_more(20);
     all.groups[0].verify(&load.stop());
+}
+
+#[test]
+fn the_periodic_comparison_forks_until_the_last_node_is_upgraded() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_with(&former(3, &["digest-interval=1"]));
+    order(&cluster, 0, "SET key value");
+    (1..3).for_each(|node| upgrade(&mut cluster, node, false));
+    cluster.wait_converged();
+    cluster.transfer(1);
+    wait_for("a comparison", PATIENCE, || cluster.number(1, "raft_digest_equal_nodes") == 3);
+    assert!(cluster.number(1, "raft_digest_rounds") == 0 && counters(&cluster, 1)[3] != "0");
+    upgrade(&mut cluster, 0, false);
+    wait_for_agreement(&cluster, 1);
+    let before = counters(&cluster, 1);
+    wait_for_agreement(&cluster, 1);
+    assert_eq!(counters(&cluster, 1), before);
 }

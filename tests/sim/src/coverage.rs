@@ -257,7 +257,17 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
             "reload of a node that leads",
         ],
     ),
-    (Feature::Digests, &["datasets compared"]),
+    (
+        Feature::Digests,
+        &[
+            "changed key named",
+            "datasets compared",
+            "datasets compared in slices",
+            "extra key named",
+            "missing key named",
+            "wrong dataset replaced",
+        ],
+    ),
     (
         Feature::Backups,
         &[

@@ -27,6 +27,7 @@ pub mod copies;
 pub mod coverage;
 pub mod crashing;
 pub mod cutting;
+pub mod digests;
 pub mod disk;
 pub mod durable;
 pub mod eviction;

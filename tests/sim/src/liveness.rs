@@ -37,6 +37,7 @@ impl Simulation {
         self.history.judge();
         self.judge.messages.judge();
         self.await_backups();
+        self.plant_difference();
         self.tempt_leader();
     }
 

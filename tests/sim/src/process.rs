@@ -347,10 +347,6 @@ impl Process {
             coverage::mark("leader's disk is far behind");
         }
         let status = self.world.bridge.status();
-        assert!(!status.comparison.differs, "a dataset that is right is taken for a wrong one");
-        if status.comparison.equal > 1 {
-            coverage::mark("datasets compared");
-        }
         let HandoverStatus { disk_stalls, main_stalls, .. } = status.handover;
         let (disk, main) = std::mem::replace(&mut self.stalls, (disk_stalls, main_stalls));
         for (stalled, mark) in [

@@ -221,6 +221,9 @@ pub struct Simulation {
     pub rolling: Option<Rolling>,
     /// Faults are over: the cluster has to converge.
     pub healed: bool,
+    /// The machine whose dataset was made to differ.
+    pub planted_at: Option<Host>,
+    pub planting: Random,
     /// Clients ask for nothing new.
     pub quiet: bool,
     /// Bundles that still have to be read at the end.
@@ -267,6 +270,8 @@ impl Simulation {
             worst: Worst::new(seed),
             rolling: None,
             healed: false,
+            planted_at: None,
+            planting: Random::new(seed, crate::digests::PLANTING),
             administrators: Default::default(),
             quiet: false,
             to_audit: Vec::new(),
@@ -560,6 +565,7 @@ impl Simulation {
         self.check_unable(host);
         self.check_leases(host);
         self.check_calm_leadership(host);
+        self.check_comparison(host);
         self.note_witness(host);
         self.note_formed();
         let machine = &mut self.machines[host];

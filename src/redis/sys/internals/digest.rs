@@ -27,9 +27,10 @@ const STRING_TYPE: [u8; 4] = [0; 4];
 const MODULE_TYPE: [u8; 4] = [0, 0, 0, 5];
 const EXPIRES: &[u8] = b"!!expire!!";
 
-type AddBytes = unsafe extern "C" fn(digest: *mut u8, bytes: *const u8, length: usize);
+pub(super) type AddBytes = unsafe extern "C" fn(digest: *mut u8, bytes: *const u8, length: usize);
 type AddString = unsafe extern "C" fn(digest: *mut u8, string: Text);
-type AddValue = unsafe extern "C" fn(database: *mut c_void, name: Text, digest: *mut u8, value: Text);
+pub(super) type AddValue =
+    unsafe extern "C" fn(database: *mut c_void, name: Text, digest: *mut u8, value: Text);
 
 type RemoveExpiry = unsafe extern "C" fn(database: *mut c_void, name: Text) -> std::ffi::c_int;
 
@@ -149,7 +150,9 @@ unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModule
     } else {
         by_server()
     };
-    if kind == raw::REDISMODULE_KEYTYPE_MODULE && digest == scan.without_value(of_name, expires) {
+    if kind == raw::REDISMODULE_KEYTYPE_MODULE
+        && digest == without_value(scan.mix, scan.xor, of_name, expires)
+    {
         let keys = scan.opaque.entry(api!(RedisModule_ModuleTypeGetType)(key).addr()).or_default();
         keys.push(Str::at(name).bytes().to_vec());
         if expires {
@@ -160,16 +163,16 @@ unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModule
     scan.keys += 1;
 }
 
-impl Scan {
-    /// Adds to `digest` what the server adds for a value of a module that it cannot read.
-    fn without_value(&self, mut digest: Digest, expires: bool) -> Digest {
-        Mixer(self.mix).mix(&mut digest, &MODULE_TYPE);
-        if expires {
-            Mixer(self.xor).mix(&mut digest, EXPIRES);
-        }
-        digest
+/// Adds to `digest` what the server adds for a value of a module that it cannot read.
+pub(super) fn without_value(mix: AddBytes, xor: AddBytes, mut digest: Digest, expires: bool) -> Digest {
+    Mixer(mix).mix(&mut digest, &MODULE_TYPE);
+    if expires {
+        Mixer(xor).mix(&mut digest, EXPIRES);
     }
+    digest
+}
 
+impl Scan {
     /// Adds a string value to `digest`, without writing to the value.
     ///
     /// # Safety

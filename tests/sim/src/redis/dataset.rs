@@ -14,15 +14,15 @@ pub const LIST_DB: u32 = 3;
 pub const MAP_DB: u32 = redisraft::server::slots::DATABASE as u32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Value {
+pub enum Value {
     Text(Vec<u8>),
     List(Vec<Vec<u8>>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Item {
-    value: Value,
-    expires_at_ms: Option<u64>,
+pub struct Item {
+    pub value: Value,
+    pub expires_at_ms: Option<u64>,
 }
 
 type Key = (u32, Vec<u8>);
@@ -234,6 +234,10 @@ impl Dataset {
         let items: Vec<_> = self.items_in(db).map(|((_, key), item)| (key.clone(), item.clone())).collect();
         items.iter().for_each(|(key, _)| _ = self.replace((db, key.clone()), None));
         items
+    }
+
+    pub fn item(&self, db: u32, key: &[u8]) -> Option<&Item> {
+        self.items.get(&(db, key.to_vec()))
     }
 
     fn items_in(&self, db: u32) -> impl Iterator<Item = (&Key, &Item)> {

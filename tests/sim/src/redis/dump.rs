@@ -2,6 +2,7 @@
 //! its file is renamed when complete.
 
 use super::dataset::Dataset;
+use super::slices::Slicer;
 use crate::coverage;
 use redisraft::model::bridge::{Bridge, Epoch, ToNode};
 use redisraft::model::digest::DIGEST_BYTES;
@@ -30,6 +31,7 @@ pub struct Saver {
     due: Option<Due>,
     /// The same for a digest, which is there as soon as its child is forked.
     digest_due: Option<(Epoch, u64)>,
+    pub slicer: Slicer,
     /// The attempt whose child lives.
     running: Option<(u64, PathBuf)>,
     /// The child's end, to be noticed: whether the file is there.

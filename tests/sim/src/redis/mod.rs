@@ -21,6 +21,7 @@ mod restoring;
 mod roles;
 mod rollback;
 mod server;
+pub mod slices;
 mod slots;
 mod stream;
 mod subscriber;

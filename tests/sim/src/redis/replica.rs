@@ -13,6 +13,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use redisraft::model::bridge::{Bridge, ToNode};
 use redisraft::resp;
 use redisraft::server::clients::Clients;
+use redisraft::slices::Order;
 
 /// Where the link to the master stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +127,7 @@ impl Replica {
                 assert!(on.dataset.is_empty(), "a full resync goes into an emptied dataset");
                 *on.has_history = false;
                 on.saver.kill();
+                on.saver.slicer.planted = None;
                 self.loading =
                     Some(Loading { bytes: Vec::new(), length: rdb_bytes as usize, replid, offset });
             }
@@ -210,7 +212,10 @@ impl Replica {
         if words[0] == b"RAFT.DIGEST" {
             assert!(self.open.is_none(), "RAFT.DIGEST inside a transaction");
             let attempt = std::str::from_utf8(words[1]).expect("digits").parse().expect("a number");
-            on.saver.digest(attempt, on.dataset, on.bridge);
+            match words.get(2).map(|slice| Order::Given(slice.to_vec().into())) {
+                None => on.saver.digest(attempt, on.dataset, on.bridge),
+                order => on.saver.slicer.read(attempt, order, on.dataset, on.bridge),
+            };
             return;
         }
         assert!(

@@ -48,6 +48,7 @@ impl Server {
             ToMain::Digest { epoch, attempt } => self.saver.ask_digest(epoch, attempt),
             ToMain::ReadStates { epoch, attempt, keys } => self.rollbacks.ask(epoch, attempt, keys),
             ToMain::RolledBack { keys } => self.rollbacks.ended(&keys),
+            ToMain::Slice { epoch, attempt, order } => self.saver.slicer.ask(epoch, attempt, *order),
             ToMain::Forwarded(report) => {
                 self.forwarding(turn, |all, host| all.follower.answered(host, report))
             }

@@ -417,6 +417,7 @@ impl Server {
         let forked = self.saver.fork_if_due(epoch, &self.dataset, turn.bridge);
         let forked = forked.or_else(|| self.saver.digest_if_due(epoch, &self.dataset, turn.bridge));
         let forked = forked.or_else(|| self.read_states(epoch, turn));
+        let forked = forked.or_else(|| self.saver.slicer.read_if_due(epoch, &self.dataset, turn.bridge));
         self.close_batch(forked, turn);
         // Servers with threads of their own may execute commands before they write to their clients.
         if turn.random.chance(20) {

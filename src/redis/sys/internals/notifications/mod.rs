@@ -59,7 +59,7 @@ pub fn find(ctx: &Ctx) -> Result<(), String> {
     Ok(())
 }
 
-fn numbers_of_server() -> Result<Vec<*mut c_int>, String> {
+pub(super) fn numbers_of_server() -> Result<Vec<*mut c_int>, String> {
     let (server, mut entry) = (symbol(c"server")?, std::ptr::null_mut::<c_void>());
     // SAFETY: the loader fills both results, and the entry lives as long as the program.
     let bytes = unsafe {

@@ -1,0 +1,479 @@
+//! Reads keys and values on the main thread, unnoticed: without a change of their age, a count of hits, a notification,
+//! or the deletion of what has expired.
+//!
+//! `RedisModule_OpenKey` does some of that on every server. So a key is looked up in the server's table, and gets a handle
+//! that is filled in here. The module API then reads through that handle. It has no such lookup for a member or a field.
+
+use super::digest::{without_value, AddBytes, AddValue};
+use super::{function, notifications};
+use crate::model::digest::{Digest, DIGEST_BYTES};
+use crate::model::version::{Kind as ServerKind, Server};
+use crate::redis::sys::api::{api, Ctx, OwnedStr, Str, OK};
+use crate::slices::{Hasher, Kind, Shape};
+use redis_module::raw;
+use std::cell::{Cell, OnceCell};
+use std::ffi::{c_int, c_uint, c_void};
+use std::ptr::null_mut;
+
+type Pointer = *mut c_void;
+type Text = *mut raw::RedisModuleString;
+/// The server's own kind of string, which is what the module API shows of a string.
+type Sds = *const u8;
+type Find = unsafe extern "C" fn(table: Pointer, name: Sds) -> Pointer;
+/// Finds bytes and their length, or a number, and the time at which the field expires. Returns 0 if the field exists.
+/// Servers whose fields cannot expire ignore the last argument by the C calling convention.
+type FindField = unsafe extern "C" fn(Text, Sds, *mut *const u8, *mut c_uint, *mut i64, *mut i64) -> c_int;
+type FindInTable = unsafe extern "C" fn(Text, Sds, *mut Sds, *mut i64) -> c_int;
+
+const READ: c_int = raw::REDISMODULE_READ as c_int;
+const WRITE: c_int = raw::REDISMODULE_WRITE as c_int;
+/// The encodings of a string that is a number, of a hash table, and of the two kinds of listpacks.
+const NUMBER: u8 = 1;
+const TABLE: u8 = 2;
+const LISTPACKS: [u8; 2] = [11, 12];
+/// The time of a field that does not expire is -1 on Valkey, and this on Redis.
+const NEVER_MS: i64 = 1 << 48;
+/// More than any server's `RedisModuleKey`. Zeros are the initial state of all that follows [`Handle`].
+const HANDLE_BYTES: usize = 512;
+/// The elements from which the server estimates the memory of a value.
+const SAMPLES: usize = 32;
+/// Opening a key that does not exist for writing has no effect, and gives a handle with its database.
+const NO_KEY: &[u8] = b"\0raft\0no such key\0";
+
+/// The first fields of a `RedisModuleKey`.
+#[repr(C)]
+struct Handle {
+    ctx: *mut raw::RedisModuleCtx,
+    database: Pointer,
+    name: Text,
+    value: Text,
+    iterator: Pointer,
+    mode: c_int,
+}
+
+/// A `RedisModuleScanCursor`.
+#[repr(C)]
+struct Cursor {
+    position: u64,
+    is_done: c_int,
+}
+
+/// What `Functions::find` takes and returns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lookup {
+    /// The table that a database begins with, and an entry. Redis 7.0 and 7.2.
+    InTable,
+    /// A database, and an entry. Redis 7.4 and 8.0, Valkey 8.0.
+    Entry,
+    /// A database, and the value.
+    Value,
+}
+
+pub struct Functions {
+    lookup: Lookup,
+    find: Find,
+    /// Redis 7.0 has none. There the value is the second word of an entry.
+    value_of_entry: Option<unsafe extern "C" fn(Pointer) -> Text>,
+    decoded: unsafe extern "C" fn(Text) -> Text,
+    memory: unsafe extern "C" fn(name: Text, value: Text, samples: usize, database: c_int) -> usize,
+    is_member: unsafe extern "C" fn(Text, Sds) -> c_int,
+    /// Since Redis 7.4 the function for all encodings deletes an expired field. There this one is for listpacks only.
+    field: FindField,
+    field_in_table: Option<FindInTable>,
+    mix: AddBytes,
+    xor: AddBytes,
+    mix_value: AddValue,
+    /// `server.stat_keyspace_hits`, once it was searched for.
+    hits: OnceCell<Option<*mut i64>>,
+}
+
+impl Functions {
+    /// Fails on a server that this file was not checked against.
+    pub fn find(ctx: &Ctx, server: Server) -> Result<Functions, String> {
+        if !server.is_checked() {
+            return Err(format!("{server} is newer than this module"));
+        }
+        database_of(ctx).ok_or("an open key has another layout")?;
+        let (is_redis, [major, minor, _]) = (server.kind == ServerKind::Redis, server.version);
+        let lookup = match (is_redis, [major, minor]) {
+            (_, release) if release < [7, 4] => Lookup::InTable,
+            (true, release) if release < [8, 2] => Lookup::Entry,
+            (false, release) if release < [8, 1] => Lookup::Entry,
+            _ => Lookup::Value,
+        };
+        let deletes_fields = is_redis && lookup != Lookup::InTable;
+        // SAFETY: these are the signatures in the releases that are chosen here.
+        unsafe {
+            Ok(Functions {
+                lookup,
+                find: function(if lookup == Lookup::InTable { c"dictFind" } else { c"dbFind" })?,
+                value_of_entry: match lookup {
+                    Lookup::Entry => Some(function(c"dictGetVal")?),
+                    _ => function(c"dictGetVal").ok(),
+                },
+                decoded: function(c"getDecodedObject")?,
+                memory: function(c"kvobjComputeSize").or_else(|_| function(c"objectComputeSize"))?,
+                is_member: function(c"setTypeIsMember")?,
+                field: function(if deletes_fields {
+                    c"hashTypeGetFromListpack"
+                } else {
+                    c"hashTypeGetValue"
+                })?,
+                field_in_table: deletes_fields.then(|| function(c"hashTypeGetFromHashTable")).transpose()?,
+                mix: function(c"mixDigest")?,
+                xor: function(c"xorDigest")?,
+                mix_value: function(c"xorObjectDigest")?,
+                hits: OnceCell::new(),
+            })
+        }
+    }
+
+    /// # Safety
+    /// `database` is one of the server's.
+    unsafe fn look_up(&self, database: Pointer, name: &Str) -> Option<Text> {
+        let table = if self.lookup == Lookup::InTable { *database.cast() } else { database };
+        let found = (self.find)(table, name.bytes().as_ptr());
+        (!found.is_null()).then(|| match (self.lookup, self.value_of_entry) {
+            (Lookup::Value, _) => found.cast(),
+            (_, Some(value_of)) => value_of(found),
+            (_, None) => *found.cast::<Text>().add(1),
+        })
+    }
+}
+
+/// The selected database, unless a handle is not as this file assumes.
+fn database_of(ctx: &Ctx) -> Option<Pointer> {
+    let name = OwnedStr::new(NO_KEY);
+    // SAFETY: a handle for writing is never null, and is longer than `Handle` in every server. It is closed as one for
+    // reading, so that the server announces no change.
+    unsafe {
+        let key = api!(RedisModule_OpenKey)(ctx.pointer(), name.pointer(), WRITE).cast::<Handle>();
+        let is_known = ((*key).ctx, (*key).name, (*key).mode) == (ctx.pointer(), name.pointer(), WRITE);
+        let database = is_known.then(|| {
+            (*key).mode = READ;
+            (*key).database
+        });
+        api!(RedisModule_CloseKey)(key.cast());
+        database
+    }
+}
+
+/// The server's databases, during one callback. Using them changes the context's selected database.
+pub struct Databases<'c> {
+    ctx: &'c Ctx,
+    functions: &'c Functions,
+    selected: Cell<Option<(u32, Pointer)>>,
+}
+
+impl<'c> Databases<'c> {
+    pub fn new(ctx: &'c Ctx, functions: &'c Functions) -> Databases<'c> {
+        Databases { ctx, functions, selected: Cell::new(None) }
+    }
+
+    fn select(&self, number: u32) -> Option<Pointer> {
+        if self.selected.get().is_none_or(|(selected, _)| selected != number) {
+            self.ctx.select_database(i32::try_from(number).ok()?).then_some(())?;
+            self.selected.set(Some((number, database_of(self.ctx).expect("the layout was checked"))));
+        }
+        self.selected.get().map(|(_, database)| database)
+    }
+
+    pub fn size(&self, database: u32) -> u64 {
+        // SAFETY: plain call.
+        self.select(database).map_or(0, |_| unsafe { api!(RedisModule_DbSize)(self.ctx.pointer()) })
+    }
+
+    pub fn scan(&self, database: u32, position: u64, names: &mut Vec<Vec<u8>>) -> u64 {
+        unsafe extern "C" fn on_key(
+            _: *mut raw::RedisModuleCtx,
+            name: Text,
+            _: *mut raw::RedisModuleKey,
+            names: Pointer,
+        ) {
+            (*names.cast::<Vec<Vec<u8>>>()).push(Str::at(name).bytes().to_vec());
+        }
+        let (mut cursor, names) = (Cursor { position, is_done: 0 }, std::ptr::from_mut(names).cast());
+        // SAFETY: any position is valid, and `names` outlives the calls of `on_key`.
+        let goes_on = self.select(database).is_some()
+            && unsafe {
+                api!(RedisModule_Scan)(self.ctx.pointer(), (&raw mut cursor).cast(), Some(on_key), names) != 0
+            };
+        if goes_on {
+            cursor.position
+        } else {
+            0
+        }
+    }
+
+    /// The key's database is selected afterwards. No command may write while the result lives.
+    pub fn find(&self, number: u32, key: &[u8]) -> Option<Key<'c>> {
+        let (database, name) = (self.select(number)?, OwnedStr::new(key));
+        // SAFETY: the handle comes from the server's allocator and has a reference to the name, as `CloseKey` expects.
+        unsafe {
+            let value = self.functions.look_up(database, &name)?;
+            let handle = api!(RedisModule_Calloc)(1, HANDLE_BYTES).cast::<Handle>();
+            let mode = READ | raw::REDISMODULE_OPEN_KEY_ACCESS_EXPIRED as c_int;
+            let (ctx, iterator) = (self.ctx.pointer(), null_mut());
+            handle.write(Handle { ctx, database, name: name.share(), value, iterator, mode });
+            Some(Key { functions: self.functions, handle, number, name })
+        }
+    }
+}
+
+/// A key that exists. The methods for one type must not be called for another.
+pub struct Key<'c> {
+    functions: &'c Functions,
+    handle: *mut Handle,
+    number: u32,
+    name: OwnedStr,
+}
+
+impl Drop for Key<'_> {
+    fn drop(&mut self) {
+        // SAFETY: the handle is not used afterwards.
+        unsafe { api!(RedisModule_CloseKey)(self.key()) };
+    }
+}
+
+/// # Safety
+/// `object` is one of the server's.
+unsafe fn encoding(object: Text) -> u8 {
+    *object.cast::<u8>() >> 4
+}
+
+/// Adds a string that the server has made for the module, and frees it.
+///
+/// # Safety
+/// The string is not encoded as a number.
+unsafe fn consume(string: Text, hasher: &mut Hasher) {
+    hasher.add(Str::at(string).bytes());
+    api!(RedisModule_FreeString)(null_mut(), string);
+}
+
+impl Key<'_> {
+    fn key(&self) -> *mut raw::RedisModuleKey {
+        self.handle.cast()
+    }
+
+    fn value(&self) -> Text {
+        // SAFETY: the handle lives as long as `self`.
+        unsafe { (*self.handle).value }
+    }
+
+    pub fn name(&self) -> &[u8] {
+        self.name.bytes()
+    }
+
+    /// Changes when the key is given another value, and hardly ever otherwise.
+    pub fn address(&self) -> usize {
+        self.value().addr()
+    }
+
+    /// In milliseconds from now. It is negative if the key has expired.
+    pub fn time_to_live_ms(&self) -> Option<i64> {
+        // SAFETY: plain calls.
+        let (at_ms, now_ms) =
+            unsafe { (api!(RedisModule_GetAbsExpire)(self.key()), api!(RedisModule_Milliseconds)()) };
+        (at_ms != i64::from(raw::REDISMODULE_NO_EXPIRE)).then(|| at_ms.saturating_sub(now_ms))
+    }
+
+    fn kind(&self) -> Kind {
+        // SAFETY: plain call.
+        match unsafe { api!(RedisModule_KeyType)(self.key()) } as isize {
+            raw::REDISMODULE_KEYTYPE_STRING => Kind::String,
+            raw::REDISMODULE_KEYTYPE_LIST => Kind::List,
+            raw::REDISMODULE_KEYTYPE_SET => Kind::Set,
+            raw::REDISMODULE_KEYTYPE_ZSET => Kind::SortedSet,
+            raw::REDISMODULE_KEYTYPE_HASH => Kind::Hash,
+            raw::REDISMODULE_KEYTYPE_STREAM => Kind::Stream,
+            _ => Kind::Other,
+        }
+    }
+
+    pub fn shape(&self) -> Shape {
+        let kind = self.kind();
+        // SAFETY: plain calls.
+        unsafe {
+            let length =
+                if kind == Kind::Other { 0 } else { api!(RedisModule_ValueLength)(self.key()) as u64 };
+            let expires = api!(RedisModule_GetAbsExpire)(self.key()) != i64::from(raw::REDISMODULE_NO_EXPIRE);
+            Shape { kind, length, expires }
+        }
+    }
+
+    /// As `MEMORY USAGE`.
+    pub fn memory_bytes(&self) -> u64 {
+        // SAFETY: the function takes a value of any type.
+        unsafe {
+            (self.functions.memory)(self.name.pointer(), self.value(), SAMPLES, self.number as c_int) as u64
+        }
+    }
+
+    pub fn string(&self, read: impl FnOnce(&[u8])) {
+        assert_eq!(self.kind(), Kind::String);
+        // SAFETY: a string of the dataset is only read. A number is decoded into a string that is ours to free.
+        unsafe {
+            if encoding(self.value()) != NUMBER {
+                return read(Str::at(self.value()).bytes());
+            }
+            let digits = (self.functions.decoded)(self.value());
+            read(Str::at(digits).bytes());
+            api!(RedisModule_FreeString)(null_mut(), digits);
+        }
+    }
+
+    pub fn element(&self, index: i64, hasher: &mut Hasher) -> bool {
+        // SAFETY: the server checks the type and the index, and returns null or a decoded string.
+        unsafe {
+            let element = api!(RedisModule_ListGet)(self.key(), index);
+            (!element.is_null()).then(|| consume(element, hasher)).is_some()
+        }
+    }
+
+    pub fn entries(
+        &self,
+        from: u128,
+        hasher: &mut Hasher,
+        mut goes_on: impl FnMut(u128, &mut Hasher) -> bool,
+    ) {
+        let mut id = raw::RedisModuleStreamID { ms: (from >> 64) as u64, seq: from as u64 };
+        let (key, mut field, mut value) = (self.key(), null_mut(), null_mut());
+        // SAFETY: the server checks the type and the order of the calls. The strings are raw ones.
+        unsafe {
+            api!(RedisModule_StreamIteratorStart)(key, 0, &mut id, null_mut());
+            while api!(RedisModule_StreamIteratorNextID)(key, &mut id, null_mut()) == OK {
+                while api!(RedisModule_StreamIteratorNextField)(key, &mut field, &mut value) == OK {
+                    consume(field, hasher);
+                    consume(value, hasher);
+                }
+                if !goes_on(u128::from(id.ms) << 64 | u128::from(id.seq), hasher) {
+                    break;
+                }
+            }
+            api!(RedisModule_StreamIteratorStop)(key);
+        }
+    }
+
+    pub fn scan(&self, position: u64, names: &mut Vec<Vec<u8>>) -> u64 {
+        unsafe extern "C" fn on_member(_: *mut raw::RedisModuleKey, name: Text, _: Text, names: Pointer) {
+            let mut number = 0;
+            let is_number =
+                encoding(name) == NUMBER && api!(RedisModule_StringToLongLong)(name, &mut number) == OK;
+            let name =
+                if is_number { number.to_string().into_bytes() } else { Str::at(name).bytes().to_vec() };
+            (*names.cast::<Vec<Vec<u8>>>()).push(name);
+        }
+        let (mut cursor, names) = (Cursor { position, is_done: 0 }, std::ptr::from_mut(names).cast());
+        // SAFETY: the server checks the type, any position is valid, and `names` outlives the calls of `on_member`.
+        match unsafe {
+            api!(RedisModule_ScanKey)(self.key(), (&raw mut cursor).cast(), Some(on_member), names)
+        } {
+            0 => 0,
+            _ => cursor.position,
+        }
+    }
+
+    pub fn member(&self, name: &[u8], hasher: &mut Hasher) -> bool {
+        let (name, mut score) = (OwnedStr::new(name), 0.0_f64);
+        // SAFETY: each function gets a value of its type.
+        unsafe {
+            match self.kind() {
+                Kind::Set => (self.functions.is_member)(self.value(), name.bytes().as_ptr()) != 0,
+                Kind::Hash => self.field(name.bytes().as_ptr(), hasher),
+                _ => {
+                    let exists = api!(RedisModule_ZsetScore)(self.key(), name.pointer(), &mut score) == OK;
+                    hasher.number((score + 0.0).to_bits()); // a listpack may turn -0 into 0
+                    exists
+                }
+            }
+        }
+    }
+
+    /// # Safety
+    /// The value is a hash.
+    unsafe fn field(&self, name: Sds, hasher: &mut Hasher) -> bool {
+        let (mut start, mut length, mut number, mut at_ms) = (std::ptr::null(), 0, 0, -1);
+        let (Functions { field, field_in_table, .. }, hash) = (self.functions, self.value());
+        let is_found = match field_in_table {
+            Some(in_table) if encoding(hash) == TABLE => {
+                let is_found = in_table(hash, name, &mut start, &mut at_ms) == 0;
+                length = if is_found { sds_length(start) } else { 0 };
+                is_found
+            }
+            Some(_) if !LISTPACKS.contains(&encoding(hash)) => false,
+            _ => field(hash, name, &mut start, &mut length, &mut number, &mut at_ms) == 0,
+        };
+        if is_found {
+            match start.is_null() {
+                true => hasher.add(number.to_string().as_bytes()),
+                false => hasher.add(std::slice::from_raw_parts(start, length as usize)),
+            }
+            hasher.number((0..NEVER_MS).contains(&at_ms).into());
+        }
+        is_found
+    }
+
+    /// The server's own digest of the value, unless it is of a module that has no function for that.
+    pub fn digest(&self) -> Option<Digest> {
+        let (Functions { mix, xor, mix_value, .. }, mut digest) = (self.functions, [0; DIGEST_BYTES]);
+        // SAFETY: the digest has the server's length, and the value is only read.
+        unsafe { mix_value((*self.handle).database, self.name.pointer(), digest.as_mut_ptr(), self.value()) };
+        let empty = without_value(*mix, *xor, [0; DIGEST_BYTES], self.shape().expires);
+        (digest != empty).then_some(digest)
+    }
+
+    /// Runs commands that only read this key, and then takes back its new age and their hits. The key must not expire
+    /// meanwhile. Returns `None` if the counter of hits cannot be found.
+    pub fn unnoticed<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        // SAFETY: the first word of an object has its age beside fields that reading leaves as they are. It is written
+        // only if the object is still there. Only the main thread uses the counter.
+        unsafe {
+            let hits = (*self.functions.hits.get_or_init(|| self.find_hits()))?;
+            let header = self.value().cast::<u64>();
+            let (before, count) = (header.read(), hits.read());
+            let result = read();
+            let found = self.functions.look_up((*self.handle).database, &self.name);
+            if found != Some(self.value()) {
+                (*self.handle).value = null_mut();
+            } else if header.read() != before {
+                header.write(before);
+            }
+            hits.write(count);
+            Some(result)
+        }
+    }
+
+    /// The counter is the only number in `server` that follows three lookups of this key.
+    unsafe fn find_hits(&self) -> Option<*mut i64> {
+        const LOOKUPS: i64 = 3;
+        let numbers = notifications::numbers_of_server().ok()?;
+        // Each pair of them is one place, and the last pair may be incomplete.
+        let places = numbers.chunks_exact(2).map(|pair| pair[0].cast::<i64>());
+        let mut places: Vec<_> = places.map(|place| (place, place.read_volatile())).collect();
+        for count in 1..=LOOKUPS {
+            let mode = READ | raw::REDISMODULE_OPEN_KEY_NOTOUCH as c_int;
+            api!(RedisModule_CloseKey)(
+                api!(RedisModule_OpenKey)((*self.handle).ctx, self.name.pointer(), mode).cast(),
+            );
+            places.retain(|(place, before)| place.read_volatile() == before.wrapping_add(count));
+        }
+        let [(hits, before)] = places[..] else { return None };
+        hits.write(before);
+        Some(hits)
+    }
+}
+
+/// The byte before a string says how wide its header is. The length comes first there, and then as wide a capacity.
+///
+/// # Safety
+/// `string` is one of the server's, and shorter than 4 GB.
+unsafe fn sds_length(string: Sds) -> c_uint {
+    let flags = *string.sub(1);
+    match flags & 7 {
+        0 => c_uint::from(flags >> 3),
+        1 => c_uint::from(*string.sub(3)),
+        2 => c_uint::from(string.sub(5).cast::<u16>().read_unaligned()),
+        3 => string.sub(9).cast::<u32>().read_unaligned(),
+        _ => string.sub(17).cast::<u64>().read_unaligned() as c_uint,
+    }
+}

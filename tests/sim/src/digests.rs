@@ -1,0 +1,104 @@
+//! The feature `digests`: nodes compare their datasets each second. No fault may make them even suspect a difference. When
+//! the cluster has converged, one is planted, which they must name, and repair where a majority can.
+
+use crate::coverage;
+use crate::features::Feature;
+use crate::network::Host;
+use crate::redis::dataset::{Item, Value, TEXT_DB};
+use crate::redis::slices::Planted;
+use crate::simulation::Simulation;
+use redisraft::node::frames::kinds;
+use redisraft::node::World;
+use redisraft::slices::key_name;
+
+/// The purpose of this feature's random stream.
+pub const PLANTING: u64 = 0x736c_6963;
+/// A node that has missed slices is left alone for a while.
+const EXTRA_US: u64 = 20_000_000;
+
+impl Simulation {
+    /// To be called after each turn of a node.
+    pub fn check_comparison(&self, host: Host) {
+        let Some(process) = &self.machines[host].process else { return };
+        let status = &process.world.bridge.status().comparison;
+        let is_planted = self.planted_at == Some(host);
+        assert!(!status.differs || is_planted, "N42: a dataset that is right is taken for a wrong one");
+        let difference = &status.slices.difference;
+        assert!(difference.is_empty() || self.planted_at.is_some(), "N40: a false alarm: {difference}");
+        if status.equal > 1 {
+            coverage::mark(if status.slices.rounds > 0 {
+                "datasets compared in slices"
+            } else {
+                "datasets compared"
+            });
+        }
+    }
+
+    /// The machines of the members that have a dataset, with their votes. `None` unless all members know slices.
+    fn comparing_hosts(&self) -> Option<Vec<(Host, bool)>> {
+        let leader = self.machines[self.leader()?].process.as_ref()?;
+        let (node, mut hosts) = (leader.node.as_ref()?, Vec::new());
+        for (id, member) in &node.members().0 {
+            let runs = |host: &Host| {
+                let process = self.machines[*host].process.as_ref();
+                process.and_then(|process| process.node.as_ref()).is_some_and(|node| node.id() == *id)
+            };
+            let host = (0..self.machines.len()).find(runs).filter(|host| !self.plan.is_unable(*host))?;
+            if *id != node.id() && leader.world.peer_version(*id) < kinds::Slices::Read.since() {
+                return None;
+            }
+            hosts.extend(
+                (!self.machines[host].process.as_ref()?.settings.witness).then_some((host, member.voting)),
+            );
+        }
+        Some(hosts)
+    }
+
+    /// To be called when the cluster has converged, and no client writes.
+    pub fn plant_difference(&mut self) {
+        let is_on = self.plan.digest_interval_secs > 0;
+        let Some(hosts) = self.comparing_hosts().filter(|hosts| is_on && hosts.len() > 1) else { return };
+        let random = &mut self.planting;
+        let (host, _) = *random.pick(&hosts);
+        let server = &mut self.machines[host].process.as_mut().expect("it runs").server;
+        let is_lasting =
+            |key: &&[u8]| server.dataset.item(TEXT_DB, key).is_some_and(|it| it.expires_at_ms.is_none());
+        let keys: Vec<Vec<u8>> = server.dataset.keys_in(TEXT_DB).filter(is_lasting).map(Vec::from).collect();
+        let item = Some(Item { value: Value::Text(b"planted".to_vec()), expires_at_ms: None });
+        let (planted, mark) = match random.below(if keys.is_empty() { 1 } else { 3 }) {
+            0 => (
+                Planted { database: random.below(3) as u32, key: b"planted".to_vec(), item },
+                "extra key named",
+            ),
+            1 => (Planted { database: TEXT_DB, key: random.pick(&keys).clone(), item }, "changed key named"),
+            _ => (
+                Planted { database: TEXT_DB, key: random.pick(&keys).clone(), item: None },
+                "missing key named",
+            ),
+        };
+        let name = key_name(planted.database, &planted.key);
+        (server.saver.slicer.planted, self.planted_at) = (Some(planted), Some(host));
+        self.converge(EXTRA_US, |simulation| {
+            let mut processes = simulation.machines.iter().flat_map(|machine| &machine.process);
+            let is_named =
+                processes.any(|it| it.world.bridge.status().comparison.slices.difference.contains(&name));
+            (!is_named).then(|| format!("nobody names {name} of machine {host}"))
+        });
+        coverage::mark(mark);
+        let voters = hosts.iter().filter(|(_, is_voting)| *is_voting).count();
+        let others = hosts.iter().filter(|(other, is_voting)| *is_voting && *other != host).count();
+        let has_majority = others > voters / 2 && !self.plan.features.has(Feature::Servers);
+        self.converge(EXTRA_US, |simulation| {
+            let process = simulation.machines[host].process.as_mut()?;
+            let is_planted = process.server.saver.slicer.planted.take_if(|_| !has_majority).is_some()
+                || process.server.saver.slicer.planted.is_some();
+            match is_planted || process.world.bridge.status().comparison.differs {
+                true => Some(format!("the dataset of machine {host} is not replaced")),
+                false => simulation.unfinished(),
+            }
+        });
+        if has_majority {
+            coverage::mark("wrong dataset replaced");
+        }
+    }
+}
