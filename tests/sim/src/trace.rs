@@ -25,18 +25,16 @@ pub fn set_machine(host: usize) {
 }
 
 /// A part of a line, and its mark.
-const MARKS: [(&str, &str); 11] = [
+const MARKS: [(&str, &str); 9] = [
     ("asking again", "keys asked for again"),
     ("takes more than", "reload for a long value"),
     ("server's stream", "reload for a lost stream"),
-    ("a snapshot takes", "reload for a snapshot"),
     ("has the type", "reload for a value of a module"),
     ("it has executed", "reload for an unknown effect"),
     ("the log goes on with", "reload for an unknown committed effect"),
     ("this node leads", "reload of a node that leads"),
     ("earlier release", "reload for an earlier release"),
     ("another release", "reload for another server"),
-    ("map of slots", "reload for the map of slots"),
 ];
 
 static PRINTS: AtomicBool = AtomicBool::new(false);

@@ -20,6 +20,8 @@ use redisraft::server::states::StateReader;
 const DATABASES: [u32; 2] = [LIST_DB, TEXT_DB];
 const QUEUES: u64 = 4;
 const COUNTERS: u64 = 3;
+/// Each write causes further turns. Without a pause they would outrun a slow network, and clients would wait behind them.
+const WRITE_PERIOD_US: u64 = 20_000;
 /// Two of the counters fit into one answer.
 const COUNTER_BYTES: u64 = MAX_STATE_BYTES * 2 / 5;
 /// The keys whose values are said to be long, and of another module.
@@ -33,6 +35,7 @@ pub(super) struct Rollbacks {
     is_asked: bool,
     /// Draws the writes, if there are any.
     random: Option<Random>,
+    write_at_us: u64,
     own_key: String,
 }
 
@@ -46,7 +49,7 @@ impl Rollbacks {
         let own_key = format!("{OWN}{}", random.below(1000));
         // The judges of groups know all keys.
         let random = (is_on && plan.group.is_none()).then_some(random);
-        Rollbacks { reader: StateReader::default(), is_asked: false, random, own_key }
+        Rollbacks { reader: StateReader::default(), is_asked: false, random, write_at_us: 0, own_key }
     }
 
     pub fn ask(&mut self, epoch: Epoch, attempt: u64, keys: Vec<Key>) {
@@ -63,6 +66,7 @@ impl Rollbacks {
     }
 
     /// Draws a write that succeeds on `dataset`, with its database.
+    /// No value is a number, which the judge of restores would take for that of a client.
     fn draw(&mut self, dataset: &Dataset) -> Option<(u32, String)> {
         let random = self.random.as_mut()?;
         let side = usize::from(random.chance(200));
@@ -71,11 +75,11 @@ impl Rollbacks {
         let (counter, own) = (format!("counter{}", random.below(COUNTERS)), &self.own_key);
         let has = |db, key: &str| dataset.dump_key(db, key.as_bytes()).is_some();
         let words = match random.below(1500) {
-            0..3 => format!("SET {LONG} 1"),
-            3..6 => format!("SET {FOREIGN} 1"),
-            6..9 => "OTHER.SET other 1".to_string(),
-            9..400 if has(db, &queue) => format!("LMOVE {queue} {next} LEFT RIGHT"),
-            9..400 => format!("RPUSH {queue} {}", random.below(1000)),
+            0..12 => format!("SET {LONG} x"),
+            12..24 => format!("SET {FOREIGN} x"),
+            24..28 => "OTHER.SET other 1".to_string(),
+            28..400 if has(db, &queue) => format!("LMOVE {queue} {next} LEFT RIGHT"),
+            28..400 => format!("RPUSH {queue} x{}", random.below(1000)),
             400..440 if has(db, &queue) => format!("DEL {queue}"),
             440..600 => format!("INCR {counter}"),
             600..750 if has(db, &counter) => format!("COPY {counter} {own} REPLACE"),
@@ -120,7 +124,11 @@ impl Server {
         if !self.gate.is_open() || self.is_paused() || self.pause.is_some() || self.healed_us.is_some() {
             return;
         }
+        if turn.now_us < self.rollbacks.write_at_us {
+            return;
+        }
         if let Some((db, words)) = self.rollbacks.draw(&self.dataset) {
+            self.rollbacks.write_at_us = turn.now_us + WRITE_PERIOD_US;
             let mut master =
                 Master { dataset: &mut self.dataset, stream: &mut self.stream, wall_ms: turn.wall_ms };
             master.write(db, &words.split(' ').map(str::as_bytes).collect::<Vec<_>>());
