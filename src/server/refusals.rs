@@ -3,7 +3,7 @@
 use super::commands::Class;
 use super::listeners::{begins_to_listen, needs_the_log};
 use super::scripts;
-use crate::model::errors::{NOT_SUPPORTED, REMOVED, WITNESS};
+use crate::model::errors::{LOADING, NOT_SUPPORTED, REMOVED, WITNESS};
 use crate::model::status::Status;
 
 /// `DEBUG` subcommands that change neither the dataset nor the replication stream. Their replies describe this node's
@@ -47,6 +47,8 @@ pub enum Fact {
     IsRemoved,
     /// This node is a witness, whose server has no dataset and executes no message of the cluster.
     IsWitness,
+    /// Single keys are being rolled back, so the dataset is one that never existed.
+    RollsBack,
     /// On a follower a pause would stop the feed, and Redis 7.0 would filter the postponed commands twice.
     CanPause,
     /// The server tracks keys by the client that reads them. On Redis 7.0 that is the module's.
@@ -65,6 +67,7 @@ pub fn is_refused<'w>(
         Class::Debug => word(1).is_some() && !DEBUG_ALLOWED.iter().any(|allowed| has(1, allowed)),
         Class::Local if begins_to_listen(word) && is(Fact::IsRemoved) => true,
         Class::Local if is_beyond_witness(word) && is(Fact::IsWitness) => true,
+        Class::Local if saves(word) => is(Fact::RollsBack),
         Class::Local if has(0, b"client") && has(1, b"pause") => !is(Fact::CanPause),
         Class::Local if has(0, b"client") && has(1, b"tracking") => {
             tracks_keys(word) && !is(Fact::CanTrackKeys)
@@ -76,8 +79,11 @@ pub fn is_refused<'w>(
 
 /// Whether a witness would seem to carry the command out: with a subscription that stays silent, or an empty dump.
 fn is_beyond_witness<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> bool {
-    let is = |wanted: &[u8]| word(0).is_some_and(|name| name.eq_ignore_ascii_case(wanted));
-    is(b"save") || is(b"bgsave") || needs_the_log(word)
+    saves(word) || needs_the_log(word)
+}
+
+fn saves<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
+    word(0).is_some_and(|name| name.eq_ignore_ascii_case(b"save") || name.eq_ignore_ascii_case(b"bgsave"))
 }
 
 /// Whether a `CLIENT TRACKING` says `on`, without `BCAST`.
@@ -112,6 +118,7 @@ pub fn denial(command: &[&[u8]], is_removed: bool, status: &Status) -> &'static 
         }
         _ if is_removed && begins_to_listen(|at| command.get(at).copied()) => REMOVED,
         _ if status.node_role.is_witness && is_beyond_witness(|at| command.get(at).copied()) => WITNESS,
+        b"save" | b"bgsave" => LOADING,
         b"debug" => {
             "ERR not supported: this DEBUG subcommand would change one node's dataset behind raft's back"
         }
@@ -124,5 +131,25 @@ pub fn denial(command: &[&[u8]], is_removed: bool, status: &Status) -> &'static 
             "ERR not supported: on Redis 7.0 CLIENT TRACKING works with BCAST only"
         }
         _ => NOT_SUPPORTED,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_dump_is_saved_in_the_middle_of_a_rollback() {
+        for name in [&b"SAVE"[..], b"bgsave"] {
+            let is_refused = |rolls_back| {
+                is_refused(
+                    Class::Local,
+                    |at| (at == 0).then_some(name),
+                    |fact| fact == Fact::RollsBack && rolls_back,
+                )
+            };
+            assert_eq!([true, false].map(is_refused), [true, false]);
+            assert_eq!(denial(&[name], false, &Status::default()), LOADING);
+        }
     }
 }
