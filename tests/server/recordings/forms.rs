@@ -19,6 +19,11 @@ pub fn hex(bytes: &[u8]) -> String {
 pub fn form(call: &Call) -> String {
     let (mut request, mut reply) = (call.request.value.clone(), call.reply.value.clone());
     match call.request.words()[..] {
+        // Each release names its highest version of the protocol.
+        [b"PING", version] => {
+            assert_eq!(reply, Reply::Status(format!("PONG {}", version.escape_ascii())));
+            return "PING <version> -> PONG <version>".into();
+        }
         [b"HELLO-RAFT", ..] => {
             hide_hex(at(&mut request, 5));
             (0..2).for_each(|position| hide_hex(at(&mut reply, position)));
