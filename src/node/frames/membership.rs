@@ -15,6 +15,7 @@ const MAX_REASON_BYTES: usize = 1024;
 pub(super) const END: &str = "\n";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant)] // nearly all are facts
 pub enum MembershipFrame {
     /// The sender's addresses. Sent to each peer when the link to it comes up.
     MyAddress(Addresses),

@@ -88,7 +88,7 @@ fn a_node_dumps_earlier_when_room_is_short() {
 fn a_follower_keeps_the_entries_that_an_absent_member_lacks() {
     let mut follower = Driven::fed_follower();
     let tell_held = |follower: &mut Driven, from: NodeId, held: u64| {
-        let addresses = Addresses::new(&format!("host:500{from}"), &format!("host:1500{from}"));
+        let addresses = Addresses::new(format!("host:500{from}"), format!("host:1500{from}"));
         let presence = Presence { addresses, held, ..Presence::default() };
         follower.deliver(from, Frame::Presence(PresenceFrame::Presence(presence)));
     };

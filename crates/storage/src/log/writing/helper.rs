@@ -167,7 +167,7 @@ enum Hands {
         thread: Option<JoinHandle<()>>,
     },
     /// The caller's thread, when it is idle or needs the result.
-    Caller { jobs: VecDeque<HelperJob>, made: VecDeque<Result<Prepared, LogError>>, workshop: Workshop },
+    Caller { jobs: VecDeque<HelperJob>, made: VecDeque<Result<Prepared, LogError>>, workshop: Box<Workshop> },
 }
 
 /// The helper as the sync thread sees it. Dropping it stops the thread; a half-made segment is left as a temporary
@@ -211,7 +211,7 @@ impl Helper {
                 .map_err(|source| LogError::io("start a thread for", &directory, None, source))?;
             Hands::Thread { jobs: Some(jobs), made, orders, thread: Some(thread) }
         } else {
-            Hands::Caller { jobs: VecDeque::new(), made: VecDeque::new(), workshop }
+            Hands::Caller { jobs: VecDeque::new(), made: VecDeque::new(), workshop: Box::new(workshop) }
         };
         Ok(Helper { hands, ready: ready.into(), being_made: 0, retry_at: Duration::ZERO })
     }
