@@ -121,7 +121,9 @@ fn the_exporter_shows_every_number_of_every_node() {
             let parts =
                 value.split(',').filter_map(|pair| pair.split_once('=')).filter(|(part, _)| *part != "addr");
             let names: Vec<String> = match name.as_str() {
-                "raft_git_sha1" | "raft_dbid" | "raft_snapshot_filename" => continue,
+                "raft_git_sha1" | "raft_dbid" | "raft_snapshot_filename" | "raft_digest_last_difference" => {
+                    continue
+                }
                 _ if value.starts_with("id=") => parts.map(|(part, _)| format!("{name}_{part}")).collect(),
                 _ => vec![name],
             };
