@@ -1,4 +1,6 @@
 //! The frames with which nodes compare their datasets in slices; see `repair/slices/`.
+//!
+//! The header begins with the checksum of the payload, in which a flipped bit would pass for a difference.
 
 use super::fields::Fields;
 use super::kinds::Slices as Kind;
@@ -60,7 +62,11 @@ pub(super) fn encode(frame: &SliceFrame) -> Encoded {
         }
         SliceFrame::Differs { text, .. } => (Kind::Differs, vec![text.clone().into()]),
     };
-    Encoded { kind: kind as u8, header, payloads }
+    let mut checksum = crc32fast::Hasher::new();
+    for payload in &payloads {
+        checksum.update(payload);
+    }
+    Encoded { kind: kind as u8, header: [&checksum.finalize().to_le_bytes(), &header[..]].concat(), payloads }
 }
 
 /// # Errors
@@ -68,6 +74,10 @@ pub(super) fn encode(frame: &SliceFrame) -> Encoded {
 pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<SliceFrame, WireError> {
     let malformed = || WireError::Length { kind, length: header.len() + payload.len() };
     let mut fields = Fields::new(kind, header);
+    let (expected, found) = (fields.u32()?, crc32fast::hash(payload));
+    if expected != found {
+        return Err(WireError::PayloadChecksum { kind, expected, found });
+    }
     let id = SliceId { at: fields.position()?, number: fields.u64()? };
     let frame = match Kind::try_from(kind)? {
         Kind::Read => SliceFrame::Read { id, items: payload.clone(), is_last: fields.bool()? },
@@ -120,8 +130,12 @@ mod tests {
             let payload = Bytes::from(payloads.concat());
             assert_eq!(decode(kind, &header, &payload).as_ref(), Ok(&frame));
             assert!(decode(kind, &header[..header.len() - 1], &payload).is_err(), "{frame:?}, cut short");
-            let needs_no_form = matches!(frame, SliceFrame::Read { .. });
-            assert_eq!(decode(kind, &header, &"\n".into()).is_ok(), needs_no_form, "{frame:?}");
+            let mut flipped = payload.to_vec();
+            match flipped.last_mut() {
+                Some(byte) => *byte ^= 1,
+                None => flipped.push(0),
+            }
+            assert!(decode(kind, &header, &flipped.into()).is_err(), "{frame:?}, with another payload");
             header.push(0);
             assert!(decode(kind, &header, &payload).is_err(), "{frame:?}, drawn out");
         }
