@@ -60,6 +60,9 @@ impl Simulation {
         let Some(hosts) = self.comparing_hosts().filter(|hosts| is_on && hosts.len() > 1) else { return };
         let random = &mut self.planting;
         let (host, _) = *random.pick(&hosts);
+        if !hosts.iter().any(|(other, is_voting)| *is_voting && *other != host) {
+            return; // the only voter with a dataset is the majority, and so is right
+        }
         let server = &mut self.machines[host].process.as_mut().expect("it runs").server;
         let is_lasting =
             |key: &&[u8]| server.dataset.item(TEXT_DB, key).is_some_and(|it| it.expires_at_ms.is_none());
