@@ -125,13 +125,15 @@ impl Simulation {
         if std::mem::take(&mut machine.has_lost_disk) {
             coverage::mark("empty node took the place of a lost one");
         }
+        // A node may join again under its id, and each of its processes needs nonces of its own.
+        let seed = if machine.last_id == id { id ^ (life << 32) } else { id };
         (machine.promise, machine.snapshot_index, machine.last_id) = (None, 0, id);
         let process = machine.process_of(life).expect("checked above");
         process.world.store = Some(store);
         process.world.replacing = None;
         process.world.snapshots = Some(snapshots);
         process.world.now_us = local_us;
-        process.start_node(id, &addresses).expect("an empty log");
+        process.start_node(seed, &addresses).expect("an empty log");
         let members = Members::decode(&members).expect("made by a node");
         process.node.as_mut().expect("just started").set_known_members(&mut process.world, members);
         if process.world.is_dead() {
