@@ -14,9 +14,5 @@ python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
 need ip:iproute2
 case " $* " in *" --help "* | *" -h "*) exec python3 tests/client-suites/run.py --help ;; esac
 
-if [ -z "${REDISRAFT_SO:-}" ]; then
-    # The module that the tests use, so that it is not built a second time.
-    cargo test --quiet --workspace --no-run --test tidy
-    REDISRAFT_SO="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so"
-fi
-REDISRAFT_SO="$(realpath "$REDISRAFT_SO")" exec python3 tests/client-suites/run.py "$@"
+export_module
+exec python3 tests/client-suites/run.py "$@"

@@ -15,9 +15,5 @@ missing="$(python3 tests/clients/run.py --missing-packages "$@")"
 # shellcheck disable=SC2086 # a list of words
 install_packages $missing
 
-if [ -z "${REDISRAFT_SO:-}" ]; then
-    # The module that the tests use, so that it is not built a second time.
-    cargo test --quiet --workspace --no-run --test tidy
-    REDISRAFT_SO="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so"
-fi
-REDISRAFT_SO="$(realpath "$REDISRAFT_SO")" exec python3 tests/clients/run.py "$@"
+export_module
+exec python3 tests/clients/run.py "$@"

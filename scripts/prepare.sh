@@ -84,6 +84,16 @@ make_room_for_tests() {
     ulimit -Sn 16384 2>/dev/null || ulimit -Sn "$(ulimit -Hn)"
 }
 
+# export_module: sets REDISRAFT_SO, unless it names a module already, to that of the tests, which is not built a second time.
+export_module() {
+    if [ -z "${REDISRAFT_SO:-}" ]; then
+        cargo test --quiet --workspace --no-run --test tidy
+        REDISRAFT_SO="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so"
+    fi
+    REDISRAFT_SO="$(realpath "$REDISRAFT_SO")"
+    export REDISRAFT_SO
+}
+
 # count_tests LOG ..: one line of totals. The test runner counts as passed what `require!` has skipped.
 count_tests() {
     awk '/^test result:/ { passed += $4; failed += $6 } /SKIPPED [a-z0-9_:]+ \(/ { skipped++ }

@@ -18,7 +18,7 @@ for server in installed $(scripts/servers.sh --list); do
     [ "$server" = redis-8.8 ] || steps+=("matrix-$server") # the suite runs on that one
 done
 steps+=(mutants-unit mutants-server mutants-seeds seeds properties chaos-redis-8.8 chaos-valkey-9.1 fuzz)
-steps+=(clients client-suites redis-suite monitoring packages arm64 kubernetes benchmark large)
+steps+=(apps clients client-suites redis-suite monitoring packages arm64 kubernetes benchmark large)
 
 fresh_number() {
     od -An -N4 -tu4 /dev/urandom | tr -d ' '
@@ -77,6 +77,7 @@ run_step() {
         ;;
     chaos-*) on "${1#chaos-}" scripts/chaos.sh --minutes 30 --keep-going --first "$first" ;;
     fuzz) scripts/fuzz.sh --seconds 300 ;;
+    apps) on redis-8.8 scripts/apps.sh ;;
     clients) on redis-8.8 scripts/clients.sh ;;
     client-suites) on redis-8.8 scripts/client-suites.sh ;;
     redis-suite) on redis-8.0 scripts/redis-suite.sh ;;

@@ -11,6 +11,8 @@ PATIENCE_S = 60
 MAX_REDIRECTIONS = 5
 PEER_PORT_DISTANCE = 10000
 SENTINEL_PORT = "sentinel-port={sentinel_port}"
+# With these settings a machine that stands still for seconds causes no election and no error.
+UNHURRIED = ["election-timeout=10000", "leader-wait-ms=60000", "transfer-timeout=30000", "disk-stall-limit=0"]
 INSIDE = "REDISRAFT_PRIVATE_NETWORK"
 # The switch has a hardware address of its own, which would otherwise change when a cable is pulled.
 MAKE_NETWORK = """set -e

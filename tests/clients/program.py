@@ -25,9 +25,10 @@ COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy
 MAVEN = ["mvn", "--quiet", "--batch-mode", COPY_DEPENDENCIES, "-DoutputDirectory=."]
 POM = """<project>
   <modelVersion>4.0.0</modelVersion><groupId>clients</groupId><artifactId>program</artifactId><version>1</version>
-  <dependencies><dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency></dependencies>
+  <dependencies>{}</dependencies>
 </project>
 """
+DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
 
 
 @dataclass
@@ -39,7 +40,7 @@ class Program:
     pip: list = field(default_factory=list)
     npm: list = field(default_factory=list)
     apt: list = field(default_factory=list)
-    # `group:artifact:version`. The first word of the command is then a class of programs/java/.
+    # Words like `group:artifact:version`. The first word of the command is then a class of programs/java/.
     maven: str = ""
     # A command that builds the program.
     build: list = field(default_factory=list)
@@ -54,9 +55,12 @@ class Program:
     # UNTUNED is in its environment.
     hangs_at: str = ""
 
+    # Where the programs are, where their packages go, and the classes that those in Java share.
+    sources, target, shared_classes = SOURCES, TARGET, ("Rows",)
+
     @property
     def directory(self):
-        return TARGET / self.name
+        return self.target / self.name
 
     def modes_in(self, setup):
         return self.modes.get("default" if setup in ("groups", "stock") else setup)
@@ -95,25 +99,25 @@ class Program:
                 npm = ["npm", "install", "--loglevel=error", "--no-audit", "--no-fund", "--ignore-scripts"]
                 subprocess.check_call([*npm, "--prefix", self.directory, *self.npm], stdout=subprocess.DEVNULL)
             if self.maven:
-                (self.directory / "pom.xml").write_text(POM.format(*self.maven.split(":")))
+                dependencies = "".join(DEPENDENCY.format(*artifact.split(":")) for artifact in self.maven.split())
+                (self.directory / "pom.xml").write_text(POM.format(dependencies))
                 subprocess.check_call(MAVEN, cwd=self.directory, env={"MAVEN_OPTS": " ".join(SMALL_JVM), **os.environ})
             stamp.write_text(wanted)
         if self.maven:
             javac = ["javac", *(f"-J{option}" for option in SMALL_JVM), *JAVAC_LINTS, "-proc:none", "-d", self.directory]
-            sources = ["Rows.java", f"{self.command[0]}.java"]
-            subprocess.check_call([*javac, "-cp", self.directory / "*", *sources], cwd=SOURCES / "java")
+            files = [f"{name}.java" for name in (*self.shared_classes, self.command[0])]
+            subprocess.check_call([*javac, "-cp", self.directory / "*", *files], cwd=self.sources / "java")
         if self.build:
-            subprocess.check_call(self.build, cwd=SOURCES)
+            subprocess.check_call(self.build, cwd=self.sources)
 
-    def start(self, rows, environment, log):
+    def start(self, rows, environment, log, **streams):
         paths = {"PYTHONPATH": str(self.directory), "NODE_PATH": str(self.directory / "node_modules")}
         java = ["java", *SMALL_JVM, "-cp", f"{self.directory}:{self.directory}/*"] if self.maven else []
         return subprocess.Popen(
             [*java, *self.command, *rows],
-            cwd=SOURCES,
+            cwd=self.sources,
             env={**os.environ, **paths, **environment},
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
+            **{"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, **streams},
             stderr=log,
             text=True,
             errors="replace",

@@ -20,7 +20,7 @@ import libraries
 from control import Control, Crash
 from judge import CONTROLS, MANUAL, Judge, control_of
 from load import Load
-from nodes import INSIDE, PATIENCE_S, SENTINEL_PORT, Cluster, Groups, Refused, enter_private_network
+from nodes import INSIDE, PATIENCE_S, SENTINEL_PORT, UNHURRIED, Cluster, Groups, Refused, enter_private_network
 from program import TARGET
 from scenarios import ALL, HANGS, RESIZES, SCENARIOS, transfers
 from stock import Stock
@@ -33,8 +33,6 @@ SETUPS = {"default": [], "data-port": [], "sentinel": [SENTINEL_PORT], "proxy": 
 SHARDED = {"groups": Groups, "stock": Stock}
 SERVERS = SHARDED | {"control": Control}
 SETUPS |= {name: [] for name in SERVERS}
-# With these settings a machine that stands still for seconds causes no election and no error.
-UNHURRIED = ["election-timeout=10000", "leader-wait-ms=60000", "transfer-timeout=30000", "disk-stall-limit=0"]
 
 
 def needs_control(program, control):

@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Runs job queues, JuiceFS and Spring through hand-overs and crashes, and prints the table of docs/clients.md.
+#   scripts/apps.sh                    everything; packages are installed into target/apps/
+#   scripts/apps.sh --short            one queue and a few events, as in CI
+#   scripts/apps.sh --help             how to choose applications, columns and the number of events
+# It fails for a job that is lost, doubled or stuck. The last line has the counts.
+# REDISRAFT_SO names a module that is built already, REDIS_SERVER another server, JOBS how many cells run side by side.
+set -euo pipefail
+. "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
+
+export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$PWD/tests/clients"
+python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
+case " $* " in *" --help "* | *" -h "*) exec python3 tests/apps/run.py --help ;; esac
+need ip:iproute2
+missing="$(python3 tests/apps/run.py --missing-packages "$@")"
+# shellcheck disable=SC2086 # a list of words
+install_packages $missing
+
+export_module
+exec python3 tests/apps/run.py "$@"
