@@ -72,7 +72,7 @@ fn client(text: &str) {
     let _ = text.lines().filter_map(Client::parse).count();
     let name = text.replace(' ', "");
     let line = format!("id=7 name={name} idle=3 flags=x qbuf=20 qbuf-free=9 argv-mem=1 cmd=EXEC user={name}");
-    let Client { id, flags, command, idle_s, input_bytes } = Client::parse(&line).expect("it has an id");
+    let Client { id, flags, command, idle_s, input_bytes, .. } = Client::parse(&line).expect("it has an id");
     assert_eq!((id, &flags[..], &command[..], idle_s, input_bytes), (7, "x", "exec", 3, 21));
 }
 

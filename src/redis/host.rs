@@ -3,7 +3,7 @@
 use crate::model::bridge::{Epoch, ToNode};
 use crate::model::clock;
 use crate::redis::admin::restoring;
-use crate::redis::clients::{blocking, forwarding, send_away, slots, transactions};
+use crate::redis::clients::{blocking, forwarding, send_away, slots, transactions, wind_down};
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::dataset::rollback;
 use crate::redis::main_thread::MainThread;
@@ -75,7 +75,8 @@ impl roles::Host for Host<'_> {
 
     fn others_work(&mut self, attempt: u64) -> bool {
         let Host { ctx, state } = *self;
-        !state.serving.foreign.are_done(attempt)
+        wind_down::delays_hand_over(ctx, state.serving)
+            || !state.serving.foreign.are_done(attempt)
             || state.serving.transactions.delay_hand_over(ctx, &state.serving.clients, attempt)
     }
 
@@ -139,6 +140,7 @@ impl roles::Host for Host<'_> {
         send_away::close_clients(ctx, &['x'], 0);
         state.serving.transactions.end_leading(ctx, &state.serving.clients);
         state.serving.pause.refuse_all(&state.serving.bridge);
+        wind_down::end(state.serving);
         state.serving.blocking.redirect_all();
         blocking::refuse_native(&state.serving.clients, &state.serving.bridge);
         state.serving.foreign.end_waits(ctx, state.serving);
@@ -187,6 +189,7 @@ impl roles::Host for Host<'_> {
     }
 
     fn unseal(&mut self) -> bool {
+        wind_down::end(self.state.serving);
         self.state.serving.gate.unseal()
     }
 }

@@ -8,6 +8,8 @@ pub struct Client {
     pub idle_s: u64,
     /// The bytes in its input buffer, and those of the arguments that were taken from there.
     pub input_bytes: usize,
+    /// The first of these alone.
+    pub unread_bytes: usize,
 }
 
 impl Client {
@@ -19,6 +21,7 @@ impl Client {
             flags: field("flags=").to_string(),
             command: field("cmd=").to_ascii_lowercase(),
             idle_s: field("idle=").parse().unwrap_or(0),
+            unread_bytes: field("qbuf=").parse().unwrap_or(0),
             input_bytes: ["qbuf=", "argv-mem="]
                 .iter()
                 .map(|name| field(name).parse().unwrap_or(0))

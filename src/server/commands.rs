@@ -9,6 +9,7 @@ use super::gate::Shows;
 use super::proofs;
 use super::scripts;
 use super::slots::rules::Rule;
+use super::workers::takes_job;
 use crate::replay::field_expiry::lets_fields_expire;
 use crate::replay::modules::{Care, Fed};
 use crate::replay::results;
@@ -123,6 +124,8 @@ pub struct Known {
     pub is_foreign: bool,
     /// The command runs a script or a function.
     pub is_script: bool,
+    /// The worker of a queue may take a job with it.
+    pub takes_job: bool,
     /// What its reply may show.
     pub shows: Shows,
     /// An ordinary read or write, which can take the filter's fast path.
@@ -150,6 +153,7 @@ impl Known {
         denies_oom: false,
         is_foreign: false,
         is_script: false,
+        takes_job: false,
         shows: Shows::Nothing,
         is_plain: false,
         may_need_plan: false,
@@ -451,6 +455,7 @@ fn parse_entry(command: &Reply, ignored: &[String]) -> Option<(String, Entry)> {
         denies_oom: has_flag("denyoom"),
         is_foreign: has_flag("module"),
         is_script: scripts::is_writing(name.as_bytes()) || scripts::is_read_only(name.as_bytes()),
+        takes_job: class.is_data() && takes_job(name.as_bytes()),
         shows,
         is_plain,
         may_need_plan: results::may_need_plan(&name),

@@ -23,3 +23,4 @@ pub mod shared_config;
 pub mod slots;
 pub mod states;
 pub mod tracking;
+pub mod workers;

@@ -42,8 +42,8 @@ pub trait Host {
     fn administrators_wait(&self) -> bool;
     /// Answers the waiting administrative commands: their outcome is not known yet.
     fn give_up_administrators(&mut self);
-    /// Whether this hand-over waits for open transactions, or for other modules whose effects must reach the stream.
-    /// Neither wait lasts long.
+    /// Whether this hand-over waits for the workers of queues, for open transactions, or for other modules whose effects
+    /// must reach the stream. No such wait lasts long.
     fn others_work(&mut self, attempt: u64) -> bool;
     fn newest_client(&mut self) -> u64;
 

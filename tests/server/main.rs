@@ -83,3 +83,4 @@ mod upgrade;
 mod vanish;
 mod versions;
 mod waiting_pipelines;
+mod workers;

@@ -19,6 +19,7 @@
 //!                                                       CLIENT UNPAUSE: -MOVED to the target
 //! ```
 //!
+//! * Before the seal, the workers of queues get a moment to finish with their jobs: see `server/workers.rs`.
 //! * The seal uses the server's own pause. That holds back all commands, including those of an open transaction. It
 //!   also stops expiry and eviction, whose effects would otherwise follow the last byte. Nothing may be replicated
 //!   during a pause, so the sealed stream ends at an offset instead of a mark.

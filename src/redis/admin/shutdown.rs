@@ -128,6 +128,7 @@ impl Host for Stopping<'_> {
 
     fn hand_over(&mut self) -> Ticket {
         let (state, ticket) = (self.state, self.state.tickets.number());
+        state.serving.wind_down.workers.is_leaving.set(true);
         state.tickets.expect(ticket, move |ctx, _, answer| {
             drive(ctx, state, |machine, host| machine.answered(host, ticket, &answer))
         });
@@ -165,6 +166,7 @@ impl Host for Stopping<'_> {
     fn resume(&mut self) {
         self.state.shutdown.has_told_margin.set(false);
         signals::forget();
+        self.state.serving.wind_down.workers.is_leaving.set(false);
         self.state.serving.forwarding.follower.resume();
         for client in self.state.shutdown.clients.take() {
             output::cut_off(client.id());

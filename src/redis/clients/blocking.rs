@@ -7,7 +7,7 @@
 
 use crate::model::bridge::Bridge;
 use crate::model::errors::moved;
-use crate::redis::clients::{calls, data, redirect, tracking, Serving};
+use crate::redis::clients::{calls, data, redirect, tracking, wind_down, Serving};
 use crate::redis::sys::api::blocked::{self, WaitsForKeys};
 use crate::redis::sys::api::{self, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
@@ -232,7 +232,7 @@ impl Attempt {
     fn is(&self, fact: Fact) -> bool {
         match fact {
             Fact::ServesKeys => self.state.slots.checker.serves(self.span),
-            Fact::IsPaused => api::is_paused(),
+            Fact::IsPaused => api::is_paused() || wind_down::withholds_from(self.state, self.client),
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::clients::{
     blocking, calls, facts, foreign, forwarding, lone_multi, once, redirect, slots, tracking, transactions,
-    wait, Serving,
+    wait, wind_down, Serving,
 };
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
@@ -64,6 +64,9 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], attempt: wait::At
     if let Some(result) = transactions::answer_aborted(ctx, state, command, known.class, attempt) {
         return result;
     }
+    if let Some(result) = wind_down::turn_away(ctx, state, command, &known) {
+        return result;
+    }
     if let Some(result) = forwarding::run(ctx, state, command, &known, attempt) {
         return result;
     }
@@ -106,6 +109,11 @@ pub fn execute(
     let is = |fact| facts::is(ctx, state, command, attempt, fact);
     if wrapped::awaits_hand_over(known, is) && wait::begin(ctx, state, again(state)).is_ok() {
         return Done;
+    }
+    if let Some(result) =
+        (attempt == wait::Attempt::First).then(|| wind_down::withhold(ctx, state, command, known)).flatten()
+    {
+        return result;
     }
     let hold = |shows, keys: &[u64]| state.gate.hold_caller(ctx, shows, keys);
     let hold_with_keys = || match shows {

@@ -24,6 +24,7 @@ pub mod slots;
 pub mod tracking;
 pub mod transactions;
 pub mod wait;
+pub mod wind_down;
 
 use crate::model::bridge::Bridge;
 use crate::model::version::Server;
@@ -57,6 +58,7 @@ pub struct Serving {
     /// The server has the cluster's users, or knows that they will come.
     pub shares_users: Cell<bool>,
     pub waiters: wait::Waiters,
+    pub wind_down: wind_down::WindDown,
     pub follower_reads: follower_reads::FollowerReads,
     pub transactions: transactions::Transactions,
     pub forwarding: Forwarding<forwarding::Real>,
@@ -105,6 +107,7 @@ impl Serving {
             logins: Default::default(),
             shares_users: Default::default(),
             waiters: Default::default(),
+            wind_down: Default::default(),
             follower_reads: Default::default(),
             transactions: Default::default(),
             forwarding: Default::default(),
@@ -179,6 +182,7 @@ impl Serving {
         self.guests.forget(client);
         self.logins.borrow_mut().forget(client);
         self.pause.forget(client);
+        self.wind_down.workers.forget(client);
         self.tracking.trackers.borrow_mut().forget(client);
         self.mirror.patterns.borrow_mut().unsubscribe(client, &[]);
         self.forwarding.forget(&mut forwarding::host(self), client);

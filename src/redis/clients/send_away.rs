@@ -53,6 +53,10 @@ fn policy_for(state: &'static Serving, client: u64) -> Policy {
     }
 }
 
+pub fn is_closed_at_step_down(state: &'static Serving, client: u64) -> bool {
+    policy_for(state, client) >= Policy::CloseAtStepDown
+}
+
 /// Whether a follower serves this read without `READONLY`.
 pub fn serves_read(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> bool {
     let client = ctx.client_id();

@@ -12,7 +12,7 @@ use crate::server::dispatch::{local, Fact};
 use crate::server::{refusals, scripts};
 use crate::views::replication::changes_info;
 
-/// `client` is `None` for a script or a module. Forwarding and the check of the slot are asked by the caller.
+/// `client` is `None` for a script or a module. Forwarding, workers and the slot are asked by the caller.
 #[inline(always)]
 pub fn is(
     state: &'static Serving,
@@ -33,7 +33,7 @@ pub fn is(
         Fact::RunsScript => state.context.runs_script(),
         Fact::IsBehind => state.bridge.is_behind(),
         Fact::IsQueuing => client.is_some_and(api::is_in_transaction),
-        Fact::IsForwarded | Fact::IsStopped | Fact::IsAdapted => false,
+        Fact::IsForwarded | Fact::IsStopped | Fact::IsAdapted | Fact::IsWithheld => false,
         Fact::IsUnsupported => refusals::is_refused(class, word, |fact| match fact {
             refusals::Fact::IsRemoved => listeners::is_removed(state),
             refusals::Fact::IsWitness => state.bridge.status().node_role.is_witness,

@@ -10,6 +10,7 @@ use crate::server::gate::Hears;
 use crate::server::pause::Ending;
 use crate::server::proofs;
 use crate::server::tracking::Mode;
+use crate::server::workers::is_pop;
 
 /// Mirrors server state that the command changes: transactions, client tracking, and whether hash fields may expire.
 pub fn note(state: &'static Serving, command: &Filtered) {
@@ -51,6 +52,7 @@ pub fn note(state: &'static Serving, command: &Filtered) {
             note_tracking(state, command)
         }
         _ if count > 2 && (is(b"client") || is(b"config")) => note_library(state, command),
+        _ if is_pop(name) && state.context.runs_script() => state.wind_down.workers.script_pops(),
         _ if lets_fields_expire(name) => state.quirks.has_field_expiry.set(true),
         _ => {}
     }

@@ -13,6 +13,7 @@
 //! | a command of a transaction that was redirected | `RAFT <command>`, which does not execute it |
 //! | `PUBLISH` where this node does not lead, and what else `Forwarding::claim` names | `RAFT PUBLISH ..`, which forwards |
 //! | a write other than a script, during `CLIENT PAUSE` | `RAFT <command>`, which the server postpones: see `pause.rs` |
+//! | a pop just before a hand-over | `RAFT <command>`, which waits for its end: see `wind_down.rs` |
 //! | `REPLICAOF`, `PSYNC`, `DEBUG RELOAD`, .. | `RAFT.DENIED REPLICAOF ..` |
 //! | `SHUTDOWN` of a leader | `RAFT.SHUTDOWN SHUTDOWN ..`, which hands leadership over first |
 //! | `ACL SETUSER ..` | the same with the rights to these commands at its end |
@@ -43,7 +44,7 @@ mod slots;
 use crate::config::saved_files::GRANTED;
 use crate::redis::admin::logins;
 use crate::redis::clients::slots::{doubt, inside};
-use crate::redis::clients::{data, effect, forwarding, listeners, lone_multi, redirect, Serving};
+use crate::redis::clients::{data, effect, forwarding, listeners, lone_multi, redirect, wind_down, Serving};
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::{self, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
@@ -112,9 +113,12 @@ pub fn run(command: &mut Filtered) {
     let outcome = id
         .zip(record.as_ref())
         .map_or(Ok(Pass::AsItIs), |(id, record)| slots::arrives(state, command, &known, id, record));
+    let is_withheld =
+        id.is_some_and(|id| wind_down::arrives(state, id, &known, || command.word(1).unwrap_or_default()));
     let verdict = dispatch(&known, record.as_ref(), admits, |fact| match fact {
         Fact::IsStopped => outcome.is_err(),
         Fact::IsAdapted => outcome == Ok(Pass::Adapted),
+        Fact::IsWithheld => is_withheld,
         Fact::IsForwarded => claim == Some(Word::Raft),
         Fact::IsUnsupported if claim.is_some() => true,
         _ => facts::is(state, command, known.class, id, fact),

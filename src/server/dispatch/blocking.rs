@@ -9,7 +9,7 @@ use crate::text::number;
 pub enum Fact {
     /// This group serves the slots of the command's keys.
     ServesKeys,
-    /// A user's `CLIENT PAUSE` is in force.
+    /// A user's `CLIENT PAUSE` is in force, or the client gets no job before a hand-over.
     IsPaused,
 }
 

@@ -94,6 +94,8 @@ pub enum Fact {
     IsStopped,
     /// That check lets the command run only inside the module.
     IsAdapted,
+    /// The command would take a job before a hand-over: see [`super::workers`].
+    IsWithheld,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,6 +212,7 @@ fn route(command: &Known, admits: Admits, is: impl Fn(Fact) -> bool) -> Verdict 
     match command.class {
         Class::Read | Class::Write | Class::Blocking { .. } => data(command, admits, is),
         Class::Wait => WRAPS,
+        Class::Transaction if command.takes_job && is(Fact::IsWithheld) => WRAPS,
         // Nothing waits for a message, so nothing else would slow down a client that fills the stream with them.
         Class::Publish if admits.is_open() && (is(Fact::IsBehind) || is(Fact::IsPaused)) => WRAPS,
         // Behind the seal the command waits. Redis 7.0 filters it again afterwards. Newer servers do not, so it must
@@ -231,6 +234,7 @@ fn data(command: &Known, admits: Admits, is: impl Fn(Fact) -> bool) -> Verdict {
     if !admits.is_open()
         || command.is_foreign
         || is(Fact::IsAdapted)
+        || (command.takes_job || command.is_script) && is(Fact::IsWithheld)
         || !is(Fact::ShowsSenders)
         || is(Fact::IsBusy)
         || would_be_postponed()

@@ -149,6 +149,15 @@ pub fn unblock_with_error(id: u64, error: impl FnOnce() -> String) -> bool {
     Client::find(id).map(|client| unsafe { unblock(client.pointer(), error.as_ptr()) }).is_some()
 }
 
+/// Ends the wait of a client that the server has blocked on keys. The caller owes it the reply.
+pub fn unblock_without_reply(id: u64) {
+    let unblock = symbols().unblock.expect("a server that runs commands natively has it");
+    if let Some(client) = Client::find(id).filter(|_| api::is_blocked(id)) {
+        // SAFETY: the client was just found and is blocked. The server adds no reply for a null text.
+        unsafe { unblock(client.pointer(), std::ptr::null()) };
+    }
+}
+
 /// Runs `MULTI` for the client, including its reply.
 pub fn begin_transaction(id: u64) {
     act_on(id, symbols().multi);

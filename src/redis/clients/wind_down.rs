@@ -1,0 +1,178 @@
+//! Keeps jobs from the workers of queues before a hand-over. `server/workers.rs` decides for whom, and for how long.
+//!
+//! | a command that would take a job | during the wind-down |
+//! |---|---|
+//! | arrives | is wrapped, and its client is blocked |
+//! | waits for a key inside the module | is not retried: see `blocking.rs` |
+//! | waits for a key in the server, where the next push would serve it | is *parked*: unblocked, with a placeholder for its reply |
+
+use crate::model::clock;
+use crate::model::errors::{moved, NO_LEADER};
+use crate::redis::clients::{data, send_away, Serving};
+use crate::redis::config::module_settings;
+use crate::redis::sys::api::blocked::Blocked;
+use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
+use crate::redis::sys::internals::placeholder::Placeholder;
+use crate::redis::sys::internals::symbols;
+use crate::redis::sys::output;
+use crate::server::commands::{Class, Known, Step};
+use crate::server::workers::{is_pop, View, Worker, Workers};
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+/// The event loop turns at least this often during a wind-down.
+const LOOK_PAUSE: Duration = Duration::from_millis(5);
+
+#[derive(Default)]
+pub struct WindDown {
+    pub workers: Workers,
+    /// Each with whether its command may wait for a key.
+    withheld: RefCell<Vec<(Blocked, bool)>>,
+    /// Each client with the slot of its command.
+    parked: RefCell<Vec<(u64, u16, Placeholder)>>,
+    timer_runs: Cell<bool>,
+}
+
+fn is_exposed(state: &Serving, client: u64) -> bool {
+    state.wind_down.workers.is_exposed(Worker {
+        is_node: state.forwarding.nodes.has(client),
+        is_forwarded: module_settings::current().forwards(),
+        knows_topology: state.clients.get(client).knows_topology,
+    })
+}
+
+/// Whether the client gets no job now.
+pub fn withholds_from(state: &Serving, client: u64) -> bool {
+    let workers = &state.wind_down.workers;
+    workers.are_winding_down() && workers.has(client) && is_exposed(state, client)
+}
+
+/// Records a client's command, whose second word is `word`. Returns whether it begins work on a job.
+fn begins_job<'w>(state: &Serving, client: u64, known: &Known, word: impl FnOnce() -> &'w [u8]) -> bool {
+    let workers = &state.wind_down.workers;
+    if !(known.takes_job || known.is_script && workers.runs_script(client, word())) {
+        return false;
+    }
+    // Scripts and modules have clients that never disconnect.
+    if !workers.has(client) && symbols::is_connected(client) {
+        workers.add(client);
+    }
+    let record = state.clients.get(client);
+    record.transaction.is_none() && !(known.step == Step::Watch && record.watches)
+}
+
+/// To be called for each command of a client. Returns whether it must wait for the end of the hand-over.
+#[inline]
+pub fn arrives<'w>(state: &Serving, client: u64, known: &Known, word: impl FnOnce() -> &'w [u8]) -> bool {
+    (known.takes_job || known.is_script)
+        && begins_job(state, client, known, word)
+        && withholds_from(state, client)
+}
+
+fn second_word<'w>(command: &[&'w Str]) -> &'w [u8] {
+    command.get(1).map_or(&[], |word| word.bytes())
+}
+
+/// Blocks the caller of a wrapped command that must wait. Returns `None` if the command runs now.
+#[inline]
+pub fn withhold(ctx: &Ctx, state: &Serving, command: &[&Str], known: &Known) -> Option<Done> {
+    let blocked =
+        arrives(state, ctx.client_id(), known, || second_word(command)).then(|| Blocked::new(ctx))??;
+    state.wind_down.withheld.borrow_mut().push((blocked, matches!(known.class, Class::Blocking { .. })));
+    Some(Done)
+}
+
+/// A former leader that shuts down forwards no command that takes a job, as it would not live to forward the next one.
+/// Returns `None` if the command goes its usual way.
+#[inline]
+pub fn turn_away(ctx: &Ctx, state: &Serving, command: &[&Str], known: &Known) -> Option<Done> {
+    if !state.wind_down.workers.is_leaving.get() || state.gate.leads() {
+        return None;
+    }
+    let client = ctx.client_id();
+    let is_unwanted = module_settings::current().forwards()
+        && begins_job(state, client, known, || second_word(command))
+        && is_exposed(state, client)
+        && !state.forwarding.follower.is_queuing(client);
+    (is_unwanted && disconnect(client)).then_some(Done)
+}
+
+/// Disconnects the client, unless it would lose a reply. Returns whether it has.
+fn disconnect(client: u64) -> bool {
+    let is_idle = symbols::is_connected(client) && !output::has_unsent(client);
+    if is_idle {
+        output::cut_off(client);
+    }
+    is_idle
+}
+
+/// Whether the seal must wait for workers. The first call that finds an exposed one at work begins the wind-down.
+pub fn delays_hand_over(ctx: &Ctx, state: &'static Serving) -> bool {
+    let WindDown { workers, timer_runs, .. } = &state.wind_down;
+    if !workers.are_winding_down() {
+        begin_if_needed(ctx, state);
+    }
+    let delays = workers.delay_seal(View {
+        now_us: clock::now_us(),
+        held_since_us: output::with_gate(|gate| gate.held_since_us()),
+        transfer_timeout_us: module_settings::current().transfer_timeout_ms * 1000,
+    });
+    if delays && !timer_runs.replace(true) {
+        timers::after(ctx, LOOK_PAUSE, |_| {
+            timer_runs.set(false);
+            timers::turn_again();
+        });
+    }
+    delays
+}
+
+fn begin_if_needed(ctx: &Ctx, state: &'static Serving) {
+    let workers = &state.wind_down.workers;
+    if !workers.all().into_iter().any(|client| is_exposed(state, client)) {
+        return;
+    }
+    let mut exposed = client_list::all(ctx);
+    exposed.retain(|client| workers.has(client.id) && is_exposed(state, client.id));
+    // The server counts whole seconds.
+    if exposed.iter().any(|client| client.idle_s <= 1) {
+        log::info!("letting the workers of queues finish their jobs before the hand-over: {}", exposed.len());
+        workers.begin(clock::now_us());
+        exposed.iter().for_each(|client| park(state, client));
+    }
+}
+
+/// Parks a client that the server has blocked in a pop, unless a command of its pipeline would overtake that.
+fn park(state: &Serving, client: &client_list::Client) {
+    let (id, is_alone) = (client.id, client.unread_bytes == 0 && !output::has_replies(client.id));
+    if !is_alone || !client.flags.contains('b') || !is_pop(client.command.as_bytes()) {
+        return;
+    }
+    if let Some((slot, _)) = state.clients.change(id, |client| client.blocked_on.take()) {
+        state.wind_down.parked.borrow_mut().push((id, slot, Placeholder::append(id)));
+        symbols::unblock_without_reply(id);
+    }
+}
+
+/// The hand-over has succeeded or failed. A command that waits for a key cannot begin to wait again, so its client must send
+/// it again: to the leader that `-MOVED` names, or that a Sentinel names after the connection is closed.
+pub fn end(state: &'static Serving) {
+    let WindDown { workers, withheld, parked, .. } = &state.wind_down;
+    workers.end();
+    for (blocked, may_wait) in withheld.take() {
+        blocked.wake(move |ctx, words| {
+            let client = ctx.client_id();
+            match may_wait && send_away::is_closed_at_step_down(state, client) && disconnect(client) {
+                true => Done,
+                false => data::again(state)(ctx, words),
+            }
+        });
+    }
+    let leader = state.bridge.status().leader_addr.clone();
+    for (client, slot, placeholder) in parked.take() {
+        if send_away::is_closed_at_step_down(state, client) {
+            output::cut_off(client);
+        }
+        let error = leader.as_ref().map_or_else(|| NO_LEADER.to_owned(), |address| moved(slot, address));
+        placeholder.fill(format!("-{error}\r\n").as_bytes());
+    }
+}
