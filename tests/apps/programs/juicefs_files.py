@@ -1,7 +1,8 @@
-"""JuiceFS with its metadata in database 1. A job is a file: the producer writes, syncs and renames it, and the worker reads and
-deletes it through a second mount.
+"""JuiceFS with its metadata in database 1. A job is a file: the producer writes, syncs and renames it, and the worker reads it
+through a second mount. Only one of them writes, so no call is slowed by conflicts.
 """
 
+import itertools
 import os
 import subprocess
 import sys
@@ -20,7 +21,7 @@ def send(job):
     with open(MOUNT / "new", "wb", buffering=0) as file:
         file.write(job.encode())
         os.fsync(file.fileno())
-    os.rename(MOUNT / "new", MOUNT / job)
+    os.rename(MOUNT / "new", MOUNT / job.removeprefix("job-"))
 
 
 def timed(call, *arguments):
@@ -30,16 +31,19 @@ def timed(call, *arguments):
     return result
 
 
+def read(number):
+    try:
+        ledger.work(timed((MOUNT / str(number)).read_text))
+    except OSError as error:
+        ledger.note("error", number, error)
+
+
 def run_worker():
-    while True:
-        try:
-            for job in sorted((name for name in timed(os.listdir, MOUNT) if name.startswith("job-")), key=lambda name: int(name[4:])):
-                if timed((MOUNT / job).read_text) == job:
-                    ledger.work(job)
-                timed(os.unlink, MOUNT / job)
-        except OSError as error:
-            ledger.note("error", repr(error))
-        time.sleep(ledger.WORK_S)
+    for number in itertools.count(1):
+        # A file is missing for good if a later one is there.
+        while not any(timed((MOUNT / str(number + ahead)).exists) for ahead in range(3)):
+            time.sleep(0.05)
+        read(number)
 
 
 def main():
@@ -53,6 +57,8 @@ def main():
         if mount.poll() is not None:
             sys.exit("JuiceFS cannot be mounted")
         time.sleep(0.05)
+    # This socket serves upgrades only, and would outlive a mount that is killed.
+    Path(f"/tmp/fuse_fd_comm.{mount.pid}").unlink(missing_ok=True)
     ledger.main(send, run_worker)
     subprocess.check_call(["fusermount3", "-u", MOUNT])
     mount.wait()
