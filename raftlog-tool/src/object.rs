@@ -3,6 +3,7 @@
 use redisraft::log::record::{Mark, RecordType, BATCH_START};
 use redisraft::log::scan::Record;
 use redisraft::log::Hole;
+use redisraft::model::lapses::shown_words;
 use serde::Serialize;
 
 use crate::select::TypeName;
@@ -62,7 +63,7 @@ pub struct CommandObject<'r> {
 
 impl<'r> CommandObject<'r> {
     pub fn of(effect: &Effect<'r, '_>) -> CommandObject<'r> {
-        CommandObject { db: effect.database, command: effect.arguments().map(JsonBytes).collect() }
+        CommandObject { db: effect.database, command: shown_words(effect).map(JsonBytes).collect() }
     }
 }
 

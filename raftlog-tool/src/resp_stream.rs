@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use redisraft::model::lapses::without_causes;
 use redisraft::replay::append_only::Replay;
 use redisraft::resp::{encode_command, Effect};
 
@@ -22,9 +23,10 @@ impl RespStream {
         }
         self.select(effect.database, output)?;
         self.commands += 1;
+        let command = without_causes(effect.bytes);
         match &mut self.replay {
-            Some(replay) => replay.write(effect.bytes, |bytes| output.write_all(bytes)),
-            None => output.write_all(effect.bytes),
+            Some(replay) => replay.write(&command, |bytes| output.write_all(bytes)),
+            None => output.write_all(&command),
         }
     }
 

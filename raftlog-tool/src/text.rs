@@ -7,6 +7,7 @@ use anstyle::{AnsiColor, Style};
 use serde::{Serialize, Serializer};
 
 use crate::effects::EffectKeys;
+use redisraft::model::lapses::shown_words;
 use redisraft::resp::Effect;
 
 /// Arguments longer than this many bytes are shortened, unless all is asked for.
@@ -43,7 +44,7 @@ impl Output<'_> {
     /// A command on one line, quoted as redis-cli does, keys in colour; long values shortened unless `values`.
     pub fn command(&mut self, effect: &Effect, values: bool) -> io::Result<()> {
         let keys = effect.key_positions();
-        for (position, argument) in effect.arguments().enumerate() {
+        for (position, argument) in shown_words(effect).enumerate() {
             if position > 0 {
                 self.writer.write_all(b" ")?;
             }

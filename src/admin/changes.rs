@@ -2,6 +2,7 @@
 
 use crate::model::bridge::changes::{ChangesOutcome, Question, Wanted};
 use crate::model::errors::{NO_CLUSTER, NO_LEADER};
+use crate::model::lapses::without_causes;
 use crate::resp::{self, CommandWalk, Limits};
 use crate::text::echo;
 use bytes::Bytes;
@@ -75,6 +76,7 @@ fn send_entries(next: u64, entries: &[(u64, Bytes)], mut send: impl FnMut(&[u8])
     let mut out = Vec::new();
     begin(&mut out, next, entries.len());
     for (index, payload) in entries {
+        let payload = &without_causes(payload);
         begin(&mut out, *index, count_effects(payload).expect("an entry holds whole commands"));
         if payload.len() <= SHORT_BYTES {
             out.extend_from_slice(payload);

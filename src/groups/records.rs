@@ -2,8 +2,8 @@
 
 use super::call::malformed;
 use crate::link::client::CallError;
+use crate::model::lapses::Lapse;
 use crate::resp::{effects, encode_command};
-use crate::server::slots::Lapse;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record<'r> {

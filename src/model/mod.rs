@@ -7,6 +7,7 @@ pub mod capabilities;
 pub mod clock;
 pub mod digest;
 pub mod errors;
+pub mod lapses;
 pub mod latencies;
 pub mod log_disk;
 pub mod members;

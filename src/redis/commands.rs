@@ -6,6 +6,7 @@ use crate::redis::admin::{self, debug, denied, groups, membership, restore, rest
 use crate::redis::clients::wait::Attempt;
 use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test, send_away, slots};
 use crate::redis::config::server_settings;
+use crate::redis::dataset::lapses;
 use crate::redis::main_thread::get;
 use crate::redis::sys::api::{script, users, Ctx, Done, Str};
 use crate::redis::sys::callbacks::commands::{
@@ -127,6 +128,8 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         c"allow-stale allow-loading deny-script no-monitor no-slowlog",
         effect::try_command,
     )?;
+    let flags = c"allow-stale allow-loading deny-script no-monitor no-slowlog";
+    create_in(ctx, [effect::NAME, c"LAPSE"], flags, lapses::lapse_command)?;
     of_the_feed(ctx, c"RAFT.APPLIED", |ctx, index, _| {
         let state = get();
         sender::learn(ctx.client_id());

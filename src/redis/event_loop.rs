@@ -10,7 +10,7 @@ use crate::redis::clients::{forwarding, guests, listeners, send_away, slots};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
 };
-use crate::redis::dataset::rollback;
+use crate::redis::dataset::{lapses, rollback};
 use crate::redis::host::Host;
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::{logger, timers, Ctx};
@@ -58,6 +58,9 @@ pub fn on_event(ctx: &Ctx, event: Event) {
         }
         Event::ConfigChanged(names) => {
             state.admin.sharing.settings_changed(names);
+            if names.contains(&c"notify-keyspace-events") && state.serving.gate.leads() {
+                lapses::watch(state.serving);
+            }
             if names.contains(&c"maxmemory-policy") {
                 slots::keep_policy(state.serving);
             }

@@ -5,7 +5,7 @@ use crate::model::clock;
 use crate::redis::admin::restoring;
 use crate::redis::clients::{blocking, forwarding, send_away, slots, transactions, wind_down};
 use crate::redis::config::{module_settings, server_settings};
-use crate::redis::dataset::rollback;
+use crate::redis::dataset::{lapses, rollback};
 use crate::redis::main_thread::MainThread;
 use crate::redis::sys::api::{self, blocked, client_list, info, timers, Ctx};
 use crate::redis::sys::process::signals;
@@ -117,6 +117,7 @@ impl roles::Host for Host<'_> {
         state.serving.forwarding.begin_leading(&mut forwarding::host(state.serving));
         // The effects of all later commands follow `offset` in the stream.
         restoring::begin_leading(ctx, state.admin);
+        lapses::watch(state.serving);
         transactions::close_refused(&state.serving.clients);
         state.serving.quirks.has_field_expiry.set(info::has_field_expiry(ctx));
         if state.serving.has_unknown_listeners.take() {

@@ -35,6 +35,7 @@ mod harness;
 mod import;
 mod io_threads;
 mod join;
+mod lapses;
 mod leadership;
 mod leaks;
 mod learner;

@@ -14,9 +14,10 @@ use super::call::{malformed, text, Words, SUSPENDED};
 use super::step::{slices, Step};
 use crate::keyspace::{LocalRedis, Maxmemory};
 use crate::link::client::CallError;
+use crate::model::lapses::Lapse;
 use crate::model::status::Status;
 use crate::model::touched::is_message;
-use crate::server::slots::{Ending, Hidden, Lapse, Map, Node, DATABASE};
+use crate::server::slots::{Ending, Hidden, Map, Node, DATABASE};
 use std::ffi::CStr;
 use std::rc::Rc;
 

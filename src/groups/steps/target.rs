@@ -6,9 +6,10 @@ use crate::groups::records::{Form, Record};
 use crate::groups::step::AttemptStep;
 use crate::keyspace::{EvictionGuard, Maxmemory};
 use crate::link::client::CallError;
+use crate::model::lapses::Lapse;
 use crate::resp::key_slot;
 use crate::server::once;
-use crate::server::slots::{Ending, Lapse, Map, Slots};
+use crate::server::slots::{Ending, Map, Slots};
 use crate::text::echo;
 
 /// How often the progress of a move is written to the map.

@@ -13,6 +13,7 @@
 //! A long command is copied and checksummed piece by piece as it arrives. Doing that at once for a gigabyte would
 //! delay this thread's heartbeats by a second.
 
+use super::causes::{self, Causes};
 use super::moves::{self, HiddenSlots};
 use crate::limits::{LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
 use crate::model::bridge::FINAL_SEQUENCE;
@@ -93,6 +94,7 @@ pub struct Capture {
     entry_db: u32,
     in_transaction: bool,
     hidden: HiddenSlots,
+    causes: Causes,
     /// The entry has the first mark of a move's effects, and not yet the second.
     in_move: bool,
     entry: BytesMut,
@@ -120,6 +122,7 @@ enum Command {
     /// A mark at which the server has forked. Sequence 0 means that no batch ends here.
     Snapshot(Mark, u64),
     HiddenSlots,
+    Lapse,
     Skip,
 }
 
@@ -132,6 +135,7 @@ impl Capture {
             entry_db: 0,
             in_transaction: false,
             hidden: HiddenSlots::default(),
+            causes: Causes::default(),
             in_move: false,
             entry: BytesMut::new(),
             checksum: crc32fast::Hasher::new(),
@@ -166,6 +170,7 @@ impl Capture {
     }
 
     fn end_batch(&mut self, mark: Mark) {
+        self.causes.end_batch();
         self.marks.push(mark);
         if mark.sequence != FINAL_SEQUENCE {
             self.touched.push((mark.sequence, std::mem::take(&mut self.words)));
@@ -183,6 +188,7 @@ impl Capture {
             let used = match self.unfinished.take() {
                 Some(walk) => self.go_on(walk, rest, pieces),
                 None => match resp::parse_command(rest, &resp::Limits::STREAM, &mut args) {
+                    Ok(Some(_)) if self.causes.must_wait(self.stream_db, self.offset, rest, &args) => Ok(0),
                     Ok(Some(used)) => self.take(&rest[..used], &args, pieces).map(|()| used),
                     Ok(None) if rest.len() >= LONG_COMMAND_BYTES => self.begin_long(rest, &args, pieces),
                     Ok(None) => Ok(0),
@@ -285,6 +291,10 @@ impl Capture {
                 self.hidden =
                     slots.ok_or(CaptureError::Command { offset: self.offset, command: "RAFT.STEP" })?;
             }
+            Command::Lapse => {
+                let noted = self.causes.note(self.stream_db, args[1..].iter().map(|it| &command[it.clone()]));
+                noted.ok_or(CaptureError::Command { offset: self.offset, command: "RAFT.LAPSE" })?
+            }
             Command::Mark(_) | Command::Snapshot(..) if self.in_transaction => {
                 return Err(CaptureError::MarkInTransaction { offset: self.offset });
             }
@@ -312,7 +322,11 @@ impl Capture {
                     [name, key] if moves::imitates_mark(&command[name.clone()], &command[key.clone()]) => {
                         self.append(&moves::deletion(&[&command[key.clone()]; 2]), false)
                     }
-                    _ => self.append(command, self.is_move(command, args)),
+                    _ => {
+                        self.append(command, self.is_move(command, args));
+                        let start = self.entry.len() - command.len();
+                        self.causes.spell(self.stream_db, &mut self.entry[start..], args, self.in_move);
+                    }
                 }
             }
         }
@@ -351,6 +365,7 @@ impl Capture {
                 }
                 _ => return Err(CaptureError::Command { offset, command: "RAFT.MARK" }),
             },
+            10 if name == causes::NOTE.to_bytes() => Command::Lapse,
             _ => Command::Effect,
         })
     }

@@ -2,6 +2,7 @@
 
 mod batches;
 pub mod capture;
+pub mod causes;
 pub mod feed;
 mod follower_reads;
 mod following;

@@ -8,6 +8,8 @@
 //!   server's clock would be ignored, and lost.
 //! * Each server forgets the names of idempotent messages (Redis 8.6) by its own clock, so it may take another `XADD` for a
 //!   duplicate than the leader did. The leader's duplicates are left out, and its new entries are added even if the name is known.
+//! * A deletion that the leader's server has made by itself runs inside `RAFT.EFFECT LAPSE`, which announces its cause unless the
+//!   entry is replayed. Consecutive ones become one command, so that a mass expiry costs little.
 //! * Pub/Sub messages of replayed or old entries are left out, because subscribers would get them twice or from the
 //!   past.
 //!
@@ -17,14 +19,15 @@
 //! copied.
 
 use crate::limits::LONG_COMMAND_BYTES;
+use crate::model::lapses::Cause;
 use crate::model::stream_options::StreamOptions;
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 
-/// The most `SET`s that are merged into one `MSET`, and the size of the longest. A command costs the server more than
+/// The most commands that are merged into one, and the size of the longest `SET`. A command costs the server more than
 /// a key does.
-const MAX_SETS: usize = 64;
+const MAX_MERGED: usize = 64;
 const SHORT_BYTES: usize = 1 << 10;
 
 /// An expiry near the latest that the server accepts, in milliseconds since 1970.
@@ -106,6 +109,16 @@ impl Output {
     }
 }
 
+/// Commands in a row that are fed as one.
+#[derive(Default)]
+struct Row<'a> {
+    /// The encoded name of deletions, and whether they are replayed. `None` stands for `SET`s.
+    deletion: Option<(&'a [u8], Messages)>,
+    /// The encoded arguments of each command, and the number of all.
+    arguments: Vec<&'a [u8]>,
+    count: usize,
+}
+
 pub struct Translator {
     token: Vec<u8>,
     /// The arguments of the command that was parsed last.
@@ -126,7 +139,7 @@ impl Translator {
     /// Translates about [`STEP_BYTES`] from where the last call stopped. `*3 SET k v` becomes `*4 <token> SET k v`.
     pub fn translate(&mut self, source: &mut Source, out: &mut Output) {
         let Source { payloads, messages, number, offset, long } = source;
-        let mut sets: Vec<&[u8]> = Vec::with_capacity(MAX_SETS);
+        let mut row = Row { arguments: Vec::with_capacity(MAX_MERGED), ..Row::default() };
         let mut passed = 0;
         while let Some(payload) = payloads.get(*number).filter(|_| passed < STEP_BYTES) {
             let rest = &payload[*offset..];
@@ -142,10 +155,10 @@ impl Translator {
                 long.take_if(|command| command.walk.is_over());
                 used
             } else if let Some(used) = self.parse(rest) {
-                self.translate_one(&rest[..used], *messages, &mut sets, out);
+                self.translate_one(&rest[..used], *messages, &mut row, out);
                 used
             } else {
-                self.end_sets(&mut sets, out);
+                self.end_row(&mut row, out);
                 let (walk, used) =
                     CommandWalk::begin(rest, &resp::Limits::STREAM).expect(WHOLE).expect(WHOLE);
                 let is_left_out = *messages == Messages::LeaveOut && is_message(rest, &self.args);
@@ -158,7 +171,7 @@ impl Translator {
             *offset += used;
             passed += used;
         }
-        self.end_sets(&mut sets, out);
+        self.end_row(&mut row, out);
     }
 
     /// Parses the first command and returns its length. For a long command it returns `None`, and `args` holds only
@@ -177,24 +190,24 @@ impl Translator {
         used
     }
 
-    fn translate_one<'a>(
-        &self,
-        command: &'a [u8],
-        messages: Messages,
-        sets: &mut Vec<&'a [u8]>,
-        out: &mut Output,
-    ) {
+    fn translate_one<'a>(&self, command: &'a [u8], messages: Messages, row: &mut Row<'a>, out: &mut Output) {
         if messages == Messages::LeaveOut && is_message(command, &self.args) {
             return;
         }
-        if let Some(pair) = short_set(command, &self.args) {
-            sets.push(pair);
-            if sets.len() == MAX_SETS {
-                self.end_sets(sets, out);
-            }
-            return;
+        if is_short_set(command, &self.args) {
+            return self.merge(command, None, row, out);
         }
-        self.end_sets(sets, out);
+        if let [name, _, fields @ ..] = &self.args[..] {
+            if Cause::of(&command[name.clone()], command.len()).is_some() {
+                // The length of each such name has one digit.
+                self.merge(command, Some((&command[name.start - 4..name.end + 2], messages)), row, out);
+                if !fields.is_empty() {
+                    self.end_row(row, out); // the next key would be taken for a field
+                }
+                return;
+            }
+        }
+        self.end_row(row, out);
         if self.translate_idempotent(command, out) {
             return;
         }
@@ -231,16 +244,38 @@ impl Translator {
         out.share(command.into());
     }
 
-    /// Writes the collected `sets`, each a key and a value as encoded in the log, as one command.
-    fn end_sets(&self, sets: &mut Vec<&[u8]>, out: &mut Output) {
-        let name: &[u8] = match sets.len() {
-            0 => return,
-            1 => b"$3\r\nSET\r\n",
-            _ => b"$4\r\nMSET\r\n",
-        };
-        self.start_command(1 + 2 * sets.len(), out);
-        out.copy(name);
-        sets.drain(..).for_each(|pair| out.copy(pair));
+    /// Adds the command that was parsed last to the row, or begins the next row with it.
+    fn merge<'a>(
+        &self,
+        command: &'a [u8],
+        deletion: Option<(&'a [u8], Messages)>,
+        row: &mut Row<'a>,
+        out: &mut Output,
+    ) {
+        if row.deletion != deletion || row.arguments.len() == MAX_MERGED {
+            self.end_row(row, out);
+        }
+        row.deletion = deletion;
+        row.arguments.push(&command[self.args[0].end + 2..]);
+        row.count += self.args.len() - 1;
+    }
+
+    fn end_row(&self, row: &mut Row, out: &mut Output) {
+        let count = std::mem::take(&mut row.count);
+        match (row.arguments.len(), row.deletion) {
+            (0, _) => return,
+            (commands, None) => {
+                self.start_command(1 + count, out);
+                out.copy(if commands == 1 { b"$3\r\nSET\r\n" } else { b"$4\r\nMSET\r\n" });
+            }
+            (_, Some((name, messages))) => {
+                self.start_command(4 + count, out);
+                out.copy(b"$11\r\nRAFT.EFFECT\r\n$5\r\nLAPSE\r\n");
+                out.copy(if messages == Messages::Deliver { b"$3\r\nNEW\r\n" } else { b"$3\r\nOLD\r\n" });
+                out.copy(name);
+            }
+        }
+        row.arguments.drain(..).for_each(|arguments| out.copy(arguments));
     }
 
     /// Writes the `HPEXPIREAT` that keeps the fields of an `HPERSIST` alive.
@@ -274,11 +309,10 @@ fn is_message(command: &[u8], args: &[Range<usize>]) -> bool {
     args.first().is_some_and(|name| crate::model::touched::is_message(&command[name.clone()]))
 }
 
-/// The encoded key and value of a short `SET` without options, or `None` for any other command.
-fn short_set<'a>(command: &'a [u8], args: &[Range<usize>]) -> Option<&'a [u8]> {
-    let [name, ..] = args else { return None };
-    let fits = args.len() == 3 && command.len() <= SHORT_BYTES;
-    (fits && command[name.clone()].eq_ignore_ascii_case(b"SET")).then(|| &command[name.end + 2..])
+/// Whether this is a short `SET` without options.
+fn is_short_set(command: &[u8], args: &[Range<usize>]) -> bool {
+    let [name, _, _] = args else { return false };
+    command.len() <= SHORT_BYTES && command[name.clone()].eq_ignore_ascii_case(b"SET")
 }
 
 #[cfg(test)]
@@ -327,6 +361,18 @@ mod tests {
             encoded(&[b"tok", b"DEL", b"k"]),
         ];
         assert_eq!(bytes, expected.concat());
+    }
+
+    #[test]
+    fn lapses_in_a_row_are_fed_as_one_and_announced_unless_they_are_replayed() {
+        use crate::model::timestamp::sample::entry;
+        let logged = entry("SET a 1;dEL a;dEL b;DeL c;DEL d;hDEL h f;HdEL h g;HdEL h i;uNLINK e;SET a 2");
+        let fed =
+            "tok SET a 1;% dEL a b;% DeL c;tok DEL d;% hDEL h f;% HdEL h g;% HdEL h i;% uNLINK e;tok SET a 2";
+        for (messages, age) in [(Messages::Deliver, "NEW"), (Messages::LeaveOut, "OLD")] {
+            let fed = entry(&fed.replace('%', &format!("tok RAFT.EFFECT LAPSE {age}")));
+            assert_eq!(translated_as(&[logged.clone().into()], messages), fed);
+        }
     }
 
     #[test]
@@ -391,11 +437,11 @@ mod tests {
 
     #[test]
     fn no_more_sets_are_fed_as_one_than_allowed() {
-        let payloads = vec![Bytes::from_static(SET); 2 * MAX_SETS + 1];
+        let payloads = vec![Bytes::from_static(SET); 2 * MAX_MERGED + 1];
         let bytes = translated(&payloads);
         let words = |sets: usize| format!("*{}\r\n$3\r\ntok\r\n", 2 * sets + 2);
         let count =
             |text: &str| bytes.windows(text.len()).filter(|window| *window == text.as_bytes()).count();
-        assert_eq!((count(&words(MAX_SETS)), count(&words(1))), (2, 1));
+        assert_eq!((count(&words(MAX_MERGED)), count(&words(1))), (2, 1));
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod digest;
 mod feed_errors;
+pub mod lapses;
 mod module_values;
 pub mod rollback;
 pub mod slices;

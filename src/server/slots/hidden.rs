@@ -8,32 +8,10 @@
 //! slot is served are true expiries that nobody has announced.
 
 use super::{Map, Slots};
+use crate::model::lapses::Lapse;
 use crate::resp::key_slot;
 use crate::server::once;
 use std::collections::BTreeMap;
-
-/// What the server has done to a hidden key by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Lapse {
-    Expired,
-    Evicted,
-    /// Fields of a hash have expired, perhaps all.
-    Fields,
-}
-
-impl Lapse {
-    pub fn event(self) -> &'static [u8] {
-        match self {
-            Lapse::Expired => b"expired",
-            Lapse::Evicted => b"evicted",
-            Lapse::Fields => b"hexpired",
-        }
-    }
-
-    pub fn of_event(event: &[u8]) -> Option<Lapse> {
-        [Lapse::Expired, Lapse::Evicted, Lapse::Fields].into_iter().find(|lapse| lapse.event() == event)
-    }
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Hidden {

@@ -29,7 +29,7 @@ mod set;
 pub mod span;
 mod text;
 
-pub use hidden::{Hidden, Lapse};
+pub use hidden::Hidden;
 pub use map::{Arrival, Ending, Fence, Map, Standing, DATABASE, KEY, MAX_GROUPS};
 pub use owners::{Owners, Range};
 pub use report::{check_name, Group, Move, MoveState, Node};

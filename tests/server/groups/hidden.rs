@@ -69,7 +69,7 @@ fn end(all: &Deployment, group: usize) {
     all.order(group, &format!("SET {} 1", (0..).map(|it| format!("end{it}")).find(is_its).unwrap()));
 }
 
-fn expiries(listeners: [&mut Listener; 2]) -> Vec<String> {
+fn expiries<const COUNT: usize>(listeners: [&mut Listener; COUNT]) -> Vec<String> {
     let mut events = listeners.map(Listener::heard).concat();
     events.retain(|event| event.contains("expired"));
     events.sort();
@@ -174,7 +174,9 @@ fn an_expiry_behind_a_fence_is_announced_by_the_next_leader_when_the_fence_is_li
     wait_for("c to be silent", PATIENCE, || all.order(0, "RAFT.GROUP LIST").contains("SILENT"));
     all.order(0, "RAFT.SLOTS TAKE 0-16383 FORCE");
     all.order(0, "SET end 1");
-    assert_eq!(expiries([&mut former, &mut next]), ["expired {k}early", "expired {k}late"]);
+    for listener in [&mut former, &mut next] {
+        assert_eq!(expiries([listener]), ["expired {k}early", "expired {k}late"]);
+    }
     let printed = effects(&consumer);
     assert_eq!(printed.iter().filter(|effect| !effect.starts_with("SET")).count(), 2, "{printed:?}");
 }

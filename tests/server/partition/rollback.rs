@@ -2,6 +2,7 @@
 
 use crate::effects::arguments::{Command, Generator, Samples};
 use crate::effects::{commands_of, data_commands, prepare, samples, send_all, DESCRIBE};
+use crate::lapses::Listener;
 use crate::upgrade::released_module;
 use cluster::{full_run, millis, number_of, seconds, serial, wait_for};
 use cluster::{Cluster, Connection, Fault, Options, Value, PATIENCE};
@@ -266,4 +267,28 @@ fn under_a_leader_of_release_0_3_a_node_is_rolled_back_by_a_reload() {
     let mut stage = Stage::of(cluster);
     stage.depose(&[]);
     stage.heal_by_reload("the leader's module is of an earlier release");
+}
+
+#[test]
+fn an_expiry_that_is_rolled_back_is_heard_when_the_next_leader_has_it() {
+    let _serial = serial(seconds(120));
+    let server_arguments = Some("--notify-keyspace-events Egx".into());
+    let mut stage = Stage::of(Cluster::start_with(&Options { server_arguments, ..options() }));
+    (0..3).for_each(|node| assert!(stage.cluster.connect(node).run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok()));
+    assert!(stage.at_leader().run("SET session v PX 1").is_ok());
+    stage.depose(&commands_of("GET session"));
+    let former = stage.former;
+    let hasten = "CONFIG SET raft.request-timeout 50 raft.election-timeout 300";
+    assert!(stage.cluster.connect(former).run(hasten).is_ok());
+    wait_for("the step-down", PATIENCE, || stage.cluster.field(former, "raft_role") != "leader");
+    assert!(stage.cluster.connect(former).run("CONFIG SET raft.election-timeout 20000").is_ok());
+    let mut listeners = [0, 1, 2].map(|node| Listener::at(stage.cluster.server_at(node)));
+    assert_eq!(stage.at_leader().run("GET session"), Value::Nil);
+    stage.heal_by_keys();
+    stage.at_leader().run("PUBLISH end 1");
+    for listener in &mut listeners {
+        let mut heard = listener.heard();
+        heard.retain(|event| event.contains("session"));
+        assert_eq!(heard, ["event@0:expired session"]);
+    }
 }

@@ -276,8 +276,8 @@ impl Ctx {
     }
 
     /// Sends a message to the subscribers of this server alone.
-    pub fn publish(&self, channel: &str, message: &str) {
-        let [channel, message] = [channel, message].map(OwnedStr::new);
+    pub fn publish(&self, channel: impl AsRef<[u8]>, message: impl AsRef<[u8]>) {
+        let [channel, message] = [channel.as_ref(), message.as_ref()].map(OwnedStr::new);
         // SAFETY: the server takes references of its own.
         unsafe { api!(RedisModule_PublishMessage)(self.pointer(), channel.pointer(), message.pointer()) };
     }

@@ -92,6 +92,11 @@ pub fn write_command(ctx: &Ctx, name: &CStr, arguments: &[String]) {
     feed(ctx.selected_database(), name.to_bytes(), arguments);
 }
 
+/// Appends such a command at once, ahead of the effects that are waiting.
+pub fn write_note(database: c_int, name: &CStr, arguments: &[String]) {
+    feed(database, name.to_bytes(), arguments);
+}
+
 fn feed(database: c_int, name: &[u8], arguments: &[String]) {
     let words = [name].into_iter().chain(arguments.iter().map(String::as_bytes));
     let owned: Vec<OwnedStr> = words.map(OwnedStr::new).collect();

@@ -30,10 +30,10 @@ struct Found {
 
 static FOUND: OnceLock<Found> = OnceLock::new();
 
-/// To be called once, before the first subscription to all events. It does nothing on another server, or with one database.
+/// To be called before a subscription. It does nothing on another server, or with one database.
 pub(super) fn prepare(lasting: &Ctx) -> Result<(), String> {
     lock::assert_held();
-    if symbol(c"commitDeferredReplyBuffer").is_err() || !lasting.has_database(1) {
+    if FOUND.get().is_some() || symbol(c"commitDeferredReplyBuffer").is_err() || !lasting.has_database(1) {
         return Ok(());
     }
     // SAFETY: the client of the lasting context is never freed.

@@ -1,4 +1,4 @@
-//! Keeps the keyspace notifications of chosen keys from clients. Other modules still get them.
+//! Keeps chosen keyspace notifications from clients, or gives them others. Other modules get what the server sends.
 //!
 //! `notifyKeyspaceEvent` calls the modules first, and looks at `notify-keyspace-events` only then. So the callback takes
 //! the class of a hidden event out of that variable. The next event or command puts it back. This covers every source of
@@ -7,10 +7,11 @@
 mod lent_client;
 
 use super::symbol;
+use crate::model::lapses;
 use crate::redis::sys::api::{api, Ctx, Locked, OwnedStr, Str, OK};
 use crate::redis::sys::callbacks::filter;
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::{c_char, c_int, c_void, CStr};
 
 const SETTING: &str = "notify-keyspace-events";
@@ -18,6 +19,9 @@ const SETTING: &str = "notify-keyspace-events";
 const CLASSES: c_int = (ALTERED - 1) & !(raw::REDISMODULE_NOTIFY_LOADED as c_int);
 /// A bit that no server uses. It tells the altered value from one that `CONFIG SET` has written since.
 const ALTERED: c_int = 1 << 29;
+/// The letters `K` and `E`, in the order of [`lapses::messages`].
+const CHANNELS: [c_int; 2] =
+    [raw::REDISMODULE_NOTIFY_KEYSPACE as c_int, raw::REDISMODULE_NOTIFY_KEYEVENT as c_int];
 /// Asks `dladdr1` for the entry of the symbol table.
 const RTLD_DL_SYMENT: c_int = 1;
 
@@ -29,6 +33,7 @@ pub struct Notification<'n> {
 }
 
 type Rule = Box<dyn Fn(&Ctx, &Notification) -> bool>;
+type Observer = Box<dyn Fn(&Notification)>;
 
 struct Screen {
     /// `server.notify_keyspace_events`.
@@ -36,6 +41,9 @@ struct Screen {
     /// The value of the setting, while `flags` is altered.
     configured: Cell<Option<c_int>>,
     rules: RefCell<Vec<Rule>>,
+    observer: OnceCell<Observer>,
+    /// The classes that it is called for.
+    observed: Cell<c_int>,
 }
 
 static SCREEN: Locked<Screen> = Locked::new();
@@ -55,7 +63,13 @@ pub fn find(ctx: &Ctx) -> Result<(), String> {
     };
     // SAFETY: this is the variable, which only the main thread uses. The text of `CONFIG GET` may lack some of its bits.
     unsafe { flags.write(configured) };
-    SCREEN.get_or_init(|| Screen { flags, configured: Cell::new(None), rules: RefCell::default() });
+    SCREEN.get_or_init(|| Screen {
+        flags,
+        configured: Cell::new(None),
+        rules: RefCell::default(),
+        observer: OnceCell::new(),
+        observed: Cell::new(0),
+    });
     Ok(())
 }
 
@@ -100,23 +114,79 @@ pub fn hide(is_hidden: impl Fn(&Ctx, &Notification) -> bool + 'static) {
     rules.push(Box::new(is_hidden));
 }
 
-/// Announces an event as the server would, in the selected database. `class` is its letter in `notify-keyspace-events`.
-pub fn announce(ctx: &Ctx, class: char, event: &CStr, key: &[u8]) {
-    let class = match class {
+/// From now on the observer of the first call sees the events of these classes too, whatever `notify-keyspace-events` says. It must
+/// not write.
+pub fn observe(classes: &str, observer: impl Fn(&Notification) + 'static) {
+    let (ctx, screen) = (Ctx::lasting(), screen());
+    let further = classes.chars().map(class_of).fold(0, |all, class| all | class) & !screen.observed.get();
+    if further == 0 {
+        return;
+    }
+    screen.observed.set(screen.observed.get() | further);
+    if let Err(error) = lent_client::prepare(ctx) {
+        return log::error!("the other nodes announce expired and evicted keys as deleted ones: {error}");
+    }
+    screen.observer.get_or_init(|| Box::new(observer));
+    // SAFETY: the callback is a function of this module, which is never unloaded.
+    let result =
+        unsafe { api!(RedisModule_SubscribeToKeyspaceEvents)(ctx.pointer(), further, Some(on_observed)) };
+    assert_eq!(result, OK, "a subscription cannot fail");
+}
+
+/// Keeps all events of `work` from the channels of clients.
+pub fn unheard<T>(work: impl FnOnce() -> T) -> T {
+    let screen = screen();
+    screen.restore();
+    let configured = flags();
+    // SAFETY: the variable of `find`, under the server's lock.
+    let write = |value| unsafe { screen.flags.write(value) };
+    write(configured & !(CHANNELS[0] | CHANNELS[1]));
+    let result = work();
+    screen.configured.take();
+    write(configured);
+    result
+}
+
+/// Announces an event to clients, unless it is hidden. Other modules do not get it: on a follower they must not act on it.
+pub fn tell_clients(class: char, notification: &Notification) {
+    let (screen, ctx) = (screen(), Ctx::lasting());
+    let is_hidden = screen.hides(notification);
+    screen.restore();
+    let (&Notification { database, event, key }, configured) = (notification, flags());
+    if !is_hidden && configured & class_of(class) != 0 {
+        let messages = lapses::messages(database as u64, event, key).into_iter().zip(CHANNELS);
+        messages
+            .filter(|(_, letter)| configured & letter != 0)
+            .for_each(|((channel, message), _)| ctx.publish(channel, message));
+    }
+}
+
+/// The bit for a letter of `notify-keyspace-events`.
+fn class_of(letter: char) -> c_int {
+    (match letter {
         'g' => raw::REDISMODULE_NOTIFY_GENERIC,
         'h' => raw::REDISMODULE_NOTIFY_HASH,
         'x' => raw::REDISMODULE_NOTIFY_EXPIRED,
         'e' => raw::REDISMODULE_NOTIFY_EVICTED,
-        _ => unreachable!("the module announces no event of class {class}"),
-    };
+        _ => unreachable!("the module knows no event of class {letter}"),
+    }) as c_int
+}
+
+/// Announces an event as the server would, in the selected database. `class` is its letter in `notify-keyspace-events`.
+pub fn announce(ctx: &Ctx, class: char, event: &CStr, key: &[u8]) {
     let key = OwnedStr::new(key);
     // SAFETY: the server copies the name of the event, and takes a reference of its own to the key.
     unsafe {
-        api!(RedisModule_NotifyKeyspaceEvent)(ctx.pointer(), class as c_int, event.as_ptr(), key.pointer())
+        api!(RedisModule_NotifyKeyspaceEvent)(ctx.pointer(), class_of(class), event.as_ptr(), key.pointer())
     };
 }
 
 impl Screen {
+    /// Each rule sees the event, as it may keep a record.
+    fn hides(&self, notification: &Notification) -> bool {
+        self.rules.borrow().iter().fold(false, |so_far, rule| rule(Ctx::lasting(), notification) | so_far)
+    }
+
     fn restore(&self) {
         if let Some(configured) = self.configured.take().filter(|_| flags() & ALTERED != 0) {
             // SAFETY: the variable of `find`, under the server's lock.
@@ -140,16 +210,32 @@ unsafe extern "C" fn on_event(
     event: *const c_char,
     key: *mut RedisModuleString,
 ) -> c_int {
-    let (ctx, event, key) = (Ctx::enter(ctx), CStr::from_ptr(event).to_bytes(), Str::at(key).bytes());
-    let lasting = Ctx::lasting();
-    let (screen, notification) =
-        (screen(), Notification { database: lent_client::database_of_event(ctx, lasting), event, key });
-    // Each rule sees the event, as it may keep a record.
-    let is_hidden =
-        screen.rules.borrow().iter().fold(false, |so_far, rule| rule(lasting, &notification) | so_far);
+    let (notification, screen) = (notification(ctx, event, key), screen());
+    let is_hidden = screen.hides(&notification);
     screen.restore();
     if is_hidden {
         screen.leave_out(class);
     }
     OK
+}
+
+unsafe extern "C" fn on_observed(
+    ctx: *mut RedisModuleCtx,
+    _: c_int,
+    event: *const c_char,
+    key: *mut RedisModuleString,
+) -> c_int {
+    let notification = notification(ctx, event, key);
+    screen().observer.get().expect("set before the subscription")(&notification);
+    OK
+}
+
+/// Enters a callback with these arguments. The result must not outlive it.
+unsafe fn notification<'n>(
+    ctx: *mut RedisModuleCtx,
+    event: *const c_char,
+    key: *mut RedisModuleString,
+) -> Notification<'n> {
+    let (ctx, event, key) = (Ctx::enter(ctx), CStr::from_ptr(event).to_bytes(), Str::at(key).bytes());
+    Notification { database: lent_client::database_of_event(ctx, Ctx::lasting()), event, key }
 }

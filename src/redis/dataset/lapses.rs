@@ -1,0 +1,54 @@
+//! Has every node announce the keys and fields that expire or are evicted (`model/lapses.rs`).
+
+use crate::model::lapses::{Cause, Lapse};
+use crate::node::replication::causes;
+use crate::redis::clients::Serving;
+use crate::redis::sys::api::{Ctx, Done, How, Str};
+use crate::redis::sys::internals::marks;
+use crate::redis::sys::internals::notifications::{self, Notification};
+use redis_module::raw::KeyType;
+
+/// From now on the capture is told of each lapse. Only the events of all hashes show that of a field, so their writes pay for a
+/// callback only once notifications are on.
+pub fn watch(state: &'static Serving) {
+    let classes = if notifications::are_on() { "xeh" } else { "xe" };
+    notifications::observe(classes, move |&Notification { database, event, key }| {
+        if let Some(arguments) = causes::arguments(event, key).filter(|_| state.gate.leads()) {
+            marks::write_note(database, causes::NOTE, &arguments);
+        }
+    });
+}
+
+/// `RAFT.EFFECT LAPSE <NEW|OLD> <deletion ..>`, sent by the feed: runs a deletion that has a cause, and announces that in place of
+/// the command's own event. Nothing is announced of an `OLD` one, which is replayed.
+///
+/// The event does not depend on the key being there. A deposed leader may have expired it before, unheard by anybody.
+pub fn lapse_command(ctx: &Ctx, words: &[&Str]) -> Done {
+    let deletion = words.get(3).filter(|_| words.len() > 4 && ctx.is_from_feed());
+    let Some((name, cause)) = deletion.and_then(|name| Some((name.bytes(), Cause::of(name.bytes(), 0)?)))
+    else {
+        return ctx.reply_error("ERR RAFT.EFFECT is the module's own");
+    };
+    let (name, arguments) = (name.to_ascii_uppercase(), &words[4..]);
+    let is_of_fields = matches!(cause, Cause::Lapse(Lapse::Fields) | Cause::FurtherFields);
+    let keys = if is_of_fields { &arguments[..1] } else { arguments };
+    let (database, is_heard) = (ctx.selected_database(), words[2].is("NEW") && notifications::are_on());
+    let announce = |class, event, key: &Str| {
+        notifications::tell_clients(class, &Notification { database, event, key: key.bytes() })
+    };
+    let name = std::ffi::CString::new(name).expect("a name of the table");
+    let (reply, is_emptied) = notifications::unheard(|| {
+        let exists = || is_of_fields && is_heard && ctx.kind_of(database, keys[0]) == Some(KeyType::Hash);
+        let existed = exists();
+        (ctx.call_as(How::PLAIN, &name, arguments), existed && !exists())
+    });
+    if let Some(lapse) = cause.lapse().filter(|_| is_heard) {
+        keys.iter().for_each(|key| announce(lapse.class(), lapse.event(), key));
+    }
+    if is_emptied {
+        announce('g', b"del", keys[0]);
+    }
+    ctx.reply_result(
+        reply.ok_or_else(|| format!("ERR cannot run {name:?}: {}", std::io::Error::last_os_error())),
+    )
+}
