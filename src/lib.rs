@@ -34,6 +34,8 @@ pub mod config;
 #[doc(hidden)]
 pub mod forming;
 #[doc(hidden)]
+pub mod gateway;
+#[doc(hidden)]
 pub mod groups;
 #[doc(hidden)]
 pub mod keyspace;

@@ -7,6 +7,7 @@ use crate::Seeds;
 use redisraft::config::saved_files::{cleaned, own_rules, GRANTED};
 use redisraft::keyspace::Commands;
 use redisraft::model::shared_config::{self, rules, Change, Edit, Items, RequestId, Scope, State, SWITCH};
+use redisraft::model::tap::{News, Question};
 use redisraft::resp::{parse_reply, Reply};
 use redisraft::server::shared_config::gossip::{serve, Served};
 use redisraft::server::shared_config::{edit, is_shared, mistakes, users_of_file, AclScan};
@@ -16,7 +17,11 @@ use redisraft::server::slots::Map;
 pub fn check(data: &[u8]) {
     let mut input = Input(data);
     within((128 << 10) + 512 * data.len(), || match input.u8() % 5 {
-        0 => change(input.rest()),
+        0 => {
+            let bytes = input.rest();
+            change(bytes);
+            tap(bytes);
+        }
         1 => commands(input.rest()),
         2 => user_rules(&words(input.rest())),
         3 => acl_file(input.rest()),
@@ -34,6 +39,18 @@ fn change(bytes: &[u8]) {
     let mut state = group();
     state.apply(&change);
     survives_a_snapshot(&state);
+}
+
+/// The same bytes as a gateway's question, and as the answer that brings it the users.
+fn tap(bytes: &[u8]) {
+    if let Some(question) = Question::decode(&bytes.split(|byte| *byte == b' ').collect::<Vec<_>>()) {
+        assert_eq!(Question::decode(&question.encode().each_ref().map(|it| it.as_bytes())), Some(question));
+    }
+    let mut valid = News::default();
+    valid.outline.cluster_id = "c".repeat(32);
+    for news in [bytes, &[&valid.encode(), bytes].concat()].into_iter().filter_map(News::decode) {
+        assert_eq!(News::decode(&news.encode()).as_ref(), Some(&news), "what is encoded comes back");
+    }
 }
 
 /// A node that loads a snapshot has the same users, and the same digest, as one that has applied each change.

@@ -168,7 +168,7 @@ impl Seeds {
 
     /// Begins to look for a cluster, and returns `true`, unless there are no seeds or it has begun already.
     pub fn start(&mut self, settings: &Settings, now_us: u64) -> bool {
-        let begins = !settings.seeds.is_empty() && self.activity == Activity::Idle;
+        let begins = !settings.seeds.is_empty() && !settings.gateway && self.activity == Activity::Idle;
         if begins {
             self.rest_until(now_us);
         }

@@ -180,6 +180,11 @@ impl Links {
         self.dialler.change_secrets(identity);
     }
 
+    /// Sets the identity of a gateway, which has no peers. Its connections stay.
+    pub fn forward_as(&mut self, identity: PeerIdentity) {
+        self.forwarder.change_secrets(identity);
+    }
+
     /// Whether a forwarded command or transaction depends on a proof of another secret than the one in use.
     pub fn forwards_under_former_secret(&self) -> bool {
         self.forwarder.depends_on_former_secret()

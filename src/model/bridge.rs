@@ -84,7 +84,9 @@ pub enum ToNode {
     Sharing(FromServer),
     /// `RAFT.CHANGES`. The reply has the same name.
     Changes(changes::Call, changes::Question),
-    /// A client that has called `RAFT.CHANGES` has disconnected.
+    /// `RAFT.TAP`. The reply is `Changes`.
+    Tap(changes::Call, super::tap::Question),
+    /// A client that has called one of these two has disconnected.
     ReaderGone {
         client: u64,
     },
@@ -225,6 +227,8 @@ pub enum ToRuntime {
 pub enum ToLinks {
     /// Use this encryption for new connections to peers.
     Encrypt(Encryption),
+    /// A gateway proves this to the leader from now on.
+    Prove(PeerIdentity),
     /// Send the current encryption to another thread.
     TellEncryption(Sender<Encryption>),
     /// Send a client's command to the leader's server. The reply is `Forwarded`.
@@ -312,6 +316,8 @@ pub enum ToMain {
         answer: Answer,
     },
     Changes(changes::Call, changes::ChangesOutcome),
+    /// For the subscribers of a gateway.
+    Heard(Vec<super::tap::Heard>),
     /// The outcome of a forwarded command.
     Forwarded(Forwarded),
 }

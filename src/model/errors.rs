@@ -7,6 +7,8 @@ pub const NO_CLUSTER: &str =
 pub const REMOVED: &str = "NOCLUSTER This node was removed from its cluster";
 pub const NO_LEADER: &str = "CLUSTERDOWN No raft leader";
 pub const WITNESS: &str = "ERR this node is a witness, and has no dataset: ask another node";
+/// Follows `ERR`.
+pub const GATEWAY: &str = "this server is a gateway (raft.gateway yes), and no member: ask a member";
 /// The server's own text for this error.
 pub const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 pub const NOT_SUPPORTED: &str = "ERR not supported: replication is managed by raft";

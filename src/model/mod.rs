@@ -19,6 +19,7 @@ pub mod setup;
 pub mod shared_config;
 pub mod status;
 pub mod stream_options;
+pub mod tap;
 pub mod timestamp;
 pub mod topology;
 pub mod touched;

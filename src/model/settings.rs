@@ -71,6 +71,8 @@ pub enum SettingsError {
     IdInMemory { id: u64 },
     #[error("cluster-password and cluster-password-file exclude each other: set one of them to \"\"")]
     TwoPasswords,
+    #[error("gateway needs seeds: set them to the addresses of members of its cluster")]
+    GatewayWithoutSeeds,
     #[error("group-seeds needs group-name: set it to the name that this cluster is to have as a group")]
     NoGroupName,
     #[error("bootstrap is {bootstrap}, but seeds names {seeds} nodes: list all nodes that are to form the cluster in seeds")]
@@ -169,7 +171,7 @@ impl Settings {
 
     /// Whether this node forwards data commands. A witness never does, as `raft.follower-proxy` may be shared.
     pub fn forwards(&self) -> bool {
-        self.follower_proxy && !self.witness
+        self.follower_proxy && !self.witness || self.gateway
     }
 
     pub fn node_role(&self) -> NodeRole {
@@ -197,6 +199,23 @@ impl Settings {
         })
     }
 
+    /// Refuses what only a member can do.
+    fn validate_gateway(&self) -> Result<(), SettingsError> {
+        let other = match () {
+            () if !self.gateway => return Ok(()),
+            () if address::list(&self.seeds).is_empty() => return Err(SettingsError::GatewayWithoutSeeds),
+            () if self.witness => "witness yes",
+            () if self.bootstrap != 0 => "bootstrap",
+            () if !self.group_seeds.is_empty() => "group-seeds",
+            () if self.sentinel_port != 0 => "sentinel-port",
+            () if self.replication_port != 0 => "replication-port",
+            () if !self.backup_dir.is_empty() => "backup-dir",
+            () => return Ok(()),
+        };
+        let why = "a gateway is no member; set that on members only";
+        Err(SettingsError::AgainstNodeRole { node_role: "gateway yes", other, why })
+    }
+
     fn validate_timeouts(&self) -> Result<(), SettingsError> {
         if self.election_timeout_ms <= self.request_timeout_ms.saturating_mul(2) {
             return Err(SettingsError::ElectionTimeoutTooShort {
@@ -221,6 +240,7 @@ impl Settings {
         if !self.persist && self.id != 0 {
             return Err(SettingsError::IdInMemory { id: self.id });
         }
+        self.validate_gateway()?;
         self.validate_node_role()?;
         self.validate_timeouts()?;
         self.validate_overrides()?;
@@ -415,6 +435,8 @@ settings! {
     replace_lost_nodes: bool, "replace-lost-nodes", switch(false);
     /// `true` = this node votes and keeps the log, but no dataset.
     witness: bool, "witness", switch(false), immutable;
+    /// `true` = this server is no member, and forwards all data commands to the cluster of `seeds`.
+    gateway: bool, "gateway", switch(false), immutable;
     /// `false` = this node stays without a vote.
     voter: bool, "voter", switch(true);
     /// Leadership moves to the voter with the highest priority that is fit for it.

@@ -262,6 +262,19 @@ pub struct StageLatencies {
     pub read_barrier: Option<Latency>,
 }
 
+/// What a gateway has beside the leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GatewayStatus {
+    /// The address of the member that it taps; empty while it looks for one.
+    pub member: String,
+    /// Why it cannot serve, other than for the lack of a leader; empty if there is no problem.
+    pub obstacle: String,
+    /// It finds only members of another history than its own.
+    pub must_restart: bool,
+    /// The members that do not answer the tapped one.
+    pub failed: Vec<NodeId>,
+}
+
 /// All that the raft thread publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
@@ -310,6 +323,8 @@ pub struct Status {
     /// Refused connections by reason; the reasons are words joined by `_`.
     pub rejected_links: Vec<(&'static str, u64)>,
     pub stages: StageLatencies,
+    /// `None` unless this server is a gateway, which lists no `members`.
+    pub gateway: Option<GatewayStatus>,
 }
 
 impl Status {

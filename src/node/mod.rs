@@ -147,6 +147,7 @@ pub struct Node {
     sharing: Sharing,
     backups: timeline::backups::Backups,
     readers: timeline::changes::Readers,
+    taps: timeline::taps::Taps,
     reports: Reports,
     /// Why the core refused the last proposal, if it did.
     refused: Option<Refusal>,
@@ -207,6 +208,7 @@ impl Node {
             sharing: Sharing::new(ledger, start.seed),
             backups: Default::default(),
             readers: Default::default(),
+            taps: Default::default(),
             reports: Reports::default(),
             refused: None,
             committed: 0,
@@ -415,9 +417,9 @@ impl Node {
         // held (N5), so it comes after the release.
         self.release(world);
         self.pump_handover(world)?;
-        // Last, so that the status shows the result of the whole turn.
+        // Last, so that the status shows the result of the whole turn. Gateways are told what it shows.
         self.report(world);
-        Ok(())
+        self.pump_taps(world)
     }
 
     /// When [`Node::turn`] must be called even if nothing happens, in microseconds of the world's clock.
@@ -432,6 +434,7 @@ impl Node {
             self.forks.deadline_us(),
             self.repair.deadline_us(),
             self.readers.deadline_us(),
+            self.taps.deadline_us(),
             self.reports.deadline_us(),
         ];
         deadlines.into_iter().fold(self.raft.next_deadline_us(), u64::min)

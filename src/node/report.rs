@@ -247,6 +247,7 @@ impl Node {
             leader_changes: self.reports.leader_changes,
             handover: self.handover_status(),
             rejected_links: self.rejections(world),
+            gateway: None,
             stages: StageLatencies {
                 sync: world.log_report().sync,
                 commit: self.reports.commit.latency(),

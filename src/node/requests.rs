@@ -19,7 +19,11 @@ impl Node {
             ToNode::Emptied { load } => self.on_emptied(world, load),
             ToNode::StatesRead { attempt, states } => self.server.answering.on_read(attempt, states),
             ToNode::Changes(call, question) => self.on_reader(world, call, question),
-            ToNode::ReaderGone { client } => self.readers.forget(client),
+            ToNode::Tap(call, question) => self.on_tap(world, call, question),
+            ToNode::ReaderGone { client } => {
+                self.readers.forget(client);
+                self.taps.forget(client);
+            }
             ToNode::Vouch(job_token) => self.on_vouch(world, job_token),
             ToNode::Reload { epoch } => self.server.on_reload(epoch),
             ToNode::ValuesRead { attempt, values, unseen } => self.on_values(world, attempt, values, unseen),
@@ -62,7 +66,9 @@ pub fn without_node(bridge: &Bridge, request: &ToNode) {
         ToNode::Admin { ticket, .. } => {
             bridge.answer(*ticket, Answer::Refused("this node is not a member of a cluster".into()))
         }
-        ToNode::Changes(call, _) => bridge.tell_main(ToMain::Changes(*call, changes::ChangesOutcome::NoNode)),
+        ToNode::Changes(call, _) | ToNode::Tap(call, _) => {
+            bridge.tell_main(ToMain::Changes(*call, changes::ChangesOutcome::NoNode))
+        }
         _ => {}
     }
 }

@@ -1,6 +1,7 @@
 //! The table of the module's commands.
 
 use crate::model::bridge::{AdminRequest, ToNode};
+use crate::model::errors::GATEWAY;
 use crate::redis::acl;
 use crate::redis::admin::{self, debug, denied, groups, membership, restore, restoring, rights, shutdown};
 use crate::redis::clients::wait::Attempt;
@@ -56,7 +57,7 @@ fn for_users(ctx: &Ctx) -> Result<(), String> {
         // The server checks the database only for a command that has keys.
         declare_unknown_keys(ctx, c"RAFT.CHANGES")?;
     }
-    polled_administrative(ctx, c"RAFT.INFO", |ctx, _| {
+    in_admin_category(ctx, c"RAFT.INFO", |ctx, _| {
         ctx.reply_bulk(to_text(&fields::all(&get().views)).as_bytes())
     })?;
     polled_administrative(ctx, c"RAFT.STATUS", |ctx, words| health::status_command(ctx, get().admin, words))?;
@@ -84,6 +85,18 @@ fn administrative(
 
 /// As [`administrative`], for a command that programs send all the time. They are sent away like any other client.
 fn polled_administrative(
+    ctx: &Ctx,
+    name: &CStr,
+    run: impl Fn(&Ctx, &[&Str]) -> Done + Stateless,
+) -> Result<(), String> {
+    in_admin_category(ctx, name, move |ctx, words| match get().serving.gateway {
+        Some(_) => ctx.reply_error(&format!("ERR {GATEWAY}")),
+        None => run(ctx, words),
+    })
+}
+
+/// As [`polled_administrative`], for a command that a gateway answers too.
+fn in_admin_category(
     ctx: &Ctx,
     name: &CStr,
     run: impl Fn(&Ctx, &[&Str]) -> Done + Stateless,
@@ -172,6 +185,7 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
     create(ctx, c"RAFT.FORWARD", flags, |ctx, words| {
         forwarding::forward_command(ctx, get().serving, words, get().admin.sharing.is_in_the_log())
     })?;
+    administrative(ctx, c"RAFT.TAP", |ctx, words| admin::changes::tap_command(ctx, get().admin, words))?;
     let flags = c"no-auth may-replicate no-monitor no-slowlog allow-stale deny-script";
     create(ctx, c"RAFT.RESTORING", flags, |ctx, words| restoring::step_command(ctx, get().admin, words))?;
     polled_administrative(ctx, c"RAFT.USERS", |ctx, words| {

@@ -6,7 +6,7 @@ use crate::model::settings::Settings;
 use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{group_users, logins, restoring};
-use crate::redis::clients::{forwarding, guests, listeners, send_away, slots};
+use crate::redis::clients::{forwarding, gateway, guests, listeners, send_away, slots};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
 };
@@ -139,6 +139,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
             state.serving.forwarding.accept_only(&mut forwarding::host(state.serving), &secrets)
         }
         ToMain::Changes(call, outcome) => state.admin.readers.receive(call, outcome),
+        ToMain::Heard(heard) => gateway::deliver(ctx, heard),
         ToMain::Forwarded(forwarded) => {
             state.serving.forwarding.follower.answered(&mut forwarding::host(state.serving), forwarded)
         }

@@ -5,6 +5,7 @@ use crate::backup::LocalNode;
 use crate::config::config_lines;
 use crate::config::options::Arguments;
 use crate::forming::{PledgeFile, Traces};
+use crate::gateway::Gateway;
 use crate::groups::workers::GroupWorkers;
 use crate::link::{LinkConfig, Links};
 use crate::machine::addresses::{self, Binds};
@@ -22,6 +23,7 @@ use crate::redis::admin::groups::{Groups, OWN_USER};
 use crate::redis::admin::{
     existing_data, founding::Founding, import::Import, seeds::Seeds, sharing::Sharing, Admin,
 };
+use crate::redis::clients::gateway::Subscribers;
 use crate::redis::clients::{guests, quirks, self_test, slots, Serving};
 use crate::redis::config::{
     command_table, config_file, mistakes, module_settings, removed, server_settings, tls,
@@ -84,7 +86,10 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
     let binds = Binds::of(&ctx.config_get("bind")?);
     let setup = setup(ctx, &settings, &binds)?;
     let links = Links::new(LinkConfig {
-        peer_listen: addresses::for_peers(&binds, &settings, &setup.addresses.peers)?,
+        peer_listen: match settings.gateway {
+            true => Vec::new(),
+            false => addresses::for_peers(&binds, &settings, &setup.addresses.peers)?,
+        },
         resolve: crate::link::by_the_system,
         encryption: tls::encryption(ctx, &settings)?,
         connect_timeout: Duration::from_millis(settings.connection_timeout_ms),
@@ -97,10 +102,12 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
         port => Some(SentinelPort::bind(&listen_on(port)?)?),
     };
     let replica_listeners = replicas::bind(&listen_on(settings.replication_port)?)?;
-    if settings.persist {
-        check_directory(&setup.log_directory)?;
+    match settings.gateway {
+        true => check_gateway(ctx, &setup)?,
+        false if settings.persist => check_directory(&setup.log_directory)?,
+        false => {}
     }
-    let found = find_log(&setup, &links)?;
+    let found = if settings.gateway { None } else { find_log(&setup, &links)? };
     server_settings::drop_master(ctx, found.is_some())?;
     commands::register(ctx)?;
     let table = command_table::read(ctx, &settings)?; // with the module's own: `RAFT RAFT ..` is none that is unknown
@@ -115,7 +122,37 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
 fn setup(ctx: &Ctx, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup, String> {
     let (plain, in_tls) =
         (server_port(ctx, "port"), server_port(ctx, "tls-port").filter(|_| settings.tls_enabled));
-    let port = plain.or(in_tls).ok_or(NO_PORT)?;
+    // A gateway is never named to anybody, and does not call its own server. A Unix socket is enough for it.
+    let port = plain.or(in_tls).or(settings.gateway.then_some(0)).ok_or(NO_PORT)?;
+    let addresses = match settings.gateway {
+        true => Addresses::new("", ""),
+        false => own_addresses(settings, binds, port, (plain, in_tls))?,
+    };
+    let directory = std::env::current_dir()
+        .map_err(|error| format!("cannot find the server's working directory: {error}"))?
+        .join(&settings.log_filename);
+    let disk = Arc::new(LogDisk::new(&directory, settings.persist));
+    Ok(Setup {
+        settings: settings.clone(),
+        log_directory: directory,
+        disk,
+        addresses,
+        server: binds.server(port)?,
+        server_release: info::release(ctx),
+        restored_config: existing_data::shared_config(ctx)?,
+        server_in_tls: plain.is_none(),
+        capture_secret: random_hex()?,
+        feed_token: random_hex()?.into_bytes(),
+    })
+}
+
+/// The addresses that a node announces. `port` is the first of its plain port and its port for TLS.
+fn own_addresses(
+    settings: &Settings,
+    binds: &Binds,
+    port: u16,
+    (plain, in_tls): (Option<u16>, Option<u16>),
+) -> Result<Addresses, String> {
     if settings.tls_enabled && in_tls.is_none() {
         log::warn!("raft.tls-enabled is yes, but tls-port is 0: no other node can join through this one");
     }
@@ -134,21 +171,16 @@ fn setup(ctx: &Ctx, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup, St
         true => membership::default_peer_address(&HostPort { host: parsed.host, port })?,
         false => settings.peer_addr.clone(),
     };
-    let directory = std::env::current_dir()
-        .map_err(|error| format!("cannot find the server's working directory: {error}"))?
-        .join(&settings.log_filename);
-    let disk = Arc::new(LogDisk::new(&directory, settings.persist));
-    Ok(Setup {
-        settings: settings.clone(),
-        log_directory: directory,
-        disk,
-        addresses: Addresses { clients: address, peers: peer_address },
-        server: binds.server(port)?,
-        server_release: info::release(ctx),
-        restored_config: existing_data::shared_config(ctx)?,
-        server_in_tls: plain.is_none(),
-        capture_secret: random_hex()?,
-        feed_token: random_hex()?.into_bytes(),
+    Ok(Addresses { clients: address, peers: peer_address })
+}
+
+/// A server with data of its own was probably not meant to be a gateway, which would hide that data.
+fn check_gateway(ctx: &Ctx, setup: &Setup) -> Result<(), String> {
+    let dump = Path::new(&ctx.config_get("dir")?).join(ctx.config_get("dbfilename")?);
+    let found = [&setup.log_directory, &dump].into_iter().find(|path| path.exists());
+    let found = found.map(|path| format!("{} exists", path.display()));
+    found.or_else(|| existing_data::has_none(ctx).err()).map_or(Ok(()), |data| {
+        Err(format!("raft.gateway is yes, but {data}: a gateway has no data, so start it with an empty dir"))
     })
 }
 
@@ -191,7 +223,7 @@ fn start(
     table: CommandTable,
     replica_listeners: Vec<TcpListener>,
 ) -> Result<(), String> {
-    let pledges = setup.settings.persist && found.is_none();
+    let pledges = setup.settings.persist && found.is_none() && !setup.settings.gateway;
     let pledge = pledges.then(|| PledgeFile::beside(&setup.log_directory));
     let directory = ctx.config_get("dir")?;
     let traces = Traces::new(Path::new(&directory), setup.server.port(), &setup.log_directory);
@@ -206,7 +238,13 @@ fn start(
     let bridge = Arc::new(Bridge::new(Box::new(wake_raft), Box::new(wake_main)));
     let room_fd = output::start(gate::Gate::new(bridge.clone(), Limits::USUAL), Box::new(wake_main))?;
     bridge.touched.add_foreign(table.foreign_names());
-    let serving = Serving::new(ctx, bridge.clone(), table, setup.server_release);
+    let gateway = setup
+        .settings
+        .gateway
+        .then(|| Gateway::start(bridge.clone(), module_settings::current))
+        .transpose()?;
+    let subscribers = gateway.clone().map(Subscribers::new);
+    let serving = Serving::new(ctx, bridge.clone(), table, setup.server_release, subscribers);
     slots::configure(serving, &setup.settings);
     let is_checked = serving.gate.is_checked;
     if !is_checked {
@@ -268,8 +306,42 @@ fn start(
     module_settings::set_on_change(event_loop::on_settings);
     server_settings::take_at_load(ctx, expects_errors);
     admin.seeds.start(ctx, admin, &module_settings::current());
-    disks::watch(setup.disk.clone(), bridge.clone(), module_settings::current)?;
     tls::note_for_clients(ctx);
+    if gateway.is_some() {
+        serving.roles.stand_by();
+        server_settings::take_over(ctx);
+    } else {
+        start_helpers(ctx, state, &setup, replica_listeners)?;
+    }
+    let (address, told) = (setup.addresses.clients.clone(), bridge.clone());
+    let runtime = Runtime::new(setup, links, bridge, found, gateway);
+    let thread = threads::spawn("raft", move || run(runtime))
+        .map_err(|threads::CannotStart(error)| format!("cannot start the raft thread: {error}"))?;
+    *state.raft_thread.borrow_mut() = Some(thread);
+    config_file::explain_unknown_settings();
+    let (mut renewal, mut lookout) = (tls::Renewal::default(), Lookout::new(address));
+    let watch = move || loop {
+        renewal.look(&told);
+        let settings = module_settings::current();
+        if !settings.gateway {
+            lookout.look(&told, &settings);
+        }
+        std::thread::sleep(Duration::from_secs(2));
+    };
+    threads::spawn("raft-certs", watch)?;
+    Ok(())
+}
+
+/// Starts the threads that only a node needs.
+fn start_helpers(
+    ctx: &Ctx,
+    state: &MainThread,
+    setup: &Setup,
+    replica_listeners: Vec<TcpListener>,
+) -> Result<(), String> {
+    let (bridge, is_checked) = (&state.serving.bridge, state.serving.gate.is_checked);
+    let directory = ctx.config_get("dir")?;
+    disks::watch(setup.disk.clone(), bridge.clone(), module_settings::current)?;
     let replication_port = replicas::Port {
         bridge: bridge.clone(),
         disk: setup.disk.clone(),
@@ -283,21 +355,7 @@ fn start(
     LocalNode { bridge: bridge.clone(), disk, log_directory }.start_backups(directory.into())?;
     let (outlet, secret) = (output::outlet(), setup.capture_secret.clone());
     let entrances = self_test::entrances(ctx, &Binds::of(&ctx.config_get("bind")?))?;
-    Tester { outlet, bridge: bridge.clone(), secret, is_checked }.start(entrances)?;
-    let (address, told) = (setup.addresses.clients.clone(), bridge.clone());
-    let runtime = Runtime::new(setup, links, bridge, found);
-    let thread = threads::spawn("raft", move || run(runtime))
-        .map_err(|threads::CannotStart(error)| format!("cannot start the raft thread: {error}"))?;
-    *state.raft_thread.borrow_mut() = Some(thread);
-    config_file::explain_unknown_settings();
-    let (mut renewal, mut lookout) = (tls::Renewal::default(), Lookout::new(address));
-    let watch = move || loop {
-        renewal.look(&told);
-        lookout.look(&told, &module_settings::current());
-        std::thread::sleep(Duration::from_secs(2));
-    };
-    threads::spawn("raft-certs", watch)?;
-    Ok(())
+    Tester { outlet, bridge: bridge.clone(), secret, is_checked }.start(entrances)
 }
 
 /// The main function of the raft thread. A fatal error stops the server, which recovers from disk at its next start.

@@ -48,6 +48,9 @@ impl Watch {
 }
 
 fn is_cut_off(status: &Status) -> bool {
+    if let Some(gateway) = &status.gateway {
+        return gateway.member.is_empty() || status.leader_id.is_none();
+    }
     match status.state {
         // Such a server delivers the messages that are published on it.
         State::Uninitialized | State::Joining => false,

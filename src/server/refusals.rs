@@ -47,6 +47,8 @@ pub enum Fact {
     IsRemoved,
     /// This node is a witness, whose server has no dataset and executes no message of the cluster.
     IsWitness,
+    /// This server is a gateway, which hears of messages, and of no write.
+    IsGateway,
     /// Single keys are being rolled back, so the dataset is one that never existed.
     RollsBack,
     /// On a follower a pause would stop the feed, and Redis 7.0 would filter the postponed commands twice.
@@ -67,6 +69,7 @@ pub fn is_refused<'w>(
         Class::Debug => word(1).is_some() && !DEBUG_ALLOWED.iter().any(|allowed| has(1, allowed)),
         Class::Local if begins_to_listen(word) && is(Fact::IsRemoved) => true,
         Class::Local if is_beyond_witness(word) && is(Fact::IsWitness) => true,
+        Class::Local if beyond_gateway(word).is_some() && is(Fact::IsGateway) => true,
         Class::Local if saves(word) => is(Fact::RollsBack),
         Class::Local if has(0, b"client") && has(1, b"pause") => !is(Fact::CanPause),
         Class::Local if has(0, b"client") && has(1, b"tracking") => {
@@ -80,6 +83,27 @@ pub fn is_refused<'w>(
 /// Whether a witness would seem to carry the command out: with a subscription that stays silent, or an empty dump.
 fn is_beyond_witness<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> bool {
     saves(word) || needs_the_log(word)
+}
+
+/// The error for a command that a gateway would only seem to carry out.
+fn beyond_gateway<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> Option<&'static str> {
+    let is_unheard = |name: &[u8]| {
+        name.starts_with(b"__keyspace@")
+            || name.starts_with(b"__keyevent@")
+                && !name.ends_with(b":expired")
+                && !name.ends_with(b":evicted")
+    };
+    if saves(word) {
+        Some("ERR this server is a gateway, and has no dataset: ask a member")
+    } else if !begins_to_listen(word) {
+        None
+    } else if word(0).is_some_and(|name| name.eq_ignore_ascii_case(b"client")) {
+        Some("ERR not supported: a gateway does not hear of writes, so CLIENT TRACKING needs a member")
+    } else {
+        (1..).map_while(word).any(is_unheard).then_some(
+            "ERR not supported: of the keyspace notifications a gateway has only the events expired and evicted; subscribe at a member",
+        )
+    }
 }
 
 fn saves<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
@@ -101,6 +125,7 @@ pub fn lack_of_dataset(status: &Status) -> Option<&'static str> {
 pub fn denial_of_sync(name: &[u8], status: &Status, replication_port: u64) -> Option<String> {
     let advice = || match replication_port {
         _ if status.node_role.is_witness => "this node is a witness, and has no dataset".to_string(),
+        _ if status.gateway.is_some() => "this server is a gateway, and has no dataset".to_string(),
         0 => "set raft.replication-port for replicas and redis-cli --rdb".to_string(),
         port => format!("replicas and redis-cli --rdb connect to port {port} of this host"),
     };
@@ -112,6 +137,9 @@ pub fn denial_of_sync(name: &[u8], status: &Status, replication_port: u64) -> Op
 pub fn denial(command: &[&[u8]], is_removed: bool, status: &Status) -> &'static str {
     let name = command.first().map_or(Vec::new(), |word| word.to_ascii_lowercase());
     let is_second = |wanted: &[u8]| command.get(1).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
+    if let Some(error) = status.gateway.as_ref().and(beyond_gateway(|at| command.get(at).copied())) {
+        return error;
+    }
     match name.as_slice() {
         _ if command.iter().take(2).any(|word| word.contains(&0)) => {
             "ERR not supported: a zero byte in the name of a command"

@@ -135,6 +135,11 @@ impl Roles {
         self.is_member.get()
     }
 
+    /// The server is a gateway. It treats its clients as a member does, and never has another role.
+    pub fn stand_by(&self) {
+        self.is_member.set(true);
+    }
+
     /// Whether this removed node redirects `client` to the cluster. It does if the client connected before the removal,
     /// or if the removal is so recent that another node may have sent the client here.
     pub fn sends_on(&self, client: u64, now_us: u64) -> bool {

@@ -10,7 +10,10 @@ const MAX_AGE_US: u64 = 5_000_000;
 
 /// Fails only if a restart could help. The lack of a leader or a long load is no such case.
 pub fn live(status: &Status, now_us: u64) -> Result<(), String> {
-    published_within(status, now_us, MAX_SILENCE_US)
+    match &status.gateway {
+        Some(gateway) if gateway.must_restart => Err(gateway.obstacle.clone()),
+        _ => published_within(status, now_us, MAX_SILENCE_US),
+    }
 }
 
 /// Whether a verdict on the whole cluster may rest on this status.
@@ -28,6 +31,11 @@ fn published_within(status: &Status, now_us: u64, limit_us: u64) -> Result<(), S
 
 /// Whether the node serves clients and counts for a majority, so that a rolling restart may go on with the next one.
 pub fn ready(status: &Status) -> Result<(), String> {
+    match &status.gateway {
+        Some(gateway) if !gateway.obstacle.is_empty() => return Err(gateway.obstacle.clone()),
+        Some(_) => return status.leader_id.map(drop).ok_or_else(|| "no leader is heard".into()),
+        None => {}
+    }
     let unreached = unreached(status).map(|MemberStatus { id, peer_addr, .. }| {
         format!("this node hears node {id}, but does not reach its port for peers, {peer_addr}")
     });
@@ -67,6 +75,7 @@ pub fn leader(status: &Status) -> Result<(), String> {
             Err("this node is a witness, and leads only to pass its log on".into())
         }
         (Role::Leader, _) => Ok(()),
+        _ if status.gateway.is_some() => Err("this server is a gateway".into()),
         (_, Some(leader)) => Err(format!("{} leads", leader.addr)),
         (_, None) => Err("no leader is heard".into()),
     }

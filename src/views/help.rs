@@ -57,6 +57,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("RAFT.SLOTS DISCARD from-to ..", "Delete the keys of slots that this group has lost without a move."),
     ("RAFT.BACKUP NOW", "Take a backup into raft.backup-dir."),
     ("RAFT.BACKUP LIST", "List the backups, and the times that they cover."),
+    ("RAFT.TAP ..", "Ask a member for news of the log. Only gateways send this."),
     ("RAFT.USERS ..", "Exchange users with another group. Only groups send this."),
     ("RAFT.DEBUG COMPACT [ASYNC 0|1]", "Make a snapshot now, and purge the log."),
     ("RAFT.DEBUG DIGEST", "Compare the datasets of all nodes."),

@@ -81,7 +81,7 @@ pub fn info(text: &str, status: &Status, cluster_enabled: bool, stands_in: bool)
 }
 
 fn is_in_cluster(status: &Status) -> bool {
-    matches!(status.state, State::Loading | State::Up)
+    matches!(status.state, State::Loading | State::Up) && status.gateway.is_none()
 }
 
 fn connected_replicas(status: &Status) -> impl Iterator<Item = &MemberStatus> {

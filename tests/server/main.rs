@@ -30,6 +30,7 @@ mod faults;
 mod forks;
 mod forwarding;
 mod gate;
+mod gateway;
 mod groups;
 mod harness;
 mod import;

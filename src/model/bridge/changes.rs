@@ -1,4 +1,4 @@
-//! What the main thread and the node say to each other about readers of `RAFT.CHANGES`.
+//! What the main thread and the node say to each other about readers of `RAFT.CHANGES`, and about gateways.
 
 use crate::consensus::Index;
 use bytes::Bytes;
@@ -38,6 +38,8 @@ pub enum ChangesOutcome {
         entries: Vec<(Index, Bytes)>,
     },
     History(String),
+    /// The answer to `RAFT.TAP`.
+    News(Vec<u8>),
     /// The reader has named a history, and this is the one of the log.
     OtherHistory(String),
     /// No reader of this log was ever given the index `wanted`.

@@ -23,6 +23,7 @@ use super::shared_config::Ledger;
 pub use super::snapshots::dump_name;
 use super::{Fatal, Node, World};
 use crate::consensus::Role;
+use crate::gateway::Gateway;
 use crate::halt::AtWork;
 use crate::link::{Event, Links};
 use crate::log::Kind;
@@ -89,6 +90,8 @@ pub struct Runtime {
     world: RealWorld,
     found: Option<Found>,
     node: Option<Node>,
+    /// A gateway never has a node. It needs this thread for its forwarding links.
+    gateway: Option<Arc<Gateway>>,
     /// INIT waits for the dump of the server's data.
     founding: Option<Founding>,
     takeover: Option<takeover::Takeover>,
@@ -110,7 +113,13 @@ pub struct Runtime {
 
 impl Runtime {
     /// `found`: the log of an earlier start.
-    pub fn new(setup: Setup, links: Links, bridge: Arc<Bridge>, found: Option<Found>) -> Runtime {
+    pub fn new(
+        setup: Setup,
+        links: Links,
+        bridge: Arc<Bridge>,
+        found: Option<Found>,
+        gateway: Option<Arc<Gateway>>,
+    ) -> Runtime {
         let world = RealWorld::new(&setup, links, bridge);
         let without_cluster = match retire::was_removed(&setup.log_directory) {
             true => State::Removed,
@@ -126,12 +135,15 @@ impl Runtime {
             log: LogStatus { distrusted: !log.is_trusted(), ..LogStatus::default() },
             ..Status::default()
         });
-        world.bridge.publish(Arc::new(status));
+        if gateway.is_none() {
+            world.bridge.publish(Arc::new(status));
+        }
         Runtime {
             setup,
             world,
             found,
             node: None,
+            gateway,
             founding: None,
             takeover: None,
             early_psync: None,
@@ -211,6 +223,10 @@ impl Runtime {
     }
 
     fn turn(&mut self) -> Result<(), Fatal> {
+        if self.gateway.is_some() {
+            let status = self.world.bridge.status();
+            self.world.links.forward_failures(|id| status.gateway.iter().any(|it| it.failed.contains(&id)));
+        }
         let Some(node) = &mut self.node else { return Ok(()) };
         self.world.tell_scrub_failure();
         let durable = self.world.durable()?;
@@ -281,6 +297,7 @@ impl Runtime {
     fn tell_node(&mut self, request: ToNode) -> Result<(), Fatal> {
         match (&mut self.node, request) {
             (Some(node), request) => node.on_request(&mut self.world, request)?,
+            (None, request) if self.gateway.as_ref().is_some_and(|it| it.on_request(&request)) => {}
             (None, ToNode::SnapshotSaved { file, .. }) => self.found_with_data(file)?,
             (None, ToNode::SnapshotFailed { reason, .. }) => self.founding_failed(reason),
             (None, request) => without_node(&self.world.bridge, &request),
@@ -292,6 +309,7 @@ impl Runtime {
         let links = &mut self.world.links;
         match request {
             ToLinks::Encrypt(encryption) => links.set_encryption(encryption),
+            ToLinks::Prove(identity) => links.forward_as(identity),
             ToLinks::TellEncryption(to) => drop(to.send(links.encryption().clone())),
             ToLinks::Forward(command) => links.forward(command),
             ToLinks::ForwardTo { address } => links.forward_to(address.as_deref()),

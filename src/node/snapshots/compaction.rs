@@ -121,6 +121,7 @@ impl Node {
             .iter()
             .chain(&saved)
             .chain(self.readers.passed())
+            .chain(self.taps.passed())
             .filter(|sent| **sent >= self.raft.base().index);
         let matched = following.map(|(_, peer)| peer.matched).chain(replicas.copied());
         let within_reach = matched.filter(|matched| self.raft.bytes_after(*matched) <= most_bytes);

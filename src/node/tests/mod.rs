@@ -31,6 +31,7 @@ mod rolling_back;
 mod sharing;
 mod snapshots;
 mod standing_still;
+mod tapping;
 mod world;
 
 use super::frames::{entry_meta, Encoded, Frame};

@@ -7,22 +7,25 @@
 //! alone. A replica counts pings too, so those of an idle cluster are timestamps as well. A leader that finds no
 //! timestamp starts a new stream. So does the first leader after a recovery (`origin.rs`).
 //!
-//! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` (`changes.rs`) and for external replicas
-//! (`replicas.rs`). Each of these decides from a view. This file builds the views, and carries out the effects.
+//! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` (`changes.rs`), for gateways (`taps.rs`) and
+//! for external replicas (`replicas.rs`). Each decides from a view. This file builds the views, and carries out the effects.
 
 pub(super) mod backups;
 pub(super) mod changes;
 mod log_view;
 pub mod replicas;
+pub(super) mod taps;
 
 use super::{Fatal, Node, World};
 use crate::consensus::{Index, NodeId};
 use crate::model::bridge::backups::BackupRequest;
-use crate::model::bridge::changes::{Call, Question};
+use crate::model::bridge::changes::{Call, ChangesOutcome, Question};
 use crate::model::bridge::replicas::{Base, Chunk};
 use crate::model::bridge::{Ticket, ToMain};
 use crate::model::origin;
 use crate::model::status::backups::BackupFacts;
+use crate::model::status::{MemberStatus, Status};
+use crate::model::tap;
 use crate::model::timestamp::Timestamp;
 use crate::snapshot::About;
 use log_view::{LogView, MAX_TIMESTAMP_DISTANCE};
@@ -189,6 +192,63 @@ impl Node {
         };
         for (call, outcome) in self.readers.turn(&view)? {
             world.bridge().tell_main(ToMain::Changes(call, outcome));
+        }
+        Ok(())
+    }
+}
+
+/// Gateways.
+impl Node {
+    pub(super) fn on_tap<W: World>(&mut self, world: &W, call: Call, question: tap::Question) {
+        let want_index = || self.server.follower_reads.want_index();
+        self.taps.on_call((call, question), &self.secret, world.now_us(), want_index);
+    }
+
+    pub(super) fn pump_taps<W: World>(&mut self, world: &W) -> Result<(), Fatal> {
+        if self.taps.is_empty() {
+            return Ok(());
+        }
+        let Node { settings, secret, sharing, .. } = self;
+        self.taps.look(world.bridge().status(), |status: &Status| {
+            let is_new = |id| id == status.node_id || world.peer_version(id) >= tap::SINCE_VERSION;
+            let leader = status.leader().map(|leader| tap::Leader {
+                term: status.term,
+                id: leader.id,
+                address: leader.addr.clone(),
+                gives_receipts: is_new(leader.id),
+            });
+            let member = |it: &MemberStatus| tap::Member {
+                id: it.id,
+                address: it.addr.clone(),
+                has_failed: it.failed,
+                is_suitable: is_new(it.id) && !it.node_role.is_witness,
+            };
+            let keeps_up = status.log.lag_ms.is_some_and(|lag_ms| lag_ms <= settings.election_timeout_ms);
+            tap::Outline {
+                cluster_id: status.cluster_id.clone(),
+                history: origin::history(secret),
+                cluster_name: settings.cluster_name.clone(),
+                id: status.node_id,
+                is_fit: keeps_up
+                    && !status.handover.stalled
+                    && !status.comparison.differs
+                    && !status.is_copy
+                    && status.log.first_hole.is_empty(),
+                takes_commands: settings.follower_proxy || settings.witness,
+                leader,
+                members: status.members.iter().map(member).collect(),
+            }
+        });
+        let view = taps::View {
+            log: LogView::new(&self.raft, world),
+            now_us: world.now_us(),
+            committed: self.committed,
+            users: sharing.ledger.is_applied().then(|| sharing.ledger.committed()),
+            index_for: &|request| self.server.follower_reads.index_for(request),
+            secret,
+        };
+        for (call, news) in self.taps.turn(&view)? {
+            world.bridge().tell_main(ToMain::Changes(call, ChangesOutcome::News(news.encode())));
         }
         Ok(())
     }

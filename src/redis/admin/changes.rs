@@ -1,4 +1,4 @@
-//! `RAFT.CHANGES`: blocks each reader until the raft thread has its entries.
+//! `RAFT.CHANGES` and `RAFT.TAP`: blocks each reader until the raft thread has its answer.
 //!
 //! Readers have no tickets, because a change of role waits for those, and `BLOCK` may last for ever.
 
@@ -6,6 +6,7 @@ use crate::admin::changes;
 use crate::model::bridge::changes::{Call, ChangesOutcome};
 use crate::model::bridge::{Bridge, ToNode};
 use crate::model::errors::LOADING;
+use crate::model::tap;
 use crate::redis::acl;
 use crate::redis::admin::{tickets, Admin};
 use crate::redis::clients::wait;
@@ -57,14 +58,26 @@ impl Readers {
 }
 
 pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
-    let question = match changes::parse(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>()) {
-        Err(error) => return ctx.reply_error(&error),
-        Ok(_) if !ctx.can_block() => {
-            return ctx.reply_error("ERR not allowed inside a transaction or a script")
-        }
-        Ok(_) if wait::is_loading(ctx, &state.serving.roles) => return ctx.reply_error(LOADING),
-        Ok(question) => question,
-    };
+    match changes::parse(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>()) {
+        Ok(question) => ask(ctx, state, words, |call| ToNode::Changes(call, question)),
+        Err(error) => ctx.reply_error(&error),
+    }
+}
+
+pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    match tap::Question::decode(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>()) {
+        Some(question) => ask(ctx, state, words, |call| ToNode::Tap(call, question)),
+        None => ctx.reply_error("ERR RAFT.TAP is for gateways: programs read the log by RAFT.CHANGES"),
+    }
+}
+
+fn ask(ctx: &Ctx, state: &'static Admin, words: &[&Str], request: impl FnOnce(Call) -> ToNode) -> Done {
+    if !ctx.can_block() {
+        return ctx.reply_error("ERR not allowed inside a transaction or a script");
+    }
+    if wait::is_loading(ctx, &state.serving.roles) {
+        return ctx.reply_error(LOADING);
+    }
     state.readers.is_group.set(state.serving.slots.is_group());
     if let Some(refusal) = acl::refusal_in_any_database(ctx, words, state.readers.is_group.get()) {
         return ctx.reply_error(&refusal);
@@ -74,7 +87,7 @@ pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
     };
     let call = Call { client: ctx.client_id(), number: state.tickets.number() };
     state.readers.calls.borrow_mut().insert(call.client, (call, blocked));
-    state.serving.bridge.tell_raft(ToNode::Changes(call, question));
+    state.serving.bridge.tell_raft(request(call));
     Done
 }
 

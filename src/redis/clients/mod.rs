@@ -9,6 +9,7 @@ pub mod follower_reads;
 pub mod foreign;
 pub mod forwarding;
 pub mod gate;
+pub mod gateway;
 pub mod guests;
 pub mod listeners;
 pub mod lone_multi;
@@ -62,6 +63,8 @@ pub struct Serving {
     pub follower_reads: follower_reads::FollowerReads,
     pub transactions: transactions::Transactions,
     pub forwarding: Forwarding<forwarding::Real>,
+    /// `None` unless this server is a gateway.
+    pub gateway: Option<gateway::Subscribers>,
     pub mirror: forwarding::mirror::Mirror,
     pub blocking: blocking::Blocking,
     pub pause: pause::Pause,
@@ -91,6 +94,7 @@ impl Serving {
         bridge: Arc<Bridge>,
         table: CommandTable,
         server: Option<Server>,
+        gateway: Option<gateway::Subscribers>,
     ) -> &'static Serving {
         let table = &*Box::leak(Box::new(RefCell::new(table)));
         Box::leak(Box::new(Serving {
@@ -111,6 +115,7 @@ impl Serving {
             follower_reads: Default::default(),
             transactions: Default::default(),
             forwarding: Default::default(),
+            gateway,
             mirror: Default::default(),
             blocking: Default::default(),
             pause: Default::default(),
@@ -180,6 +185,7 @@ impl Serving {
     pub fn forget(&'static self, client: u64) {
         self.clients.forget(client);
         self.guests.forget(client);
+        self.gateway.iter().for_each(|subscribers| subscribers.forget(client));
         self.logins.borrow_mut().forget(client);
         self.pause.forget(client);
         self.wind_down.workers.forget(client);

@@ -29,7 +29,7 @@ pub fn reserve(ctx: &Ctx) {
         return;
     }
     reserve_now(ctx);
-    if module_settings::current().follower_proxy || modules_own() > MODULES_OWN {
+    if module_settings::current().forwards() || modules_own() > MODULES_OWN {
         widen(ctx);
     }
     IS_RESERVING.store(false, Ordering::Relaxed);
@@ -59,7 +59,7 @@ fn reserve_now(ctx: &Ctx) {
     let Ok((limit, most)) = getrlimit(Resource::RLIMIT_NOFILE) else { return };
     let Some(clients) = max_clients(ctx) else { return };
     // A client whose commands are forwarded has a connection to the leader as well.
-    let each = if module_settings::current().follower_proxy { 2 } else { 1 };
+    let each = if module_settings::current().forwards() { 2 } else { 1 };
     let needed = clients.saturating_mul(each).saturating_add(SERVERS_OWN + modules_own());
     if limit >= needed || setrlimit(Resource::RLIMIT_NOFILE, needed, most.max(needed)).is_ok() {
         return;

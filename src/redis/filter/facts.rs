@@ -37,6 +37,7 @@ pub fn is(
         Fact::IsUnsupported => refusals::is_refused(class, word, |fact| match fact {
             refusals::Fact::IsRemoved => listeners::is_removed(state),
             refusals::Fact::IsWitness => state.bridge.status().node_role.is_witness,
+            refusals::Fact::IsGateway => state.gateway.is_some(),
             refusals::Fact::RollsBack => state.bridge.status().rollback.pending_keys > 0,
             refusals::Fact::CanPause => state.gate.is_open() && sender::are_shown(),
             refusals::Fact::CanTrackKeys => api::is_since_7_2(),

@@ -7,6 +7,7 @@ use crate::replay::field_expiry::lets_fields_expire;
 use crate::server::commands::Step;
 use crate::server::dispatch::{self, Exec, Fact};
 use crate::server::gate::Hears;
+use crate::server::listeners::begins_to_listen;
 use crate::server::pause::Ending;
 use crate::server::proofs;
 use crate::server::tracking::Mode;
@@ -112,6 +113,9 @@ fn note_listener(state: &'static Serving, command: &Filtered) {
     let hears = proofs::hears(|at| command.word(at));
     if hears == Hears::Nothing {
         return;
+    }
+    if begins_to_listen(|at| command.word(at)) {
+        state.gateway.iter().for_each(|subscribers| subscribers.note(command.sender_id()));
     }
     match command.sender_id() {
         Some(client) => state.gate.listen(client, hears),

@@ -31,6 +31,9 @@ pub fn all(views: &Views) -> Vec<Field> {
         ..state.gate.stats()
     };
     let mut fields = info::fields(&build(), &status, &gate);
+    if let Some(gateway) = &status.gateway {
+        return info::of_gateway(fields, gateway, health::ready(views.admin, &status));
+    }
     fields.extend(info::of_process(
         health::ready(views.admin, &status).is_ok(),
         Overview::of(&status).may_fail(),

@@ -2,6 +2,7 @@
 
 use crate::model::bridge::findings::Hazard;
 use crate::model::clock;
+use crate::model::errors::GATEWAY;
 use crate::model::status::Status;
 use crate::redis::admin::Admin;
 use crate::redis::sys::api::{Ctx, Done, Str};
@@ -14,6 +15,9 @@ pub fn health_command(ctx: &Ctx, state: &Admin, words: &[&Str]) -> Done {
     let status = state.serving.bridge.status();
     let question = match words {
         [_] => "ready".to_string(),
+        [_, word, ..] if status.gateway.is_some() && (word.is("without") || word.is("cluster")) => {
+            return ctx.reply_error(&format!("ERR {GATEWAY}"))
+        }
         [_, word, nodes @ ..] if word.is("without") => return without(ctx, &status, nodes),
         [_, word] => word.lossy().to_ascii_lowercase(),
         _ => return ctx.wrong_arity(),

@@ -2,6 +2,7 @@
 
 use crate::model::bridge::Bridge;
 use crate::model::clock;
+use crate::model::errors::GATEWAY;
 use crate::model::settings::SentinelClients;
 use crate::model::status::Role;
 use crate::redis::clients::wait::{self, Attempt};
@@ -27,6 +28,9 @@ pub struct Sentinel {
 
 /// `words`: `SENTINEL` and its arguments.
 pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], attempt: Attempt) -> Done {
+    if state.gateway.is_some() {
+        return ctx.reply_error(&format!("ERR {GATEWAY}"));
+    }
     let arguments: Vec<&[u8]> = words[1..].iter().map(|word| word.bytes()).collect();
     let (status, settings) = (topology::current_status(&state.bridge), module_settings::current());
     let answer = View { status: &status, settings: &settings, port: Port::Data }.answer(&arguments);

@@ -28,7 +28,7 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
             Some(Tree::Verbatim(replication::info(
                 &own.text(),
                 &status,
-                settings.info_cluster_enabled,
+                settings.info_cluster_enabled && !settings.gateway,
                 stands_in,
             )))
         });
@@ -44,6 +44,9 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
     }
     send_away::exempt(&state.clients, ctx.client_id());
     match name.as_slice() {
+        b"cluster" if status.gateway.is_some() => {
+            return ctx.reply_error("ERR This instance has cluster support disabled")
+        }
         b"cluster" => {
             let arguments: Vec<&[u8]> = arguments.iter().map(|word| word.bytes()).collect();
             let map = state.slots.map();

@@ -85,6 +85,7 @@ fn leader<'s, H: Handles>(host: &impl Host<H>, status: &'s Status) -> Option<(u6
 fn refusal<H: Handles>(host: &impl Host<H>) -> Refusal {
     let status = host.status();
     let address = leader(host, &status).map(|(_, address)| address).or(redirection(&status));
+    let address = address.filter(|_| status.gateway.is_none()); // its clients take it for a plain server
     address.map_or_else(|| Refusal::Error(NO_LEADER.into()), |address| Refusal::Moved(address.into()))
 }
 

@@ -5,7 +5,7 @@ pub mod metrics;
 use crate::model::address::HostPort;
 use crate::model::bridge::SelfTest;
 use crate::model::status::outlook::{Outlook, Shortages, Validity};
-use crate::model::status::{GateStats, Latency, MemberStatus, Status};
+use crate::model::status::{GateStats, GatewayStatus, Latency, MemberStatus, Status};
 use crate::replicas;
 use crate::server::slots::{check::Checker, rules::Breach};
 use crate::server::slots::{Map, MoveState};
@@ -116,6 +116,19 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add_latency("read_barrier", status.stages.read_barrier);
     fields.add_latency("held", gate.held);
     add_backups(&mut fields, status);
+    fields.0
+}
+
+/// The fields of a gateway, from those of [`fields`]. `ready` is its verdict on itself.
+pub fn of_gateway(mut all: Vec<Field>, gateway: &GatewayStatus, ready: Result<(), String>) -> Vec<Field> {
+    const KEPT: [&str; 7] =
+        ["version", "git_sha1", "dbid", "leader_id", "current_term", "leader_changes", "config_shared"];
+    all.retain(|field| KEPT.contains(&field.name.as_str()) || field.name.starts_with("proxy_"));
+    let mut fields = Fields(all);
+    fields.add("role", "gateway");
+    fields.add("gateway_member", &gateway.member);
+    fields.add_flag("ready", ready.is_ok());
+    fields.add("trouble", ready.err().unwrap_or_default());
     fields.0
 }
 

@@ -23,7 +23,7 @@ pub struct Mirror {
 
 /// To be called for `EVAL`, `EVAL_RO` and `SCRIPT`, whoever sends them to this node's server.
 pub fn note_script(state: &Serving, command: &Filtered) {
-    if !module_settings::current().follower_proxy {
+    if !module_settings::current().forwards() {
         return;
     }
     let words: Vec<&[u8]> = (0..4).map_while(|at| command.word(at)).collect();

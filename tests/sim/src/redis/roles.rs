@@ -53,6 +53,7 @@ impl Server {
                 self.forwarding(turn, |all, host| all.follower.answered(host, report))
             }
             ToMain::Changes(call, outcome) => self.answer_reader(call, &outcome),
+            ToMain::Heard(_) => unreachable!("no simulated server is a gateway"),
             ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
             ToMain::LeaderChanged => {
                 self.users.tell_values(turn.bridge);

@@ -1,0 +1,201 @@
+//! What a gateway knows of its cluster, and what each answer of a member changes about that.
+//!
+//! * A4 All that it takes comes from one history of one cluster: that of the first answer with the secret.
+//! * A5 Its leader's term and the version of its users never go back, whichever member lags.
+//! * A6 A subscriber hears of every entry that is committed after its subscription once, or is disconnected.
+
+use crate::consensus::{Index, NodeId};
+use crate::limits::Secret;
+use crate::link::PeerIdentity;
+use crate::model::bridge::ToMain;
+use crate::model::settings::check_cluster_name;
+use crate::model::shared_config::ToServer;
+use crate::model::status::{GatewayStatus, State, Status};
+use crate::model::tap::{self, Leader, News, Outline, Question, SecretNews};
+
+/// A gateway is no node. Its links need an id all the same, which no proof includes.
+const NO_NODE: NodeId = NodeId::MAX;
+
+/// What follows from an answer, in this order.
+#[derive(Debug, Default)]
+pub struct Effects {
+    /// The links prove this from now on.
+    pub identity: Option<PeerIdentity>,
+    pub to_main: Vec<ToMain>,
+}
+
+/// Why an answer is of no use.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Foreign {
+    Name(String),
+    History,
+}
+
+#[derive(Default)]
+pub struct Knowledge {
+    /// The cluster's id and history (A4), and its secret.
+    cluster: Option<(String, u32, Secret)>,
+    next: Index,
+    users: u64,
+    shares_users: bool,
+    /// The last leader that was known, and whether the tapped member still hears it.
+    leader: Option<Leader>,
+    is_leader_heard: bool,
+    leader_changes: u64,
+    failed: Vec<NodeId>,
+}
+
+impl Knowledge {
+    /// The next question, but for its `origin`, `listens` and `wait_us`.
+    pub fn question(&self) -> Question {
+        let secret = self.cluster.as_ref().map_or(0, |(.., secret)| tap::name_of(secret));
+        Question { next: self.next, secret, users: self.users, ..Question::default() }
+    }
+
+    pub fn has_cluster(&self) -> bool {
+        self.cluster.is_some()
+    }
+
+    /// A4. `name` is this gateway's `raft.cluster-name`.
+    pub fn check(&self, outline: &Outline, name: &str) -> Result<(), Foreign> {
+        match &self.cluster {
+            None => check_cluster_name(name, &outline.cluster_name).map_err(Foreign::Name),
+            Some((id, history, _)) if (id, *history) == (&outline.cluster_id, outline.history) => Ok(()),
+            Some(_) => Err(Foreign::History),
+        }
+    }
+
+    /// Whether the member keeps up, and hears a leader that is not known to be replaced.
+    pub fn is_sound(&self, outline: &Outline) -> bool {
+        outline.is_fit && outline.leader.as_ref().is_some_and(|leader| leader.term >= self.term())
+    }
+
+    fn term(&self) -> u64 {
+        self.leader.as_ref().map_or(0, |leader| leader.term)
+    }
+
+    /// Takes the users of an answer that has passed [`Knowledge::check`].
+    pub fn take_users(&mut self, news: &mut News) -> Option<ToMain> {
+        let users = news.users.take().filter(|users| users.version > self.users)?;
+        let is_on =
+            users.items.settings.get(crate::model::shared_config::SWITCH).is_some_and(|it| it == "yes");
+        (self.users, self.shares_users) = (users.version, is_on);
+        Some(ToMain::Sharing(ToServer::Apply(users.into())))
+    }
+
+    /// Takes an answer that has passed [`Knowledge::check`]. `listens`: there are subscribers now.
+    pub fn take(&mut self, asked: &Question, mut news: News, listens: bool) -> Effects {
+        let mut effects = Effects::default();
+        if let SecretNews::Is(secret) = news.secret {
+            let cluster_id = news.outline.cluster_id.clone();
+            self.cluster = Some((cluster_id.clone(), news.outline.history, secret));
+            effects.identity =
+                Some(PeerIdentity { cluster_id, node_id: NO_NODE, secret, other_secret: None });
+        }
+        if !self.has_cluster() {
+            return effects;
+        }
+        effects.to_main.extend(self.take_users(&mut news));
+        // A6: these entries are asked for again, with their messages.
+        if asked.listens || !listens || self.next == 0 {
+            self.next = news.next;
+            effects.to_main.extend((!news.heard.is_empty()).then_some(ToMain::Heard(news.heard)));
+        }
+        let before = self.heard_leader().cloned();
+        self.take_outline(news.outline);
+        if self.heard_leader() != before.as_ref() {
+            effects.to_main.push(ToMain::LeaderChanged);
+        }
+        effects
+    }
+
+    fn take_outline(&mut self, Outline { leader, members, .. }: Outline) {
+        match leader {
+            None => self.is_leader_heard = false,
+            Some(leader) if leader.term < self.term() => return, // A5
+            Some(leader) => {
+                self.leader_changes += u64::from(self.leader.as_ref().is_none_or(|it| it.id != leader.id));
+                (self.leader, self.is_leader_heard) = (Some(leader), true);
+            }
+        }
+        self.failed = members.iter().filter(|member| member.has_failed).map(|member| member.id).collect();
+    }
+
+    fn heard_leader(&self) -> Option<&Leader> {
+        self.leader.as_ref().filter(|_| self.is_leader_heard)
+    }
+
+    pub fn status(&self, gateway: GatewayStatus, now_us: u64) -> Status {
+        let leader = self.heard_leader();
+        Status {
+            published_us: now_us,
+            state: if self.has_cluster() { State::Up } else { State::Loading },
+            cluster_id: self.cluster.as_ref().map_or(String::new(), |(id, ..)| id.clone()),
+            term: self.term(),
+            leader_id: leader.map(|leader| leader.id),
+            leader_addr: leader.map(|leader| leader.address.clone()),
+            shares_config: self.shares_users,
+            leader_changes: self.leader_changes,
+            gateway: Some(GatewayStatus { failed: self.failed.clone(), ..gateway }),
+            ..Status::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::shared_config::Change;
+    use crate::model::tap::Heard;
+
+    fn news(term: u64, users: u64, next: Index) -> News {
+        let leader = Some(Leader { term, id: term, address: format!("a:{term}"), gives_receipts: true });
+        let outline = Outline { cluster_id: "c".repeat(32), is_fit: true, leader, ..Outline::default() };
+        let users = Some(Change { version: users, is_whole: true, ..Change::default() });
+        News { outline, users, next, ..News::default() }
+    }
+
+    fn begun() -> Knowledge {
+        let mut knowledge = Knowledge::default();
+        let asked = knowledge.question();
+        assert_eq!(
+            knowledge.take(&asked, news(5, 3, 0), false).to_main,
+            [],
+            "nothing counts without the secret"
+        );
+        let effects =
+            knowledge.take(&asked, News { secret: SecretNews::Is([1; 32]), ..news(5, 3, 10) }, true);
+        assert!(matches!(effects.to_main[..], [ToMain::Sharing(_), ToMain::LeaderChanged]));
+        assert_eq!((effects.identity.unwrap().secret, knowledge.question().next), ([1; 32], 10));
+        knowledge
+    }
+
+    #[test]
+    fn a_member_that_lags_brings_no_former_leader_or_user_back() {
+        let mut knowledge = begun();
+        assert!(!knowledge.is_sound(&news(4, 2, 10).outline) && knowledge.is_sound(&news(5, 2, 10).outline));
+        assert_eq!(knowledge.take(&knowledge.question(), news(4, 2, 10), false).to_main, []);
+        let status = knowledge.status(GatewayStatus::default(), 0);
+        assert_eq!((status.term, status.leader_id, knowledge.question().users), (5, Some(5), 3));
+    }
+
+    #[test]
+    fn entries_are_asked_for_again_when_the_first_subscriber_has_come_meanwhile() {
+        let mut knowledge = begun();
+        knowledge.take(&knowledge.question(), news(5, 3, 20), true);
+        assert_eq!(knowledge.question().next, 10);
+        let asked = Question { listens: true, ..knowledge.question() };
+        let effects = knowledge.take(&asked, News { heard: vec![Heard::Gap], ..news(5, 3, 20) }, true);
+        assert_eq!((effects.to_main, knowledge.question().next), (vec![ToMain::Heard(vec![Heard::Gap])], 20));
+    }
+
+    #[test]
+    fn another_cluster_or_history_is_of_no_use() {
+        let own = news(5, 3, 10).outline;
+        assert!(matches!(Knowledge::default().check(&own, "shop"), Err(Foreign::Name(_))));
+        assert_eq!(begun().check(&own, ""), Ok(()));
+        for other in [Outline { history: 1, ..own.clone() }, Outline { cluster_id: "d".repeat(32), ..own }] {
+            assert_eq!(begun().check(&other, ""), Err(Foreign::History));
+        }
+    }
+}

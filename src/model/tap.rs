@@ -1,0 +1,268 @@
+//! `RAFT.TAP`: what a gateway asks a member, and what it is told. `gateway/` asks, and `node/timeline/taps.rs` answers.
+//!
+//! A question is a row of numbers. An answer is one string of RESP commands, here called lines. A later release may add
+//! numbers at the end, and other lines: this one skips both.
+
+use super::shared_config::Change;
+use crate::consensus::{Index, NodeId, Term};
+use crate::limits::Secret;
+use crate::resp;
+use crate::text::number;
+use sha2::{Digest, Sha256};
+
+pub const COMMAND: &str = "RAFT.TAP";
+/// Members of this version of the peer protocol can be tapped.
+pub const SINCE_VERSION: u32 = 4;
+/// A member keeps no question for longer.
+const MAX_WAIT_US: u64 = 60_000_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Question {
+    /// The process whose receipts are wanted.
+    pub origin: u64,
+    /// The first entry that the gateway has not heard of; 0 for the one after the last committed entry.
+    pub next: Index,
+    /// The [`name_of`] the secret that it has.
+    pub secret: u64,
+    /// The version of the shared users and settings that it has.
+    pub users: u64,
+    /// It has subscribers.
+    pub listens: bool,
+    /// It wants no entries, but the users as they are at a moment after this question (N16).
+    pub confirms: bool,
+    /// It is answered after this time, even if there is no news.
+    pub wait_us: u64,
+}
+
+/// Tells secrets apart, and does not help to find one.
+pub fn name_of(secret: &[u8]) -> u64 {
+    let hash = Sha256::new().chain_update("tap").chain_update(secret).finalize();
+    u64::from_le_bytes(hash[..8].try_into().expect("eight bytes"))
+}
+
+impl Question {
+    /// The arguments of the command.
+    pub fn encode(&self) -> [String; 7] {
+        let Question { origin, next, secret, users, listens, confirms, wait_us } = *self;
+        [origin, next, secret, users, listens.into(), confirms.into(), wait_us].map(|it| it.to_string())
+    }
+
+    pub fn decode(arguments: &[&[u8]]) -> Option<Question> {
+        let at = |position: usize| number::<u64>(arguments.get(position)?);
+        Some(Question {
+            origin: at(0)?,
+            next: at(1)?,
+            secret: at(2)?,
+            users: at(3)?,
+            listens: at(4)? != 0,
+            confirms: at(5)? != 0,
+            wait_us: at(6)?.min(MAX_WAIT_US),
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Leader {
+    pub term: Term,
+    pub id: NodeId,
+    pub address: String,
+    pub gives_receipts: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Member {
+    pub id: NodeId,
+    pub address: String,
+    pub has_failed: bool,
+    /// It has a dataset, and a release that can be tapped.
+    pub is_suitable: bool,
+}
+
+/// The cluster as the member that answers sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outline {
+    pub cluster_id: String,
+    /// See [`super::origin::history`].
+    pub history: u32,
+    pub cluster_name: String,
+    /// The member that answers.
+    pub id: NodeId,
+    /// It keeps up with its leader.
+    pub is_fit: bool,
+    /// It has `raft.follower-proxy yes`.
+    pub takes_commands: bool,
+    /// `None` unless it hears one that serves clients.
+    pub leader: Option<Leader>,
+    pub members: Vec<Member>,
+}
+
+/// What a subscriber may hear of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Heard {
+    Message {
+        is_sharded: bool,
+        channel: Vec<u8>,
+        payload: Vec<u8>,
+    },
+    /// Something was left out here: entries that are purged, or a message that is too long.
+    Gap,
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+pub enum SecretNews {
+    /// The gateway has the one that the member uses, or must ask again.
+    #[default]
+    None,
+    Is(Secret),
+    /// It has changed since this connection's first question. Only a new login gets it.
+    NeedsLogin,
+}
+
+impl std::fmt::Debug for SecretNews {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self {
+            SecretNews::None => "None",
+            SecretNews::Is(_) => "Is(not shown)",
+            SecretNews::NeedsLogin => "NeedsLogin",
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct News {
+    pub outline: Outline,
+    pub secret: SecretNews,
+    /// All shared users and settings, if the member has a later version than the gateway.
+    pub users: Option<Change>,
+    /// The member's users are at least those of a moment after the question.
+    pub is_confirmed: bool,
+    /// The answer covers the entries from the question's `next` up to the one before this.
+    pub next: Index,
+    pub heard: Vec<Heard>,
+}
+
+fn line(out: &mut Vec<u8>, name: &str, numbers: &[u64], words: &[&[u8]]) {
+    resp::write_array_header(out, 1 + numbers.len() + words.len());
+    resp::write_bulk(out, name.as_bytes());
+    numbers.iter().for_each(|number| resp::write_bulk(out, number.to_string().as_bytes()));
+    words.iter().for_each(|word| resp::write_bulk(out, word));
+}
+
+impl News {
+    pub fn encode(&self) -> Vec<u8> {
+        let (mut out, outline) = (Vec::new(), &self.outline);
+        let Outline { id, history, is_fit, takes_commands, .. } = *outline;
+        let numbers =
+            [id, history.into(), is_fit.into(), takes_commands.into(), self.is_confirmed.into(), self.next];
+        line(&mut out, "TAPPED", &numbers, &[outline.cluster_id.as_bytes(), outline.cluster_name.as_bytes()]);
+        if let Some(Leader { term, id, address, gives_receipts }) = &outline.leader {
+            line(&mut out, "LEADER", &[*term, *id, (*gives_receipts).into()], &[address.as_bytes()]);
+        }
+        for Member { id, address, has_failed, is_suitable } in &outline.members {
+            let numbers = [*id, (*has_failed).into(), (*is_suitable).into()];
+            line(&mut out, "MEMBER", &numbers, &[address.as_bytes()]);
+        }
+        match &self.secret {
+            SecretNews::None => {}
+            SecretNews::Is(secret) => line(&mut out, "SECRET", &[], &[secret]),
+            SecretNews::NeedsLogin => line(&mut out, "LOGIN", &[], &[]),
+        }
+        self.users.iter().for_each(|users| line(&mut out, "USERS", &[], &[&users.encode()]));
+        for heard in &self.heard {
+            match heard {
+                Heard::Message { is_sharded, channel, payload } => {
+                    line(&mut out, "MESSAGE", &[(*is_sharded).into()], &[channel, payload])
+                }
+                Heard::Gap => line(&mut out, "UNHEARD", &[], &[]),
+            }
+        }
+        out
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<News> {
+        let (mut news, mut lines) = (News::default(), resp::effects(bytes));
+        while let Some(line) = lines.step() {
+            let flag = |at| line.number::<u64>(at).map(|number| number != 0);
+            let text = |at| String::from_utf8(line.argument(at)?.to_vec()).ok();
+            let bytes = |at| line.argument(at).map(<[u8]>::to_vec);
+            let outline = &mut news.outline;
+            match line.name() {
+                b"TAPPED" => {
+                    (outline.id, outline.history) = (line.number(1)?, line.number(2)?);
+                    (outline.is_fit, outline.takes_commands) = (flag(3)?, flag(4)?);
+                    (news.is_confirmed, news.next) = (flag(5)?, line.number(6)?);
+                    (outline.cluster_id, outline.cluster_name) = (text(7)?, text(8)?);
+                }
+                b"LEADER" => {
+                    let (term, id) = (line.number(1)?, line.number(2)?);
+                    outline.leader = Some(Leader { term, id, gives_receipts: flag(3)?, address: text(4)? });
+                }
+                b"MEMBER" => outline.members.push(Member {
+                    id: line.number(1)?,
+                    has_failed: flag(2)?,
+                    is_suitable: flag(3)?,
+                    address: text(4)?,
+                }),
+                b"SECRET" => news.secret = SecretNews::Is(line.argument(1)?.try_into().ok()?),
+                b"LOGIN" => news.secret = SecretNews::NeedsLogin,
+                b"USERS" => news.users = Some(Change::decode(line.argument(1)?).filter(|it| it.is_whole)?),
+                b"MESSAGE" => news.heard.push(Heard::Message {
+                    is_sharded: flag(1)?,
+                    channel: bytes(2)?,
+                    payload: bytes(3)?,
+                }),
+                b"UNHEARD" => news.heard.push(Heard::Gap),
+                _ => {}
+            }
+        }
+        let is_valid =
+            lines.rest().is_empty() && crate::link::is_cluster_id(news.outline.cluster_id.as_bytes());
+        is_valid.then_some(news)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn questions_and_answers_arrive_as_they_were_sent_and_additions_are_skipped() {
+        let question = Question {
+            origin: u64::MAX,
+            next: 2,
+            secret: 3,
+            users: 4,
+            listens: true,
+            confirms: false,
+            wait_us: 5,
+        };
+        let words = question.encode();
+        let words: Vec<&[u8]> = words.iter().map(String::as_bytes).chain([&b"later"[..]]).collect();
+        assert_eq!(Question::decode(&words), Some(question));
+        assert_eq!(Question::decode(&words[..6]), None);
+
+        let outline = Outline {
+            cluster_id: "c".repeat(32),
+            history: 7,
+            id: 2,
+            is_fit: true,
+            leader: Some(Leader { term: 3, id: 1, address: "a:1".into(), gives_receipts: true }),
+            members: vec![Member { id: 1, address: "a:1".into(), has_failed: false, is_suitable: true }],
+            ..Outline::default()
+        };
+        let message = Heard::Message { is_sharded: true, channel: b"c".into(), payload: b"\r\n".into() };
+        let news = News {
+            outline,
+            secret: SecretNews::Is([9; 32]),
+            users: Some(Change { version: 1, is_whole: true, ..Change::default() }),
+            is_confirmed: true,
+            next: 8,
+            heard: vec![message, Heard::Gap],
+        };
+        let mut bytes = news.encode();
+        assert_eq!(News::decode(&bytes[..bytes.len() - 1]), None);
+        line(&mut bytes, "LATER", &[1], &[]);
+        assert_eq!(News::decode(&bytes), Some(news));
+        assert_eq!(News::decode(b""), None);
+    }
+}

@@ -1,0 +1,96 @@
+//! Tests of what gateways are told, and when.
+
+use super::*;
+use crate::model::bridge::changes::{Call, ChangesOutcome};
+use crate::model::bridge::ToNode;
+use crate::model::shared_config::{Change, FromServer};
+use crate::model::tap::{name_of, Heard, News, Question, SecretNews};
+
+fn from(next: u64) -> Question {
+    Question {
+        origin: 1,
+        next,
+        secret: name_of(&[7; 32]),
+        listens: true,
+        wait_us: 60_000_000,
+        ..Question::default()
+    }
+}
+
+fn message(payload: &str) -> Heard {
+    Heard::Message { is_sharded: false, channel: b"c".into(), payload: payload.into() }
+}
+
+impl Driven {
+    fn tap(&mut self, question: Question) -> Option<News> {
+        self.node.on_tap(&self.world, Call { client: 7, number: 1 }, question);
+        self.turn();
+        self.news()
+    }
+
+    fn news(&mut self) -> Option<News> {
+        self.outcomes().pop().map(|outcome| match outcome {
+            ChangesOutcome::News(bytes) => News::decode(&bytes).unwrap(),
+            other => panic!("{other:?}"),
+        })
+    }
+
+    /// A follower of node 2 with three entries, at which a gateway has asked once.
+    fn tapped_follower() -> Driven {
+        let mut follower = Driven::fed_follower();
+        let first = follower.tap(from(4)).expect("a new connection is answered at once");
+        assert_eq!(first.outline.leader.map(|leader| (leader.id, leader.term)), Some((2, 2)));
+        follower
+    }
+}
+
+#[test]
+fn a_gateway_hears_of_committed_messages_and_of_a_new_leader_at_once() {
+    let mut follower = Driven::tapped_follower();
+    assert_eq!(follower.tap(from(4)), None);
+    let entries = [effects(4, 2, "SET a 2"), effects(5, 2, "publish c one"), effects(6, 2, "PUBLISH c two")];
+    follower.append(2, 2, (3, 2), &entries, 4);
+    assert_eq!(follower.news(), None);
+    follower.append(2, 2, (6, 2), &[], 5);
+    assert_eq!(follower.news().map(|news| (news.next, news.heard)), Some((6, vec![message("one")])));
+    assert_eq!(follower.node.needed_by_peers(follower.world.now_us), 3);
+    assert_eq!(follower.tap(from(6)), None);
+    follower.append(3, 3, (5, 2), &[], 5);
+    assert_eq!(follower.news().unwrap().outline.leader.map(|leader| leader.id), Some(3));
+}
+
+#[test]
+fn a_gateway_without_subscribers_passes_a_message_soon_and_does_not_get_it() {
+    let mut follower = Driven::tapped_follower();
+    follower.append(2, 2, (3, 2), &[effects(4, 2, "PUBLISH c one")], 4);
+    assert_eq!(follower.tap(Question { listens: false, ..from(4) }), None);
+    follower.world.now_us += 20_000;
+    follower.turn();
+    assert_eq!(follower.news().map(|news| (news.next, news.heard)), Some((5, vec![])));
+}
+
+#[test]
+fn a_gateway_gets_a_change_of_users_before_a_later_message() {
+    let mut follower = Driven::tapped_follower();
+    let change = Change { version: 1, is_whole: true, ..Change::default() };
+    let payload = [members(&[1, 2, 3]).encode(), change.encode()].concat();
+    let entries = [Entry::new(4, 2, Kind::Membership, payload.into()), effects(5, 2, "PUBLISH c one")];
+    follower.append(2, 2, (3, 2), &entries, 5);
+    let early = follower.tap(Question { wait_us: 0, ..from(4) }).unwrap();
+    assert_eq!((early.next, early.users, early.heard, early.outline.is_fit), (4, None, vec![], false));
+    follower.node.on_request(&mut follower.world, ToNode::Sharing(FromServer::Applied)).unwrap();
+    let news = follower.tap(from(4)).unwrap();
+    assert_eq!((news.users, news.heard), (Some(change), vec![message("one")]));
+}
+
+#[test]
+fn the_secret_goes_only_to_a_login_that_is_confirmed_and_newer_than_it() {
+    let mut follower = Driven::fed_follower();
+    let first = Question { secret: 0, ..from(0) };
+    assert_eq!(follower.tap(first), None);
+    follower.name_read_index(3);
+    assert_eq!(follower.news().map(|news| (news.secret, news.next)), Some((SecretNews::Is([7; 32]), 4)));
+    assert_eq!(follower.tap(Question { wait_us: 0, ..first }).unwrap().secret, SecretNews::None);
+    follower.node.secret = vec![8; 32];
+    assert_eq!(follower.tap(from(4)).map(|news| news.secret), Some(SecretNews::NeedsLogin));
+}

@@ -1,0 +1,258 @@
+//! Answers the gateways that tap this member's log (`model/tap.rs`). A question waits here until there is news for it.
+//!
+//! * A1 A gateway is told only of committed entries, in their order. Where one is left out, it is told that.
+//! * A2 It is told of no entry before it has the users of that entry, and this member's server has them too (N13).
+//! * A3 The secret goes only to a connection whose login is confirmed, and that has not outlived a rotation. So a changed
+//!   password and a rotation shut a gateway out, as they do a former member.
+
+use super::log_view::LogView;
+use crate::consensus::Index;
+use crate::log::{Kind, LogError};
+use crate::model::bridge::changes::Call;
+use crate::model::shared_config::State;
+use crate::model::status::Status;
+use crate::model::tap::{self, Heard, News, Outline, Question, SecretNews};
+use crate::model::touched::is_message;
+use crate::node::{Fatal, World};
+use crate::resp;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// So much of the log is read for one gateway in one turn. An answer ends with the entry that brings it to this size.
+const CHUNK_BYTES: usize = 256 << 10;
+/// An entry counts as this much longer than its payload, which bounds their number.
+const ENTRY_BYTES: usize = 256;
+/// News that nobody waits for is sent when the question is this old.
+const GATHER_US: u64 = 20_000;
+/// By default a server disconnects the subscribers of a longer message. A gateway does so without getting it.
+const MAX_MESSAGE_BYTES: usize = 32 << 20;
+
+/// What the node knows in a turn in which gateways wait.
+pub(super) struct View<'a, W> {
+    pub log: LogView<'a, W>,
+    pub now_us: u64,
+    pub committed: Index,
+    /// The committed users and settings, if the server has them (N13).
+    pub users: Option<&'a State>,
+    /// The answer to a request for a read index, once it has come.
+    pub index_for: &'a dyn Fn(u64) -> Option<Index>,
+    pub secret: &'a [u8],
+}
+
+/// A question, and its answer so far.
+struct Waiting {
+    call: Call,
+    question: Question,
+    since_us: u64,
+    due_us: u64,
+    /// The request for a read index, if the answer must be confirmed, and that index.
+    request: Option<u64>,
+    read_index: Option<Index>,
+    news: News,
+    /// What `news` holds of the log.
+    bytes: usize,
+}
+
+/// One connection of a gateway.
+struct Tap {
+    /// The name of the secret at its first question (A3).
+    first_secret: u64,
+    /// The outline of its last answer.
+    told: Option<Arc<Outline>>,
+    /// The last entry that it no longer needs.
+    passed: Option<Index>,
+    waiting: Option<Waiting>,
+}
+
+#[derive(Default)]
+pub(crate) struct Taps {
+    by_client: BTreeMap<u64, Tap>,
+    /// The status from which `outline` was made. Equal outlines are the same `Arc`.
+    status: Arc<Status>,
+    outline: Arc<Outline>,
+    /// The secret that was used last, and its name.
+    secret: (Vec<u8>, u64),
+}
+
+impl Taps {
+    pub fn deadline_us(&self) -> u64 {
+        let waiting = self.by_client.values().filter_map(|tap| tap.waiting.as_ref());
+        waiting.map(|waiting| waiting.due_us).min().unwrap_or(u64::MAX)
+    }
+
+    /// The log keeps the entries after each of these, as it does for a slow follower.
+    pub fn passed(&self) -> impl Iterator<Item = &Index> {
+        self.by_client.values().filter_map(|tap| tap.passed.as_ref())
+    }
+
+    pub fn forget(&mut self, client: u64) {
+        self.by_client.remove(&client);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_client.is_empty()
+    }
+
+    fn name_of(&mut self, secret: &[u8]) -> u64 {
+        if self.secret.0 != secret {
+            self.secret = (secret.to_vec(), tap::name_of(secret));
+        }
+        self.secret.1
+    }
+
+    /// `want_index` asks for a read index, and returns the number of that request.
+    pub(super) fn on_call(
+        &mut self,
+        (call, question): (Call, Question),
+        secret: &[u8],
+        now_us: u64,
+        want_index: impl FnOnce() -> u64,
+    ) {
+        let name = self.name_of(secret);
+        let new = Tap { first_secret: name, told: None, passed: None, waiting: None };
+        let tap = self.by_client.entry(call.client).or_insert(new);
+        tap.passed = question.next.checked_sub(1).filter(|_| !question.confirms);
+        tap.waiting = Some(Waiting {
+            call,
+            question,
+            since_us: now_us,
+            due_us: now_us + question.wait_us,
+            request: (question.confirms || question.secret != name).then(want_index),
+            read_index: None,
+            news: News { next: question.next, ..News::default() },
+            bytes: 0,
+        });
+    }
+
+    /// Makes the outline anew if the status is another one.
+    pub(super) fn look(&mut self, status: Arc<Status>, outline: impl FnOnce(&Status) -> Outline) {
+        if !Arc::ptr_eq(&self.status, &status) {
+            let outline = outline(&status);
+            self.status = status;
+            if *self.outline != outline {
+                self.outline = Arc::new(outline);
+            }
+        }
+    }
+
+    /// Advances the questions, and returns those that are answered.
+    pub(super) fn turn<W: World>(&mut self, view: &View<W>) -> Result<Vec<(Call, News)>, Fatal> {
+        let (secret, mut answered) = (self.name_of(view.secret), Vec::new());
+        // Gateways that keep up ask for the same entries, which are searched once.
+        let mut searched = BTreeMap::new();
+        for tap in self.by_client.values_mut() {
+            let Some(waiting) = &mut tap.waiting else { continue };
+            waiting.advance(view, &mut searched)?;
+            let (question, is_confirmed) = (waiting.question, waiting.news.is_confirmed);
+            let users = view.users.filter(|users| users.version > question.users);
+            let lacks_secret = question.secret != secret && !question.confirms;
+            let needs_login = lacks_secret && tap.first_secret != secret;
+            let is_told = tap.told.as_ref().is_some_and(|told| Arc::ptr_eq(told, &self.outline));
+            let has_news = waiting.request.is_none() && (!is_told || users.is_some());
+            if !(is_confirmed || needs_login || has_news || view.now_us >= waiting.due_us) {
+                continue;
+            }
+            let Waiting { call, mut news, .. } = tap.waiting.take().expect("it was there above");
+            news.users = users.map(State::whole);
+            news.outline = Outline::clone(&self.outline);
+            news.outline.is_fit &= view.users.is_some() && question.next <= view.committed + 1;
+            if view.users.is_none() {
+                news = News { outline: news.outline, next: question.next, ..News::default() };
+            // A2
+            } else if needs_login {
+                news.secret = SecretNews::NeedsLogin;
+            } else if lacks_secret && is_confirmed {
+                news.secret = SecretNews::Is(view.secret.try_into().expect("the length of a secret"));
+            }
+            tap.told = Some(self.outline.clone());
+            answered.push((call, news));
+        }
+        Ok(answered)
+    }
+}
+
+impl Waiting {
+    fn hurry(&mut self, due_us: u64) {
+        self.due_us = self.due_us.min(due_us);
+    }
+
+    fn advance<W: World>(
+        &mut self,
+        view: &View<W>,
+        searched: &mut BTreeMap<Index, Vec<Heard>>,
+    ) -> Result<(), Fatal> {
+        if view.users.is_none() {
+            return Ok(()); // A2
+        }
+        if let Some(request) = self.request {
+            self.read_index = self.read_index.or((view.index_for)(request));
+            self.news.is_confirmed = self.read_index.is_some_and(|index| index <= view.committed);
+        }
+        if self.question.next == 0 {
+            // A member that lags would begin with messages of the past.
+            self.news.next = if self.news.is_confirmed { view.committed + 1 } else { 0 };
+            return Ok(());
+        }
+        if self.question.confirms {
+            return Ok(());
+        }
+        if self.news.next < view.log.first_index() {
+            self.news.next = view.committed + 1;
+            self.news.heard.push(Heard::Gap);
+            self.hurry(view.now_us);
+        }
+        self.read(view, searched)
+    }
+
+    /// A1.
+    fn read<W: World>(
+        &mut self,
+        view: &View<W>,
+        searched: &mut BTreeMap<Index, Vec<Heard>>,
+    ) -> Result<(), Fatal> {
+        let mut read_bytes = 0;
+        while self.news.next <= view.committed {
+            if read_bytes.max(self.bytes) >= CHUNK_BYTES {
+                self.hurry(view.now_us);
+                break;
+            }
+            let entry = match view.log.read_soon(self.news.next) {
+                Ok(Some(entry)) => entry,
+                // A turn follows when the entry has been read, or repaired.
+                Ok(None) | Err(LogError::Damaged(_)) => break,
+                Err(error) => return Err(error.into()),
+            };
+            let payload = if entry.kind == Kind::Normal { &entry.payload[..] } else { &[] };
+            read_bytes += payload.len() + ENTRY_BYTES;
+            let heard = searched.entry(self.news.next).or_insert_with(|| heard_in(payload));
+            if !heard.is_empty() && self.question.listens {
+                self.news.heard.extend_from_slice(heard);
+                self.hurry(view.now_us);
+            } else if !heard.is_empty() {
+                // The gateway may have a subscriber by now. It then asks for these entries again.
+                self.hurry(self.since_us + GATHER_US);
+            }
+            self.news.next += 1;
+        }
+        Ok(())
+    }
+}
+
+fn heard_in(payload: &[u8]) -> Vec<Heard> {
+    let (mut effects, mut heard) = (resp::effects(payload), Vec::new());
+    while let Some(effect) = effects.step() {
+        if let (true, Some(channel), Some(payload)) =
+            (is_message(effect.name()), effect.argument(1), effect.argument(2))
+        {
+            heard.push(match effect.bytes.len() > MAX_MESSAGE_BYTES {
+                true => Heard::Gap,
+                false => Heard::Message {
+                    is_sharded: effect.is("SPUBLISH"),
+                    channel: channel.into(),
+                    payload: payload.into(),
+                },
+            });
+        }
+    }
+    heard
+}
