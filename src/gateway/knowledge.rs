@@ -11,7 +11,7 @@ use crate::model::bridge::ToMain;
 use crate::model::settings::check_cluster_name;
 use crate::model::shared_config::ToServer;
 use crate::model::status::{GatewayStatus, State, Status};
-use crate::model::tap::{self, Leader, News, Outline, Question, SecretNews};
+use crate::model::tap::{self, Leader, Listens, News, Outline, Question, SecretNews};
 
 /// A gateway is no node. Its links need an id all the same, which no proof includes.
 const NO_NODE: NodeId = NodeId::MAX;
@@ -83,8 +83,8 @@ impl Knowledge {
         Some(ToMain::Sharing(ToServer::Apply(users.into())))
     }
 
-    /// Takes an answer that has passed [`Knowledge::check`]. `listens`: there are subscribers now.
-    pub fn take(&mut self, asked: &Question, mut news: News, listens: bool) -> Effects {
+    /// Takes an answer that has passed [`Knowledge::check`]. `listens` is what the subscribers want now.
+    pub fn take(&mut self, asked: &Question, mut news: News, listens: Listens) -> Effects {
         let mut effects = Effects::default();
         if let SecretNews::Is(secret) = news.secret {
             let cluster_id = news.outline.cluster_id.clone();
@@ -97,7 +97,7 @@ impl Knowledge {
         }
         effects.to_main.extend(self.take_users(&mut news));
         // A6: these entries are asked for again, with their messages.
-        if asked.listens || !listens || self.next == 0 {
+        if asked.listens >= listens || self.next == 0 {
             self.next = news.next;
             effects.to_main.extend((!news.heard.is_empty()).then_some(ToMain::Heard(news.heard)));
         }
@@ -159,12 +159,15 @@ mod tests {
         let mut knowledge = Knowledge::default();
         let asked = knowledge.question();
         assert_eq!(
-            knowledge.take(&asked, news(5, 3, 0), false).to_main,
+            knowledge.take(&asked, news(5, 3, 0), Listens::Nothing).to_main,
             [],
             "nothing counts without the secret"
         );
-        let effects =
-            knowledge.take(&asked, News { secret: SecretNews::Is([1; 32]), ..news(5, 3, 10) }, true);
+        let effects = knowledge.take(
+            &asked,
+            News { secret: SecretNews::Is([1; 32]), ..news(5, 3, 10) },
+            Listens::Messages,
+        );
         assert!(matches!(effects.to_main[..], [ToMain::Sharing(_), ToMain::LeaderChanged]));
         assert_eq!((effects.identity.unwrap().secret, knowledge.question().next), ([1; 32], 10));
         knowledge
@@ -174,7 +177,7 @@ mod tests {
     fn a_member_that_lags_brings_no_former_leader_or_user_back() {
         let mut knowledge = begun();
         assert!(!knowledge.is_sound(&news(4, 2, 10).outline) && knowledge.is_sound(&news(5, 2, 10).outline));
-        assert_eq!(knowledge.take(&knowledge.question(), news(4, 2, 10), false).to_main, []);
+        assert_eq!(knowledge.take(&knowledge.question(), news(4, 2, 10), Listens::Nothing).to_main, []);
         let status = knowledge.status(GatewayStatus::default(), 0);
         assert_eq!((status.term, status.leader_id, knowledge.question().users), (5, Some(5), 3));
     }
@@ -182,10 +185,11 @@ mod tests {
     #[test]
     fn entries_are_asked_for_again_when_the_first_subscriber_has_come_meanwhile() {
         let mut knowledge = begun();
-        knowledge.take(&knowledge.question(), news(5, 3, 20), true);
+        knowledge.take(&knowledge.question(), news(5, 3, 20), Listens::Messages);
         assert_eq!(knowledge.question().next, 10);
-        let asked = Question { listens: true, ..knowledge.question() };
-        let effects = knowledge.take(&asked, News { heard: vec![Heard::Gap], ..news(5, 3, 20) }, true);
+        let asked = Question { listens: Listens::Messages, ..knowledge.question() };
+        let effects =
+            knowledge.take(&asked, News { heard: vec![Heard::Gap], ..news(5, 3, 20) }, Listens::Messages);
         assert_eq!((effects.to_main, knowledge.question().next), (vec![ToMain::Heard(vec![Heard::Gap])], 20));
     }
 

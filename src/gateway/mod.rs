@@ -22,12 +22,11 @@ use crate::model::errors::GATEWAY;
 use crate::model::settings::Settings;
 use crate::model::shared_config::{FromServer, ToServer};
 use crate::model::status::GatewayStatus;
-use crate::model::tap::{self, News, Question, SecretNews};
+use crate::model::tap::{self, Listens, News, Question, SecretNews};
 use crate::resp::Reply;
 use crate::threads;
 use knowledge::{Foreign, Knowledge};
 use route::Route;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -57,7 +56,8 @@ pub struct Gateway {
     /// Whoever holds this lock tells the main thread what it has changed, so that it arrives in order.
     shared: Mutex<Shared>,
     has_logins: Condvar,
-    listens: AtomicBool,
+    /// Apart from `shared`, which the main thread must not wait for.
+    listens: Mutex<Listens>,
 }
 
 impl Gateway {
@@ -73,7 +73,7 @@ impl Gateway {
                 unconfirmed: Default::default(),
             }),
             has_logins: Condvar::new(),
-            listens: AtomicBool::new(false),
+            listens: Mutex::default(),
         });
         gateway.publish(&gateway.lock());
         // No login counts before a member has said whether the cluster has users.
@@ -86,9 +86,13 @@ impl Gateway {
         Ok(gateway)
     }
 
-    /// Says whether the server may have subscribers. Call it before the server answers a subscription (A6).
-    pub fn set_listens(&self, listens: bool) {
-        self.listens.store(listens, Ordering::SeqCst);
+    /// Says what the server's subscribers may want. Call it before the server answers a subscription (A6).
+    pub fn set_listens(&self, listens: Listens) {
+        *self.listens.lock().expect("a panic ends the process") = listens;
+    }
+
+    fn listens(&self) -> Listens {
+        *self.listens.lock().expect("a panic ends the process")
     }
 
     /// Takes what the main thread would ask of a node. Returns `false` if it is as without one.
@@ -162,7 +166,7 @@ impl Gateway {
             // A member that may not be sound answers sooner, so that another one can be tried.
             let unsound_us = settings.request_timeout_ms * 1000;
             let asked = Question {
-                listens: self.listens.load(Ordering::SeqCst),
+                listens: self.listens(),
                 wait_us: if is_sound { settings.election_timeout_ms * 500 } else { unsound_us },
                 ..self.lock().knowledge.question()
             };
@@ -174,7 +178,7 @@ impl Gateway {
             let (outline, needs_login) = (news.outline.clone(), news.secret == SecretNews::NeedsLogin);
             let has_secret = shared.knowledge.has_cluster() || matches!(news.secret, SecretNews::Is(_));
             is_sound = shared.knowledge.is_sound(&outline) && has_secret;
-            let effects = shared.knowledge.take(&asked, news, self.listens.load(Ordering::SeqCst));
+            let effects = shared.knowledge.take(&asked, news, self.listens());
             if shared.status.member != address && is_sound {
                 log::info!("this gateway taps node {} at {address}", outline.id);
                 shared.unconfirmed.0 = 0;

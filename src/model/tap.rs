@@ -3,6 +3,7 @@
 //! A question is a row of numbers. An answer is one string of RESP commands, here called lines. A later release may add
 //! numbers at the end, and other lines: this one skips both.
 
+use super::lapses::Lapse;
 use super::shared_config::Change;
 use crate::consensus::{Index, NodeId, Term};
 use crate::limits::Secret;
@@ -16,6 +17,28 @@ pub const SINCE_VERSION: u32 = 4;
 /// A member keeps no question for longer.
 const MAX_WAIT_US: u64 = 60_000_000;
 
+/// What the subscribers of a gateway may want. Each includes the ones before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Listens {
+    #[default]
+    Nothing,
+    Messages,
+    /// Keys that expire or are evicted, of which a cache has very many.
+    Lapses,
+}
+
+impl Listens {
+    /// What a `SUBSCRIBE`, `PSUBSCRIBE` or `SSUBSCRIBE` needs. `word` returns a word of it by its position.
+    pub fn of<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> Listens {
+        let may_match = |name: &[u8]| matches!(name.first(), Some(b'_' | b'*' | b'?' | b'[' | b'\\'));
+        if (1..).map_while(word).any(may_match) {
+            Listens::Lapses
+        } else {
+            Listens::Messages
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Question {
     /// The process whose receipts are wanted.
@@ -26,8 +49,7 @@ pub struct Question {
     pub secret: u64,
     /// The version of the shared users and settings that it has.
     pub users: u64,
-    /// It has subscribers.
-    pub listens: bool,
+    pub listens: Listens,
     /// It wants no entries, but the users as they are at a moment after this question (N16).
     pub confirms: bool,
     /// It is answered after this time, even if there is no news.
@@ -44,7 +66,7 @@ impl Question {
     /// The arguments of the command.
     pub fn encode(&self) -> [String; 7] {
         let Question { origin, next, secret, users, listens, confirms, wait_us } = *self;
-        [origin, next, secret, users, listens.into(), confirms.into(), wait_us].map(|it| it.to_string())
+        [origin, next, secret, users, listens as u64, confirms.into(), wait_us].map(|it| it.to_string())
     }
 
     pub fn decode(arguments: &[&[u8]]) -> Option<Question> {
@@ -54,7 +76,7 @@ impl Question {
             next: at(1)?,
             secret: at(2)?,
             users: at(3)?,
-            listens: at(4)? != 0,
+            listens: [Listens::Nothing, Listens::Messages, Listens::Lapses][at(4)?.min(2) as usize],
             confirms: at(5)? != 0,
             wait_us: at(6)?.min(MAX_WAIT_US),
         })
@@ -104,8 +126,19 @@ pub enum Heard {
         channel: Vec<u8>,
         payload: Vec<u8>,
     },
+    Lapse {
+        database: u64,
+        lapse: Lapse,
+        key: Vec<u8>,
+    },
     /// Something was left out here: entries that are purged, or a message that is too long.
     Gap,
+}
+
+impl Heard {
+    pub fn is_for(&self, listens: Listens) -> bool {
+        listens >= if matches!(self, Heard::Lapse { .. }) { Listens::Lapses } else { Listens::Messages }
+    }
 }
 
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -173,6 +206,9 @@ impl News {
                 Heard::Message { is_sharded, channel, payload } => {
                     line(&mut out, "MESSAGE", &[(*is_sharded).into()], &[channel, payload])
                 }
+                Heard::Lapse { database, lapse, key } => {
+                    line(&mut out, "LAPSE", &[*database], &[lapse.event(), key])
+                }
                 Heard::Gap => line(&mut out, "UNHEARD", &[], &[]),
             }
         }
@@ -211,6 +247,14 @@ impl News {
                     channel: bytes(2)?,
                     payload: bytes(3)?,
                 }),
+                b"LAPSE" => {
+                    let (database, key) = (line.number(1)?, bytes(3)?);
+                    news.heard.extend(Lapse::of_event(line.argument(2)?).map(|lapse| Heard::Lapse {
+                        database,
+                        lapse,
+                        key,
+                    }))
+                }
                 b"UNHEARD" => news.heard.push(Heard::Gap),
                 _ => {}
             }
@@ -232,7 +276,7 @@ mod tests {
             next: 2,
             secret: 3,
             users: 4,
-            listens: true,
+            listens: Listens::Messages,
             confirms: false,
             wait_us: 5,
         };
@@ -257,7 +301,11 @@ mod tests {
             users: Some(Change { version: 1, is_whole: true, ..Change::default() }),
             is_confirmed: true,
             next: 8,
-            heard: vec![message, Heard::Gap],
+            heard: vec![
+                message,
+                Heard::Lapse { database: 3, lapse: Lapse::Evicted, key: b"k".into() },
+                Heard::Gap,
+            ],
         };
         let mut bytes = news.encode();
         assert_eq!(News::decode(&bytes[..bytes.len() - 1]), None);

@@ -110,6 +110,13 @@ fn a_gateway_is_a_plain_master_with_the_users_and_messages_of_its_cluster() {
     admin.run("PUBLISH d four");
     assert!(ann.receive().is_err(), "a deleted user gets no later message");
 
+    assert!(admin.run("CONFIG SET notify-keyspace-events Ex").is_ok());
+    let mut events = gateway.connect();
+    events.run("PSUBSCRIBE __keyevent@*__:expired");
+    assert!(client.run("SELECT 2").is_ok() && client.run("SET brief v PX 1").is_ok());
+    let event = events.receive().unwrap();
+    assert_eq!([event.array()[2].text(), event.array()[3].text()], ["__keyevent@2__:expired", "brief"]);
+
     tapped_follower(&mut cluster, &gateway);
     assert_eq!(cluster.number(leader, "raft_num_nodes"), 3);
     assert_eq!(std::fs::read_dir(gateway.directory()).unwrap().count(), 0);

@@ -4,14 +4,14 @@ use super::*;
 use crate::model::bridge::changes::{Call, ChangesOutcome};
 use crate::model::bridge::ToNode;
 use crate::model::shared_config::{Change, FromServer};
-use crate::model::tap::{name_of, Heard, News, Question, SecretNews};
+use crate::model::tap::{name_of, Heard, Listens, News, Question, SecretNews};
 
 fn from(next: u64) -> Question {
     Question {
         origin: 1,
         next,
         secret: name_of(&[7; 32]),
-        listens: true,
+        listens: Listens::Messages,
         wait_us: 60_000_000,
         ..Question::default()
     }
@@ -63,7 +63,7 @@ fn a_gateway_hears_of_committed_messages_and_of_a_new_leader_at_once() {
 fn a_gateway_without_subscribers_passes_a_message_soon_and_does_not_get_it() {
     let mut follower = Driven::tapped_follower();
     follower.append(2, 2, (3, 2), &[effects(4, 2, "PUBLISH c one")], 4);
-    assert_eq!(follower.tap(Question { listens: false, ..from(4) }), None);
+    assert_eq!(follower.tap(Question { listens: Listens::Nothing, ..from(4) }), None);
     follower.world.now_us += 20_000;
     follower.turn();
     assert_eq!(follower.news().map(|news| (news.next, news.heard)), Some((5, vec![])));

@@ -9,6 +9,7 @@ use super::log_view::LogView;
 use crate::consensus::Index;
 use crate::log::{Kind, LogError};
 use crate::model::bridge::changes::Call;
+use crate::model::lapses;
 use crate::model::shared_config::State;
 use crate::model::status::Status;
 use crate::model::tap::{self, Heard, News, Outline, Question, SecretNews};
@@ -225,8 +226,9 @@ impl Waiting {
             let payload = if entry.kind == Kind::Normal { &entry.payload[..] } else { &[] };
             read_bytes += payload.len() + ENTRY_BYTES;
             let heard = searched.entry(self.news.next).or_insert_with(|| heard_in(payload));
-            if !heard.is_empty() && self.question.listens {
-                self.news.heard.extend_from_slice(heard);
+            let listens = self.question.listens;
+            self.news.heard.extend(heard.iter().filter(|heard| heard.is_for(listens)).cloned());
+            if !self.news.heard.is_empty() {
                 self.hurry(view.now_us);
             } else if !heard.is_empty() {
                 // The gateway may have a subscriber by now. It then asks for these entries again.
@@ -241,6 +243,12 @@ impl Waiting {
 fn heard_in(payload: &[u8]) -> Vec<Heard> {
     let (mut effects, mut heard) = (resp::effects(payload), Vec::new());
     while let Some(effect) = effects.step() {
+        let database = effect.database;
+        heard.extend(lapses::of_effect(&effect).map(|(lapse, key)| Heard::Lapse {
+            database,
+            lapse,
+            key: key.into(),
+        }));
         if let (true, Some(channel), Some(payload)) =
             (is_message(effect.name()), effect.argument(1), effect.argument(2))
         {

@@ -1,5 +1,6 @@
 //! Mirrors the state of clients that the module API does not show: transactions, watched keys, tracking and subscriptions.
 
+use crate::model::tap::Listens;
 use crate::redis::clients::{forwarding, gate, slots, Serving};
 use crate::redis::sys::api::{self, users, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
@@ -115,7 +116,9 @@ fn note_listener(state: &'static Serving, command: &Filtered) {
         return;
     }
     if begins_to_listen(|at| command.word(at)) {
-        state.gateway.iter().for_each(|subscribers| subscribers.note(command.sender_id()));
+        state.gateway.iter().for_each(|subscribers| {
+            subscribers.note(command.sender_id(), Listens::of(|at| command.word(at)))
+        });
     }
     match command.sender_id() {
         Some(client) => state.gate.listen(client, hears),
