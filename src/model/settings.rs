@@ -511,6 +511,8 @@ settings! {
     sentinel_clients: SentinelClients, "sentinel-clients", choice(0, &["auto", "none", "some", "all"], &[]);
     /// The value of `cluster_enabled` in `INFO`.
     info_cluster_enabled: bool, "info-cluster-enabled", switch(true);
+    /// The node answers as a server that is no part of a cluster, and has no replicas.
+    plain_server: bool, "plain-server", switch(false);
     /// How long a data command waits for a leader before `-CLUSTERDOWN`.
     leader_wait_ms: u64, "leader-wait-ms", millis(1500, 0, HOUR_MS);
     /// How long a hand-over may take. After that this node stays the leader, or shuts down without one.

@@ -18,7 +18,7 @@ use crate::redis::sys::callbacks::events::Event;
 use crate::redis::sys::internals::{sender, thread_reads, unparsed_input};
 use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
-use crate::redis::views::health;
+use crate::redis::views::{health, topology};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -218,6 +218,11 @@ pub fn on_settings(settings: &Settings) -> Result<(), String> {
     if settings.follower_proxy && state.serving.roles.is_member() {
         // Deferred, because `reserve` may itself call `CONFIG SET`.
         timers::after(state.serving.context, Duration::ZERO, descriptors::reserve);
+    }
+    if settings.plain_server {
+        timers::after(state.serving.context, Duration::ZERO, move |ctx| {
+            topology::prepare_hello(ctx, state.serving)
+        });
     }
     if let Some(encryption) = encryption {
         state.admin.tls_enabled.set(settings.tls_enabled);

@@ -9,6 +9,7 @@ use crate::redis::dataset::{lapses, rollback};
 use crate::redis::main_thread::MainThread;
 use crate::redis::sys::api::{self, blocked, client_list, info, timers, Ctx};
 use crate::redis::sys::process::signals;
+use crate::redis::views::topology;
 use crate::server::gate::Hears;
 use crate::server::roles;
 
@@ -104,6 +105,7 @@ impl roles::Host for Host<'_> {
         rollback::examine(self.ctx, self.state.serving);
         self.ctx.call(&["REPLICAOF", "127.0.0.1", &port.to_string()])?;
         self.state.serving.follower_reads.follows();
+        topology::prepare_hello(self.ctx, self.state.serving);
         Ok(())
     }
 

@@ -10,6 +10,9 @@
 //!
 //! **Redisson** reads no reply of a transaction but that of `EXEC`, and does not follow `-EXECABORT`. So a group repeats the
 //! redirection there. The library sends no `lib-name`, and is known only if the application names its connections after it.
+//!
+//! None of this is needed where a node forwards and has `raft.plain-server yes`. **redis_exporter** is exempt from that setting,
+//! because it takes the module's metrics only from `CLUSTER INFO`. It is known by the name of its connection.
 
 use super::sentinel_policy::Policy;
 use crate::model::settings::{SentinelClients, Settings};
@@ -19,9 +22,21 @@ use crate::model::status::{Role, State, Status};
 enum Name {
     #[default]
     Other,
+    Exporter,
     Lettuce,
     Redisson,
     StackExchange,
+}
+
+/// How a node describes itself to a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Looks {
+    /// `CLUSTER`, `READONLY` and `SENTINEL` are answered as on a server without the module.
+    pub is_plain: bool,
+    /// The field of `INFO`.
+    pub cluster_enabled: bool,
+    /// It is a master without replicas, whether it leads or not.
+    pub is_lone_master: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,6 +61,8 @@ impl Library {
     pub fn names_connection(&mut self, name: &[u8]) {
         if self.name == Name::Other && name.starts_with(b"redisson") {
             self.name = Name::Redisson;
+        } else if name == b"redis_exporter" {
+            self.name = Name::Exporter;
         }
     }
 
@@ -67,14 +84,20 @@ impl Library {
         self.sees_plain_servers.then(|| Policy::of(settings, true))
     }
 
-    /// Whether `INFO` shows this node as a master although it follows.
-    pub fn is_shown_a_master(self, status: &Status, settings: &Settings) -> bool {
-        self.sees_plain_servers
-            && settings.follower_proxy
+    /// A group is never plain, as its clients need the map of slots. A node that does not forward shows its true role.
+    pub fn looks(self, status: &Status, settings: &Settings, is_group: bool) -> Looks {
+        let hides = settings.plain_server && !is_group;
+        let is_plain = hides && self.name != Name::Exporter;
+        let serves_all = settings.follower_proxy && status.state == State::Up && !status.node_role.is_witness;
+        let stands_in = self.sees_plain_servers
             && settings.sentinel_clients != SentinelClients::None
-            && status.state == State::Up
-            && status.role != Role::Leader
-            && !status.node_role.is_witness
+            && status.role != Role::Leader;
+        Looks {
+            is_plain,
+            cluster_enabled: !settings.gateway
+                && if hides { !is_plain } else { settings.info_cluster_enabled },
+            is_lone_master: serves_all && (is_plain || stands_in),
+        }
     }
 
     pub fn is_closed_at_election(self, settings: &Settings) -> bool {
@@ -82,11 +105,32 @@ impl Library {
             true => !settings.follower_proxy,
             false => self.name == Name::StackExchange,
         };
-        knows_a_replica && settings.sentinel_clients != SentinelClients::None
+        let is_master_anyway = settings.plain_server && settings.follower_proxy;
+        !is_master_anyway && knows_a_replica && settings.sentinel_clients != SentinelClients::None
     }
 
     /// Whether a follower answers the reads that name no key.
     pub fn reads_all_keys_here(self, settings: &Settings) -> bool {
         self.name == Name::Lettuce && !settings.follower_proxy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::topology::sample::status;
+
+    #[test]
+    fn a_plain_server_hides_the_cluster_from_all_but_the_exporter_and_the_clients_of_a_group() {
+        let settings = Settings { plain_server: true, follower_proxy: true, ..Settings::default() };
+        let (other, mut exporter) = (Library::default(), Library::default());
+        exporter.names_connection(b"redis_exporter");
+        let plain = Looks { is_plain: true, cluster_enabled: false, is_lone_master: true };
+        let cluster = Looks { is_plain: false, cluster_enabled: true, is_lone_master: false };
+        assert_eq!(other.looks(&status(), &settings, false), plain);
+        assert_eq!(other.looks(&status(), &settings, true), cluster);
+        assert_eq!(exporter.looks(&status(), &settings, false), cluster);
+        let redirecting = Settings { follower_proxy: false, ..settings };
+        assert_eq!(other.looks(&status(), &redirecting, false), Looks { is_lone_master: false, ..plain });
     }
 }

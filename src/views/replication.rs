@@ -21,6 +21,17 @@ const REPLACED: [&str; 9] = [
     "slave_read_repl_offset:",
 ];
 
+/// Beginnings of further lines that only a replica has.
+const OF_REPLICA: [&str; 7] = [
+    "slave_",
+    "replica_",
+    "master_sync_",
+    "master_link_",
+    "master_current_",
+    "master_total_",
+    "total_disconnect_",
+];
+
 /// Whether `INFO <sections ..>` includes a section that [`info`] changes.
 pub fn changes_info<'a>(sections: impl Iterator<Item = &'a [u8]>) -> bool {
     let names = ["replication", "cluster", "default", "all", "everything"];
@@ -30,13 +41,13 @@ pub fn changes_info<'a>(sections: impl Iterator<Item = &'a [u8]>) -> bool {
 }
 
 /// The reply of `ROLE`. Returns `None` on a node outside of a cluster, where the server's own reply is right.
-pub fn role(status: &Status) -> Option<Tree> {
+pub fn role(status: &Status, is_lone_master: bool) -> Option<Tree> {
     if !is_in_cluster(status) {
         return None;
     }
     let own_offset = Tree::Integer(i64::try_from(status.log.applied_index).unwrap_or(i64::MAX));
-    if status.is_master() {
-        let replicas = connected_replicas(status).map(|member| {
+    if is_lone_master || status.is_master() {
+        let replicas = connected_replicas(status).filter(|_| !is_lone_master).map(|member| {
             let (host, port) = endpoint(&member.addr);
             Tree::Array(vec![bulk(host), bulk(port), bulk(offset(status, member))])
         });
@@ -51,9 +62,9 @@ pub fn role(status: &Status) -> Option<Tree> {
     Some(Tree::Array(vec![bulk("slave"), bulk(host), Tree::Integer(port.into()), bulk(link), own_offset]))
 }
 
-/// Rewrites `text`, the server's reply to `INFO`. `cluster_enabled`: the value of that field. `stands_in`: a follower
-/// shows itself as a master without replicas.
-pub fn info(text: &str, status: &Status, cluster_enabled: bool, stands_in: bool) -> String {
+/// Rewrites `text`, the server's reply to `INFO`. `cluster_enabled`: the value of that field. `is_lone_master`: the
+/// node shows itself as a master without replicas.
+pub fn info(text: &str, status: &Status, cluster_enabled: bool, is_lone_master: bool) -> String {
     let mut lines = Vec::new();
     let mut section = "";
     for line in text.split("\r\n") {
@@ -63,14 +74,17 @@ pub fn info(text: &str, status: &Status, cluster_enabled: bool, stands_in: bool)
                 lines.push(format!("cluster_enabled:{}", u8::from(cluster_enabled)))
             }
             ("Replication", name) if is_in_cluster(status) => match name {
+                "role" if is_lone_master => {
+                    lines.extend(["role:master", "connected_slaves:0"].map(str::to_owned))
+                }
                 "role" if status.is_master() => lines.extend(master_lines(status)),
-                "role" if stands_in => lines.extend(["role:master", "connected_slaves:0"].map(str::to_owned)),
                 "role" => lines.extend(replica_lines(status)),
                 "master_replid" => lines.push(format!("{name}:{}", shard_name(&status.cluster_id))),
                 "master_replid2" => lines.push(format!("{name}:{:040}", 0)),
                 "master_repl_offset" => lines.push(format!("{name}:{}", status.log.applied_index)),
                 "second_repl_offset" => lines.push(format!("{name}:-1")),
                 _ if name.strip_prefix("slave").is_some_and(|number| number.parse::<u32>().is_ok()) => {}
+                _ if is_lone_master && OF_REPLICA.iter().any(|start| line.starts_with(start)) => {}
                 _ if REPLACED.iter().any(|start| line.starts_with(start)) => {}
                 _ => lines.push(line.to_owned()),
             },
@@ -160,6 +174,6 @@ mod tests {
     #[test]
     fn a_node_outside_of_a_cluster_shows_its_server() {
         assert_eq!(info(OWN, &Status::default(), true, false), OWN);
-        assert_eq!(role(&Status::default()), None);
+        assert_eq!(role(&Status::default(), false), None);
     }
 }

@@ -53,6 +53,7 @@ mod once;
 mod partition;
 mod pause;
 mod pipelines;
+mod plain_server;
 mod readonly;
 mod reads;
 mod recordings;

@@ -112,6 +112,8 @@ fn the_exporter_shows_every_number_of_every_node() {
     cluster.client().run("SET key value");
     cluster.wait_converged();
     let (leader, fresh) = (cluster.leader(), cluster.grow());
+    let plain = "CONFIG SET raft.plain-server yes raft.follower-proxy yes";
+    assert!(cluster.connect((leader + 1) % 3).run(plain).is_ok());
     for node in 0..cluster.size() {
         let text = Service::exporter(cluster.port(node)).get("metrics", "");
         let lines = text.lines().filter_map(|line| line.strip_prefix("redis_cluster_")?.split_once(' '));

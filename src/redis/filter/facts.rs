@@ -7,6 +7,7 @@ use crate::redis::sys::api::{self, users};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::sender;
 use crate::redis::sys::output;
+use crate::redis::views::topology;
 use crate::server::commands::Class;
 use crate::server::dispatch::{local, Fact};
 use crate::server::{refusals, scripts};
@@ -65,6 +66,7 @@ pub fn of_local(module: &MainThread, command: &Filtered, fact: local::Fact) -> b
         local::Fact::ChangesInfo => changes_info(arguments()),
         local::Fact::DelaysShutdown => admin.shutdown.takes(admin, &arguments().collect::<Vec<_>>()),
         local::Fact::IsGroup => state.slots.is_group(),
+        local::Fact::IsPlain => topology::looks(state, command.sender_id()).is_plain,
         local::Fact::ThreadsFindKeys => server_settings::threads_find_keys(),
         local::Fact::WasServed(client) => state.blocking.was_served(client),
     }

@@ -11,6 +11,7 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
 use crate::redis::views::topology;
 use crate::server::gate::{Message, Origin};
+use crate::text::echo;
 use crate::views::sentinel::events::Observer;
 use crate::views::sentinel::views::{Port, View};
 use crate::views::sentinel::{Asker, PROBE_TIME};
@@ -32,6 +33,11 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], attempt: Attempt)
         return ctx.reply_error(&format!("ERR {GATEWAY}"));
     }
     let arguments: Vec<&[u8]> = words[1..].iter().map(|word| word.bytes()).collect();
+    if topology::looks(state, Some(ctx.client_id())).is_plain {
+        let shown: String = arguments.iter().take(8).map(|word| format!("'{}' ", echo(word))).collect();
+        let name = echo(words[0].bytes());
+        return ctx.reply_error(&format!("ERR unknown command '{name}', with args beginning with: {shown}"));
+    }
     let (status, settings) = (topology::current_status(&state.bridge), module_settings::current());
     let answer = View { status: &status, settings: &settings, port: Port::Data }.answer(&arguments);
     send_away::exempt(&state.clients, ctx.client_id());

@@ -5,12 +5,14 @@ use crate::model::errors::NO_CLUSTER;
 use crate::model::status::{State, Status};
 use crate::model::tree::Tree;
 use crate::redis::acl;
-use crate::redis::clients::send_away;
 use crate::redis::clients::wait::{self, Attempt};
+use crate::redis::clients::{send_away, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{CallReply, Ctx, Done, How, Str};
+use crate::redis::sys::internals::hello;
 use crate::redis::views::{fields, Views};
 use crate::server::commands::Class;
+use crate::server::library::Looks;
 use crate::views::info::metrics;
 use crate::views::Answer;
 use crate::views::{cluster, replication};
@@ -21,20 +23,14 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
     let [_, name, arguments @ ..] = words else { return ctx.wrong_arity() };
     let status = current_status(&state.bridge);
     let name = name.bytes().to_ascii_lowercase();
+    let Looks { cluster_enabled, is_lone_master, .. } = looks(state, Some(ctx.client_id()));
     if name == b"info" {
-        let settings = module_settings::current();
-        let stands_in = state.clients.get(ctx.client_id()).library.is_shown_a_master(&status, &settings);
         return replace_reply(ctx, &words[1..], |own| {
-            Some(Tree::Verbatim(replication::info(
-                &own.text(),
-                &status,
-                settings.info_cluster_enabled && !settings.gateway,
-                stands_in,
-            )))
+            Some(Tree::Verbatim(replication::info(&own.text(), &status, cluster_enabled, is_lone_master)))
         });
     }
     if name == b"role" {
-        return replace_reply(ctx, &words[1..], |_| replication::role(&status));
+        return replace_reply(ctx, &words[1..], |_| replication::role(&status, is_lone_master));
     }
     if !matches!(state.look_up(&words[1..]).class, Class::Cluster | Class::ReadonlyMode) {
         return ctx.reply_error("ERR RAFT.TOPOLOGY is the module's own: send the command as it is");
@@ -70,6 +66,19 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
         _ => {}
     }
     ctx.reply_status("OK")
+}
+
+/// How this node describes itself to a client, or to any that is not known.
+pub fn looks(state: &Serving, client: Option<u64>) -> Looks {
+    let library = client.map(|client| state.clients.get(client).library).unwrap_or_default();
+    library.looks(&state.bridge.status(), &module_settings::current(), state.slots.is_group())
+}
+
+/// To be called when the server has become a replica, and when the settings have changed.
+pub fn prepare_hello(ctx: &Ctx, state: &'static Serving) {
+    if module_settings::current().plain_server {
+        hello::disguise(ctx, move || looks(state, None).is_lone_master);
+    }
 }
 
 /// Runs a command with the caller's rights, and sends `replace` of its reply. Errors are passed on, as is a reply for which

@@ -21,6 +21,8 @@ pub enum Fact {
     /// The module has work to do before this `SHUTDOWN`.
     DelaysShutdown,
     IsGroup,
+    /// The node looks like a plain server to this client.
+    IsPlain,
     /// The server looks for keys on threads, where it cannot ask the module.
     ThreadsFindKeys,
     /// This blocked client has got its reply in this turn.
@@ -90,7 +92,7 @@ fn wrapper<'w>(
         {
             Some("RAFT.SLOTS")
         }
-        Class::Cluster | Class::ReadonlyMode => Some("RAFT.TOPOLOGY"),
+        Class::Cluster | Class::ReadonlyMode if !is(Fact::IsPlain) => Some("RAFT.TOPOLOGY"),
         _ => None,
     }
 }
@@ -130,7 +132,7 @@ mod tests {
     #[test]
     fn the_module_answers_for_the_cluster() {
         use Class::{Cluster, Local, ReadonlyMode, Shutdown, Unknown};
-        let rows: [(Class, &str, &[Fact], Option<&str>); 23] = [
+        let rows: [(Class, &str, &[Fact], Option<&str>); 25] = [
             (Local, "ACL deluser bob", &[IsShared], Some("RAFT.ACL")),
             (Local, "config set maxmemory 1", &[IsShared], Some("RAFT.ACL")),
             (Local, "config set maxmemory 1", &[IsShared, IsQueuing, IsDenied], Some(IN_TRANSACTION)),
@@ -153,6 +155,8 @@ mod tests {
             (Cluster, "cluster migrateslots", &[IsGroup], Some("RAFT.SLOTS")),
             (Cluster, "cluster migrateslots", &[IsGroup, RunsScript], Some("RAFT.TOPOLOGY")),
             (Cluster, "cluster slots", &[IsGroup], Some("RAFT.TOPOLOGY")),
+            (Cluster, "cluster info", &[IsPlain], None),
+            (ReadonlyMode, "readonly", &[IsPlain], None),
             (ReadonlyMode, "readonly", &[], Some("RAFT.TOPOLOGY")),
         ];
         for (class, line, facts, wrapper) in rows {

@@ -70,10 +70,13 @@ impl Ctx {
         self.has_any(raw::REDISMODULE_CTX_FLAGS_LOADING)
     }
 
+    pub fn is_replica(&self) -> bool {
+        self.has_any(raw::REDISMODULE_CTX_FLAGS_SLAVE)
+    }
+
     /// Whether the server is a replica whose link to its master is not up.
     pub fn awaits_master(&self) -> bool {
-        self.has_any(raw::REDISMODULE_CTX_FLAGS_SLAVE)
-            && !self.has_any(raw::REDISMODULE_CTX_FLAGS_REPLICA_IS_ONLINE)
+        self.is_replica() && !self.has_any(raw::REDISMODULE_CTX_FLAGS_REPLICA_IS_ONLINE)
     }
 
     pub fn has_child(&self) -> bool {

@@ -13,7 +13,9 @@
 //! | `tracking.rs` | `TrackingTable`, `TrackingTableTotalItems`, `raxNew`, `raxFree`, `raxTryInsert`, `sendTrackingMessage` | the table of tracked keys |
 //! | `sender.rs` | `server` | the context of a filter; on Redis 7.0 the current client in `server`, and a client's id |
 //! | `paused_expiry.rs` | `isPausedActions`, `pauseActions` | the bits of a pause |
-//! | `notifications/` | `server`; on Valkey `commitDeferredReplyBuffer`, `moveCommand`, `copyCommand`, `lookupCommandByCString` | the flags of `notify-keyspace-events` in `server`; on Valkey the client of a context, its database, and the function of a command |
+//! | `notifications/` | `server`; on Valkey `commitDeferredReplyBuffer`, `moveCommand`, `copyCommand` | the flags of `notify-keyspace-events` in `server`; on Valkey the client of a context, and its database |
+//! | `hello.rs` | `helloCommand` | the master's host, its port and `repl-timeout` in `server` |
+//! | `procedures.rs` | `lookupCommandByCString` | the function of a command |
 //! | `command_flags.rs` | `lookupCommandByCString` | the flags in `redisCommand` |
 //! | `digest.rs` | `xorDigest`, `mixDigest`, `mixStringObjectDigest`, `xorObjectDigest`, `removeExpire` | `RedisModuleKey` |
 //! | `values.rs` | `dictFind`, `dbFind`, `dictGetVal`, `getDecodedObject`, `objectComputeSize`, `kvobjComputeSize`, `setTypeIsMember`, `hashTypeGetValue`, `hashTypeGetFromListpack`, `hashTypeGetFromHashTable` | `RedisModuleKey`, `RedisModuleScanCursor`, the first word of an object, the header of `sds`, the count of hits in `server`; on Redis 7.0 and 7.2 the table of a database, and its entries |
@@ -34,11 +36,13 @@
 
 pub mod command_flags;
 pub mod digest;
+pub mod hello;
 pub mod io_jobs;
 pub mod marks;
 pub mod notifications;
 pub mod paused_expiry;
 pub mod placeholder;
+mod procedures;
 pub mod sender;
 pub mod symbols;
 pub mod thread_reads;

@@ -8,24 +8,20 @@
 //!   through a client that is in no transaction.
 
 use crate::redis::sys::api::{lock, Ctx};
+use crate::redis::sys::internals::procedures::{replace, Procedure};
 use crate::redis::sys::internals::{function, symbol};
-use std::ffi::{c_char, CStr};
 use std::sync::OnceLock;
 
 /// A context begins with two pointers, and then has its client.
 const CLIENT_WORD: usize = 2;
-/// A client and a command are longer. The database and the function lie within these words.
+/// A client is longer. Its database lies within these words.
 const CLIENT_WORDS: usize = 40;
-const COMMAND_WORDS: usize = 24;
-
-type Command = unsafe extern "C" fn(client: *mut usize);
-type Lookup = unsafe extern "C" fn(*const c_char) -> *mut usize;
 
 struct Found {
     /// The word of a client that points to its database.
     database_word: usize,
     /// The server's own `MOVE` and `COPY`.
-    commands: [Command; 2],
+    commands: [Procedure; 2],
 }
 
 static FOUND: OnceLock<Found> = OnceLock::new();
@@ -69,18 +65,6 @@ pub(super) fn database_of_event(ctx: &Ctx, lasting: &Ctx) -> i32 {
 
 unsafe fn client_of(ctx: &Ctx) -> *mut usize {
     ctx.pointer().cast::<*mut usize>().add(CLIENT_WORD).read()
-}
-
-/// A command that `rename-command` has taken away is left alone.
-unsafe fn replace(name: &CStr, own: Command, wrapper: Command) -> Result<(), String> {
-    let command = function::<Lookup>(c"lookupCommandByCString")?(name.as_ptr());
-    if !command.is_null() {
-        let place = (0..COMMAND_WORDS).map(|at| command.add(at)).find(|place| place.read() == own as usize);
-        place
-            .ok_or_else(|| format!("cannot find the function of {name:?} in this server's memory"))?
-            .write(wrapper as usize);
-    }
-    Ok(())
 }
 
 unsafe extern "C" fn keeping_database<const COMMAND: usize>(client: *mut usize) {
