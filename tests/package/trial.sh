@@ -14,7 +14,7 @@ ls /usr/share/man/man1/raftlog-tool{,-export}.1.gz /usr/share/bash-completion/co
 
 hosts=(127.0.0.11 127.0.0.12 127.0.0.13) units=(redis-server redis-server@b redis-server@c)
 example() {
-    sed "s/THIS_HOST/$1/; s/PASSWORD/secret/; s/NAME/trial/; s/HOST_/127.0.0.1/g" /usr/share/redis-raft/raft.conf
+    sed "s/THIS_HOST/$1/; s/PASSWORD/secret/; s/NAME/trial/; s/HOST_/127.0.0.1/g" /usr/share/redis-raft/raft.conf.example
 }
 # The three "machines" share 127.0.0.1 and a directory here.
 for node in 1 2; do
@@ -39,7 +39,8 @@ cli RAFT.CLUSTER INIT
 all_ready
 cli INFO raft | grep "raft_version:$version"
 cli INFO server | grep redis_version
-cli -r 100 INCR counter >/dev/null
+cli -r 97 INCR counter >/dev/null
+for host in "${hosts[@]}"; do redis-cli -e -h "$host" INCR counter; done # each node forwards
 
 for node in 0 1 2; do
     if redis-cli -e -h "${hosts[node]}" RAFT.HEALTH LEADER; then leader="$node"; fi

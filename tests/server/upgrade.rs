@@ -1,5 +1,6 @@
 //! Rolling upgrades from a released version: the last one, or that whose module `FORMER_MODULE` names.
 
+mod shipped;
 mod since_0_3;
 
 use cluster::strict::{verify, without_errors, Manner, Strict};

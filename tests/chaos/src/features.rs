@@ -26,7 +26,7 @@ pub enum Feature {
 
 pub type Features = BTreeSet<Feature>;
 
-/// The features of the shipped configuration.
+/// The features of the shipped configuration, except forwarding: half of the seeds run without it, as older clusters do.
 pub const SHIPPED: [Feature; 6] = [
     Feature::Backups,
     Feature::Seeds,

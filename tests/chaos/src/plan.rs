@@ -407,7 +407,6 @@ impl Plan {
     pub fn settings_of(&self, node: usize) -> Vec<(&'static str, String)> {
         let of_features = self.features.iter().flat_map(|feature| match feature {
             Feature::Maxmemory => &cache::LIMIT[..],
-            Feature::Forwarding => &[("raft.follower-proxy", "yes")],
             Feature::Leases => &[("raft.read-lease", "yes")],
             Feature::Tls => &[("raft.tls-enabled", "yes")],
             _ => &[],

@@ -10,7 +10,8 @@ const SHIPPED: &str = include_str!("../../../../packaging/raft.conf");
 pub const FIRST_PASSWORD: &str = "first-password";
 
 /// The feature that each line of the shipped file turns on.
-const LINES: [(&str, Feature); 8] = [
+const LINES: [(&str, Feature); 9] = [
+    ("raft.follower-proxy", Feature::Forwarding),
     ("requirepass", Feature::Password),
     ("raft.share-config", Feature::SharedConfig),
     ("raft.seeds", Feature::Seeds),
@@ -95,11 +96,11 @@ mod tests {
             backup_interval: "1d",
             cluster_password: None,
         };
-        let shipped = Features::from(features::SHIPPED);
+        let shipped: Features = features::SHIPPED.into_iter().chain([Feature::Forwarding]).collect();
         let whole = raft_conf(&shipped, &blanks);
         assert_eq!(names(&whole), names(SHIPPED));
         assert!(whole.contains("raft.share-config yes\n") && whole.contains("raft.replace-lost-nodes yes\n"));
-        for feature in features::SHIPPED {
+        for &feature in &shipped {
             let others = shipped.iter().copied().filter(|other| *other != feature).collect();
             assert!(raft_conf(&others, &blanks).len() < whole.len(), "the file does not turn on {feature:?}");
         }
