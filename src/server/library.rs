@@ -86,6 +86,9 @@ impl Library {
 
     /// A group is never plain, as its clients need the map of slots. A node that does not forward shows its true role.
     pub fn looks(self, status: &Status, settings: &Settings, is_group: bool) -> Looks {
+        if settings.gateway {
+            return Looks { is_plain: true, cluster_enabled: false, is_lone_master: true };
+        }
         let hides = settings.plain_server && !is_group;
         let is_plain = hides && self.name != Name::Exporter;
         let serves_all = settings.follower_proxy && status.state == State::Up && !status.node_role.is_witness;
@@ -94,8 +97,7 @@ impl Library {
             && status.role != Role::Leader;
         Looks {
             is_plain,
-            cluster_enabled: !settings.gateway
-                && if hides { !is_plain } else { settings.info_cluster_enabled },
+            cluster_enabled: if hides { !is_plain } else { settings.info_cluster_enabled },
             is_lone_master: serves_all && (is_plain || stands_in),
         }
     }

@@ -65,7 +65,6 @@ fn a_gateway_is_a_plain_master_with_the_users_and_messages_of_its_cluster() {
     let mut client = gateway.connect();
     for (line, reply) in [
         ("SET k 1", "OK"),
-        ("READONLY", "OK"),
         ("GET k", "1"),
         ("MULTI", "OK"),
         ("INCR k", "QUEUED"),
@@ -82,7 +81,8 @@ fn a_gateway_is_a_plain_master_with_the_users_and_messages_of_its_cluster() {
         ("DEBUG RELOAD", "ERR"),
         ("REPLICAOF 127.0.0.1 1", "not supported"),
         ("ACL SETUSER bob on", "is a gateway"),
-        ("SENTINEL MASTERS", "is a gateway"),
+        ("SENTINEL MASTERS", "unknown command"),
+        ("RAFT.TOPOLOGY CLUSTER NODES", "cluster support disabled"),
         ("RAFT.CLUSTER INIT", "is a gateway"),
         ("RAFT.HEALTH CLUSTER", "is a gateway"),
     ] {

@@ -2,7 +2,6 @@
 
 use crate::model::bridge::Bridge;
 use crate::model::clock;
-use crate::model::errors::GATEWAY;
 use crate::model::settings::SentinelClients;
 use crate::model::status::Role;
 use crate::redis::clients::wait::{self, Attempt};
@@ -29,9 +28,6 @@ pub struct Sentinel {
 
 /// `words`: `SENTINEL` and its arguments.
 pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], attempt: Attempt) -> Done {
-    if state.gateway.is_some() {
-        return ctx.reply_error(&format!("ERR {GATEWAY}"));
-    }
     let arguments: Vec<&[u8]> = words[1..].iter().map(|word| word.bytes()).collect();
     if topology::looks(state, Some(ctx.client_id())).is_plain {
         let shown: String = arguments.iter().take(8).map(|word| format!("'{}' ", echo(word))).collect();
